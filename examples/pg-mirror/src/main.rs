@@ -1,0 +1,3 @@
+//! Mirrors the tables of a publication into another PostgreSQL database.
+
+fn main() {}

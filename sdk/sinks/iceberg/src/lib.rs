@@ -1,0 +1,1 @@
+//! An exactly-once append sink for Apache Iceberg tables.

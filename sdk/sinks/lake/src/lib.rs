@@ -1,0 +1,1 @@
+//! The commit protocol and Parquet staging shared by the Delta Lake and Iceberg sinks.
