@@ -7,6 +7,9 @@ use thiserror::Error;
 
 use crate::api::MetStore;
 
+/// Any error. `?` converts standard errors, `anyhow::Error`, strings and [`Cause`] to it.
+pub type BoxError = Box<dyn Error + Send + Sync>;
+
 /// A cloneable wrapper for any error. `Display` includes the chain of sources.
 #[derive(Clone)]
 pub struct Cause(Arc<Details>);
@@ -17,16 +20,54 @@ struct Details {
     error: Arc<dyn Error + Send + Sync>,
     scope: ErrorScope,
     record_index: Option<usize>,
+    is_temporary: bool,
+}
+
+/// A [`Cause`] inside a [`BoxError`].
+#[derive(Error)]
+#[error("{0}")]
+struct Boxed(Cause);
+
+impl fmt::Debug for Boxed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.0, f)
+    }
+}
+
+impl From<Cause> for BoxError {
+    fn from(cause: Cause) -> Self {
+        Box::new(Boxed(cause))
+    }
 }
 
 impl Cause {
     /// Wraps an error or a message.
     pub fn new(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
-        let error: Arc<dyn Error + Send + Sync> = Arc::from(error.into());
+        let error: Arc<dyn Error + Send + Sync> = match error.into().downcast::<Boxed>() {
+            Ok(boxed) => return boxed.0,
+            Err(error) => Arc::from(error),
+        };
         // A wrapping sink that keeps the inner error as its source keeps its scope too.
         let mut chain = std::iter::successors(Some(&*error as &(dyn Error + 'static)), |error| (*error).source());
+        let is_temporary = chain.clone().any(|error| {
+            matches!(error.downcast_ref(), Some(SinkError::Retry { .. }))
+                || error.downcast_ref::<Boxed>().is_some_and(|boxed| boxed.0.is_temporary())
+        });
         let scope = chain.find_map(|error| error.downcast_ref()).map_or(ErrorScope::Unknown, SinkError::scope);
-        Self(Arc::new(Details { error, scope, record_index: None }))
+        Self(Arc::new(Details { error, scope, record_index: None, is_temporary }))
+    }
+
+    /// Wraps an error that a later attempt may not meet, such as a lost connection. A supervised job then reopens from
+    /// its last commit.
+    pub fn temporary(error: impl Into<BoxError>) -> Self {
+        let mut cause = Self::new(error);
+        Arc::make_mut(&mut cause.0).is_temporary = true;
+        cause
+    }
+
+    /// Whether the error, or one of its sources, is [temporary](Self::temporary) or a [`SinkError::Retry`].
+    pub fn is_temporary(&self) -> bool {
+        self.0.is_temporary
     }
 
     /// The error itself.

@@ -19,6 +19,7 @@ mod retry;
 pub mod runtime;
 mod sink;
 pub mod sinks;
+mod size;
 #[cfg(feature = "testkit")]
 pub mod testkit;
 mod tls;
@@ -44,7 +45,7 @@ pub use api::{
 };
 pub use credential::Credential;
 pub use deprecated::*;
-pub use error::{ApiError, Cause, Certainty, ErrorScope, SinkError};
+pub use error::{ApiError, BoxError, Cause, Certainty, ErrorScope, SinkError};
 pub use retry::RetryDelays;
 pub use runtime::Point;
 pub use runtime::{
@@ -53,5 +54,6 @@ pub use runtime::{
     Worker,
 };
 pub use sink::{CommitOrder, Committed, MAX_VISIBLE, Place, SinkCommitter, SinkWriter, Slot, TwoPhaseSink, TxnContext};
+pub use size::{CheckpointHint, RecordSize};
 pub use tls::Tls;
 pub use trace::Tracer;

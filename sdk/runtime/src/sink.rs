@@ -12,7 +12,10 @@ use async_trait::async_trait;
 use ratified_protocol::{CheckpointId, ClientName, Epoch, TxnId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::error::SinkError;
+use crate::{
+    error::SinkError,
+    size::{CheckpointHint, RecordSize},
+};
 
 /// The maximum number of ids that [`SinkCommitter::list_visible`] returns.
 pub const MAX_VISIBLE: usize = 1000;
@@ -172,6 +175,19 @@ pub trait TwoPhaseSink: Send + Sync + 'static {
     /// that order, and reject the sink. A wrapping sink must forward this. Default: `false`.
     fn is_ordered(&self) -> bool {
         false
+    }
+
+    /// The default checkpoint limits of a job built with `Job::named`. A wrapping sink should forward this. Default: no
+    /// preference.
+    fn checkpoint_hint(&self) -> CheckpointHint {
+        CheckpointHint::default()
+    }
+
+    /// The size of a record that holds many rows, or whose memory differs much from its staged size. With the default,
+    /// `None`, a job counts one row and estimates the memory. A wrapping sink should forward this.
+    fn record_size(&self, record: &Self::Record) -> Option<RecordSize> {
+        let _ = record;
+        None
     }
 
     /// Creates a writer, after older epochs are fenced. A job calls this again after it aborts a transaction, and half

@@ -12,6 +12,7 @@ mod position;
 mod recovery;
 mod run;
 mod source;
+mod state;
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,7 +26,8 @@ pub use dead_letters::{DeadLetterBudget, Rejection};
 pub use file::csv::*;
 pub use file::*;
 pub use position::{PositionError, decode_position, encode_position};
-pub use source::{MemorySource, Read, Source};
+pub use source::{MemorySource, Read, Source, SourceProgress};
+pub use state::StateStore;
 
 use self::{
     dead_letters::DeadLetterHandler,
@@ -158,23 +160,33 @@ pub struct JobReport<P> {
 }
 
 /// Stops a job gracefully: it commits the records it has read and returns within the sink's `close_deadline`.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct StopHandle(Arc<watch::Sender<bool>>);
 
 impl StopHandle {
+    /// A handle that belongs to no job yet.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
     /// Requests the stop. Idempotent.
     pub fn stop(&self) {
         self.0.send_replace(true);
     }
 
-    /// Returns so long after the job was asked to stop.
-    async fn overdue(&self, patience: Duration) {
+    /// Waits until a stop is requested.
+    pub async fn stopped(&self) {
         // The sender lives as long as `self`.
         let _ = self.0.subscribe().wait_for(|is_stopped| *is_stopped).await;
-        tokio::time::sleep(patience).await;
     }
 
-    fn is_stopped(&self) -> bool {
+    async fn overdue(&self, timeout: Duration) {
+        self.stopped().await;
+        tokio::time::sleep(timeout).await;
+    }
+
+    /// Whether a stop was requested.
+    pub fn is_stopped(&self) -> bool {
         *self.0.borrow()
     }
 }
@@ -212,7 +224,7 @@ where
                 replay_buffer_bytes: 64 * 1024 * 1024,
                 budget: None,
             },
-            stop: StopHandle(Arc::new(watch::Sender::new(false))),
+            stop: StopHandle::new(),
         }
     }
 

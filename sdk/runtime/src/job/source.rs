@@ -1,11 +1,11 @@
 //! Where records come from.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use async_trait::async_trait;
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::error::Cause;
+use crate::{error::Cause, size::RecordSize};
 
 /// The result of [`Source::read`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,12 +18,66 @@ pub enum Read<R> {
     End,
 }
 
+/// How far a source has read, and how much remains. Unknown values are `None`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SourceProgress {
+    /// A counter of the uncompressed bytes of all records returned. Only its increase during a read is used.
+    pub bytes_read: Option<u64>,
+    /// The size of the whole input, including the part that earlier runs read.
+    pub total_bytes: Option<u64>,
+    /// The bytes after the current position, in the same measure as `total_bytes`.
+    pub lag_bytes: Option<u64>,
+    /// The records after the current position.
+    pub lag_records: Option<u64>,
+    /// The age of the last record read; zero once the source has caught up.
+    pub lag_time: Option<Duration>,
+}
+
+impl SourceProgress {
+    /// Sets `bytes_read`.
+    #[must_use]
+    pub fn bytes_read(mut self, bytes: impl Into<Option<u64>>) -> Self {
+        self.bytes_read = bytes.into();
+        self
+    }
+
+    /// Sets `total_bytes`.
+    #[must_use]
+    pub fn total_bytes(mut self, bytes: impl Into<Option<u64>>) -> Self {
+        self.total_bytes = bytes.into();
+        self
+    }
+
+    /// Sets `lag_bytes`.
+    #[must_use]
+    pub fn lag_bytes(mut self, bytes: impl Into<Option<u64>>) -> Self {
+        self.lag_bytes = bytes.into();
+        self
+    }
+
+    /// Sets `lag_records`.
+    #[must_use]
+    pub fn lag_records(mut self, count: impl Into<Option<u64>>) -> Self {
+        self.lag_records = count.into();
+        self
+    }
+
+    /// Sets `lag_time`.
+    #[must_use]
+    pub fn lag_time(mut self, age: impl Into<Option<Duration>>) -> Self {
+        self.lag_time = age.into();
+        self
+    }
+}
+
 /// A replayable source, such as [`LineSource`](super::LineSource) or [`MemorySource`].
 ///
 /// * The same position yields the same records in the same order, also after a restart. Otherwise `seek` must fail.
 ///   Only `seek(None)` may yield a newer snapshot, since nothing has been committed then.
 /// * A checkpoint commits the position after the last record read.
 /// * An unparsable record is a value, such as an `Err`, so that the transform can route it.
+/// * After a [temporary](Cause::temporary) error, a supervised job calls `seek` again, which must reconnect.
 ///
 /// ```
 /// use async_trait::async_trait;
@@ -115,6 +169,35 @@ pub trait Source: Send + 'static {
         None
     }
 
+    /// Whether `seek` can return to the last commit at any time. A job whose transform can be repeated then keeps no
+    /// outputs in memory, and reads a checkpoint again if the sink rejects a record. Default: `false`.
+    fn can_rewind(&self) -> bool {
+        false
+    }
+
+    /// Whether the job must commit the position before its first read, because `seek` chose it: the end of a topic, for
+    /// example. Checked at every start. Default: `false`.
+    fn commits_start(&self) -> bool {
+        false
+    }
+
+    /// The progress and lag, for metrics and memory limits. It is called around every read, so it must do no I/O.
+    fn progress(&self) -> SourceProgress {
+        SourceProgress::default()
+    }
+
+    /// The size of a record that holds many rows. With the default, `None`, a job counts one row and estimates the memory
+    /// from [`progress`](Self::progress).
+    fn record_size(&self, record: &Self::Record) -> Option<RecordSize> {
+        let _ = record;
+        None
+    }
+
+    /// A position as a short text for operators, such as `orders.csv line 120`. Default: its `Debug` format.
+    fn describe(&self, position: &Self::Position) -> String {
+        format!("{position:?}")
+    }
+
     /// Reports that all output before this position is visible, so the source may discard those records. Also called
     /// with the resumed position after the first `seek`. The default does nothing.
     ///
@@ -163,6 +246,14 @@ impl<R: Clone + Send + Sync + 'static> Source for MemorySource<R> {
 
     fn position(&self) -> u64 {
         self.next
+    }
+
+    fn can_rewind(&self) -> bool {
+        true
+    }
+
+    fn progress(&self) -> SourceProgress {
+        SourceProgress::default().lag_records((self.records.len() as u64).saturating_sub(self.next))
     }
 }
 

@@ -10,6 +10,7 @@ use std::{
 use futures_util::FutureExt;
 use ratified_protocol::{Outcome, TxnId};
 use tokio::{sync::Notify, task::JoinHandle};
+use tracing::instrument::WithSubscriber;
 
 use super::{
     decide::{Course, Endings},
@@ -45,7 +46,7 @@ pub(crate) struct OwnedTask(JoinHandle<()>);
 
 impl OwnedTask {
     pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self(tokio::spawn(work))
+        Self(tokio::spawn(work.with_current_subscriber()))
     }
 }
 

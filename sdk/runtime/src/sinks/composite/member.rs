@@ -9,6 +9,7 @@ use super::{handle::MemberHandle, names::MemberName};
 use crate::{
     error::SinkError,
     sink::{Committed, Place, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext},
+    size::CheckpointHint,
 };
 
 type Route<R, S> = Arc<dyn Fn(&R, &mut Vec<<S as TwoPhaseSink>::Record>) + Send + Sync>;
@@ -19,6 +20,7 @@ pub(super) trait Member<R>: Send + Sync {
     fn name(&self) -> &MemberName;
     fn places(&self) -> Vec<Place>;
     fn is_ordered(&self) -> bool;
+    fn checkpoint_hint(&self) -> CheckpointHint;
     async fn writer(&self) -> Result<Box<dyn MemberWriter<R>>, SinkError>;
     async fn committer(&self) -> Result<Arc<dyn MemberCommitter>, SinkError>;
 }
@@ -85,6 +87,10 @@ impl<R: Send + 'static, S: TwoPhaseSink> Member<R> for TypedMember<R, S> {
 
     fn places(&self) -> Vec<Place> {
         self.sink.places()
+    }
+
+    fn checkpoint_hint(&self) -> CheckpointHint {
+        self.sink.checkpoint_hint()
     }
 
     fn is_ordered(&self) -> bool {

@@ -48,6 +48,7 @@ use self::member::{Member, TypedMember};
 use crate::{
     error::SinkError,
     sink::{Place, TwoPhaseSink},
+    size::CheckpointHint,
 };
 
 pub use self::{
@@ -153,6 +154,13 @@ impl<R: Send + 'static> TwoPhaseSink for Composite<R> {
 
     fn places(&self) -> Vec<Place> {
         self.members.iter().flat_map(|member| member.places()).collect()
+    }
+
+    fn checkpoint_hint(&self) -> CheckpointHint {
+        self.members
+            .iter()
+            .map(|member| member.checkpoint_hint())
+            .fold(CheckpointHint::default(), CheckpointHint::merge)
     }
 
     fn is_ordered(&self) -> bool {

@@ -1,0 +1,5 @@
+//! The state of a transform.
+
+mod store;
+
+pub use store::StateStore;

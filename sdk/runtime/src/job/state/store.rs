@@ -1,0 +1,35 @@
+//! Storage for state that does not fit in a commit.
+
+use async_trait::async_trait;
+
+use crate::error::Cause;
+
+/// Holds state snapshots as immutable, named objects. Names consist of `A-Z a-z 0-9 . _ -`.
+///
+/// Jobs with different names may share a store. Mark an outage with [`Cause::temporary`].
+#[async_trait]
+pub trait StateStore: Send + Sync + 'static {
+    /// Stores an object durably, replacing any of that name.
+    ///
+    /// # Errors
+    /// The checkpoint is not committed.
+    async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<(), Cause>;
+
+    /// Reads an object. Returns `None` if it does not exist.
+    ///
+    /// # Errors
+    /// The job does not start.
+    async fn get(&self, name: &str) -> Result<Option<Vec<u8>>, Cause>;
+
+    /// Lists the names of all objects, in any order.
+    ///
+    /// # Errors
+    /// Errors are logged, and the cleanup is repeated after the next snapshot.
+    async fn list(&self) -> Result<Vec<String>, Cause>;
+
+    /// Removes an object, if it exists.
+    ///
+    /// # Errors
+    /// As for `list`.
+    async fn delete(&self, name: &str) -> Result<(), Cause>;
+}
