@@ -4,7 +4,7 @@
 //! * [`Version`] makes a handle reject formats it does not know.
 //! * [`FailedSync`] rejects all work after a failed `fsync`, because a retry would prove nothing.
 //! * [`lost`] and [`not_as_staged`] are the errors of a commit that cannot find its data.
-//! * [`TargetName`], [`Extension`] and [`client_checksum`] name files and objects.
+//! * [`TargetName`], [`Partition`], [`Extension`] and [`client_checksum`] name files and objects.
 //! * [`json_line`] encodes a record as JSON and rejects values that JSON would change.
 //! * [`Newest`] collects the result of [`list_visible`](crate::SinkCommitter::list_visible).
 //! * [`FileError`], [`compare_file`] and [`blocking`] help with local disks.
@@ -45,6 +45,7 @@ mod disk;
 mod json;
 mod names;
 mod newest;
+mod partition;
 mod version;
 
 use std::fmt::Display;
@@ -55,6 +56,7 @@ pub use self::{
     json::json_line,
     names::{Extension, MAX_EXTENSION_CHARS, MAX_TARGET_CHARS, NameError, TargetName, client_checksum},
     newest::Newest,
+    partition::Partition,
     version::{Version, VersionUpTo},
 };
 

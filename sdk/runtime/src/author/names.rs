@@ -28,6 +28,11 @@ pub enum NameError {
 pub struct TargetName(Arc<str>);
 
 impl TargetName {
+    /// The target of a sink that was not given one.
+    pub(crate) fn part() -> Self {
+        Self(Arc::from("part"))
+    }
+
     /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0

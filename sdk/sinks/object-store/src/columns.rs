@@ -16,17 +16,11 @@ use parquet::{
 };
 
 use super::{
-    conform::conform,
+    arrow::{conform, schema_of, to_record_batch},
     format::{Encoder, Format, misconfigured, scoped},
 };
-use ratified::{Cause, ErrorScope};
-
-/// The versions of the Arrow and Parquet crates that [`Parquet`] uses.
-pub mod arrow {
-    pub use ::parquet;
-    pub use arrow_array as array;
-    pub use arrow_schema as schema;
-}
+use ratified::{Cause, CheckpointHint, ErrorScope, RecordSize, SinkError};
+use serde::{Serialize, de::DeserializeOwned};
 
 /// The default number of records per Arrow batch.
 pub const DEFAULT_BATCH_ROWS: usize = 8192;
@@ -40,26 +34,26 @@ pub const MAX_ROW_GROUP_BYTES: usize = 1024 * 1024 * 1024;
 /// Small batches wait until they reach this size, so that a sparse partition allocates no column encoders until it closes.
 const MAX_PENDING_BYTES: usize = 64 * 1024;
 
+/// The uncompressed size of a checkpoint, unless the job sets its own limits.
+const CHECKPOINT_BYTES: u64 = 128 * 1024 * 1024;
+
+/// `Some` if each record is a batch.
+type AsBatch<R> = Option<fn(&R) -> &RecordBatch>;
 type ToBatch<R> = Arc<dyn Fn(&[R]) -> Result<RecordBatch, Cause> + Send + Sync>;
 
 /// Writes `.parquet` objects, compressed with Snappy by default.
 ///
 /// ```
-/// # use std::sync::Arc;
-/// # use ratified::Cause;
-/// # use ratified_object_store::{Parquet, arrow};
-/// use arrow::{array::{ArrayRef, RecordBatch, UInt64Array}, schema::{DataType, Field, Schema}};
+/// # use ratified_object_store::Parquet;
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Order { id: u64, customer: Option<String> }
 ///
-/// # struct Order { id: u64 }
-/// let schema = Arc::new(Schema::new(vec![Field::new("id", DataType::UInt64, false)]));
-/// let of_schema = schema.clone();
-/// let format = Parquet::new(schema, move |orders: &[Order]| {
-///     let ids: ArrayRef = Arc::new(orders.iter().map(|order| Some(order.id)).collect::<UInt64Array>());
-///     RecordBatch::try_new(of_schema.clone(), vec![ids]).map_err(Cause::new)
-/// });
-/// # let _ = format;
+/// let format = Parquet::<Order>::from_type()?;
+/// # Ok::<(), ratified::SinkError>(())
 /// ```
 pub struct Parquet<R> {
+    as_batch: AsBatch<R>,
+    omitted: Vec<String>,
     schema: SchemaRef,
     to_batch: ToBatch<R>,
     properties: WriterProperties,
@@ -73,6 +67,39 @@ impl<R> fmt::Debug for Parquet<R> {
     }
 }
 
+impl<R: Serialize> Parquet<R> {
+    /// Writes a struct's fields as columns, with the schema that [`schema_of`] derives.
+    ///
+    /// # Errors
+    /// The type does not reveal its columns; use [`with_schema`](Self::with_schema).
+    pub fn from_type() -> Result<Self, SinkError>
+    where
+        R: DeserializeOwned,
+    {
+        schema_of::<R>().map(Self::with_schema).map_err(SinkError::Rejected)
+    }
+
+    /// Writes each field to the column of the same name, by the rules of [`to_record_batch`].
+    pub fn with_schema(schema: SchemaRef) -> Self {
+        Self::new(schema.clone(), move |records| to_record_batch(&schema, records))
+    }
+}
+
+impl Parquet<RecordBatch> {
+    /// Writes records that are Arrow batches. Columns match the schema by name, and a batch is rejected as a whole.
+    pub fn batches(schema: SchemaRef) -> Self {
+        let wanted = schema.clone();
+        let concat = move |batches: &[RecordBatch]| match batches {
+            [batch] => Ok(batch.clone()),
+            _ => {
+                let batches: Result<Vec<_>, _> = batches.iter().map(|batch| conform(batch.clone(), &wanted)).collect();
+                arrow_select::concat::concat_batches(&wanted, &batches?).map_err(misconfigured)
+            }
+        };
+        Self { as_batch: Some(|batch| batch), ..Self::new(schema, concat) }
+    }
+}
+
 impl<R> Parquet<R> {
     /// Creates the format. `to_batch` must return one row per record, in order. Its columns and nested fields are
     /// matched to `schema` by name; a missing, extra or mistyped column stops the job.
@@ -82,12 +109,31 @@ impl<R> Parquet<R> {
     ) -> Self {
         let properties = WriterProperties::builder().set_compression(Compression::SNAPPY);
         Self {
+            as_batch: None,
+            omitted: Vec::new(),
             schema,
             to_batch: Arc::new(to_batch),
             properties: properties.set_writer_version(WriterVersion::PARQUET_1_0).build(),
             batch_rows: DEFAULT_BATCH_ROWS,
             row_group_bytes: DEFAULT_ROW_GROUP_BYTES,
         }
+    }
+
+    /// Leaves columns out of the files. Use it for Hive partition columns, which readers take from the path.
+    #[must_use]
+    pub fn omit_columns(mut self, columns: &[&str]) -> Self {
+        self.omitted = columns.iter().map(|&column| column.to_owned()).collect();
+        self
+    }
+
+    /// The indexes of the columns that are written.
+    fn projection(&self) -> Result<Vec<usize>, Cause> {
+        if let Some(name) = self.omitted.iter().find(|name| self.schema.fields().find(name).is_none()) {
+            return Err(misconfigured(format!("the Parquet schema has no column {name:?}; correct omit_columns")));
+        }
+        let kept = self.schema.fields().iter().enumerate().filter(|(_, field)| !self.omitted.contains(field.name()));
+        let kept: Vec<_> = kept.map(|(index, _)| index).collect();
+        if kept.is_empty() { Err(misconfigured("a Parquet file needs at least one column")) } else { Ok(kept) }
     }
 
     /// Sets the writer's properties, such as compression and statistics. Snappy, zstd, gzip and LZ4 are built in.
@@ -132,11 +178,16 @@ impl<R: Send + 'static> Format<R> for Parquet<R> {
             }
         }
         check_codecs(&self.schema, &self.properties)?;
-        let writer = ArrowWriter::try_new(Vec::new(), self.schema.clone(), Some(self.properties.clone()));
+        let projection = self.projection()?;
+        let written = Arc::new(self.schema.project(&projection).map_err(misconfigured)?);
+        let writer = ArrowWriter::try_new(Vec::new(), written, Some(self.properties.clone()));
         Ok(Box::new(ParquetEncoder {
             writer: writer.map_err(Cause::new)?,
             schema: self.schema.clone(),
             to_batch: self.to_batch.clone(),
+            as_batch: self.as_batch,
+            projection,
+            input_bytes: 0,
             rows: Vec::new(),
             pending: Vec::new(),
             pending_rows: 0,
@@ -147,11 +198,20 @@ impl<R: Send + 'static> Format<R> for Parquet<R> {
     }
 
     fn borrowed_rows(&self) -> usize {
-        self.batch_rows
+        if self.as_batch.is_some() { 1 } else { self.batch_rows }
+    }
+
+    fn checkpoint_hint(&self) -> CheckpointHint {
+        CheckpointHint::default().bytes(CHECKPOINT_BYTES)
+    }
+
+    fn record_size(&self, record: &R) -> Option<RecordSize> {
+        let batch = self.as_batch?(record);
+        Some(RecordSize::new(batch.num_rows() as u64, data_bytes(batch)))
     }
 
     fn check_record(&self, record: &R) -> Result<(), Cause> {
-        convert(&self.to_batch, &self.schema, std::slice::from_ref(record)).map(drop)
+        convert(&self.to_batch, self.as_batch, &self.schema, std::slice::from_ref(record)).map(drop)
     }
 }
 
@@ -172,7 +232,12 @@ fn check_codecs(schema: &SchemaRef, properties: &WriterProperties) -> Result<(),
     Ok(())
 }
 
-fn convert<R>(to_batch: &ToBatch<R>, schema: &SchemaRef, records: &[R]) -> Result<RecordBatch, Cause> {
+fn convert<R>(
+    to_batch: &ToBatch<R>,
+    as_batch: AsBatch<R>,
+    schema: &SchemaRef,
+    records: &[R],
+) -> Result<RecordBatch, Cause> {
     let batch = to_batch(records).map_err(|cause| {
         // `RecordBatch::try_new` rejects a wrong column count or type for every record alike.
         let scope = match cause.as_error().downcast_ref() {
@@ -185,7 +250,7 @@ fn convert<R>(to_batch: &ToBatch<R>, schema: &SchemaRef, records: &[R]) -> Resul
         scoped(cause, scope)
     })?;
     let (rows, records) = (batch.num_rows(), records.len());
-    if rows != records {
+    if rows != records && as_batch.is_none() {
         return Err(misconfigured(format!(
             "to_batch returned {rows} rows for {records} records; return one row per record"
         )));
@@ -193,10 +258,18 @@ fn convert<R>(to_batch: &ToBatch<R>, schema: &SchemaRef, records: &[R]) -> Resul
     conform(batch, schema)
 }
 
+/// The size of the rows, without the rest of any buffers that they share with other batches.
+fn data_bytes(batch: &RecordBatch) -> usize {
+    batch.columns().iter().map(|column| column.to_data().get_slice_memory_size().unwrap_or_default()).sum()
+}
+
 struct ParquetEncoder<R> {
     writer: ArrowWriter<Vec<u8>>,
     schema: SchemaRef,
     to_batch: ToBatch<R>,
+    as_batch: AsBatch<R>,
+    projection: Vec<usize>,
+    input_bytes: u64,
     rows: Vec<R>,
     pending: Vec<RecordBatch>,
     pending_rows: usize,
@@ -210,12 +283,14 @@ impl<R> ParquetEncoder<R> {
         if self.rows.is_empty() {
             return Ok(());
         }
-        let batch = convert(&self.to_batch, &self.schema, &self.rows)?;
+        let batch = convert(&self.to_batch, self.as_batch, &self.schema, &self.rows)?;
         self.rows.clear();
         self.push(batch)
     }
 
     fn push(&mut self, batch: RecordBatch) -> Result<(), Cause> {
+        self.input_bytes += data_bytes(&batch) as u64;
+        let batch = batch.project(&self.projection).map_err(misconfigured)?;
         self.pending_bytes += batch.get_array_memory_size();
         self.pending_rows += batch.num_rows();
         self.pending.push(batch);
@@ -227,9 +302,14 @@ impl<R> ParquetEncoder<R> {
 
     fn write_pending(&mut self) -> Result<(), Cause> {
         (self.pending_bytes, self.pending_rows) = (0, 0);
-        self.pending.drain(..).try_for_each(|batch| self.writer.write(&batch)).map_err(misconfigured)?;
-        if self.writer.in_progress_size() >= self.row_group_bytes {
-            self.writer.flush().map_err(misconfigured)?;
+        for batch in self.pending.drain(..) {
+            for start in (0..batch.num_rows()).step_by(self.batch_rows) {
+                let rows = self.batch_rows.min(batch.num_rows() - start);
+                self.writer.write(&batch.slice(start, rows)).map_err(misconfigured)?;
+                if self.writer.in_progress_size() >= self.row_group_bytes {
+                    self.writer.flush().map_err(misconfigured)?;
+                }
+            }
         }
         Ok(())
     }
@@ -243,7 +323,7 @@ impl<R> ParquetEncoder<R> {
 impl<R: Send> Encoder<R> for ParquetEncoder<R> {
     fn write(&mut self, record: R, out: &mut Vec<u8>) -> Result<(), Cause> {
         self.rows.push(record);
-        if self.rows.len() >= self.batch_rows {
+        if self.rows.len() >= self.batch_rows || self.as_batch.is_some() {
             self.gather()?;
             self.take_output(out);
         }
@@ -252,9 +332,13 @@ impl<R: Send> Encoder<R> for ParquetEncoder<R> {
 
     fn write_borrowed(&mut self, records: &[R], out: &mut Vec<u8>) -> Result<(), Cause> {
         self.gather()?;
-        self.push(convert(&self.to_batch, &self.schema, records)?)?;
+        self.push(convert(&self.to_batch, self.as_batch, &self.schema, records)?)?;
         self.take_output(out);
         Ok(())
+    }
+
+    fn input_bytes(&self) -> Option<u64> {
+        Some(self.input_bytes)
     }
 
     fn held_bytes(&self) -> usize {

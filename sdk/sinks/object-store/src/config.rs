@@ -12,8 +12,9 @@ use super::{
     local::Local,
     multipart::Multipart,
     names::Layout,
+    route::Route,
 };
-use ratified::author::{Extension, NameError, TargetName};
+use ratified::author::{Extension, NameError, Partition, TargetName};
 
 /// The default part size: 8 MiB.
 pub const DEFAULT_PART_BYTES: usize = 8 * 1024 * 1024;
@@ -42,7 +43,6 @@ pub const DEFAULT_PARTS_IN_FLIGHT: usize = 4;
 /// The largest value of `parts_in_flight`.
 pub const MAX_PARTS_IN_FLIGHT: usize = 64;
 
-type Route<R> = Arc<dyn Fn(&R) -> TargetName + Send + Sync>;
 type Connect = Box<dyn FnOnce(Layout, Steps, usize) -> Result<Arc<dyn Backend>, ObjectStoreSinkError> + Send>;
 
 /// An invalid object store sink configuration.
@@ -146,7 +146,7 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
             connect,
             format: Arc::new(format),
             prefix: String::new(),
-            route: Arc::new(move |_| target.clone()),
+            route: Route::to(target),
             part_bytes: DEFAULT_PART_BYTES,
             file_bytes: DEFAULT_FILE_BYTES,
             file_age: DEFAULT_FILE_AGE,
@@ -168,7 +168,16 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
     /// Chooses each record's target.
     #[must_use]
     pub fn route(mut self, route: impl Fn(&R) -> TargetName + Send + Sync + 'static) -> Self {
-        self.route = Arc::new(route);
+        self.route.target = Some(Arc::new(route));
+        self
+    }
+
+    /// Writes each record to a Hive partition below its target. Each partition counts towards
+    /// [`max_targets`](Self::max_targets).
+    #[must_use]
+    pub fn partition_by(mut self, partition: impl Fn(&R) -> Partition + Send + Sync + 'static) -> Self {
+        self.route.partition = Some(Arc::new(partition));
+        self.route.split = None;
         self
     }
 
@@ -261,6 +270,18 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
             max_buffer_bytes: self.max_buffer_bytes,
         };
         Ok(ObjectStoreSink { settings: Arc::new(settings), backend })
+    }
+}
+
+#[cfg(feature = "parquet")]
+impl ObjectStoreSinkBuilder<arrow_array::RecordBatch> {
+    /// Splits each batch into Hive partitions by the values of these columns.
+    #[must_use]
+    pub fn partition_by_columns(mut self, columns: &[&str]) -> Self {
+        let columns: Vec<_> = columns.iter().map(|&column| column.to_owned()).collect();
+        self.route.split = Some(Arc::new(move |batch| crate::arrow::split::by_columns(batch, &columns)));
+        self.route.partition = None;
+        self
     }
 }
 

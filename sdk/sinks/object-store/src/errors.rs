@@ -81,7 +81,7 @@ pub(super) fn remedy(error: &StoreError) -> Option<&'static str> {
 }
 
 /// Unless an error is known to be permanent, it is retried and the operation may have happened.
-pub(super) fn failed(action: &'static str, path: &impl ToString) -> impl FnOnce(StoreError) -> SinkError {
+pub fn failed(action: &'static str, path: &impl ToString) -> impl FnOnce(StoreError) -> SinkError {
     let path = Some(path.to_string()).filter(|path| !path.is_empty()).unwrap_or_else(|| "the bucket".to_owned());
     move |source| match remedy(&source) {
         Some(remedy) => SinkError::unusable(Failed { context: format!("cannot {action} {path} ({remedy})"), source }),

@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 
 use serde::Serialize;
 
-use ratified::{Cause, ErrorScope, SinkError, author::json_line};
+use ratified::{Cause, CheckpointHint, ErrorScope, RecordSize, SinkError, author::json_line};
 
 /// The default size limit of a [`JsonLines`] record: 1 MiB.
 pub const DEFAULT_MAX_RECORD_BYTES: usize = 1024 * 1024;
@@ -29,6 +29,17 @@ pub trait Format<R>: Send + Sync + 'static {
     /// record without running its transform again. The default, 0, means that the encoders must own their records.
     fn borrowed_rows(&self) -> usize {
         0
+    }
+
+    /// The checkpoint limits that give files of a useful size. Default: no preference.
+    fn checkpoint_hint(&self) -> CheckpointHint {
+        CheckpointHint::default()
+    }
+
+    /// The size of a record that holds many rows. Default: `None`, which counts as one row.
+    fn record_size(&self, record: &R) -> Option<RecordSize> {
+        let _ = record;
+        None
     }
 
     /// Validates one record. A job calls this after a rejection, to find all invalid records in one pass.
@@ -61,6 +72,12 @@ pub trait Encoder<R>: Send {
     /// An estimate of the bytes not yet appended to `out`, used for file and buffer limits. Default: 0.
     fn held_bytes(&self) -> usize {
         0
+    }
+
+    /// The uncompressed size of all records so far, from which a job estimates its memory use. With the default, `None`,
+    /// it counts the bytes appended to `out`.
+    fn input_bytes(&self) -> Option<u64> {
+        None
     }
 
     /// Appends the remaining bytes and any footer.

@@ -2,21 +2,29 @@
 
 use std::collections::HashMap;
 
-use ratified::author::TargetName;
+use ratified::SinkError;
+
+use super::{
+    names::Folder,
+    route::{Route, Routed},
+};
 
 /// Restores the original order when dropped.
 pub(super) struct Grouped<'a, R> {
     records: &'a mut [R],
     /// Each target, in order of appearance, with the original indexes of its records.
-    groups: Vec<(TargetName, Vec<usize>)>,
+    groups: Vec<(Folder, Vec<usize>)>,
     swaps: Vec<(usize, usize)>,
 }
 
 impl<'a, R> Grouped<'a, R> {
-    pub(super) fn new(records: &'a mut [R], route: impl Fn(&R) -> TargetName) -> Self {
+    pub(super) fn new(records: &'a mut [R], route: &Route<R>) -> Result<Self, SinkError> {
+        if let Some(folder) = route.fixed() {
+            return Ok(Self { groups: vec![(folder, (0..records.len()).collect())], records, swaps: Vec::new() });
+        }
         let mut by_target: HashMap<_, Vec<_>> = HashMap::new();
         for (index, record) in records.iter().enumerate() {
-            by_target.entry(route(record)).or_default().push(index);
+            by_target.entry(route.folder(record).map_err(|error| error.at_record(index))?).or_default().push(index);
         }
         let mut groups: Vec<_> = by_target.into_iter().collect();
         groups.sort_unstable_by_key(|(_, indexes)| indexes.first().copied());
@@ -30,11 +38,11 @@ impl<'a, R> Grouped<'a, R> {
             }
         }
         swaps.iter().rev().for_each(|&(a, b)| records.swap(a, b));
-        Self { records, groups, swaps }
+        Ok(Self { records, groups, swaps })
     }
 
     /// Slices of at most `rows` records, each with its first record's original index and its target.
-    pub(super) fn chunks(&mut self, rows: usize) -> Vec<(usize, TargetName, &mut [R])> {
+    pub(super) fn chunks(&mut self, rows: usize) -> Routed<&mut [R]> {
         let (mut chunks, mut rest) = (Vec::new(), &mut *self.records);
         for (target, indexes) in &self.groups {
             let (group, later) = rest.split_at_mut(indexes.len());

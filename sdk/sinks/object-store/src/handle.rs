@@ -14,8 +14,8 @@ const FEW_FILES: usize = 64;
 /// The objects of one transaction. Filled by `pre_commit`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ObjectHandle {
-    /// 2 only with a manifest, so that earlier releases can commit every other handle.
-    version: VersionUpTo<2>,
+    /// 2 with a manifest and 3 with partitions, so that earlier releases can commit every other handle.
+    version: VersionUpTo<3>,
     pub(super) files: Vec<ObjectFile>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) manifest: Option<Manifest>,
@@ -33,11 +33,12 @@ impl ObjectHandle {
     }
 
     pub(super) fn listing(files: Vec<ObjectFile>) -> Self {
-        Self { files, ..Self::default() }
+        let is_partitioned = files.iter().any(|file| file.key.is_partitioned());
+        Self { version: VersionUpTo::clamped(if is_partitioned { 3 } else { 1 }), files, manifest: None }
     }
 
-    pub(super) fn referring_to(manifest: Manifest) -> Self {
-        Self { version: VersionUpTo::LATEST, files: Vec::new(), manifest: Some(manifest) }
+    pub(super) fn referring_to(self, manifest: Manifest) -> Self {
+        Self { version: VersionUpTo::clamped(self.version.get().max(2)), files: Vec::new(), manifest: Some(manifest) }
     }
 
     pub(super) fn fits_payload(&self) -> bool {
@@ -103,9 +104,17 @@ mod tests {
     }
 
     #[test]
+    fn version_3_is_stable() {
+        let key = KEY.replace("/orders/", "/orders/day=a%2Fb/n=1/");
+        let stored = format!(r#"{{"version":3,"files":[{{"key":"{key}","bytes":3,"file":{{"crc32":7}}}}]}}"#);
+        let handle: ObjectHandle = serde_json::from_str(&stored).unwrap();
+        assert_eq!(serde_json::to_string(&ObjectHandle::listing(handle.files)).unwrap(), stored);
+    }
+
+    #[test]
     fn an_unknown_version_or_a_reserved_key_is_refused() {
         let json = serde_json::to_string(&ObjectHandle::listing(vec![file(1)])).unwrap();
-        for wrong in [json.replace("\"version\":1", "\"version\":3"), json.replace("/orders/", "/_ratified/")] {
+        for wrong in [json.replace("\"version\":1", "\"version\":4"), json.replace("/orders/", "/_ratified/")] {
             assert!(serde_json::from_str::<ObjectHandle>(&wrong).is_err(), "{wrong}");
         }
     }

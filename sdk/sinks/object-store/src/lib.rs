@@ -2,7 +2,7 @@
 //! `parquet`) or a custom [`Format`], in one or more files per transaction and target.
 //!
 //! ```text
-//! <prefix>/<target>/<slot>-<txn id>-<client crc32>-<number>.jsonl    committed
+//! <prefix>/<target>/[<key>=<value>/...]<slot>-<txn id>-<client crc32>-<number>.jsonl    committed
 //! <prefix>/_ratified/<client>/<txn id>/<number>                      staged; not for readers
 //! ```
 //!
@@ -31,13 +31,13 @@
 //! # let _ = sink; Ok(()) }
 //! ```
 
+#[cfg(feature = "parquet")]
+pub mod arrow;
 mod backend;
 #[cfg(feature = "parquet")]
 mod columns;
 mod committer;
 mod config;
-#[cfg(feature = "parquet")]
-mod conform;
 mod errors;
 mod format;
 mod grouped;
@@ -48,7 +48,9 @@ mod manifest;
 mod multipart;
 mod names;
 mod read;
+mod route;
 mod staging;
+mod state;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -58,16 +60,18 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 
 use self::{backend::Backend, config::Settings};
-use ratified::{Place, SinkError, TwoPhaseSink};
+use ratified::{CheckpointHint, Place, RecordSize, SinkError, TwoPhaseSink};
 
 /// The version of the `object_store` crate that this sink uses.
 pub use ::object_store as store;
 
+pub use ratified::author::Partition;
+
 pub use self::backend::ObjectStep;
 #[cfg(feature = "parquet")]
-pub use self::columns::{
-    DEFAULT_BATCH_ROWS, DEFAULT_ROW_GROUP_BYTES, MAX_BATCH_ROWS, MAX_ROW_GROUP_BYTES, Parquet, arrow,
-};
+pub use self::columns::{DEFAULT_BATCH_ROWS, DEFAULT_ROW_GROUP_BYTES, MAX_BATCH_ROWS, MAX_ROW_GROUP_BYTES, Parquet};
+#[doc(hidden)]
+pub use self::errors::failed as store_error;
 pub use self::{
     committer::ObjectCommitter,
     config::{
@@ -79,6 +83,7 @@ pub use self::{
     handle::{MAX_HANDLE_BYTES, ObjectHandle},
     listing::MAX_LISTED_OBJECTS,
     read::{CommittedObject, committed_objects},
+    state::ObjectStateStore,
     writer::ObjectWriter,
 };
 
@@ -109,6 +114,14 @@ impl<R: Send + 'static> TwoPhaseSink for ObjectStoreSink<R> {
 
     fn places(&self) -> Vec<Place> {
         vec![self.backend.place()]
+    }
+
+    fn checkpoint_hint(&self) -> CheckpointHint {
+        self.settings.format.checkpoint_hint()
+    }
+
+    fn record_size(&self, record: &R) -> Option<RecordSize> {
+        self.settings.format.record_size(record)
     }
 
     async fn writer(&self) -> Result<ObjectWriter<R>, SinkError> {

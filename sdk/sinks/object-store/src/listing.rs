@@ -1,7 +1,8 @@
 //! Lists a folder that may be huge, or hold keys that `object_store` cannot parse.
 //!
 //! One key such as `a//b` fails its whole page. S3 can start a page at any key, which allows stepping over such keys, and
-//! over old objects. All keys of this sink are at most two segments below the listed folder and sort after `<folder>/0`.
+//! over old objects. Apart from partitions, all keys of this sink are at most two segments below the listed folder.
+//! They sort after `<folder>/0`.
 
 use std::any::Any;
 
@@ -13,7 +14,7 @@ use object_store::{
     list::{PaginatedListOptions, PaginatedListStore},
     path::{Error as PathError, Path},
 };
-use ratified::TxnId;
+use ratified::{TxnId, author::Partition};
 
 use super::names::ObjectKey;
 
@@ -122,7 +123,9 @@ impl Scan<'_> {
         };
         self.size = PAGE_KEYS.min(self.size * 2);
         // Skip a deeper tree at once: `0` is the character after `/`.
-        let too_deep = last.match_indices('/').filter(|(at, _)| *at >= self.prefix.len()).nth(1);
+        let ends_partition = |at: usize| last.split_at(at).0.rsplit('/').next().is_some_and(Partition::is_path);
+        let slashes = last.match_indices('/').filter(|(at, _)| *at >= self.prefix.len());
+        let too_deep = slashes.skip(1).find(|(at, _)| !ends_partition(*at));
         let next = too_deep.map_or_else(|| last.clone(), |(at, _)| format!("{}0", last.split_at(at).0));
         if next.as_str() <= after {
             return Err(Error::NotSupported { source: format!("the store listed {last:?} after {after:?}").into() });

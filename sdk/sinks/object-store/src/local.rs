@@ -26,7 +26,7 @@ use super::{
     errors::failed,
     handle::{ObjectFile, ObjectHandle, Staged},
     listing::Visit,
-    names::{Layout, ObjectKey},
+    names::{Folder, Layout, ObjectKey},
 };
 
 /// An empty file that is moved as a commit would move one.
@@ -196,21 +196,27 @@ impl Backend for Local {
         .await
     }
 
-    /// Enters only the folders of targets, so that foreign names, links and trees cannot fail or slow the listing.
+    /// Enters only the folders of targets and partitions, so that foreign trees cannot fail or slow the listing.
     async fn visit_keys(&self, visit: Visit<'_>) -> Result<bool, SinkError> {
         let root = self.disk.root.join(self.layout.root().as_ref());
-        for (name, _) in entries(root.clone(), fs::Metadata::is_dir).await?.map_err(permanent_or_retry)? {
-            let Ok(target) = name.parse() else { continue };
-            let files = match entries(root.join(&name), fs::Metadata::is_file).await? {
+        let top = entries(root.clone()).await?.map_err(permanent_or_retry)?;
+        let mut folders: Vec<_> = top.into_iter().filter(|(_, found)| found.is_dir()).map(|(name, _)| name).collect();
+        while let Some(folder) = folders.pop() {
+            let Some(("", _)) = Folder::parse(&folder) else { continue };
+            let files = match entries(root.join(&folder)).await? {
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                     tracing::warn!(%error, "skipping an unreadable folder in the check for existing output");
                     continue;
                 }
                 files => files?,
             };
-            let folder = self.layout.target_folder(&target);
-            for (name, size) in files {
-                visit(&format!("{folder}/{name}"), size);
+            let key = self.layout.path(&folder);
+            for (name, found) in files {
+                if found.is_dir() {
+                    folders.push(format!("{folder}/{name}"));
+                } else if found.is_file() {
+                    visit(&format!("{key}/{name}"), found.len());
+                }
             }
         }
         Ok(true)
@@ -263,14 +269,11 @@ fn permanent_or_retry(error: FileError) -> SinkError {
     error.permanent_or(SinkError::indeterminate)
 }
 
-/// The names and sizes of a directory's wanted entries. Broken links and names that are not UTF-8 are not ours.
-async fn entries(
-    dir: PathBuf,
-    is_wanted: fn(&fs::Metadata) -> bool,
-) -> Result<Result<Vec<(String, u64)>, FileError>, SinkError> {
+/// The names and metadata of a directory's entries. Broken links and names that are not UTF-8 are not ours.
+async fn entries(dir: PathBuf) -> Result<Result<Vec<(String, fs::Metadata)>, FileError>, SinkError> {
     let describe = move |entry: fs::DirEntry| {
-        let metadata = fs::metadata(entry.path()).ok().filter(is_wanted)?;
-        Some((entry.file_name().into_string().ok()?, metadata.len()))
+        let metadata = fs::metadata(entry.path()).ok()?;
+        Some((entry.file_name().into_string().ok()?, metadata))
     };
     blocking(move || {
         let listed = match fs::read_dir(&dir) {

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use object_store::path::Path;
 use ratified::{
     ClientName, Slot, TxnContext, TxnId,
-    author::{Extension, TargetName, client_checksum},
+    author::{Extension, Partition, TargetName, client_checksum},
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -66,9 +66,40 @@ impl Layout {
         Path::parse(&self.prefix).unwrap_or_default()
     }
 
-    fn path(&self, rest: &str) -> Path {
+    pub(super) fn path(&self, rest: &str) -> Path {
         let joined = if self.prefix.is_empty() { rest.to_owned() } else { format!("{}/{rest}", self.prefix) };
         Path::parse(&joined).unwrap_or_else(|_| Path::from(joined))
+    }
+}
+
+/// A target, or one Hive partition of it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Folder {
+    pub(super) target: TargetName,
+    /// Empty without partitions.
+    pub(super) partition: String,
+}
+
+impl Folder {
+    /// Splits a path into its prefix and folder. The target is the last segment without `=`.
+    pub(super) fn parse(path: &str) -> Option<(&str, Self)> {
+        let levels: usize = path.rsplit('/').take_while(|level| level.contains('=')).map(|level| level.len() + 1).sum();
+        let (path, partition) = path.split_at_checked(path.len().checked_sub(levels)?)?;
+        let (prefix, target) = path.rsplit_once('/').unwrap_or(("", path));
+        let folder = Self { target: target.parse().ok()?, partition: partition.trim_start_matches('/').to_owned() };
+        (levels == 0 || Partition::is_path(&folder.partition)).then_some((prefix, folder))
+    }
+}
+
+impl From<TargetName> for Folder {
+    fn from(target: TargetName) -> Self {
+        Self { target, partition: String::new() }
+    }
+}
+
+impl fmt::Display for Folder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}{}", self.target, if self.partition.is_empty() { "" } else { "/" }, self.partition)
     }
 }
 
@@ -94,7 +125,7 @@ impl fmt::Display for FileNumber {
     }
 }
 
-/// The key of one object: `<prefix>/<target>/<slot>-<txnId>-<crc32 of the client>-<number>.<extension>`.
+/// The key of one object: `<prefix>/<folder>/<slot>-<txnId>-<crc32 of the client>-<number>.<extension>`.
 ///
 /// Only client and id together name a transaction; the checksum stands for the client, whose name may be long. Two
 /// clients that share checksum, slot, id and target would meet in a refused commit, not in lost data. The order within a
@@ -103,7 +134,7 @@ impl fmt::Display for FileNumber {
 #[serde(try_from = "String", into = "String")]
 pub(super) struct ObjectKey {
     layout: Layout,
-    target: TargetName,
+    folder: Folder,
     slot: Slot,
     txn_id: TxnId,
     client: u32,
@@ -120,7 +151,24 @@ impl ObjectKey {
         extension: Extension,
     ) -> Self {
         let client = client_checksum(&txn.client);
-        Self { layout: layout.clone(), target, slot: txn.slot, txn_id: txn.txn_id, client, number, extension }
+        Self {
+            layout: layout.clone(),
+            folder: target.into(),
+            slot: txn.slot,
+            txn_id: txn.txn_id,
+            client,
+            number,
+            extension,
+        }
+    }
+
+    pub(super) fn in_partition(mut self, partition: String) -> Self {
+        self.folder.partition = partition;
+        self
+    }
+
+    pub(super) fn is_partitioned(&self) -> bool {
+        !self.folder.partition.is_empty()
     }
 
     pub(super) fn belongs_to(&self, txn: &TxnContext) -> bool {
@@ -132,7 +180,7 @@ impl ObjectKey {
     }
 
     pub(super) fn path(&self) -> Path {
-        self.layout.path(&format!("{}/{}", self.target, self.name()))
+        self.layout.path(&format!("{}/{}", self.folder, self.name()))
     }
 
     /// The marker, or the staged file, that goes with it.
@@ -163,14 +211,14 @@ impl ObjectKey {
 
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (folder, name) = text.rsplit_once('/')?;
-        let (prefix, target) = folder.rsplit_once('/').unwrap_or(("", folder));
+        let (prefix, folder) = Folder::parse(folder)?;
         let (stem, extension) = name.rsplit_once('.')?;
         let (stem, number) = stem.rsplit_once('-')?;
         let (stem, client) = stem.rsplit_once('-')?;
         let (slot, txn_id) = stem.split_at_checked(stem.len().checked_sub(TXN_ID_CHARS)?)?;
         let key = Self {
             layout: Layout::new(prefix)?,
-            target: target.parse().ok()?,
+            folder,
             slot: Slot::new(slot.strip_suffix('-')?.parse().ok()?),
             txn_id: txn_id.parse().ok()?,
             client: u32::from_str_radix(client, 16).ok()?,

@@ -14,9 +14,9 @@ use super::{
     format::Encoder,
     handle::{ObjectFile, ObjectHandle},
     manifest::Manifest,
-    names::{FileNumber, ObjectKey},
+    names::{FileNumber, Folder, ObjectKey},
 };
-use ratified::{Cause, ErrorScope, SinkError, TxnContext, author::TargetName};
+use ratified::{Cause, ErrorScope, SinkError, TxnContext};
 
 /// Most parts of one file: what S3 allows.
 const MAX_PARTS: usize = 10_000;
@@ -26,7 +26,7 @@ pub(super) struct Staging<R> {
     settings: Arc<Settings<R>>,
     backend: Arc<dyn Backend>,
     txn: TxnContext,
-    open: BTreeMap<TargetName, OpenFile<R>>,
+    open: BTreeMap<Folder, OpenFile<R>>,
     closed: Vec<ClosedFile>,
     uploads: JoinSet<Result<(), SinkError>>,
     begun: u32,
@@ -72,12 +72,12 @@ impl<R: 'static> Staging<R> {
         }
     }
 
-    /// Encodes a record into its target's file, and returns the number of bytes produced.
+    /// Encodes a record into its target's file, and returns its uncompressed size.
     pub(super) async fn push(
         &mut self,
-        target: TargetName,
+        target: Folder,
         encode: impl FnOnce(&mut dyn Encoder<R>, &mut Vec<u8>) -> Result<(), Cause>,
-    ) -> Result<usize, SinkError> {
+    ) -> Result<u64, SinkError> {
         if self.open.get(&target).is_some_and(|file| file.is_full(&self.settings)) {
             self.close(&target).await?;
         }
@@ -86,9 +86,9 @@ impl<R: 'static> Staging<R> {
             self.open.insert(target.clone(), file);
         }
         let Some(file) = self.open.get_mut(&target) else { return Ok(0) };
-        let before = file.output.buffer.len();
+        let before = file.input_bytes();
         encode(&mut *file.encoder, &mut file.output.buffer).map_err(SinkError::Rejected)?;
-        let added = file.output.buffer.len().saturating_sub(before);
+        let added = file.input_bytes().saturating_sub(before);
         let unsent = file.output.buffer.len() % self.settings.part_bytes + file.encoder.held_bytes();
         self.unsent = self.unsent - mem::replace(&mut file.unsent, unsent) + unsent;
         while let Some((upload, part, data)) = self.full_part_of(&target) {
@@ -102,11 +102,11 @@ impl<R: 'static> Staging<R> {
         Ok(added)
     }
 
-    fn largest_buffer(&self) -> Option<TargetName> {
+    fn largest_buffer(&self) -> Option<Folder> {
         self.open.iter().max_by_key(|(_, file)| file.unsent).map(|(target, _)| target.clone())
     }
 
-    fn full_part_of(&mut self, target: &TargetName) -> Option<(Arc<LazyUpload>, usize, Bytes)> {
+    fn full_part_of(&mut self, target: &Folder) -> Option<(Arc<LazyUpload>, usize, Bytes)> {
         let output = &mut self.open.get_mut(target)?.output;
         let (part, data) = output.full_part(self.settings.part_bytes)?;
         Some((output.upload.clone(), part, data))
@@ -132,7 +132,7 @@ impl<R: 'static> Staging<R> {
             return Ok(handle);
         }
         let manifest = Manifest::write(&*self.backend, &self.settings.layout, &self.txn, &handle.files).await?;
-        Ok(ObjectHandle::referring_to(manifest))
+        Ok(handle.referring_to(manifest))
     }
 
     /// Waits until nothing is on its way any longer, however it ends: what arrived behind an abort would stay staged. Takes
@@ -141,7 +141,7 @@ impl<R: 'static> Staging<R> {
         while self.uploads.join_next().await.is_some() {}
     }
 
-    fn open_file(&mut self, target: &TargetName) -> Result<OpenFile<R>, SinkError> {
+    fn open_file(&mut self, target: &Folder) -> Result<OpenFile<R>, SinkError> {
         let Settings { max_targets, max_files, format, layout, extension, .. } = &*self.settings;
         if self.open.len() >= *max_targets {
             let why = format!("target {target} exceeds the limit of {max_targets} per transaction; raise max_targets");
@@ -156,7 +156,8 @@ impl<R: 'static> Staging<R> {
         }
         let number = FileNumber::new(self.begun);
         self.begun = self.begun.saturating_add(1);
-        let key = ObjectKey::new(layout, &self.txn, target.clone(), number, extension.clone());
+        let key = ObjectKey::new(layout, &self.txn, target.target.clone(), number, extension.clone())
+            .in_partition(target.partition.clone());
         let place = Place { key, client: self.txn.client.clone(), content_type: format.content_type().into() };
         let output = Output {
             upload: Arc::new(LazyUpload::new(self.backend.clone(), place)),
@@ -169,7 +170,7 @@ impl<R: 'static> Staging<R> {
         Ok(OpenFile { encoder, unsent: 0, since: Instant::now(), output })
     }
 
-    async fn close(&mut self, target: &TargetName) -> Result<(), SinkError> {
+    async fn close(&mut self, target: &Folder) -> Result<(), SinkError> {
         let Some(OpenFile { encoder, mut output, unsent, .. }) = self.open.remove(target) else { return Ok(()) };
         self.unsent -= unsent;
         encoder.finish(&mut output.buffer).map_err(SinkError::Rejected)?;
@@ -209,6 +210,10 @@ impl<R: 'static> Staging<R> {
 }
 
 impl<R> OpenFile<R> {
+    fn input_bytes(&self) -> u64 {
+        self.encoder.input_bytes().unwrap_or(self.output.bytes + self.output.buffer.len() as u64)
+    }
+
     fn is_full(&self, settings: &Settings<R>) -> bool {
         self.output.bytes.saturating_add(self.unsent as u64) >= settings.file_bytes
             || self.since.elapsed() >= settings.file_age

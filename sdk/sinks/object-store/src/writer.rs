@@ -5,11 +5,12 @@ use std::{fmt, mem, sync::Arc};
 use async_trait::async_trait;
 
 use super::{
-    backend::Backend, config::Settings, format::Encoder, grouped::Grouped, handle::ObjectHandle, staging::Staging,
+    backend::Backend, config::Settings, format::Encoder, grouped::Grouped, handle::ObjectHandle, route::Routed,
+    staging::Staging,
 };
 use ratified::{
     Cause, ErrorScope, SinkError, SinkWriter, TxnContext,
-    author::{Current, Stage, TargetName},
+    author::{Current, Stage},
 };
 
 type Encode<R, B> = fn(&mut dyn Encoder<R>, B, &mut Vec<u8>) -> Result<(), Cause>;
@@ -46,7 +47,10 @@ impl<R: Send + 'static> SinkWriter for ObjectWriter<R> {
 
     async fn write(&mut self, txn: &TxnContext, _: &mut ObjectHandle, records: Vec<R>) -> Result<(), SinkError> {
         let route = &self.settings.route;
-        let routed = records.into_iter().enumerate().map(|(index, record)| (index, route(&record), record)).collect();
+        let routed = route.pieces(&records).transpose().unwrap_or_else(|| {
+            let place = |(index, record)| Ok((index, route.folder(&record).map_err(|e| e.at_record(index))?, record));
+            records.into_iter().enumerate().map(place).collect()
+        });
         self.stage(txn, routed, |encoder, record, out| encoder.write(record, out)).await
     }
 
@@ -57,15 +61,23 @@ impl<R: Send + 'static> SinkWriter for ObjectWriter<R> {
         handle: &mut ObjectHandle,
         records: &mut Vec<R>,
     ) -> Result<(), SinkError> {
+        if let Some(pieces) = self.settings.route.pieces(records).transpose() {
+            return self.stage(txn, pieces, |encoder, piece, out| encoder.write(piece, out)).await;
+        }
         let rows = self.settings.format.borrowed_rows();
         if rows == 0 {
             return self.write(txn, handle, mem::take(records)).await;
         }
-        let mut grouped = Grouped::new(records, &*self.settings.route);
-        self.stage(txn, grouped.chunks(rows), |encoder, chunk, out| encoder.write_borrowed(chunk, out)).await
+        let mut grouped = Grouped::new(records, &self.settings.route);
+        let chunks = grouped.as_mut().map(|grouped| grouped.chunks(rows)).map_err(|error| error.clone());
+        self.stage(txn, chunks, |encoder, chunk, out| encoder.write_borrowed(chunk, out)).await
     }
 
     fn check_record(&mut self, record: &R) -> Result<(), SinkError> {
+        if self.settings.route.partition.is_some() {
+            self.settings.route.folder(record)?;
+        }
+        self.settings.route.pieces(std::slice::from_ref(record))?;
         self.settings
             .format
             .check_record(record)
@@ -102,13 +114,20 @@ impl<R: Send + 'static> ObjectWriter<R> {
     async fn stage<B: Send>(
         &mut self,
         txn: &TxnContext,
-        routed: Vec<(usize, TargetName, B)>,
+        routed: Result<Routed<B>, SinkError>,
         encode: Encode<R, B>,
     ) -> Result<(), SinkError> {
         let mut staging = self.current.take_open(txn)?;
+        let routed = match routed {
+            Ok(routed) => routed,
+            Err(error) => {
+                staging.drain().await;
+                return self.current.put(Err(error));
+            }
+        };
         for (index, target, record) in routed {
             match staging.push(target, move |encoder, out| encode(encoder, record, out)).await {
-                Ok(added) => self.staged_bytes = self.staged_bytes.saturating_add(added as u64),
+                Ok(added) => self.staged_bytes = self.staged_bytes.saturating_add(added),
                 Err(error) => {
                     staging.drain().await;
                     // A format that batches records may fail because of another one.

@@ -11,12 +11,12 @@ use async_trait::async_trait;
 use ratified_protocol::{ClientName, TxnId};
 
 use super::{
-    disk::{Disk, FileStep, read_parts},
+    disk::{Disk, FileStep, dirs_up_to, read_parts},
     handle::{FileHandle, Part, Summary},
-    names::PartName,
+    names::{PartName, txn_dir},
 };
 use crate::{
-    author::{Found, at, blocking, checksum, compare_file, lost, not_as_staged},
+    author::{FileError, Found, at, blocking, checksum, compare_file, lost, not_as_staged},
     error::SinkError,
     sink::{Committed, SinkCommitter, TxnContext},
 };
@@ -50,11 +50,12 @@ impl SinkCommitter for FileCommitter {
 
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
         let (disk, client) = (self.disk.clone(), client.clone());
-        let parts =
-            blocking(move || disk.staged_parts(&client).map_err(|error| error.permanent_or(SinkError::determinate)))
-                .await?;
-        let ids: BTreeSet<TxnId> = parts.into_iter().map(|part| part.txn_id).collect();
-        Ok(ids.into_iter().collect())
+        let list = move || {
+            let mut ids = BTreeSet::from_iter(disk.partitioned_ids(&client)?);
+            ids.extend(disk.staged_parts(&client)?.into_iter().map(|part| part.txn_id));
+            Ok(ids.into_iter().collect())
+        };
+        blocking(move || list().map_err(|error: FileError| error.permanent_or(SinkError::determinate))).await
     }
 
     /// Clients are identified by the checksum in the file names, so two clients with equal checksums count as one.
@@ -176,6 +177,9 @@ impl Commit {
         if self.found(&target, part)? {
             return Ok(false);
         }
+        if let Some(dir) = target.parent().filter(|_| !part.file.partition.is_empty()) {
+            fs::create_dir_all(dir).map_err(at("create", dir))?;
+        }
         match fs::rename(&staged, &target) {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -191,7 +195,10 @@ impl Commit {
 
     /// Also when all was in place: whoever put it there may have died before it synced.
     fn make_durable(&self) -> Result<(), SinkError> {
-        self.disk.sync_outcome(self.disk.root())?;
+        for dir in dirs_up_to(self.disk.root(), self.handle.parts.iter().map(|part| part.file.to_string())) {
+            self.disk.sync_outcome(&dir)?;
+        }
+        remove_partitions(&self.disk, &self.txn.client, self.txn.txn_id)?;
         sync_if_there(&self.disk, &self.disk.staging_dir(&self.txn.client))
     }
 
@@ -212,8 +219,17 @@ fn abort(disk: &Disk, client: &ClientName, txn_id: TxnId) -> Result<(), SinkErro
         remove(&dir.join(name))?;
         disk.sealed().forget(&part);
     }
+    remove_partitions(disk, client, txn_id)?;
     // Also when nothing was found: whoever removed it may have died before it synced.
     sync_if_there(disk, &dir)
+}
+
+fn remove_partitions(disk: &Disk, client: &ClientName, txn_id: TxnId) -> Result<(), SinkError> {
+    let dir = disk.staging_dir(client).join(txn_dir(client, txn_id));
+    match fs::remove_dir_all(&dir) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(at("remove", &dir)(error).into()),
+        _ => Ok(()),
+    }
 }
 
 fn remove(path: &Path) -> Result<(), SinkError> {

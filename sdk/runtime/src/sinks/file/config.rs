@@ -10,7 +10,7 @@ use super::{
     names::FileSinkError,
 };
 use crate::{
-    author::{Extension, TargetName, json_line},
+    author::{Extension, Partition, TargetName, json_line},
     error::{Cause, ErrorScope, SinkError},
 };
 
@@ -27,6 +27,9 @@ pub const DEFAULT_MAX_TARGETS: usize = 10_000;
 /// The largest value of `max_targets`.
 pub const MAX_TARGETS: usize = 100_000;
 
+const DEFAULT_FILE_BYTES: u64 = 256 * 1024 * 1024;
+
+type PartitionBy<R> = Arc<dyn Fn(&R) -> Partition + Send + Sync>;
 type Encode<R> = Arc<dyn Fn(&R, &mut Vec<u8>) -> Result<(), Cause> + Send + Sync>;
 
 /// Where records go.
@@ -41,6 +44,8 @@ pub(super) enum Route<R> {
 pub(super) struct Settings<R> {
     pub(super) encode: Encode<R>,
     pub(super) route: Route<R>,
+    pub(super) partition: Option<PartitionBy<R>>,
+    pub(super) file_bytes: u64,
     pub(super) extension: Extension,
     pub(super) buffer_bytes: usize,
     pub(super) max_record_bytes: usize,
@@ -48,6 +53,10 @@ pub(super) struct Settings<R> {
 }
 
 impl<R> Settings<R> {
+    pub(super) fn partition_of(&self, record: &R) -> Partition {
+        self.partition.as_ref().map(|partition| partition(record)).unwrap_or_default()
+    }
+
     /// Appends a record and returns its encoded length.
     pub(super) fn append(&self, record: &R, out: &mut Vec<u8>) -> Result<usize, SinkError> {
         let before = out.len();
@@ -62,11 +71,13 @@ impl<R> Settings<R> {
     }
 }
 
-/// Configures a [`FileSink`]. Created by [`FileSink::json_lines`] or [`FileSink::raw`].
+/// Configures a [`FileSink`]. Created by [`FileSink::json`], [`FileSink::json_lines`] or [`FileSink::raw`].
 pub struct FileSinkBuilder<R> {
     root: PathBuf,
     encode: Encode<R>,
     route: Route<R>,
+    partition: Option<PartitionBy<R>>,
+    file_bytes: Option<u64>,
     extension: String,
     buffer_bytes: usize,
     max_record_bytes: usize,
@@ -81,6 +92,12 @@ impl<R> fmt::Debug for FileSinkBuilder<R> {
 }
 
 impl<R: Serialize + 'static> FileSink<R> {
+    /// Writes one line of JSON per record to `part-*.jsonl` files under `root`, rolled at 256 MiB. Otherwise the same as
+    /// [`json_lines`](Self::json_lines).
+    pub fn json(root: impl Into<PathBuf>) -> FileSinkBuilder<R> {
+        Self::json_lines(root, TargetName::part()).file_bytes(DEFAULT_FILE_BYTES)
+    }
+
     /// Writes one line of JSON per record to `.jsonl` files under `root`, which is created if missing. Records go to
     /// `target` unless routed. A record with a NaN or infinity is rejected, because it would become `null`.
     pub fn json_lines(root: impl Into<PathBuf>, target: TargetName) -> FileSinkBuilder<R> {
@@ -110,6 +127,8 @@ impl<R> FileSinkBuilder<R> {
             root,
             encode: Arc::new(encode),
             route: Route::One(target),
+            partition: None,
+            file_bytes: None,
             extension: extension.to_owned(),
             buffer_bytes: DEFAULT_BUFFER_BYTES,
             max_record_bytes: DEFAULT_MAX_RECORD_BYTES,
@@ -122,6 +141,22 @@ impl<R> FileSinkBuilder<R> {
     #[must_use]
     pub fn route(mut self, route: impl Fn(&R) -> TargetName + Send + Sync + 'static) -> Self {
         self.route = Route::ByRecord(Arc::new(route));
+        self
+    }
+
+    /// Writes each record to a Hive partition, such as `day=2024-03-04/`, below the root.
+    #[must_use]
+    pub fn partition_by(mut self, partition: impl Fn(&R) -> Partition + Send + Sync + 'static) -> Self {
+        self.partition = Some(Arc::new(partition));
+        self.file_bytes.get_or_insert(DEFAULT_FILE_BYTES);
+        self
+    }
+
+    /// Starts a new file once a file has this size; it may be exceeded by one record. Every checkpoint also starts new
+    /// files. Default: 256 MiB with [`FileSink::json`] or partitions, otherwise unlimited.
+    #[must_use]
+    pub fn file_bytes(mut self, bytes: u64) -> Self {
+        self.file_bytes = Some(bytes.max(1));
         self
     }
 
@@ -147,7 +182,7 @@ impl<R> FileSinkBuilder<R> {
         self
     }
 
-    /// Limits the targets per transaction, 1 to [`MAX_TARGETS`]. A job that needs more takes an early checkpoint.
+    /// Limits the files per transaction, 1 to [`MAX_TARGETS`]. A job that needs more takes an early checkpoint.
     #[must_use]
     pub fn max_targets(mut self, targets: usize) -> Self {
         self.max_targets = targets;
@@ -174,6 +209,8 @@ impl<R> FileSinkBuilder<R> {
             extension: self.extension.parse()?,
             encode: self.encode,
             route: self.route,
+            partition: self.partition,
+            file_bytes: self.file_bytes.unwrap_or(u64::MAX),
             buffer_bytes: bounded("buffer_bytes", self.buffer_bytes, MAX_BUFFER_BYTES)?,
             max_record_bytes: bounded("max_record_bytes", self.max_record_bytes, MAX_RECORD_BYTES)?,
             max_targets: bounded("max_targets", self.max_targets, MAX_TARGETS)?,

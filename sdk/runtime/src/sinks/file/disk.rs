@@ -1,6 +1,7 @@
 //! The file operations of the sink. Everything here blocks.
 
 use std::{
+    collections::BTreeSet,
     fmt, fs, io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -8,9 +9,12 @@ use std::{
 
 use ratified_protocol::{ClientName, TxnId};
 
-use super::{names::PartName, sealed::Sealed};
+use super::{
+    names::{PartName, parse_txn_dir, txn_dir},
+    sealed::Sealed,
+};
 use crate::{
-    author::{self, FailedSync, FileError, Newest, at},
+    author::{self, FailedSync, FileError, Newest, Partition, at},
     error::SinkError,
 };
 
@@ -143,8 +147,19 @@ impl Disk {
     pub(super) fn staged_parts(&self, client: &ClientName) -> Result<Vec<PartName>, FileError> {
         let dir = self.staging_dir(client);
         let mut parts = read_parts(&dir, PartName::parse_staged).map_err(at("list", &dir))?;
+        for txn_id in self.partitioned_ids(client)? {
+            let dir = dir.join(txn_dir(client, txn_id));
+            parts.extend(read_parts(&dir, PartName::parse_staged).map_err(at("list", &dir))?);
+        }
         parts.retain(|part| part.is_of(client));
         Ok(parts)
+    }
+
+    /// The transactions that have a staging directory for partitions.
+    pub(super) fn partitioned_ids(&self, client: &ClientName) -> Result<Vec<TxnId>, FileError> {
+        let (dir, mut ids) = (self.staging_dir(client), Vec::new());
+        each_name(&dir, |name| ids.extend(parse_txn_dir(client, name))).map_err(at("list", &dir))?;
+        Ok(ids)
     }
 
     /// The newest transactions of a client that have visible files.
@@ -156,7 +171,7 @@ impl Disk {
     }
 }
 
-/// The names in a directory that are parts, in order. One that is not there holds none.
+/// The names in a directory and its partitions that are parts, in order. One that is not there holds none.
 pub(super) fn read_parts(dir: &Path, parse: impl Fn(&str) -> Option<PartName>) -> io::Result<Vec<PartName>> {
     let mut parts = Vec::new();
     each_part(dir, parse, |part| parts.push(part))?;
@@ -165,13 +180,43 @@ pub(super) fn read_parts(dir: &Path, parse: impl Fn(&str) -> Option<PartName>) -
 }
 
 fn each_part(dir: &Path, parse: impl Fn(&str) -> Option<PartName>, mut take: impl FnMut(PartName)) -> io::Result<()> {
+    let mut partitions = vec![String::new()];
+    while let Some(partition) = partitions.pop() {
+        let listed = each_name(&dir.join(&partition), |name| {
+            let path = format!("{partition}{name}");
+            match parse(&path) {
+                Some(part) => take(part),
+                None if Partition::is_path(&path) && dir.join(&path).is_dir() => partitions.push(path + "/"),
+                None => {}
+            }
+        });
+        match listed {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied && !partition.is_empty() => {
+                tracing::warn!(dir = %dir.display(), partition, %error, "skipping an unreadable partition");
+            }
+            listed => listed?,
+        }
+    }
+    Ok(())
+}
+
+fn each_name(dir: &Path, mut take: impl FnMut(&str)) -> io::Result<()> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };
     for entry in entries {
-        let name = entry?.file_name().into_string().ok();
-        name.and_then(|name| parse(&name)).into_iter().for_each(&mut take);
+        entry?.file_name().to_str().into_iter().for_each(&mut take);
     }
     Ok(())
+}
+
+/// The directories from the files up to `top`, innermost first.
+pub(super) fn dirs_up_to(top: &Path, files: impl Iterator<Item = String>) -> Vec<PathBuf> {
+    let mut dirs = BTreeSet::new();
+    for file in files {
+        dirs.insert(top.to_owned());
+        dirs.extend(file.match_indices('/').map(|(slash, _)| top.join(file.split_at(slash).0)));
+    }
+    dirs.into_iter().rev().collect()
 }

@@ -7,11 +7,14 @@ use crate::author::VersionUpTo;
 
 /// More files than this would not fit a transaction's payload, and are stored as a [`Summary`].
 const MAX_LISTED_PARTS: usize = 128;
+/// The same limit for the total length of partitioned paths.
+const MAX_LISTED_BYTES: usize = 8 * 1024;
 
 /// The files of one transaction, with their lengths and checksums. Filled by `pre_commit`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FileHandle {
-    version: VersionUpTo<2>,
+    /// 3 only with partitions or rolled files, so that earlier releases can commit every other handle.
+    version: VersionUpTo<3>,
     pub(super) parts: Vec<Part>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) summary: Option<Summary>,
@@ -19,10 +22,15 @@ pub struct FileHandle {
 
 impl FileHandle {
     pub(super) fn of(parts: Vec<Part>) -> Self {
+        let is_plain = parts.iter().all(|part| part.file.partition.is_empty() && part.file.number == 0);
+        let version = VersionUpTo::clamped(if is_plain { 2 } else { 3 });
+        let name_bytes = || parts.iter().map(|part| part.file.to_string().len()).sum::<usize>();
         match parts.len() {
             0 => Self::default(),
-            1..=MAX_LISTED_PARTS => Self { version: VersionUpTo::LATEST, parts, summary: None },
-            _ => Self { version: VersionUpTo::LATEST, parts: Vec::new(), summary: Some(Summary::of(&parts)) },
+            1..=MAX_LISTED_PARTS if is_plain || name_bytes() <= MAX_LISTED_BYTES => {
+                Self { version, parts, summary: None }
+            }
+            _ => Self { version, parts: Vec::new(), summary: Some(Summary::of(&parts)) },
         }
     }
 
@@ -30,7 +38,7 @@ impl FileHandle {
         if self.version.get() == 1 { part.to_string() } else { part.staged() }
     }
 
-    /// The published file names, in commit order. Empty for more than 128 files, of which only a checksum is kept.
+    /// The published file names, in commit order. Empty for a long list, of which only a checksum is kept.
     pub fn file_names(&self) -> Vec<String> {
         self.parts.iter().map(|part| part.file.to_string()).collect()
     }
@@ -99,9 +107,19 @@ mod tests {
     }
 
     #[test]
+    fn version_3_is_stable() {
+        let file = format!("day=a%2Fb/n=1/part-00000-{ID}-06b9df6f_00002.jsonl");
+        let stored = format!(r#"{{"version":3,"parts":[{{"file":"{file}","bytes":5,"crc32":7}}]}}"#);
+        let handle: FileHandle = serde_json::from_str(&stored).unwrap();
+        let staged = format!("{ID}-06b9df6f/day=a%2Fb/n=1/_part-00000-{ID}-06b9df6f_00002_jsonl.staged");
+        assert_eq!(handle.staged_name(&handle.parts[0].file), staged);
+        assert_eq!(serde_json::to_string(&FileHandle::of(handle.parts)).unwrap(), stored);
+    }
+
+    #[test]
     fn an_unknown_version_or_a_name_with_a_path_is_refused() {
         let json = serde_json::to_string(&FileHandle::of(vec![part("orders")])).unwrap();
-        for wrong in [json.replace("\"version\":2", "\"version\":3"), json.replace("orders-", "../orders-")] {
+        for wrong in [json.replace("\"version\":2", "\"version\":4"), json.replace("orders-", "../orders-")] {
             assert!(serde_json::from_str::<FileHandle>(&wrong).is_err(), "{wrong}");
         }
     }

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! `pre_commit` syncs the staged files, and `commit` renames them into the root. Sorting a target's files by name gives
-//! its output in order. A routing function chooses each record's target, such as a partition or a dead-letter file.
+//! its output in order. A routing function chooses each record's target, and
+//! [`partition_by`](FileSinkBuilder::partition_by) its Hive partition.
 //!
 //! * The root must be one file system with durable `fsync` and atomic renames across directories. The sink tests a rename
 //!   before a client's first transaction.
@@ -47,7 +48,7 @@ use crate::{
     sink::{Place, TwoPhaseSink},
 };
 
-pub use crate::author::{MAX_TARGET_CHARS, TargetName};
+pub use crate::author::{MAX_TARGET_CHARS, Partition, TargetName};
 
 pub use self::disk::FileStep;
 pub use self::{

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::{
-    author::{Extension, NameError, TargetName, client_checksum},
+    author::{Extension, NameError, Partition, TargetName, client_checksum},
     sink::{Slot, TxnContext},
 };
 
@@ -38,7 +38,7 @@ pub enum FileSinkError {
     },
 }
 
-/// The name of a published file: `<target>-<slot>-<txnId>-<crc32 of the client>.<extension>`.
+/// The path of a published file: `[<partition>/]<target>-<slot>-<txnId>-<crc32 of the client>[_<number>].<extension>`.
 ///
 /// Only client and id together name a transaction, and a client's name may be too long for a file name; so its checksum
 /// stands for it. Two clients that share checksum, slot, id and target would meet in a refused commit, not in lost data.
@@ -51,11 +51,32 @@ pub(super) struct PartName {
     client: u32,
     pub(super) target: TargetName,
     extension: Extension,
+    /// Empty without partitions.
+    pub(super) partition: String,
+    /// Counts the files that were rolled before this one.
+    pub(super) number: u32,
+}
+
+/// The directory in which a transaction stages its partitions.
+pub(super) fn txn_dir(client: &ClientName, txn_id: TxnId) -> String {
+    format!("{txn_id}-{:08x}", client_checksum(client))
+}
+
+pub(super) fn parse_txn_dir(client: &ClientName, name: &str) -> Option<TxnId> {
+    name.get(..TXN_ID_CHARS)?.parse().ok().filter(|txn_id| txn_dir(client, *txn_id) == name)
 }
 
 impl PartName {
     pub(super) fn new(txn: &TxnContext, target: TargetName, extension: Extension) -> Self {
-        Self { slot: txn.slot, txn_id: txn.txn_id, client: client_checksum(&txn.client), target, extension }
+        Self {
+            slot: txn.slot,
+            txn_id: txn.txn_id,
+            client: client_checksum(&txn.client),
+            target,
+            extension,
+            partition: String::new(),
+            number: 0,
+        }
     }
 
     pub(super) fn belongs_to(&self, txn: &TxnContext) -> bool {
@@ -69,22 +90,33 @@ impl PartName {
     /// The name while staged. Some readers' `**` enters hidden directories, so it must match neither `*.<extension>` nor
     /// `<target>-*`.
     pub(super) fn staged(&self) -> String {
-        let name = self.to_string();
-        let (stem, extension) = name.rsplit_once('.').unwrap_or_default();
-        format!("_{stem}_{extension}.staged")
+        let (stem, Self { txn_id, client, partition, extension, .. }) = (self.stem(), self);
+        let dir = if partition.is_empty() { String::new() } else { format!("{txn_id}-{client:08x}/{partition}/") };
+        format!("{dir}_{stem}_{extension}.staged")
     }
 
-    /// Also accepts the published name, under which version 1 handles were staged.
+    fn stem(&self) -> String {
+        let Self { slot, txn_id, client, target, number, .. } = self;
+        // `_` sorts after the dot of the first file.
+        let number = if *number == 0 { String::new() } else { format!("_{number:05}") };
+        format!("{target}-{slot:05}-{txn_id}-{client:08x}{number}")
+    }
+
+    /// Parses a path below the client's or the transaction's staging directory. Also accepts the published name, under
+    /// which version 1 handles were staged.
     pub(super) fn parse_staged(text: &str) -> Option<Self> {
-        let Some(hidden) = text.strip_prefix('_') else { return Self::parse(text) };
+        let (dir, name) = text.split_at(text.rfind('/').map_or(0, |slash| slash + 1));
+        let Some(hidden) = name.strip_prefix('_') else { return Self::parse(text) };
         let (stem, extension) = hidden.strip_suffix(".staged")?.rsplit_once('_')?;
-        Self::parse(&format!("{stem}.{extension}"))
+        Self::parse(&format!("{dir}{stem}.{extension}"))
     }
 
     pub(super) fn parse(text: &str) -> Option<Self> {
+        let (partition, name) = text.rsplit_once('/').filter(|(dir, _)| Partition::is_path(dir)).unwrap_or(("", text));
         // From the right, where every piece has a known form; a target may hold dashes and dots.
-        let (stem, extension) = text.rsplit_once('.')?;
+        let (stem, extension) = name.rsplit_once('.')?;
         let (stem, client) = stem.rsplit_once('-')?;
+        let (client, number) = client.split_once('_').unwrap_or((client, "0"));
         let (stem, txn_id) = stem.split_at_checked(stem.len().checked_sub(TXN_ID_CHARS)?)?;
         let (target, slot) = stem.strip_suffix('-')?.rsplit_once('-')?;
         let name = Self {
@@ -93,6 +125,8 @@ impl PartName {
             client: u32::from_str_radix(client, 16).ok()?,
             target: target.parse().ok()?,
             extension: extension.parse().ok()?,
+            partition: partition.to_owned(),
+            number: number.parse().ok()?,
         };
         // One name has one spelling.
         (name.to_string() == text).then_some(name)
@@ -101,8 +135,8 @@ impl PartName {
 
 impl fmt::Display for PartName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { slot, txn_id, client, target, extension } = self;
-        write!(f, "{target}-{slot:05}-{txn_id}-{client:08x}.{extension}")
+        let slash = if self.partition.is_empty() { "" } else { "/" };
+        write!(f, "{}{slash}{}.{}", self.partition, self.stem(), self.extension)
     }
 }
 

@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::{
-    disk::{Disk, FileStep},
+    disk::{Disk, FileStep, dirs_up_to},
     handle::Part,
     names::PartName,
 };
@@ -71,6 +71,9 @@ impl Files {
         let staged = match self.by_name.entry(part) {
             Entry::Occupied(staged) => staged.into_mut(),
             Entry::Vacant(new) => {
+                if let Some(dir) = path.parent().filter(|dir| *dir != self.dir) {
+                    fs::create_dir_all(dir).map_err(at("create", dir))?;
+                }
                 // Ids are never reused: a file that is there was not staged by this writer.
                 let file = OpenOptions::new().write(true).create_new(true).open(&path).map_err(at("create", &path))?;
                 new.insert(StagedFile::new(path.clone(), stays_open.then_some(file)))
@@ -85,8 +88,8 @@ impl Files {
             let synced = disk.step(FileStep::SyncFile { file: &name }).and_then(|()| staged.sync());
             synced.map_err(at("sync", &staged.path))?;
         }
-        if !self.by_name.is_empty() {
-            disk.sync_dir(&self.dir)?;
+        for dir in dirs_up_to(&self.dir, self.by_name.keys().map(PartName::staged)) {
+            disk.sync_dir(&dir)?;
         }
         self.by_name.into_iter().map(|(part, staged)| staged.seal(disk, part)).collect()
     }

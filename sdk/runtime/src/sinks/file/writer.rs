@@ -48,12 +48,22 @@ struct Written {
     spare: Vec<u8>,
 }
 
+/// One file of the transaction.
 struct Target {
     name: PartName,
     buffer: Vec<u8>,
+    bytes: u64,
+    /// A record was added since the last flush, possibly an empty one.
+    is_dirty: bool,
 }
 
-/// What a transaction writes to, in the order of names.
+impl Target {
+    fn key(&self) -> (&TargetName, &str) {
+        (&self.name.target, &self.name.partition)
+    }
+}
+
+/// The files of a transaction, ordered by target, partition and number.
 #[derive(Default)]
 struct Targets {
     all: Vec<Target>,
@@ -62,25 +72,32 @@ struct Targets {
 }
 
 impl Targets {
-    /// The target of this name; it is made if it is new.
-    fn of<R>(&mut self, name: &TargetName, txn: &TxnContext, settings: &Settings<R>) -> Result<&mut Target, SinkError> {
-        if self.all.get(self.last).is_none_or(|last| last.name.target != *name) {
-            self.last = match self.all.binary_search_by(|known| known.name.target.cmp(name)) {
-                Ok(place) => place,
-                Err(place) if self.all.len() < settings.max_targets => {
-                    let name = PartName::new(txn, name.clone(), settings.extension.clone());
-                    self.all.insert(place, Target { name, buffer: Vec::new() });
-                    place
-                }
-                Err(_) => {
-                    let limit = settings.max_targets;
-                    let detail =
-                        format!("target {name} exceeds the limit of {limit} per transaction; raise max_targets");
-                    return Err(SinkError::capacity(detail));
-                }
-            };
+    /// The open file of a target and partition. A new one is started if there is none, or if it is full.
+    fn of<R>(
+        &mut self,
+        key: (&TargetName, &str),
+        txn: &TxnContext,
+        settings: &Settings<R>,
+    ) -> Result<&mut Target, SinkError> {
+        let is_open = |file: &Target| file.key() == key && file.bytes < settings.file_bytes;
+        let (target, partition) = key;
+        if !self.all.get(self.last).is_some_and(is_open) {
+            let end = self.all.partition_point(|known| known.key() <= key);
+            let newest = self.all.get(..end).and_then(<[_]>::last).filter(|file| file.key() == key);
+            if newest.is_some_and(is_open) {
+                self.last = end - 1;
+            } else if self.all.len() < settings.max_targets {
+                let mut name = PartName::new(txn, target.clone(), settings.extension.clone());
+                (name.partition, name.number) = (partition.to_owned(), newest.map_or(0, |full| full.name.number + 1));
+                self.all.insert(end, Target { name, buffer: Vec::new(), bytes: 0, is_dirty: false });
+                self.last = end;
+            } else {
+                let limit = settings.max_targets;
+                let detail = format!("target {target} exceeds the limit of {limit} per transaction; raise max_targets");
+                return Err(SinkError::capacity(detail));
+            }
         }
-        self.all.get_mut(self.last).ok_or_else(|| SinkError::unusable(format!("target {name} has no buffer")))
+        self.all.get_mut(self.last).ok_or_else(|| SinkError::unusable(format!("target {target} has no buffer")))
     }
 }
 
@@ -125,6 +142,7 @@ impl<R: Send + 'static> SinkWriter for FileWriter<R> {
     }
 
     fn check_record(&mut self, record: &R) -> Result<(), SinkError> {
+        self.settings.partition_of(record).path()?;
         self.settings.append(record, &mut Vec::new()).map(drop)
     }
 
@@ -169,14 +187,17 @@ impl Staging {
 
     /// Buffers a record; says how many bytes it has.
     fn push<R>(&mut self, settings: &Settings<R>, record: &R) -> Result<usize, SinkError> {
+        let partition = settings.partition_of(record);
+        let partition = partition.path()?;
         let target = match &settings.route {
-            Route::One(name) => self.targets.of(name, &self.txn, settings)?,
-            Route::ByRecord(route) => self.targets.of(&route(record), &self.txn, settings)?,
+            Route::One(name) => self.targets.of((name, partition), &self.txn, settings)?,
+            Route::ByRecord(route) => self.targets.of((&route(record), partition), &self.txn, settings)?,
         };
         if target.buffer.capacity() == 0 {
             target.buffer = mem::take(&mut self.spare);
         }
         let added = settings.append(record, &mut target.buffer)?;
+        (target.bytes, target.is_dirty) = (target.bytes + added as u64, true);
         self.buffered = self.buffered.saturating_add(added);
         Ok(added)
     }
@@ -202,8 +223,10 @@ impl Staging {
 
     fn take_buffers(&mut self) -> Vec<(PartName, Vec<u8>)> {
         self.buffered = 0;
-        let full = |target: &mut Target| (target.name.clone(), mem::take(&mut target.buffer));
-        self.targets.all.iter_mut().map(full).collect()
+        let full = |target: &mut Target| {
+            mem::take(&mut target.is_dirty).then(|| (target.name.clone(), mem::take(&mut target.buffer)))
+        };
+        self.targets.all.iter_mut().filter_map(full).collect()
     }
 
     /// Makes the files last, and their names.

@@ -40,3 +40,51 @@ async fn one_altered_or_missing_file_among_many_stops_the_commit() {
     sink.committer().await.unwrap().abort(&txn(1), None).await.unwrap();
     assert_eq!((room.visible(), room.staged()), (vec![], vec![]));
 }
+
+fn hive(builder: FileSinkBuilder<&'static str>) -> FileSink<&'static str> {
+    builder
+        .route(|_| target("t"))
+        .partition_by(|record| Partition::new("a", 1).and("b", record))
+        .file_bytes(12)
+        .build()
+        .unwrap()
+}
+
+#[tokio::test]
+async fn hive_partitions_are_rolled_and_survive_an_interrupted_commit() {
+    for count in [3, 70] {
+        let room = Room::new();
+        let values: Vec<&str> = (0..count).map(|number| &*format!("../{number:03}").leak()).collect();
+        let handle = stage(&hive(room.builder()), &txn(1), &values.repeat(3)).await.unwrap();
+        assert_eq!((room.visible().len(), handle.summary.is_some()), (0, count == 70));
+        commit(&hive(room.watched(&[("rename", 3, io::ErrorKind::Interrupted)])), &txn(1), &handle).await.unwrap_err();
+        let sink = hive(room.builder());
+        assert_eq!(commit(&sink, &txn(1), &handle).await.unwrap(), Committed::Now);
+        assert_eq!(commit(&sink, &txn(1), &handle).await.unwrap(), Committed::Already);
+        let files = parts(&room.root(), &target("t")).unwrap();
+        assert!(files.is_sorted_by_key(|file| &file.path));
+        assert_eq!((files.len(), room.staged().len()), (2 * count, 0));
+        for (value, pair) in values.iter().zip(files.chunks(2)) {
+            assert_eq!(
+                pair[0].path.parent().unwrap(),
+                room.root().join(format!("a=1/b={}", value.replace('/', "%2F")))
+            );
+            assert_eq!([0, 1].map(|at| fs::read_to_string(&pair[at].path).unwrap()), [2, 1].map(|n| value.repeat(n)));
+        }
+        let visible = sink.committer().await.unwrap().list_visible(&txn(1).client).await.unwrap();
+        assert_eq!(visible, Some(vec![txn(1).txn_id]));
+    }
+}
+
+#[tokio::test]
+async fn staged_partitions_are_listed_and_aborted_without_a_handle() {
+    let room = Room::new();
+    let sink = hive(room.builder());
+    stage(&sink, &txn(1), &["x", "y"]).await.unwrap();
+    let committer = sink.committer().await.unwrap();
+    assert_eq!(committer.list_staged(&txn(1).client).await.unwrap(), [txn(1).txn_id]);
+    committer.abort(&txn(1), None).await.unwrap();
+    assert_eq!((room.visible(), room.staged()), (vec![], vec![]));
+    let error = stage(&sink, &txn(2), &["x".repeat(300).leak()]).await.unwrap_err();
+    assert_eq!(error.scope(), crate::ErrorScope::Record);
+}

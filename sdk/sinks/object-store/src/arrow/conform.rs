@@ -6,10 +6,14 @@ use arrow_array::{Array, ArrayRef, RecordBatch, StructArray, cast::AsArray as _,
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema};
 use ratified::Cause;
 
-use super::format::{invalid_record, misconfigured};
+use crate::format::{invalid_record, misconfigured};
 
-/// Leaf types are left to the writer, which accepts equivalents such as `LargeUtf8` for `Utf8`.
-pub(super) fn conform(batch: RecordBatch, schema: &Schema) -> Result<RecordBatch, Cause> {
+/// Orders a batch's columns and nested fields like the schema's, by name. Leaf types are left to the Parquet writer, which
+/// accepts equivalents such as `LargeUtf8` for `Utf8`.
+///
+/// # Errors
+/// A missing or extra column is an error of the sink. A null in a required column is an error of the record.
+pub fn conform(batch: RecordBatch, schema: &Schema) -> Result<RecordBatch, Cause> {
     if batch.schema_ref().fields() == schema.fields() {
         return Ok(batch);
     }

@@ -1,0 +1,379 @@
+//! Checks values on their way into `serde_arrow`, which would drop unknown fields, round floats and truncate decimals
+//! and times.
+
+use std::{cell::Cell, fmt::Display};
+
+use arrow_schema::{DataType, Field, FieldRef};
+use serde::{
+    Serialize, Serializer,
+    ser::{Error, Impossible, SerializeMap, SerializeSeq, SerializeStruct, SerializeTuple, SerializeTupleStruct},
+};
+
+use super::exact::{fits_f32, fits_mantissa, fits_scale, fits_unit};
+
+/// The destination of a value.
+#[derive(Clone, Copy)]
+pub(super) struct Column<'a> {
+    field: &'a Field,
+    /// Set when the record's type is at fault. `None` inside a map, whose shape is part of the record's content.
+    is_mismatch: Option<&'a Cell<bool>>,
+}
+
+/// A value, or a serializer, for a column.
+pub(super) struct Checked<'a, T> {
+    inner: T,
+    column: Column<'a>,
+}
+
+/// The serializer of a struct, list or map.
+pub(super) struct Nested<'a, C> {
+    inner: C,
+    column: Column<'a>,
+    children: &'a [FieldRef],
+    /// The index of the child that is expected next.
+    next: usize,
+}
+
+impl<'a> Column<'a> {
+    pub(super) fn root(field: &'a Field, is_mismatch: &'a Cell<bool>) -> Self {
+        Self { field, is_mismatch: Some(is_mismatch) }
+    }
+
+    pub(super) fn check<T>(self, inner: T) -> Checked<'a, T> {
+        Checked { inner, column: self }
+    }
+
+    #[inline]
+    fn data_type(self) -> &'a DataType {
+        self.field.data_type()
+    }
+
+    fn nested<C>(self, inner: C, children: &'a [FieldRef]) -> Nested<'a, C> {
+        Nested { inner, column: self, children, next: 0 }
+    }
+
+    #[cold]
+    fn mismatch<E: Error>(self, why: impl Display) -> E {
+        self.is_mismatch.inspect(|is_mismatch| is_mismatch.set(true));
+        E::custom(format_args!("{why}; make the record and the schema agree"))
+    }
+
+    #[cold]
+    fn wrong_kind<T, E: Error>(self, found: &str) -> Result<T, E> {
+        Err(match self.field.name().as_str() {
+            // A `serde_json::Value` that is not an object is a bad record.
+            "" => E::custom(format_args!("the record is {found}; use a struct or a map with named fields")),
+            name => self.mismatch(format_args!("column {name:?} is {}, but the value is {found}", self.data_type())),
+        })
+    }
+
+    #[cold]
+    fn inexact<T, E: Error>(self, value: impl ToString) -> Result<T, E> {
+        let (name, kind, value) = (self.field.name(), self.data_type(), value.to_string());
+        let value: String = value.chars().take(100).collect();
+        Err(E::custom(format_args!(
+            "column {name:?} is {kind} and cannot hold {value:?} exactly; round the value or widen the column"
+        )))
+    }
+}
+
+impl<T: Serialize + ?Sized> Serialize for Checked<'_, &T> {
+    #[inline]
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.inner.serialize(self.column.check(serializer))
+    }
+}
+
+macro_rules! integers {
+    ($($method:ident($kind:ty)),*) => {$(
+        #[inline]
+        fn $method(self, value: $kind) -> Result<S::Ok, S::Error> {
+            if self.column.data_type().is_integer() { self.inner.$method(value) } else { self.serialize_i128(value.into()) }
+        }
+    )*};
+}
+
+impl<'a, S: Serializer> Serializer for Checked<'a, S> {
+    type Ok = S::Ok;
+    type Error = S::Error;
+    type SerializeSeq = Nested<'a, S::SerializeSeq>;
+    type SerializeTuple = Self::SerializeSeq;
+    type SerializeTupleStruct = Self::SerializeSeq;
+    type SerializeMap = Nested<'a, S::SerializeMap>;
+    type SerializeStruct = Nested<'a, S::SerializeStruct>;
+    type SerializeTupleVariant = Impossible<S::Ok, S::Error>;
+    type SerializeStructVariant = Impossible<S::Ok, S::Error>;
+
+    integers! {
+        serialize_i8(i8), serialize_i16(i16), serialize_i32(i32), serialize_i64(i64),
+        serialize_u8(u8), serialize_u16(u16), serialize_u32(u32), serialize_u64(u64)
+    }
+
+    fn serialize_i128(self, value: i128) -> Result<S::Ok, S::Error> {
+        match (self.column.data_type(), i64::try_from(value), u64::try_from(value)) {
+            (DataType::Decimal128(..), ..) => self.serialize_str(&value.to_string()),
+            (DataType::Float32, ..) if fits_mantissa(value, f32::MANTISSA_DIGITS) => {
+                self.inner.serialize_f32(value as f32)
+            }
+            (DataType::Float64, ..) if fits_mantissa(value, f64::MANTISSA_DIGITS) => {
+                self.inner.serialize_f64(value as f64)
+            }
+            (DataType::UInt64, _, Ok(value)) => self.inner.serialize_u64(value),
+            (kind, Ok(value), _) if kind.is_integer() || kind.is_temporal() => self.inner.serialize_i64(value),
+            (kind, ..) if kind.is_numeric() || kind.is_temporal() => self.column.inexact(value),
+            _ => self.column.wrong_kind("an integer"),
+        }
+    }
+
+    fn serialize_u128(self, value: u128) -> Result<S::Ok, S::Error> {
+        match i128::try_from(value) {
+            Ok(value) => self.serialize_i128(value),
+            Err(_) => self.column.inexact(value),
+        }
+    }
+
+    fn serialize_bool(self, value: bool) -> Result<S::Ok, S::Error> {
+        match self.column.data_type() {
+            DataType::Boolean => self.inner.serialize_bool(value),
+            _ => self.column.wrong_kind("a boolean"),
+        }
+    }
+
+    fn serialize_f32(self, value: f32) -> Result<S::Ok, S::Error> {
+        match self.column.data_type() {
+            DataType::Decimal128(..) => self.serialize_str(&value.to_string()),
+            _ => self.serialize_f64(value.into()),
+        }
+    }
+
+    fn serialize_f64(self, value: f64) -> Result<S::Ok, S::Error> {
+        match self.column.data_type() {
+            DataType::Float64 => self.inner.serialize_f64(value),
+            DataType::Float32 if fits_f32(value) => self.inner.serialize_f64(value),
+            DataType::Float32 => self.column.inexact(value),
+            DataType::Decimal128(..) => self.serialize_str(&value.to_string()),
+            _ => self.column.wrong_kind("a float"),
+        }
+    }
+
+    fn serialize_char(self, value: char) -> Result<S::Ok, S::Error> {
+        match self.column.data_type() {
+            DataType::UInt32 => self.inner.serialize_char(value),
+            _ => self.serialize_str(value.encode_utf8(&mut [0; 4])),
+        }
+    }
+
+    #[inline]
+    fn serialize_str(self, value: &str) -> Result<S::Ok, S::Error> {
+        use DataType::*;
+
+        let fits = match self.column.data_type() {
+            Utf8 | LargeUtf8 | Utf8View | Dictionary(..) | Date32 | Date64 => true,
+            Decimal128(_, scale) => fits_scale(value, *scale),
+            Timestamp(unit, _) | Time32(unit) | Time64(unit) | Duration(unit) => fits_unit(value, *unit),
+            FixedSizeBinary(16) if value.len() != 16 => {
+                return self.inner.serialize_bytes(uuid::Uuid::try_parse(value).map_err(Error::custom)?.as_bytes());
+            }
+            kind if is_binary(kind) => true,
+            _ => return self.column.wrong_kind("a string"),
+        };
+        if fits { self.inner.serialize_str(value) } else { self.column.inexact(value) }
+    }
+
+    fn serialize_bytes(self, value: &[u8]) -> Result<S::Ok, S::Error> {
+        if is_binary(self.column.data_type()) { self.inner.serialize_bytes(value) } else { self.collect_seq(value) }
+    }
+
+    fn serialize_none(self) -> Result<S::Ok, S::Error> {
+        if self.column.field.is_nullable() {
+            return self.inner.serialize_none();
+        }
+        let name = self.column.field.name();
+        Err(Error::custom(format_args!("column {name:?} cannot be null; provide a value, or make it nullable")))
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {
+        value.serialize(self)
+    }
+
+    fn serialize_unit(self) -> Result<S::Ok, S::Error> {
+        self.serialize_none()
+    }
+
+    fn serialize_unit_struct(self, _: &'static str) -> Result<S::Ok, S::Error> {
+        self.serialize_none()
+    }
+
+    fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> Result<S::Ok, S::Error> {
+        self.serialize_str(variant)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<S::Ok, S::Error> {
+        value.serialize(self)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &str,
+        _: u32,
+        _: &str,
+        _: &T,
+    ) -> Result<S::Ok, S::Error> {
+        self.column.wrong_kind("an enum with data")
+    }
+
+    fn serialize_tuple_variant(
+        self,
+        _: &str,
+        _: u32,
+        _: &str,
+        _: usize,
+    ) -> Result<Self::SerializeTupleVariant, S::Error> {
+        self.column.wrong_kind("an enum with data")
+    }
+
+    fn serialize_struct_variant(
+        self,
+        _: &str,
+        _: u32,
+        _: &str,
+        _: usize,
+    ) -> Result<Self::SerializeStructVariant, S::Error> {
+        self.column.wrong_kind("an enum with data")
+    }
+
+    fn serialize_seq(self, length: Option<usize>) -> Result<Self::SerializeSeq, S::Error> {
+        let children = match self.column.data_type() {
+            DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _) => {
+                std::slice::from_ref(item)
+            }
+            kind if is_binary(kind) => &[],
+            _ => return self.column.wrong_kind("a list"),
+        };
+        Ok(self.column.nested(self.inner.serialize_seq(length)?, children))
+    }
+
+    fn serialize_tuple(self, length: usize) -> Result<Self::SerializeSeq, S::Error> {
+        match self.column.data_type() {
+            DataType::Struct(fields) if fields.len() == length => {
+                Ok(self.column.nested(self.inner.serialize_seq(Some(length))?, fields))
+            }
+            DataType::Struct(_) => Err(self.column.mismatch("a tuple needs one element per column")),
+            _ => self.serialize_seq(Some(length)),
+        }
+    }
+
+    fn serialize_tuple_struct(self, _: &'static str, length: usize) -> Result<Self::SerializeSeq, S::Error> {
+        self.serialize_tuple(length)
+    }
+
+    fn serialize_map(self, length: Option<usize>) -> Result<Self::SerializeMap, S::Error> {
+        let entry = if let DataType::Map(entry, _) = self.column.data_type() { entry } else { self.column.field };
+        let DataType::Struct(children) = entry.data_type() else { return self.column.wrong_kind("a map") };
+        // A struct with a flattened field serializes as a map of unknown length.
+        let column = Column { is_mismatch: self.column.is_mismatch.filter(|_| length.is_none()), ..self.column };
+        Ok(column.nested(self.inner.serialize_map(length)?, children))
+    }
+
+    #[inline]
+    fn serialize_struct(self, name: &'static str, length: usize) -> Result<Self::SerializeStruct, S::Error> {
+        let DataType::Struct(children) = self.column.data_type() else { return self.column.wrong_kind("a struct") };
+        Ok(self.column.nested(self.inner.serialize_struct(name, length)?, children))
+    }
+}
+
+fn is_binary(kind: &DataType) -> bool {
+    matches!(kind, DataType::Binary | DataType::LargeBinary | DataType::BinaryView | DataType::FixedSizeBinary(_))
+}
+
+impl<'a, C> Nested<'a, C> {
+    /// Makes the child of this name the next.
+    #[inline]
+    fn select<E: Error>(&mut self, name: &str) -> Result<(), E> {
+        if self.children.get(self.next).is_none_or(|field| field.name() != name) {
+            self.next = self.children.iter().position(|field| field.name() == name).ok_or_else(|| {
+                let names: Vec<_> = self.children.iter().map(|field| field.name()).collect();
+                self.column.mismatch::<E>(format_args!("field {name:?} has no column among {names:?}"))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Cycles through the children: a list has one, and a map has two.
+    #[inline]
+    fn next_column(&mut self) -> Column<'a> {
+        let field = self.children.get(self.next).map_or(self.column.field, |field| field);
+        self.next = if self.next + 1 < self.children.len() { self.next + 1 } else { 0 };
+        Column { field, ..self.column }
+    }
+}
+
+macro_rules! sequences {
+    ($($kind:ident::$method:ident),*) => {$(
+        impl<C: SerializeSeq> $kind for Nested<'_, C> {
+            type Ok = C::Ok;
+            type Error = C::Error;
+
+            fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), C::Error> {
+                if self.children.is_empty() {
+                    return self.inner.serialize_element(value);
+                }
+                let column = self.next_column();
+                self.inner.serialize_element(&column.check(value))
+            }
+
+            fn end(self) -> Result<C::Ok, C::Error> {
+                self.inner.end()
+            }
+        }
+    )*};
+}
+
+sequences!(SerializeSeq::serialize_element, SerializeTuple::serialize_element, SerializeTupleStruct::serialize_field);
+
+impl<C: SerializeStruct> SerializeStruct for Nested<'_, C> {
+    type Ok = C::Ok;
+    type Error = C::Error;
+
+    #[inline]
+    fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), C::Error> {
+        self.select(name)?;
+        let column = self.next_column();
+        self.inner.serialize_field(name, &column.check(value))
+    }
+
+    fn skip_field(&mut self, name: &'static str) -> Result<(), C::Error> {
+        SerializeStruct::serialize_field(self, name, &())
+    }
+
+    #[inline]
+    fn end(self) -> Result<C::Ok, C::Error> {
+        self.inner.end().map_err(|missing| self.column.mismatch(missing))
+    }
+}
+
+impl<C: SerializeMap> SerializeMap for Nested<'_, C> {
+    type Ok = C::Ok;
+    type Error = C::Error;
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), C::Error> {
+        if let DataType::Map(..) = self.column.data_type() {
+            let column = self.next_column();
+            return self.inner.serialize_key(&column.check(key));
+        }
+        let Ok(serde_json::Value::String(name)) = serde_json::to_value(key) else {
+            return self.column.wrong_kind("a map whose keys are not strings");
+        };
+        self.select(&name)?;
+        self.inner.serialize_key(&name)
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), C::Error> {
+        let column = self.next_column();
+        self.inner.serialize_value(&column.check(value))
+    }
+
+    fn end(self) -> Result<C::Ok, C::Error> {
+        self.inner.end().map_err(|missing| self.column.mismatch(missing))
+    }
+}
