@@ -16,6 +16,7 @@ pub mod clock;
 pub mod cutter;
 pub mod disk;
 pub mod etcd;
+mod iceberg;
 pub mod kafka;
 pub mod moto;
 pub mod nats;
@@ -27,6 +28,6 @@ pub mod seaweedfs;
 pub mod tally;
 
 pub use self::{
-    authority::Authority, cutter::Cutter, disk::SmallDisk, etcd::Etcd, kafka::Kafka, moto::Moto, nats::Nats,
-    postgres::Postgres, seaweedfs::SeaweedFs,
+    authority::Authority, cutter::Cutter, disk::SmallDisk, etcd::Etcd, iceberg::IcebergCatalog, kafka::Kafka,
+    moto::Moto, nats::Nats, postgres::Postgres, s3::python, seaweedfs::SeaweedFs,
 };

@@ -29,6 +29,14 @@ pub(crate) fn program(name: &str, package: &str) -> PathBuf {
     })
 }
 
+/// The Python interpreter that has the independent readers: `pyarrow`, `deltalake` and `pyiceberg`.
+///
+/// # Panics
+/// If there is no interpreter.
+pub fn python() -> PathBuf {
+    program("python3", "pyiceberg")
+}
+
 /// Makes a bucket; an answer is all that is asked for, since it may be there.
 pub(crate) fn make_bucket(address: SocketAddr, bucket: &str) {
     let status = wait_for("the bucket to be made", || {
