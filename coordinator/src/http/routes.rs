@@ -120,7 +120,7 @@ pub(super) const RESOURCES: &[Resource] = &[
     at("/v1/overview", &[view(Needs::Metrics, &[], View::Overview)]),
     at("/v1/events", &[view(Needs::Listing, &["after", "waitMs", "clientPrefix", "pageSize"], View::Events)]),
     at("/v1/clients", &[get(Needs::Listing, &["prefix", "sink", "pageSize", "pageToken"], clients::list)]),
-    at("/v1/clients/{clientName}/open", &[post(Needs::Write, clients::open)]),
+    at("/v1/clients/{clientName}/open", &[post_with(Needs::Write, &["ifEpoch"], clients::open)]),
     at("/v1/clients/{clientName}/accept", &[act(Needs::OperateClient, operators::accept)]),
     at("/v1/clients/{clientName}/forget", &[act(Needs::OperateClient, operators::forget)]),
     at("/v1/clients/{clientName}/batch", &[post_batch(Needs::Write, batch::batch)]),

@@ -71,7 +71,7 @@ pub(crate) enum Command {
     Status,
     /// List stuck transactions, oldest first, with their owners and next steps.
     Stuck(Stuck),
-    /// List clients.
+    /// List clients with their last commit and source position.
     Clients {
         /// Only names with this prefix.
         #[arg(long, conflicts_with = "sink")]
@@ -115,6 +115,11 @@ pub(crate) enum Command {
     },
     /// Show the coordinator's effective configuration.
     Config,
+    /// Create the client of a new job whose sink cannot prove a first start. An existing client is left unchanged.
+    Register {
+        /// Client name, which is the job's name.
+        client: ClientName,
+    },
     /// Commit or abort a transaction whose job cannot finish it.
     Resolve(Resolve),
     /// Permanently delete a client's outcomes and last position.

@@ -59,6 +59,7 @@ async fn run(global: &Global, command: Command) -> Result<(), Failure> {
         Command::Decisions { participant, limit } => look::decisions(api, &out, &participant, limit).await,
         Command::Participants { prefix, limit } => look::participants(api, &out, prefix, limit).await,
         Command::Config => look::config(api, &out).await,
+        Command::Register { client } => act::register(api, &out, &client).await,
         Command::Resolve(resolve) => act::resolve(api, &out, resolve).await,
         Command::Forget { client, consent } => act::forget(api, &out, &client, &consent).await,
         Command::Accept { client, consent } => act::accept(api, &out, &client, &consent).await,

@@ -130,6 +130,9 @@ pub struct LastCommitted {
     /// Its payload; absent in listings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload: Option<Payload>,
+    /// The source position in a job's payload, as text for operators. Present only in listings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<String>,
     /// When it became terminal; the time of the decision while acknowledgements are missing.
     pub end_time: WallTime,
     /// The cause of the decision.
@@ -139,7 +142,7 @@ pub struct LastCommitted {
 impl LastCommitted {
     /// A last commit without checkpoint and payload.
     pub fn new(txn_id: TxnId, end_time: WallTime, end_reason: EndReason) -> Self {
-        Self { txn_id, checkpoint_id: None, payload: None, end_time, end_reason: end_reason.into() }
+        Self { txn_id, checkpoint_id: None, payload: None, position: None, end_time, end_reason: end_reason.into() }
     }
 }
 

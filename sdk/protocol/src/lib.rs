@@ -15,6 +15,7 @@ mod ids;
 mod known;
 mod operate;
 mod plain;
+mod position;
 mod problem;
 mod request;
 mod state;
@@ -54,6 +55,7 @@ pub use operate::{
     AuditItem, By, Choice, ConfigAnswer, ConfigItem, EventItem, Feed, Oldest, OverviewAnswer, ParticipantItem, Point,
     Preview, StuckItem, Subject, Totals, WaitsFor,
 };
+pub use position::describe_position;
 pub use problem::{Code, PROBLEM_MEDIA_TYPE, Problem};
 pub use request::{
     AbortRequest, AcceptRequest, AckRequest, BeginRequest, CommitRequest, EmptyRequest, EpochRequest, ForgetRequest,

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ratified_protocol::{Epoch, Incarnation, LastCommitted, OpenRequest, Payload, ShortText, TxnId, TxnState};
+use ratified_protocol::{
+    Epoch, Incarnation, LastCommitted, OpenRequest, Payload, ShortText, TxnId, TxnState, describe_position,
+};
 
 use super::Transaction;
 use crate::{
@@ -144,6 +146,7 @@ impl Client {
 
     /// Whether this incarnation holds the client; `None` when it is not remembered.
     pub(crate) fn is_current(&self, incarnation: Incarnation) -> Option<bool> {
+        let incarnation = incarnation.if_epoch(None);
         let known = self.record.incarnations.contains(&incarnation);
         known.then(|| self.record.incarnations.last() == Some(&incarnation))
     }
@@ -154,7 +157,7 @@ impl Client {
         self.record.epoch = epoch;
         self.overtaken = self.open_count();
         self.record.previous_owner = std::mem::replace(&mut self.record.owner, request.owner.clone());
-        self.record.incarnations.push(request.incarnation);
+        self.record.incarnations.push(request.incarnation.if_epoch(None));
         let surplus = self.record.incarnations.len().saturating_sub(REMEMBERED_INCARNATIONS);
         self.record.incarnations.drain(..surplus);
         self.record.generation = self.record.generation.max(request.generation);
@@ -213,7 +216,9 @@ impl Client {
 
     /// Without payload, for listings.
     pub(crate) fn last_committed_brief(&self) -> Option<LastCommitted> {
-        self.record.last_committed.map(|last| last_committed_view(&last, None))
+        let mut view = last_committed_view(self.record.last_committed.as_ref()?, None);
+        view.position = self.last_payload.as_deref().and_then(describe_position);
+        Some(view)
     }
 
     pub(crate) fn owner(&self) -> Option<String> {

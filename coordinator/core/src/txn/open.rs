@@ -63,6 +63,7 @@ impl Step<'_> {
                 self.take_back(name, request, by);
             }
             None => {
+                self.check_required_epoch(name, request)?;
                 self.check_room(name, is_there)?;
                 self.take_over(name, request, by)?;
             }
@@ -86,6 +87,15 @@ impl Step<'_> {
         }
         let detail =
             format!("generation {given} of {name} was superseded by generation {greatest}; stop this instance");
+        Err(self.refuse_open(name, request, detail))
+    }
+
+    fn check_required_epoch(&mut self, name: &ClientName, request: &OpenRequest) -> Result<(), Refusal> {
+        let current = self.client(name).filter(|c| !c.record().forgotten).map_or(Epoch::new(0), |c| c.record().epoch);
+        let Some(required) = request.incarnation.required_epoch().filter(|epoch| *epoch != current) else {
+            return Ok(());
+        };
+        let detail = format!("{name} has epoch {current}, but ifEpoch requires {required}; stop this instance");
         Err(self.refuse_open(name, request, detail))
     }
 

@@ -7,7 +7,8 @@ use crate::http::shared::target::Target;
 
 /// `POST /v1/clients/{clientName}/open`
 pub(crate) fn open(mut target: Target, body: &[u8]) -> Result<Request, Problem> {
-    let body = decode_body::<OpenRequest>(body)?;
+    let mut body = decode_body::<OpenRequest>(body)?;
+    body.incarnation = body.incarnation.if_epoch(target.if_epoch);
     let address = target.peer.map(|peer| peer.address().to_string());
     let by = match (&target.caller, address) {
         (Some(name), Some(address)) => Some(format!("{name} at {address}")),

@@ -5,7 +5,7 @@ use std::{borrow::Cow, collections::BTreeSet};
 use axum::extract::Query;
 use ratified_core::{Page, TxnFilter};
 use ratified_protocol::{
-    CallerName, ClientName, Code, MAX_WAIT_MS, NameSet, ParticipantName, Problem, TraceId, TxnId, TxnState,
+    CallerName, ClientName, Code, Epoch, MAX_WAIT_MS, NameSet, ParticipantName, Problem, TraceId, TxnId, TxnState,
 };
 
 use super::peers::Peer;
@@ -17,6 +17,7 @@ pub(crate) struct Target {
     txn_id: Option<TxnId>,
     participant: Option<ParticipantName>,
     pub(crate) wait_ms: u64,
+    pub(crate) if_epoch: Option<Epoch>,
     pub(crate) after: Option<String>,
     pub(crate) prefix: Option<String>,
     pub(crate) sink: Option<ClientName>,
@@ -69,6 +70,7 @@ impl Target {
     fn take_query(&mut self, name: &str, value: String) -> Result<(), Problem> {
         match name {
             "waitMs" => self.wait_ms = number(name, &value)?.min(MAX_WAIT_MS),
+            "ifEpoch" => self.if_epoch = Some(Epoch::new(number(name, &value)?)),
             "after" => self.after = Some(value),
             "prefix" => self.prefix = Some(value),
             "sink" => self.sink = Some(value.parse().map_err(|e| invalid(name, e))?),

@@ -28,7 +28,7 @@ export const clients = {
 
 const COLUMNS = [
   column("Client"), column("Open", "number"), column("Prepared", "number"), column("Awaiting ack", "number"),
-  column("Last commit"), column("Checkpoint", "number"), column("Epoch", "number"), column("Owner"),
+  column("Last commit"), column("Checkpoint", "number"), column("Epoch", "number"), column("Owner"), column("Position"),
 ];
 
 const row = (item) => [item.clientName, [
@@ -40,6 +40,7 @@ const row = (item) => [item.clientName, [
   checkpoint(item.lastCommitted),
   String(item.epoch),
   item.forgotten ? standing("FORGOTTEN") : [other(item.owner), item.unaccepted && standing("RESTORED")],
+  other(item.lastCommitted?.position),
 ]];
 
 const SHOWN = 100;
@@ -64,6 +65,7 @@ export const oneClient = {
       ["Owner", item.forgotten ? standing("FORGOTTEN") : other(item.owner)],
       ["Epoch", String(item.epoch)],
       ["Last commit", time(item.lastCommitted?.endTime)],
+      ["Position", other(item.lastCommitted?.position)],
       ["Checkpoint", checkpoint(item.lastCommitted)],
     ]),
     h("p", { class: "buttons" },

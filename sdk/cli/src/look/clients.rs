@@ -31,7 +31,8 @@ pub(crate) async fn clients(
 }
 
 pub(super) fn table(items: &[ClientItem]) -> Table {
-    let mut table = Table::new(["CLIENT", "EPOCH", "OPEN", "PREPARED", "ENDING", "LAST COMMIT", "CHECKPOINT", "OWNER"]);
+    let mut table =
+        Table::new(["CLIENT", "EPOCH", "OPEN", "PREPARED", "ENDING", "LAST COMMIT", "CHECKPOINT", "OWNER", "POSITION"]);
     for item in items {
         let last = item.last_committed.as_ref();
         let owner = if item.forgotten { "forgotten".to_owned() } else { or_dash(item.owner.as_ref()) };
@@ -44,6 +45,7 @@ pub(super) fn table(items: &[ClientItem]) -> Table {
             or_dash(last.map(|last| instant(last.end_time))),
             or_dash(last.and_then(|last| last.checkpoint_id)),
             owner,
+            or_dash(last.and_then(|last| last.position.as_ref())),
         ]);
     }
     table

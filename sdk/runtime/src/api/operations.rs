@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use http::Method;
 use ratified_protocol::{
-    ChecksAnswer, ClientName, ClusterAnswer, DecisionsAnswer, OpenAnswer, OpenRequest, ParticipantName, VersionAnswer,
+    ChecksAnswer, ClientName, ClusterAnswer, Code, DecisionsAnswer, Epoch, Incarnation, OpenAnswer, OpenRequest,
+    ParticipantName, VersionAnswer,
 };
 use serde::de::DeserializeOwned;
 
@@ -24,7 +25,20 @@ impl CoordinatorApi {
     pub async fn open(&self, client: &ClientName, request: &OpenRequest) -> Result<OpenAnswer, ApiError> {
         let is_answer = |answer: &OpenAnswer| answer.unfinished.iter().all(|txn| txn.client_name == *client);
         let question = self.post_to("open", format!("/v1/clients/{client}/open"), encode(request)?, &is_answer);
-        self.ask(Question { client: Some(client), ..question }).await
+        let query = request.incarnation.required_epoch().iter().map(|epoch| ("ifEpoch", epoch.to_string())).collect();
+        self.ask(Question { client: Some(client), query, ..question }).await
+    }
+
+    /// Creates a client, and returns `false` if it exists. The owner of an existing client is not fenced.
+    ///
+    /// # Errors
+    /// See [`ApiError`].
+    pub async fn register_client(&self, client: &ClientName) -> Result<bool, ApiError> {
+        let incarnation = Incarnation::new(uuid::Uuid::new_v4()).if_epoch(Some(Epoch::new(0)));
+        match self.open(client, &OpenRequest { create: true, ..OpenRequest::new(incarnation) }).await {
+            Err(error) if error.code() == Some(Code::Fenced) => Ok(false),
+            opened => opened.map(|_| true),
+        }
     }
 
     /// Returns the outcomes that a participant must apply, oldest first. To long-poll, pass `wait` and the previous

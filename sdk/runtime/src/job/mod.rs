@@ -3,6 +3,7 @@
 //! At each checkpoint, one durable write at the coordinator commits the output together with the source position. A
 //! restarted job resumes from that position.
 
+mod builder;
 mod channel;
 mod dead_letters;
 mod file;
@@ -20,6 +21,7 @@ use ratified_protocol::ClientName;
 use thiserror::Error;
 use tokio::sync::watch;
 
+pub use builder::*;
 pub use channel::{ChannelError, ChannelSender, ChannelSource, channel};
 pub use dead_letters::{DeadLetterBudget, Rejection};
 #[cfg(feature = "csv")]

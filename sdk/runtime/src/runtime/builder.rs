@@ -2,12 +2,13 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use ratified_protocol::{CheckpointId, ClientName, Generation, ShortText, TimeoutMs};
+use ratified_protocol::{CheckpointId, ClientName, Generation, ShortText, TimeoutMs, TxnId};
 
 use super::{
     engine::EngineSink,
     error::RuntimeError,
     job_sink::JobSink,
+    ownership::Ownership,
     policy::{Lost, LostPolicy, Mode, Observer, SinkName, UnnamedPolicy, Worker},
     snapshot::Snapshot,
 };
@@ -30,7 +31,20 @@ pub(crate) struct Settings {
     pub(crate) max_pending: usize,
     pub(crate) first_start: bool,
     pub(crate) accept_unknown_data: bool,
+    pub(crate) accepted_through: Option<TxnId>,
+    pub(crate) accepted_losses: Vec<TxnId>,
+    /// Set for a supervised job.
+    pub(crate) ownership: Option<Arc<Ownership>>,
     pub(crate) observer: Observer,
+}
+
+impl Settings {
+    /// Removes the transactions that `accept_unknown_data_through` covers.
+    pub(super) fn drop_accepted<'a>(&self, lists: impl IntoIterator<Item = &'a mut Vec<TxnId>>) {
+        for ids in lists {
+            ids.retain(|id| Some(*id) > self.accepted_through);
+        }
+    }
 }
 
 impl Default for Settings {
@@ -45,6 +59,9 @@ impl Default for Settings {
             max_pending: 16,
             first_start: false,
             accept_unknown_data: false,
+            accepted_through: None,
+            accepted_losses: Vec::new(),
+            ownership: None,
             observer: Observer::default(),
         }
     }
@@ -57,6 +74,7 @@ pub struct EngineDriven {
     pub(crate) mode: Mode,
     pub(crate) max_prepared: usize,
     pub(crate) accept_rewind: bool,
+    pub(crate) accepted_rewind: Option<CheckpointId>,
     pub(crate) lost: BTreeMap<Lost, LostPolicy>,
     pub(crate) unnamed: UnnamedPolicy,
     pub(crate) run: Option<ShortText>,
@@ -69,6 +87,7 @@ impl Default for EngineDriven {
             mode: Mode::default(),
             max_prepared: 1000,
             accept_rewind: false,
+            accepted_rewind: None,
             lost: BTreeMap::new(),
             unnamed: UnnamedPolicy::default(),
             run: None,
@@ -206,6 +225,14 @@ impl<S, D> SinkBuilder<S, D> {
         self
     }
 
+    /// Like [`accept_unknown_data`](Self::accept_unknown_data), but only up to the newest transaction that the error
+    /// names. It is safe to leave configured: a later loss is reported again.
+    #[must_use]
+    pub fn accept_unknown_data_through(mut self, newest: TxnId) -> Self {
+        self.settings.accepted_through = Some(newest);
+        self
+    }
+
     /// A test hook, called synchronously whenever a transaction passes a [`Point`](crate::Point).
     #[must_use]
     pub fn on_point(mut self, hook: impl Fn(crate::Point) + Send + Sync + 'static) -> Self {
@@ -245,6 +272,20 @@ impl<S: TwoPhaseSink> SinkBuilder<S, EngineDriven> {
         self
     }
 
+    /// Like [`accept_rewind`](Self::accept_rewind), but only when this checkpoint is restored.
+    #[must_use]
+    pub fn accept_rewind_to(mut self, checkpoint: CheckpointId) -> Self {
+        self.driver.accepted_rewind = Some(checkpoint);
+        self
+    }
+
+    /// Skips this transaction if it is [lost](Lost). Call it once per transaction; any other loss still fails.
+    #[must_use]
+    pub fn accept_loss_of(mut self, txn_id: TxnId) -> Self {
+        self.settings.accepted_losses.push(txn_id);
+        self
+    }
+
     /// How `open` handles this kind of lost transaction. Default: fail.
     #[must_use]
     pub fn on_lost(mut self, lost: Lost, policy: LostPolicy) -> Self {
@@ -280,11 +321,12 @@ impl<S: TwoPhaseSink> SinkBuilder<S, EngineDriven> {
     /// # Errors
     /// See [`RuntimeError`]. Retrying is always safe.
     pub async fn open(
-        self,
+        mut self,
         name: SinkName,
         restored: Option<CheckpointId>,
         snapshots: impl IntoIterator<Item = Snapshot>,
     ) -> Result<EngineSink<S>, RuntimeError> {
+        self.driver.accept_rewind |= restored.is_some() && restored == self.driver.accepted_rewind;
         EngineSink::open(self, &name, restored, snapshots.into_iter().collect()).await
     }
 }

@@ -98,7 +98,8 @@ pub enum RuntimeError {
     /// The job restores an older state than the sink has committed: its records would be written twice. The caller must
     /// restore a newer checkpoint, or accept the duplicates (`accept_rewind`).
     #[error(
-        "restoring {} would duplicate the output that {client} has {}; restore a newer checkpoint or set accept_rewind",
+        "restoring {} would duplicate the output that {client} has {}; restore a newer checkpoint or set \
+         accept_rewind_to (accept_rewind if there is no checkpoint)",
         restored_checkpoint(restored),
         progress(committed)
     )]
@@ -116,7 +117,8 @@ pub enum RuntimeError {
     #[error(
         "the sink has unknown transactions of {client} ({} visible, {} staged, the newest {}) in {place}: resuming \
          would duplicate records. Either state was restored or lost, or a job other than {this} uses this client \
-         name with another coordinator. Restore matching state, rename one job, or set accept_unknown_data",
+         name with another coordinator. Restore matching state, rename one job, or set accept_unknown_data_through \
+         to the newest id",
         visible.len(), staged.len(), show(&visible.iter().chain(staged).max())
     )]
     SinkAhead {
@@ -232,6 +234,29 @@ pub enum RuntimeError {
     /// No greater transaction id exists.
     #[error("no transaction id is left above the newest one")]
     IdsExhausted(#[from] IdError),
+    /// The client is unknown, and an automatic first start is not provably safe.
+    #[error(
+        "the coordinator does not know {client}, and this may not be its first start: {reason}. For a new job, run \
+         `ratify register {client}`, or set first_start(true) for one run. Otherwise check the coordinator and its \
+         store: starting over would duplicate output"
+    )]
+    #[non_exhaustive]
+    NotRegistered {
+        /// The client.
+        client: ClientName,
+        /// Why the proof failed.
+        reason: &'static str,
+    },
+    /// The coordinator is too old for the conditional `open` with which a job recovers from an outage.
+    #[error(
+        "cannot reopen {client} after an outage because the coordinator does not support ifEpoch; restart the job, and \
+         upgrade ratifyd"
+    )]
+    #[non_exhaustive]
+    ReopenUnsupported {
+        /// The client.
+        client: ClientName,
+    },
 }
 
 fn show<T: ToString>(value: &Option<T>) -> String {

@@ -10,6 +10,7 @@ use super::{
     metrics,
     open::{Opening, Raised},
     payload::{Envelope, decode_handle},
+    policy::Lost,
     snapshot::SnapshotElement,
 };
 use crate::sink::{Committed, TwoPhaseSink, TxnContext};
@@ -141,7 +142,10 @@ impl<S: TwoPhaseSink> Opening<S> {
         known: &Known<'_>,
     ) -> Result<(), RuntimeError> {
         let last = known.last_committed.get(&txn.client).copied();
-        let Some(lost) = given_up(&self.rules, &self.lost, &error, txn.txn_id, last) else { return Err(error) };
+        let accepted = Lost::from_error(&error).filter(|_| self.settings.accepted_losses.contains(&txn.txn_id));
+        let Some(lost) = accepted.or_else(|| given_up(&self.rules, &self.lost, &error, txn.txn_id, last)) else {
+            return Err(error);
+        };
         tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %error, "skipped a lost transaction as configured");
         metrics::skipped();
         if matches!(error, RuntimeError::TxnAborted { .. }) {

@@ -20,6 +20,7 @@ mod last_write;
 mod leftovers;
 pub mod metrics;
 mod open;
+mod ownership;
 mod payload;
 mod policy;
 mod snapshot;
@@ -27,6 +28,7 @@ mod unnamed;
 
 pub(crate) use committer::OwnedTask;
 pub(crate) use env::until_sink_settles;
+pub(crate) use ownership::Ownership;
 pub(crate) use payload::{Envelope, decode_handle, encode_handle};
 pub(crate) use policy::Observer;
 

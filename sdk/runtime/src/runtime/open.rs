@@ -141,7 +141,8 @@ impl<S: TwoPhaseSink> Opening<S> {
             observer,
             owner: settings.owner.clone(),
         });
-        let incarnation = Incarnation::new(Uuid::new_v4());
+        let incarnation =
+            settings.ownership.as_ref().map_or_else(|| Incarnation::new(Uuid::new_v4()), |own| own.next_incarnation());
         let (report, left, left_alone, lost) = Default::default();
         Ok(Self { env, settings, rules, lost, limit, report, left, left_alone, sink, pending, incarnation })
     }
@@ -193,7 +194,10 @@ impl<S: TwoPhaseSink> Opening<S> {
         let generation = self.settings.generation;
         let request = OpenRequest { incarnation: self.incarnation, owner, create: may_create, generation };
         let coordinator = self.env.limited(self.limit);
-        let opened = of_client(&client, coordinator.open(&client, &request).await)?;
+        let opened = match &self.settings.ownership {
+            Some(ownership) => Box::pin(self.open_supervised(ownership, &client, request, &pending)).await?,
+            None => of_client(&client, coordinator.open(&client, &request).await)?,
+        };
         if let Some(met) = coordinator.known_store() {
             log.note_store(met).await?;
         }
@@ -261,8 +265,9 @@ impl<S: TwoPhaseSink> Opening<S> {
     ) -> Result<Finished, RuntimeError> {
         check_restore(&self.rules, &findings)?;
         for one in raised.iter_mut() {
-            let owned = self.owned_client(one).await?;
+            let mut owned = self.owned_client(one).await?;
             one.floors.extend(owned.visible.iter().flatten().chain(&owned.staged));
+            self.settings.drop_accepted(owned.visible.iter_mut().chain([&mut owned.staged]));
             findings.owned.push(owned);
         }
         if !self.settings.accept_unknown_data {
