@@ -1,15 +1,20 @@
 //! Dead letters: the handler's view of a rejection, the budget, and the log.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 
-use crate::{
-    error::Cause,
-    runtime::{RuntimeError, metrics},
-};
+use super::step::Emitted;
+use crate::{error::Cause, runtime::RuntimeError};
 
 const WARNING_PERIOD: Duration = Duration::from_secs(10);
+const MAX_CAUSES: usize = 1000;
+
+/// Returns the reason of an output that is a dead letter.
+pub(super) type DivertReason<O> = fn(&O) -> Option<&str>;
 
 pub(super) type DeadLetterHandler<I, O> = Box<dyn FnMut(I, &Rejection, &mut Vec<O>) -> Result<(), Cause> + Send>;
 
@@ -19,6 +24,8 @@ pub(super) type DeadLetterHandler<I, O> = Box<dyn FnMut(I, &Rejection, &mut Vec<
 pub struct Rejection {
     /// The source position after the input, in `Debug` format.
     pub behind: String,
+    /// The same position, as the source [describes](super::Source::describe) it.
+    pub position: String,
     /// The sink's error.
     pub error: RuntimeError,
 }
@@ -57,17 +64,52 @@ impl DeadLetterBudget {
     }
 }
 
-/// An example of the most frequent error. Details, numbers and a trailing quoted value do not tell errors apart.
-pub(super) fn most_common<'a>(errors: impl Iterator<Item = &'a RuntimeError>) -> String {
-    let mut kinds = BTreeMap::<String, (usize, String)>::new();
-    for text in errors.map(ToString::to_string) {
+/// Counts errors by kind. Details, numbers and a trailing quoted value do not tell errors apart.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Causes(BTreeMap<String, (usize, String)>);
+
+impl Causes {
+    fn note(&mut self, text: &str) {
         let head = text.split(';').flat_map(|head| head.split(": \"")).next().unwrap_or_default();
-        kinds.entry(head.replace(char::is_numeric, "")).or_insert((0, text)).0 += 1;
+        let kind = head.replace(char::is_numeric, "");
+        if self.0.len() < MAX_CAUSES || self.0.contains_key(&kind) {
+            self.0.entry(kind).or_insert_with(|| (0, text.to_owned())).0 += 1;
+        }
     }
-    kinds.into_values().max().map(|(_, example)| example).unwrap_or_default()
+
+    pub(super) fn with<'a>(mut self, errors: impl Iterator<Item = &'a RuntimeError>) -> Self {
+        errors.for_each(|error| self.note(&error.to_string()));
+        self
+    }
+
+    /// An example of the most frequent kind.
+    pub(super) fn most_common(&self) -> String {
+        self.0.values().max().map(|(_, example)| example.clone()).unwrap_or_default()
+    }
 }
 
-/// Counts committed dead letters, and warns about them at a limited rate.
+/// The inputs of a checkpoint that were dead letters before they reached the sink, such as unreadable records.
+#[derive(Debug, Default)]
+pub(super) struct Diverted {
+    pub(super) inputs: BTreeSet<usize>,
+    pub(super) causes: Causes,
+}
+
+impl Diverted {
+    /// Registers those of a batch that starts at input `first`, and returns their number.
+    pub(super) fn note<O>(&mut self, first: u64, emitted: &Emitted<O>, reason: DivertReason<O>) -> u64 {
+        let (before, mut records) = (self.inputs.len(), emitted.records.iter());
+        for (input, count) in (first as usize..).zip(emitted.counts.iter()) {
+            for reason in records.by_ref().take(count).filter_map(reason) {
+                self.inputs.insert(input);
+                self.causes.note(reason);
+            }
+        }
+        (self.inputs.len() - before) as u64
+    }
+}
+
+/// Warns about committed dead letters at a limited rate.
 #[derive(Debug, Default)]
 pub(super) struct DeadLetterLog {
     total: u64,
@@ -75,11 +117,11 @@ pub(super) struct DeadLetterLog {
 }
 
 impl DeadLetterLog {
-    pub(super) fn committed(&mut self, count: u64, error: &RuntimeError) {
-        metrics::rejected(count);
+    pub(super) fn committed(&mut self, count: u64, causes: &Causes) {
         self.total += count;
-        if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_PERIOD) {
+        if count > 0 && self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_PERIOD) {
             self.warned_at = Some(Instant::now());
+            let error = causes.most_common();
             tracing::warn!(total = self.total, %error, "rejected records were passed to the dead-letter handler");
         }
     }
@@ -103,6 +145,6 @@ mod tests {
     fn errors_that_differ_only_in_their_values_have_one_cause() {
         let errors = ["null", "null", "bad date 1: \"a\"", "bad date 2: \"b\"", "bad date 3; row c"]
             .map(|text| RuntimeError::Sink { call: "sink.write", error: SinkError::rejected(text) });
-        assert!(most_common(errors.iter()).ends_with("bad date 1: \"a\""));
+        assert!(Causes::default().with(errors.iter()).most_common().ends_with("bad date 1: \"a\""));
     }
 }

@@ -3,9 +3,12 @@
 
 use std::{ops::Range, time::Duration};
 
-use tokio::time::Instant;
+use tokio::{sync::OwnedMutexGuard, time::Instant};
 
-use super::{Read, Source};
+use super::{
+    Read, Source,
+    feed::{ReadInfo, Shared},
+};
 use crate::error::Cause;
 
 /// How long a source may stay idle when asked for records that it has returned before.
@@ -18,14 +21,17 @@ type Fetched<Src> = (Vec<<Src as Source>::Record>, Option<<Src as Source>::Posit
 #[derive(Clone)]
 struct Batch<P> {
     inputs: Range<usize>,
+    /// The `max_records` of the first read.
+    requested: usize,
     end: P,
     /// A second read has ended at the same position.
     is_verified: bool,
 }
 
 pub(super) struct Inputs<Src: Source> {
-    pub(super) source: Src,
-    batch_records: usize,
+    pub(super) source: Shared<Src>,
+    /// The reader's position, which may be ahead of the checkpoint, and its source.
+    paused: Option<(Src::Position, OwnedMutexGuard<Src>)>,
     /// The position before input 0.
     start: Src::Position,
     /// `start` is reached by `seek(None)`.
@@ -33,16 +39,36 @@ pub(super) struct Inputs<Src: Source> {
     batches: Vec<Batch<Src::Position>>,
     /// `Some` for a source that copies its records, and so must not be read twice.
     copies: Option<Vec<Src::Record>>,
+    copied_bytes: usize,
     /// Where the last reread ended, so that many rejections in one batch do not each read all of it.
     cursor: Option<(usize, Src::Position)>,
     has_rewound: bool,
 }
 
 impl<Src: Source> Inputs<Src> {
-    /// Takes a source that has just been positioned.
-    pub(super) fn new(source: Src, is_at_beginning: bool, batch_records: usize) -> Self {
-        let (start, batches) = (source.position(), Vec::new());
-        Self { source, batch_records, start, is_at_beginning, batches, copies: None, cursor: None, has_rewound: false }
+    pub(super) fn new(source: Shared<Src>, start: Src::Position, is_at_beginning: bool) -> Self {
+        let (paused, batches, copies, copied_bytes, cursor, has_rewound) = Default::default();
+        Self { source, paused, start, is_at_beginning, batches, copies, copied_bytes, cursor, has_rewound }
+    }
+
+    /// Takes the source from the reader until the next checkpoint starts.
+    async fn pause(&mut self) -> &mut Src {
+        let paused = match self.paused.take() {
+            Some(paused) => paused,
+            None => {
+                let source = self.source.clone().lock_owned().await;
+                (source.position(), source)
+            }
+        };
+        &mut self.paused.insert(paused).1
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.paused.is_some()
+    }
+
+    pub(super) async fn describe(&mut self, position: &Src::Position) -> String {
+        self.pause().await.describe(position)
     }
 
     pub(super) fn start(&self) -> &Src::Position {
@@ -54,26 +80,34 @@ impl<Src: Source> Inputs<Src> {
     }
 
     pub(super) fn copied_bytes(&self) -> usize {
-        self.copies.as_deref().map_or(0, size_of_val)
+        self.copied_bytes
     }
 
-    /// Registers the batch that the source has just returned.
-    pub(super) fn push(&mut self, records: &[Src::Record], keeps_copies: bool) {
+    /// Registers the next batch, and takes its copies.
+    pub(super) fn push(&mut self, read: &mut ReadInfo<Src>, keeps_copies: bool) {
         let first = self.batches.last().map_or(0, |batch| batch.inputs.end);
-        let inputs = first..first + records.len();
-        self.batches.push(Batch { inputs, end: self.source.position(), is_verified: false });
-        if keeps_copies {
-            for copy in records.iter().map_while(|record| self.source.copy_record(record)) {
-                self.copies.get_or_insert_default().push(copy);
-            }
+        let (inputs, end) = (first..first + read.count, read.end.position.clone());
+        self.batches.push(Batch { inputs, requested: read.requested, end, is_verified: false });
+        if keeps_copies && !read.copies.is_empty() {
+            self.copied_bytes += size_of_val(read.copies.as_slice()) + read.bytes;
+            self.copies.get_or_insert_default().append(&mut read.copies);
         }
     }
 
-    /// Starts the next checkpoint at this position.
+    /// Returns the source to the start of a checkpoint whose batches were not registered. The reader must have ended.
+    pub(super) async fn rewind(&mut self) -> Result<(), Cause> {
+        let mut source = self.source.lock().await;
+        source.seek((!self.is_at_beginning).then_some(&self.start)).await?;
+        self.start = source.position();
+        Ok(())
+    }
+
+    /// Starts the next checkpoint at this position, and lets the reader continue where it was paused.
     pub(super) async fn restart(&mut self, position: Src::Position) -> Result<(), Cause> {
-        if std::mem::take(&mut self.has_rewound) {
-            self.source.seek(Some(&position)).await?;
+        if let Some((head, source)) = self.paused.as_mut().filter(|_| self.has_rewound) {
+            source.seek(Some(head)).await?;
         }
+        (self.paused, self.has_rewound, self.copied_bytes) = (None, false, 0);
         (self.start, self.is_at_beginning, self.copies, self.cursor) = (position, false, None, None);
         self.batches.clear();
         Ok(())
@@ -89,15 +123,16 @@ impl<Src: Source> Inputs<Src> {
         self.batches.partition_point(|batch| batch.inputs.end <= input)
     }
 
-    /// One input, and the position after it (or else after its batch) as text.
-    pub(super) async fn fetch_one(&mut self, input: usize) -> Result<(Src::Record, String), Cause> {
+    /// One input, and the position after it (or else after its batch).
+    pub(super) async fn fetch_one(&mut self, input: usize) -> Result<(Src::Record, Src::Position), Cause> {
         let (mut records, position) = self.fetch(input..input + 1).await?;
         let position = position.or_else(|| Some(self.batches.get(self.batch_of(input))?.end.clone()));
-        records.pop().zip(position.map(|position| format!("{position:?}"))).ok_or_else(differs)
+        records.pop().zip(position).ok_or_else(differs)
     }
 
     /// The wanted inputs, up to the end of the batch that holds the first.
     pub(super) async fn fetch(&mut self, wanted: Range<usize>) -> Result<Fetched<Src>, Cause> {
+        self.pause().await;
         let index = self.batch_of(wanted.start);
         let batch = self.batches.get(index).cloned().ok_or_else(differs)?;
         let wanted = wanted.start..wanted.end.min(batch.inputs.end);
@@ -115,10 +150,11 @@ impl<Src: Source> Inputs<Src> {
     }
 
     fn copy(&self, inputs: Range<usize>, from: Src::Position) -> Result<Fetched<Src>, Cause> {
+        let (_, source) = self.paused.as_ref().ok_or_else(differs)?;
         let dropped = || Cause::new("the checkpoint exceeds replay_buffer_bytes; raise it or lower checkpoint_records");
         let kept = self.copies.as_ref().and_then(|copies| copies.get(inputs)).ok_or_else(dropped)?;
-        let position = kept.iter().try_fold(from, |position, record| self.source.advance(&position, record));
-        let records: Option<_> = kept.iter().map(|record| self.source.copy_record(record)).collect();
+        let position = kept.iter().try_fold(from, |position, record| source.advance(&position, record));
+        let records: Option<_> = kept.iter().map(|record| source.copy_record(record)).collect();
         Ok((records.ok_or_else(differs)?, position))
     }
 
@@ -132,15 +168,15 @@ impl<Src: Source> Inputs<Src> {
             return Err(Cause::new("its position does not change as records are read"));
         }
         let from = (inputs.start > 0 || !self.is_at_beginning).then_some(from);
-        self.source.seek(from).await?;
+        self.pause().await.seek(from).await?;
         self.has_rewound = true;
         let mut records = Vec::new();
         self.read_until(&mut records, inputs.len(), 1).await?;
-        let position = (records.len() == inputs.len()).then(|| self.source.position());
+        let position = Some(self.pause().await.position()).filter(|_| records.len() == inputs.len());
         if !batch.is_verified && !self.ends_as_before(batch, &mut records, 1).await? {
             // A source that skips entries may end elsewhere when it is read in smaller steps.
-            self.source.seek(from).await?;
-            if !self.ends_as_before(batch, &mut Vec::new(), self.batch_records).await? {
+            self.pause().await.seek(from).await?;
+            if !self.ends_as_before(batch, &mut Vec::new(), batch.requested).await? {
                 return Err(differs());
             }
         }
@@ -154,13 +190,13 @@ impl<Src: Source> Inputs<Src> {
         min_read: usize,
     ) -> Result<bool, Cause> {
         self.read_until(records, batch.inputs.len(), min_read).await?;
-        Ok(records.len() == batch.inputs.len() && self.source.position() == batch.end)
+        Ok(records.len() == batch.inputs.len() && self.pause().await.position() == batch.end)
     }
 
     async fn read_until(&mut self, records: &mut Vec<Src::Record>, count: usize, min_read: usize) -> Result<(), Cause> {
         let deadline = Instant::now() + REREAD_TIMEOUT;
         while records.len() < count {
-            match self.source.read(min_read.max(count - records.len())).await? {
+            match self.pause().await.read(min_read.max(count - records.len())).await? {
                 Read::Records(more) if !more.is_empty() || Instant::now() < deadline => records.extend(more),
                 Read::Idle if Instant::now() < deadline => tokio::time::sleep(REREAD_PAUSE).await,
                 _ => return Err(differs()),

@@ -6,20 +6,24 @@
 mod builder;
 mod channel;
 mod dead_letters;
+mod feed;
 mod file;
 mod inputs;
+mod limits;
 mod outputs;
 mod position;
+mod progress;
 mod recovery;
 mod run;
 mod source;
 mod state;
+mod step;
 
-use std::{sync::Arc, time::Duration};
+use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use ratified_protocol::ClientName;
 use thiserror::Error;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 
 pub use builder::*;
 pub use channel::{ChannelError, ChannelSender, ChannelSource, channel};
@@ -28,12 +32,17 @@ pub use dead_letters::{DeadLetterBudget, Rejection};
 pub use file::csv::*;
 pub use file::*;
 pub use position::{PositionError, decode_position, encode_position};
+pub use progress::Progress;
 pub use source::{MemorySource, Read, Source, SourceProgress};
-pub use state::StateStore;
+pub use state::{State, StateDirectory, StateStore};
+pub use step::Step;
 
 use self::{
-    dead_letters::DeadLetterHandler,
-    run::{Limits, Running},
+    dead_letters::{DeadLetterHandler, DivertReason},
+    feed::Shared,
+    limits::Limits,
+    progress::{Reporter, Totals},
+    run::Running,
 };
 use crate::{
     error::Cause,
@@ -41,8 +50,7 @@ use crate::{
     sink::TwoPhaseSink,
 };
 
-/// Maps one input to any number of sink records. State in a transform is not checkpointed; see also
-/// [`Job::on_rejected`].
+/// Maps one input to any number of sink records. Its fields are not checkpointed; use [`Step::stateful`] for state.
 pub trait Transform<I, O>: Send + 'static {
     /// Appends the outputs of one input to `emit`.
     ///
@@ -76,7 +84,7 @@ pub enum JobError {
     /// The sink rejected a record and the job has no [dead-letter handler](Job::on_rejected), or it rejected the
     /// handler's output too.
     #[error("the sink rejected the record before position {}: {}; fix the record, or emit a valid replacement in \
-         on_rejected", .0.behind, .0.error)]
+         on_rejected", .0.position, .0.error)]
     Rejected(Rejection),
     /// A stop did not complete within the sink's `close_deadline`. The next run finishes the decided commits and
     /// rereads the rest, so nothing is lost or duplicated.
@@ -95,7 +103,7 @@ pub enum JobError {
     Runtime(#[from] RuntimeError),
     /// A checkpoint exceeded the [dead-letter budget](Job::dead_letter_budget), and was not committed.
     #[error(
-        "the sink rejected {rejected} of {records} records of one checkpoint; check the input and the sink, or allow \
+        "{rejected} of {records} records of one checkpoint were rejected; check the input and the sink, or allow \
          this with dead_letter_budget. Most common cause: {cause}"
     )]
     #[non_exhaustive]
@@ -110,8 +118,8 @@ pub enum JobError {
     /// The transform or the dead-letter handler had to run twice for one input, and emitted a different number of records.
     #[error(
         "a stateful transform or dead-letter handler cannot be replayed: it emitted {first} records for an input, then \
-         {second}. Remove its state, or avoid the replay with a sink that implements write_borrowed and a checkpoint \
-         within replay_buffer_bytes. The replay followed this error: {cause}"
+         {second}. Keep its state in Step::stateful, or avoid the replay with a sink that implements write_borrowed and \
+         a checkpoint within replay_buffer_bytes. The replay followed this error: {cause}"
     )]
     #[non_exhaustive]
     ReplayDiverged {
@@ -125,6 +133,9 @@ pub enum JobError {
     /// [`Job::on_rejected`] was combined with a source that [has boundaries](Source::has_boundaries).
     #[error("on_rejected would split the transactions of a source with boundaries; remove it from this job")]
     HandlerWithBoundaries,
+    /// The state of a [stateful transform](Step::stateful) cannot be saved or restored.
+    #[error("cannot save or restore the transform's state: {0}")]
+    State(Cause),
 }
 
 /// Why a job ended.
@@ -195,42 +206,82 @@ impl StopHandle {
 
 /// A job: set it up, then [`run`](Self::run) it.
 pub struct Job<Src: Source, T, S: TwoPhaseSink> {
-    source: Src,
-    transform: T,
+    source: Shared<Src>,
+    step: Shared<Step<Src::Record, S::Record>>,
+    transform: PhantomData<T>,
     handler: Option<DeadLetterHandler<Src::Record, S::Record>>,
+    diverted: Option<DivertReason<S::Record>>,
     sink: JobSinkBuilder<S>,
     client: ClientName,
     limits: Limits,
+    state_store: Option<Arc<dyn StateStore>>,
+    reporter: Reporter,
     stop: StopHandle,
 }
 
-impl<Src, T, S> Job<Src, T, S>
-where
-    Src: Source,
-    S: TwoPhaseSink,
-    T: Transform<Src::Record, S::Record>,
-{
+impl<Src: Source, T: Transform<Src::Record, S::Record>, S: TwoPhaseSink> Job<Src, T, S> {
     /// Creates a job. The client name must belong to this job, or source split, permanently.
     pub fn new(client: ClientName, source: Src, transform: T, sink: JobSinkBuilder<S>) -> Self {
-        Self {
-            source,
-            transform,
-            handler: None,
-            sink,
-            client,
-            limits: Limits {
-                checkpoint_records: 10_000,
-                checkpoint_interval: Duration::from_secs(10),
-                batch_records: 512,
-                idle_pause: Duration::from_millis(50),
-                replay_buffer_bytes: 64 * 1024 * 1024,
-                budget: None,
-            },
-            stop: StopHandle::new(),
-        }
+        Self::assemble(client, source, Step::from_transform(transform), sink)
+    }
+}
+
+impl<Src: Source, S: TwoPhaseSink> Job<Src, Step<Src::Record, S::Record>, S> {
+    /// Like [`new`](Self::new), with a transform that may be asynchronous or stateful.
+    pub fn from_step(
+        client: ClientName,
+        source: Src,
+        step: Step<Src::Record, S::Record>,
+        sink: JobSinkBuilder<S>,
+    ) -> Self {
+        Self::assemble(client, source, step, sink)
+    }
+}
+
+impl<Src: Source, T, S: TwoPhaseSink> Job<Src, T, S> {
+    fn assemble(client: ClientName, source: Src, step: Step<Src::Record, S::Record>, sink: JobSinkBuilder<S>) -> Self {
+        let (source, step) = (Arc::new(Mutex::new(source)), Arc::new(Mutex::new(step)));
+        let (transform, handler, diverted, limits, state_store, reporter, stop) = Default::default();
+        Self { source, step, transform, handler, diverted, sink, client, limits, state_store, reporter, stop }
     }
 
-    /// The number of inputs per checkpoint, rounded up to a batch. Default: 10,000; minimum: 1.
+    /// Replaces all limits with the defaults of `Job::named` for this sink.
+    fn tuned(mut self) -> Self {
+        self.limits = Limits::tuned(self.sink.sink.checkpoint_hint());
+        self
+    }
+
+    /// Reads and transforms a few batches ahead of the sink, on two more threads if the runtime is multi-threaded. Reads
+    /// shrink to keep a batch near 1 MiB, and each batch goes to the sink whole. Default: `false`.
+    #[must_use]
+    pub fn pipelined(mut self, is_pipelined: bool) -> Self {
+        self.limits.is_pipelined = is_pipelined;
+        self
+    }
+
+    /// The store for [state](State) of more than 16 KiB. Default: none.
+    #[must_use]
+    pub fn state_store(mut self, store: impl StateStore) -> Self {
+        self.state_store = Some(Arc::new(store));
+        self
+    }
+
+    /// Calls `hook` between batches, at most every 100 ms, and at the end of a successful run. It must not block.
+    #[must_use]
+    pub fn on_progress(mut self, hook: impl FnMut(&Progress) + Send + 'static) -> Self {
+        self.reporter.hook = Some(Box::new(hook));
+        self
+    }
+
+    /// The bytes per checkpoint, rounded up to a batch. They are estimated if the sink reports no
+    /// [staged bytes](crate::SinkWriter::staged_bytes). Default: no limit.
+    #[must_use]
+    pub fn checkpoint_bytes(mut self, bytes: u64) -> Self {
+        self.limits.checkpoint_bytes = bytes.max(1);
+        self
+    }
+
+    /// The number of input rows per checkpoint, rounded up to a batch. Default: 10,000; minimum: 1.
     #[must_use]
     pub fn checkpoint_records(mut self, count: u64) -> Self {
         self.limits.checkpoint_records = count.max(1);
@@ -259,7 +310,7 @@ where
     }
 
     /// Limits the memory for a checkpoint's outputs, which are kept in case the sink rejects one. Default: 64 MiB, estimated
-    /// from the bytes that the sink stages. At the limit, a job with a dead-letter handler checkpoints early. Any other job
+    /// from the bytes read and staged. At the limit, a job with a dead-letter handler checkpoints early. Any other job
     /// drops the outputs, and runs the transform again if it needs them.
     #[must_use]
     pub fn replay_buffer_bytes(mut self, bytes: usize) -> Self {
@@ -307,37 +358,43 @@ where
     /// # Errors
     /// See [`JobError`]. Uncommitted output is removed, and the next run resumes from the last commit.
     pub async fn run(mut self) -> Result<JobReport<Src::Position>, JobError> {
-        if self.handler.is_some() && self.source.has_boundaries() {
+        self.attempt().await
+    }
+
+    /// Opens the sink and runs from the last commit. It can be called again after an error.
+    async fn attempt(&mut self) -> Result<JobReport<Src::Position>, JobError> {
+        const NOT_STARTED: JobError = JobError::StopIncomplete { unfinished: 0, records: 0 };
+        if self.handler.is_some() && self.source.lock().await.has_boundaries() {
             return Err(JobError::HandlerWithBoundaries);
         }
-        let runtime = self.sink.clone().open(self.client.clone()).await?;
-        let resumed_from = runtime.position().map(decode_position).transpose()?;
-        let stop = self.stop.clone();
-        let mut overdue = std::pin::pin!(stop.overdue(self.sink.settings.close_deadline));
-        tokio::select! {
+        self.reporter.start();
+        let (stop, is_named) = (self.stop.clone(), self.limits.is_named);
+        let runtime = tokio::select! {
             biased;
-            resumed = resume(&mut self.source, resumed_from.as_ref()) => resumed.map_err(JobError::Source)?,
-            () = &mut overdue => return Err(JobError::StopIncomplete { unfinished: 0, records: 0 }),
-        }
-        let mut running = Running::new(self, runtime);
+            () = stop.stopped(), if is_named => return Err(NOT_STARTED),
+            opened = self.sink.clone().open(self.client.clone()) => opened?,
+        };
+        let mut overdue = std::pin::pin!(stop.overdue(self.sink.settings.close_deadline));
+        let mut running = tokio::select! {
+            biased;
+            resumed = Box::pin(Running::resume(self, runtime)) => resumed?,
+            () = stop.stopped(), if is_named => return Err(NOT_STARTED),
+            () = &mut overdue => return Err(NOT_STARTED),
+        };
         let ended = tokio::select! {
             biased;
-            ended = running.run(&stop) => Some(ended),
+            ended = Box::pin(running.run()) => Some(ended),
             () = overdue => None,
         };
         match ended {
-            Some(Ok(ended)) => running.finish(resumed_from, ended).await,
+            Some(Ok(ended)) => running.finish(ended).await,
             Some(Err(error)) => Err(running.abandon(error).await),
             None => Err(running.break_off().await),
         }
     }
-}
 
-async fn resume<Src: Source>(source: &mut Src, position: Option<&Src::Position>) -> Result<(), Cause> {
-    source.seek(position).await?;
-    match position {
-        // Opening has applied every commit, and the previous run may have ended before it acknowledged the last.
-        Some(position) => source.acknowledge(position).await,
-        None => Ok(()),
+    /// The committed counts of all attempts.
+    fn totals(&self) -> Totals {
+        self.reporter.committed
     }
 }

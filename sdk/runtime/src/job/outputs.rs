@@ -1,5 +1,7 @@
 //! The outputs of the current checkpoint, kept so that they can be staged again without running the transform twice.
 
+use super::step::Counts;
+
 /// The outputs of one input.
 pub(super) struct Group<O> {
     pub(super) count: usize,
@@ -16,35 +18,30 @@ impl<O> Group<O> {
 }
 
 pub(super) struct Outputs<O> {
-    /// Run-length encoded: (outputs per input, inputs).
-    counts: Vec<(usize, usize)>,
+    pub(super) counts: Counts,
     /// How many of the first outputs are gone.
     lost: usize,
-    /// The outputs after those.
-    kept: Vec<O>,
+    /// The outputs after those, in whole batches.
+    kept: Vec<Vec<O>>,
     /// The newest outputs, which the sink has not seen.
     pub(super) batch: Vec<O>,
 }
 
 impl<O> Default for Outputs<O> {
     fn default() -> Self {
-        Self { counts: Vec::new(), lost: 0, kept: Vec::new(), batch: Vec::new() }
+        Self { counts: Counts::default(), lost: 0, kept: Vec::new(), batch: Vec::new() }
     }
 }
 
 impl<O> Outputs<O> {
-    /// Registers the next input by its number of outputs.
-    pub(super) fn count(&mut self, outputs: usize) {
-        match self.counts.last_mut() {
-            Some((each, inputs)) if *each == outputs => *inputs += 1,
-            _ => self.counts.push((outputs, 1)),
-        }
-    }
-
     /// Keeps the batch, if the sink has left all `sent` records in it.
     pub(super) fn keep_batch(&mut self, sent: usize) {
         if self.batch.len() == sent {
-            self.kept.append(&mut self.batch);
+            // A filter leaves most of a batch's capacity unused.
+            if self.batch.capacity() > sent + sent / 4 {
+                self.batch.shrink_to_fit();
+            }
+            self.kept.push(std::mem::take(&mut self.batch));
         } else {
             self.release();
             self.lost += sent;
@@ -54,12 +51,11 @@ impl<O> Outputs<O> {
 
     /// Drops the outputs that the sink has seen.
     pub(super) fn release(&mut self) {
-        self.lost += self.kept.len();
-        self.kept.clear();
+        self.lost += self.kept.drain(..).map(|batch| batch.len()).sum::<usize>();
     }
 
-    pub(super) fn held(&self) -> usize {
-        self.kept.len() + self.batch.len()
+    pub(super) fn into_batches(self) -> Vec<Vec<O>> {
+        self.kept
     }
 
     pub(super) fn is_complete(&self) -> bool {
@@ -67,14 +63,17 @@ impl<O> Outputs<O> {
     }
 
     pub(super) fn into_groups(self) -> Vec<Group<O>> {
-        let (mut lost, mut kept) = (self.lost, self.kept.into_iter().chain(self.batch));
+        let (mut lost, mut kept) = (self.lost, self.kept.into_iter().flatten().chain(self.batch));
         let group = |count: usize| {
             let missing = count.min(lost);
             lost -= missing;
-            let records = kept.by_ref().take(count - missing).collect();
+            let mut records = Vec::with_capacity(count - missing);
+            records.extend(kept.by_ref().take(count - missing));
             Group { count, records: (missing == 0).then_some(records), is_checked: false }
         };
-        self.counts.into_iter().flat_map(|(each, inputs)| std::iter::repeat_n(each, inputs)).map(group).collect()
+        let mut groups = Vec::with_capacity(self.counts.inputs());
+        groups.extend(self.counts.iter().map(group));
+        groups
     }
 }
 
@@ -86,7 +85,7 @@ mod tests {
     fn an_input_that_lost_some_outputs_keeps_none() {
         let mut outputs = Outputs::default();
         for count in [2, 0, 2, 2] {
-            outputs.count(count);
+            outputs.counts.push(count, 1);
         }
         outputs.keep_batch(3);
         outputs.batch.extend([4, 5]);

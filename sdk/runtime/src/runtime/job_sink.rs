@@ -199,6 +199,21 @@ impl<S: TwoPhaseSink> JobSink<S> {
         usize::try_from(self.intervals.bytes_per_record).unwrap_or(usize::MAX)
     }
 
+    /// The bytes of the open transaction, as far as the sink reports them.
+    pub(crate) fn staged_bytes(&self) -> u64 {
+        self.intervals.staged_bytes()
+    }
+
+    /// Whether the next commit publishes a transaction of the sink. Valid after `seal`.
+    pub(crate) fn has_staged(&self) -> bool {
+        self.sealed.is_some()
+    }
+
+    /// The epoch and the number of the next commit.
+    pub(crate) fn next_sequence(&self) -> (u64, u64) {
+        (self.intervals.owned.epoch.as_u64(), self.progress.checkpoint().as_u64())
+    }
+
     pub(crate) fn is_full(&self) -> bool {
         self.intervals.is_full()
     }

@@ -18,13 +18,22 @@
 //! | `ratified_sdk_rejected_total` | counter | inputs that became dead letters |
 //! | `ratified_sdk_half_contradicted_total` | counter | half messages whose outcome contradicts their local transaction |
 //! | `ratified_sdk_commit_seconds` | histogram | from prepared or decided to finished |
+//! | `ratified_sdk_job_records_in_total` | counter | input rows covered by a job's commits |
+//! | `ratified_sdk_job_records_out_total` | counter | output rows that jobs committed |
+//! | `ratified_sdk_job_bytes_in_total` | counter | input bytes covered by a job's commits, if the source reports them |
+//! | `ratified_sdk_checkpoint_seconds` | histogram | from the start of a job's checkpoint to its decision |
+//! | `ratified_sdk_source_lag_records` | gauge | records not yet written, summed over the jobs of the process |
+//! | `ratified_sdk_source_lag_bytes` | gauge | input bytes not yet written, summed likewise |
+//! | `ratified_sdk_source_lag_seconds` | gauge | the greatest time lag of any source |
+//! | `ratified_sdk_state_bytes` | gauge | encoded size of all committed transform state |
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
 use tokio::time::Instant;
@@ -76,6 +85,71 @@ fn update(change: impl FnOnce(&mut BTreeSet<(Instant, u64)>)) {
 /// Refreshes the ages, which grow while nothing happens.
 pub(crate) fn refresh() {
     update(|_| {});
+}
+
+/// The latest levels of every job of the process.
+static JOBS: Mutex<BTreeMap<u64, Levels>> = Mutex::new(BTreeMap::new());
+
+/// The values of [`JOB_GAUGES`]. A gauge appears once a job knows its value.
+type Levels = [Option<f64>; 4];
+type Combine = fn(f64, f64) -> f64;
+
+const JOB_GAUGES: [(&str, Combine); 4] = [
+    ("ratified_sdk_source_lag_records", std::ops::Add::add),
+    ("ratified_sdk_source_lag_bytes", std::ops::Add::add),
+    ("ratified_sdk_source_lag_seconds", f64::max),
+    ("ratified_sdk_state_bytes", std::ops::Add::add),
+];
+
+/// One job's share of the gauges, which is removed on drop.
+#[derive(Debug)]
+pub(crate) struct JobGauges(u64);
+
+impl Default for JobGauges {
+    fn default() -> Self {
+        Self(NEXT.fetch_add(1, Ordering::Relaxed))
+    }
+}
+
+impl JobGauges {
+    pub(crate) fn set(
+        &self,
+        lag_records: Option<u64>,
+        lag_bytes: Option<u64>,
+        lag_time: Option<Duration>,
+        state_bytes: u64,
+    ) {
+        let [records, bytes, state] = [lag_records, lag_bytes, Some(state_bytes)].map(|value| Some(value? as f64));
+        self.replace(Some([records, bytes, lag_time.map(|time| time.as_secs_f64()), state]));
+    }
+
+    fn replace(&self, levels: Option<Levels>) {
+        let mut jobs = JOBS.lock().unwrap_or_else(PoisonError::into_inner);
+        let previous = jobs.remove(&self.0).unwrap_or_default();
+        jobs.extend(levels.map(|levels| (self.0, levels)));
+        for (index, ((name, combine), previous)) in JOB_GAUGES.into_iter().zip(previous).enumerate() {
+            let combined = jobs.values().filter_map(|levels| *levels.get(index)?).reduce(combine);
+            if let Some(value) = combined.or(previous.and(Some(0.0))) {
+                metrics::gauge!(name).set(value);
+            }
+        }
+    }
+}
+
+impl Drop for JobGauges {
+    fn drop(&mut self) {
+        self.replace(None);
+    }
+}
+
+pub(crate) fn job_committed(rows_in: u64, rows_out: u64, bytes_in: u64) {
+    metrics::counter!("ratified_sdk_job_records_in_total").increment(rows_in);
+    metrics::counter!("ratified_sdk_job_records_out_total").increment(rows_out);
+    metrics::counter!("ratified_sdk_job_bytes_in_total").increment(bytes_in);
+}
+
+pub(crate) fn checkpoint(duration: Duration) {
+    metrics::histogram!("ratified_sdk_checkpoint_seconds").record(duration.as_secs_f64());
 }
 
 pub(crate) fn written(records: u64, bytes: u64) {

@@ -8,6 +8,7 @@
 //! The encoding describes itself, so that positions may gain fields, and is exact, so that what is read is what was
 //! written: floating-point numbers are kept as their bits, `Some(None)` is not `None`, and a key of a map is any value.
 
+mod checkpoint;
 mod read;
 mod tag;
 mod write;
@@ -20,6 +21,7 @@ use std::fmt;
 use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
+pub(super) use self::checkpoint::{Checkpoint, put_counted, take_counted};
 use crate::beginning::beginning;
 
 /// The version byte in front of a stored position.
@@ -91,14 +93,26 @@ where
 /// Decodes a position written by [`encode_position`] of this or an earlier release.
 ///
 /// # Errors
-/// [`PositionError::Stored`]
+/// [`PositionError::Stored`], also for the position of a stateful job, which is valid only with its state.
 pub fn decode_position<P: DeserializeOwned>(bytes: &[u8]) -> Result<P, PositionError> {
-    decode(bytes).map_err(|why| PositionError::Stored { why })
+    let Checkpoint { position, state } = Checkpoint::decode(bytes)?;
+    let decoded = if state.is_empty() { decode(position) } else { Err("it includes a transform's state".to_owned()) };
+    decoded.map_err(|why| PositionError::Stored { why })
+}
+
+pub(super) fn encode_value(value: &impl Serialize) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    write::append(&mut bytes, value).map_err(|error| error.to_string())?;
+    Ok(bytes)
+}
+
+pub(super) fn decode_value<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    read::whole(bytes).map_err(|error| error.to_string())
 }
 
 fn decode<P: DeserializeOwned>(bytes: &[u8]) -> Result<P, String> {
     match bytes.split_first() {
-        Some((&VERSION, value)) => read::whole(value).map_err(|error| error.to_string()),
+        Some((&VERSION, value)) => decode_value(value),
         Some((&JSON_VERSION, json)) => serde_json::from_slice(json).map_err(|error| error.to_string()),
         Some((version, _)) => Err(format!("version {version} is unknown")),
         None => Err("it is empty".to_owned()),

@@ -15,12 +15,7 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use tokio::time::Instant;
 
-use super::{
-    JobError, Source, Transform,
-    dead_letters::most_common,
-    outputs::Group,
-    run::{Running, Tally},
-};
+use super::{JobError, Source, dead_letters::Causes, outputs::Group, progress::Totals, run::Running};
 use crate::{error::ErrorScope, runtime::RuntimeError, sink::TwoPhaseSink};
 
 /// Each probe stages the whole uncommitted prefix, so the prefix is committed after this many bisections.
@@ -79,8 +74,8 @@ impl<P> Piece<P> {
     }
 }
 
-pub(super) struct Recovery<'a, Src: Source, T, S: TwoPhaseSink> {
-    job: &'a mut Running<Src, T, S>,
+pub(super) struct Recovery<'a, 'j, Src: Source, S: TwoPhaseSink> {
+    job: &'a mut Running<'j, Src, S>,
     /// The transform's outputs, by input.
     groups: Vec<Group<S::Record>>,
     /// The handler's outputs, by input.
@@ -90,28 +85,37 @@ pub(super) struct Recovery<'a, Src: Source, T, S: TwoPhaseSink> {
     rejected: BTreeMap<usize, RuntimeError>,
     /// The end of the inputs that the current pass has sent.
     reached: usize,
-    records_out: usize,
+    written: Totals,
+    /// The transform's state is that before this input. The outputs of later inputs do not follow from that state.
+    transformed: usize,
     /// Dead letters of earlier pieces.
-    committed_letters: usize,
+    committed_letters: u64,
     last_error: RuntimeError,
     reported_at: Instant,
 }
 
-impl<'a, Src, T, S> Recovery<'a, Src, T, S>
-where
-    Src: Source,
-    S: TwoPhaseSink,
-    T: Transform<Src::Record, S::Record>,
-{
+impl<'a, 'j, Src: Source, S: TwoPhaseSink> Recovery<'a, 'j, Src, S> {
     pub(super) fn new(
-        job: &'a mut Running<Src, T, S>,
+        job: &'a mut Running<'j, Src, S>,
         groups: Vec<Group<S::Record>>,
         position: Src::Position,
         last_error: RuntimeError,
     ) -> Self {
-        let (piece, reported_at) = (Piece::new(0..groups.len(), position), Instant::now());
-        let (letters, rejected, reached, records_out, committed_letters) = Default::default();
-        Self { job, groups, letters, piece, rejected, reached, records_out, committed_letters, last_error, reported_at }
+        let (transformed, piece, reported_at) = (groups.len(), Piece::new(0..groups.len(), position), Instant::now());
+        let (letters, rejected, reached, written, committed_letters) = Default::default();
+        Self {
+            job,
+            groups,
+            letters,
+            piece,
+            rejected,
+            reached,
+            written,
+            transformed,
+            committed_letters,
+            last_error,
+            reported_at,
+        }
     }
 
     /// Commits every input. Returns the error of a dead letter of the last commit, if it had any.
@@ -244,7 +248,7 @@ where
             return Ok(());
         }
         if errors.len() >= max_rejected && self.job.limits.budget.is_none() {
-            let (rejected, cause) = (errors.len() as u64, most_common(errors.values()));
+            let (rejected, cause) = (errors.len() as u64, Causes::default().with(errors.values()).most_common());
             return Err(JobError::TooManyRejected { rejected, records: rejected, cause }.into());
         }
         self.stage_nothing().await.map_err(|error| Interrupt::Fatal(error.into()))
@@ -285,21 +289,36 @@ where
         Ok(())
     }
 
-    async fn commit_piece(&mut self) -> Result<(), JobError> {
-        self.committed_letters += self.rejected.len();
-        let (rejected, records) = (self.committed_letters as u64, self.piece.inputs.end as u64);
+    /// The dead letters of the piece before `end`: those of the current pass, and those that never reached the sink.
+    fn letters_before(&self, end: usize) -> u64 {
+        let diverted = self.job.diverted.inputs.range(self.piece.inputs.start..end);
+        (self.rejected.len() + diverted.filter(|input| !self.rejected.contains_key(input)).count()) as u64
+    }
+
+    fn causes(&self) -> Causes {
+        self.job.diverted.causes.clone().with(self.rejected.values())
+    }
+
+    fn check_budget(&self, end: usize) -> Result<(), JobError> {
+        let (rejected, records) = (self.committed_letters + self.letters_before(end), end as u64);
         if self.job.limits.budget.is_some_and(|budget| budget.is_exceeded(rejected, records)) {
-            return Err(JobError::TooManyRejected { rejected, records, cause: most_common(self.rejected.values()) });
+            return Err(JobError::TooManyRejected { rejected, records, cause: self.causes().most_common() });
         }
-        let tally = Tally {
-            records_in: self.piece.inputs.len() as u64,
-            records_out: self.records_out as u64,
-            rejected: self.rejected.len() as u64,
-        };
-        self.job.commit(self.piece.position.clone(), tally).await?;
-        if let Some(error) = self.rejected.values().next() {
-            self.job.dead_letters.committed(tally.rejected, error);
-        }
+        Ok(())
+    }
+
+    async fn commit_piece(&mut self) -> Result<(), JobError> {
+        let (end, records_in) = (self.piece.inputs.end, self.piece.inputs.len() as u64);
+        self.check_budget(end)?;
+        let rejected = self.letters_before(end);
+        self.committed_letters += rejected;
+        // Rows and bytes are known only for the whole checkpoint, so its last piece reports the remainder.
+        let left = self.job.interval;
+        let (rows_in, bytes_in) =
+            if end == self.groups.len() { (left.rows_in, left.bytes_in) } else { (records_in, 0) };
+        let totals = Totals { records_in, rows_in, bytes_in, rejected, ..self.written };
+        self.job.commit(self.piece.position.clone(), totals).await?;
+        self.job.dead_letters.committed(rejected, &self.causes());
         Ok(())
     }
 

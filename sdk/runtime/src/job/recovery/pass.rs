@@ -5,10 +5,13 @@ use std::ops::Range;
 use super::{Failure, Interrupt, Recovery, stride::Stride};
 use crate::{
     error::ErrorScope,
-    job::{JobError, Source, Transform, outputs::Group},
+    job::{JobError, Source, outputs::Group, progress::Totals},
     runtime::RuntimeError,
     sink::TwoPhaseSink,
 };
+
+/// Rejections are slow, so a large checkpoint is checked against the budget before its end.
+const LETTERS_PER_BUDGET_CHECK: usize = 10_000;
 
 /// A chunk of inputs that was not staged, although the transaction is intact.
 struct Declined {
@@ -17,18 +20,15 @@ struct Declined {
     suspect: Option<usize>,
 }
 
-impl<Src, T, S> Recovery<'_, Src, T, S>
-where
-    Src: Source,
-    S: TwoPhaseSink,
-    T: Transform<Src::Record, S::Record>,
-{
+impl<Src: Source, S: TwoPhaseSink> Recovery<'_, '_, Src, S> {
     /// Aborts the previous pass, then stages and flushes these inputs.
     pub(super) async fn pass(&mut self, inputs: Range<usize>) -> Result<(), Interrupt> {
         self.job.runtime.discard().await.map_err(JobError::from)?;
-        (self.rejected, self.reached, self.records_out) = (self.piece.bisected.clone(), inputs.start, 0);
+        (self.rejected, self.reached, self.written) = (self.piece.bisected.clone(), inputs.start, Totals::default());
+        self.rewind_state().await?;
         let queue: Vec<_> = inputs.filter(|input| self.piece.is_final || !self.rejected.contains_key(input)).collect();
-        let postponed = self.stage_in_order(&queue, true).await?;
+        // In an ordered sink, a postponed update would overwrite a later one.
+        let postponed = self.stage_in_order(&queue, !self.job.sink.is_ordered()).await?;
         self.stage_postponed(postponed).await?;
         let sealed = self.job.runtime.seal().await;
         sealed.map_err(|error| self.interrupt(error, None))
@@ -69,6 +69,8 @@ where
                 return Err(Interrupt::Unhandled(input, error));
             } else if self.rejected.insert(input, error.clone()).is_some() {
                 return Err(JobError::Rejected(self.rejection(input, error).await?.1).into());
+            } else if self.job.limits.is_named && self.rejected.len().is_multiple_of(LETTERS_PER_BUDGET_CHECK) {
+                self.check_budget(self.reached)?;
             }
         }
         Ok(postponed)
@@ -104,6 +106,7 @@ where
         if sent == 0 {
             return Ok(None);
         }
+        let (written, _) = self.job.measure(&records);
         let staged = self.job.runtime.try_stage(&mut records, &mut checked).await;
         let (is_kept, mut records) = (records.len() == sent, records.into_iter());
         for (&input, &end) in chunk.iter().zip(&ends) {
@@ -116,7 +119,7 @@ where
         }
         match staged {
             Ok(Ok(())) => {
-                self.records_out += sent;
+                self.written = self.written + written;
                 Ok(None)
             }
             Ok(Err(error)) if matches!(error.staging_scope(), Some(ErrorScope::Record | ErrorScope::Reference)) => {

@@ -5,25 +5,27 @@ use std::ops::Range;
 use super::Recovery;
 use crate::{
     error::{Cause, SinkError},
-    job::{JobError, Rejection, Source, Transform, outputs::Group},
+    job::{JobError, Rejection, Source, outputs::Group},
     runtime::RuntimeError,
     sink::TwoPhaseSink,
 };
 
-impl<Src, T, S> Recovery<'_, Src, T, S>
-where
-    Src: Source,
-    S: TwoPhaseSink,
-    T: Transform<Src::Record, S::Record>,
-{
+impl<Src: Source, S: TwoPhaseSink> Recovery<'_, '_, Src, S> {
     pub(super) async fn produce_outputs(&mut self, chunk: &[usize]) -> Result<(), JobError> {
         for &input in chunk {
+            while self.transformed <= input {
+                self.transformed += self.replay(self.transformed..self.piece.inputs.end).await?;
+            }
             if self.group(input).is_some_and(|group| group.records.is_some()) {
                 continue;
             }
             match self.rejected.get(&input).cloned() {
                 Some(error) => self.call_handler(input, error).await?,
-                None => self.replay(input..self.groups.len()).await?,
+                None if self.job.properties.is_stateful => {
+                    let why = "try_write consumed a batch that it rejected; it must leave the records unchanged";
+                    return Err(RuntimeError::Sink { call: "sink.write", error: SinkError::unusable(why) }.into());
+                }
+                None => _ = self.replay(input..self.groups.len()).await?,
             }
         }
         Ok(())
@@ -40,9 +42,23 @@ where
         }
     }
 
-    /// Runs the transform again, up to the end of one source batch.
-    async fn replay(&mut self, inputs: Range<usize>) -> Result<(), JobError> {
-        if !std::mem::replace(&mut self.job.has_replayed, true) {
+    /// Restores the last commit's state if the piece ends before the current state, or has lost outputs. The pass then
+    /// transforms the whole piece again, so that the committed outputs and state come from the same calls.
+    pub(super) async fn rewind_state(&mut self) -> Result<(), JobError> {
+        let Range { start, end } = self.piece.inputs;
+        let is_stale = self.job.properties.is_stateful
+            && (self.transformed > end
+                || self.groups.iter().take(self.transformed).skip(start).any(|group| group.records.is_none()));
+        if is_stale {
+            self.job.restore_state().await?;
+            self.transformed = start;
+        }
+        Ok(())
+    }
+
+    /// Runs the transform again, up to the end of one source batch. Returns the number of inputs.
+    async fn replay(&mut self, inputs: Range<usize>) -> Result<usize, JobError> {
+        if !self.job.properties.is_repeatable && !std::mem::replace(&mut self.job.has_replayed, true) {
             tracing::warn!(
                 error = %self.last_error,
                 "running the transform again on uncommitted records; its output must not depend on earlier calls"
@@ -50,15 +66,17 @@ where
         }
         let fetched = self.job.inputs.fetch(inputs.clone()).await;
         let (records, _) = fetched.map_err(|cause| self.cannot_reread(&cause))?;
-        for (input, record) in inputs.zip(records) {
+        let emitted = self.job.step.lock().await.apply(records).await.map_err(JobError::Transform)?;
+        let mut records = emitted.records.into_iter();
+        for (input, second) in inputs.zip(emitted.counts.iter()) {
             let Some(group) = self.groups.get_mut(input) else { break };
-            let mut emitted = Vec::new();
-            self.job.transform.apply(record, &mut emitted).map_err(JobError::Transform)?;
-            let (first, second) = (group.count, emitted.len());
-            group.records.get_or_insert(emitted);
+            let (first, repeated) = (group.count, Group::new(records.by_ref().take(second).collect()));
+            if group.records.is_none() || self.job.properties.is_stateful {
+                *group = repeated;
+            }
             self.check_repeated(first, second)?;
         }
-        Ok(())
+        Ok(emitted.counts.inputs())
     }
 
     fn check_repeated(&self, first: usize, second: usize) -> Result<(), JobError> {
@@ -75,12 +93,16 @@ where
     ) -> Result<(Src::Record, Rejection), JobError> {
         self.last_error = error.clone();
         let fetched = self.job.inputs.fetch_one(input).await;
-        let (record, behind) = fetched.map_err(|cause| self.cannot_reread(&cause))?;
-        Ok((record, Rejection { behind, error }))
+        let (record, after) = fetched.map_err(|cause| self.cannot_reread(&cause))?;
+        let position = self.job.inputs.describe(&after).await;
+        Ok((record, Rejection { behind: format!("{after:?}"), position, error }))
     }
 
     /// The sink's error, extended by why the job cannot recover from it.
     pub(super) fn cannot_reread(&self, why: &Cause) -> JobError {
+        if why.is_temporary() {
+            return JobError::Source(why.clone());
+        }
         let RuntimeError::Sink { call, error: error @ SinkError::Rejected(cause) } = &self.last_error else {
             return JobError::Source(why.clone());
         };

@@ -284,7 +284,10 @@ impl<S: TwoPhaseSink> Intervals<S> {
         }
         self.env.observer.pass(Point::PreCommitted);
         let encoded = encode_handle(&open.handle)?;
-        Ok(Some(Sealed { txn, handle: open.handle.clone(), encoded }))
+        let sealed = Sealed { txn, handle: open.handle.clone(), encoded };
+        // Bytes that the flush staged belong to this transaction, not to the next.
+        self.count_written(0);
+        Ok(Some(sealed))
     }
 
     /// Notes that the sealed transaction has left the OPEN state.

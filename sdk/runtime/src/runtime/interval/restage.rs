@@ -54,6 +54,10 @@ impl<S: TwoPhaseSink> Intervals<S> {
         self.abort(&open, Limit::Until(Instant::now() + self.settings.open_deadline)).await
     }
 
+    pub(crate) fn staged_bytes(&self) -> u64 {
+        if self.open.is_some() { self.bytes } else { 0 }
+    }
+
     pub(crate) fn is_full(&self) -> bool {
         self.open.is_some() && self.writer.as_ref().is_some_and(SinkWriter::is_full)
     }

@@ -1,0 +1,87 @@
+//! Chooses the size of each read, so that batches are bounded in bytes and in processing time.
+
+use std::{
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    time::Duration,
+};
+
+use crate::job::limits::Limits;
+
+const BATCH_BYTES: usize = 1 << 20;
+/// Checkpoints and stops wait for the current batch.
+const BATCH_TIME: Duration = Duration::from_secs(1);
+/// Concurrency drops at the end of each batch, so a batch has at least this many calls per slot.
+const CALLS_PER_SLOT: usize = 4;
+
+/// Each stage stores how many inputs would have filled its last batch.
+#[derive(Debug)]
+pub(in crate::job) struct Pace {
+    is_adaptive: bool,
+    max_records: usize,
+    /// The inputs that keep an async transform busy; 1 for any other.
+    min_records: usize,
+    by_input_bytes: AtomicUsize,
+    by_output_bytes: AtomicUsize,
+    by_time: AtomicUsize,
+}
+
+impl Pace {
+    pub(super) fn new(limits: &Limits, concurrency: Option<usize>) -> Self {
+        let is_adaptive = limits.is_pipelined || concurrency.is_some();
+        let per_checkpoint = usize::try_from(limits.checkpoint_records).unwrap_or(usize::MAX);
+        let max_records = if is_adaptive { limits.batch_records.min(per_checkpoint) } else { limits.batch_records };
+        let min_records = concurrency.map_or(1, |limit| limit.saturating_mul(CALLS_PER_SLOT).min(per_checkpoint));
+        let [by_input_bytes, by_output_bytes, by_time] = [usize::MAX; 3].map(AtomicUsize::new);
+        Self { is_adaptive, max_records, min_records, by_input_bytes, by_output_bytes, by_time }
+    }
+
+    /// The size of the read that follows `read` records. Reads double at first, because no size is known yet.
+    pub(super) fn next_read(&self, read: usize) -> usize {
+        if !self.is_adaptive {
+            return self.max_records;
+        }
+        let by_bytes = self.by_input_bytes.load(Relaxed).min(self.by_output_bytes.load(Relaxed));
+        let wanted = read.min(self.by_time.load(Relaxed)).min(by_bytes).max(self.min_records);
+        // The first reads add up to one full batch, which keeps checkpoints at round numbers.
+        wanted.min(if read < self.max_records { self.max_records - read } else { self.max_records })
+    }
+
+    pub(super) fn min_records(&self) -> usize {
+        self.min_records
+    }
+
+    pub(super) fn read(&self, inputs: usize, bytes: usize) {
+        scale(&self.by_input_bytes, inputs, BATCH_BYTES as u128, bytes as u128);
+    }
+
+    pub(super) fn transformed(&self, inputs: usize, time: Duration) {
+        scale(&self.by_time, inputs, BATCH_TIME.as_micros(), time.as_micros());
+    }
+
+    pub(in crate::job) fn emitted(&self, inputs: usize, bytes: usize) {
+        scale(&self.by_output_bytes, inputs, BATCH_BYTES as u128, bytes as u128);
+    }
+}
+
+fn scale(limit: &AtomicUsize, inputs: usize, target: u128, actual: u128) {
+    if inputs > 0 {
+        limit.store(usize::try_from(inputs as u128 * target / actual.max(1)).unwrap_or(usize::MAX), Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_grow_to_a_full_batch_and_shrink_for_slow_or_large_records() {
+        let pace = Pace::new(&Limits { is_pipelined: true, batch_records: 100, ..Limits::default() }, None);
+        assert_eq!([0, 1, 32, 64, 100].map(|read| pace.next_read(read)), [1, 1, 32, 36, 100]);
+        pace.transformed(100, 2 * BATCH_TIME);
+        assert_eq!(pace.next_read(1000), 50);
+        pace.emitted(100, 10 * BATCH_BYTES);
+        assert_eq!(pace.next_read(1000), 10);
+        pace.read(1, 10 * BATCH_BYTES);
+        assert_eq!(pace.next_read(1000), 1);
+    }
+}

@@ -1,0 +1,111 @@
+//! Runs a stage ahead of its consumer.
+
+use std::{
+    panic::{AssertUnwindSafe, resume_unwind},
+    thread,
+    time::Duration,
+};
+
+use futures_util::FutureExt;
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    sync::{mpsc, oneshot},
+};
+use tracing::{Instrument, instrument::WithSubscriber};
+
+use crate::{error::Cause, job::JobError};
+
+/// The batches that a stage may be ahead, including the one in progress.
+const QUEUED_BATCHES: usize = 3;
+
+pub(super) trait Producer: Send + 'static {
+    type Item: Send + 'static;
+
+    /// `None` and errors are final.
+    fn next(&mut self) -> impl Future<Output = Result<Option<Self::Item>, JobError>> + Send;
+}
+
+/// Errors and panics travel through the queue, so that they arrive after the batches before them.
+type Message<P> = thread::Result<Result<Option<<P as Producer>::Item>, JobError>>;
+
+pub(super) enum Stage<P: Producer> {
+    Inline(P),
+    Ahead(mpsc::Receiver<Message<P>>),
+    Closed,
+}
+
+impl<P: Producer> Stage<P> {
+    pub(super) fn start(name: &str, mut producer: P, runs_ahead: bool) -> Result<(Self, Option<Worker>), JobError> {
+        if !runs_ahead {
+            return Ok((Self::Inline(producer), None));
+        }
+        let (sender, receiver) = mpsc::channel(QUEUED_BATCHES);
+        let worker = Worker::spawn(name, async move {
+            while let Ok(slot) = sender.reserve().await {
+                let message = AssertUnwindSafe(producer.next()).catch_unwind().await;
+                let is_last = !matches!(message, Ok(Ok(Some(_))));
+                slot.send(message);
+                if is_last {
+                    break;
+                }
+            }
+        })?;
+        Ok((Self::Ahead(receiver), Some(worker)))
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Option<P::Item>, JobError> {
+        let message = match self {
+            Self::Inline(producer) => return producer.next().await,
+            Self::Ahead(receiver) => receiver.recv().await,
+            Self::Closed => None,
+        };
+        let message =
+            message.ok_or_else(|| JobError::Source(Cause::new("reading was cancelled; run the job again")))?;
+        message.unwrap_or_else(|panic| resume_unwind(panic))
+    }
+}
+
+/// Work that is cancelled when this value is dropped.
+pub(super) struct Worker {
+    cancel: oneshot::Sender<()>,
+    ended: oneshot::Receiver<()>,
+}
+
+impl Worker {
+    /// Uses a thread unless the runtime has only one. As tasks, busy stages would delay the sink's connections, and Tokio
+    /// would keep stages that wake each other on one core.
+    fn spawn(name: &str, work: impl Future<Output = ()> + Send + 'static) -> Result<Self, JobError> {
+        let ((cancel, cancelled), (running, ended)) = (oneshot::channel(), oneshot::channel());
+        let work = Box::pin(work.in_current_span().with_current_subscriber());
+        let work = async move {
+            tokio::select! {
+                biased;
+                _ = cancelled => {}
+                () = work => {}
+            }
+            drop(running);
+        };
+        let runtime = Handle::current();
+        if runtime.runtime_flavor() == RuntimeFlavor::CurrentThread {
+            runtime.spawn(work);
+        } else {
+            thread::Builder::new().name(name.to_owned()).spawn(move || runtime.block_on(work)).map_err(|error| {
+                JobError::Source(Cause::new(format!(
+                    "cannot start a thread: {error}; raise the process's thread limit"
+                )))
+            })?;
+        }
+        Ok(Self { cancel, ended })
+    }
+
+    pub(super) async fn cancel(self) {
+        drop(self.cancel);
+        let _ = self.ended.await;
+    }
+
+    pub(super) async fn finish_within(mut self, grace: Duration) {
+        if tokio::time::timeout(grace, &mut self.ended).await.is_err() {
+            self.cancel().await;
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Reports a job's progress to its metrics and to the user's hook.
+
+use std::{ops::Add, time::Duration};
+
+use tokio::time::Instant;
+
+use super::SourceProgress;
+use crate::runtime::metrics::{self, JobGauges};
+
+const REPORT_PERIOD: Duration = Duration::from_millis(100);
+
+/// The argument of [`Job::on_progress`](super::Job::on_progress). Counts cover this run and include the open checkpoint,
+/// so they decrease if that checkpoint is read again.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Progress {
+    /// Rows read. A record is one row unless its connector reports a [size](crate::RecordSize).
+    pub rows_in: u64,
+    /// Rows written.
+    pub rows_out: u64,
+    /// Inputs that became dead letters.
+    pub dead_letters: u64,
+    /// Commits that wrote something.
+    pub commits: u64,
+    /// Bytes read, if the source reports them.
+    pub bytes_read: u64,
+    /// The time since the job started.
+    pub elapsed: Duration,
+    /// The source's progress after the last batch written.
+    pub source: SourceProgress,
+    /// This is the last report of a successful run, and all output is visible.
+    pub is_final: bool,
+}
+
+impl Progress {
+    /// The share of the input that is done, from 0 to 1, if the source knows how much remains.
+    pub fn fraction(&self) -> Option<f64> {
+        let by_records = || self.source.lag_records.map(|lag| (lag, self.rows_in.saturating_add(lag)));
+        let (lag, total) = self.source.lag_bytes.zip(self.source.total_bytes).or_else(by_records)?;
+        Some(1.0 - lag.min(total) as f64 / total.max(1) as f64)
+    }
+}
+
+/// The counts of a checkpoint, or of many.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Totals {
+    pub(super) records_in: u64,
+    pub(super) records_out: u64,
+    pub(super) rows_in: u64,
+    pub(super) rows_out: u64,
+    pub(super) bytes_in: u64,
+    pub(super) rejected: u64,
+    pub(super) commits: u64,
+}
+
+impl Add for Totals {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            records_in: self.records_in + other.records_in,
+            records_out: self.records_out + other.records_out,
+            rows_in: self.rows_in + other.rows_in,
+            rows_out: self.rows_out + other.rows_out,
+            bytes_in: self.bytes_in + other.bytes_in,
+            rejected: self.rejected + other.rejected,
+            commits: self.commits + other.commits,
+        }
+    }
+}
+
+type Hook = Box<dyn FnMut(&Progress) + Send>;
+
+/// Outlives the attempts of a supervised job.
+#[derive(Default)]
+pub(super) struct Reporter {
+    pub(super) hook: Option<Hook>,
+    pub(super) committed: Totals,
+    gauges: JobGauges,
+    started_at: Option<Instant>,
+    reported_at: Option<Instant>,
+}
+
+impl Reporter {
+    pub(super) fn start(&mut self) {
+        self.started_at.get_or_insert_with(Instant::now);
+        // An alert on an increase needs the series to exist before its first event.
+        self.commit(Totals::default());
+    }
+
+    pub(super) fn commit(&mut self, totals: Totals) {
+        self.committed = self.committed + totals;
+        metrics::job_committed(totals.rows_in, totals.rows_out, totals.bytes_in);
+        metrics::rejected(totals.rejected);
+    }
+
+    pub(super) fn report(&mut self, open: Totals, source: SourceProgress, state_bytes: u64, is_final: bool) {
+        if !is_final && self.reported_at.is_some_and(|at| at.elapsed() < REPORT_PERIOD) {
+            return;
+        }
+        self.reported_at = Some(Instant::now());
+        self.gauges.set(source.lag_records, source.lag_bytes, source.lag_time, state_bytes);
+        let Some(hook) = &mut self.hook else { return };
+        let Totals { rows_in, rows_out, bytes_in: bytes_read, rejected: dead_letters, commits, .. } =
+            self.committed + open;
+        let elapsed = self.started_at.map(|at| at.elapsed()).unwrap_or_default();
+        hook(&Progress { rows_in, rows_out, dead_letters, commits, bytes_read, elapsed, source, is_final });
+    }
+}

@@ -1,0 +1,128 @@
+//! The state of the last commit, and the order of writes that keeps it readable: store, commit, clean up.
+
+use std::sync::Arc;
+
+use super::{
+    Checkpointed, StateStore,
+    format::{self, Reference, Sequence},
+};
+use crate::error::Cause;
+
+/// Leaves most of a commit's 64 KiB to the sink's handle and the position.
+const MAX_INLINE_BYTES: usize = 16 << 10;
+
+/// A snapshot that a commit can carry or refer to.
+pub(in crate::job) struct Saved {
+    snapshot: Vec<u8>,
+    reference: Option<Reference>,
+}
+
+impl Saved {
+    pub(in crate::job) fn encode(&self) -> Vec<u8> {
+        self.reference.map_or_else(|| self.snapshot.clone(), Reference::encode)
+    }
+}
+
+pub(in crate::job) struct CommittedState {
+    client: String,
+    store: Option<Arc<dyn StateStore>>,
+    /// `None` before the job's first commit.
+    last: Option<Saved>,
+}
+
+impl CommittedState {
+    /// Loads the state that the last commit, if there is one, carries or refers to.
+    pub(in crate::job) async fn load(
+        client: String,
+        store: Option<Arc<dyn StateStore>>,
+        stored: Option<&[u8]>,
+    ) -> Result<Self, Cause> {
+        let mut state = Self { client, store, last: None };
+        if let Some(stored) = stored {
+            let reference = Reference::decode(stored).map_err(Cause::new)?;
+            let snapshot = match reference {
+                Some(reference) => state.fetch(reference).await?,
+                None => stored.to_vec(),
+            };
+            state.last = Some(Saved { snapshot, reference });
+        }
+        Ok(state)
+    }
+
+    async fn fetch(&self, reference: Reference) -> Result<Vec<u8>, Cause> {
+        let name = reference.name(&self.client);
+        let problem = match self.store()?.get(&name).await? {
+            Some(snapshot) if reference.matches(&snapshot) => return Ok(snapshot),
+            Some(_) => "does not match its checksum; restore it from a backup",
+            None => "is not in the state store; configure the store that the previous run used, or restore the file",
+        };
+        Err(Cause::new(format!("the last commit's snapshot {name} {problem}")))
+    }
+
+    fn store(&self) -> Result<&dyn StateStore, Cause> {
+        self.store.as_deref().ok_or_else(|| {
+            Cause::new(format!(
+                "the state exceeds the {MAX_INLINE_BYTES} bytes that fit in a commit; set state_store to a directory or \
+                 an object store"
+            ))
+        })
+    }
+
+    /// Returns the states to the last commit.
+    pub(in crate::job) fn restore(&self, states: Vec<&mut dyn Checkpointed>) -> Result<(), Cause> {
+        let Some(last) = &self.last else {
+            states.into_iter().for_each(|state| state.reset());
+            return Ok(());
+        };
+        format::restore(states, &last.snapshot).map_err(Cause::new)
+    }
+
+    /// Takes a snapshot for the next commit, and stores it durably if it is large.
+    pub(in crate::job) async fn save(
+        &self,
+        states: Vec<&mut dyn Checkpointed>,
+        next: Sequence,
+    ) -> Result<Saved, Cause> {
+        let snapshot = format::snapshot(states).map_err(Cause::new)?;
+        let reference = match &self.last {
+            Some(last) if last.snapshot == snapshot => last.reference,
+            _ if snapshot.len() <= MAX_INLINE_BYTES => None,
+            _ => {
+                let reference = Reference::new(next, &snapshot);
+                self.store()?.put(&reference.name(&self.client), snapshot.clone()).await?;
+                Some(reference)
+            }
+        };
+        Ok(Saved { snapshot, reference })
+    }
+
+    /// Records that a commit with this snapshot is decided.
+    pub(in crate::job) async fn committed(&mut self, saved: Saved, next: Sequence) {
+        let reference = saved.reference;
+        if self.last.replace(saved).and_then(|previous| previous.reference) != reference {
+            self.clean_up(next).await;
+        }
+    }
+
+    /// Removes superseded and aborted snapshots. This is safe in a fenced job too: its successor starts from this job's
+    /// last commit, and writes under a greater epoch.
+    pub(in crate::job) async fn clean_up(&self, next: Sequence) {
+        let (Some(store), Some(last)) = (&self.store, &self.last) else { return };
+        let current = last.reference.map(|reference| reference.name(&self.client));
+        let removal = async {
+            for name in store.list().await? {
+                if Some(&name) != current.as_ref() && format::is_written_before(&name, &self.client, next) {
+                    store.delete(&name).await?;
+                }
+            }
+            Ok::<_, Cause>(())
+        };
+        if let Err(error) = removal.await {
+            tracing::warn!(%error, "cannot remove old state snapshots; retrying after the next snapshot");
+        }
+    }
+
+    pub(in crate::job) fn bytes(&self) -> u64 {
+        self.last.as_ref().map_or(0, |last| last.snapshot.len() as u64)
+    }
+}

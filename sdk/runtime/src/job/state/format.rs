@@ -1,0 +1,139 @@
+//! The stored forms of state. Integers are little-endian.
+//!
+//! ```text
+//! in a commit  a snapshot or a reference
+//! snapshot     format u8 = 1, then for each stateful step: version u32  length u32  value (as in positions)
+//! reference    format u8 = 2  epoch u64  checkpoint u64  length u64  crc32 u32
+//! object       a snapshot, named {client}.{epoch}.{checkpoint}.{crc32 as 8 hex digits}.state
+//! ```
+
+use super::Checkpointed;
+use crate::job::position::{put_counted, take_counted};
+
+const SNAPSHOT: u8 = 1;
+const REFERENCE: u8 = 2;
+const TRUNCATED: &str = "the stored state is truncated; restore the coordinator's store from a backup";
+
+/// An epoch and a checkpoint number. They order all snapshots of a client.
+pub(super) type Sequence = (u64, u64);
+
+pub(super) fn snapshot(states: Vec<&mut dyn Checkpointed>) -> Result<Vec<u8>, String> {
+    let mut bytes = vec![SNAPSHOT];
+    for state in states {
+        let (version, value) = state.save()?;
+        bytes.extend(version.to_le_bytes());
+        put_counted(&mut bytes, &value);
+    }
+    Ok(bytes)
+}
+
+/// Restores the states from a snapshot, which is empty for a commit without state.
+pub(super) fn restore(states: Vec<&mut dyn Checkpointed>, snapshot: &[u8]) -> Result<(), String> {
+    let mut rest = match snapshot {
+        [] => snapshot,
+        [SNAPSHOT, rest @ ..] => rest,
+        [format, ..] => return Err(format!("state format {format} was written by a newer release; upgrade the job")),
+    };
+    for state in states {
+        if !rest.is_empty() {
+            let version = u32::from_le_bytes(take(&mut rest)?);
+            state.restore(version, take_counted(&mut rest).ok_or(TRUNCATED)?)?;
+        } else if state.may_be_missing() {
+            state.reset();
+        } else {
+            return Err("the last commit has no state for a stateful transform; set State::allow_missing to start it \
+                        empty at the current position"
+                .into());
+        }
+    }
+    if rest.is_empty() {
+        return Ok(());
+    }
+    Err("the last commit has the state of a transform that this job lacks; keep the stateful transform, and migrate \
+         its state to () if it is no longer needed"
+        .into())
+}
+
+fn take<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], &'static str> {
+    let (taken, rest) = bytes.split_first_chunk().ok_or(TRUNCATED)?;
+    *bytes = rest;
+    Ok(*taken)
+}
+
+/// Identifies a snapshot in a state store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Reference {
+    sequence: Sequence,
+    length: u64,
+    checksum: u32,
+}
+
+impl Reference {
+    pub(super) fn new(sequence: Sequence, snapshot: &[u8]) -> Self {
+        Self { sequence, length: snapshot.len() as u64, checksum: crc32fast::hash(snapshot) }
+    }
+
+    pub(super) fn matches(self, snapshot: &[u8]) -> bool {
+        self == Self::new(self.sequence, snapshot)
+    }
+
+    pub(super) fn encode(self) -> Vec<u8> {
+        let numbers = [self.sequence.0, self.sequence.1, self.length].map(u64::to_le_bytes);
+        [&[REFERENCE], numbers.as_flattened(), &self.checksum.to_le_bytes()].concat()
+    }
+
+    /// Returns `None` for anything but a reference.
+    pub(super) fn decode(bytes: &[u8]) -> Result<Option<Self>, &'static str> {
+        let Some(mut rest) = bytes.strip_prefix(&[REFERENCE]) else { return Ok(None) };
+        let mut number = || take(&mut rest).map(u64::from_le_bytes);
+        let (sequence, length) = ((number()?, number()?), number()?);
+        Ok(Some(Self { sequence, length, checksum: u32::from_le_bytes(take(&mut rest)?) }))
+    }
+
+    pub(super) fn name(self, client: &str) -> String {
+        format!("{client}.{}.{}.{:08x}.state", self.sequence.0, self.sequence.1, self.checksum)
+    }
+}
+
+/// Whether the name is that of a snapshot which this client wrote before `next`.
+pub(super) fn is_written_before(name: &str, client: &str, next: Sequence) -> bool {
+    let parts: Vec<_> = name.rsplitn(5, '.').collect();
+    let ["state", _, checkpoint, epoch, owner] = parts[..] else { return false };
+    owner == client && epoch.parse().ok().zip(checkpoint.parse().ok()).is_some_and(|written: Sequence| written < next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::job::state::{State, StateCell};
+
+    const GOLDEN: &[u8] = b"\x01\x07\0\0\0\x02\0\0\0\x03\x2a";
+
+    #[test]
+    fn snapshots_and_references_are_these_bytes() {
+        let mut cell = StateCell::<u8>::new(State::version(7));
+        restore(vec![&mut cell], GOLDEN).unwrap();
+        assert_eq!(cell.value, 42);
+        assert_eq!(snapshot(vec![&mut cell]).unwrap(), GOLDEN);
+
+        let reference = Reference::new((3, 4), b"123456789");
+        let bytes = b"\x02\x03\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\x26\x39\xf4\xcb";
+        assert_eq!(reference.encode(), bytes);
+        assert_eq!(Reference::decode(bytes), Ok(Some(reference)));
+        assert_eq!(reference.name("job"), "job.3.4.cbf43926.state");
+    }
+
+    #[test]
+    fn truncated_and_newer_snapshots_are_rejected() {
+        let mut cell = StateCell::<u8>::new(State::version(7));
+        assert!((0..GOLDEN.len()).all(|length| restore(vec![&mut cell], &GOLDEN[..length]).is_err()));
+        assert!(restore(vec![&mut cell], b"\x03").unwrap_err().contains("newer release"));
+    }
+
+    #[test]
+    fn cleanup_spares_later_owners_other_clients_and_foreign_files() {
+        let is_old = |name| is_written_before(name, "job", (9, 5));
+        assert!(["job.9.4.00000000.state", "job.8.70.00000000.state"].into_iter().all(is_old));
+        assert!(!["job.10.1.00000000.state", "job.1.2.3.00000000.state", "job.1.2.3.txt"].into_iter().any(is_old));
+    }
+}
