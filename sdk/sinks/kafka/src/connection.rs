@@ -35,9 +35,9 @@ const OWNED: &[(&str, &str)] = &[
     ("message.timeout.ms", "use `Brokers::timeout`"),
     ("delivery.timeout.ms", "use `Brokers::timeout`"),
     ("isolation.level", "only committed records are read"),
-    ("group.id", "partitions are assigned by split, without a consumer group"),
-    ("group.instance.id", "partitions are assigned by split, without a consumer group"),
-    ("group.protocol", "partitions are assigned by split, without a consumer group"),
+    ("group.id", "pass it to `KafkaSource::new`; a `KafkaGroup` uses the job's name"),
+    ("group.instance.id", "static group membership is not supported"),
+    ("group.protocol", "a `KafkaGroup` uses the classic protocol with cooperative rebalancing"),
     ("enable.auto.commit", "offsets are stored in the job's transactions"),
     ("auto.commit.enable", "offsets are stored in the job's transactions"),
     ("enable.auto.offset.store", "offsets are stored in the job's transactions"),
@@ -202,6 +202,16 @@ impl Brokers {
     /// How long one call may take.
     pub(crate) fn call_timeout(&self) -> Duration {
         self.timeout
+    }
+
+    /// Adds the properties that the user has not set.
+    pub(crate) fn with_defaults(&self, defaults: &[(&str, &str)]) -> Self {
+        let mut brokers = self.clone();
+        let properties = Arc::make_mut(&mut brokers.properties);
+        for (property, value) in defaults {
+            properties.entry((*property).to_owned()).or_insert_with(|| (*value).to_owned());
+        }
+        brokers
     }
 
     /// What every client of the cluster begins with. What a role needs is set on top of it.

@@ -1,10 +1,18 @@
-//! The three librdkafka calls that `rdkafka` does not wrap. This is the crate's only unsafe code.
-#![allow(unsafe_code, reason = "there is no safe binding for leader epochs, or for the token of an admin client")]
+//! The librdkafka calls that `rdkafka` does not wrap. This is the crate's only unsafe code.
+#![allow(unsafe_code, reason = "these calls have no safe binding")]
 
-use std::ffi::{CStr, CString};
+use std::{
+    ffi::{CStr, CString},
+    ptr,
+};
 
 use rdkafka::{
-    ClientContext, TopicPartitionList, bindings, client::Client, message::BorrowedMessage, types::RDKafkaRespErr,
+    ClientContext, TopicPartitionList, bindings,
+    client::Client,
+    error::{KafkaError, KafkaResult},
+    message::BorrowedMessage,
+    producer::{BaseProducer, Producer as _, ProducerContext},
+    types::RDKafkaRespErr,
 };
 
 use crate::oauth::OAuthToken;
@@ -24,6 +32,54 @@ pub(crate) fn set_leader_epoch(list: &mut TopicPartitionList, topic: &str, parti
         if !entry.is_null() {
             bindings::rd_kafka_topic_partition_set_leader_epoch(entry, epoch);
         }
+    }
+}
+
+/// A partition's high watermark as of the last fetch. Sends no request.
+pub(crate) fn cached_end<C: ClientContext>(client: &Client<C>, topic: &str, partition: i32) -> Option<i64> {
+    let (topic, mut low, mut high) = (CString::new(topic).ok()?, -1, -1);
+    // SAFETY: the client is alive while borrowed, `topic` ends in NUL, and both outputs are valid for writes.
+    unsafe {
+        bindings::rd_kafka_get_watermark_offsets(client.native_ptr(), topic.as_ptr(), partition, &mut low, &mut high)
+    };
+    (high >= 0).then_some(high)
+}
+
+pub(crate) type KeyValue<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
+
+/// Queues records for one partition, with a delivery opaque of 0. Returns how many were queued before the queue was full.
+/// After an error, any of them may have been queued.
+pub(crate) fn produce_batch<C: ProducerContext<DeliveryOpaque = usize>>(
+    producer: &BaseProducer<C>,
+    (topic, partition): (&str, i32),
+    records: &[KeyValue<'_>],
+) -> KafkaResult<usize> {
+    const QUEUED: RDKafkaRespErr = RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR;
+    let raw = |bytes: Option<&[u8]>| bytes.map_or((ptr::null_mut(), 0), |b| (b.as_ptr().cast_mut().cast(), b.len()));
+    let message = |(key, value): &KeyValue<'_>| {
+        let ((key, key_len), (payload, len)) = (raw(*key), raw(*value));
+        let (rkt, _private) = (ptr::null_mut(), ptr::null_mut());
+        bindings::rd_kafka_message_t { err: QUEUED, rkt, partition, payload, len, key, key_len, offset: 0, _private }
+    };
+    let count = u16::try_from(records.len()).unwrap_or(u16::MAX);
+    let mut messages: Vec<_> = records.iter().take(count.into()).map(message).collect();
+    let topic = CString::new(topic)?;
+    // SAFETY: the producer is alive while borrowed, and the topic handle is released once. `messages` has `count` entries.
+    // With F_COPY, their keys and values are only read, and only during the call.
+    unsafe {
+        let handle = bindings::rd_kafka_topic_new(producer.client().native_ptr(), topic.as_ptr(), ptr::null_mut());
+        if handle.is_null() {
+            return Err(KafkaError::MessageProduction(bindings::rd_kafka_last_error().into()));
+        }
+        let flags = bindings::RD_KAFKA_MSG_F_COPY;
+        bindings::rd_kafka_produce_batch(handle, partition, flags, messages.as_mut_ptr(), count.into());
+        bindings::rd_kafka_topic_destroy(handle);
+    }
+    match messages.iter().map(|message| message.err).enumerate().find(|(_, code)| *code != QUEUED) {
+        None => Ok(messages.len()),
+        // librdkafka rejects all later records of the batch too, which keeps the order.
+        Some((queued, RDKafkaRespErr::RD_KAFKA_RESP_ERR__QUEUE_FULL)) => Ok(queued),
+        Some((_, code)) => Err(KafkaError::MessageProduction(code.into())),
     }
 }
 

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// What the queue of librdkafka holds at most before writers wait, in KiB.
-const QUEUE_KIB: &str = "32768";
+const QUEUE_KIB: &str = "8192";
 /// How long a writer waits before it looks again whether the queue has room.
 const QUEUE_WAIT: Duration = Duration::from_millis(2);
 /// How often a note is written whose place the brokers do not tell.

@@ -1,6 +1,6 @@
 //! Fills a Kafka transaction with the staged rows and the marker that proves them. All calls block.
 
-use std::{mem, ops::ControlFlow, thread, time::Instant};
+use std::{collections::BTreeMap, mem, ops::ControlFlow, thread, time::Instant};
 
 use ratified::{SinkError, TxnContext};
 use rdkafka::{
@@ -18,7 +18,7 @@ use super::{
     spool,
     transactional::{Transactional, is_purged},
 };
-use crate::failure::{Meaning, code_of, harmless, meaning_of, told};
+use crate::{failure::{Meaning, code_of, harmless, meaning_of, told}, ffi::KeyValue};
 
 /// The header that holds a record's original timestamp, in decimal milliseconds, if the sink had to replace it. See
 /// [`KafkaSinkBuilder::strict_timestamps`](crate::KafkaSinkBuilder::strict_timestamps).
@@ -114,21 +114,41 @@ impl<'a> Publication<'a> {
         let mut held = mem::take(&mut self.rest);
         held.extend_from_slice(piece);
         let mut staged = held.as_slice();
+        let mut batches = BTreeMap::new();
         while let Some((row, rest)) = Row::first(staged).map_err(|Damaged| self.damaged())? {
-            let topic = self.topic_of(&row)?;
-            let original = row.timestamp_ms.filter(|at| self.must_replace(topic, *at)).map(|at| at.to_string());
-            let mut row = row;
-            if let Some(original) = &original {
-                row.timestamp_ms = None;
-                row.headers.push((ORIGINAL_TIMESTAMP_HEADER, Some(original.as_bytes())));
+            let to = (self.topic_of(&row)?, row.partition);
+            let (_, batch) = batches.entry((row.target, row.partition)).or_insert_with(|| (to, Vec::new()));
+            if row.timestamp_ms.is_none() && row.headers.is_empty() {
+                batch.push((row.key, row.value));
+            } else {
+                // The partition's earlier rows go first.
+                self.send_batch(producer, to, &mem::take(batch))?;
+                self.send_row(producer, to.0, row)?;
             }
-            producer.send_row(topic, &row).map_err(|error| self.failed(producer, error))?;
             self.sent += 1;
             staged = rest;
         }
+        batches.into_values().try_for_each(|(to, batch)| self.send_batch(producer, to, &batch))?;
         held.drain(..held.len() - staged.len());
         self.rest = held;
         Ok(())
+    }
+
+    fn send_batch(&self, producer: &Transactional, to: (&str, i32), rows: &[KeyValue<'_>]) -> Result<(), Stop> {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        producer.send_batch(to, rows).map_err(|error| self.failed(producer, error))
+    }
+
+    fn send_row(&self, producer: &mut Transactional, topic: &str, row: Row<'_>) -> Result<(), Stop> {
+        let original = row.timestamp_ms.filter(|at| self.must_replace(topic, *at)).map(|at| at.to_string());
+        let mut row = row;
+        if let Some(original) = &original {
+            row.timestamp_ms = None;
+            row.headers.push((ORIGINAL_TIMESTAMP_HEADER, Some(original.as_bytes())));
+        }
+        producer.send_row(topic, &row).map_err(|error| self.failed(producer, error))
     }
 
     /// Uses the limit from when the row was staged. A limit that was lowered since is reported instead.

@@ -89,9 +89,9 @@ impl Reader {
             .set("enable.partition.eof", "false")
             // The next partition is not read before the wait for the last one is over.
             .set("fetch.wait.max.ms", "10")
-            .set("fetch.queue.backoff.ms", "10")
+            .set("fetch.queue.backoff.ms", "2")
             .set("fetch.error.backoff.ms", "100")
-            .set("queued.max.messages.kbytes", "16384");
+            .set("queued.max.messages.kbytes", "4096");
         let consumer = brokers
             .connect(&config, Events, BaseConsumer::client)
             .map_err(|error| harmless("create a Kafka consumer", &error))?;

@@ -2,6 +2,7 @@
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    thread,
     time::{Duration, Instant},
 };
 
@@ -19,9 +20,15 @@ use crate::{
     connection::Brokers,
     events::{Events, close},
     failure::{code_of, passing, told},
+    ffi::{self, KeyValue},
 };
 
 const QUEUE_KIB: usize = 32 * 1024;
+/// librdkafka needs about 200 bytes for each queued record, which `QUEUE_KIB` does not count.
+const QUEUE_RECORDS: &str = "50000";
+/// The delivery opaques of rows and of records in the marker topic.
+const ROW: usize = 0;
+const MARKER: usize = 1;
 const POLL: Duration = Duration::from_millis(1);
 /// After how many records reports are looked at.
 const POLL_EVERY: u32 = 256;
@@ -63,11 +70,11 @@ impl ClientContext for Reports {
 }
 
 impl ProducerContext for Reports {
-    type DeliveryOpaque = ();
+    type DeliveryOpaque = usize;
 
-    fn delivery(&self, report: &DeliveryResult<'_>, (): ()) {
+    fn delivery(&self, report: &DeliveryResult<'_>, kind: usize) {
         match report {
-            Ok(message) if message.topic() == &*self.markers => {
+            Ok(message) if kind == MARKER => {
                 self.delivered().marker_offset.get_or_insert(message.offset());
             }
             Ok(_) => {}
@@ -85,6 +92,15 @@ impl ProducerContext for Reports {
 /// Whether a record was thrown away because others before it had failed.
 pub(super) fn is_purged(error: &DriverError) -> bool {
     matches!(code_of(error), Some(Code::PurgeQueue | Code::PurgeInflight | Code::InvalidDifferentRecord))
+}
+
+/// Handles one delivery report, or sleeps if there is none. A `poll` with a short timeout would spin.
+fn await_reports(producer: &BaseProducer<Reports>) {
+    let before = producer.in_flight_count();
+    producer.poll(Duration::ZERO);
+    if producer.in_flight_count() == before {
+        thread::sleep(POLL / 2);
+    }
 }
 
 /// The one producer that commits for an owner: whoever is opened next fences it.
@@ -105,7 +121,7 @@ impl Transactional {
     /// Fences every other committer of this id, and ends what it has left: aborted, or committed if that was decided.
     pub(super) fn open(brokers: &Brokers, id: &str, markers: String, shape: Shape) -> Result<Self, SinkError> {
         let timeout = brokers.call_timeout();
-        let mut config = brokers.config();
+        let mut config = brokers.with_defaults(&[("linger.ms", "2"), ("queue.buffering.max.messages", QUEUE_RECORDS)]).config();
         config
             .set("transactional.id", id)
             .set("enable.idempotence", "true")
@@ -114,9 +130,6 @@ impl Transactional {
             .set("message.max.bytes", shape.record_bytes.to_string())
             .set("batch.size", shape.batch_bytes.to_string())
             .set("queue.buffering.max.kbytes", (QUEUE_KIB + shape.record_bytes / 1024).to_string());
-        if config.get("linger.ms").is_none() {
-            config.set("linger.ms", "2");
-        }
         let failed = |error| passing(&format!("initialize the Kafka transactional id {id}"), &error);
         let reports = Reports { markers: markers.into(), delivered: Mutex::default() };
         let producer = brokers.connect(&config, reports, BaseProducer::client).map_err(failed)?;
@@ -166,7 +179,7 @@ impl Transactional {
 
     /// Sends a staged row to its topic.
     pub(super) fn send_row(&mut self, topic: &str, row: &Row<'_>) -> Result<(), DriverError> {
-        let mut record = BaseRecord::to(topic).partition(row.partition);
+        let mut record = BaseRecord::with_opaque_to(topic, ROW).partition(row.partition);
         (record.key, record.payload, record.timestamp) = (row.key, row.value, row.timestamp_ms);
         if !row.headers.is_empty() {
             let headers = OwnedHeaders::new_with_capacity(row.headers.len());
@@ -177,15 +190,32 @@ impl Transactional {
         self.send(record)
     }
 
+    /// Sends rows that have neither headers nor a timestamp, at a fraction of the cost of `send_row`.
+    pub(super) fn send_batch(&self, to: (&str, i32), mut rows: &[KeyValue<'_>]) -> Result<(), DriverError> {
+        let (producer, began) = (self.open_producer()?, Instant::now());
+        producer.poll(Duration::ZERO);
+        loop {
+            self.check()?;
+            rows = rows.get(ffi::produce_batch(producer, to, rows)?..).unwrap_or_default();
+            if rows.is_empty() {
+                return Ok(());
+            }
+            if began.elapsed() > self.shape.transaction_timeout {
+                return Err(DriverError::MessageProduction(Code::QueueFull));
+            }
+            await_reports(producer);
+        }
+    }
+
     /// Sends a record of the markers.
     pub(super) fn send_marker(&mut self, partition: i32, key: &str, value: Option<&[u8]>) -> Result<(), DriverError> {
         let topic = self.open_producer()?.context().markers.clone();
-        let mut record = BaseRecord::to(&topic).partition(partition).key(key.as_bytes());
+        let mut record = BaseRecord::with_opaque_to(&topic, MARKER).partition(partition).key(key.as_bytes());
         record.payload = value;
         self.send(record)
     }
 
-    fn send(&mut self, mut record: BaseRecord<'_, [u8], [u8]>) -> Result<(), DriverError> {
+    fn send(&mut self, mut record: BaseRecord<'_, [u8], [u8], usize>) -> Result<(), DriverError> {
         self.sent = self.sent.wrapping_add(1);
         let producer = self.open_producer()?;
         if self.sent.is_multiple_of(POLL_EVERY) {
@@ -202,7 +232,7 @@ impl Transactional {
                         return Err(error);
                     }
                     record = back;
-                    producer.poll(POLL);
+                    await_reports(producer);
                 }
             }
         }
@@ -218,7 +248,7 @@ impl Transactional {
     pub(super) fn flush(&self) -> Result<(), DriverError> {
         let (producer, began) = (self.open_producer()?, Instant::now());
         while producer.in_flight_count() > 0 {
-            producer.poll(POLL);
+            await_reports(producer);
             self.check()?;
             if began.elapsed() > self.shape.transaction_timeout {
                 return Err(DriverError::Flush(Code::OperationTimedOut));

@@ -248,9 +248,7 @@ impl Open {
         let before = self.rows.len();
         let staged = record.stage(place, partition, &mut self.rows);
         staged.ok_or_else(|| SinkError::invalid_record("the record exceeds the 4 GiB limit of the staging format"))?;
-        let row = self.rows.get(before..).unwrap_or_default();
-        self.checksum.update(row);
-        let bytes = row.len();
+        let bytes = self.rows.len() - before;
         let handle = &mut self.handle;
         handle.rows += 1;
         handle.bytes = handle.bytes.saturating_add(bytes as u64);
@@ -273,6 +271,7 @@ impl Open {
 
     /// Sends the rows that are held.
     async fn send(&mut self) -> Result<(), SinkError> {
+        self.checksum.update(&self.rows);
         match &self.to {
             To::Topic { plain, topic, partition, key, flight, .. } => {
                 for piece in self.rows.chunks(MAX_PIECE_BYTES) {
@@ -281,7 +280,7 @@ impl Open {
                 self.rows.clear();
                 Ok(())
             }
-            To::File(spool) => spool.write(mem::take(&mut self.rows)).await,
+            To::File(spool) => { self.rows = spool.write(mem::take(&mut self.rows)).await?; Ok(()) }
         }
     }
 }
