@@ -25,6 +25,7 @@
 //! If either is lost, the job stops with an error.
 //!
 //! [`KafkaSource`] reads committed records from the position in the job's last commit. It stops if records are missing.
+//! [`KafkaGroup`] shares the partitions among the running copies of a job.
 //!
 //! # Features
 //!
@@ -43,6 +44,7 @@ mod ends;
 mod events;
 mod failure;
 mod ffi;
+mod group;
 mod login;
 mod oauth;
 mod sink;
@@ -50,6 +52,7 @@ mod source;
 
 pub use self::{
     connection::{Brokers, DEFAULT_TIMEOUT, KafkaError, MAX_TIMEOUT},
+    group::KafkaGroup,
     oauth::OAuthToken,
     sink::*,
     source::*,

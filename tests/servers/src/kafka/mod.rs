@@ -358,7 +358,7 @@ fn properties(id: usize, node: &Node, controllers: &[u16], data: &Path) -> Strin
          offsets.topic.num.partitions=1\noffsets.topic.replication.factor={replicas}\n\
          transaction.state.log.num.partitions=1\ntransaction.state.log.replication.factor={replicas}\n\
          transaction.state.log.min.isr={in_sync}\n\
-         group.initial.rebalance.delay.ms=0\n\
+         group.initial.rebalance.delay.ms=0\ngroup.min.session.timeout.ms=1000\n\
          broker.heartbeat.interval.ms=250\nbroker.session.timeout.ms=3000\n\
          num.network.threads=1\nnum.io.threads=2\nbackground.threads=2\n\
          log.cleaner.threads=1\nlog.cleaner.dedupe.buffer.size=2097152\n"

@@ -7,7 +7,10 @@ use std::{
     time::Duration,
 };
 
-use ratified::ClientName;
+use ratified::{
+    Cause, ClientName,
+    job::{IntoSink, SinkContext},
+};
 
 use super::{
     KafkaSink,
@@ -177,6 +180,16 @@ impl KafkaSink {
             watch: None,
         };
         KafkaSinkBuilder { settings, name: MAIN.to_owned(), prefix: DEFAULT_PREFIX.to_owned() }
+    }
+}
+
+impl IntoSink for KafkaSinkBuilder {
+    type Sink = KafkaSink;
+
+    /// A dead-letter sink's default name is `dead-letters`, so that it can share a cluster with the output.
+    fn into_sink(self, context: &SinkContext) -> Result<KafkaSink, Cause> {
+        let builder = if context.is_dead_letters && self.name == MAIN { self.name("dead-letters") } else { self };
+        builder.build().map_err(Cause::new)
     }
 }
 

@@ -5,6 +5,7 @@ mod codec;
 mod committer;
 mod config;
 mod handle;
+mod json;
 mod limits;
 mod link;
 mod marker_log;
@@ -23,10 +24,10 @@ mod topics;
 mod transactional;
 mod writer;
 
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use ratified::{Place, SinkError, TwoPhaseSink};
+use ratified::{CheckpointHint, Place, SinkError, TwoPhaseSink};
 
 use self::{cluster::Layout, config::Settings, plain::SharedPlain, sweep::Sweeper};
 
@@ -40,6 +41,7 @@ pub use self::{
         KafkaSinkBuilder, MAX_SWEEP_EVERY, MAX_TOPICS, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_TIMEOUT, Staging,
     },
     handle::KafkaHandle,
+    json::{KafkaJsonSink, KafkaJsonWriter},
     names::{DEFAULT_PREFIX, MAX_PREFIX_CHARS, MAX_SINK_NAME_CHARS, MAX_TOPIC_CHARS},
     proof::KEPT_COMMITS,
     publish::ORIGINAL_TIMESTAMP_HEADER,
@@ -89,6 +91,11 @@ impl TwoPhaseSink for KafkaSink {
     fn places(&self) -> Vec<Place> {
         let (name, prefix) = (&self.settings.name, &self.settings.prefix);
         vec![self.settings.brokers.place(&format!("the sink {name:?} of {prefix:?}"))]
+    }
+
+    fn checkpoint_hint(&self) -> CheckpointHint {
+        // Each commit takes several round trips, and consumers expect records soon.
+        CheckpointHint::default().records(500_000).interval(Duration::from_secs(1))
     }
 
     /// # Errors

@@ -18,7 +18,10 @@ use super::{
     spool,
     transactional::{Transactional, is_purged},
 };
-use crate::{failure::{Meaning, code_of, harmless, meaning_of, told}, ffi::KeyValue};
+use crate::{
+    failure::{Meaning, code_of, harmless, meaning_of, told},
+    ffi::KeyValue,
+};
 
 /// The header that holds a record's original timestamp, in decimal milliseconds, if the sink had to replace it. See
 /// [`KafkaSinkBuilder::strict_timestamps`](crate::KafkaSinkBuilder::strict_timestamps).

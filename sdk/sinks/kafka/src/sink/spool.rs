@@ -45,7 +45,12 @@ impl Spool {
     /// Appends rows, and returns their buffer empty.
     pub(super) async fn write(&self, mut rows: Vec<u8>) -> Result<Vec<u8>, SinkError> {
         let (file, path) = (self.file.clone(), self.path.clone());
-        blocking(move || { (&*file).write_all(&rows).map_err(at("write", &path))?; rows.clear(); Ok(rows) }).await
+        blocking(move || {
+            (&*file).write_all(&rows).map_err(at("write", &path))?;
+            rows.clear();
+            Ok(rows)
+        })
+        .await
     }
 
     /// Makes it last: the file, and every folder up to the root, whoever has made them.

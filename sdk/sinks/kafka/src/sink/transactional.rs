@@ -121,7 +121,8 @@ impl Transactional {
     /// Fences every other committer of this id, and ends what it has left: aborted, or committed if that was decided.
     pub(super) fn open(brokers: &Brokers, id: &str, markers: String, shape: Shape) -> Result<Self, SinkError> {
         let timeout = brokers.call_timeout();
-        let mut config = brokers.with_defaults(&[("linger.ms", "2"), ("queue.buffering.max.messages", QUEUE_RECORDS)]).config();
+        let mut config =
+            brokers.with_defaults(&[("linger.ms", "2"), ("queue.buffering.max.messages", QUEUE_RECORDS)]).config();
         config
             .set("transactional.id", id)
             .set("enable.idempotence", "true")

@@ -150,6 +150,12 @@ impl KafkaWriter {
         Self { settings, layout, plain, current: Current::default(), staged_bytes: 0, open_bytes: 0 }
     }
 
+    /// Ends the open transaction with this error.
+    pub(super) fn fail(&mut self, txn: &TxnContext, error: SinkError) -> Result<(), SinkError> {
+        self.current.take_open(txn).map_err(of_the_sink)?;
+        self.current.put(Err(error))
+    }
+
     async fn destination(
         &self,
         txn: &TxnContext,
@@ -280,7 +286,10 @@ impl Open {
                 self.rows.clear();
                 Ok(())
             }
-            To::File(spool) => { self.rows = spool.write(mem::take(&mut self.rows)).await?; Ok(()) }
+            To::File(spool) => {
+                self.rows = spool.write(mem::take(&mut self.rows)).await?;
+                Ok(())
+            }
         }
     }
 }

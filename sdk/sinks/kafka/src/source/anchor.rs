@@ -13,7 +13,7 @@ pub(super) const NO_EPOCH: i32 = -1;
 /// Stored as a tuple, because a position holds up to a thousand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "(i64, i32, u32)", into = "(i64, i32, u32)")]
-pub(super) struct Anchor {
+pub(crate) struct Anchor {
     pub(super) offset: i64,
     pub(super) leader_epoch: i32,
     checksum: u32,

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use super::{KafkaMessage, anchor::Anchor};
 
 /// A read ends when its records have so many bytes, however many were asked for.
-const READ_BYTES: usize = 16 * 1024 * 1024;
+const READ_BYTES: usize = 4 * 1024 * 1024;
 /// How often there may be nothing before a read ends: what librdkafka says in between is nothing, too.
 const SILENCES: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Batch {
     pub(super) records: Vec<KafkaMessage>,
-    bytes: usize,
+    pub(super) bytes: usize,
     /// How often there was nothing.
     pub(super) silences: u32,
     /// The index and leader epoch of each partition's last record.
@@ -35,7 +35,9 @@ impl Batch {
     }
 
     pub(super) fn is_over(&self, max_records: usize) -> bool {
-        self.records.len() >= max_records || self.bytes >= READ_BYTES || self.silences >= SILENCES
+        self.records.len() >= max_records
+            || self.bytes + size_of_val(&*self.records) >= READ_BYTES
+            || self.silences >= SILENCES
     }
 }
 

@@ -12,20 +12,21 @@ use rdkafka::{
     ClientConfig, ClientContext, Offset, Statistics, TopicPartitionList,
     config::RDKafkaLogLevel,
     consumer::{BaseConsumer, CommitMode, Consumer as _, ConsumerContext},
-    error::{KafkaError as DriverError, KafkaResult},
+    error::{KafkaError as DriverError, KafkaResult, RDKafkaErrorCode as Code},
     message::BorrowedMessage,
 };
 
 use super::{
-    KafkaPosition,
+    KafkaPosition, Settings,
     position::{Ends, Look, Origin, Split},
 };
 use crate::{
     connection::Brokers,
     ends::{ends_of, partitions_of},
     events::{Events, close},
-    failure::{describe, told},
-    login::{Refusal, first_answer},
+    failure::{Meaning, code_of, describe, meaning_of, told},
+    ffi,
+    login::{Refusal, Unanswered, first_answer},
 };
 
 /// How long the topic's id is waited for, which old brokers do not have.
@@ -102,10 +103,10 @@ impl ConsumerContext for Watch {
 
 /// Tells what would otherwise fill the log.
 #[derive(Debug, Default)]
-pub(super) struct Rarely(Mutex<Option<Instant>>);
+pub(crate) struct Rarely(Mutex<Option<Instant>>);
 
 impl Rarely {
-    pub(super) fn warn(&self, topic: &str, what: &str, error: &str) {
+    pub(crate) fn warn(&self, topic: &str, what: &str, error: &str) {
         let mut at = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if at.is_none_or(|at| at.elapsed() >= TOLD_EVERY) {
             *at = Some(Instant::now());
@@ -115,11 +116,12 @@ impl Rarely {
 }
 
 /// A consumer of a topic's committed records, whose partitions are assigned by hand.
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     /// `None` only while it is dropped.
     consumer: Option<Arc<Consumer>>,
     topic: Arc<str>,
     split: Split,
+    timeout: Duration,
 }
 
 impl Drop for Cluster {
@@ -130,12 +132,8 @@ impl Drop for Cluster {
 
 impl Cluster {
     /// Connects, and looks at the topic.
-    pub(super) async fn open(
-        brokers: &Brokers,
-        topic: &Arc<str>,
-        group: &str,
-        split: Split,
-    ) -> Result<(Self, Look), Cause> {
+    pub(crate) async fn open(settings: &Settings, topic: &Arc<str>) -> Result<(Self, Look), Cause> {
+        let Settings { brokers, group, split, .. } = settings;
         let mut config = consumer_config(brokers, group);
         let debug = config.get("debug").map_or_else(|| "topic".to_owned(), |debug| format!("{debug},topic"));
         config.set("debug", debug).set_log_level(RDKafkaLogLevel::Debug);
@@ -143,12 +141,14 @@ impl Cluster {
         let watch = Watch { topic: topic.clone(), ids, untold, refusal };
         let consumer = brokers.connect(&config, watch, Consumer::client);
         let consumer = consumer.map_err(|error| cannot("create a Kafka consumer", &error))?;
-        let cluster = Self { consumer: Some(consumer), topic: topic.clone(), split };
+        let cluster =
+            Self { consumer: Some(consumer), topic: topic.clone(), split: *split, timeout: brokers.call_timeout() };
         cluster.reach(brokers.clone()).await?;
         let mut look = cluster.look(&KafkaPosition::default(), brokers.call_timeout()).await?;
-        if look.count.is_some() {
-            look.origin.topic_id = cluster.first_id().await?;
+        if look.count.is_none() {
+            return Err(missing(topic));
         }
+        look.origin.topic_id = cluster.first_id().await?;
         Ok((cluster, look))
     }
 
@@ -166,9 +166,10 @@ impl Cluster {
                 while answer.is_err() && consumer.poll(POLL).is_some() {}
                 answer
             };
-            first_answer(&brokers, &consumer.context().refusal, ask)
-                .map(drop)
-                .map_err(|why| Cause::new(why.to_string()))
+            first_answer(&brokers, &consumer.context().refusal, ask).map(drop).map_err(|why| match why {
+                Unanswered::Refused(_) => Cause::new(why),
+                Unanswered::Failed(_) | Unanswered::NoToken(_) => Cause::temporary(why),
+            })
         })
         .await
     }
@@ -195,22 +196,34 @@ impl Cluster {
         let Some(id) = self.consumer()?.context().ids().changed.clone() else { return Ok(()) };
         let topic = &self.topic;
         Err(Cause::new(format!(
-            "Kafka topic {topic} was recreated with id {id} while the job read it; to read the new topic, start once with accept_loss"
+            "Kafka topic {topic} was recreated with id {id} while the job read it; to read the new topic, restart the job, which prints the value for accept_loss_at"
         )))
     }
 
     /// What the group has committed in these partitions.
-    pub(super) async fn committed(&self, partitions: Vec<i32>, timeout: Duration) -> Result<BTreeMap<i32, i64>, Cause> {
-        let list = self.list(partitions.into_iter().map(|partition| (partition, 0)))?;
+    pub(crate) async fn committed(&self, look: &Look) -> Result<BTreeMap<i32, i64>, Cause> {
+        let (list, timeout) = (self.list(look.ends.keys().map(|partition| (*partition, 0)))?, self.timeout);
         let (consumer, topic) = (self.consumer()?.clone(), self.topic.clone());
         off_thread(move || {
-            let committed = consumer.committed_offsets(list, timeout).and_then(|committed| {
-                committed.elements().iter().try_for_each(|element| element.error())?;
-                Ok(offsets_of(&committed))
-            });
+            let committed = consumer.committed_offsets(list, timeout).and_then(|committed| checked_offsets(&committed));
             committed.map_err(|error| cannot(&format!("fetch the group's offsets in {topic}"), &error))
         })
         .await
+    }
+
+    /// The first offset at or after a time, in the partitions that have one.
+    pub(super) async fn offsets_at(&self, look: &Look, timestamp_ms: i64) -> Result<BTreeMap<i32, i64>, Cause> {
+        let list = self.list(look.ends.keys().map(|partition| (*partition, timestamp_ms)))?;
+        let (consumer, topic, timeout) = (self.consumer()?.clone(), self.topic.clone(), self.timeout);
+        off_thread(move || {
+            let found = consumer.offsets_for_times(list, timeout).and_then(|found| checked_offsets(&found));
+            found.map_err(|error| cannot(&format!("look up a timestamp in {topic}"), &error))
+        })
+        .await
+    }
+
+    pub(super) fn cached_end(&self, partition: i32) -> Option<i64> {
+        ffi::cached_end(self.consumer.as_ref()?.client(), &self.topic, partition)
     }
 
     /// Finds out how many partitions there are, and where those of the split begin and end that a position does not name.
@@ -282,21 +295,19 @@ impl Cluster {
     }
 }
 
-pub(super) fn consumer_config(brokers: &Brokers, group: &str) -> ClientConfig {
-    let mut config = brokers.config();
-    for (property, unless_set) in [
+pub(crate) fn consumer_config(brokers: &Brokers, group: &str) -> ClientConfig {
+    let defaults = [
         // Brokers serve what is on disk without checking it.
         ("check.crcs", "true"),
-        ("queued.max.messages.kbytes", "16384"),
-        ("fetch.max.bytes", "8388608"),
+        // librdkafka needs about 300 bytes for each queued record, which the limit in bytes does not count.
+        ("queued.min.messages", "20000"),
+        // Also the limit of one fetch.
+        ("queued.max.messages.kbytes", "4096"),
         ("fetch.wait.max.ms", "100"),
-        // By default it is a second before librdkafka looks again whether there is room for more.
-        ("fetch.queue.backoff.ms", "10"),
-    ] {
-        if config.get(property).is_none() {
-            config.set(property, unless_set);
-        }
-    }
+        // By default, librdkafka pauses for a second once the queue is full.
+        ("fetch.queue.backoff.ms", "3"),
+    ];
+    let mut config = brokers.with_defaults(&defaults).config();
     config
         .set("group.id", group)
         .set("enable.auto.commit", "false")
@@ -305,6 +316,11 @@ pub(super) fn consumer_config(brokers: &Brokers, group: &str) -> ClientConfig {
         .set("isolation.level", "read_committed")
         .set("enable.partition.eof", "true");
     config
+}
+
+fn checked_offsets(list: &TopicPartitionList) -> KafkaResult<BTreeMap<i32, i64>> {
+    list.elements().iter().try_for_each(|element| element.error())?;
+    Ok(offsets_of(list))
 }
 
 /// The partitions of which an offset is known.
@@ -316,8 +332,19 @@ fn offsets_of(list: &TopicPartitionList) -> BTreeMap<i32, i64> {
     offsets.collect()
 }
 
-pub(super) fn cannot(doing: &str, error: &DriverError) -> Cause {
-    Cause::new(describe(doing, error))
+pub(crate) fn cannot(doing: &str, error: &DriverError) -> Cause {
+    let text = describe(doing, error);
+    match (meaning_of(error), code_of(error)) {
+        (_, Some(Code::GroupAuthorizationFailed)) => Cause::new(format!("{text}; grant Read on the group")),
+        (_, Some(Code::Authentication | Code::UnsupportedVersion | Code::InvalidTopic)) => Cause::new(text),
+        _ if matches!(error, DriverError::MessageConsumptionFatal(_)) => Cause::new(text),
+        (Meaning::Passing | Meaning::Missing, _) => Cause::temporary(text),
+        _ => Cause::new(text),
+    }
+}
+
+pub(crate) fn missing(topic: &str) -> Cause {
+    Cause::new(format!("Kafka topic {topic} does not exist; create it or correct the name"))
 }
 
 fn driver(error: DriverError) -> Cause {

@@ -5,8 +5,9 @@ use std::{
     sync::Arc,
 };
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use rdkafka::message::{BorrowedMessage, Headers as _, Message as _};
+use serde::Deserialize;
 
 use crate::sink::KafkaRecord;
 
@@ -32,7 +33,7 @@ pub struct KafkaMessage {
 }
 
 impl KafkaMessage {
-    pub(super) fn read(message: &BorrowedMessage<'_>, topic: &Arc<str>) -> Self {
+    pub(super) fn read(message: &BorrowedMessage<'_>, topic: &Arc<str>, arena: &mut Arena) -> Self {
         let headers = headers_of(message);
         if headers.is_none() {
             let (partition, offset) = (message.partition(), message.offset());
@@ -43,11 +44,21 @@ impl KafkaMessage {
             partition: message.partition(),
             offset: message.offset(),
             timestamp_ms: message.timestamp().to_millis(),
-            key: message.key().map(Bytes::copy_from_slice),
-            value: message.payload().map(Bytes::copy_from_slice),
+            key: message.key().map(|key| arena.copy(key)),
+            value: message.payload().map(|value| arena.copy(value)),
             lacks_headers: headers.is_none(),
             headers: headers.unwrap_or_default(),
         }
+    }
+
+    /// Deserializes the value from JSON. A tombstone is read as `null`, which an `Option` accepts.
+    ///
+    /// # Errors
+    /// The value is not JSON, or does not match `T`.
+    pub fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, serde_json::Error> {
+        let value = self.value.as_deref().unwrap_or(b"null");
+        // Validating the whole text once is faster than validating each string.
+        str::from_utf8(value).map_or_else(|_| serde_json::from_slice(value), serde_json::from_str)
     }
 
     /// Copies the key, value, headers and timestamp into a record for `topic`. The partition is chosen again.
@@ -55,11 +66,31 @@ impl KafkaMessage {
         KafkaRecord::of(topic.into(), self.key, self.value, self.headers, self.timestamp_ms)
     }
 
-    /// What it takes in memory, about.
+    /// The size of its key, value and headers.
     pub(super) fn bytes(&self) -> usize {
         let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         let headers = self.headers.iter().map(|(name, value)| name.len() + length(value));
-        size_of::<Self>() + length(&self.key) + length(&self.value) + headers.sum::<usize>()
+        length(&self.key) + length(&self.value) + headers.sum::<usize>()
+    }
+}
+
+/// Lets small keys and values share an allocation.
+#[derive(Default)]
+pub(super) struct Arena(BytesMut);
+
+impl Arena {
+    /// Small, because one retained key keeps its whole block alive.
+    const BLOCK_BYTES: usize = 4096;
+
+    fn copy(&mut self, bytes: &[u8]) -> Bytes {
+        if bytes.len() > Self::BLOCK_BYTES / 8 {
+            return Bytes::copy_from_slice(bytes);
+        }
+        if self.0.capacity() < bytes.len() {
+            self.0 = BytesMut::with_capacity(Self::BLOCK_BYTES);
+        }
+        self.0.extend_from_slice(bytes);
+        self.0.split().freeze()
     }
 }
 

@@ -1,41 +1,42 @@
-//! A topic as the source of a job.
+//! Topics as the source of a job.
 
 mod anchor;
 mod batch;
-mod cluster;
+pub(crate) mod cluster;
+mod json;
 mod message;
-mod position;
+pub(crate) mod position;
 mod probe;
 mod progress;
+pub(crate) mod start;
+mod topic;
+mod topics;
 mod trail;
 
 use std::{
     collections::BTreeSet,
-    fmt,
+    fmt, mem,
     sync::Arc,
-    time::{Duration, Instant},
+    time::{Duration, UNIX_EPOCH},
 };
 
 use async_trait::async_trait;
 use ratified::{
     Cause,
-    job::{Read, Source},
+    job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceProgress},
 };
-use rdkafka::{Message as _, error::KafkaError as DriverError};
-use tokio::task::JoinHandle;
+use serde::de::DeserializeOwned;
 
-use self::{
-    anchor::{Anchor, NO_EPOCH},
-    batch::Batch,
-    cluster::{Cluster, Rarely, cannot},
-    position::{Begun, Look, Split, told_losses},
-    progress::Progress,
+pub use self::{
+    json::{JsonMessage, KafkaJson},
+    message::KafkaMessage,
+    position::KafkaPosition,
+    start::StartAt,
 };
-pub use self::{message::KafkaMessage, position::KafkaPosition};
+use self::{position::Split, start::Start, topic::TopicReader};
 use crate::{
     connection::{Brokers, KafkaError},
-    failure::{Meaning, meaning_of, told},
-    ffi,
+    group::GroupOffsets,
     sink::is_topic,
 };
 
@@ -49,16 +50,21 @@ pub const MAX_SPLIT_PARTITIONS: usize = 1000;
 pub const MAX_GROUP_CHARS: usize = 249;
 
 const LEAST_DISCOVERY: Duration = Duration::from_millis(100);
-/// How long a look at the topic may take while it is read: a job that ends waits for it.
-const LOOK_PATIENCE: Duration = Duration::from_secs(5);
+const MAX_SOURCE_TOPICS: usize = 64;
+/// While a backlog remains, a read waits for the next fetch in these steps. A job's idle pause is much longer.
+const FETCH_STEP: Duration = Duration::from_millis(1);
+const FETCH_STEPS: u32 = 50;
+/// Read-ahead for each consumer of a job that has several.
+const SMALL_BUFFERS: [(&str, &str); 3] =
+    [("queued.min.messages", "5000"), ("queued.max.messages.kbytes", "1024"), ("fetch.wait.max.ms", "500")];
 
-/// Reads the committed records of a Kafka topic.
+/// Reads the committed records of Kafka topics.
 ///
 /// The position is stored in the job's commits. Partitions are assigned by number, and group offsets are written only
 /// for lag monitoring.
 ///
 /// The source stops with an error if unread records have expired, a partition was truncated (even if it has grown
-/// again), or the topic was recreated. [`accept_loss`](Self::accept_loss) continues from these. Brokers before Kafka
+/// again), or the topic was recreated. [`accept_loss_at`](Self::accept_loss_at) continues from these. Brokers before Kafka
 /// 2.8 have no topic ids, so there a recreated topic is recognised only by its offsets and records.
 ///
 /// It also stops at a corrupt batch, a missing permission, or a position from another topic, cluster or split.
@@ -67,8 +73,8 @@ const LOOK_PATIENCE: Duration = Duration::from_secs(5);
 ///
 /// # Several workers
 ///
-/// Divide the topic into a fixed number of [splits](Self::split), and run each as a job with its own client name.
-/// Choose the largest number of workers you will need. Rescaling then moves whole jobs, each with its position.
+/// Use a [`KafkaGroup`](crate::KafkaGroup). To assign partitions yourself, divide the topic into a fixed number of
+/// [splits](Self::split), and run each as a job with its own client name.
 ///
 /// ```no_run
 /// # use ratified_kafka::{Brokers, KafkaError, KafkaSource};
@@ -85,42 +91,34 @@ const LOOK_PATIENCE: Duration = Duration::from_secs(5);
 /// # Ok(()) }
 /// ```
 pub struct KafkaSource {
-    settings: Settings,
-    progress: Progress,
-    open: Option<Open>,
+    pub(crate) settings: Settings,
+    readers: Vec<TopicReader>,
+    /// The positions of topics that the job no longer reads. They are kept in case a topic is added back.
+    removed: Vec<KafkaPosition>,
+    /// The reader that was asked last.
+    turn: usize,
+    was_idle: bool,
+    last_timestamp_ms: Option<i64>,
 }
 
 #[derive(Debug, Clone)]
-struct Settings {
-    brokers: Brokers,
-    topic: Arc<str>,
-    group: Arc<str>,
+pub(crate) struct Settings {
+    pub(crate) brokers: Brokers,
+    pub(crate) topics: Vec<Arc<str>>,
+    pub(crate) group: Arc<str>,
     split: Split,
-    discovery: Duration,
+    pub(crate) discovery: Duration,
     is_bounded: bool,
-    continues_group: bool,
+    pub(crate) start: Start,
     accepts_loss: bool,
-}
-
-struct Open {
-    cluster: Cluster,
-    looks: Looks,
-    unread: Rarely,
-    /// Partitions that have delivered a record since they were assigned. librdkafka checks only those for truncation.
-    started: BTreeSet<i32>,
-}
-
-/// Looks at the topic while it is read.
-struct Looks {
-    next: Instant,
-    running: Option<JoinHandle<Result<Look, Cause>>>,
-    /// A broker that has just started may not know the topic yet: only twice in a row counts.
-    was_missing: bool,
+    accepted_losses: BTreeSet<String>,
+    /// Set in a consumer group, where only the member may commit offsets.
+    pub(crate) group_offsets: Option<GroupOffsets>,
 }
 
 impl fmt::Debug for KafkaSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let position = self.progress.position();
+        let position = &self.position();
         f.debug_struct("KafkaSource")
             .field("settings", &self.settings)
             .field("position", position)
@@ -135,23 +133,77 @@ impl KafkaSource {
     /// # Errors
     /// [`KafkaError::Topic`], and [`KafkaError::OutOfBounds`] for the group.
     pub fn new(brokers: Brokers, topic: &str, group: &str) -> Result<Self, KafkaError> {
-        if !is_topic(topic) {
-            return Err(KafkaError::Topic(topic.to_owned()));
+        Self::topics(brokers, [topic], group)
+    }
+
+    /// Like [`new`](Self::new), for up to 64 topics. A topic that is added to an existing job starts at
+    /// [`start_at`](Self::start_at); one that is removed keeps its position.
+    ///
+    /// Topics interleave differently in each read, so a wrapping source must forward [`Source::copy_record`].
+    ///
+    /// # Errors
+    /// [`KafkaError::Topic`], and [`KafkaError::OutOfBounds`] for the group or the number of topics.
+    pub fn topics(
+        brokers: Brokers,
+        topics: impl IntoIterator<Item: AsRef<str>>,
+        group: &str,
+    ) -> Result<Self, KafkaError> {
+        let topics: BTreeSet<Arc<str>> = topics.into_iter().map(|topic| topic.as_ref().into()).collect();
+        if let Some(topic) = topics.iter().find(|topic| !is_topic(topic)) {
+            return Err(KafkaError::Topic(topic.to_string()));
+        }
+        if !(1..=MAX_SOURCE_TOPICS).contains(&topics.len()) {
+            return Err(KafkaError::OutOfBounds { key: "the number of topics", bounds: "1..=64" });
         }
         if !(1..=MAX_GROUP_CHARS).contains(&group.chars().count()) || group.chars().any(char::is_control) {
             return Err(KafkaError::OutOfBounds { key: "the group", bounds: "1..=249 characters" });
         }
         let settings = Settings {
-            brokers,
-            topic: topic.into(),
+            brokers: if topics.len() > 1 { brokers.with_defaults(&SMALL_BUFFERS) } else { brokers },
+            topics: topics.into_iter().collect(),
             group: group.into(),
             split: Split::default(),
             discovery: DEFAULT_DISCOVERY,
             is_bounded: false,
-            continues_group: false,
+            start: Start::Earliest,
             accepts_loss: false,
+            accepted_losses: BTreeSet::new(),
+            group_offsets: None,
         };
-        Ok(Self { settings, progress: Progress::default(), open: None })
+        Ok(Self::with_settings(settings))
+    }
+
+    fn with_settings(settings: Settings) -> Self {
+        let readers = settings.topics.iter().map(|topic| TopicReader::new(topic.clone(), settings.clone())).collect();
+        Self { settings, readers, removed: Vec::new(), turn: 0, was_idle: false, last_timestamp_ms: None }
+    }
+
+    /// One partition of a consumer group. Without a stored position, it starts at `pinned` or else its earliest offset.
+    pub(crate) fn partition(group: &Settings, topic: Arc<str>, partition: i32, pinned: Option<KafkaPosition>) -> Self {
+        let mut source = Self::with_settings(Settings {
+            brokers: group.brokers.with_defaults(&SMALL_BUFFERS),
+            topics: vec![topic],
+            split: Split::only(partition),
+            start: Start::Earliest,
+            ..group.clone()
+        });
+        source.readers.iter_mut().for_each(|reader| reader.pinned.clone_from(&pinned));
+        source
+    }
+
+    /// Deserializes each value from JSON.
+    pub fn json<T: DeserializeOwned>(self) -> KafkaJson<T> {
+        KafkaJson::new(self)
+    }
+
+    /// Sets where a new job starts. The job commits the chosen offsets before it reads, so a restart skips nothing.
+    /// Partitions that are added later are read from their beginning. Default: [`StartAt::Earliest`].
+    ///
+    /// Without a [`Job`](ratified::job::Job), store the position yourself when [`Source::commits_start`] is true.
+    #[must_use]
+    pub fn start_at(mut self, start: StartAt) -> Self {
+        self.settings.start = start.into();
+        self
     }
 
     /// Reads only the partitions where `partition % splits == split`. Never change `splits` for an existing job.
@@ -187,159 +239,44 @@ impl KafkaSource {
     /// offset are read from the beginning. Later starts use the job's own position.
     #[must_use]
     pub fn continue_group(mut self) -> Self {
-        self.settings.continues_group = true;
+        self.settings.start = Start::GroupOffsets;
         self
     }
 
     /// Continues when the position has expired or was truncated, or the topic was recreated. The affected partitions
     /// are logged and read from their earliest offset, which repeats the surviving records of a truncated partition.
-    /// Set it for one start only.
+    /// Set it for one start only, or use [`accept_loss_at`](Self::accept_loss_at).
     #[must_use]
     pub fn accept_loss(mut self, accepts: bool) -> Self {
         self.settings.accepts_loss = accepts;
         self
     }
 
-    /// A position that was judged, unless something is lost and that is not accepted.
-    fn accepted(&self, Begun { position, losses }: Begun) -> Result<KafkaPosition, Cause> {
-        if losses.is_empty() {
-            return Ok(position);
-        }
-        let told = told_losses(&losses);
-        if !self.settings.accepts_loss {
-            return Err(loss(&told));
-        }
-        tracing::warn!("continuing because accept_loss is set: {told}");
-        Ok(position)
+    /// Like [`accept_loss`](Self::accept_loss), but only at the position that an error has named, so a later loss stops
+    /// the job again. Can be repeated.
+    #[must_use]
+    pub fn accept_loss_at(mut self, position: impl Into<String>) -> Self {
+        self.settings.accepted_losses.insert(position.into());
+        self
     }
 
-    /// Takes in what the last look at the topic has found, and starts the next one when it is time.
-    async fn discover(&mut self) -> Result<(), Cause> {
-        let Some(Open { cluster, looks, unread, .. }) = &mut self.open else { return Ok(()) };
-        let Some(running) = &mut looks.running else {
-            if Instant::now() >= looks.next {
-                looks.running = Some(tokio::spawn(cluster.look(self.progress.position(), LOOK_PATIENCE)));
-            }
-            return Ok(());
-        };
-        if !running.is_finished() {
-            return Ok(());
-        }
-        let found = running.await.map_err(Cause::new)?;
-        (looks.running, looks.next) = (None, Instant::now() + self.settings.discovery);
-        match found {
-            Err(error) => {
-                unread.warn(&self.settings.topic, "cannot check for new partitions", &error.to_string());
-                Ok(())
-            }
-            Ok(look) if look.count.is_some() => {
-                looks.was_missing = false;
-                self.grow(&look)
-            }
-            Ok(_) if looks.was_missing => Err(self.missing()),
-            Ok(_) => {
-                (looks.was_missing, looks.next) = (true, Instant::now());
-                Ok(())
+    /// Reads from the next topic that has records.
+    async fn read_fetched(&mut self, max_records: usize) -> Result<Read<KafkaMessage>, Cause> {
+        for _ in 0..self.readers.len() {
+            self.turn = (self.turn + 1) % self.readers.len();
+            let Some(reader) = self.readers.get_mut(self.turn) else { continue };
+            let records = reader.read(max_records.max(1)).await?;
+            if let Some(last) = records.last() {
+                (self.last_timestamp_ms, self.was_idle) = (last.timestamp_ms, false);
+                return Ok(Read::Records(records));
             }
         }
+        Ok(if self.readers.iter().all(TopicReader::is_over) { Read::End } else { Read::Idle })
     }
 
-    fn grow(&mut self, look: &Look) -> Result<(), Cause> {
-        let grown = self.accepted(self.progress.position().grown(look).map_err(Cause::new)?)?;
-        if self.progress.grow(grown)
-            && let Some(Open { cluster, started, .. }) = &mut self.open
-        {
-            started.clear();
-            cluster.assign(&self.progress.wanted())?;
-        }
-        Ok(())
+    fn lag(&self) -> u64 {
+        self.readers.iter().map(TopicReader::lag).sum()
     }
-
-    fn missing(&self) -> Cause {
-        Cause::new(format!("Kafka topic {} does not exist; create it or correct the name", self.settings.topic))
-    }
-
-    /// What a failure means while records are read. Brokers that are away for now are no reason to end.
-    async fn failed(&mut self, error: DriverError) -> Result<(), Cause> {
-        let Some(Open { cluster, looks, unread, .. }) = &mut self.open else { return Ok(()) };
-        let (topic, why) = (&self.settings.topic, told(&error));
-        let unreadable = cannot(&format!("read Kafka topic {topic}"), &error);
-        match meaning_of(&error) {
-            _ if matches!(error, DriverError::MessageConsumptionFatal(_)) => Err(unreadable),
-            Meaning::Permanent(_) => {
-                Err(probe::locate(&self.settings, self.progress.wanted()).await.unwrap_or(unreadable))
-            }
-            Meaning::Gone => {
-                cluster.refuse_another()?;
-                // It does not say in which partition.
-                let look = cluster.look(&KafkaPosition::default(), LOOK_PATIENCE).await?;
-                self.accepted(KafkaPosition::begin(Some(self.progress.position()), &look).map_err(Cause::new)?)?;
-                Err(loss(&format!("Kafka topic {topic} was truncated while the job read it: {why}")))
-            }
-            Meaning::Missing => {
-                looks.next = Instant::now();
-                Ok(())
-            }
-            _ => {
-                unread.warn(topic, "cannot read the Kafka topic; retrying", &why);
-                Ok(())
-            }
-        }
-    }
-
-    /// The next records that are there, without waiting.
-    async fn take(&mut self, max_records: usize) -> Result<Vec<KafkaMessage>, Cause> {
-        let (mut batch, mut unchecked) = (Batch::default(), KafkaPosition::default());
-        while !batch.is_over(max_records) {
-            let Some(Open { cluster, started, .. }) = &mut self.open else {
-                return Err(Cause::new("the source is not open; call seek first"));
-            };
-            let failure = match cluster.poll()? {
-                Some(Ok(message)) => {
-                    let (partition, epoch) = (message.partition(), ffi::leader_epoch(&message));
-                    let next = self.progress.position().offset(partition).unwrap_or_default();
-                    let is_first = self.progress.take(partition, message.offset())
-                        && batch.push(KafkaMessage::read(&message, &self.settings.topic), epoch);
-                    if is_first
-                        && started.insert(partition)
-                        && let Some(anchor) = self.progress.position().anchors.get(&partition)
-                        && anchor.leader_epoch != epoch
-                    {
-                        unchecked.partitions.insert(partition, next);
-                        unchecked.anchors.insert(partition, *anchor);
-                    }
-                    None
-                }
-                Some(Err(DriverError::PartitionEOF(partition))) => {
-                    self.progress.at_end(partition);
-                    None
-                }
-                Some(Err(error)) => Some(error),
-                None => {
-                    batch.silences += 1;
-                    continue;
-                }
-            };
-            if self.progress.turns() {
-                started.clear();
-                cluster.assign(&self.progress.wanted())?;
-            }
-            if let Some(error) = failure {
-                batch.silences += 1;
-                self.failed(error).await?;
-            }
-        }
-        if let Some(partition) = probe::truncated(&self.settings, &unchecked).await?.first() {
-            unchecked.origin.clone_from(&self.progress.position().origin);
-            return Err(loss(&unchecked.truncation(*partition)));
-        }
-        batch.anchors().for_each(|(partition, anchor)| self.progress.anchor(partition, anchor));
-        Ok(batch.records)
-    }
-}
-
-fn loss(what: &str) -> Cause {
-    Cause::new(format!("{what}. To continue from the earliest remaining records, start once with accept_loss"))
 }
 
 #[async_trait]
@@ -348,56 +285,27 @@ impl Source for KafkaSource {
     type Position = KafkaPosition;
 
     async fn seek(&mut self, position: Option<&KafkaPosition>) -> Result<(), Cause> {
-        let Settings { brokers, topic, group, split, discovery, is_bounded, .. } = &self.settings;
-        // A new consumer has nothing that was read ahead.
-        self.open = None;
-        let (cluster, mut look) = Cluster::open(brokers, topic, group, *split).await?;
-        let next = Instant::now() + *discovery;
-        if look.count.is_none() {
-            return Err(self.missing());
+        let removed = position.map(|stored| stored.other_topics(&self.settings.topics));
+        self.removed = removed.transpose().map_err(Cause::new)?.unwrap_or_default();
+        for reader in &mut self.readers {
+            reader.seek(&self.settings, position.and_then(|stored| stored.topic(&reader.topic))).await?;
         }
-        if position.is_none() && self.settings.continues_group {
-            look.first = cluster.committed(look.ends.keys().copied().collect(), brokers.call_timeout()).await?;
-        }
-        let mut begun = KafkaPosition::begin(position, &look).map_err(Cause::new)?;
-        for partition in probe::truncated(&self.settings, &begun.position).await? {
-            begun.losses.push(begun.position.truncation(partition));
-            begun.position.restart(partition, look.ends.get(&partition).map_or(0, |ends| ends.low));
-        }
-        let position = self.accepted(begun)?;
-        self.progress.seek(position, is_bounded.then_some(&look));
-        cluster.assign(&self.progress.wanted())?;
-        let looks = Looks { next, running: None, was_missing: false };
-        self.open = Some(Open { cluster, looks, unread: Rarely::default(), started: BTreeSet::new() });
-        Ok(())
+        self.position().check_size().map_err(Cause::new)
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<KafkaMessage>, Cause> {
-        if self.open.is_some() && self.progress.is_over() {
-            return Ok(Read::End);
+        let mut steps = if mem::replace(&mut self.was_idle, true) { 0 } else { FETCH_STEPS };
+        loop {
+            match self.read_fetched(max_records).await? {
+                Read::Idle if steps > 0 && self.lag() > 0 => tokio::time::sleep(FETCH_STEP).await,
+                read => return Ok(read),
+            }
+            steps -= 1;
         }
-        if !self.settings.is_bounded {
-            self.discover().await?;
-        }
-        // librdkafka would continue after a corrupt batch, and so skip it.
-        let records = self.take(max_records.max(1)).await.inspect_err(|_| self.open = None)?;
-        let Some(Open { cluster, .. }) = &self.open else {
-            return Err(Cause::new("the source is not open; call seek first"));
-        };
-        // Before anything of the new topic is told.
-        cluster.refuse_another()?;
-        if records.len() < max_records {
-            self.progress.pass(cluster.positions()?);
-        }
-        Ok(match records.is_empty() {
-            false => Read::Records(records),
-            true if self.progress.is_over() => Read::End,
-            true => Read::Idle,
-        })
     }
 
     fn position(&self) -> KafkaPosition {
-        self.progress.position().clone()
+        KafkaPosition::of_topics(self.readers.iter().map(TopicReader::position).chain(&self.removed).cloned().collect())
     }
 
     fn copy_record(&self, record: &KafkaMessage) -> Option<KafkaMessage> {
@@ -405,19 +313,58 @@ impl Source for KafkaSource {
     }
 
     fn advance(&self, position: &KafkaPosition, record: &KafkaMessage) -> Option<KafkaPosition> {
-        let mut position = position.clone();
-        position.partitions.insert(record.partition, record.offset.saturating_add(1));
-        position.anchors.insert(record.partition, Anchor::of(record, NO_EPOCH));
-        Some(position)
+        position.after(record)
+    }
+
+    fn commits_start(&self) -> bool {
+        self.readers.iter().any(|reader| reader.commits_start)
+    }
+
+    fn progress(&self) -> SourceProgress {
+        let age =
+            |at_ms: i64| Some(UNIX_EPOCH.elapsed().ok()?.saturating_sub(Duration::from_millis(at_ms.try_into().ok()?)));
+        let lag = self.lag();
+        SourceProgress::default()
+            .bytes_read(self.readers.iter().map(|reader| reader.bytes_read).sum::<u64>())
+            .lag_records(lag)
+            .lag_time(if lag == 0 { Some(Duration::ZERO) } else { self.last_timestamp_ms.and_then(age) })
+    }
+
+    fn describe(&self, position: &KafkaPosition) -> String {
+        position.to_string()
     }
 
     /// Commits the offsets to the group for lag monitoring. A failure is only logged.
     async fn acknowledge(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
-        self.progress.forget(position);
-        if let Some(open) = &self.open {
-            open.cluster.tell(position);
+        for reader in &mut self.readers {
+            if let Some(position) = position.topic(&reader.topic) {
+                reader.acknowledge(position);
+            }
         }
         Ok(())
+    }
+}
+
+#[async_trait]
+impl JobSource for KafkaSource {
+    type Source = Self;
+    type Value = KafkaMessage;
+
+    fn value(record: KafkaMessage) -> Result<KafkaMessage, DeadLetter> {
+        Ok(record)
+    }
+
+    fn value_ref(record: &KafkaMessage) -> Option<&KafkaMessage> {
+        Some(record)
+    }
+
+    fn dead_letter(record: &KafkaMessage, reason: String) -> DeadLetter {
+        let position = format!("{}-{}@{}", record.topic, record.partition, record.offset);
+        DeadLetter::new(position, record.value.as_deref().unwrap_or_default(), reason)
+    }
+
+    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
+        job.run(self).await
     }
 }
 

@@ -12,9 +12,9 @@ const MAX_TOLD: usize = 5;
 
 /// Which of the partitions are read: those whose number divided by `of` leaves `number`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Split {
-    number: u32,
-    of: u32,
+pub(crate) struct Split {
+    pub(crate) number: u32,
+    pub(crate) of: u32,
 }
 
 impl Default for Split {
@@ -25,12 +25,17 @@ impl Default for Split {
 
 impl Split {
     /// `None` if there is no such split.
-    pub(super) fn new(number: u32, of: u32) -> Option<Self> {
+    pub(crate) fn new(number: u32, of: u32) -> Option<Self> {
         (number < of).then_some(Self { number, of })
     }
 
+    /// The split that holds one partition, however many are added.
+    pub(crate) fn only(partition: i32) -> Self {
+        Self { number: partition.unsigned_abs(), of: u32::MAX }
+    }
+
     /// Its partitions, of so many.
-    pub(super) fn partitions(self, count: i32) -> impl Iterator<Item = i32> {
+    pub(crate) fn partitions(self, count: i32) -> impl Iterator<Item = i32> {
         (0..count).filter(move |partition| {
             u32::try_from(*partition).ok().and_then(|partition| partition.checked_rem(self.of)) == Some(self.number)
         })
@@ -39,11 +44,11 @@ impl Split {
 
 /// What offsets are offsets in. The ids are missing where the brokers do not tell them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Origin {
-    pub(super) topic: String,
-    pub(super) topic_id: Option<String>,
-    pub(super) cluster_id: Option<String>,
-    pub(super) split: Split,
+pub(crate) struct Origin {
+    pub(crate) topic: String,
+    pub(crate) topic_id: Option<String>,
+    pub(crate) cluster_id: Option<String>,
+    pub(crate) split: Split,
 }
 
 /// The next offset of each partition, with the identity of the cluster, the topic and the last record read.
@@ -52,40 +57,54 @@ pub struct KafkaPosition {
     /// Absent in positions of 35a2bae. Unknown fields are ignored.
     #[serde(default)]
     pub(super) version: Version<1>,
-    pub(super) origin: Origin,
-    pub(super) partitions: BTreeMap<i32, i64>,
+    pub(crate) origin: Origin,
+    pub(crate) partitions: BTreeMap<i32, i64>,
     #[serde(default)]
-    pub(super) anchors: BTreeMap<i32, Anchor>,
+    pub(crate) anchors: BTreeMap<i32, Anchor>,
+    /// The positions of several topics. `origin.topic` is then not a valid name, so that older releases reject it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) topics: Vec<Self>,
+    /// The consumer group that continues this job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) moved_to: Option<String>,
 }
 
 /// The offsets that a partition has: `low..high`, as far as transactions are finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Ends {
+pub(crate) struct Ends {
     pub(super) low: i64,
     pub(super) high: i64,
 }
 
 /// What is found of a topic.
 #[derive(Debug, Clone)]
-pub(super) struct Look {
-    pub(super) origin: Origin,
+pub(crate) struct Look {
+    pub(crate) origin: Origin,
     /// How many partitions it has; `None` if there is no such topic.
-    pub(super) count: Option<i32>,
+    pub(crate) count: Option<i32>,
     /// Those partitions of the split that were asked for.
-    pub(super) ends: BTreeMap<i32, Ends>,
+    pub(crate) ends: BTreeMap<i32, Ends>,
     /// Where a first start begins, of partitions that do not begin at their start.
-    pub(super) first: BTreeMap<i32, i64>,
+    pub(crate) first: BTreeMap<i32, i64>,
+}
+
+impl Look {
+    /// The offsets of a first start as a position.
+    pub(crate) fn start(&self) -> KafkaPosition {
+        KafkaPosition { origin: self.origin.clone(), partitions: self.first.clone(), ..KafkaPosition::default() }
+    }
 }
 
 /// Where to read from, and what cannot be read any more.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Begun {
+pub(crate) struct Begun {
     pub(super) position: KafkaPosition,
     pub(super) losses: Vec<String>,
 }
 
 impl KafkaPosition {
-    /// The offset of the next record of a partition; `None` if it is not read, or not known yet.
+    /// The offset of the next record of a partition; `None` if it is not read, or not known yet. With several topics,
+    /// select one with [`topic`](Self::topic) first.
     pub fn offset(&self, partition: i32) -> Option<i64> {
         self.partitions.get(&partition).copied()
     }
@@ -157,6 +176,27 @@ impl KafkaPosition {
         }
     }
 
+    /// The position of a consumer group's job for one partition; offset 0 if this position does not name it.
+    pub(crate) fn only(&self, partition: i32) -> Self {
+        Self {
+            origin: Origin { split: Split::only(partition), ..self.origin.clone() },
+            partitions: [(partition, self.offset(partition).unwrap_or(0))].into(),
+            anchors: self.anchors.get(&partition).map(|anchor| (partition, *anchor)).into_iter().collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Identifies this position in `accept_loss_at`.
+    pub(super) fn name(&self) -> String {
+        let mut checksum = crc32fast::Hasher::new();
+        checksum.update(self.origin.topic_id.as_deref().unwrap_or_default().as_bytes());
+        for (partition, next) in self.offsets() {
+            checksum.update(&partition.to_le_bytes());
+            checksum.update(&next.to_le_bytes());
+        }
+        format!("{}:{:08x}", self.origin.topic, checksum.finalize())
+    }
+
     /// Reads a partition again from its first offset.
     pub(super) fn restart(&mut self, partition: i32, low: i64) {
         self.partitions.insert(partition, low);
@@ -170,18 +210,29 @@ impl KafkaPosition {
     }
 
     fn checked(self, losses: Vec<String>) -> Result<Begun, String> {
-        let count = self.partitions.len();
+        self.check_size()?;
+        Ok(Begun { position: self, losses })
+    }
+
+    pub(super) fn check_size(&self) -> Result<(), String> {
+        let count: usize = self.by_topic().iter().map(|topic| topic.partitions.len()).sum();
         if count > MAX_SPLIT_PARTITIONS {
             let topic = &self.origin.topic;
             return Err(format!(
                 "{count} partitions of {topic} are in one split, and the limit is {MAX_SPLIT_PARTITIONS}; use more splits"
             ));
         }
-        Ok(Begun { position: self, losses })
+        Ok(())
     }
 }
 
 impl Origin {
+    /// Whether the cluster and the topic are the same, as far as their ids are known.
+    pub(crate) fn is_same_log(&self, other: &Self) -> bool {
+        !is_another(self.cluster_id.as_ref(), other.cluster_id.as_ref())
+            && !is_another(self.topic_id.as_ref(), other.topic_id.as_ref())
+    }
+
     fn refuse_another(&self, found: &Self) -> Result<(), String> {
         let advice = "restore the setting, or use a new client name";
         if self.topic != found.topic {

@@ -16,6 +16,7 @@ use super::{
     KafkaMessage, KafkaPosition, Settings,
     anchor::Anchor,
     cluster::{cannot, consumer_config, off_thread},
+    message::Arena,
 };
 use crate::{
     ends::ends_of,
@@ -27,12 +28,16 @@ use crate::{
 const POLL: Duration = Duration::from_millis(100);
 
 /// The partitions whose log no longer leads up to the position.
-pub(super) async fn truncated(settings: &Settings, position: &KafkaPosition) -> Result<Vec<i32>, Cause> {
+pub(super) async fn truncated(
+    settings: &Settings,
+    topic: &Arc<str>,
+    position: &KafkaPosition,
+) -> Result<Vec<i32>, Cause> {
     if position.anchors.is_empty() {
         return Ok(Vec::new());
     }
     let position = position.clone();
-    with_probe(settings, move |probe| {
+    with_probe(settings, topic, move |probe| {
         let mut truncated = Vec::new();
         for (partition, next) in position.offsets() {
             let Some(anchor) = position.anchors.get(&partition) else { continue };
@@ -46,8 +51,8 @@ pub(super) async fn truncated(settings: &Settings, position: &KafkaPosition) -> 
 }
 
 /// Repeats a failed read to find its partition and offset.
-pub(super) async fn locate(settings: &Settings, positions: Vec<(i32, i64)>) -> Option<Cause> {
-    let reads = with_probe(settings, move |probe| {
+pub(super) async fn locate(settings: &Settings, topic: &Arc<str>, positions: Vec<(i32, i64)>) -> Option<Cause> {
+    let reads = with_probe(settings, topic, move |probe| {
         positions.into_iter().try_for_each(|(partition, next)| {
             probe.first(partition, next).map(drop).map_err(|error| probe.failed(partition, next, &error))
         })
@@ -57,13 +62,14 @@ pub(super) async fn locate(settings: &Settings, positions: Vec<(i32, i64)>) -> O
 
 async fn with_probe<T: Send + 'static>(
     settings: &Settings,
+    topic: &Arc<str>,
     work: impl FnOnce(&Probe) -> Result<T, Cause> + Send + 'static,
 ) -> Result<T, Cause> {
     let mut config = consumer_config(&settings.brokers, &settings.group);
     config.set("fetch.wait.max.ms", "10").set("queued.min.messages", "1");
     let consumer = settings.brokers.connect(&config, Events, BaseConsumer::client);
     let consumer = consumer.map_err(|error| cannot("create a Kafka consumer", &error))?;
-    let probe = Probe { consumer, topic: settings.topic.clone(), timeout: settings.brokers.call_timeout() };
+    let probe = Probe { consumer, topic: topic.clone(), timeout: settings.brokers.call_timeout() };
     off_thread(move || {
         let result = work(&probe);
         close(probe);
@@ -122,7 +128,7 @@ impl Probe {
             match self.consumer.poll(POLL) {
                 Some(Ok(message)) => {
                     return Ok(Some(Anchor::of(
-                        &KafkaMessage::read(&message, &self.topic),
+                        &KafkaMessage::read(&message, &self.topic, &mut Arena::default()),
                         ffi::leader_epoch(&message),
                     )));
                 }

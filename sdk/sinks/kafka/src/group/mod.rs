@@ -1,0 +1,176 @@
+//! Scaling out on a consumer group.
+//!
+//! Kafka decides which worker should read a partition, and correctness does not depend on that decision. Each partition
+//! is a client of the coordinator, whose epoch admits one writer and whose last commit holds the position.
+
+mod member;
+mod pin;
+mod plan;
+mod store;
+mod worker;
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use ratified::{
+    Cause, ClientName,
+    job::{DeadLetter, JobError, JobSource, Runner, Source},
+};
+use serde::de::DeserializeOwned;
+
+pub(crate) use self::member::GroupOffsets;
+use crate::{Brokers, JsonMessage, KafkaError, KafkaJson, KafkaMessage, KafkaSource, StartAt};
+
+/// A source that shares the partitions of its topics among all running copies of a job.
+///
+/// The copies join the Kafka consumer group that is named like the job, and must use the same coordinator. Each partition
+/// has its own checkpoints and transform state, under the client name `<job>.<topic>-<partition>`. A partition can move to
+/// any copy, so every copy must be able to reach the sink's staged data and the state store.
+///
+/// ```no_run
+/// use ratified::{BoxError, job::Job};
+/// use ratified_kafka::{Brokers, KafkaGroup, KafkaSink};
+///
+/// async fn worker(brokers: Brokers) -> Result<(), BoxError> {
+///     Job::named("mirror")
+///         .source(KafkaGroup::new(brokers.clone(), ["orders"])?)
+///         .map(|order| order.into_record("orders-copy"))
+///         .sink(KafkaSink::builder(brokers, ["orders-copy"]))
+///         .coordinator("http://localhost:7117")
+///         .run()
+///         .await?;
+///     Ok(())
+/// }
+/// ```
+#[derive(Debug)]
+pub struct KafkaGroup {
+    /// Holds the settings for the partitions' sources.
+    template: KafkaSource,
+    predecessors: Vec<String>,
+}
+
+impl KafkaGroup {
+    /// Reads all partitions of up to 64 topics, including those added later.
+    ///
+    /// # Errors
+    /// [`KafkaError::Topic`], and [`KafkaError::OutOfBounds`] for the number of topics.
+    pub fn new(brokers: Brokers, topics: impl IntoIterator<Item: AsRef<str>>) -> Result<Self, KafkaError> {
+        Ok(Self { template: KafkaSource::topics(brokers, topics, "(the job's name)")?, predecessors: Vec::new() })
+    }
+
+    /// Deserializes each value from JSON.
+    pub fn json<T: DeserializeOwned>(self) -> KafkaJson<T, Self> {
+        KafkaJson::new(self)
+    }
+
+    /// Sets where the job starts in a topic that it has not read before. The first copy stores the offsets of all
+    /// partitions before any is read. Partitions that are added later are read from their beginning.
+    #[must_use]
+    pub fn start_at(self, start: StartAt) -> Self {
+        Self { template: self.template.start_at(start), ..self }
+    }
+
+    /// See [`KafkaSource::continue_group`]. To replace a Ratified job, use [`migrate_from`](Self::migrate_from): its
+    /// group offsets can trail its output.
+    #[must_use]
+    pub fn continue_group(self) -> Self {
+        Self { template: self.template.continue_group(), ..self }
+    }
+
+    /// Starts at the positions of stopped jobs that read a [`KafkaSource`], given the client names of all their splits.
+    /// Those jobs can never run again. Has no effect once the group has started.
+    ///
+    /// The run fails if a split is missing, has an unfinished transaction, or has transform state.
+    #[must_use]
+    pub fn migrate_from(mut self, clients: impl IntoIterator<Item: ToString>) -> Self {
+        self.predecessors.extend(clients.into_iter().map(|client| client.to_string()));
+        self
+    }
+
+    /// See [`KafkaSource::discovery`].
+    ///
+    /// # Errors
+    /// [`KafkaError::OutOfBounds`].
+    pub fn discovery(self, interval: Duration) -> Result<Self, KafkaError> {
+        Ok(Self { template: self.template.discovery(interval)?, ..self })
+    }
+
+    /// See [`KafkaSource::accept_loss_at`]. Each partition has its own position.
+    #[must_use]
+    pub fn accept_loss_at(self, position: impl Into<String>) -> Self {
+        Self { template: self.template.accept_loss_at(position), ..self }
+    }
+
+    async fn run_as<S: Source>(self, job: Runner<S>, wrap: fn(KafkaSource) -> S) -> Result<(), JobError> {
+        if job.is_embedded() {
+            return Err(invalid(
+                "the copies of a KafkaGroup job must share a coordinator; set its URL with coordinator()",
+            ));
+        }
+        let predecessors = self.predecessors.iter().map(|name| parse_client(name)).collect::<Result<_, _>>()?;
+        let (mut settings, stop) = (self.template.settings, job.stop_handle());
+        settings.group = job.name().as_str().into();
+        let plans = tokio::select! {
+            plans = pin::load_or_create(job.coordinator(), &settings, &predecessors) => plans?,
+            () = stop.stopped() => return Ok(()),
+        };
+        worker::run(job, settings, plans, wrap).await
+    }
+}
+
+fn parse_client(name: &str) -> Result<ClientName, JobError> {
+    name.parse().map_err(|why| invalid(format!("the client name {name:?} {why}")))
+}
+
+fn invalid(why: impl Into<String>) -> JobError {
+    JobError::Source(Cause::new(why.into()))
+}
+
+/// Between half and all of `delay`, so that competing workers do not retry in step.
+fn jittered(delay: Duration) -> Duration {
+    delay.mul_f64(0.5 + f64::from(uuid::Uuid::new_v4().as_fields().0) / f64::from(u32::MAX) / 2.0)
+}
+
+#[async_trait]
+impl JobSource for KafkaGroup {
+    type Source = KafkaSource;
+    type Value = KafkaMessage;
+
+    fn value(record: KafkaMessage) -> Result<KafkaMessage, DeadLetter> {
+        Ok(record)
+    }
+
+    fn value_ref(record: &KafkaMessage) -> Option<&KafkaMessage> {
+        Some(record)
+    }
+
+    fn dead_letter(record: &KafkaMessage, reason: String) -> DeadLetter {
+        KafkaSource::dead_letter(record, reason)
+    }
+
+    async fn run(self, job: Runner<KafkaSource>) -> Result<(), JobError> {
+        self.run_as(job, |source| source).await
+    }
+}
+
+#[async_trait]
+impl<T: DeserializeOwned + Send + 'static> JobSource for KafkaJson<T, KafkaGroup> {
+    type Source = KafkaJson<T>;
+    type Value = T;
+
+    fn value(record: JsonMessage<T>) -> Result<T, DeadLetter> {
+        <KafkaJson<T>>::value(record)
+    }
+
+    fn value_ref(record: &JsonMessage<T>) -> Option<&T> {
+        <KafkaJson<T>>::value_ref(record)
+    }
+
+    fn dead_letter(record: &JsonMessage<T>, reason: String) -> DeadLetter {
+        <KafkaJson<T>>::dead_letter(record, reason)
+    }
+
+    async fn run(self, job: Runner<KafkaJson<T>>) -> Result<(), JobError> {
+        self.source.run_as(job, KafkaJson::new).await
+    }
+}

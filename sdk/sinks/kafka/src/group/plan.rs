@@ -1,0 +1,132 @@
+//! Where a group starts in each partition of a topic, and how its clients are named.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
+
+use ratified::author::Version;
+use serde::{Deserialize, Serialize};
+
+use crate::{KafkaPosition, source::position::Look};
+
+/// A longer topic name is shortened in client names.
+const TOPIC_CHARS: usize = 80;
+/// Stands in place of the partition number in the name of the client that stores a plan.
+pub(super) const PLAN_SUFFIX: &str = "start";
+
+pub(super) type Plans = BTreeMap<Arc<str>, Plan>;
+
+/// Part of the stored format: a changed name is a new client without a position.
+pub(super) fn client_name(job: &str, topic: &str, suffix: impl fmt::Display) -> String {
+    if topic.len() <= TOPIC_CHARS {
+        return format!("{job}.{topic}-{suffix}");
+    }
+    format!("{job}.{topic:.TOPIC_CHARS$}.{:08x}-{suffix}", crc32fast::hash(topic.as_bytes()))
+}
+
+/// Committed once, before any partition is read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Plan {
+    version: Version<1>,
+    /// The number of partitions at the first start.
+    count: i32,
+    pub(super) start: KafkaPosition,
+}
+
+impl Plan {
+    pub(super) fn new(look: &Look) -> Self {
+        Self { version: Version, count: look.count.unwrap_or(0), start: look.start() }
+    }
+
+    /// Adopts the positions of fixed splits. Up to `unstarted` splits may be absent, because they never committed.
+    pub(super) fn adopt(&mut self, splits: &[&KafkaPosition], unstarted: usize) -> Result<(), String> {
+        let Some(total) = splits.first().map(|first| first.origin.split.of) else { return Ok(()) };
+        let (topic, mut seen) = (&self.start.origin.topic, BTreeSet::new());
+        for position in splits {
+            let split = position.origin.split;
+            if !position.origin.is_same_log(&self.start.origin) {
+                return Err(format!(
+                    "a job in migrate_from read {topic} in another cluster, or before it was recreated; check the brokers"
+                ));
+            }
+            if split.of != total || !seen.insert(split.number) {
+                return Err(format!("the splits of {topic} in migrate_from overlap; list the splits of one job only"));
+            }
+            self.start.partitions.extend(split.partitions(self.count).map(|partition| (partition, 0)));
+            self.start.partitions.extend(position.offsets());
+            self.start.anchors.extend(&position.anchors);
+        }
+        if seen.len() + unstarted < total as usize {
+            return Err(format!(
+                "migrate_from names {} of the {total} splits of {topic}; list all of them",
+                seen.len()
+            ));
+        }
+        Ok(())
+    }
+
+    /// `None` for the partition's oldest record. A partition that was added later must be read from offset 0.
+    pub(super) fn start_of(&self, partition: i32) -> Option<KafkaPosition> {
+        (partition >= self.count || self.start.offset(partition).is_some()).then(|| self.start.only(partition))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ratified::job::{decode_position, encode_position};
+
+    use super::*;
+    use crate::source::position::Split;
+
+    fn split(number: u32, of: u32, offsets: &[(i32, i64)]) -> KafkaPosition {
+        let mut position = KafkaPosition::default();
+        (position.origin.topic, position.origin.topic_id) = ("t".to_owned(), Some("id".to_owned()));
+        position.origin.split = Split::new(number, of).unwrap();
+        position.partitions.extend(offsets.iter().copied());
+        position
+    }
+
+    fn plan(offsets: &[(i32, i64)]) -> Plan {
+        Plan { version: Version, count: 3, start: split(0, 1, offsets) }
+    }
+
+    fn starts(plan: &Plan) -> [Option<i64>; 4] {
+        [0, 1, 2, 3].map(|partition| plan.start_of(partition)?.offset(partition))
+    }
+
+    #[test]
+    fn a_partition_that_the_plan_or_its_split_never_saw_starts_at_zero() {
+        assert_eq!(starts(&plan(&[])), [None, None, None, Some(0)]);
+        let mut plan = plan(&[(0, 9), (1, 9), (2, 9)]);
+        assert_eq!(starts(&plan), [9, 9, 9, 0].map(Some));
+        plan.adopt(&[&split(0, 2, &[(0, 4)])], 1).unwrap();
+        assert_eq!(starts(&plan), [4, 9, 0, 0].map(Some));
+    }
+
+    #[test]
+    fn splits_must_cover_the_same_topic_once() {
+        let (first, mut recreated) = (split(0, 2, &[]), split(1, 2, &[]));
+        recreated.origin.topic_id = Some("other".to_owned());
+        for (splits, why) in [
+            (&[&first][..], "1 of the 2 splits"),
+            (&[&first, &first], "overlap"),
+            (&[&first, &split(1, 3, &[])], "overlap"),
+            (&[&first, &recreated], "recreated"),
+        ] {
+            assert!(plan(&[]).adopt(splits, 0).unwrap_err().contains(why), "{why}");
+        }
+    }
+
+    #[test]
+    fn plans_and_names_are_stored_as_these_bytes() {
+        let (plan, stored) = (plan(&[(1, 7)]), b"GOLDEN");
+        assert_eq!(encode_position(&plan).unwrap().escape_ascii().to_string(), stored.escape_ascii().to_string());
+        assert_eq!(decode_position::<Plan>(stored).unwrap(), plan);
+        let newer = encode_position(&BTreeMap::from([("version".to_owned(), 2_u8)])).unwrap();
+        assert!(decode_position::<Plan>(&newer).unwrap_err().to_string().contains("version 2"));
+        assert_eq!(client_name("shop", "orders", PLAN_SUFFIX), "shop.orders-start");
+        assert_eq!(client_name("shop", &"t".repeat(249), 3), format!("shop.{}.c067eb29-3", "t".repeat(80)));
+    }
+}

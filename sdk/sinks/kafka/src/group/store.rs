@@ -1,0 +1,83 @@
+//! Reads and commits a client's position without its sink.
+
+use async_trait::async_trait;
+use ratified::{
+    ClientName, Committed, CoordinatorApi, JobSink, JobSinkBuilder, RuntimeError, SinkCommitter, SinkError, SinkWriter,
+    TwoPhaseSink, TxnContext, TxnId,
+};
+use serde_json::Value;
+
+pub(super) type PositionStore = JobSink<NoSink>;
+
+/// Fences the client's other owners. Fails, and leaves the transaction pending, if one needs the real sink to finish.
+pub(super) async fn open(
+    api: &CoordinatorApi,
+    client: ClientName,
+    is_plan: bool,
+) -> Result<PositionStore, RuntimeError> {
+    JobSinkBuilder::new(NoSink { is_plan }, api.clone()).first_start(is_plan).open(client).await
+}
+
+#[derive(Clone)]
+pub(super) struct NoSink {
+    /// A plan's client is created on demand, and never stages data.
+    is_plan: bool,
+}
+
+fn needs_sink<T>(txn: &TxnContext) -> Result<T, SinkError> {
+    Err(SinkError::unusable(format!(
+        "{} has an unfinished transaction; run that job again and stop it gracefully before migrating",
+        txn.client
+    )))
+}
+
+#[async_trait]
+impl TwoPhaseSink for NoSink {
+    type Record = ();
+    type Handle = Value;
+    type Writer = Self;
+    type Committer = Self;
+
+    async fn writer(&self) -> Result<Self, SinkError> {
+        Ok(self.clone())
+    }
+
+    async fn committer(&self) -> Result<Self, SinkError> {
+        Ok(self.clone())
+    }
+}
+
+#[async_trait]
+impl SinkWriter for NoSink {
+    type Record = ();
+    type Handle = Value;
+
+    async fn begin(&mut self, txn: &TxnContext) -> Result<Value, SinkError> {
+        needs_sink(txn)
+    }
+
+    async fn write(&mut self, txn: &TxnContext, _: &mut Value, _: Vec<()>) -> Result<(), SinkError> {
+        needs_sink(txn)
+    }
+
+    async fn pre_commit(&mut self, txn: &TxnContext, _: &mut Value) -> Result<(), SinkError> {
+        needs_sink(txn)
+    }
+}
+
+#[async_trait]
+impl SinkCommitter for NoSink {
+    type Handle = Value;
+
+    async fn commit(&self, txn: &TxnContext, _: &Value) -> Result<Committed, SinkError> {
+        needs_sink(txn)
+    }
+
+    async fn abort(&self, txn: &TxnContext, _: Option<&Value>) -> Result<(), SinkError> {
+        if self.is_plan { Ok(()) } else { needs_sink(txn) }
+    }
+
+    async fn list_staged(&self, _: &ClientName) -> Result<Vec<TxnId>, SinkError> {
+        Ok(Vec::new())
+    }
+}

@@ -1,0 +1,127 @@
+//! Typed JSON values.
+
+use std::{marker::PhantomData, sync::OnceLock};
+
+use async_trait::async_trait;
+use ratified::{
+    Cause,
+    job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceProgress},
+};
+use serde::de::DeserializeOwned;
+
+use super::{KafkaMessage, KafkaPosition, KafkaSource};
+
+/// A [`KafkaSource`] or [`KafkaGroup`](crate::KafkaGroup) whose values are deserialized from JSON. An invalid value is an
+/// unreadable record. So is a tombstone, unless `T` accepts `null`.
+#[derive(Debug)]
+pub struct KafkaJson<T, S = KafkaSource> {
+    pub(crate) source: S,
+    value: PhantomData<fn() -> T>,
+}
+
+impl<T, S> KafkaJson<T, S> {
+    pub(crate) fn new(source: S) -> Self {
+        Self { source, value: PhantomData }
+    }
+}
+
+/// A record of [`KafkaJson`].
+#[derive(Debug)]
+pub struct JsonMessage<T> {
+    message: KafkaMessage,
+    /// Set only if the value is borrowed. Boxed to keep the job's copies of records small.
+    borrowed: OnceLock<Option<Box<T>>>,
+}
+
+impl<T: DeserializeOwned> JsonMessage<T> {
+    fn new(message: KafkaMessage) -> Self {
+        Self { message, borrowed: OnceLock::new() }
+    }
+
+    /// The record as it was read.
+    pub fn message(&self) -> &KafkaMessage {
+        &self.message
+    }
+
+    /// Deserializes the value.
+    ///
+    /// # Errors
+    /// See [`KafkaMessage::json`].
+    pub fn value(&self) -> Result<T, serde_json::Error> {
+        self.message.json()
+    }
+}
+
+#[async_trait]
+impl<T: DeserializeOwned + Send + 'static> Source for KafkaJson<T> {
+    type Record = JsonMessage<T>;
+    type Position = KafkaPosition;
+
+    async fn seek(&mut self, position: Option<&KafkaPosition>) -> Result<(), Cause> {
+        self.source.seek(position).await
+    }
+
+    async fn read(&mut self, max_records: usize) -> Result<Read<JsonMessage<T>>, Cause> {
+        Ok(match self.source.read(max_records).await? {
+            Read::Records(records) => Read::Records(records.into_iter().map(JsonMessage::new).collect()),
+            Read::Idle => Read::Idle,
+            Read::End => Read::End,
+        })
+    }
+
+    fn position(&self) -> KafkaPosition {
+        self.source.position()
+    }
+
+    fn copy_record(&self, record: &JsonMessage<T>) -> Option<JsonMessage<T>> {
+        Some(JsonMessage::new(record.message.clone()))
+    }
+
+    fn advance(&self, position: &KafkaPosition, record: &JsonMessage<T>) -> Option<KafkaPosition> {
+        position.after(&record.message)
+    }
+
+    fn commits_start(&self) -> bool {
+        self.source.commits_start()
+    }
+
+    fn progress(&self) -> SourceProgress {
+        self.source.progress()
+    }
+
+    fn describe(&self, position: &KafkaPosition) -> String {
+        position.to_string()
+    }
+
+    async fn acknowledge(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
+        self.source.acknowledge(position).await
+    }
+}
+
+#[async_trait]
+impl<T: DeserializeOwned + Send + 'static> JobSource for KafkaJson<T> {
+    type Source = Self;
+    type Value = T;
+
+    fn value(record: JsonMessage<T>) -> Result<T, DeadLetter> {
+        record.value().map_err(|error| {
+            let reason = match record.message.value {
+                Some(_) => error.to_string(),
+                None => "the record is a tombstone; read tombstones with json::<Option<_>>()".to_owned(),
+            };
+            Self::dead_letter(&record, reason)
+        })
+    }
+
+    fn value_ref(record: &JsonMessage<T>) -> Option<&T> {
+        record.borrowed.get_or_init(|| record.value().ok().map(Box::new)).as_deref()
+    }
+
+    fn dead_letter(record: &JsonMessage<T>, reason: String) -> DeadLetter {
+        KafkaSource::dead_letter(&record.message, reason)
+    }
+
+    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
+        job.run(self).await
+    }
+}

@@ -1,0 +1,302 @@
+//! Reads the partitions of one topic, on a consumer of its own.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use ratified::Cause;
+use rdkafka::{Message as _, error::KafkaError as DriverError};
+use tokio::task::JoinHandle;
+
+use super::{
+    KafkaMessage, KafkaPosition, Settings,
+    batch::Batch,
+    cluster::{Cluster, Rarely, cannot, missing},
+    message::Arena,
+    position::{Begun, Look, told_losses},
+    probe,
+    progress::Progress,
+    start::Start,
+};
+use crate::{
+    failure::{Meaning, meaning_of, told},
+    ffi,
+};
+
+/// The timeout of a metadata check while reading. It is short because a job that ends waits for it.
+const LOOK_PATIENCE: Duration = Duration::from_secs(5);
+const LAG_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) struct TopicReader {
+    pub(super) topic: Arc<str>,
+    settings: Settings,
+    progress: Progress,
+    open: Option<Open>,
+    /// Replaces the start setting once that has been resolved.
+    pub(super) pinned: Option<KafkaPosition>,
+    /// Whether the last seek chose a position that a later one might not choose again.
+    pub(super) commits_start: bool,
+    pub(super) bytes_read: u64,
+    /// The end offsets, for the lag.
+    ends: BTreeMap<i32, i64>,
+    ends_at: Instant,
+    arena: Arena,
+}
+
+struct Open {
+    cluster: Cluster,
+    looks: Looks,
+    unread: Rarely,
+    /// Partitions that have delivered a record since they were assigned. librdkafka checks only those for truncation.
+    started: BTreeSet<i32>,
+}
+
+/// Looks at the topic while it is read.
+struct Looks {
+    next: Instant,
+    running: Option<JoinHandle<Result<Look, Cause>>>,
+    /// A broker that has just started may not know the topic yet: only twice in a row counts.
+    was_missing: bool,
+}
+
+impl TopicReader {
+    pub(super) fn new(topic: Arc<str>, settings: Settings) -> Self {
+        Self {
+            topic,
+            settings,
+            progress: Progress::default(),
+            open: None,
+            pinned: None,
+            commits_start: false,
+            bytes_read: 0,
+            ends: BTreeMap::new(),
+            ends_at: Instant::now(),
+            arena: Arena::default(),
+        }
+    }
+
+    pub(super) async fn seek(&mut self, settings: &Settings, stored: Option<&KafkaPosition>) -> Result<(), Cause> {
+        // A new consumer has nothing that was read ahead.
+        (self.open, self.settings) = (None, settings.clone());
+        let (cluster, mut look) = Cluster::open(settings, &self.topic).await?;
+        if settings.group_offsets.is_some() && look.ends.is_empty() {
+            return Err(Cause::temporary(format!("a broker does not know a new partition of {} yet", self.topic)));
+        }
+        let from = stored.or(self.pinned.as_ref());
+        if from.is_none() {
+            look.first = settings.start.offsets(&cluster, &look).await?;
+        }
+        let mut begun = KafkaPosition::begin(from, &look).map_err(Cause::new)?;
+        for partition in probe::truncated(settings, &self.topic, &begun.position).await? {
+            begun.losses.push(begun.position.truncation(partition));
+            begun.position.restart(partition, look.ends.get(&partition).map_or(0, |ends| ends.low));
+        }
+        let has_losses = !begun.losses.is_empty();
+        let name = from.map_or_else(|| look.start().name(), KafkaPosition::name);
+        let position = self.accepted(begun, Some(&name))?;
+        if stored.is_none() && matches!(settings.start, Start::Latest | Start::Timestamp(_)) {
+            self.pinned = Some(position.clone());
+        }
+        self.commits_start = has_losses || (stored.is_none() && self.pinned.is_some());
+        self.ends = look.ends.iter().map(|(partition, ends)| (*partition, ends.high)).collect();
+        self.progress.seek(position, settings.is_bounded.then_some(&look));
+        cluster.assign(&self.progress.wanted())?;
+        let looks = Looks { next: Instant::now() + settings.discovery, running: None, was_missing: false };
+        self.open = Some(Open { cluster, looks, unread: Rarely::default(), started: BTreeSet::new() });
+        Ok(())
+    }
+
+    /// The records that have been fetched, if any.
+    pub(super) async fn read(&mut self, max_records: usize) -> Result<Vec<KafkaMessage>, Cause> {
+        if self.is_over() {
+            return Ok(Vec::new());
+        }
+        if !self.settings.is_bounded {
+            self.discover().await?;
+        }
+        // librdkafka would continue after a corrupt batch, and so skip it.
+        let records = self.take(max_records).await.inspect_err(|_| self.open = None)?;
+        let Some(Open { cluster, .. }) = &self.open else {
+            return Err(Cause::new("the source is not open; call seek first"));
+        };
+        // Before any record of a recreated topic is returned.
+        cluster.refuse_another()?;
+        if records.len() < max_records {
+            self.progress.pass(cluster.positions()?);
+        }
+        if !self.settings.is_bounded && self.ends_at.elapsed() >= LAG_INTERVAL {
+            let partitions = self.progress.position().offsets();
+            self.ends.extend(partitions.filter_map(|(partition, _)| Some((partition, cluster.cached_end(partition)?))));
+            self.ends_at = Instant::now();
+        }
+        Ok(records)
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.open.is_some() && self.progress.is_over()
+    }
+
+    pub(super) fn position(&self) -> &KafkaPosition {
+        self.progress.position()
+    }
+
+    /// The unread offsets, which include aborted records and transaction markers.
+    pub(super) fn lag(&self) -> u64 {
+        let lag = |(partition, next)| u64::try_from(self.ends.get(&partition)? - next).ok();
+        self.position().offsets().filter_map(lag).sum()
+    }
+
+    pub(super) fn acknowledge(&mut self, position: &KafkaPosition) {
+        self.progress.forget(position);
+        if let Some(offsets) = &self.settings.group_offsets {
+            position.offsets().for_each(|(partition, next)| offsets.set(&self.topic, partition, next));
+        } else if let Some(open) = &self.open {
+            open.cluster.tell(position);
+        }
+    }
+
+    /// The position, unless records are lost and the user has not accepted that. Only a stored position has a name.
+    fn accepted(&self, Begun { position, losses }: Begun, name: Option<&str>) -> Result<KafkaPosition, Cause> {
+        if losses.is_empty() {
+            return Ok(position);
+        }
+        let told = told_losses(&losses);
+        if !self.settings.accepts_loss && !name.is_some_and(|name| self.settings.accepted_losses.contains(name)) {
+            return Err(loss(&told, name));
+        }
+        tracing::warn!("continuing because the loss was accepted: {told}");
+        Ok(position)
+    }
+
+    /// Takes in what the last look at the topic has found, and starts the next one when it is time.
+    async fn discover(&mut self) -> Result<(), Cause> {
+        let Some(Open { cluster, looks, unread, .. }) = &mut self.open else { return Ok(()) };
+        let Some(running) = &mut looks.running else {
+            if Instant::now() >= looks.next {
+                looks.running = Some(tokio::spawn(cluster.look(self.progress.position(), LOOK_PATIENCE)));
+            }
+            return Ok(());
+        };
+        if !running.is_finished() {
+            return Ok(());
+        }
+        let found = running.await.map_err(Cause::new)?;
+        (looks.running, looks.next) = (None, Instant::now() + self.settings.discovery);
+        match found {
+            Err(error) => {
+                unread.warn(&self.topic, "cannot check for new partitions", &error.to_string());
+                Ok(())
+            }
+            Ok(look) if look.count.is_some() => {
+                looks.was_missing = false;
+                self.grow(&look)
+            }
+            Ok(_) if looks.was_missing => Err(missing(&self.topic)),
+            Ok(_) => {
+                (looks.was_missing, looks.next) = (true, Instant::now());
+                Ok(())
+            }
+        }
+    }
+
+    fn grow(&mut self, look: &Look) -> Result<(), Cause> {
+        let grown = self.accepted(self.progress.position().grown(look).map_err(Cause::new)?, None)?;
+        if self.progress.grow(grown)
+            && let Some(Open { cluster, started, .. }) = &mut self.open
+        {
+            started.clear();
+            cluster.assign(&self.progress.wanted())?;
+        }
+        Ok(())
+    }
+
+    /// What a failure means while records are read. Brokers that are away for now are no reason to end.
+    async fn failed(&mut self, error: DriverError) -> Result<(), Cause> {
+        let Some(Open { cluster, looks, unread, .. }) = &mut self.open else { return Ok(()) };
+        let (topic, why) = (&self.topic, told(&error));
+        let unreadable = cannot(&format!("read Kafka topic {topic}"), &error);
+        match meaning_of(&error) {
+            _ if matches!(error, DriverError::MessageConsumptionFatal(_)) => Err(unreadable),
+            Meaning::Permanent(_) => {
+                let located = probe::locate(&self.settings, &self.topic, self.progress.wanted()).await;
+                Err(located.filter(|cause| !cause.is_temporary()).unwrap_or(unreadable))
+            }
+            Meaning::Gone => {
+                cluster.refuse_another()?;
+                // It does not say in which partition.
+                let look = cluster.look(&KafkaPosition::default(), LOOK_PATIENCE).await?;
+                self.accepted(KafkaPosition::begin(Some(self.progress.position()), &look).map_err(Cause::new)?, None)?;
+                Err(loss(&format!("Kafka topic {topic} was truncated while the job read it: {why}"), None))
+            }
+            Meaning::Missing => {
+                looks.next = Instant::now();
+                Ok(())
+            }
+            _ => {
+                unread.warn(topic, "cannot read the Kafka topic; retrying", &why);
+                Ok(())
+            }
+        }
+    }
+
+    /// The next records that are there, without waiting.
+    async fn take(&mut self, max_records: usize) -> Result<Vec<KafkaMessage>, Cause> {
+        let (mut batch, mut unchecked) = (Batch::default(), KafkaPosition::default());
+        while !batch.is_over(max_records) {
+            let Some(Open { cluster, started, .. }) = &mut self.open else {
+                return Err(Cause::new("the source is not open; call seek first"));
+            };
+            let failure = match cluster.poll()? {
+                Some(Ok(message)) => {
+                    let (partition, epoch) = (message.partition(), ffi::leader_epoch(&message));
+                    let next = self.progress.position().offset(partition).unwrap_or_default();
+                    let is_first = self.progress.take(partition, message.offset())
+                        && batch.push(KafkaMessage::read(&message, &self.topic, &mut self.arena), epoch);
+                    if is_first
+                        && started.insert(partition)
+                        && let Some(anchor) = self.progress.position().anchors.get(&partition)
+                        && anchor.leader_epoch != epoch
+                    {
+                        unchecked.partitions.insert(partition, next);
+                        unchecked.anchors.insert(partition, *anchor);
+                    }
+                    None
+                }
+                Some(Err(DriverError::PartitionEOF(partition))) => {
+                    self.progress.at_end(partition);
+                    None
+                }
+                Some(Err(error)) => Some(error),
+                None => {
+                    batch.silences += 1;
+                    continue;
+                }
+            };
+            if self.progress.turns() {
+                started.clear();
+                cluster.assign(&self.progress.wanted())?;
+            }
+            if let Some(error) = failure {
+                batch.silences += 1;
+                self.failed(error).await?;
+            }
+        }
+        if let Some(partition) = probe::truncated(&self.settings, &self.topic, &unchecked).await?.first() {
+            unchecked.origin.clone_from(&self.progress.position().origin);
+            return Err(loss(&unchecked.truncation(*partition), None));
+        }
+        batch.anchors().for_each(|(partition, anchor)| self.progress.anchor(partition, anchor));
+        self.bytes_read += batch.bytes as u64;
+        Ok(batch.records)
+    }
+}
+
+fn loss(what: &str, name: Option<&str>) -> Cause {
+    let remedy = match name {
+        Some(name) => format!("set accept_loss_at({name:?})"),
+        None => "restart the job, which prints the value for accept_loss_at".to_owned(),
+    };
+    Cause::new(format!("{what}. To continue from the earliest remaining records, {remedy}"))
+}
