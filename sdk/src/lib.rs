@@ -6,54 +6,35 @@
 //!
 //! # Example
 //!
-//! This job reads a replayable source and writes files. Its second run resumes after the last commit and finds no new
-//! input.
+//! This job copies a CSV file to JSON Lines, with the features `csv` and `embedded`. Each run resumes after the last
+//! commit.
 //!
-//! ```
-//! use ratified::{
-//!     Cause, CoordinatorApi, JobSinkBuilder,
-//!     job::{Job, MemorySource},
-//!     sinks::file::{FileSink, TargetName, read_target},
-//! };
-//! use ratified_coordinator::{Config, Coordinator};
+//! ```no_run
+//! use ratified::prelude::*;
 //!
-//! # type Error = Box<dyn std::error::Error>;
-//! # #[tokio::main(flavor = "current_thread")]
-//! # async fn main() -> Result<(), Error> {
-//! # let dir = tempfile::tempdir()?;
-//! # let (data, out) = (dir.path().join("data"), dir.path().join("out"));
-//! // In production, run the coordinator as a separate process, `ratifyd`.
-//! let coordinator = Coordinator::start(Config::local(data)).await?;
+//! #[derive(serde::Deserialize, serde::Serialize)]
+//! struct Order { id: i64, customer: String, cents: i64 }
 //!
-//! let (orders, rejects): (TargetName, TargetName) = ("orders".parse()?, "rejects".parse()?);
-//! let both = (orders.clone(), rejects.clone());
-//! // One transaction writes both files, so dead letters are also written exactly once.
-//! let route = move |line: &String| if line.starts_with("bad") { both.1.clone() } else { both.0.clone() };
-//! let sink = FileSink::json_lines(&out, orders.clone()).route(route).build()?;
-//!
-//! for round in 0..2 {
-//!     let source = MemorySource::new(["order 1", "bad 2", "order 3"]);
-//!     let transform = |line: &'static str, emit: &mut Vec<String>| {
-//!         emit.push(line.to_uppercase().replace("BAD", "bad"));
-//!         Ok::<_, Cause>(())
-//!     };
-//!     let api = CoordinatorApi::new(&coordinator.base_url())?;
-//!     let sink = JobSinkBuilder::new(sink.clone(), api).first_start(round == 0);
-//!     let report = Job::new("orders-job.part-0".parse()?, source, transform, sink).run().await?;
-//!     assert_eq!((report.records_in, report.commits), if round == 0 { (3, 1) } else { (0, 0) });
+//! #[tokio::main]
+//! async fn main() -> Result<(), RunError> {
+//!     let report = Job::named("orders")
+//!         .source(CsvSource::<Order>::new("orders.csv"))
+//!         .filter(|order| order.cents > 0)
+//!         .sink(FileSink::json("orders"))
+//!         .dead_letters(FileSink::json("rejects"))
+//!         .state_dir("orders.state") // or .coordinator("https://ratifyd:7117")
+//!         .run()
+//!         .await?;
+//!     println!("{report}");
+//!     Ok(())
 //! }
-//!
-//! assert_eq!(read_target(&out, &orders)?, b"\"ORDER 1\"\n\"ORDER 3\"\n");
-//! assert_eq!(read_target(&out, &rejects)?, b"\"bad 2\"\n");
-//! coordinator.shutdown().await?;
-//! # Ok(())
-//! # }
 //! ```
 //!
 //! # Choosing an API
 //!
-//! * [`job::Job`] and the lower-level [`JobSink`] take their own checkpoints. One durable coordinator write commits the
-//!   transaction and stores the source position. Configure them with [`JobSinkBuilder`].
+//! * [`Job::named`](job::Job::named) builds a supervised job. One durable coordinator write commits each checkpoint and
+//!   stores the source position.
+//! * [`Job::new`](job::Job::new) and [`JobSink`] are the layers below it. Configure them with [`JobSinkBuilder`].
 //! * [`EngineSink`] integrates with an engine that has checkpoint barriers, as Flink does. The engine stores a
 //!   [`Snapshot`] in each checkpoint. Configure it with [`EngineSinkBuilder`].
 //! * [`participant`] adds a resource in another process to a transaction.
@@ -61,8 +42,12 @@
 //!
 //! # Features
 //!
-//! None are enabled by default. Enable `csv`, `postgres`, `object_store`, `parquet`, `kafka`, `kafka-tls`, `topic` or
-//! `nats` for connectors, `embedded` for an in-process coordinator and `testkit` for sink contract tests.
+//! None are enabled by default.
+//!
+//! * Files: `csv`, `gzip`, `zstd`, `object_store`, `parquet`.
+//! * Tables: `postgres`, `cdc`, `delta`, `iceberg`.
+//! * Streams: `kafka`, `kafka-tls`, `topic`, `nats`.
+//! * `embedded` for an in-process coordinator, `prometheus` for a metrics endpoint, `testkit` for sink contract tests.
 //!
 //! # Requirements
 //!
@@ -78,6 +63,19 @@
 //! testkit. Return [`Committed::Already`] only with evidence from the destination that the data was published. Missing
 //! staged data is not such evidence.
 
+mod job_ext;
+pub mod prelude;
+#[cfg(feature = "prometheus")]
+mod prometheus;
+#[cfg(feature = "embedded")]
+mod state_dir;
+
+#[cfg(feature = "delta")]
+#[doc(inline)]
+pub use ratified_delta as delta;
+#[cfg(feature = "iceberg")]
+#[doc(inline)]
+pub use ratified_iceberg as iceberg;
 #[cfg(feature = "kafka")]
 #[doc(inline)]
 pub use ratified_kafka as kafka;
@@ -104,6 +102,10 @@ pub mod job {
 
 /// The file and composite sinks, and the sinks of the enabled connectors.
 pub mod sinks {
+    #[cfg(feature = "delta")]
+    pub use ratified_delta as delta;
+    #[cfg(feature = "iceberg")]
+    pub use ratified_iceberg as iceberg;
     #[cfg(feature = "kafka")]
     pub use ratified_kafka as kafka;
     #[cfg(feature = "object_store")]

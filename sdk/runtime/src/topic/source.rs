@@ -14,7 +14,7 @@ use super::{
 use crate::{
     author::Version,
     error::{Cause, SinkError},
-    job::{Read, Source},
+    job::{DeadLetter, JobError, JobSource, Read, Runner, Source},
 };
 
 /// How long a read waits for something new.
@@ -230,8 +230,10 @@ impl TopicReader {
 
 /// Drops the error's mention of a sink.
 fn cause(error: SinkError) -> Cause {
-    let (SinkError::Retry { cause, .. } | SinkError::Rejected(cause)) = error;
-    cause
+    match error {
+        SinkError::Retry { cause, .. } => Cause::temporary(cause),
+        SinkError::Rejected(cause) => cause,
+    }
 }
 
 #[async_trait]
@@ -314,8 +316,34 @@ impl Source for TopicReader {
         TopicPosition { version: Version, log_id, order: self.order, at, item, skip, anchor }
     }
 
+    fn describe(&self, position: &TopicPosition) -> String {
+        format!("topic {} frame {}, item {}, message {}", position.log_id, position.at, position.item, position.skip)
+    }
+
     async fn acknowledge(&mut self, position: &TopicPosition) -> Result<(), Cause> {
         self.progress.acknowledged = position.at;
         self.record_progress(if self.progress.is_caught_up { Duration::ZERO } else { TOLD_EVERY }).await
+    }
+}
+
+#[async_trait]
+impl JobSource for TopicReader {
+    type Source = Self;
+    type Value = Delivered;
+
+    fn value(record: Delivered) -> Result<Delivered, DeadLetter> {
+        Ok(record)
+    }
+
+    fn value_ref(record: &Delivered) -> Option<&Delivered> {
+        Some(record)
+    }
+
+    fn dead_letter(record: &Delivered, reason: String) -> DeadLetter {
+        DeadLetter::new("", &record.message.payload, reason)
+    }
+
+    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
+        job.run(self).await
     }
 }

@@ -1,6 +1,9 @@
 //! The interface through which a source runs its job, once or once per partition.
 
-use std::sync::Arc;
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use futures_util::future::BoxFuture;
 use ratified_protocol::{ClientName, Generation, ShortText};
@@ -17,6 +20,7 @@ pub struct Runner<Src> {
     pub(super) name: ClientName,
     pub(super) coordinator: CoordinatorApi,
     pub(super) is_embedded: bool,
+    pub(super) state_dir: Option<PathBuf>,
     pub(super) stop: StopHandle,
     pub(super) start: Arc<Start<Src>>,
 }
@@ -24,7 +28,14 @@ pub struct Runner<Src> {
 impl<Src> Clone for Runner<Src> {
     fn clone(&self) -> Self {
         let (name, coordinator) = (self.name.clone(), self.coordinator.clone());
-        Self { name, coordinator, is_embedded: self.is_embedded, stop: self.stop.clone(), start: self.start.clone() }
+        Self {
+            name,
+            coordinator,
+            is_embedded: self.is_embedded,
+            state_dir: self.state_dir.clone(),
+            stop: self.stop.clone(),
+            start: self.start.clone(),
+        }
     }
 }
 
@@ -42,6 +53,11 @@ impl<Src> Runner<Src> {
     /// Whether the coordinator runs in this process, so that other copies of the job do not share it.
     pub fn is_embedded(&self) -> bool {
         self.is_embedded
+    }
+
+    /// The job's state directory, if it has one.
+    pub fn state_dir(&self) -> Option<&Path> {
+        self.state_dir.as_deref()
     }
 
     /// The handle that stops the whole job.

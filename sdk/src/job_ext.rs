@@ -1,0 +1,45 @@
+//! Job options that need more than the runtime crate.
+
+use std::path::PathBuf;
+
+use ratified_runtime::{
+    TwoPhaseSink,
+    job::{JobBuilder, JobSource},
+};
+
+mod sealed {
+    pub trait Sealed {}
+}
+
+/// More options of a [`JobBuilder`].
+pub trait JobExt: sealed::Sealed {
+    /// Keeps the job's state in this directory, which must survive restarts and belong to this job alone. Unless the job
+    /// has a shared [`coordinator`](JobBuilder::coordinator), it runs one there; that needs the feature `embedded`.
+    #[must_use]
+    fn state_dir(self, dir: impl Into<PathBuf>) -> Self;
+
+    /// Serves the process's metrics at `/metrics` on this address, such as `0.0.0.0:9464`, without authentication. This
+    /// installs the global `metrics` recorder; a program that has its own needs no such call.
+    #[cfg(feature = "prometheus")]
+    #[must_use]
+    fn serve_metrics(self, address: impl std::fmt::Display) -> Self;
+}
+
+impl<J: JobSource, S: TwoPhaseSink> sealed::Sealed for JobBuilder<J, S> {}
+
+impl<J: JobSource, S: TwoPhaseSink> JobExt for JobBuilder<J, S> {
+    #[cfg(feature = "embedded")]
+    fn state_dir(self, dir: impl Into<PathBuf>) -> Self {
+        self.with_state_dir(dir.into(), Some(|dir, done| Box::pin(crate::state_dir::launch(dir, done))))
+    }
+
+    #[cfg(not(feature = "embedded"))]
+    fn state_dir(self, dir: impl Into<PathBuf>) -> Self {
+        self.with_state_dir(dir.into(), None)
+    }
+
+    #[cfg(feature = "prometheus")]
+    fn serve_metrics(self, address: impl std::fmt::Display) -> Self {
+        self.with_service(Box::pin(crate::prometheus::serve(address.to_string())))
+    }
+}

@@ -1,0 +1,19 @@
+//! The names that most jobs need, for the enabled features: `use ratified::prelude::*;`.
+
+#[cfg(feature = "csv")]
+pub use crate::job::CsvSource;
+#[cfg(feature = "kafka")]
+pub use crate::kafka::{Brokers, KafkaGroup, KafkaMessage, KafkaRecord, KafkaSink, KafkaSource, StartAt};
+#[cfg(feature = "parquet")]
+pub use crate::object_store::Parquet;
+#[cfg(feature = "object_store")]
+pub use crate::object_store::{JsonLines, ObjectStoreSink};
+#[cfg(feature = "postgres")]
+pub use crate::postgres::{Database, PostgresSink, PostgresSource};
+pub use crate::{
+    BoxError,
+    author::Partition,
+    job::{CustomSource, DeadLetter, DeadLetterBudget, Job, LineSource, MemorySource, RunError, State},
+    job_ext::JobExt,
+    sinks::file::FileSink,
+};

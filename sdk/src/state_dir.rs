@@ -1,0 +1,80 @@
+//! The coordinator that a job runs in its state directory.
+//!
+//! It listens on a free loopback port and requires a token that changes with each start, so other users of the machine
+//! cannot decide the job's transactions. The files `url` and `token` let `ratify` reach it.
+
+use std::{
+    fs::{self, File, TryLockError},
+    io::{self, Write as _},
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use ratified_coordinator::{Config, Coordinator, issue_token};
+use ratified_runtime::{
+    ApiOptions, BoxError, Cause, CoordinatorApi, Credential,
+    job::{Service, StopHandle},
+};
+
+const PERMISSIONS: &str = "write = [\"*\"]\noperate = [\"*\"]\nmetrics = true\nadmin = true\n";
+/// A killed process holds its lock until the kernel has finished its I/O.
+const LOCK_ATTEMPTS: u32 = 40;
+const LOCK_PAUSE: Duration = Duration::from_millis(50);
+
+pub(crate) async fn launch(dir: PathBuf, done: StopHandle) -> Result<(CoordinatorApi, Service), Cause> {
+    let started = start(&dir, done).await;
+    started.map_err(|error| Cause::new(format!("cannot use the state directory {}: {error}", dir.display())))
+}
+
+async fn start(dir: &Path, done: StopHandle) -> Result<(CoordinatorApi, Service), BoxError> {
+    let lock = lock(dir).await?;
+    let (token, table) = (dir.join("token"), dir.join("tokens.toml"));
+    write_credentials(&token, &table)?;
+    let mut config = Config::local(dir.join("coordinator"));
+    config.token_file = Some(table);
+    let coordinator = Coordinator::start(config).await?;
+    fs::write(dir.join("url"), coordinator.base_url())?;
+    let options = ApiOptions::default().credential(Credential::token_file(token));
+    let api = CoordinatorApi::with_options(&coordinator.base_url(), options)?;
+    let service = async move {
+        tokio::select! {
+            _ = coordinator.wait() => {}
+            () = done.stopped() => {}
+        }
+        let ended = coordinator.shutdown().await;
+        drop(lock);
+        ended.map_err(|failure| Cause::new(format!("the embedded coordinator failed: {failure}")))
+    };
+    Ok((api, Box::pin(service)))
+}
+
+async fn lock(dir: &Path) -> Result<File, BoxError> {
+    create_durably(&std::path::absolute(dir)?)?;
+    let file = File::options().append(true).create(true).open(dir.join("lock"))?;
+    for _ in 0..LOCK_ATTEMPTS {
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(TryLockError::WouldBlock) => tokio::time::sleep(LOCK_PAUSE).await,
+            Err(TryLockError::Error(error)) => return Err(error.into()),
+        }
+    }
+    Err("another job is running in it; stop that job, or choose another directory".into())
+}
+
+/// The store's commits are only as durable as the directories above it.
+fn create_durably(dir: &Path) -> io::Result<()> {
+    let missing: Vec<_> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
+    fs::create_dir_all(dir)?;
+    missing.into_iter().filter_map(Path::parent).try_for_each(|parent| File::open(parent)?.sync_all())
+}
+
+fn write_credentials(token: &Path, table: &Path) -> Result<(), BoxError> {
+    for old in [token, table].into_iter().filter(|file| file.exists()) {
+        fs::remove_file(old)?;
+    }
+    let entry = issue_token(&"job".parse()?, token)?;
+    let identity: String = entry.split_inclusive('\n').filter(|line| !line.starts_with("write")).collect();
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(table)?;
+    Ok(write!(file, "{identity}{PERMISSIONS}")?)
+}
