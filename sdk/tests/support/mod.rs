@@ -5,6 +5,7 @@
 pub(crate) mod contract;
 pub(crate) mod crash;
 pub(crate) mod descriptors;
+pub(crate) mod numbers;
 pub(crate) mod proxy;
 pub(crate) mod sink;
 
