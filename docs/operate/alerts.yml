@@ -261,3 +261,24 @@ groups:
           description: The reader of its stderr is stopped or too slow. Operator actions are still in the audit log.
           runbook: docs/operations/monitoring.md#alerts
           run: ratify audit
+
+      # Jobs export this metric, so scrape them too.
+      - alert: RatifiedSlotRetainsWal
+        expr: ratified_sdk_cdc_retained_wal_bytes > 5 * 1024 ^ 3
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "replication slot {{ $labels.slot }} retains {{ $value | humanize1024 }}B of WAL"
+          description: The job is blocked or lagging, or the source has a long transaction. The source's disk can fill, or the slot can be lost.
+          runbook: docs/connectors/postgresql-cdc.md#the-slot
+          run: ratify stuck
+
+      - alert: RatifiedSlotUnattended
+        expr: group by (slot) (last_over_time(ratified_sdk_cdc_retained_wal_bytes[1d])) unless on (slot) ratified_sdk_cdc_retained_wal_bytes
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "no job reports on replication slot {{ $labels.slot }}"
+          description: The source retains WAL while the job is down. Restart the job, or retire the slot and silence this for a day.
+          runbook: docs/connectors/postgresql-cdc.md#the-slot
+          run: ratify stuck

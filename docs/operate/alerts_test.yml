@@ -102,3 +102,15 @@ tests:
           - {labels: '{alertname="RatifiedStoreChanged"}', value: 1}
           - {labels: '{alertname="RatifiedTransactionStuck"}', value: 1}
           - {labels: '{alertname="RatifiedTwoOwners"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ratified_sdk_cdc_retained_wal_bytes{slot="edge"}', values: '5368709120x40'}
+      - {series: 'ratified_sdk_cdc_retained_wal_bytes{slot="blocked"}', values: '5368709121x40'}
+      - {series: 'ratified_sdk_cdc_retained_wal_bytes{slot="down"}', values: '0x5'}
+    promql_expr_test:
+      - expr: group by (alertname, slot) (ALERTS{alertstate="firing", slot!=""})
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="RatifiedSlotRetainsWal", slot="blocked"}', value: 1}
+          - {labels: '{alertname="RatifiedSlotUnattended", slot="down"}', value: 1}

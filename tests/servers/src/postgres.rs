@@ -144,6 +144,41 @@ impl Postgres {
         self.start_again();
     }
 
+    /// Performs a fast shutdown, and panics if a client delays it.
+    pub fn shut_down(&mut self) {
+        let output = self.command("pg_ctl").args(["stop", "-m", "fast", "-D"]).arg(self.data()).output().unwrap();
+        assert!(output.status.success(), "pg_ctl: {}", String::from_utf8_lossy(&output.stderr));
+        self.child.take().expect("the server runs").wait().unwrap();
+    }
+
+    /// A stopped copy of this stopped cluster, with its replication slots, as from a disk snapshot.
+    pub fn duplicate(&self) -> Self {
+        assert!(self.child.is_none(), "stop the server first");
+        let dir = tempfile::Builder::new().prefix("ratified-pg-").tempdir().unwrap();
+        self.give(dir.path());
+        let other = Self { dir, user: self.user, port: lasting_port(), settings: self.settings.clone(), child: None };
+        copy(&self.data(), &other.data(), self.user).unwrap();
+        other
+    }
+
+    /// A client program of the server's version, such as `pgbench`.
+    pub fn program(name: &str) -> Command {
+        Command::new(binaries().join(name))
+    }
+
+    /// The SQL that creates the tables and types of the default database.
+    pub fn schema(&self) -> String {
+        let output =
+            self.command("pg_dump").args(["--schema-only", "--no-publications", &self.url()]).output().unwrap();
+        assert!(output.status.success(), "pg_dump: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// The number of rows of a table or parenthesized query, and a checksum that ignores their order.
+    pub fn checksum(&self, rows: &str) -> String {
+        self.sql(&format!("SELECT count(*), sum(hashtextextended(whole::text, 0)) FROM {rows} AS whole"))
+    }
+
     /// Whether it runs.
     pub fn is_running(&self) -> bool {
         self.child.is_some()

@@ -7,6 +7,8 @@
 //! transaction from a lost one. A new owner fences older ones by raising the client's epoch in a control table and
 //! terminating their sessions.
 //!
+//! The feature `cdc` adds a logical replication source in the module `cdc`.
+//!
 //! `docs/connectors/postgresql.md` in the repository covers permissions, rejected rows, foreign keys and recovery.
 //!
 //! ```no_run
@@ -28,6 +30,8 @@
 //! # let _ = sink; Ok(()) }
 //! ```
 
+#[cfg(feature = "cdc")]
+pub mod cdc;
 mod database;
 mod decision_row;
 mod sink;

@@ -7,7 +7,7 @@ use tokio_postgres::{
     error::{DbError, SqlState},
 };
 
-use ratified::{Certainty, SinkError};
+use ratified::{Cause, Certainty, SinkError};
 
 const CREDENTIALS: &str = "check the user and the password in the URL or in PGPASSWORD";
 /// Permanent connection errors and their remedies. They are matched by text because the driver hides its error kinds, and
@@ -89,6 +89,11 @@ impl Failure {
         }
     }
 
+    /// The failure as an error of a source, marked as temporary if a retry may succeed.
+    pub(crate) fn into_cause(self) -> Cause {
+        if self.certainty().is_some() { Cause::temporary(self.to_string()) } else { Cause::new(self.to_string()) }
+    }
+
     /// The same for a step that can only fail as a whole: what may pass is known to have changed nothing.
     pub(crate) fn into_determinate(self) -> SinkError {
         match self.certainty() {
@@ -134,7 +139,7 @@ fn of_driver(error: &Error) -> Option<Certainty> {
 }
 
 /// PostgreSQL, Appendix A: the class of an SQLSTATE is its first two characters.
-fn of_state(state: &SqlState) -> Option<Certainty> {
+pub(crate) fn of_state(state: &SqlState) -> Option<Certainty> {
     if *state == SqlState::DATABASE_DROPPED {
         return None;
     }

@@ -13,13 +13,15 @@ use std::{
 };
 
 use thiserror::Error;
-use tokio_postgres::Config;
+use tokio_postgres::{Config, config::SslMode};
 
 use crate::tls::TlsFiles;
 use ratified::{Cause, Place};
 
 pub use {rustls, tokio_postgres};
 
+#[cfg(feature = "cdc")]
+pub(crate) use self::failure::of_state;
 pub(crate) use self::{
     failure::Failure,
     session::Session,
@@ -71,11 +73,11 @@ pub enum PostgresError {
 /// The source and decision rows work through transaction poolers. The sink needs a direct connection or a session pool.
 #[derive(Clone)]
 pub struct Database {
-    config: Config,
+    pub(crate) config: Config,
     tls: Option<Arc<rustls::ClientConfig>>,
     tls_files: TlsFiles,
     query_settings: Vec<(&'static str, String)>,
-    timeout: Duration,
+    pub(crate) timeout: Duration,
     /// Set once connections are known to keep their server session.
     is_dedicated: Arc<AtomicBool>,
 }
@@ -132,6 +134,15 @@ impl Database {
         }
         self.timeout = timeout;
         Ok(self)
+    }
+
+    /// The TLS configuration for a new connection, unless TLS is disabled.
+    pub(crate) fn load_tls(&self) -> Result<Option<rustls::ClientConfig>, String> {
+        match &self.tls {
+            _ if self.config.get_ssl_mode() == SslMode::Disable => Ok(None),
+            Some(tls) => Ok(Some(tls.as_ref().clone())),
+            None => self.tls_files.load().map(Some),
+        }
     }
 
     /// Where a sink of this name is. One server under two host names is not recognised.

@@ -5,7 +5,6 @@ use std::future::Future;
 use tokio::{task::JoinHandle, time::timeout};
 use tokio_postgres::{
     Client, Error, NoTls, Row,
-    config::SslMode,
     types::{ToSql, Type},
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -42,11 +41,7 @@ impl Session {
         if config.get_connect_timeout().is_none() {
             config.connect_timeout(database.timeout);
         }
-        let tls = match &database.tls {
-            _ if config.get_ssl_mode() == SslMode::Disable => None,
-            Some(tls) => Some(tls.as_ref().clone()),
-            None => Some(database.tls_files.load().map_err(|why| Failure::permanent(doing, why))?),
-        };
+        let tls = database.load_tls().map_err(|why| Failure::permanent(doing, why))?;
         let connect = async {
             let Some(tls) = tls else {
                 let (client, connection) = config.connect(NoTls).await?;

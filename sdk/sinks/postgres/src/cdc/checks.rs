@@ -1,0 +1,156 @@
+//! Requirements on the server and the published tables. Each error gives the statement that fixes it.
+
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+
+use super::{
+    catalog::{Catalog, Table},
+    source::Settings,
+};
+use crate::database::identifier;
+
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct Server {
+    pub(super) version: u32,
+    pub(super) database: u32,
+    pub(super) role: String,
+    pub(super) free_slots: i64,
+    pub(super) max_slots: i64,
+    max_senders: i64,
+    wal_level: String,
+    is_standby: bool,
+    keeps_all_wal: bool,
+}
+
+impl Server {
+    pub(super) const QUERY: &str = "SELECT to_json(server)::text FROM (SELECT oid::int8 AS database, \
+         current_setting('server_version_num')::int / 10000 AS version, quote_ident(current_user) AS role, \
+         slots AS max_slots, slots - (SELECT count(*) FROM pg_replication_slots) AS free_slots, \
+         current_setting('max_wal_senders')::int AS max_senders, current_setting('wal_level') AS wal_level, \
+         pg_is_in_recovery() AS is_standby, (current_setting('max_slot_wal_keep_size', true) = '-1') IS TRUE AS keeps_all_wal \
+         FROM pg_database, CAST(current_setting('max_replication_slots') AS int) AS slots \
+         WHERE datname = current_database()) AS server";
+
+    pub(super) fn check(&self) -> Result<(), String> {
+        let set = |name: &str, found: &str, needed: &str| {
+            Err(format!(
+                "{name} is {found} on the source; run ALTER SYSTEM SET {name} = {needed} and restart the server"
+            ))
+        };
+        match self {
+            Self { version: ..14, .. } => {
+                Err(format!("the source runs PostgreSQL {}; upgrade to 14 or later", self.version))
+            }
+            Self { is_standby: true, .. } => Err("the source is a standby; use the primary's URL".to_owned()),
+            Self { wal_level, .. } if wal_level != "logical" => set("wal_level", wal_level, "logical"),
+            Self { max_senders: 0, .. } => set("max_wal_senders", "0", "10"),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn key(table: &Table) -> BTreeSet<&str> {
+    table.columns.iter().filter(|column| column.is_key).map(|column| column.name.as_str()).collect()
+}
+
+pub(super) fn set_full(table: &Table) -> String {
+    format!("run ALTER TABLE {} REPLICA IDENTITY FULL", table.quoted())
+}
+
+pub(super) fn warn(server: &Server, catalog: &Catalog) {
+    if server.keeps_all_wal {
+        tracing::warn!(
+            "a stopped job can fill the source's disk with WAL; set a limit, for example with ALTER SYSTEM SET \
+             max_slot_wal_keep_size = '50GB'"
+        );
+    }
+    for table in catalog.published().filter(|table| !table.has_full_identity && key(table).is_empty()) {
+        if catalog.needs_identity {
+            tracing::warn!(
+                table = ?table.to_string(),
+                "the table has no replica identity, so the source rejects UPDATE and DELETE on it; unless it is \
+                 append-only, add a primary key or set REPLICA IDENTITY FULL"
+            );
+        }
+    }
+}
+
+/// The requirements for streaming.
+pub(super) fn check_tables(catalog: &Catalog, settings: &Settings) -> Result<(), String> {
+    if settings.feeds_mirror() && !catalog.publishes_all {
+        return Err(format!(
+            "a mirror needs every operation; run ALTER PUBLICATION {} SET (publish = 'insert, update, delete, truncate')",
+            identifier(&settings.publication.name)
+        ));
+    }
+    for table in catalog.tables.iter().filter(|table| !table.is_partitioned) {
+        if !table.is_logged {
+            return Err(format!(
+                "partition {table} is unlogged or foreign, so its changes are not in the WAL; detach it, or run ALTER \
+                 TABLE {} SET LOGGED",
+                table.quoted()
+            ));
+        }
+        if catalog.needs_identity {
+            check_identity(table, catalog.table(table.published_as).unwrap_or(table), settings.whole_rows)?;
+        }
+    }
+    Ok(())
+}
+
+/// The WAL holds the identity of `table`, but the stream labels it as that of `published`.
+fn check_identity(table: &Table, published: &Table, whole_rows: bool) -> Result<(), String> {
+    let (own_key, published_key) = (key(table), key(published));
+    let is_compatible = match (table.has_full_identity, published.has_full_identity) {
+        (true, is_full) => is_full || !published_key.is_empty(),
+        (false, is_full) => own_key.is_empty() || (!is_full && own_key == published_key),
+    };
+    if !is_compatible {
+        return Err(format!(
+            "partition {table} and table {published} have different replica identities; {} and {}",
+            set_full(table),
+            set_full(published)
+        ));
+    }
+    if table.has_full_identity || own_key.is_empty() {
+        return Ok(());
+    }
+    if let Some(column) = published.columns.iter().find(|column| column.is_key && !column.is_published) {
+        return Err(format!(
+            "key column {:?} of table {published} is not published; add it to the column list or, if it is generated, {}",
+            column.name,
+            set_full(published)
+        ));
+    }
+    match table.published_columns().find(|column| whole_rows && column.can_be_large && !column.is_key) {
+        Some(column) => Err(format!(
+            "whole_rows is set, but an update of table {table} can omit a large value of column {:?}; {}",
+            column.name,
+            set_full(table)
+        )),
+        None => Ok(()),
+    }
+}
+
+/// The additional requirements for a snapshot.
+pub(super) fn check_readable(catalog: &Catalog, role: &str) -> Result<(), String> {
+    if catalog.tables.is_empty() {
+        return Err("the publication has no tables; add them with ALTER PUBLICATION ... ADD TABLE".to_owned());
+    }
+    for table in catalog.published() {
+        if !table.published_columns().all(|column| column.is_readable) {
+            return Err(format!(
+                "the snapshot cannot read table {table}; run GRANT USAGE ON SCHEMA {} TO {role}; GRANT SELECT ON {} TO {role}",
+                identifier(&table.schema),
+                table.quoted()
+            ));
+        }
+        if table.has_row_security {
+            return Err(format!(
+                "row-level security would hide rows of table {table} from the snapshot; run ALTER ROLE {role} BYPASSRLS"
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,163 @@
+//! Turns `pgoutput` messages into changes.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::{Buf as _, Bytes};
+use pg_walstream::{LogicalReplicationMessage as Message, LogicalReplicationParser, TupleData};
+use ratified::Cause;
+
+use super::{
+    Change, Lsn, Operation, TableSchema,
+    catalog::{Relation, RelationColumn},
+    copy_text,
+    record::Commit,
+    wire::malformed,
+};
+
+/// PostgreSQL counts time from the year 2000.
+const EPOCH_MICROS: i64 = 946_684_800_000_000;
+/// Two LSNs and a time.
+const DATA_HEADER_BYTES: usize = 24;
+
+pub(super) enum Event {
+    /// The server has sent all transactions that committed before this LSN.
+    Keepalive(Lsn),
+    Begin(Commit),
+    /// The end of the commit record.
+    Commit(Lsn),
+    Row(Change),
+    Truncate(Vec<(u32, Change)>),
+    /// The message needs this relation. [Define](Decoder::define) it and decode the message again.
+    Undefined(Relation),
+    Other,
+}
+
+pub(super) struct Decoder {
+    parser: LogicalReplicationParser,
+    /// The server also describes partitions whose rows it sends under their root, so relations are defined on first use.
+    relations: BTreeMap<u32, (Relation, Option<Arc<TableSchema>>)>,
+    pub(super) commit: Commit,
+    next_index: u64,
+}
+
+impl Decoder {
+    pub(super) fn new() -> Self {
+        let parser = LogicalReplicationParser::with_protocol_version(1);
+        Self { parser, relations: BTreeMap::new(), commit: Commit::default(), next_index: 0 }
+    }
+
+    pub(super) fn define(&mut self, oid: u32, schema: TableSchema) {
+        self.relations.entry(oid).and_modify(|(_, defined)| *defined = Some(Arc::new(schema)));
+    }
+
+    pub(super) fn decode(&mut self, mut data: Bytes) -> Result<Event, Cause> {
+        match data.try_get_u8().map_err(malformed)? {
+            b'k' => return Ok(Event::Keepalive(Lsn(data.try_get_u64().map_err(malformed)?))),
+            b'w' if data.len() > DATA_HEADER_BYTES => data.advance(DATA_HEADER_BYTES),
+            tag => return Err(malformed(format!("stream message {tag}"))),
+        }
+        let parsed = self.parser.parse_wal_message_bytes(data);
+        match &parsed.as_ref().map_err(malformed)?.message {
+            Message::Begin { final_lsn, timestamp, xid } => {
+                let unix_micros = timestamp.saturating_add(EPOCH_MICROS);
+                (self.commit, self.next_index) = (Commit { lsn: Lsn(*final_lsn), xid: Some(*xid), unix_micros }, 0);
+                Ok(Event::Begin(self.commit))
+            }
+            Message::Commit { end_lsn, .. } => Ok(Event::Commit(Lsn(*end_lsn))),
+            Message::Insert { relation_id, tuple } => self.row(*relation_id, Operation::Insert, None, Some(tuple)),
+            Message::Update { relation_id, old_tuple, new_tuple, .. } => {
+                self.row(*relation_id, Operation::Update, old_tuple.as_ref(), Some(new_tuple))
+            }
+            Message::Delete { relation_id, old_tuple, .. } => {
+                self.row(*relation_id, Operation::Delete, Some(old_tuple), None)
+            }
+            Message::Truncate { relation_ids, .. } => self.truncate(relation_ids),
+            Message::Relation { relation_id, namespace, relation_name, replica_identity, columns } => {
+                let columns = columns.iter().map(|column| RelationColumn {
+                    name: column.name.to_string(),
+                    type_id: (column.type_id, column.type_modifier),
+                    is_identity: column.is_key(),
+                });
+                let relation = Relation {
+                    oid: *relation_id,
+                    schema: namespace.to_string(),
+                    name: relation_name.to_string(),
+                    has_full_identity: *replica_identity == b'f',
+                    columns: columns.collect(),
+                };
+                // ANALYZE and similar commands repeat an unchanged relation. Under FULL it may have another primary key.
+                if relation.has_full_identity || self.relations.get(relation_id).is_none_or(|(old, _)| *old != relation)
+                {
+                    self.relations.insert(*relation_id, (relation, None));
+                }
+                Ok(Event::Other)
+            }
+            Message::Type { .. } | Message::Origin { .. } => Ok(Event::Other),
+            _ => Err(malformed("a message outside version 1 of pgoutput")),
+        }
+    }
+
+    fn table(&self, oid: u32) -> Result<Result<Arc<TableSchema>, Event>, Cause> {
+        let (relation, table) = self.relations.get(&oid).ok_or_else(|| malformed(format!("unknown relation {oid}")))?;
+        Ok(table.clone().ok_or_else(|| Event::Undefined(relation.clone())))
+    }
+
+    fn truncate(&mut self, oids: &[u32]) -> Result<Event, Cause> {
+        let mut changes = Vec::new();
+        for (oid, index) in oids.iter().zip(self.next_index..) {
+            match self.table(*oid)? {
+                Ok(table) => changes.push((*oid, Change::new(table, Operation::Truncate, self.commit, index))),
+                Err(undefined) => return Ok(undefined),
+            }
+        }
+        self.next_index += oids.len() as u64;
+        Ok(Event::Truncate(changes))
+    }
+
+    fn row(
+        &mut self,
+        oid: u32,
+        operation: Operation,
+        old: Option<&TupleData>,
+        new: Option<&TupleData>,
+    ) -> Result<Event, Cause> {
+        let mut change = match self.table(oid)? {
+            Ok(table) => Change::new(table, operation, self.commit, self.next_index),
+            Err(undefined) => return Ok(undefined),
+        };
+        self.next_index += 1;
+        if let Some(old) = old {
+            change.before = Some(line(&change.table, old, None)?.0);
+        }
+        if let Some(new) = new {
+            let (text, has_unchanged) = line(&change.table, new, old)?;
+            (change.after, change.has_unchanged) = (Some(text), has_unchanged);
+        }
+        Ok(Event::Row(change))
+    }
+}
+
+/// Encodes a tuple, taking unchanged values from `old` where it has them. Also returns whether any remain unchanged.
+fn line(table: &TableSchema, tuple: &TupleData, old: Option<&TupleData>) -> Result<(String, bool), Cause> {
+    if tuple.columns.len() != table.columns.len() {
+        return Err(malformed(format!("a row of table {table} has {} values", tuple.columns.len())));
+    }
+    let mut out = Vec::with_capacity(tuple.columns.iter().map(|value| value.as_bytes().len() + 3).sum());
+    let mut has_unchanged = false;
+    for (index, value) in tuple.columns.iter().enumerate() {
+        let old = old.and_then(|old| old.get_column(index)).filter(|old| old.data_type == b't');
+        match (value.data_type, old) {
+            (b't', _) => copy_text::encode(value.as_bytes(), &mut out),
+            (b'n', _) => out.extend_from_slice(copy_text::NULL.as_bytes()),
+            (b'u', Some(old)) => copy_text::encode(old.as_bytes(), &mut out),
+            (b'u', None) => {
+                out.extend_from_slice(copy_text::UNCHANGED.as_bytes());
+                has_unchanged = true;
+            }
+            _ => return Err(malformed("a binary value")),
+        }
+        out.push(b'\t');
+    }
+    out.pop();
+    Ok((String::from_utf8(out).map_err(malformed)?, has_unchanged))
+}

@@ -1,0 +1,226 @@
+//! The state of the publication at a position, and its differences from the catalog. The encoding and the digests are
+//! part of the stored format.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ratified::Cause;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use super::{
+    catalog::{Catalog, Relation, Table},
+    types::TypeId,
+};
+
+/// Names are stored only while the encoding stays within this size, since every commit carries it.
+const MAX_NAMED_BYTES: usize = 32 * 1024;
+/// Keeps an encoding without names within 48 KiB, which leaves space for the sink's handle in a commit's 64 KiB.
+const MAX_TABLES: usize = 1500;
+
+pub(super) type Digest = [u8; 4];
+
+pub(super) fn digest(value: &impl Serialize) -> Digest {
+    Sha256::digest(postcard::to_stdvec(value).unwrap_or_default()).first_chunk().copied().unwrap_or_default()
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Known {
+    pub(super) version: Digest,
+    pub(super) tables: BTreeMap<u32, KnownTable>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct KnownTable {
+    pub(super) membership: Digest,
+    /// Zero if the stream has accounted for a new file.
+    pub(super) file: u32,
+    /// Covers the transactions that last altered each column.
+    pub(super) versions: Digest,
+    /// Covers names and types. `None` for a table that the stream has not reached.
+    pub(super) shape: Option<Digest>,
+    /// Covers column numbers. `None` if the shape came from the stream, which has none.
+    pub(super) numbers: Option<Digest>,
+    /// Empty, like `columns`, if names did not fit.
+    pub(super) name: String,
+    columns: Vec<KnownColumn>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct KnownColumn {
+    name: String,
+    type_id: TypeId,
+    number: Option<u16>,
+}
+
+pub(super) fn shape(relation: &Relation) -> Digest {
+    let columns: Vec<_> = relation.columns.iter().map(|column| (&column.name, column.type_id)).collect();
+    digest(&(&relation.schema, &relation.name, columns))
+}
+
+impl KnownTable {
+    pub(super) fn joined(table: &Table) -> Self {
+        Self { membership: digest(&table.membership), file: table.file, name: table.to_string(), ..Self::default() }
+    }
+
+    pub(super) fn of(table: &Table) -> Self {
+        let versions = digest(&table.published_columns().map(|column| column.version).collect::<Vec<_>>());
+        let mut known = Self { versions, ..Self::joined(table) };
+        if table.is_published() {
+            known.shape = Some(shape(&table.relation()));
+            known.numbers = Some(digest(&table.published_columns().map(|column| column.number).collect::<Vec<_>>()));
+            known.columns.extend(table.published_columns().map(|column| KnownColumn {
+                name: column.name.clone(),
+                type_id: column.type_id,
+                number: Some(column.number),
+            }));
+        }
+        known
+    }
+
+    fn column(&self, name: &str) -> Option<&KnownColumn> {
+        self.columns.iter().find(|column| column.name == name)
+    }
+
+    pub(super) fn number_of(&self, column: &str) -> Option<u16> {
+        self.column(column)?.number
+    }
+
+    pub(super) fn adopt(&mut self, relation: &Relation) {
+        let columns = relation.columns.iter().map(|column| KnownColumn {
+            name: column.name.clone(),
+            type_id: column.type_id,
+            number: self.number_of(&column.name),
+        });
+        self.columns = columns.collect();
+        self.name = format!("{}.{}", relation.schema, relation.name);
+        (self.shape, self.numbers) = (Some(shape(relation)), None);
+    }
+
+    /// Describes how a relation with another shape differs.
+    pub(super) fn difference(&self, relation: &Relation) -> String {
+        let name = format!("{}.{}", relation.schema, relation.name);
+        let names: Vec<_> = relation.columns.iter().map(|column| &column.name).collect();
+        let removed = self.columns.iter().filter(|column| !names.contains(&&column.name));
+        let mut changes: Vec<_> =
+            removed.map(|column| format!("column {:?} was dropped or renamed", column.name)).collect();
+        changes.extend(relation.columns.iter().filter_map(|column| match self.column(&column.name) {
+            None => Some(format!("column {:?} was added", column.name)),
+            Some(old) => (old.type_id != column.type_id).then(|| format!("column {:?} has a new type", column.name)),
+        }));
+        changes.extend((self.name != name).then(|| format!("it was renamed from {}", self.name)));
+        if self.name.is_empty() || changes.is_empty() {
+            changes = vec![format!("its columns are now {names:?}")];
+        }
+        format!("the schema of table {name} changed: {}", changes.join(", "))
+    }
+
+    /// Describes a column whose name now belongs to another column. Its values changed without any row event.
+    pub(super) fn replacement(&self, now: &Self) -> Option<String> {
+        let is_replaced =
+            |column: &&KnownColumn| self.number_of(&column.name).is_some_and(|old| Some(old) != column.number);
+        let column = match now.columns.iter().find(is_replaced) {
+            Some(column) => format!("column {:?}", column.name),
+            None if self.shape == now.shape && self.numbers.is_some() && self.numbers != now.numbers => {
+                "a column".to_owned()
+            }
+            None => return None,
+        };
+        Some(format!("{column} of table {} was replaced by another of the same name", now.name))
+    }
+}
+
+impl Known {
+    pub(super) fn of(catalog: &Catalog) -> Self {
+        let tables = catalog.tables.iter().map(|table| (table.oid, KnownTable::of(table))).collect();
+        Self { version: digest(&catalog.version), tables }
+    }
+
+    pub(super) fn encode(&self) -> Result<Bytes, Cause> {
+        if self.tables.len() > MAX_TABLES {
+            return Err(Cause::new(format!(
+                "the publication has {} tables and partitions, and the limit is {MAX_TABLES}; split it among several jobs",
+                self.tables.len()
+            )));
+        }
+        let named = postcard::to_stdvec(self).map_err(Cause::new)?;
+        if named.len() <= MAX_NAMED_BYTES {
+            return Ok(named.into());
+        }
+        let mut unnamed = self.clone();
+        unnamed.tables.values_mut().for_each(|table| (table.name, table.columns) = Default::default());
+        postcard::to_stdvec(&unnamed).map(Bytes::from).map_err(Cause::new)
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, Cause> {
+        postcard::from_bytes(bytes)
+            .map_err(|error| Cause::new(format!("the stored position is damaged: {error}; {}", super::START_OVER)))
+    }
+
+    /// Whether the rows of a published table are in other files than at this position.
+    pub(super) fn is_rewritten(&self, oid: u32, catalog: &Catalog) -> bool {
+        catalog.storage_of(oid).any(|table| self.tables.get(&table.oid).is_some_and(|known| known.file != table.file))
+    }
+
+    /// Notes that a truncation or a schema change in the stream explains a published table's new files. If transaction
+    /// `xid` created only some of them, the others were replaced again later.
+    pub(super) fn explain_files(&mut self, oid: u32, xid: Option<u32>, catalog: &Catalog) {
+        let xid = xid.filter(|xid| catalog.storage_of(oid).any(|table| table.version == *xid));
+        for table in catalog.storage_of(oid).filter(|table| xid.is_none_or(|xid| table.version == xid)) {
+            self.tables.entry(table.oid).and_modify(|known| known.file = 0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ratified::job::{decode_position, encode_position};
+
+    use super::*;
+    use crate::cdc::{CdcPosition, Lsn, catalog::Attribute};
+
+    fn catalog(tables: u32) -> Catalog {
+        let id =
+            Attribute { number: 1, name: "id".into(), type_id: (23, -1), is_published: true, ..Attribute::default() };
+        let table = Table { schema: "s".into(), name: "t".into(), columns: vec![id], ..Table::default() };
+        let tables =
+            (u32::MAX - tables..u32::MAX).map(|oid| Table { oid, published_as: oid, file: oid, ..table.clone() });
+        Catalog { tables: tables.collect(), ..Catalog::default() }
+    }
+
+    #[test]
+    fn the_stored_bytes_are_stable_and_a_newer_version_is_rejected() {
+        let golden: &[u8] = b"GOLDEN";
+        let position = CdcPosition {
+            system: 7,
+            timeline: 1,
+            database: 5,
+            slot: "shop".into(),
+            lsn: Lsn(64),
+            last_commit: (Lsn(16), Some(9)),
+            tables: Known::of(&catalog(1)).encode().unwrap(),
+            ..CdcPosition::default()
+        };
+        let encoded = encode_position(&position).unwrap();
+        assert!(encoded == golden, "{}", encoded.escape_ascii());
+        let read: CdcPosition = decode_position(golden).unwrap();
+        assert_eq!(Known::decode(&read.tables).unwrap(), Known::of(&catalog(1)));
+        let newer = encode_position(&BTreeMap::from([("version".to_owned(), 2_u8)])).unwrap();
+        assert!(decode_position::<CdcPosition>(&newer).unwrap_err().to_string().contains("version 2"));
+    }
+
+    #[test]
+    fn the_largest_publication_fits_a_commit_and_still_shows_changes() {
+        let mut largest = catalog(1500);
+        let bytes = Known::of(&largest).encode().unwrap();
+        assert!(bytes.len() <= 48 * 1024);
+        let table = &mut largest.tables[0];
+        let known = &Known::decode(&bytes).unwrap().tables[&table.oid];
+        assert_eq!(known.replacement(&KnownTable::of(table)), None);
+        table.columns[0].number = 2;
+        assert!(known.replacement(&KnownTable::of(table)).is_some());
+        table.columns[0].name = "key".into();
+        assert!(known.difference(&table.relation()).ends_with(r#"s.t changed: its columns are now ["key"]"#));
+        assert!(Known::of(&catalog(1501)).encode().unwrap_err().to_string().contains("split it"));
+    }
+}

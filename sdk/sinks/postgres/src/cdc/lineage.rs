@@ -1,0 +1,72 @@
+//! Checks that the server's WAL is the one that a position refers to. The server itself accepts any start position.
+
+use ratified::Cause;
+
+use super::{CdcPosition, Lsn, START_OVER, record::Commit, wire::Connection};
+
+fn restored(detail: &str, position: Lsn) -> Cause {
+    Cause::new(format!(
+        "the source was restored or failed over: {detail} the job's position {position}. Connect to the original server; \
+         otherwise {START_OVER}"
+    ))
+}
+
+/// Returns the server's timeline.
+pub(super) async fn verify(connection: &mut Connection, database: u32, position: &CdcPosition) -> Result<u32, Cause> {
+    let server = connection.query_one("IDENTIFY_SYSTEM").await?;
+    let (system, timeline, wal_end): (u64, u32, Lsn) = (server.get(0)?, server.get(1)?, server.get(2)?);
+    if (system, database) != (position.system, position.database) {
+        return Err(Cause::new(format!(
+            "the job's position belongs to system identifier {} and database OID {}, but the source has {system} and \
+             {database}. Correct the URL; otherwise {START_OVER}",
+            position.system, position.database
+        )));
+    }
+    if timeline != position.timeline {
+        let mut history = String::new();
+        if timeline > position.timeline {
+            history = connection.query_one(&format!("TIMELINE_HISTORY {timeline}")).await?.get(1)?;
+        }
+        if end_of_timeline(&history, position.timeline).is_none_or(|end| end < position.lsn) {
+            return Err(restored(&format!("its timeline {timeline} forked before"), position.lsn));
+        }
+    }
+    if wal_end < position.lsn {
+        return Err(restored(&format!("its WAL ends at {wal_end}, before"), position.lsn));
+    }
+    Ok(timeline)
+}
+
+fn end_of_timeline(history: &str, timeline: u32) -> Option<Lsn> {
+    history.lines().find_map(|line| {
+        let mut fields = line.split_whitespace();
+        fields.next().filter(|id| id.parse() == Ok(timeline))?;
+        fields.next()?.parse().ok()
+    })
+}
+
+/// Rereads the unconfirmed WAL just before a position. A server restored from a disk snapshot keeps its timeline and its
+/// slot, and may since have written other transactions there.
+pub(super) struct Overlap {
+    expected: Option<(Lsn, i64)>,
+    end: Lsn,
+}
+
+impl Overlap {
+    pub(super) fn new(position: &CdcPosition, confirmed: Lsn) -> Option<Self> {
+        let (lsn, time) = position.last_commit;
+        let expected = time.filter(|_| confirmed <= lsn).map(|time| (lsn, time));
+        (confirmed < position.lsn).then_some(Self { expected, end: position.lsn })
+    }
+
+    /// Checks a keepalive or the start of a transaction, and returns whether it is past the overlap.
+    pub(super) fn is_passed(&mut self, lsn: Lsn, commit: Option<Commit>) -> Result<bool, Cause> {
+        let is_passed = lsn >= self.end;
+        let is_consistent = match commit {
+            _ if is_passed => self.expected.is_none(),
+            Some(commit) => self.expected.take() == Some((commit.lsn, commit.unix_micros)),
+            None => true,
+        };
+        if is_consistent { Ok(is_passed) } else { Err(restored("it has different transactions before", self.end)) }
+    }
+}

@@ -1,0 +1,46 @@
+//! Change data capture through logical replication.
+//!
+//! A [`CdcSource`] reads a consistent snapshot of a publication's tables and then every later change, with no gap or
+//! overlap. A job never splits a source transaction across commits. `docs/connectors/postgresql-cdc.md` in the repository
+//! covers setup and operation.
+
+mod catalog;
+mod checks;
+mod copy_text;
+mod decoder;
+mod envelope;
+mod known;
+mod lineage;
+mod monitor;
+mod position;
+mod publication;
+mod record;
+mod slot;
+mod snapshot;
+mod source;
+mod stream;
+mod tracker;
+mod typed;
+mod types;
+mod wire;
+
+pub use self::{
+    envelope::Message,
+    position::{CdcPosition, Lsn},
+    publication::Publication,
+    record::{Change, Column, Operation, Row, TableSchema, Value},
+    source::CdcSource,
+};
+
+/// The `application_name` of the source's connections.
+const APPLICATION: &str = "ratified-cdc";
+/// A read ends once its records have this size.
+const BATCH_BYTES: usize = 2 * 1024 * 1024;
+/// The remedy when changes are no longer available.
+const START_OVER: &str = "a new snapshot is needed: retire the slot, empty the target and run the job under a new name";
+/// Gives values the same text in the snapshot and the stream, whatever the server's and the role's defaults are.
+const SESSION_SETTINGS: &str = "SET DateStyle = 'ISO'; SET IntervalStyle = 'postgres'; SET TimeZone = 'UTC'; \
+     SET extra_float_digits = 3; SET bytea_output = 'hex'; SET lc_monetary = 'C'; SET search_path = pg_catalog; \
+     SET row_security = off; SET jit = off; SET statement_timeout = 0; \
+     SELECT set_config(name, '0', false) FROM pg_settings \
+     WHERE name IN ('idle_in_transaction_session_timeout', 'idle_session_timeout', 'transaction_timeout')";

@@ -1,0 +1,61 @@
+//! The stored position. New fields need a default; an incompatible change needs a new version.
+
+use std::{fmt, str::FromStr};
+
+use bytes::Bytes;
+use ratified::{Cause, author::Version};
+use serde::{Deserialize, Serialize};
+
+/// A position in the write-ahead log. It displays and parses as in PostgreSQL: `16/B374D848`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Lsn(pub(super) u64);
+
+impl Lsn {
+    /// The offset in bytes.
+    pub const fn as_u64(self) -> u64 {
+        self.0
+    }
+}
+
+impl fmt::Display for Lsn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&pg_walstream::format_lsn(self.0))
+    }
+}
+
+impl FromStr for Lsn {
+    type Err = Cause;
+
+    fn from_str(text: &str) -> Result<Self, Cause> {
+        pg_walstream::parse_lsn(text).map(Self).map_err(Cause::new)
+    }
+}
+
+/// A position between two source transactions. It also identifies the server, the slot and the published tables.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CdcPosition {
+    pub(super) version: Version<1>,
+    pub(super) system: u64,
+    pub(super) timeline: u32,
+    pub(super) database: u32,
+    pub(super) slot: String,
+    pub(super) lsn: Lsn,
+    /// The commit LSN and time of the last transaction read. The snapshot has no time.
+    pub(super) last_commit: (Lsn, Option<i64>),
+    /// The encoded state of the publication.
+    pub(super) tables: Bytes,
+}
+
+impl CdcPosition {
+    /// Every transaction that committed before this LSN has been read.
+    pub fn lsn(&self) -> Lsn {
+        self.lsn
+    }
+}
+
+impl fmt::Debug for CdcPosition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "LSN {} of slot {}", self.lsn, self.slot)
+    }
+}

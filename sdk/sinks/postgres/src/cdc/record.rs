@@ -1,0 +1,201 @@
+//! The records of the source.
+
+use std::{borrow::Cow, fmt, sync::Arc};
+
+use ratified::Cause;
+use serde::de::DeserializeOwned;
+
+use super::{Lsn, copy_text, typed, types::Encoding};
+
+/// The kind of a [`Change`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Operation {
+    /// A row of the initial snapshot.
+    Snapshot,
+    /// A row was inserted.
+    Insert,
+    /// A row was updated.
+    Update,
+    /// A row was deleted.
+    Delete,
+    /// All rows were removed.
+    Truncate,
+    /// The table's definition changed. Only a source that feeds a mirror emits this.
+    Alter,
+}
+
+/// A published table as it was defined at the time of a change. `Display` gives `schema.name`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TableSchema {
+    /// The database name.
+    pub database: String,
+    /// The schema name.
+    pub schema: String,
+    /// The table name.
+    pub name: String,
+    /// The published columns, in the order of a row's values.
+    pub columns: Vec<Column>,
+    /// Whether the table has REPLICA IDENTITY FULL.
+    pub has_full_identity: bool,
+}
+
+impl fmt::Display for TableSchema {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.schema, self.name)
+    }
+}
+
+/// A published column.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Column {
+    /// The column name.
+    pub name: String,
+    /// The SQL type, such as `numeric(10,2)`.
+    pub type_name: String,
+    /// Whether the column is part of the replica identity, and so present in [`Change::before`].
+    pub is_identity: bool,
+    /// Whether the column is part of the unique key: the identity index, or the primary key under REPLICA IDENTITY FULL.
+    pub is_key: bool,
+    /// Adding the column left NULL in all existing rows.
+    pub(crate) was_null: bool,
+    /// The column's present name in the source, if it was renamed after this change.
+    pub(crate) renamed_to: Option<String>,
+    /// The source dropped the column after this change.
+    pub(crate) is_dropped: bool,
+    pub(crate) encoding: Encoding,
+}
+
+/// The value of one column.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Value<'a> {
+    /// SQL NULL.
+    Null,
+    /// A large value that an update did not modify. PostgreSQL sends it only under REPLICA IDENTITY FULL.
+    Unchanged,
+    /// PostgreSQL's text representation, in ISO date style and UTC.
+    Text(Cow<'a, str>),
+}
+
+/// The source transaction of a change. The snapshot has only an LSN and a time.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Commit {
+    pub(super) lsn: Lsn,
+    pub(super) xid: Option<u32>,
+    pub(super) unix_micros: i64,
+}
+
+/// One change of a published table. It serializes as Debezium's envelope.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Change {
+    pub(super) table: Arc<TableSchema>,
+    pub(super) operation: Operation,
+    pub(super) before: Option<String>,
+    pub(super) after: Option<String>,
+    pub(super) has_unchanged: bool,
+    pub(super) commit: Commit,
+    pub(super) index: u64,
+}
+
+impl Change {
+    pub(super) fn new(table: Arc<TableSchema>, operation: Operation, commit: Commit, index: u64) -> Self {
+        Self { table, operation, before: None, after: None, has_unchanged: false, commit, index }
+    }
+
+    /// The changed table.
+    pub fn table(&self) -> &Arc<TableSchema> {
+        &self.table
+    }
+
+    /// The kind of change.
+    pub fn operation(&self) -> Operation {
+        self.operation
+    }
+
+    /// The old row of a delete or update. Without REPLICA IDENTITY FULL it holds only the key, and is usually absent
+    /// from an update that keeps its key.
+    pub fn before(&self) -> Option<Row<'_>> {
+        let is_key_only = !self.table.has_full_identity;
+        self.before.as_deref().map(|text| Row { table: &self.table, text, has_unchanged: false, is_key_only })
+    }
+
+    /// The new row of an insert, an update or the snapshot.
+    pub fn after(&self) -> Option<Row<'_>> {
+        let has_unchanged = self.has_unchanged;
+        self.after.as_deref().map(|text| Row { table: &self.table, text, has_unchanged, is_key_only: false })
+    }
+
+    /// The LSN of the transaction's commit. With [`index`](Self::index), it identifies and orders row changes.
+    pub fn commit_lsn(&self) -> Lsn {
+        self.commit.lsn
+    }
+
+    /// The zero-based index of the change in its transaction or snapshot.
+    pub fn index(&self) -> u64 {
+        self.index
+    }
+
+    /// The time of the commit or snapshot, in milliseconds since the Unix epoch.
+    pub fn timestamp_ms(&self) -> i64 {
+        self.commit.unix_micros / 1000
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.before.iter().chain(&self.after).map(String::len).sum()
+    }
+}
+
+/// The values of a row. It serializes as a map from column names to values.
+#[derive(Debug, Clone, Copy)]
+pub struct Row<'a> {
+    pub(super) table: &'a TableSchema,
+    text: &'a str,
+    has_unchanged: bool,
+    is_key_only: bool,
+}
+
+impl<'a> Row<'a> {
+    /// Deserializes the row, matching fields to columns by name.
+    ///
+    /// # Errors
+    /// A value does not fit its field, or a field needs an [unchanged](Value::Unchanged) value. The error names the column.
+    pub fn deserialize<T: DeserializeOwned>(&self) -> Result<T, Cause> {
+        typed::from_columns(self.sent_columns()).map_err(|error| {
+            let hint =
+                if self.is_key_only { "; without REPLICA IDENTITY FULL an old row has only its key" } else { "" };
+            Cause::new(format!("cannot deserialize a row of table {}: {error}{hint}", self.table))
+        })
+    }
+
+    /// The value of a column, or `None` if the row does not have that column.
+    pub fn get(&self, column: &str) -> Option<Value<'a>> {
+        self.sent_columns().find(|(found, _)| found.name == column).map(|(_, value)| value)
+    }
+
+    /// One value per column of the table. In an old row, columns outside the replica identity are null.
+    pub fn values(&self) -> impl Iterator<Item = Value<'a>> + use<'a> {
+        self.text.split('\t').take(self.table.columns.len()).map(copy_text::decode)
+    }
+
+    /// Whether any value is [unchanged](Value::Unchanged).
+    pub fn has_unchanged(&self) -> bool {
+        self.has_unchanged
+    }
+
+    /// One line of COPY's text format, without the newline. An unchanged value is `\U`.
+    pub(crate) fn copy_text(&self) -> &'a [u8] {
+        self.text.as_bytes()
+    }
+
+    pub(super) fn columns(&self) -> impl Iterator<Item = (&'a Column, Value<'a>)> + use<'a> {
+        self.table.columns.iter().zip(self.values())
+    }
+
+    fn sent_columns(&self) -> impl Iterator<Item = (&'a Column, Value<'a>)> + use<'a> {
+        let is_key_only = self.is_key_only;
+        self.columns().filter(move |(column, _)| column.is_identity || !is_key_only)
+    }
+}

@@ -1,0 +1,310 @@
+//! The source's options, and the handover from the snapshot to the stream.
+
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::{Duration, UNIX_EPOCH},
+};
+
+use async_trait::async_trait;
+use ratified::{
+    Cause,
+    job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceProgress},
+};
+
+use super::{
+    CdcPosition, Change, Lsn, Publication, checks, monitor::Monitor, slot, snapshot::Snapshot, stream::Stream,
+};
+use crate::{Database, PostgresError, database::checked_name};
+
+#[derive(Debug, Clone)]
+pub(super) struct Settings {
+    pub(super) publication: Publication,
+    pub(super) slot: String,
+    pub(super) until_caught_up: bool,
+    pub(super) whole_rows: bool,
+    pub(super) allow_schema_changes: bool,
+    pub(super) allow_removed_tables: bool,
+    pub(super) accepted: Vec<String>,
+    feeds_mirror: Arc<AtomicBool>,
+}
+
+impl Settings {
+    pub(super) fn timeout(&self) -> Duration {
+        self.publication.database.timeout
+    }
+
+    pub(super) fn feeds_mirror(&self) -> bool {
+        self.feeds_mirror.load(Ordering::Relaxed)
+    }
+}
+
+enum Phase {
+    /// Before `seek`, or after a failed or cancelled read.
+    Closed,
+    Snapshot(Box<Snapshot>),
+    /// At a boundary, from which the next read starts the stream.
+    Disconnected,
+    Stream(Box<Stream>),
+}
+
+/// Reads a snapshot of a publication's tables, and then their changes in commit order.
+pub struct CdcSource {
+    settings: Settings,
+    phase: Phase,
+    monitor: Option<Monitor>,
+    position: CdcPosition,
+    acknowledged: Lsn,
+    bytes_read: u64,
+    /// The commit time of the last record, unless the source has caught up since.
+    last_commit_ms: Option<i64>,
+}
+
+impl CdcSource {
+    /// A source of an existing publication. The first run creates the replication slot, which belongs to this job and
+    /// retains WAL until it is [retired](Self::retire).
+    ///
+    /// # Errors
+    /// A name is invalid. A slot name has up to 63 lowercase letters, digits and underscores.
+    pub fn new(database: &Database, publication: &str, slot: &str) -> Result<Self, PostgresError> {
+        if !slot.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_')) {
+            return Err(PostgresError::OutOfBounds {
+                key: "the slot name",
+                bounds: "lowercase letters, digits and underscores",
+            });
+        }
+        let settings = Settings {
+            publication: Publication { database: database.clone(), name: checked_name("publication", publication)? },
+            slot: checked_name("slot", slot)?,
+            until_caught_up: false,
+            whole_rows: false,
+            allow_schema_changes: false,
+            allow_removed_tables: false,
+            accepted: Vec::new(),
+            feeds_mirror: Arc::default(),
+        };
+        let (position, acknowledged) = Default::default();
+        Ok(Self {
+            settings,
+            phase: Phase::Closed,
+            monitor: None,
+            position,
+            acknowledged,
+            bytes_read: 0,
+            last_commit_ms: None,
+        })
+    }
+
+    /// Ends the input after all transactions that committed before the stream started. Default: `false`.
+    #[must_use]
+    pub fn until_caught_up(mut self, enabled: bool) -> Self {
+        self.settings.until_caught_up = enabled;
+        self
+    }
+
+    /// Requires REPLICA IDENTITY FULL of every table whose updates could otherwise have an
+    /// [unchanged](super::Value::Unchanged) value. Set it if the sink replaces whole rows. Default: `false`.
+    #[must_use]
+    pub fn whole_rows(mut self, enabled: bool) -> Self {
+        self.settings.whole_rows = enabled;
+        self
+    }
+
+    /// Continues when columns are added, dropped, renamed or change type. Existing rows are not sent again.
+    /// Default: `false`.
+    #[must_use]
+    pub fn allow_schema_changes(mut self, enabled: bool) -> Self {
+        self.settings.allow_schema_changes = enabled;
+        self
+    }
+
+    /// Continues when a table or partition is dropped or leaves the publication. Its rows stay in the target.
+    /// Default: `false`.
+    #[must_use]
+    pub fn allow_removed_tables(mut self, enabled: bool) -> Self {
+        self.settings.allow_removed_tables = enabled;
+        self
+    }
+
+    /// Continues past the schema or publication change whose error gave this token. A later change has another token.
+    /// May be called more than once.
+    #[must_use]
+    pub fn accept(mut self, token: impl Into<String>) -> Self {
+        self.settings.accepted.push(token.into());
+        self
+    }
+
+    /// The publication that this source reads.
+    pub fn publication(&self) -> Publication {
+        self.settings.publication.clone()
+    }
+
+    /// Drops the slot, which releases its WAL, and returns whether it existed. The job cannot resume afterwards.
+    ///
+    /// # Errors
+    /// The slot is in use or belongs to another database, or the server is unreachable.
+    pub async fn retire(mut self) -> Result<bool, Cause> {
+        self.phase = Phase::Closed;
+        slot::retire(&self.settings).await
+    }
+
+    /// Leaves schema changes to a mirror, which compares them with its target.
+    pub(crate) fn delegate_schema_changes(&self) {
+        self.settings.feeds_mirror.store(true, Ordering::Relaxed);
+    }
+
+    async fn open_stream(&mut self) -> Result<Box<Stream>, Cause> {
+        let shutdown = self.monitor.as_ref().map(|monitor| monitor.shutdown.clone()).unwrap_or_default();
+        let mut stream = Box::new(Box::pin(Stream::open(&self.settings, self.position.clone(), shutdown)).await?);
+        stream.acknowledge(self.acknowledged).await;
+        Ok(stream)
+    }
+
+    async fn read_snapshot(&mut self, mut snapshot: Box<Snapshot>, max_records: usize) -> Result<Read<Change>, Cause> {
+        let changes = snapshot.read(max_records).await?;
+        if snapshot.is_complete() {
+            (self.position, self.phase) = (snapshot.end, Phase::Disconnected);
+        } else {
+            self.phase = Phase::Snapshot(snapshot);
+        }
+        Ok(if changes.is_empty() { Read::Idle } else { Read::Records(changes) })
+    }
+
+    async fn read_stream(&mut self, mut stream: Box<Stream>, max_records: usize) -> Result<Read<Change>, Cause> {
+        match stream.read(max_records).await {
+            Ok(read) => {
+                if !stream.is_inside {
+                    self.position = stream.position.clone();
+                }
+                if self.position.lsn >= stream.tracker.horizon() {
+                    self.last_commit_ms = None;
+                }
+                self.phase = Phase::Stream(stream);
+                Ok(read)
+            }
+            // A connection that never caught up may fail the same way again, and is left to the job's backoff.
+            Err(error) if error.is_temporary() && !stream.is_inside && stream.tracker.has_caught_up => {
+                tracing::warn!(%error, "reconnecting to the source");
+                self.phase = Phase::Disconnected;
+                Ok(Read::Idle)
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl fmt::Debug for CdcSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CdcSource").field("settings", &self.settings).finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl Source for CdcSource {
+    type Record = Change;
+    type Position = CdcPosition;
+
+    async fn seek(&mut self, position: Option<&CdcPosition>) -> Result<(), Cause> {
+        (self.phase, self.acknowledged) = (Phase::Closed, Lsn::default());
+        self.position = position.cloned().unwrap_or_default();
+        self.monitor = Some(Monitor::start(self.settings.clone()));
+        self.phase = if self.position == CdcPosition::default() {
+            Phase::Snapshot(Box::new(Box::pin(Snapshot::open(&self.settings)).await?))
+        } else {
+            let stream = self.open_stream().await?;
+            checks::warn(&stream.tracker.control.server, stream.tracker.catalog());
+            Phase::Stream(stream)
+        };
+        Ok(())
+    }
+
+    async fn read(&mut self, max_records: usize) -> Result<Read<Change>, Cause> {
+        let max_records = max_records.max(1);
+        let read = match std::mem::replace(&mut self.phase, Phase::Closed) {
+            Phase::Closed => {
+                return Err(Cause::new("call seek before the first read, and after a failed or cancelled one"));
+            }
+            Phase::Snapshot(snapshot) => self.read_snapshot(snapshot, max_records).await?,
+            Phase::Stream(stream) => self.read_stream(stream, max_records).await?,
+            Phase::Disconnected => {
+                let stream = self.open_stream().await?;
+                self.read_stream(stream, max_records).await?
+            }
+        };
+        if let Read::Records(changes) = &read {
+            self.bytes_read += changes.iter().map(Change::bytes).sum::<usize>() as u64;
+            self.last_commit_ms = changes.last().map(Change::timestamp_ms).filter(|ms| *ms > 0);
+            if let Some(change) = changes.iter().find(|change| self.settings.whole_rows && change.has_unchanged) {
+                self.phase = Phase::Closed;
+                return Err(Cause::new(format!(
+                    "an update of table {} at {} omits a large value, because it predates REPLICA IDENTITY FULL; unset \
+                     whole_rows until the job has caught up, or take a new snapshot",
+                    change.table, change.commit.lsn
+                )));
+            }
+        }
+        Ok(read)
+    }
+
+    fn position(&self) -> CdcPosition {
+        self.position.clone()
+    }
+
+    fn at_boundary(&self) -> bool {
+        match &self.phase {
+            Phase::Closed | Phase::Snapshot(_) => false,
+            Phase::Disconnected => true,
+            Phase::Stream(stream) => !stream.is_inside,
+        }
+    }
+
+    fn has_boundaries(&self) -> bool {
+        true
+    }
+
+    async fn acknowledge(&mut self, position: &CdcPosition) -> Result<(), Cause> {
+        self.acknowledged = self.acknowledged.max(position.lsn);
+        if let Phase::Stream(stream) = &mut self.phase {
+            stream.acknowledge(self.acknowledged).await;
+        }
+        Ok(())
+    }
+
+    fn progress(&self) -> SourceProgress {
+        let age = |ms: i64| (UNIX_EPOCH + Duration::from_millis(ms.unsigned_abs())).elapsed().ok();
+        let lag_time = self.last_commit_ms.and_then(age).unwrap_or_default();
+        let progress = SourceProgress::default().bytes_read(self.bytes_read).lag_time(lag_time);
+        match &self.phase {
+            Phase::Snapshot(snapshot) => progress.lag_records(snapshot.estimated_remainder()),
+            _ => progress.lag_bytes(
+                self.monitor.as_ref().map(|monitor| monitor.wal_end().0.saturating_sub(self.position.lsn.0)),
+            ),
+        }
+    }
+}
+
+#[async_trait]
+impl JobSource for CdcSource {
+    type Source = Self;
+    type Value = Change;
+
+    fn value(record: Change) -> Result<Change, DeadLetter> {
+        Ok(record)
+    }
+
+    fn value_ref(record: &Change) -> Option<&Change> {
+        Some(record)
+    }
+
+    fn dead_letter(record: &Change, reason: String) -> DeadLetter {
+        let content = serde_json::to_string(record).unwrap_or_else(|_| format!("{record:?}"));
+        DeadLetter::new(format!("{} LSN {} change {}", record.table, record.commit.lsn, record.index), content, reason)
+    }
+
+    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
+        job.run(self).await
+    }
+}

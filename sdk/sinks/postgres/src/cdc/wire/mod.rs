@@ -1,0 +1,203 @@
+//! A client for the replication protocol, which `tokio-postgres` does not implement.
+//!
+//! The socket is read only on demand, so TCP provides the backpressure and memory is bounded by the largest message.
+
+mod connect;
+mod feedback;
+mod login;
+
+use std::{fmt::Display, str::FromStr, time::Duration};
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use postgres_protocol::message::{backend, frontend};
+use ratified::Cause;
+use tokio::{
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf},
+    time::{Instant, timeout},
+};
+use tokio_postgres::error::SqlState;
+
+pub(super) use self::feedback::Feedback;
+use crate::database::of_state;
+
+const READ_BYTES: usize = 256 * 1024;
+/// The longest wait for data before a read returns to the job.
+const POLL: Duration = Duration::from_millis(20);
+/// A tag and a length.
+const HEADER_BYTES: usize = 5;
+const COPY_BOTH_RESPONSE_TAG: u8 = b'W';
+
+trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for S {}
+
+#[derive(Debug, thiserror::Error)]
+#[error("replication connection: {text} (SQLSTATE {})", state.code())]
+struct ServerError {
+    state: SqlState,
+    text: String,
+}
+
+fn server_error(body: &[u8]) -> Cause {
+    let field = |code: u8| {
+        body.split(|byte| *byte == 0).find_map(|field| field.strip_prefix(&[code])).map(String::from_utf8_lossy)
+    };
+    let state = SqlState::from_code(&field(b'C').unwrap_or_default());
+    let text = b"MDHW".iter().filter_map(|code| field(*code)).collect::<Vec<_>>().join("; ");
+    // Decoding the same WAL again repeats an internal error, and an invalidated slot stays invalid.
+    let is_permanent = of_state(&state).is_none()
+        || state.code().starts_with("XX")
+        || state == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
+    let error = ServerError { state, text };
+    if is_permanent { Cause::new(error) } else { Cause::temporary(error) }
+}
+
+pub(super) fn has_state(error: &Cause, state: &SqlState) -> bool {
+    error.as_error().downcast_ref::<ServerError>().is_some_and(|error| error.state == *state)
+}
+
+pub(super) fn malformed(detail: impl Display) -> Cause {
+    Cause::new(format!("unexpected message on the replication connection: {detail}; connect directly to PostgreSQL"))
+}
+
+fn disconnected(detail: impl Display) -> Cause {
+    Cause::temporary(format!("the replication connection failed: {detail}"))
+}
+
+/// The state of a COPY from the server.
+pub(super) enum Received {
+    Data(Bytes),
+    /// No whole message is buffered.
+    Pending,
+    Done,
+}
+
+pub(super) struct Reader {
+    socket: ReadHalf<Box<dyn Socket>>,
+    buffer: BytesMut,
+    heard_at: Instant,
+}
+
+impl Reader {
+    /// The tag and body of the next buffered message.
+    fn next(&mut self) -> Result<Option<(u8, Bytes)>, Cause> {
+        loop {
+            let Some(header) = backend::Header::parse(&self.buffer).map_err(malformed)? else { return Ok(None) };
+            let length = usize::try_from(header.len()).map_err(malformed)? + 1;
+            if self.buffer.len() < length {
+                return Ok(None);
+            }
+            self.buffer.advance(HEADER_BYTES);
+            let body = self.buffer.split_to(length - HEADER_BYTES).freeze();
+            match header.tag() {
+                backend::ERROR_RESPONSE_TAG => return Err(server_error(&body)),
+                backend::NOTICE_RESPONSE_TAG | backend::PARAMETER_STATUS_TAG => {}
+                tag => return Ok(Some((tag, body))),
+            }
+        }
+    }
+
+    pub(super) fn next_data(&mut self) -> Result<Received, Cause> {
+        while let Some((tag, body)) = self.next()? {
+            match tag {
+                backend::COPY_DATA_TAG => return Ok(Received::Data(body)),
+                backend::READY_FOR_QUERY_TAG => return Ok(Received::Done),
+                _ => {}
+            }
+        }
+        Ok(Received::Pending)
+    }
+
+    /// Waits briefly for data, and returns the number of bytes received.
+    pub(super) async fn fill(&mut self, max_silence: Duration) -> Result<usize, Cause> {
+        self.buffer.reserve(READ_BYTES);
+        match timeout(POLL, self.socket.read_buf(&mut self.buffer)).await {
+            Ok(Ok(0)) => Err(disconnected("the server closed it")),
+            Ok(read) => {
+                self.heard_at = Instant::now();
+                read.map_err(disconnected)
+            }
+            Err(_) if self.heard_at.elapsed() > max_silence => Err(disconnected(format!(
+                "no response within {max_silence:?}; check the server, or raise Database::timeout"
+            ))),
+            Err(_) => Ok(0),
+        }
+    }
+}
+
+/// A row of text values. NULL is the empty string.
+#[derive(Default)]
+pub(super) struct TextRow(Vec<String>);
+
+impl TextRow {
+    fn parse(mut body: &[u8]) -> Option<Self> {
+        let values = (0..body.try_get_u16().ok()?).map(|_| {
+            let length = usize::try_from(body.try_get_i32().ok()?).unwrap_or(0);
+            body.split_off(..length).map(|value| String::from_utf8_lossy(value).into_owned())
+        });
+        values.collect::<Option<_>>().map(Self)
+    }
+
+    pub(super) fn get<T: FromStr>(&self, index: usize) -> Result<T, Cause> {
+        let value = self.0.get(index).and_then(|text| text.parse().ok());
+        value.ok_or_else(|| malformed(format!("column {index} of {:?}", self.0)))
+    }
+}
+
+/// A replication connection, which also runs SQL. It is unusable after an error.
+pub(super) struct Connection {
+    pub(super) reader: Reader,
+    writer: WriteHalf<Box<dyn Socket>>,
+    timeout: Duration,
+}
+
+impl Connection {
+    fn new(socket: Box<dyn Socket>, timeout: Duration) -> Self {
+        let (socket, writer) = tokio::io::split(socket);
+        Self { reader: Reader { socket, buffer: BytesMut::new(), heard_at: Instant::now() }, writer, timeout }
+    }
+
+    async fn send(&mut self, encode: impl FnOnce(&mut BytesMut) -> std::io::Result<()>) -> Result<(), Cause> {
+        let mut message = BytesMut::new();
+        encode(&mut message).map_err(Cause::new)?;
+        self.reader.heard_at = Instant::now();
+        self.writer.write_all(&message).await.map_err(disconnected)?;
+        self.writer.flush().await.map_err(disconnected)
+    }
+
+    async fn receive(&mut self) -> Result<(u8, Bytes), Cause> {
+        loop {
+            if let Some(message) = self.reader.next()? {
+                return Ok(message);
+            }
+            self.reader.fill(self.timeout).await?;
+        }
+    }
+
+    /// Sends a statement without waiting for its result.
+    pub(super) async fn start(&mut self, sql: &str) -> Result<(), Cause> {
+        self.send(|out| frontend::query(sql, out)).await
+    }
+
+    pub(super) async fn query(&mut self, sql: &str) -> Result<Vec<TextRow>, Cause> {
+        self.start(sql).await?;
+        self.rows().await
+    }
+
+    pub(super) async fn query_one(&mut self, sql: &str) -> Result<TextRow, Cause> {
+        Ok(self.query(sql).await?.pop().unwrap_or_default())
+    }
+
+    async fn rows(&mut self) -> Result<Vec<TextRow>, Cause> {
+        let mut rows = Vec::new();
+        loop {
+            match self.receive().await? {
+                (backend::DATA_ROW_TAG, body) => {
+                    rows.push(TextRow::parse(&body).ok_or_else(|| malformed("short row"))?)
+                }
+                (backend::READY_FOR_QUERY_TAG | COPY_BOTH_RESPONSE_TAG, _) => return Ok(rows),
+                _ => {}
+            }
+        }
+    }
+}
