@@ -3,7 +3,7 @@
 use ratified::{ErrorScope, SinkError};
 use tokio_postgres::error::DbError;
 
-use super::targets::Target;
+use super::{config::Settings, targets::Target};
 use crate::database::Failure;
 
 /// A failure to stage rows.
@@ -15,11 +15,13 @@ pub(super) struct Fault {
     pub(super) doubted_tables: Vec<usize>,
     /// The row of the COPY statement, from 0.
     pub(super) row: Option<usize>,
+    /// The column that rejected a value, and may reject all of them.
+    pub(super) column: Option<String>,
 }
 
 impl From<SinkError> for Fault {
     fn from(error: SinkError) -> Self {
-        Self { error: error.or_scope(ErrorScope::Sink), doubted_tables: Vec::new(), row: None }
+        Self { error: error.or_scope(ErrorScope::Sink), doubted_tables: Vec::new(), row: None, column: None }
     }
 }
 
@@ -31,7 +33,11 @@ impl From<Failure> for Fault {
 
 impl Fault {
     pub(super) fn doubtful(error: SinkError, table: usize) -> Self {
-        Self { error, doubted_tables: vec![table], row: None }
+        Self { error, doubted_tables: vec![table], row: None, column: None }
+    }
+
+    pub(super) fn at_record(self, index: usize) -> Self {
+        Self { error: self.error.at_record(index), ..self }
     }
 
     /// Classifies the failure of a statement that inserted or checked rows of these tables.
@@ -43,7 +49,51 @@ impl Fault {
             targets.retain(|target| target.behaviour.has_triggers);
         }
         let doubted_tables = targets.iter().filter(|_| scope.is_none()).map(|target| target.index).collect();
-        Self { error: SinkError::from(failure).with_scope(scope.unwrap_or(ErrorScope::Record)), doubted_tables, row }
+        Self {
+            error: SinkError::from(failure).with_scope(scope.unwrap_or(ErrorScope::Record)),
+            doubted_tables,
+            row,
+            column: None,
+        }
+    }
+
+    /// Like [`of`](Self::of), for an error that may become a dead letter.
+    pub(super) fn of_row(failure: Failure, target: &Target, settings: &Settings) -> Self {
+        let Some(error) = failure.db_error().filter(|_| failure.certainty().is_none()) else { return failure.into() };
+        let (line, rest) = copy_line(error).unwrap_or_default();
+        let column = match error.code().code() {
+            "23502" if settings.maps_by_name() => target.filled.iter().find(|name| error.column() == Some(name)),
+            code if code.starts_with("23") => None,
+            _ => target.filled.iter().find(|name| rest.starts_with(&format!(", column {name}: "))),
+        };
+        // The line counts within the batch, but readers would take it for a line of the input.
+        let message =
+            target.behaviour.names.iter().chain([&target.stage]).fold(failure.to_string(), |message, name| {
+                message.replace(&format!("COPY {name}, line {line}"), &format!("table {}", target.table))
+            });
+        let fault = Self::of(failure, [target]);
+        Self { error: SinkError::rejected(message).with_scope(fault.error.scope()), column: column.cloned(), ..fault }
+    }
+
+    /// Fails if BEFORE triggers have skipped rows that must not be skipped.
+    pub(super) fn check_skipped(skipped: u64, target: &Target, settings: &Settings) -> Result<(), Self> {
+        if skipped == 0 || settings.allows_skipped_rows {
+            return Ok(());
+        }
+        let message = format!(
+            "a BEFORE trigger on table {} skipped a row by returning NULL; if that is intended, set allow_skipped_rows(true)",
+            target.table
+        );
+        match target.behaviour.may_route {
+            // The row may be stored elsewhere, so it is not a dead letter.
+            true if settings.maps_by_name() => Err(SinkError::unusable(message).into()),
+            true => {
+                settings.routing_warning.call_once(|| tracing::warn!("assuming that rows are routed: {message}"));
+                Ok(())
+            }
+            false if target.behaviour.skips_on_content => Err(SinkError::invalid_record(message).into()),
+            false => Err(Self::doubtful(SinkError::invalid_record(message), target.index)),
+        }
     }
 }
 
@@ -54,8 +104,13 @@ fn scope_of(error: &DbError, targets: &[&Target]) -> Option<ErrorScope> {
     let owner = targets.iter().find(|target| error.table().is_some_and(|table| target.is_named(table)));
     let is_in_value = copy_line(error).is_some_and(|(_, rest)| rest.starts_with(", column "));
     let runs_code = targets.iter().any(|target| target.behaviour.has_triggers || target.behaviour.has_defaults);
+    let is_keyed = targets.iter().any(|target| target.keyed.is_some());
     match (code, owner) {
         _ if error.routine() == Some("exec_stmt_raise") && (is_about_data || is_validation(error, targets)) => {
+            Some(ErrorScope::Record)
+        }
+        // An update or delete of a row that another table refers to.
+        ("23503" | "23001", _) if is_keyed && !error.where_().is_some_and(|context| context.contains("PL/pgSQL")) => {
             Some(ErrorScope::Record)
         }
         // An exhausted sequence.
@@ -65,6 +120,8 @@ fn scope_of(error: &DbError, targets: &[&Target]) -> Option<ErrorScope> {
         (_, Some(target)) if is_about_data || code == "54000" => scope_of_constraint(error, target),
         // Some types report bad input as a syntax error or an exceeded limit.
         ("42601" | "54000" | "54001", _) if is_in_value => Some(ErrorScope::Record),
+        // A failed cast does not name its column. A trial repeats it through COPY, which does.
+        _ if is_keyed && error.where_().is_none() && (is_about_data || code == "42601") => Some(ErrorScope::Record),
         _ if is_about_data && (is_in_value || !runs_code) => Some(ErrorScope::Record),
         _ if is_about_data || code.starts_with("P0") || code == "54000" => None,
         _ => Some(ErrorScope::Sink),

@@ -5,10 +5,12 @@ use tokio_postgres::{Error, Row, types::Oid};
 use super::{config::Settings, table::Table};
 use crate::database::{Failure, Session};
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Behaviour {
-    /// The table and its partitions.
-    family: Vec<Oid>,
+    /// The table, followed by its partitions.
+    pub(super) family: Vec<Oid>,
+    /// The tables at the other end of a foreign key, in either direction.
+    pub(super) related: Vec<Oid>,
     /// Their names, as errors report them.
     pub(super) names: Vec<String>,
     /// The tables that its immediate foreign keys refer to.
@@ -22,6 +24,12 @@ pub(super) struct Behaviour {
     pub(super) has_triggers: bool,
     /// Every `RAISE` in its triggers directly follows a condition on `NEW`.
     pub(super) raises_on_content: bool,
+    /// A BEFORE trigger may store a row elsewhere.
+    pub(super) may_route: bool,
+    /// Every `RETURN NULL` in its BEFORE triggers directly follows a condition on `NEW`.
+    pub(super) skips_on_content: bool,
+    /// A sequence records the order in which rows arrive.
+    pub(super) numbers_rows: bool,
     pub(super) has_foreign_keys: bool,
     pub(super) has_unique_keys: bool,
     pub(super) has_deferrable: bool,
@@ -34,7 +42,9 @@ pub(super) struct Behaviour {
 impl Behaviour {
     pub(super) async fn read(session: &Session, table: &Table) -> Result<Self, Failure> {
         let doing = format!("read the constraints of table {table}");
-        let row = session.query_one(&doing, include_str!("catalog.sql"), &[&table.quoted(), &table.columns()]).await?;
+        let row = session
+            .query_one(&doing, include_str!("catalog.sql"), &[&table.quoted(), &table.columns(), &table.mode.events()])
+            .await?;
         Self::from_row(&row).map_err(|error| Failure::new(&doing, error))
     }
 
@@ -48,6 +58,10 @@ impl Behaviour {
             unrelated_constraints: row.try_get("unrelated_constraints")?,
             has_triggers: row.try_get("has_triggers")?,
             raises_on_content: row.try_get("raises_on_content")?,
+            related: row.try_get("related")?,
+            may_route: row.try_get("may_route")?,
+            skips_on_content: row.try_get("skips_on_content")?,
+            numbers_rows: row.try_get("numbers_rows")?,
             has_foreign_keys: row.try_get("has_foreign_keys")?,
             has_unique_keys: row.try_get("has_unique_keys")?,
             has_deferrable: row.try_get("has_deferrable")?,
@@ -60,6 +74,15 @@ impl Behaviour {
     /// Whether a row of this table must arrive after the rows of `other` that were emitted before it.
     pub(super) fn follows(&self, other: &Self) -> bool {
         overlap(&self.parents, &other.family) || self.triggers_reach(other) || other.triggers_reach(self)
+    }
+
+    /// Whether an update or delete in one of the tables can affect the other, possibly through cascades.
+    pub(super) fn interacts_with(&self, other: &Self) -> bool {
+        overlap(&self.family, &other.family) || (!self.related.is_empty() && !other.related.is_empty())
+    }
+
+    pub(super) fn refers_to_itself(&self) -> bool {
+        overlap(&self.parents, &self.family)
     }
 
     fn triggers_reach(&self, other: &Self) -> bool {
@@ -83,7 +106,7 @@ fn overlap(left: &[Oid], right: &[Oid]) -> bool {
 
 const FINGERPRINT: &str = "WITH t AS (SELECT ARRAY(SELECT to_regclass(n)::oid FROM unnest($1::text[]) n) AS oids) SELECT \
      ARRAY(SELECT (attrelid, attname, atttypid, atttypmod)::text FROM pg_attribute \
-           WHERE attrelid = ANY(oids) AND attname::text = ANY($2::text[]) ORDER BY 1)::text, \
+           WHERE attrelid = ANY(oids) AND (attname::text = ANY($2::text[]) OR $2 = '{}') ORDER BY 1)::text, \
      ARRAY(SELECT oid::text FROM pg_constraint WHERE conrelid = ANY(oids) \
            UNION ALL SELECT indexrelid::text FROM pg_index WHERE indrelid = ANY(oids) \
            UNION ALL SELECT (oid, tgenabled)::text FROM pg_trigger WHERE tgrelid = ANY(oids) \
@@ -91,7 +114,7 @@ const FINGERPRINT: &str = "WITH t AS (SELECT ARRAY(SELECT to_regclass(n)::oid FR
            ORDER BY 1)::text FROM t";
 
 /// Changes when a target table is altered.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Fingerprint {
     /// The types of the filled columns.
     pub(super) types: String,

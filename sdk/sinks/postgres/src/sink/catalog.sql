@@ -1,8 +1,9 @@
--- What happens when a row is inserted into table $1 with the columns $2. The result columns are those of `Behaviour`.
+-- What happens when the columns $2 of table $1 are written by statements of the kinds $3.
+-- The result columns are those of `Behaviour`.
 WITH family AS (
     SELECT $1::text::regclass::oid AS oid UNION SELECT relid::oid FROM pg_partition_tree($1::text::regclass)
 ), unfilled AS (
-    SELECT attrelid, attnum, attgenerated <> '' AS is_generated FROM pg_attribute
+    SELECT attrelid, attnum, attname, attgenerated <> '' AS is_generated FROM pg_attribute
     WHERE attrelid IN (TABLE family) AND attnum > 0 AND NOT attisdropped AND attname::text <> ALL ($2::text[])
 ), rules AS (
     SELECT conrelid AS relid, conname AS name, contype::text AS kind, conkey AS keys FROM pg_constraint
@@ -16,23 +17,28 @@ WITH family AS (
         coalesce(keys && ARRAY(SELECT attnum FROM unfilled WHERE attrelid = relid), true) AS reads_unfilled
     FROM rules
 ), functions AS (
-    SELECT DISTINCT lanname, lower(prosrc) AS source, regexp_split_to_array(lower(prosrc), '\W+') AS words
+    SELECT DISTINCT lanname, tgtype & 3 = 3 AS edits_rows,
+        lower(prosrc) AS source, regexp_split_to_array(lower(prosrc), '\W+') AS words
     FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid JOIN pg_language l ON l.oid = prolang
-    WHERE tgrelid IN (TABLE family) AND NOT tgisinternal AND tgenabled <> 'D' AND tgtype & 4 = 4
+    WHERE tgrelid IN (TABLE family) AND NOT tgisinternal AND tgenabled <> 'D'
+        AND (tgtype & 4 > 0 AND 'INSERT' = ANY ($3::text[]) OR tgtype & 8 > 0 AND 'DELETE' = ANY ($3)
+             OR tgtype & 16 > 0 AND 'UPDATE' = ANY ($3))
+), opaque AS (
+    SELECT edits_rows FROM functions WHERE lanname <> 'plpgsql' OR 'execute' = ANY (words)
+        OR EXISTS (SELECT FROM pg_proc WHERE pronamespace <> 'pg_catalog'::regnamespace
+                   AND prorettype <> 'trigger'::regtype AND provolatile <> 'i' AND lower(proname) = ANY (words))
 ), mentioned AS (
     SELECT c.oid, relkind FROM functions, pg_class c
     WHERE relkind IN ('r', 'p', 'v') AND (lower(relname) = ANY (words) OR strpos(source, '"' || lower(relname) || '"') > 0)
 )
 SELECT
-    ARRAY(TABLE family) AS family,
+    ARRAY(SELECT oid FROM family ORDER BY oid <> $1::text::regclass::oid) AS family,
+    ARRAY(SELECT confrelid FROM pg_constraint WHERE conrelid IN (TABLE family) AND contype = 'f'
+          UNION SELECT conrelid FROM pg_constraint WHERE confrelid IN (TABLE family)) AS related,
     ARRAY(SELECT relname::text FROM pg_class WHERE oid IN (TABLE family)) AS names,
     ARRAY(SELECT confrelid FROM pg_constraint WHERE conrelid IN (TABLE family) AND contype = 'f' AND NOT condeferred) AS parents,
     ARRAY(SELECT oid FROM mentioned UNION SELECT relid::oid FROM mentioned, pg_partition_tree(oid)) AS touched,
-    EXISTS (
-        SELECT FROM functions WHERE lanname <> 'plpgsql' OR 'execute' = ANY (words)
-            OR EXISTS (SELECT FROM pg_proc WHERE pronamespace <> 'pg_catalog'::regnamespace
-                       AND prorettype <> 'trigger'::regtype AND provolatile <> 'i' AND lower(proname) = ANY (words))
-    ) OR EXISTS (
+    EXISTS (TABLE opaque) OR EXISTS (
         SELECT FROM mentioned m WHERE relkind = 'v'
             OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = m.oid AND tgrelid NOT IN (TABLE family) AND NOT tgisinternal)
             OR EXISTS (SELECT FROM pg_constraint WHERE conrelid = m.oid AND contype = 'f' AND confrelid NOT IN (TABLE family))
@@ -41,9 +47,16 @@ SELECT
     EXISTS (TABLE functions) AS has_triggers,
     coalesce((SELECT bool_and(regexp_replace(source, '\m(els)?if\M[^;]*\mnew\.[^;]*\mthen\s+raise\M', '', 'g') !~ '\mraise\M')
               FROM functions WHERE 'raise' = ANY (words)), false) AS raises_on_content,
+    EXISTS (SELECT FROM opaque WHERE edits_rows) OR EXISTS (
+        SELECT FROM functions WHERE edits_rows AND source ~ '\m(insert\s+into|merge\s+into|delete\s+from|update\s[^;]*\mset)\M'
+    ) AS may_route,
+    coalesce((SELECT bool_and(regexp_replace(source, '\m(els)?if\M[^;]*\mnew\.[^;]*\mthen\s+return\M', '', 'g') !~ '\mreturn\s+null\M')
+              FROM functions WHERE edits_rows AND source ~ '\mreturn\s+null\M'), false) AS skips_on_content,
+    EXISTS (SELECT FROM unfilled WHERE attrelid = $1::text::regclass AND pg_get_serial_sequence($1, attname) IS NOT NULL) AS numbers_rows,
     EXISTS (SELECT FROM constraints WHERE kind = 'f') AS has_foreign_keys,
     EXISTS (SELECT FROM constraints WHERE kind IN ('u', 'x') AND NOT ignores_record) AS has_unique_keys,
-    EXISTS (SELECT FROM pg_constraint WHERE conrelid IN (TABLE family) AND condeferrable) AS has_deferrable,
+    EXISTS (SELECT FROM pg_constraint WHERE condeferrable
+            AND (conrelid IN (TABLE family) OR confrelid IN (TABLE family) AND $3 <> '{INSERT}')) AS has_deferrable,
     EXISTS (SELECT FROM pg_attrdef JOIN unfilled ON (adrelid, adnum) = (attrelid, attnum) WHERE NOT is_generated) AS has_defaults,
     row_security_active($1::text::regclass) AS has_row_security,
     EXISTS (SELECT FROM constraints WHERE kind = 'c' AND reads_unfilled)

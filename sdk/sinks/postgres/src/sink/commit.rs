@@ -11,13 +11,33 @@ use super::{
 };
 use crate::database::{Failure, literal};
 
+/// Adds the marker to the open transaction and prepares it, which also checks deferred constraints.
+pub(super) async fn prepare<E: From<Failure>>(
+    connected: &Connected,
+    settings: &Settings,
+    txn: &TxnContext,
+    classify: impl FnOnce(Failure) -> E,
+) -> Result<(), E> {
+    let Connected { session, database, .. } = connected;
+    markers::write(session, settings, txn).await?;
+    let gid = Gid::new(&settings.sink, *database, &txn.client, txn.txn_id);
+    settings.step(PostgresStep::Prepare);
+    session.run("prepare", &format!("PREPARE TRANSACTION {}", literal(gid.as_str()))).await.map_err(classify)?;
+    // If the transaction had failed, the server rolls it back without an error.
+    if is_prepared(connected, settings, txn).await? {
+        return Ok(());
+    }
+    Err(Failure::permanent("prepare", format!("{gid} was rolled back instead of prepared; check the server log"))
+        .into())
+}
+
 /// Commits a prepared transaction, or finds the proof that it was.
 pub(super) async fn commit(
     connected: &Connected,
     settings: &Settings,
     txn: &TxnContext,
 ) -> Result<Committed, SinkError> {
-    let Connected { session, database } = connected;
+    let Connected { session, database, .. } = connected;
     let gid = Gid::new(&settings.sink, *database, &txn.client, txn.txn_id);
     settings.step(PostgresStep::Commit);
     match session.run("commit the prepared transaction", &format!("COMMIT PREPARED {}", literal(gid.as_str()))).await {
@@ -48,7 +68,7 @@ pub(super) async fn is_prepared(connected: &Connected, settings: &Settings, txn:
 
 /// Rolls back what is prepared, if it is.
 pub(super) async fn abort(connected: &Connected, settings: &Settings, txn: &TxnContext) -> Result<(), SinkError> {
-    let Connected { session, database } = connected;
+    let Connected { session, database, .. } = connected;
     let gid = Gid::new(&settings.sink, *database, &txn.client, txn.txn_id);
     if !is_prepared(connected, settings, txn).await? {
         return Ok(());
@@ -70,7 +90,7 @@ pub(super) async fn list(
     settings: &Settings,
     client: &ClientName,
 ) -> Result<Vec<TxnId>, SinkError> {
-    let Connected { session, database } = connected;
+    let Connected { session, database, .. } = connected;
     let doing = "list prepared transactions";
     let query = "SELECT gid, owner::text, current_user::text, \
          owner = current_user OR (SELECT rolsuper FROM pg_roles WHERE rolname = current_user) \

@@ -1,8 +1,19 @@
 //! How a PostgreSQL sink is set up, and its bounds.
 
-use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, Mutex, Once},
+    time::Duration,
+};
 
-use super::{PostgresSink, handle::Staging, names::SinkId, row::PgRecord, table::Table};
+use ratified::{
+    Cause,
+    job::{IntoSink, SinkContext},
+};
+use serde::Serialize;
+
+use super::{PostgresSink, encode::Mapping, handle::Staging, names::SinkId, row::PgRecord, table::Table};
 use crate::database::{Database, PostgresError, checked_name, qualified};
 
 /// The default size of the row buffer: 256 KiB.
@@ -53,20 +64,68 @@ pub enum PostgresStep {
 type Watch = Arc<dyn Fn(PostgresStep) + Send + Sync>;
 
 /// What the writers and committers of one sink share.
+#[derive(Clone)]
 pub(super) struct Settings {
     pub(super) database: Database,
     pub(super) sink: SinkId,
     pub(super) staging: Staging,
+    /// Use [`Staging::Ledger`] if the server cannot prepare transactions.
+    pub(super) may_fall_back: bool,
+    /// Empty for a mirror, whose records name their tables.
     pub(super) tables: Vec<Table>,
     pub(super) schema: String,
     pub(super) buffer_bytes: usize,
     pub(super) max_row_bytes: usize,
     pub(super) keep_markers: u32,
     pub(super) keep_markers_for: Duration,
+    pub(super) allows_skipped_rows: bool,
+    pub(super) trusts_column_types: bool,
+    /// By table and column, a hash of the first row whose value was rejected.
+    pub(super) excused_rows: Arc<Mutex<BTreeMap<(String, String), u64>>>,
+    pub(super) fallback_warning: Arc<Once>,
+    pub(super) routing_warning: Arc<Once>,
     watch: Option<Watch>,
 }
 
 impl Settings {
+    pub(super) fn new(database: Database, tables: Vec<Table>) -> Self {
+        Self {
+            database,
+            sink: SinkId::main(),
+            staging: Staging::Prepared,
+            may_fall_back: false,
+            tables,
+            schema: DEFAULT_SCHEMA.to_owned(),
+            buffer_bytes: DEFAULT_BUFFER_BYTES,
+            max_row_bytes: DEFAULT_MAX_ROW_BYTES,
+            keep_markers: DEFAULT_KEEP_MARKERS,
+            keep_markers_for: DEFAULT_KEEP_MARKERS_FOR,
+            allows_skipped_rows: false,
+            trusts_column_types: false,
+            excused_rows: Arc::default(),
+            fallback_warning: Arc::new(Once::new()),
+            routing_warning: Arc::new(Once::new()),
+            watch: None,
+        }
+    }
+
+    pub(super) fn is_mirror(&self) -> bool {
+        self.tables.is_empty()
+    }
+
+    pub(super) fn is_keyed(&self) -> bool {
+        self.is_mirror() || self.tables.iter().any(Table::is_keyed)
+    }
+
+    pub(super) fn maps_by_name(&self) -> bool {
+        self.tables.iter().any(|table| table.columns.is_empty())
+    }
+
+    /// Whether values pass through a staging table or a cast, which an altered column would outdate.
+    pub(super) fn depends_on_types(&self) -> bool {
+        self.staging == Staging::Ledger || self.is_keyed()
+    }
+
     pub(super) fn step(&self, step: PostgresStep) {
         if let Some(watch) = &self.watch {
             watch(step);
@@ -79,11 +138,11 @@ impl Settings {
     }
 }
 
-/// Sets up a [`PostgresSink`]; begun by [`PostgresSink::builder`].
+/// Sets up a [`PostgresSink`]; created by [`PostgresSink::table`] or [`PostgresSink::builder`].
 pub struct PostgresSinkBuilder<R> {
     settings: Settings,
-    name: String,
-    records: PhantomData<fn(R)>,
+    name: Option<String>,
+    mapping: Mapping<R>,
 }
 
 impl<R> fmt::Debug for PostgresSinkBuilder<R> {
@@ -95,36 +154,89 @@ impl<R> fmt::Debug for PostgresSinkBuilder<R> {
 impl<R: PgRecord> PostgresSink<R> {
     /// A sink of these tables of a database.
     pub fn builder(database: Database, tables: impl IntoIterator<Item = Table>) -> PostgresSinkBuilder<R> {
-        let settings = Settings {
-            database,
-            sink: SinkId::main(),
-            staging: Staging::Prepared,
-            tables: tables.into_iter().collect(),
-            schema: DEFAULT_SCHEMA.to_owned(),
-            buffer_bytes: DEFAULT_BUFFER_BYTES,
-            max_row_bytes: DEFAULT_MAX_ROW_BYTES,
-            keep_markers: DEFAULT_KEEP_MARKERS,
-            keep_markers_for: DEFAULT_KEEP_MARKERS_FOR,
-            watch: None,
-        };
-        let name = settings.sink.as_str().to_owned();
-        PostgresSinkBuilder { settings, name, records: PhantomData }
+        let settings = Settings::new(database, tables.into_iter().collect());
+        PostgresSinkBuilder { settings, name: None, mapping: Mapping::by_position() }
     }
 }
 
-impl<R: PgRecord> PostgresSinkBuilder<R> {
+impl<R: Serialize> PostgresSink<R> {
+    /// A sink that writes each field of a struct or map to the column of the same name. Other columns get their
+    /// defaults. `name` is `table` or `schema.table`, case-sensitive and without quotes.
+    ///
+    /// A field without a column, or of a type that its column cannot hold, stops the job. If the server has
+    /// `max_prepared_transactions = 0`, an appending sink uses the slower [`Staging::Ledger`].
+    pub fn table(database: &Database, name: &str) -> PostgresSinkBuilder<R> {
+        let (schema, name) = name.split_once('.').map_or((None, name), |(schema, name)| (Some(schema), name));
+        let settings =
+            Settings { may_fall_back: true, ..Settings::new(database.clone(), vec![Table::named(schema, name)]) };
+        PostgresSinkBuilder { settings, name: None, mapping: Mapping::by_name() }
+    }
+}
+
+impl<R: Send + 'static> IntoSink for PostgresSinkBuilder<R> {
+    type Sink = PostgresSink<R>;
+
+    fn into_sink(self, context: &SinkContext) -> Result<PostgresSink<R>, Cause> {
+        let builder = if context.is_dead_letters && self.name.is_none() { self.name("dead-letters") } else { self };
+        builder.build().map_err(Cause::new)
+    }
+}
+
+impl<R> PostgresSinkBuilder<R> {
+    /// Inserts each record, or updates the row with the same key. Columns that the record does not fill keep their
+    /// values. The key needs a unique index and NOT NULL columns. Applies to all of the sink's tables.
+    ///
+    /// Keyed writes need [`Staging::Prepared`] and a job; engines and half messages may commit out of order.
+    #[must_use]
+    pub fn upsert(mut self, key: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        let key: Vec<String> = key.into_iter().map(Into::into).collect();
+        self.settings.tables = self.settings.tables.into_iter().map(|table| table.upsert(&key)).collect();
+        self
+    }
+
+    /// Like [`upsert`](Self::upsert), but leaves an existing row unchanged.
+    #[must_use]
+    pub fn insert_or_ignore(mut self, key: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        let key: Vec<String> = key.into_iter().map(Into::into).collect();
+        self.settings.tables = self.settings.tables.into_iter().map(|table| table.insert_or_ignore(&key)).collect();
+        self
+    }
+
+    /// Makes matching records delete the row with their [key](Self::upsert), if there is one. Their other values are
+    /// ignored, although a [`PgRecord`] must still fill every column.
+    #[must_use]
+    pub fn delete_when(mut self, is_delete: impl Fn(&R) -> bool + Send + Sync + 'static) -> Self {
+        self.mapping.is_delete = Some(Arc::new(is_delete));
+        self
+    }
+
+    /// Lets BEFORE triggers filter or redirect rows by returning NULL. By default a filtered row is rejected.
+    #[must_use]
+    pub fn allow_skipped_rows(mut self, allows: bool) -> Self {
+        self.settings.allows_skipped_rows = allows;
+        self
+    }
+
+    /// Blames a rejected value on its record even if the column has never accepted one. By default that stops the job,
+    /// because the column probably has the wrong type.
+    #[must_use]
+    pub fn trust_column_types(mut self, trusts: bool) -> Self {
+        self.settings.trusts_column_types = trusts;
+        self
+    }
+
     /// The staging method. Default: [`Staging::Prepared`]. Pending transactions of the other method are still finished.
     #[must_use]
     pub fn staging(mut self, staging: Staging) -> Self {
-        self.settings.staging = staging;
+        (self.settings.staging, self.settings.may_fall_back) = (staging, false);
         self
     }
 
     /// Distinguishes sinks that share clients and a database, and must not change: 1 to 24 characters of `A-Z a-z 0-9 _
-    /// -`. Default: `main`.
+    /// -`. Default: `main`, or `dead-letters` for a job's dead-letter sink.
     #[must_use]
     pub fn name(mut self, name: &str) -> Self {
-        name.clone_into(&mut self.name);
+        self.name = Some(name.to_owned());
         self
     }
 
@@ -175,7 +287,10 @@ impl<R: PgRecord> PostgresSinkBuilder<R> {
     /// A setting is invalid; the error names it.
     pub fn build(mut self) -> Result<PostgresSink<R>, PostgresError> {
         let settings = &mut self.settings;
-        settings.sink = SinkId::parse(&self.name)?;
+        settings.sink = self.name.as_deref().map_or(Ok(SinkId::main()), SinkId::parse)?;
+        settings.tables.iter().try_for_each(Table::check)?;
+        let is_keyed = settings.is_keyed();
+        settings.may_fall_back &= !is_keyed;
         settings.schema = checked_name("schema", std::mem::take(&mut settings.schema))?;
         let is_within = |value: usize, max: usize| (1..=max).contains(&value);
         let kept_for = settings.keep_markers_for;
@@ -185,19 +300,21 @@ impl<R: PgRecord> PostgresSinkBuilder<R> {
             (is_within(settings.max_row_bytes, MAX_ROW_BYTES), "max_row_bytes", "1..=67108864"),
             (settings.keep_markers > 0, "the number of kept markers", "at least 1"),
             (kept_for <= MAX_KEEP_MARKERS_FOR, "the time that markers are kept", "at most a hundred years"),
+            (!is_keyed || settings.staging == Staging::Prepared, "the staging of keyed writes", "Staging::Prepared"),
+            (is_keyed || self.mapping.is_delete.is_none(), "delete_when", "combined with upsert or insert_or_ignore"),
         ] {
             if !is_taken {
                 return Err(PostgresError::OutOfBounds { key, bounds });
             }
         }
-        Ok(PostgresSink::new(self.settings))
+        Ok(PostgresSink { settings: Arc::new(self.settings), mapping: Arc::new(self.mapping) })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ratified::{Cause, TwoPhaseSink as _};
+    use ratified::TwoPhaseSink as _;
 
     use crate::CopyRow;
 

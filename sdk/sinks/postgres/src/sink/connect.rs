@@ -18,38 +18,40 @@ const SAFE: &str = "SELECT set_config(name, '0', false) FROM pg_settings \
      SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'";
 
 const STATE: &str = "SELECT (SELECT oid FROM pg_database WHERE datname = current_database()), pg_is_in_recovery(), \
-     current_setting('max_prepared_transactions')::int";
+     current_setting('max_prepared_transactions')::int > 0";
 
 /// A session and the database it has reached.
 pub(super) struct Connected {
     pub(super) session: Session,
     /// The oid of the database.
     pub(super) database: Oid,
+    pub(super) can_prepare: bool,
 }
 
 /// Connects, and checks that the server can do what is asked of it.
 pub(super) async fn connect(settings: &Settings, application: &str) -> Result<Connected, SinkError> {
-    let (connected, is_standby, max_prepared) =
-        reach(settings, application).await.map_err(Failure::into_determinate)?;
+    let (connected, is_standby) = reach(settings, application).await.map_err(Failure::into_determinate)?;
     if is_standby {
         return Err(SinkError::determinate("the server is a standby: connect to the primary"));
     }
-    if max_prepared == 0 && settings.staging == Staging::Prepared {
-        return Err(SinkError::rejected(
+    if !connected.can_prepare && settings.staging == Staging::Prepared && !settings.may_fall_back {
+        let alternative = if settings.is_keyed() { "" } else { ", or use Staging::Ledger, which does not need it" };
+        return Err(SinkError::rejected(format!(
             "the server has max_prepared_transactions = 0 and cannot prepare transactions; raise it (ALTER SYSTEM \
-             SET max_prepared_transactions = 64), and restart the server, or use Staging::Ledger, which does not need it",
-        ));
+             SET max_prepared_transactions = 64), and restart the server{alternative}"
+        )));
     }
     Ok(connected)
 }
 
-async fn reach(settings: &Settings, application: &str) -> Result<(Connected, bool, i32), Failure> {
+async fn reach(settings: &Settings, application: &str) -> Result<(Connected, bool), Failure> {
     let session = Session::connect(&settings.database, application).await?;
     session.require_dedicated(&settings.database).await?;
     let doing = "set up the session";
     // A writer's COPY lasts from one checkpoint to the next and has no limit; waiting for a lock has.
-    let (lock, statement) =
-        if application == WRITER { (session.timeout_ms(), 0) } else { (session.timeout_ms(), session.timeout_ms()) };
+    let statement = if application == WRITER { 0 } else { session.timeout_ms() };
+    // The server must time out before the client does, for the error to name the blocking transaction.
+    let lock = if settings.is_keyed() { session.timeout_ms().div_ceil(2) } else { session.timeout_ms() };
     // JIT would take far longer to compile the catalog queries than they take to run.
     let limits = format!(
         "SET lock_timeout = {lock}; SET statement_timeout = {statement}; SET client_min_messages = warning; \
@@ -60,6 +62,6 @@ async fn reach(settings: &Settings, application: &str) -> Result<(Connected, boo
     let row = session.query_one(doing, STATE, &[]).await?;
     let read = |error| Failure::new(doing, error);
     let database = row.try_get::<_, Oid>(0).map_err(read)?;
-    let (is_standby, max_prepared) = (row.try_get(1).map_err(read)?, row.try_get(2).map_err(read)?);
-    Ok((Connected { session, database }, is_standby, max_prepared))
+    let (is_standby, can_prepare) = (row.try_get(1).map_err(read)?, row.try_get(2).map_err(read)?);
+    Ok((Connected { session, database, can_prepare }, is_standby))
 }

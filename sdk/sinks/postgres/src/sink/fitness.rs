@@ -4,7 +4,10 @@
 use ratified::SinkError;
 use tokio_postgres::{Error, Row};
 
-use super::{handle::Staging, table::Table};
+use super::{
+    handle::Staging,
+    table::{Mode, Table},
+};
 use crate::database::{Failure, Session};
 
 const TABLE: &str = "SELECT relkind::text, row_security_active(c.oid), \
@@ -46,6 +49,9 @@ pub(super) async fn check(session: &Session, table: &Table, staging: Staging) ->
     let read = |error| SinkError::from(Failure::new(&doing, error));
     for row in session.query(&doing, TABLE, &[&name]).await.map_err(Failure::into_determinate)? {
         refuse(&name, "", unfit_table(&row, staging).map_err(read)?)?;
+    }
+    if table.columns.is_empty() || table.mode == Mode::Delete {
+        return Ok(());
     }
     let rows = session.query(&doing, COLUMNS, &[&name, &table.columns()]).await.map_err(Failure::into_determinate)?;
     for row in rows {

@@ -182,14 +182,21 @@ async fn take_note(
     Ok(Some((row.try_get(0).map_err(read)?, serde_json::from_str(&parts).map_err(unreadable)?)))
 }
 
-/// Inserts staged rows into their target, and leaves them staged.
-pub(super) async fn insert_rows(session: &Session, settings: &Settings, id: i64, part: &Part) -> Result<(), Failure> {
+/// Inserts staged rows into their target, and leaves them staged. Returns how many a trigger skipped.
+pub(super) async fn insert_rows(session: &Session, settings: &Settings, id: i64, part: &Part) -> Result<u64, Failure> {
     let doing = format!("check staged rows against {}", part.target);
-    session.execute(&doing, &part.insert(&part.selection(settings)), &[&id]).await.map(drop)
+    session
+        .execute(&doing, &part.insert(&part.selection(settings)), &[&id])
+        .await
+        .map(|inserted| part.rows.saturating_sub(inserted))
+}
+
+pub(super) async fn remove_rows(session: &Session, settings: &Settings, id: i64, part: &Part) -> Result<(), Failure> {
+    session.execute("remove staged rows", &format!("DELETE {}", part.selection(settings)), &[&id]).await.map(drop)
 }
 
 /// Returns how many rows there were.
-pub(super) async fn move_rows(session: &Session, settings: &Settings, id: i64, part: &Part) -> Result<i64, Failure> {
+async fn move_rows(session: &Session, settings: &Settings, id: i64, part: &Part) -> Result<i64, Failure> {
     let (staged, insert) = (part.selection(settings), part.insert("FROM moved"));
     let statement =
         format!("WITH moved AS (DELETE {staged} RETURNING *), put AS ({insert}) SELECT count(*) FROM moved");

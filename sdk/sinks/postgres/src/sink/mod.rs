@@ -2,34 +2,42 @@
 
 mod blame;
 mod catalog;
+mod columns;
 mod commit;
 mod committer;
 mod config;
 mod connect;
 mod control;
 mod copy;
+mod encode;
 mod fence;
 mod fitness;
 mod handle;
+mod keyed;
 mod ledger;
 mod markers;
+#[cfg(feature = "cdc")]
+mod mirror;
 mod names;
 mod order;
 mod row;
 mod table;
 mod targets;
+mod text;
 mod transaction;
 mod writer;
 
-use std::{fmt, marker::PhantomData, sync::Arc};
+use std::{fmt, sync::Arc};
 
 use async_trait::async_trait;
 
-use self::config::Settings;
-use ratified::{Place, SinkError, TwoPhaseSink};
+use self::{config::Settings, encode::Mapping};
+use ratified::{CheckpointHint, Place, SinkError, TwoPhaseSink};
 
 pub use self::config::PostgresStep;
 pub(crate) use self::control::DDL_LOCK;
+#[cfg(feature = "cdc")]
+pub use self::mirror::{MirrorSink, MirrorWriter};
 pub use self::{
     committer::PostgresCommitter,
     config::{
@@ -44,21 +52,18 @@ pub use self::{
     writer::PostgresWriter,
 };
 
+/// The server idles during each checkpoint, but a larger one takes longer to repeat after a rejection.
+const CHECKPOINT_ROWS: u64 = 200_000;
+
 /// Tables of a database that records are written to exactly once. See the [crate](crate).
 pub struct PostgresSink<R> {
     settings: Arc<Settings>,
-    records: PhantomData<fn(R)>,
-}
-
-impl<R> PostgresSink<R> {
-    fn new(settings: Settings) -> Self {
-        Self { settings: Arc::new(settings), records: PhantomData }
-    }
+    mapping: Arc<Mapping<R>>,
 }
 
 impl<R> Clone for PostgresSink<R> {
     fn clone(&self) -> Self {
-        Self { settings: self.settings.clone(), records: PhantomData }
+        Self { settings: self.settings.clone(), mapping: self.mapping.clone() }
     }
 }
 
@@ -69,7 +74,7 @@ impl<R> fmt::Debug for PostgresSink<R> {
 }
 
 #[async_trait]
-impl<R: PgRecord> TwoPhaseSink for PostgresSink<R> {
+impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
     type Record = R;
     type Handle = PostgresHandle;
     type Writer = PostgresWriter<R>;
@@ -79,10 +84,18 @@ impl<R: PgRecord> TwoPhaseSink for PostgresSink<R> {
         vec![self.settings.database.place(self.settings.sink.as_str())]
     }
 
+    fn is_ordered(&self) -> bool {
+        self.settings.is_keyed()
+    }
+
+    fn checkpoint_hint(&self) -> CheckpointHint {
+        CheckpointHint::default().records(CHECKPOINT_ROWS)
+    }
+
     /// # Errors
     /// [`SinkError::Rejected`] names the table that is missing, may not be written or lacks a column.
     async fn writer(&self) -> Result<PostgresWriter<R>, SinkError> {
-        PostgresWriter::open(self.settings.clone()).await
+        PostgresWriter::open(self.settings.clone(), self.mapping.clone()).await
     }
 
     /// # Errors

@@ -1,7 +1,9 @@
 //! The order in which rows reach their tables: as few statements as possible, and valid whenever the emitted order was.
 
+use std::collections::HashSet;
+
 /// Which tables' rows must not overtake which.
-#[derive(Debug)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Dependencies {
     /// For each table, the other tables whose earlier rows must arrive first.
     after: Vec<Vec<usize>>,
@@ -17,9 +19,11 @@ impl Dependencies {
         };
         let after: Vec<Vec<usize>> = tables.iter().enumerate().map(of).collect();
         let (mut left, mut sorted) = (after.iter().enumerate().collect::<Vec<_>>(), Vec::new());
+        let mut placed = HashSet::new();
         while !left.is_empty() {
-            let ready = left.iter().position(|(_, parents)| parents.iter().all(|parent| sorted.contains(parent)));
+            let ready = left.iter().position(|(_, parents)| parents.iter().all(|parent| placed.contains(parent)));
             sorted.push(left.remove(ready.unwrap_or(0)).0);
+            placed.extend(sorted.last().copied());
         }
         Self { after, sorted }
     }
@@ -40,6 +44,10 @@ impl<T: Default> Runs<T> {
             let sorted = &dependencies.sorted;
             self.runs = sorted.iter().map(|table| (*table, None)).collect();
             self.last = (0..sorted.len()).filter_map(|table| sorted.iter().position(|at| *at == table)).collect();
+        }
+        for added in self.last.len()..dependencies.after.len() {
+            self.last.push(self.runs.len());
+            self.runs.push((added, None));
         }
         let mut own = *self.last.get(table)?;
         let mut parents = dependencies.after.get(table)?.iter().filter_map(|parent| self.last.get(*parent));

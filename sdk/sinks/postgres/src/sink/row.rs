@@ -4,6 +4,8 @@ use std::fmt::{self, Write as _};
 
 use ratified::Cause;
 
+use super::text::{self, NulError};
+
 /// A record that becomes a row of one of the sink's tables.
 pub trait PgRecord: Send + 'static {
     /// The index of the target in the sink's list of tables. Default: 0.
@@ -28,8 +30,8 @@ pub struct CopyRow<'a> {
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RowError {
-    #[error("a text has a NUL character, which PostgreSQL cannot hold")]
-    Nul,
+    #[error(transparent)]
+    Nul(NulError),
     #[error("the Display implementation of a value returned an error")]
     Display,
     #[error("a row fills {filled} columns, not {columns}")]
@@ -60,18 +62,14 @@ impl<'a> CopyRow<'a> {
     /// Bytes, for a column of type `bytea`.
     pub fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
         self.separate();
-        self.out.extend_from_slice(b"\\\\x");
-        for byte in bytes {
-            // Writing to a vector cannot fail.
-            let _ = std::io::Write::write_fmt(self.out, format_args!("{byte:02x}"));
-        }
+        text::hex(bytes, self.out);
         self
     }
 
     /// Appends NULL.
     pub fn null(&mut self) -> &mut Self {
         self.separate();
-        self.out.extend_from_slice(b"\\N");
+        self.out.extend_from_slice(text::NULL);
         self
     }
 
@@ -83,9 +81,8 @@ impl<'a> CopyRow<'a> {
         }
     }
 
-    /// Ends the row; says what is wrong with it.
+    /// Validates the finished row.
     pub(super) fn end(self, columns: usize) -> Result<(), RowError> {
-        self.out.push(b'\n');
         let width = (self.filled != columns).then_some(RowError::Width { filled: self.filled, columns });
         self.error.or(width).map_or(Ok(()), Err)
     }
@@ -98,24 +95,8 @@ impl<'a> CopyRow<'a> {
     }
 
     fn escape(&mut self, text: &[u8]) {
-        for run in text.split_inclusive(|byte| matches!(byte, b'\\' | b'\n' | b'\r' | b'\t' | 0)) {
-            let Some((last, before)) = run.split_last() else { continue };
-            let escaped: &[u8] = match last {
-                b'\\' => b"\\\\",
-                b'\n' => b"\\n",
-                b'\r' => b"\\r",
-                b'\t' => b"\\t",
-                0 => {
-                    self.error = Some(RowError::Nul);
-                    b""
-                }
-                _ => {
-                    self.out.extend_from_slice(run);
-                    continue;
-                }
-            };
-            self.out.extend_from_slice(before);
-            self.out.extend_from_slice(escaped);
+        if let Err(error) = text::escape(text, self.out) {
+            self.error = Some(RowError::Nul(error));
         }
     }
 }
@@ -141,7 +122,7 @@ mod tests {
         let mut row = CopyRow::new(&mut out);
         fill(&mut row);
         row.end(columns).map_err(|error| error.to_string())?;
-        Ok(String::from_utf8(out).unwrap())
+        Ok(String::from_utf8(out).unwrap() + "\n")
     }
 
     #[test]

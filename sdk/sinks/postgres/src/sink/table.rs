@@ -7,13 +7,36 @@ use crate::database::{PostgresError, checked_name, identifier, qualified};
 /// PostgreSQL's limit on the columns of a table.
 pub const MAX_COLUMNS: usize = 1600;
 
+/// The effect of a row on its table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Append,
+    Upsert,
+    InsertOrIgnore,
+    Delete,
+}
+
+impl Mode {
+    /// The events that it raises for triggers and rules.
+    pub(super) fn events(self) -> &'static [&'static str] {
+        match self {
+            Self::Append | Self::InsertOrIgnore => &["INSERT"],
+            Self::Upsert => &["INSERT", "UPDATE"],
+            Self::Delete => &["DELETE"],
+        }
+    }
+}
+
 /// A target table and the columns that records fill, in order. Names are case-sensitive. Other columns get their
 /// defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table {
-    schema: Option<String>,
-    name: String,
-    columns: Vec<String>,
+    pub(super) schema: Option<String>,
+    pub(super) name: String,
+    /// Empty until a record's fields name them.
+    pub(super) columns: Vec<String>,
+    pub(super) mode: Mode,
+    pub(super) key: Vec<String>,
 }
 
 impl Table {
@@ -25,16 +48,59 @@ impl Table {
         name: impl Into<String>,
         columns: impl IntoIterator<Item = C>,
     ) -> Result<Self, PostgresError> {
-        let columns = columns.into_iter().map(|column| checked_name("column", column));
-        let columns: Vec<_> = columns.collect::<Result<_, _>>()?;
+        let table = Self::named(None, &name.into());
+        let columns: Vec<_> = columns.into_iter().map(Into::into).collect();
+        table.check_names(&columns, "columns of a table")?;
+        table.check()?;
+        Ok(Self { columns, ..table })
+    }
+
+    pub(super) fn named(schema: Option<&str>, name: &str) -> Self {
+        let (schema, name) = (schema.map(str::to_owned), name.to_owned());
+        Self { schema, name, columns: Vec::new(), mode: Mode::Append, key: Vec::new() }
+    }
+
+    /// Like [`PostgresSinkBuilder::upsert`](crate::PostgresSinkBuilder::upsert), for this table only.
+    #[must_use]
+    pub fn upsert(self, key: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self { mode: Mode::Upsert, key: key.into_iter().map(Into::into).collect(), ..self }
+    }
+
+    /// Like [`PostgresSinkBuilder::insert_or_ignore`](crate::PostgresSinkBuilder::insert_or_ignore), for this table only.
+    #[must_use]
+    pub fn insert_or_ignore(self, key: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self { mode: Mode::InsertOrIgnore, ..self.upsert(key) }
+    }
+
+    pub(super) fn is_keyed(&self) -> bool {
+        self.mode != Mode::Append
+    }
+
+    /// The index of each key column in a row.
+    pub(super) fn key_indexes(&self) -> Vec<usize> {
+        self.key.iter().filter_map(|key| self.columns.iter().position(|column| column == key)).collect()
+    }
+
+    /// Validates the name and the key.
+    pub(super) fn check(&self) -> Result<(), PostgresError> {
+        checked_name("table", &self.name)?;
+        self.schema.iter().try_for_each(|schema| checked_name("schema", schema).map(drop))?;
+        if !self.columns.is_empty() && self.key_indexes().len() < self.key.len() {
+            return Err(PostgresError::OutOfBounds { key: "each key column", bounds: "listed in Table::new" });
+        }
+        if self.is_keyed() { self.check_names(&self.key, "columns of a key") } else { Ok(()) }
+    }
+
+    fn check_names(&self, columns: &[String], key: &'static str) -> Result<(), PostgresError> {
+        columns.iter().try_for_each(|column| checked_name("column", column).map(drop))?;
         if !(1..=MAX_COLUMNS).contains(&columns.len()) {
-            return Err(PostgresError::OutOfBounds { key: "columns of a table", bounds: "1..=1600" });
+            return Err(PostgresError::OutOfBounds { key, bounds: "1..=1600" });
         }
-        let (name, mut met) = (checked_name("table", name)?, BTreeSet::new());
-        if let Some(column) = columns.iter().find(|column| !met.insert(*column)) {
-            return Err(PostgresError::Duplicate { table: name, column: column.clone() });
+        let mut seen = BTreeSet::new();
+        match columns.iter().find(|column| !seen.insert(*column)) {
+            Some(column) => Err(PostgresError::Duplicate { table: self.name.clone(), column: column.clone() }),
+            None => Ok(()),
         }
-        Ok(Self { schema: None, name, columns })
     }
 
     /// Sets the schema.

@@ -8,6 +8,7 @@ use super::{
     control::DDL_LOCK,
     fitness,
     handle::Staging,
+    keyed::{self, Keyed},
     names::hash,
     order::Dependencies,
     table::Table,
@@ -20,7 +21,7 @@ use tokio_postgres::error::SqlState;
 const STAGE_HASH_CHARS: usize = 16;
 
 /// Where the rows of a table are sent.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Target {
     /// Its place in the sink's list of tables.
     pub(super) index: usize,
@@ -33,6 +34,8 @@ pub(super) struct Target {
     /// The bare name of the table that rows are staged in; empty except for [`Staging::Ledger`].
     pub(super) stage: String,
     pub(super) behaviour: Behaviour,
+    /// Absent if rows are appended by COPY.
+    pub(super) keyed: Option<Keyed>,
 }
 
 impl Target {
@@ -50,13 +53,17 @@ impl Target {
     }
 
     fn follows(&self, other: &Self) -> bool {
-        // Runs in one staging table are told apart by ranges of row numbers, so they must not interleave.
-        self.behaviour.follows(&other.behaviour) || (!self.stage.is_empty() && self.stage == other.stage)
+        let is_keyed = self.keyed.is_some() || other.keyed.is_some();
+        self.behaviour.follows(&other.behaviour)
+            || (is_keyed && self.behaviour.interacts_with(&other.behaviour))
+            || (self.table == other.table && self.behaviour.numbers_rows)
+            // Runs in one staging table are told apart by ranges of row numbers, so they must not interleave.
+            || (!self.stage.is_empty() && self.stage == other.stage)
     }
 }
 
 /// All tables of a sink.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Targets {
     pub(super) tables: Vec<Target>,
     pub(super) order: Dependencies,
@@ -65,22 +72,40 @@ pub(super) struct Targets {
 
 impl Targets {
     /// Finds every table, and creates what [`Staging::Ledger`] stages in.
-    pub(super) async fn find(session: &Session, settings: &Settings) -> Result<Self, SinkError> {
+    pub(super) async fn find(session: &Session, settings: &Settings, tables: &[Table]) -> Result<Self, SinkError> {
         // Read first, so that a change during the rest is noticed later.
         let fingerprint = Fingerprint::read(session, settings).await.map_err(Failure::into_determinate)?;
-        let mut tables = Vec::with_capacity(settings.tables.len());
-        for (index, table) in settings.tables.iter().enumerate() {
+        let mut targets = Self { tables: Vec::new(), order: Dependencies::default(), fingerprint };
+        targets.extend(session, settings, tables).await?;
+        Ok(targets)
+    }
+
+    /// Adds the tables that were appended to the list since the last call.
+    pub(super) async fn extend(
+        &mut self,
+        session: &Session,
+        settings: &Settings,
+        tables: &[Table],
+    ) -> Result<(), SinkError> {
+        for (index, table) in tables.iter().enumerate().skip(self.tables.len()) {
             let found = find(session, table).await?;
+            if table.is_keyed() {
+                keyed::check_hazards(session, settings, table, table.mode.events()).await?;
+            }
             fitness::check(session, table, settings.staging).await?;
-            let stage = match settings.staging {
-                Staging::Prepared => String::new(),
-                Staging::Ledger => ensure_stage(session, settings, &found).await?,
-            };
+            let needs_stage = settings.staging == Staging::Ledger && !table.columns.is_empty();
+            let stage = if needs_stage { ensure_stage(session, settings, &found).await? } else { String::new() };
             let behaviour = Behaviour::read(session, table).await.map_err(Failure::into_determinate)?;
+            let keyed = if table.is_keyed() {
+                Some(Keyed::plan(session, table, &found.table, &behaviour).await?)
+            } else {
+                None
+            };
             let (columns, filled) = (table.column_list(), table.columns().to_vec());
-            tables.push(Target { index, table: found.table, columns, filled, stage, behaviour });
+            self.tables.push(Target { index, table: found.table, columns, filled, stage, behaviour, keyed });
         }
-        Ok(Self { order: Dependencies::new(&tables, Target::follows), tables, fingerprint })
+        self.order = Dependencies::new(&self.tables, Target::follows);
+        Ok(())
     }
 
     pub(super) fn get(&self, index: usize) -> Result<&Target, SinkError> {
@@ -88,14 +113,15 @@ impl Targets {
     }
 
     pub(super) fn missing(&self, index: usize) -> SinkError {
-        let count = self.tables.len();
-        SinkError::unusable(format!(
-            "PgRecord::table returned {index}, but the sink has {count} tables, numbered from 0"
-        ))
+        no_such_table(index, self.tables.len())
     }
 }
 
-struct Found {
+pub(super) fn no_such_table(index: usize, count: usize) -> SinkError {
+    SinkError::unusable(format!("PgRecord::table returned {index}, but the sink has {count} tables, numbered from 0"))
+}
+
+pub(super) struct Found {
     /// Quoted, with its schema.
     table: String,
     /// What the columns that are filled are like, and the checks on them.
@@ -104,7 +130,7 @@ struct Found {
     others: Vec<String>,
 }
 
-async fn find(session: &Session, table: &Table) -> Result<Found, SinkError> {
+pub(super) async fn find(session: &Session, table: &Table) -> Result<Found, SinkError> {
     let name = table.quoted();
     let doing = format!("read the definition of table {name}");
     let query = "SELECT nspname::text, relname::text, relpersistence::text, \

@@ -1,33 +1,26 @@
 //! Stages records: COPY into a database transaction that `pre_commit` prepares, or commits to staging tables.
 
-use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc};
 
 use async_trait::async_trait;
 use ratified::{
     Certainty, CommitOrder, ErrorScope, SinkError, SinkWriter, TxnContext, TxnId,
     author::{Current, Stage},
 };
-use tokio::time::{Instant, sleep};
 
 use super::{
     blame::Fault,
     catalog::Fingerprint,
-    commit,
     config::{PostgresStep, Settings},
     connect::{WRITER, connect},
     control,
     copy::Line,
+    encode::{Encoder, Mapping},
     handle::{PostgresHandle, Staging},
-    ledger,
-    row::PgRecord,
     targets::Targets,
     transaction::Transaction,
 };
 use crate::database::Failure;
-
-/// How long one call of `begin` waits for the previous commit.
-const COMMIT_WAIT: Duration = Duration::from_secs(2);
-const COMMIT_POLL: Duration = Duration::from_millis(5);
 
 /// Stages one transaction at a time on its own connection, and reconnects between transactions. After a failure, or a
 /// cancelled `write` or `pre_commit`, every later call for that transaction fails too.
@@ -38,7 +31,8 @@ pub struct PostgresWriter<R> {
     current: Current<Box<Transaction>, u64>,
     last_staged: Option<TxnId>,
     staged_bytes: u64,
-    records: PhantomData<fn(R)>,
+    is_full: bool,
+    encoder: Encoder<R>,
 }
 
 impl<R> fmt::Debug for PostgresWriter<R> {
@@ -48,7 +42,7 @@ impl<R> fmt::Debug for PostgresWriter<R> {
 }
 
 #[async_trait]
-impl<R: PgRecord> SinkWriter for PostgresWriter<R> {
+impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
     type Record = R;
     type Handle = PostgresHandle;
 
@@ -61,14 +55,15 @@ impl<R: PgRecord> SinkWriter for PostgresWriter<R> {
             Some(line) => line,
             None => Line::new(connect(&self.settings, WRITER).await?),
         };
-        if self.settings.staging == Staging::Ledger {
+        if self.settings.depends_on_types() {
             let fingerprint = Fingerprint::read(line.session(), &self.settings).await;
             if fingerprint.map_err(Failure::into_determinate)? != self.targets.fingerprint {
-                self.targets = Arc::new(Targets::find(line.session(), &self.settings).await?);
+                (self.encoder, self.targets) =
+                    Encoder::open(line.session(), &self.settings, self.encoder.mapping.clone()).await?;
             }
         }
-        if txn.commit_order == CommitOrder::Sequential && self.reads_earlier_commits() {
-            self.await_last_commit(&line, txn).await?;
+        if self.settings.is_keyed() || (txn.commit_order == CommitOrder::Sequential && self.reads_earlier_commits()) {
+            line.await_commit(&self.settings, txn, self.last_staged).await?;
         }
         let open = Transaction::begin(line, txn, self.settings.clone(), self.targets.clone()).await?;
         self.current.begin(txn, Box::new(open));
@@ -91,7 +86,8 @@ impl<R: PgRecord> SinkWriter for PostgresWriter<R> {
         records: &mut Vec<R>,
     ) -> Result<(), SinkError> {
         let mut open = self.current.take_open(txn)?;
-        let written = open.write(records).await;
+        let written = open.write(&mut self.encoder, records).await;
+        self.is_full = open.is_full();
         self.staged_bytes += self.put_back(Stage::Open(open), written)? as u64;
         Ok(())
     }
@@ -103,8 +99,12 @@ impl<R: PgRecord> SinkWriter for PostgresWriter<R> {
         records: &mut Vec<R>,
     ) -> Result<Result<(), SinkError>, SinkError> {
         let mut open = self.current.take_open(txn)?;
-        let tried = open.try_write(records).await;
+        let tried = open.try_write(&mut self.encoder, records).await;
         Ok(self.put_back(Stage::Open(open), tried)?.map(|bytes| self.staged_bytes += bytes as u64))
+    }
+
+    fn is_full(&self) -> bool {
+        self.is_full
     }
 
     fn can_undo(&self) -> bool {
@@ -132,6 +132,7 @@ impl<R: PgRecord> SinkWriter for PostgresWriter<R> {
                 self.put_back(Stage::Prepared(open.rows), prepared)?;
                 self.settings.step(PostgresStep::Prepared);
                 (self.idle, self.last_staged) = (Some(open.line), Some(txn.txn_id));
+                (self.targets, self.is_full) = (open.targets, false);
                 open.rows
             }
         };
@@ -143,13 +144,21 @@ impl<R: PgRecord> SinkWriter for PostgresWriter<R> {
     }
 }
 
-impl<R: PgRecord> PostgresWriter<R> {
-    pub(super) async fn open(settings: Arc<Settings>) -> Result<Self, SinkError> {
+impl<R: Send + 'static> PostgresWriter<R> {
+    pub(super) async fn open(mut settings: Arc<Settings>, mapping: Arc<Mapping<R>>) -> Result<Self, SinkError> {
         let mut connected = connect(&settings, WRITER).await?;
         control::ensure(&mut connected.session, &settings).await?;
-        let targets = Arc::new(Targets::find(&connected.session, &settings).await?);
+        if settings.may_fall_back && !connected.can_prepare {
+            settings.fallback_warning.call_once(|| {
+                tracing::warn!(
+                    "max_prepared_transactions is 0, so rows pass through staging tables; raise it for speed"
+                );
+            });
+            Arc::make_mut(&mut settings).staging = Staging::Ledger;
+        }
+        let (encoder, targets) = Encoder::open(&connected.session, &settings, mapping).await?;
         let (idle, current) = (Some(Line::new(connected)), Current::default());
-        Ok(Self { settings, targets, idle, current, last_staged: None, staged_bytes: 0, records: PhantomData })
+        Ok(Self { settings, targets, idle, current, last_staged: None, staged_bytes: 0, is_full: false, encoder })
     }
 
     fn put_back<T>(&mut self, stage: Stage<Box<Transaction>, u64>, result: Result<T, Fault>) -> Result<T, SinkError> {
@@ -157,26 +166,9 @@ impl<R: PgRecord> PostgresWriter<R> {
         self.current.put(result.as_ref().map(|_| stage).map_err(Clone::clone))?;
         result
     }
-
-    /// The runtime has normally waited already, but a wrapping sink may hide `reads_earlier_commits` from it.
-    async fn await_last_commit(&self, line: &Line, txn: &TxnContext) -> Result<(), SinkError> {
-        let Some(last) = self.last_staged else { return Ok(()) };
-        let (last, deadline) = (TxnContext::new(txn.client.clone(), last, txn.epoch), Instant::now() + COMMIT_WAIT);
-        while Instant::now() < deadline {
-            let is_pending = match self.settings.staging {
-                Staging::Prepared => commit::is_prepared(&line.connected, &self.settings, &last).await,
-                Staging::Ledger => ledger::is_staged(line.session(), &self.settings, &last).await,
-            };
-            if !is_pending.map_err(Failure::into_determinate)? {
-                return Ok(());
-            }
-            sleep(COMMIT_POLL).await;
-        }
-        Err(SinkError::determinate(format!("the previous transaction {} is not visible yet", last.txn_id)))
-    }
 }
 
-fn ends_the_transaction(fault: Fault) -> SinkError {
+pub(super) fn ends_the_transaction(fault: Fault) -> SinkError {
     match fault.error {
         // The database transaction is gone, so repeating this call alone cannot help.
         SinkError::Retry { after, cause, .. } => SinkError::Retry { after, certainty: Certainty::Indeterminate, cause },

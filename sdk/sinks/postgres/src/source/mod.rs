@@ -22,7 +22,7 @@ use self::{
 use crate::database::{Database, Failure, PostgresError, checked_name};
 use ratified::{
     Cause,
-    job::{Read, Source},
+    job::{DeadLetter, JobError, JobSource, Read, Runner, Source},
 };
 
 type Decode<R> = Arc<dyn Fn(&Row) -> Result<R, Cause> + Send + Sync>;
@@ -76,6 +76,13 @@ enum Trouble {
     Refused(String),
 }
 
+impl Trouble {
+    fn into_cause(self) -> Cause {
+        let is_temporary = matches!(&self, Self::Database(failure) if failure.certainty().is_some());
+        if is_temporary { Cause::temporary(self) } else { Cause::new(self) }
+    }
+}
+
 impl From<Failure> for Trouble {
     fn from(failure: Failure) -> Self {
         Self::Database(failure)
@@ -84,7 +91,7 @@ impl From<Failure> for Trouble {
 
 impl From<tokio_postgres::Error> for Trouble {
     fn from(error: tokio_postgres::Error) -> Self {
-        Failure::new("decode the server's response", error).into()
+        Failure::permanent("decode the server's response", Cause::new(error).to_string()).into()
     }
 }
 
@@ -205,12 +212,12 @@ impl<R: Send + 'static> Source for PostgresSource<R> {
 
     async fn seek(&mut self, position: Option<&PostgresPosition>) -> Result<(), Cause> {
         self.position = position.cloned().unwrap_or_default();
-        self.position = self.poll(0).await.map_err(Cause::new)?.position;
+        self.position = self.poll(0).await.map_err(Trouble::into_cause)?.position;
         Ok(())
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<R>, Cause> {
-        let polled = self.poll(max_records.max(1)).await.map_err(Cause::new)?;
+        let polled = self.poll(max_records.max(1)).await.map_err(Trouble::into_cause)?;
         let records: Result<Vec<R>, Cause> = polled.rows.iter().map(|row| (self.decode)(row)).collect();
         // The connection's watermark has already passed these rows.
         let records = records.inspect_err(|_| self.connection = None)?;
@@ -224,5 +231,35 @@ impl<R: Send + 'static> Source for PostgresSource<R> {
 
     fn position(&self) -> PostgresPosition {
         self.position.clone()
+    }
+
+    fn describe(&self, position: &PostgresPosition) -> String {
+        match position.values().as_slice() {
+            [] => "before the first row".to_owned(),
+            values => format!("{} = {}", self.query.columns.join(", "), values.join(", ")),
+        }
+    }
+}
+
+/// A dead letter contains the decoded record in `Debug` format. An error of `decode` stops the job.
+#[async_trait]
+impl<R: fmt::Debug + Send + 'static> JobSource for PostgresSource<R> {
+    type Source = Self;
+    type Value = R;
+
+    fn value(record: R) -> Result<R, DeadLetter> {
+        Ok(record)
+    }
+
+    fn value_ref(record: &R) -> Option<&R> {
+        Some(record)
+    }
+
+    fn dead_letter(record: &R, reason: String) -> DeadLetter {
+        DeadLetter::new("", format!("{record:?}"), reason)
+    }
+
+    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
+        job.run(self).await
     }
 }

@@ -1,30 +1,34 @@
-//! An open database transaction: rows are buffered and streamed by COPY, with no savepoint.
+//! An open database transaction: rows are buffered and sent by COPY or keyed statements, with no savepoint.
 
+mod suspects;
 mod trial;
 
 use std::{io::Write as _, sync::Arc};
 
 use bytes::Bytes;
-use ratified::{CommitOrder, SinkError, TxnContext};
+use ratified::{ClientName, CommitOrder, SinkError, TxnContext};
 use tokio_postgres::error::SqlState;
 
 use self::trial::Trial;
 use super::{
     blame::Fault,
     catalog::Fingerprint,
+    commit,
     config::{PostgresStep, Settings},
-    connect::Connected,
+    connect::{WRITER, connect},
     copy::Line,
-    fence,
+    encode::Encoder,
     handle::Staging,
+    keyed::locks,
     ledger::{self, Part, Span},
-    markers,
-    names::{Gid, session_name},
     order::Runs,
-    row::{CopyRow, PgRecord, RowError},
+    table::Table,
     targets::{Target, Targets},
 };
-use crate::database::{Failure, literal};
+use crate::database::Failure;
+
+/// Each update of a row passes all versions that the transaction has made of it, so their number must be limited.
+const MAX_KEYED_STATEMENTS: usize = 4000;
 
 /// Rows in the text format of COPY.
 #[derive(Default)]
@@ -36,13 +40,15 @@ struct Rows {
 pub(super) struct Transaction {
     pub(super) line: Line,
     settings: Arc<Settings>,
-    targets: Arc<Targets>,
+    client: ClientName,
+    pub(super) targets: Arc<Targets>,
     /// The number under which rows are staged, in [`Staging::Ledger`].
     stage_id: Option<i64>,
     buffers: Runs<Rows>,
     buffered_bytes: usize,
-    /// The table of the COPY in progress.
-    copying: Option<usize>,
+    /// The table of the COPY in progress, and the number of rows sent before it.
+    copying: Option<(usize, u64)>,
+    keyed_statements: usize,
     /// The order in which staged rows will be moved.
     moves: Runs<Span>,
     /// Rows sent so far.
@@ -57,52 +63,77 @@ impl Transaction {
         settings: Arc<Settings>,
         targets: Arc<Targets>,
     ) -> Result<Self, SinkError> {
-        line.set_name(session_name(&settings.sink, &txn.client, txn.epoch)).await.map_err(Failure::into_determinate)?;
-        let session = line.session();
-        let begun = session.run("begin", "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE").await;
-        begun.map_err(Failure::into_determinate)?;
-        fence::check_owner(session, &settings, txn).await?;
+        line.begin(&settings, txn).await?;
+        let (session, client) = (line.session(), txn.client.clone());
+        if settings.maps_by_name() || settings.is_keyed() {
+            locks::check_other_members(session, &targets, txn).await?;
+        }
         let stage_id = match settings.staging {
             Staging::Prepared => None,
             Staging::Ledger => Some(ledger::draw_id(session, &settings).await.map_err(Failure::into_determinate)?),
         };
-        let (buffers, buffered_bytes, copying, moves, rows, trial) = Default::default();
-        Ok(Self { line, settings, targets, stage_id, buffers, buffered_bytes, copying, moves, rows, trial })
+        let (buffers, buffered_bytes, copying, keyed_statements, moves, rows, trial) = Default::default();
+        Ok(Self {
+            line,
+            settings,
+            client,
+            targets,
+            stage_id,
+            buffers,
+            buffered_bytes,
+            copying,
+            keyed_statements,
+            moves,
+            rows,
+            trial,
+        })
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.keyed_statements >= MAX_KEYED_STATEMENTS
     }
 
     /// Returns the size of the rows. The server's verdict on them may surface in a later call.
-    pub(super) async fn write<R: PgRecord>(&mut self, records: &mut [R]) -> Result<usize, Fault> {
+    pub(super) async fn write<R: 'static>(
+        &mut self,
+        encoder: &mut Encoder<R>,
+        records: &mut [R],
+    ) -> Result<usize, Fault> {
         self.end_trial().await?;
         let mut bytes = 0;
         for (index, record) in records.iter_mut().enumerate() {
-            bytes += self.buffer(index, record)?;
+            let table = encoder.encode(record).map_err(|fault| fault.at_record(index))?;
+            if table >= self.targets.tables.len() {
+                self.add_targets(&encoder.tables).await?;
+            }
+            bytes += self.buffer(table, encoder.row()).map_err(|error| error.at_record(index))?;
             if self.buffered_bytes >= self.settings.buffer_bytes {
                 self.flush().await?;
             }
         }
+        if self.settings.is_keyed() {
+            self.flush().await?;
+        }
         Ok(bytes)
     }
 
-    fn buffer<R: PgRecord>(&mut self, index: usize, record: &R) -> Result<usize, Fault> {
-        let table = record.table();
-        let target = self.targets.get(table)?;
-        let rows = self.buffers.next_row(table, &self.targets.order).ok_or_else(|| self.targets.missing(table))?;
-        let invalid =
-            |why: String| SinkError::invalid_record(format!("a row for {}{why}", target.table)).at_record(index);
-        let before = rows.bytes.len();
-        let mut row = CopyRow::new(&mut rows.bytes);
-        record.fill(&mut row).map_err(|cause| invalid(format!(": {cause}")))?;
-        row.end(target.filled.len()).map_err(|why| {
-            let error = invalid(format!(": {why}"));
-            if matches!(why, RowError::Width { .. }) { Fault::doubtful(error, table) } else { error.into() }
-        })?;
-        let (added, limit) = (rows.bytes.len() - before, self.settings.max_row_bytes);
+    /// Uses a separate connection: this one may be in a COPY, and a new staging table must outlive a rollback.
+    async fn add_targets(&mut self, tables: &[Table]) -> Result<(), SinkError> {
+        let session = connect(&self.settings, WRITER).await?.session;
+        Arc::make_mut(&mut self.targets).extend(&session, &self.settings, tables).await
+    }
+
+    fn buffer(&mut self, table: usize, row: &[u8]) -> Result<usize, SinkError> {
+        let (added, limit) = (row.len() + 1, self.settings.max_row_bytes);
         if added > limit {
-            return Err(invalid(format!(
-                " of {added} bytes is longer than {limit}; shorten it or raise max_row_bytes"
-            ))
-            .into());
+            return Err(SinkError::invalid_record(format!(
+                "a row for {} of {added} bytes is longer than {limit}; shorten it or raise max_row_bytes",
+                self.targets.get(table)?.table
+            )));
         }
+        let rows = self.buffers.next_row(table, &self.targets.order).ok_or_else(|| self.targets.missing(table))?;
+        rows.bytes.extend_from_slice(row);
+        rows.bytes.push(b'\n');
         rows.count += 1;
         self.buffered_bytes += added;
         Ok(added)
@@ -110,17 +141,45 @@ impl Transaction {
 
     async fn flush(&mut self) -> Result<(), Fault> {
         self.buffered_bytes = 0;
+        let (targets, mut keyed) = (self.targets.clone(), Vec::new());
         for (table, rows) in self.buffers.take() {
-            self.send(table, rows.bytes.into(), rows.count).await?;
+            let target = targets.get(table)?;
+            if target.keyed.is_some() {
+                self.finish_copy().await?;
+                self.rows += rows.count as u64;
+                keyed.push((target, rows.bytes.into()));
+            } else {
+                self.apply(std::mem::take(&mut keyed), |failure, target| Fault::of(failure, [target])).await?;
+                self.send(table, rows.bytes.into(), rows.count).await?;
+            }
         }
-        Ok(())
+        self.apply(keyed, |failure, target| Fault::of(failure, [target])).await
+    }
+
+    /// Runs the statements for these rows of keyed targets.
+    async fn apply(
+        &mut self,
+        runs: Vec<(&Target, Bytes)>,
+        classify: impl FnOnce(Failure, &Target) -> Fault,
+    ) -> Result<(), Fault> {
+        let (mut statements, mut owners) = (Vec::new(), Vec::new());
+        for (target, rows) in runs {
+            self.settings.step(PostgresStep::Copy);
+            statements.extend(target.keyed.iter().flat_map(|keyed| keyed.statements(rows.clone())));
+            owners.resize(statements.len(), target);
+        }
+        self.keyed_statements += statements.len();
+        let Err((index, failure)) = self.line.execute(&statements).await else { return Ok(()) };
+        let Some(target) = owners.get(index) else { return Err(failure.into()) };
+        let blocked = locks::name_blockers(&self.settings, &target.table, &failure).await;
+        Err(blocked.map_or_else(|| classify(failure, target), Fault::from))
     }
 
     async fn send(&mut self, table: usize, bytes: Bytes, count: usize) -> Result<(), Fault> {
         self.settings.step(PostgresStep::Copy);
-        if self.copying != Some(table) {
+        if self.copying.is_none_or(|(current, _)| current != table) {
             self.finish_copy().await?;
-            self.copying = Some(table);
+            self.copying = Some((table, self.rows));
         }
         let (target, first) = (self.targets.get(table)?, self.rows);
         self.rows += count as u64;
@@ -137,9 +196,10 @@ impl Transaction {
     }
 
     async fn finish_copy(&mut self) -> Result<(), Fault> {
-        let Some(table) = self.copying.take() else { return Ok(()) };
+        let Some((table, first)) = self.copying.take() else { return Ok(()) };
         let target = self.targets.get(table)?;
-        self.line.finish().await.map_err(|failure| Fault::of(failure, [target]))
+        let stored = self.line.finish().await.map_err(|failure| Fault::of(failure, [target]))?;
+        Fault::check_skipped((self.rows - first).saturating_sub(stored), target, &self.settings)
     }
 
     /// Makes the rows durable, and still invisible.
@@ -147,29 +207,24 @@ impl Transaction {
         self.end_trial().await?;
         self.flush().await?;
         self.finish_copy().await?;
-        match self.stage_id {
-            None => self.prepare(txn).await,
-            Some(id) => self.commit_staged(txn, id).await,
+        self.check_types().await?;
+        if let Some(id) = self.stage_id {
+            return self.commit_staged(txn, id).await;
         }
+        let written: Vec<_> = self.targets.tables.iter().filter(|target| !target.filled.is_empty()).collect();
+        commit::prepare(&self.line.connected, &self.settings, txn, |failure| Fault::of(failure, written)).await
     }
 
-    async fn prepare(&mut self, txn: &TxnContext) -> Result<(), Fault> {
-        let Connected { session, database } = &self.line.connected;
-        markers::write(session, &self.settings, txn).await?;
-        let gid = Gid::new(&self.settings.sink, *database, &txn.client, txn.txn_id);
-        self.settings.step(PostgresStep::Prepare);
-        // Deferred constraints are checked here.
-        let prepared = session.run("prepare", &format!("PREPARE TRANSACTION {}", literal(gid.as_str()))).await;
-        prepared.map_err(|failure| Fault::of(failure, &self.targets.tables))?;
-        // A server whose transaction had failed answers this without an error, having rolled it back.
-        let query = "SELECT 1 FROM pg_prepared_xacts WHERE gid = $1";
-        match session.query_opt("confirm the prepared transaction", query, &[&gid.as_str()]).await? {
-            Some(_) => Ok(()),
-            None => {
-                Err(SinkError::unusable(format!("{gid} was rolled back instead of prepared; check the server log"))
-                    .into())
-            }
+    async fn check_types(&self) -> Result<(), SinkError> {
+        let settings = &self.settings;
+        if !settings.depends_on_types()
+            || Fingerprint::read(self.line.session(), settings).await?.types == self.targets.fingerprint.types
+        {
+            return Ok(());
         }
+        let why = "a target table's column types changed while rows were staged; restart the job to stage them again";
+        // Mapping by name watches all columns, so the change is often harmless and a supervised job should continue.
+        Err(if settings.maps_by_name() { SinkError::indeterminate(why) } else { SinkError::unusable(why) })
     }
 
     async fn commit_staged(&mut self, txn: &TxnContext, id: i64) -> Result<(), Fault> {
@@ -179,11 +234,6 @@ impl Transaction {
             moves.push((target, Part::new(target, span)));
         }
         let session = self.line.session();
-        if Fingerprint::read(session, &self.settings).await?.types != self.targets.fingerprint.types {
-            let why =
-                "a target table's column types changed while rows were staged; restart the job to stage them again";
-            return Err(SinkError::unusable(why).into());
-        }
         self.rehearse(txn, id, &moves).await?;
         let parts: Vec<_> = moves.into_iter().map(|(_, part)| part).collect();
         ledger::note_staged(session, &self.settings, txn, id, &parts).await?;
@@ -209,11 +259,11 @@ impl Transaction {
         }
         let (session, doing) = (self.line.session(), "check the staged rows");
         session.run(doing, "SAVEPOINT rehearsal").await?;
-        let mut suspects = moves;
+        let (mut suspects, mut skips) = (moves, Vec::new());
         let inserted = async {
-            for one @ (_, part) in moves {
+            for one @ (target, part) in moves {
                 suspects = std::slice::from_ref(one);
-                ledger::insert_rows(session, &self.settings, id, part).await?;
+                skips.push((*target, ledger::insert_rows(session, &self.settings, id, part).await?));
             }
             suspects = moves;
             session.run(doing, "SET CONSTRAINTS ALL IMMEDIATE").await
@@ -222,6 +272,11 @@ impl Transaction {
             && (is_exact || failure.is(&SqlState::UNIQUE_VIOLATION) || failure.is(&SqlState::EXCLUSION_VIOLATION))
         {
             return Err(Fault::of(failure, suspects.iter().map(|(target, _)| *target)));
+        }
+        if is_exact {
+            skips
+                .into_iter()
+                .try_for_each(|(target, skipped)| Fault::check_skipped(skipped, target, &self.settings))?;
         }
         Ok(session.run(doing, "ROLLBACK TO rehearsal; RELEASE rehearsal").await?)
     }

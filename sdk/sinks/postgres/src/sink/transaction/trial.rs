@@ -8,15 +8,16 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ratified::{ErrorScope, SinkError};
 
-use super::{Transaction, numbered};
+use super::{Transaction, numbered, suspects::Suspects};
 use crate::{
     database::Failure,
     sink::{
         blame::Fault,
         config::PostgresStep,
+        encode::Encoder,
         ledger::{self, Part, Span},
-        row::PgRecord,
         targets::Target,
+        text,
     },
 };
 
@@ -34,6 +35,7 @@ pub(super) struct Trial {
     last: Option<Vec<Run>>,
     /// By table: see [`Fault::doubted_tables`].
     doubts: BTreeMap<usize, SinkError>,
+    suspects: Suspects,
 }
 
 impl Trial {
@@ -57,15 +59,17 @@ impl Trial {
 
 impl Transaction {
     /// Returns the size of the rows, or why none of them was staged.
-    pub(in crate::sink) async fn try_write<R: PgRecord>(
+    pub(in crate::sink) async fn try_write<R: 'static>(
         &mut self,
+        encoder: &mut Encoder<R>,
         records: &mut [R],
     ) -> Result<Result<usize, SinkError>, Fault> {
         self.flush().await?;
         self.finish_copy().await?;
         let before = self.trial.as_mut().map_or("SAVEPOINT trial", Trial::settle);
         self.line.queue(format!("{before}; SAVEPOINT batch"));
-        let tried = self.insert_batch(records).await;
+        let tried = self.insert_batch(encoder, records).await;
+        self.buffers.take();
         self.line.run_queued().await?;
         let bytes = std::mem::take(&mut self.buffered_bytes);
         let trial = self.trial.get_or_insert_default();
@@ -76,7 +80,8 @@ impl Transaction {
             }
             Err(fault) if fault.error.scope() != ErrorScope::Sink => {
                 trial.doubts.extend(fault.doubted_tables.iter().map(|table| (*table, fault.error.clone())));
-                Ok(Err(fault.error))
+                // A job would retry a missing reference after later inputs, and so overwrite their changes.
+                Ok(Err(if self.settings.is_keyed() { fault.error.with_scope(ErrorScope::Record) } else { fault.error }))
             }
             Err(fault) => Err(fault),
         }
@@ -88,21 +93,53 @@ impl Transaction {
         }
     }
 
-    async fn insert_batch<R: PgRecord>(&mut self, records: &mut [R]) -> Result<Vec<Run>, Fault> {
-        let buffered = records.iter().enumerate().try_for_each(|(index, record)| self.buffer(index, record).map(drop));
-        let (buffers, targets, mut runs) = (self.buffers.take(), self.targets.clone(), Vec::<Run>::new());
-        buffered?;
-        for (table, rows) in buffers {
-            let (target, bytes) = (targets.get(table)?, Bytes::from(rows.bytes));
-            if let Err(failure) = self.insert_run(target, bytes.clone(), rows.count).await {
-                let mut fault = Fault::of(failure, [target]);
-                let earlier: usize = runs.iter().filter(|run| run.table == table).map(|run| run.count).sum();
-                let mut of_table = records.iter().enumerate().filter(|(_, record)| record.table() == table);
-                if let Some((index, _)) = fault.row.and_then(|row| of_table.nth(earlier.saturating_add(row))) {
-                    fault.error = fault.error.at_record(index);
-                }
-                return Err(fault);
+    /// Buffers the records, and returns the target of each.
+    async fn buffer_batch<R: 'static>(
+        &mut self,
+        encoder: &mut Encoder<R>,
+        records: &mut [R],
+    ) -> Result<Vec<usize>, Fault> {
+        let mut tables = Vec::with_capacity(records.len());
+        for (index, record) in records.iter_mut().enumerate() {
+            let table =
+                encoder.encode(record).map_err(|fault| self.suspect(0, encoder.row(), fault).at_record(index))?;
+            if table >= self.targets.tables.len() {
+                self.add_targets(&encoder.tables).await?;
             }
+            self.buffer(table, encoder.row()).map_err(|error| error.at_record(index))?;
+            tables.push(table);
+        }
+        Ok(tables)
+    }
+
+    /// Notes the column that the fault names, if any.
+    fn suspect(&mut self, table: usize, row: &[u8], fault: Fault) -> Fault {
+        if let Some((target, column)) = self.targets.tables.get(table).zip(fault.column.as_ref()) {
+            self.trial.get_or_insert_default().suspects.rejected(&self.settings, target, column, row, &fault.error);
+        }
+        fault
+    }
+
+    async fn insert_batch<R: 'static>(
+        &mut self,
+        encoder: &mut Encoder<R>,
+        records: &mut [R],
+    ) -> Result<Vec<Run>, Fault> {
+        let tables = self.buffer_batch(encoder, records).await?;
+        let (targets, mut runs) = (self.targets.clone(), Vec::<Run>::new());
+        for (table, rows) in self.buffers.take() {
+            let (target, bytes) = (targets.get(table)?, Bytes::from(rows.bytes));
+            if let Err(fault) = self.try_run(target, bytes.clone(), rows.count).await {
+                let earlier: usize = runs.iter().filter(|run| run.table == table).map(|run| run.count).sum();
+                let mut of_table = tables.iter().enumerate().filter(|(_, other)| **other == table);
+                let row = fault.row.and_then(|row| text::lines(&bytes).nth(row));
+                let fault = self.suspect(table, row.unwrap_or_default(), fault);
+                return Err(match fault.row.and_then(|row| of_table.nth(earlier.saturating_add(row))) {
+                    Some((index, _)) => fault.at_record(index),
+                    None => fault,
+                });
+            }
+            self.trial.get_or_insert_default().suspects.accepted(target, &bytes);
             runs.push(Run {
                 table,
                 count: rows.count,
@@ -113,18 +150,38 @@ impl Transaction {
         Ok(runs)
     }
 
-    async fn insert_run(&mut self, target: &Target, bytes: Bytes, count: usize) -> Result<(), Failure> {
+    async fn try_run(&mut self, target: &Target, bytes: Bytes, count: usize) -> Result<(), Fault> {
+        let settings = self.settings.clone();
+        let classify = |failure, target: &Target| Fault::of_row(failure, target, &settings);
+        if target.keyed.is_none() {
+            let skipped = self.insert_run(target, bytes, count).await.map_err(|failure| classify(failure, target))?;
+            return Fault::check_skipped(skipped, target, &settings);
+        }
+        let Err(fault) = self.apply(vec![(target, bytes.clone())], classify).await else { return Ok(()) };
+        if matches!(fault.error, SinkError::Rejected(_)) {
+            // This COPY stores nothing, but names the row and column of a value that cannot be parsed.
+            self.line.queue("ROLLBACK TO batch".to_owned());
+            let sent = self.line.send(&format!("{} WHERE false", target.copy()), bytes).await;
+            sent.and(self.line.finish().await).map_err(|failure| classify(failure, target))?;
+        }
+        Err(fault)
+    }
+
+    /// Returns the number of rows that a trigger skipped.
+    async fn insert_run(&mut self, target: &Target, bytes: Bytes, count: usize) -> Result<u64, Failure> {
         self.settings.step(PostgresStep::Copy);
         let Some(id) = self.stage_id.filter(|_| target.behaviour.has_row_security) else {
             self.line.send(&target.copy(), bytes).await?;
-            return self.line.finish().await;
+            return Ok((count as u64).saturating_sub(self.line.finish().await?));
         };
         // COPY does not support row security, so the rows pass through the staging table.
         self.line.send(&target.copy_to_stage(&self.settings), numbered(&bytes, id, self.rows)).await?;
         self.line.finish().await?;
         let mut span = Span::default();
         span.extend(self.rows..self.rows + count as u64);
-        ledger::move_rows(self.line.session(), &self.settings, id, &Part::new(target, span)).await.map(drop)
+        let (session, part) = (self.line.session(), Part::new(target, span));
+        let skipped = ledger::insert_rows(session, &self.settings, id, &part).await?;
+        ledger::remove_rows(session, &self.settings, id, &part).await.map(|()| skipped)
     }
 
     async fn check_deferred(&self, runs: &[Run]) -> Result<(), Fault> {
@@ -149,11 +206,13 @@ impl Transaction {
         let Some(mut trial) = self.trial.take() else { return Ok(()) };
         let (settle, doing) = (trial.settle(), "release the savepoints");
         trial.check_doubts()?;
+        let end = if self.stage_id.is_some() { "ROLLBACK TO trial" } else { settle };
+        self.line.session().run(doing, &format!("{end}; RELEASE trial")).await?;
+        trial.suspects.check(self.line.session(), &self.settings, &self.targets, &self.client).await?;
         if self.stage_id.is_none() {
             self.rows += trial.accepted.iter().map(|run| run.count as u64).sum::<u64>();
-            return Ok(self.line.session().run(doing, &format!("{settle}; RELEASE trial")).await?);
+            return Ok(());
         }
-        self.line.session().run(doing, "ROLLBACK TO trial; RELEASE trial").await?;
         let staged = async {
             for run in trial.accepted {
                 self.send(run.table, run.bytes, run.count).await?;

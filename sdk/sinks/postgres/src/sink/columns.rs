@@ -1,0 +1,104 @@
+//! The columns of a target table, according to the catalog.
+
+use ratified::SinkError;
+use tokio_postgres::{Error, Row};
+
+use super::table::Table;
+use crate::database::{Failure, Session, identifier};
+
+/// The Rust values that a type accepts besides strings.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Kind {
+    Text,
+    Bool,
+    Integer,
+    Number,
+    Json,
+    Bytes,
+    Timestamp,
+    Interval,
+    #[default]
+    Other,
+}
+
+impl Kind {
+    fn of(name: &str, category: &str) -> Self {
+        match (name, category) {
+            ("int2" | "int4" | "int8" | "oid", _) => Self::Integer,
+            ("json" | "jsonb", _) => Self::Json,
+            ("bytea", _) => Self::Bytes,
+            ("timestamp" | "timestamptz", _) => Self::Timestamp,
+            (_, "T") => Self::Interval,
+            (_, "B") => Self::Bool,
+            (_, "N") => Self::Number,
+            (_, "S") => Self::Text,
+            _ => Self::Other,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Column {
+    pub(super) name: String,
+    pub(super) type_name: String,
+    /// The type without domain or modifier.
+    pub(super) base_type: String,
+    /// The type that text is cast to. It has the column's precision but not its length, because a cast would truncate.
+    pub(super) cast_type: String,
+    /// Of the elements, if it is an array.
+    pub(super) kind: Kind,
+    /// Separates the elements, if it is an array.
+    pub(super) delimiter: Option<u8>,
+    pub(super) is_not_null: bool,
+    pub(super) has_default: bool,
+    /// An insert must supply a value.
+    pub(super) is_required: bool,
+    pub(super) is_generated: bool,
+    pub(super) is_always_identity: bool,
+    /// Its collation treats some different strings as equal.
+    pub(super) has_loose_collation: bool,
+    /// Texts of equal values differ at most in case, punctuation and leading zeros.
+    pub(super) has_plain_spelling: bool,
+}
+
+impl Column {
+    /// Empty if the table does not exist.
+    pub(super) async fn read_all(session: &Session, table: &Table) -> Result<Vec<Self>, SinkError> {
+        let doing = format!("read the columns of table {table}");
+        let rows = session.query(&doing, include_str!("columns.sql"), &[&table.quoted()]).await;
+        let columns: Result<_, _> = rows.map_err(Failure::into_determinate)?.iter().map(Self::from_row).collect();
+        Ok(columns.map_err(|error| Failure::new(&doing, error))?)
+    }
+
+    fn from_row(row: &Row) -> Result<Self, Error> {
+        let is = |name: &str| row.try_get::<_, bool>(name);
+        let (scalar, category) = (row.try_get("scalar")?, row.try_get("category")?);
+        let delimiter = row.try_get::<_, Option<i8>>("delimiter")?.map(i8::cast_unsigned);
+        let is_plain =
+            category == "E" || matches!(scalar, "int2" | "int4" | "int8" | "uuid" | "text" | "varchar" | "bpchar");
+        Ok(Self {
+            name: row.try_get("name")?,
+            type_name: row.try_get("type_name")?,
+            base_type: row.try_get("base_type")?,
+            cast_type: row.try_get("cast_type")?,
+            kind: Kind::of(scalar, category),
+            delimiter,
+            is_not_null: is("is_not_null")?,
+            has_default: is("has_default")?,
+            is_required: is("is_not_null")? && !is("has_default")? && !is("trigger_may_fill")?,
+            is_generated: is("is_generated")?,
+            is_always_identity: is("is_always_identity")?,
+            has_loose_collation: is("has_loose_collation")?,
+            has_plain_spelling: is_plain && delimiter.is_none() && !is("has_loose_collation")?,
+        })
+    }
+
+    pub(super) fn quoted(&self) -> String {
+        identifier(&self.name)
+    }
+}
+
+/// Joins SQL fragments with commas.
+pub(super) fn list(items: impl IntoIterator<Item = String>) -> String {
+    items.into_iter().collect::<Vec<_>>().join(", ")
+}

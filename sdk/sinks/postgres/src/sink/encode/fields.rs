@@ -1,0 +1,171 @@
+//! Serializes a struct or map as a row, matching each field to the column of the same name.
+
+use serde::{
+    Serialize, Serializer,
+    ser::{Impossible, SerializeMap, SerializeStruct},
+};
+
+use super::value::{Cell, Problem, is_type, unexpected};
+use crate::sink::{
+    columns::{Column, Kind, list},
+    text,
+};
+
+#[derive(Default)]
+pub(super) struct Fields {
+    pub(super) columns: Vec<Column>,
+    pub(super) key: Vec<String>,
+    /// The values, in the order of the fields.
+    pub(super) row: Vec<u8>,
+    /// The column of each field.
+    pub(super) order: Vec<usize>,
+    /// The `order` of the previous record, which predicts this one's.
+    previous: Vec<usize>,
+    /// Only key fields are written.
+    pub(super) is_delete: bool,
+    /// Other records of the same type may have more fields.
+    pub(super) may_vary: bool,
+    /// The current key of a map.
+    name: Vec<u8>,
+}
+
+impl Fields {
+    pub(super) fn new(columns: Vec<Column>, key: Vec<String>) -> Self {
+        Self { columns, key, ..Self::default() }
+    }
+
+    #[inline]
+    pub(super) fn start(&mut self, is_delete: bool) {
+        std::mem::swap(&mut self.order, &mut self.previous);
+        self.order.clear();
+        self.row.clear();
+        (self.is_delete, self.may_vary) = (is_delete, false);
+    }
+
+    #[inline]
+    fn add<T: Serialize + ?Sized>(&mut self, name: &[u8], value: &T) -> Result<(), Problem> {
+        if self.is_delete && !self.key.iter().any(|key| key.as_bytes() == name) {
+            return Ok(());
+        }
+        let is_named = |(_, column): &(usize, &Column)| column.name.as_bytes() == name;
+        let guess = self.previous.get(self.order.len()).and_then(|index| Some((*index, self.columns.get(*index)?)));
+        let found = guess.filter(is_named).or_else(|| self.columns.iter().enumerate().find(is_named));
+        let Some((index, column)) = found else { return Err(self.no_column(name)) };
+        if !self.order.is_empty() {
+            self.row.push(b'\t');
+        }
+        self.order.push(index);
+        let written = Cell::new(&mut self.row, column.kind, column.delimiter).write(value);
+        written.map_err(|problem| in_field(problem, column, is_type::<T, serde_json::Value>()))
+    }
+
+    #[cold]
+    fn no_column(&self, name: &[u8]) -> Problem {
+        let (name, columns) = (String::from_utf8_lossy(name), list(self.columns.iter().map(Column::quoted)));
+        Problem::Mismatch(format!(
+            "the table has no column for field {name:?}, only {columns}; add the column, or use #[serde(rename)] or \
+             #[serde(skip_serializing)]"
+        ))
+    }
+}
+
+#[cold]
+fn in_field(problem: Problem, Column { name, type_name, .. }: &Column, may_vary: bool) -> Problem {
+    let Problem::Unexpected(found) = problem else { return Problem::Invalid(format!("field {name:?}: {problem}")) };
+    let why = format!(
+        "field {name:?} is {found}, but its column has type {type_name}; change one of the types, or serialize the \
+         field as a string"
+    );
+    Problem::of_column(name, why, may_vary)
+}
+
+type Never = Impossible<(), Problem>;
+const TAGGED: &str = "an enum without #[serde(tag)] or #[serde(untagged)]";
+
+impl Serializer for &mut Fields {
+    type Ok = ();
+    type Error = Problem;
+    type SerializeMap = Self;
+    type SerializeStruct = Self;
+    type SerializeSeq = Never;
+    type SerializeTuple = Never;
+    type SerializeTupleStruct = Never;
+    type SerializeTupleVariant = Never;
+    type SerializeStructVariant = Never;
+
+    unexpected!("a single value" => (): serialize_bool(bool), serialize_char(char), serialize_str(&str),
+        serialize_i8(i8), serialize_i16(i16), serialize_i32(i32), serialize_i64(i64), serialize_i128(i128),
+        serialize_u8(u8), serialize_u16(u16), serialize_u32(u32), serialize_u64(u64), serialize_u128(u128),
+        serialize_f32(f32), serialize_f64(f64), serialize_bytes(&[u8]));
+    unexpected!("null" => (): serialize_none(), serialize_unit(), serialize_unit_struct(&'static str));
+    unexpected!("a sequence" => Never: serialize_seq(Option<usize>), serialize_tuple(usize),
+        serialize_tuple_struct(&'static str, usize));
+    unexpected!(TAGGED => (): serialize_unit_variant(&'static str, u32, &'static str));
+    unexpected!(TAGGED => Never: serialize_tuple_variant(&'static str, u32, &'static str, usize),
+        serialize_struct_variant(&'static str, u32, &'static str, usize));
+
+    fn serialize_newtype_variant<T: ?Sized>(self, _: &str, _: u32, _: &str, _: &T) -> Result<(), Problem> {
+        Err(Problem::Unexpected(TAGGED))
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Problem> {
+        value.serialize(self)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &str, value: &T) -> Result<(), Problem> {
+        value.serialize(self)
+    }
+
+    fn serialize_struct(self, _: &str, _: usize) -> Result<Self, Problem> {
+        Ok(self)
+    }
+
+    fn serialize_map(self, _: Option<usize>) -> Result<Self, Problem> {
+        self.may_vary = true;
+        Ok(self)
+    }
+}
+
+impl SerializeStruct for &mut Fields {
+    type Ok = ();
+    type Error = Problem;
+
+    #[inline]
+    fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Result<(), Problem> {
+        self.add(name.as_bytes(), value)
+    }
+
+    fn skip_field(&mut self, name: &str) -> Result<(), Problem> {
+        self.may_vary = true;
+        let is_known = self.is_delete || self.columns.iter().any(|column| column.name == name);
+        if is_known { Ok(()) } else { Err(self.no_column(name.as_bytes())) }
+    }
+
+    fn end(self) -> Result<(), Problem> {
+        Ok(())
+    }
+}
+
+impl SerializeMap for &mut Fields {
+    type Ok = ();
+    type Error = Problem;
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, name: &T) -> Result<(), Problem> {
+        let end = self.row.len();
+        Cell::new(&mut self.row, Kind::Text, None).write(name)?;
+        self.name.clear();
+        text::unescape(self.row.drain(end..).as_slice(), &mut self.name);
+        Ok(())
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Problem> {
+        let name = std::mem::take(&mut self.name);
+        let added = self.add(&name, value);
+        self.name = name;
+        added
+    }
+
+    fn end(self) -> Result<(), Problem> {
+        Ok(())
+    }
+}

@@ -1,0 +1,151 @@
+//! Turns a record into a row, and chooses its target.
+
+mod fields;
+mod layouts;
+mod value;
+
+use std::{any::Any, sync::Arc};
+
+use ratified::{Cause, ErrorScope, SinkError, job::DeadLetter};
+use serde::Serialize;
+
+use self::{fields::Fields, layouts::Layouts, value::Problem};
+use super::{
+    blame::Fault,
+    columns::Column,
+    config::Settings,
+    row::{CopyRow, PgRecord, RowError},
+    table::{Mode, Table},
+    targets::{Targets, no_such_table},
+    text,
+};
+use crate::database::Session;
+
+type Predicate<R> = Arc<dyn Fn(&R) -> bool + Send + Sync>;
+type Fill<R> = fn(&R, &mut CopyRow<'_>) -> Result<(), Cause>;
+
+enum Format<R> {
+    ByPosition(fn(&R) -> usize, Fill<R>),
+    ByName(fn(&R, &mut Fields) -> Result<(), Problem>),
+}
+
+/// The part of a sink's configuration that depends on the record type.
+pub(super) struct Mapping<R> {
+    format: Format<R>,
+    pub(super) is_delete: Option<Predicate<R>>,
+}
+
+impl<R: PgRecord> Mapping<R> {
+    pub(super) fn by_position() -> Self {
+        Self { format: Format::ByPosition(R::table, R::fill), is_delete: None }
+    }
+}
+
+impl<R: Serialize> Mapping<R> {
+    pub(super) fn by_name() -> Self {
+        Self { format: Format::ByName(|record, fields| record.serialize(fields)), is_delete: None }
+    }
+}
+
+pub(super) struct Encoder<R> {
+    pub(super) mapping: Arc<Mapping<R>>,
+    /// One entry per target: the configured tables, their deletes, and then each set of fields that records have had.
+    pub(super) tables: Vec<Table>,
+    /// For each configured table, the target of its deletes.
+    deletes: Vec<Option<usize>>,
+    fields: Fields,
+    layouts: Layouts,
+}
+
+impl<R: 'static> Encoder<R> {
+    /// Checks the tables as far as is possible without a record.
+    pub(super) async fn open(
+        session: &Session,
+        settings: &Settings,
+        mapping: Arc<Mapping<R>>,
+    ) -> Result<(Self, Arc<Targets>), SinkError> {
+        let (mut tables, mut deletes) = (settings.tables.clone(), Vec::new());
+        for table in &settings.tables {
+            let has_deletes = mapping.is_delete.is_some() && table.is_keyed();
+            deletes.push(has_deletes.then_some(tables.len()));
+            tables.extend(has_deletes.then(|| Table {
+                mode: Mode::Delete,
+                columns: table.key.clone(),
+                ..table.clone()
+            }));
+        }
+        let mut targets = Targets::find(session, settings, &tables).await?;
+        let fields = match tables.first().filter(|_| settings.maps_by_name()) {
+            Some(table) => Fields::new(Column::read_all(session, table).await?, table.key.clone()),
+            None => Fields::default(),
+        };
+        let mut encoder = Self { mapping, tables, deletes, fields, layouts: Layouts::default() };
+        // The first dead letter may be months away, so its table is checked with a sample.
+        if let Some(sample) = (&DeadLetter::new("", "", "") as &dyn Any).downcast_ref() {
+            encoder.encode(sample).map_err(|fault| fault.error.with_scope(ErrorScope::Sink))?;
+        }
+        targets.extend(session, settings, &encoder.tables).await?;
+        Ok((encoder, Arc::new(targets)))
+    }
+
+    /// The last encoded row, without line end.
+    pub(super) fn row(&self) -> &[u8] {
+        &self.fields.row
+    }
+
+    /// Returns the index of the row's target.
+    #[inline]
+    pub(super) fn encode(&mut self, record: &R) -> Result<usize, Fault> {
+        let is_delete = self.mapping.is_delete.as_ref().is_some_and(|is_delete| is_delete(record));
+        self.fields.start(is_delete);
+        let target = match self.mapping.format {
+            Format::ByPosition(table, fill) => {
+                let table = table(record);
+                self.fill(table, |row| fill(record, row))?;
+                if is_delete { self.keep_key(table)? } else { table }
+            }
+            Format::ByName(serialize) => serialize(record, &mut self.fields)
+                .and_then(|()| self.layouts.arrange(&mut self.fields, &mut self.tables))
+                .map_err(|problem| self.fault(0, problem))?,
+        };
+        if is_delete && text::cells(self.row()).any(|cell| cell == text::NULL) {
+            return Err(self.fault(target, Problem::Invalid("the key of a delete is NULL".to_owned())));
+        }
+        Ok(target)
+    }
+
+    fn fill(&mut self, index: usize, fill: impl FnOnce(&mut CopyRow<'_>) -> Result<(), Cause>) -> Result<(), Fault> {
+        let configured = self.deletes.len();
+        let table = self.tables.get(index).filter(|_| index < configured);
+        let table = table.ok_or_else(|| no_such_table(index, configured))?;
+        let mut row = CopyRow::new(&mut self.fields.row);
+        fill(&mut row).map_err(|cause| SinkError::invalid_record(format!("a row for {table}: {cause}")))?;
+        row.end(table.columns.len()).map_err(|why| {
+            let error = SinkError::invalid_record(format!("a row for {table}: {why}"));
+            if matches!(why, RowError::Width { .. }) { Fault::doubtful(error, index) } else { error.into() }
+        })
+    }
+
+    /// Reduces the row to its key, and returns the target of the table's deletes.
+    fn keep_key(&mut self, index: usize) -> Result<usize, Fault> {
+        let (Some(table), Some(Some(target))) = (self.tables.get(index), self.deletes.get(index)) else {
+            let why = "delete_when matches it, but the table has no key; set one with Table::upsert";
+            return Err(self.fault(index, Problem::Mismatch(why.to_owned())));
+        };
+        self.fields.row = text::project(self.row(), &table.key_indexes());
+        Ok(*target)
+    }
+
+    #[cold]
+    fn fault(&self, index: usize, problem: Problem) -> Fault {
+        let table = self.tables.get(index).map(Table::quoted).unwrap_or_default();
+        let message = format!("a row for {table}: {problem}");
+        match problem {
+            Problem::Invalid(_) => SinkError::invalid_record(message).into(),
+            Problem::Doubtful { column, .. } => {
+                Fault { column: Some(column), ..SinkError::invalid_record(message).into() }
+            }
+            Problem::Mismatch(_) | Problem::Unexpected(_) => SinkError::unusable(message).into(),
+        }
+    }
+}

@@ -1,0 +1,296 @@
+//! Serializes one value as the text that its column's type parses.
+
+use std::{
+    any::type_name,
+    borrow::Cow,
+    fmt::Display,
+    io::Write as _,
+    time::{Duration, SystemTime},
+};
+
+use ratified::author::json_line;
+use serde::{
+    Serialize, Serializer,
+    de::DeserializeOwned,
+    ser::{Error as _, Impossible, SerializeSeq, SerializeTuple},
+};
+
+use crate::sink::{columns::Kind, text};
+
+const JULIAN_DAY_OF_1970: u64 = 2_440_588;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Problem {
+    /// The record's content is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The record's type does not match the table.
+    #[error("{0}")]
+    Mismatch(String),
+    /// Either of those, depending on whether the column accepts other records.
+    #[error("{why}")]
+    Doubtful { column: String, why: String },
+    /// A value of the wrong kind. A field replaces this with one of the other variants.
+    #[error("the record is {0}; map it to a struct whose fields are named after the columns")]
+    Unexpected(&'static str),
+}
+
+impl Problem {
+    pub(super) fn of_column(column: &str, why: String, may_vary: bool) -> Self {
+        if may_vary { Self::Doubtful { column: column.to_owned(), why } } else { Self::Mismatch(why) }
+    }
+}
+
+impl serde::ser::Error for Problem {
+    fn custom<T: Display>(message: T) -> Self {
+        Self::Invalid(message.to_string())
+    }
+}
+
+/// Whether `T` is `U` or a reference to it. Serde's types need not be `'static`, so they have no `TypeId`.
+pub(super) fn is_type<T: ?Sized, U: ?Sized>() -> bool {
+    type_name::<T>().trim_start_matches('&') == type_name::<U>()
+}
+
+/// Implements serializer methods that reject their value.
+macro_rules! unexpected {
+    ($found:expr => $output:ty: $($method:ident($($argument:ty),*)),*) => {
+        $(fn $method(self, $(_: $argument),*) -> Result<$output, Problem> { Err(Problem::Unexpected($found)) })*
+    };
+}
+pub(super) use unexpected;
+
+pub(super) struct Cell<'a> {
+    out: &'a mut Vec<u8>,
+    kind: Kind,
+    /// Set if the column is an array.
+    delimiter: Option<u8>,
+    is_element: bool,
+}
+
+impl<'a> Cell<'a> {
+    #[inline]
+    pub(super) fn new(out: &'a mut Vec<u8>, kind: Kind, delimiter: Option<u8>) -> Self {
+        Self { out, kind, delimiter, is_element: false }
+    }
+
+    /// The kind of this value. A whole array may be given as a string, but as no other scalar.
+    #[inline]
+    fn kind(&self) -> Kind {
+        if self.delimiter.is_some() && !self.is_element { Kind::Other } else { self.kind }
+    }
+
+    #[inline]
+    pub(super) fn write<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Problem> {
+        match value.serialize(&mut *self) {
+            Err(Problem::Unexpected(found)) => self.convert(value, found),
+            written => written,
+        }
+    }
+
+    /// Writes the values that are converted as a whole.
+    fn convert<T: Serialize + ?Sized>(&mut self, value: &T, found: &'static str) -> Result<(), Problem> {
+        let mut json = Vec::new();
+        let is_json = json_line(value, &mut json);
+        json.pop();
+        let is_string = is_type::<T, String>() || is_type::<T, str>() || is_type::<T, Cow<'_, str>>();
+        match self.kind() {
+            Kind::Json if is_string => self.text(parse::<String>(&json, found)?.as_bytes()),
+            Kind::Json => is_json.map_err(Problem::custom).and_then(|()| self.text(&json)),
+            Kind::Bytes => self.serialize_bytes(&parse::<Vec<u8>>(&json, found)?),
+            Kind::Interval if json.starts_with(b"{") => {
+                let time: Duration = parse(&json, found)?;
+                self.text(clock(time.as_secs(), time.subsec_nanos()).as_bytes())
+            }
+            Kind::Timestamp if json.starts_with(b"{") => {
+                let time = parse::<SystemTime>(&json, found)?.duration_since(SystemTime::UNIX_EPOCH);
+                let time = time.map_err(Problem::custom)?;
+                let (day, second) = (JULIAN_DAY_OF_1970 + time.as_secs() / 86_400, time.as_secs() % 86_400);
+                self.text(format!("J{day}T{}+00", clock(second, time.subsec_nanos())).as_bytes())
+            }
+            _ => Err(Problem::Unexpected(found)),
+        }
+    }
+
+    #[inline]
+    fn text(&mut self, value: &[u8]) -> Result<(), Problem> {
+        if !self.is_element {
+            return text::escape(value, self.out).map_err(Problem::custom);
+        }
+        self.out.push(b'"');
+        for byte in value {
+            if matches!(byte, b'"' | b'\\') {
+                self.out.extend_from_slice(b"\\\\");
+            }
+            text::escape(&[*byte], self.out).map_err(Problem::custom)?;
+        }
+        self.out.push(b'"');
+        Ok(())
+    }
+
+    #[inline]
+    fn integer(&mut self, value: impl itoa::Integer) -> Result<(), Problem> {
+        if !matches!(self.kind(), Kind::Integer | Kind::Number | Kind::Text) {
+            return Err(Problem::Unexpected("an integer"));
+        }
+        self.out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
+        Ok(())
+    }
+
+    fn float(&mut self, value: impl Display) -> Result<(), Problem> {
+        match self.kind() {
+            Kind::Number | Kind::Text => write!(self.out, "{value}").map_err(Problem::custom),
+            _ => Err(Problem::Unexpected("a floating-point number")),
+        }
+    }
+}
+
+fn parse<T: DeserializeOwned>(json: &[u8], found: &'static str) -> Result<T, Problem> {
+    serde_json::from_slice(json).map_err(|_| Problem::Unexpected(found))
+}
+
+fn clock(seconds: u64, nanos: u32) -> String {
+    format!("{:02}:{:02}:{:02}.{nanos:09}", seconds / 3600, seconds / 60 % 60, seconds % 60)
+}
+
+macro_rules! numbers {
+    ($write:ident: $($method:ident($number:ty)),*) => {
+        $(#[inline] fn $method(self, value: $number) -> Result<(), Problem> { self.$write(value) })*
+    };
+}
+
+type Never = Impossible<(), Problem>;
+const VARIANT: &str = "an enum variant with data";
+
+impl<'a> Serializer for &'a mut Cell<'_> {
+    type Ok = ();
+    type Error = Problem;
+    type SerializeSeq = Array<'a>;
+    type SerializeTuple = Array<'a>;
+    type SerializeTupleStruct = Never;
+    type SerializeTupleVariant = Never;
+    type SerializeMap = Never;
+    type SerializeStruct = Never;
+    type SerializeStructVariant = Never;
+
+    numbers!(float: serialize_f32(f32), serialize_f64(f64));
+    numbers!(integer: serialize_i8(i8), serialize_i16(i16), serialize_i32(i32), serialize_i64(i64), serialize_i128(i128));
+    numbers!(integer: serialize_u8(u8), serialize_u16(u16), serialize_u32(u32), serialize_u64(u64), serialize_u128(u128));
+    unexpected!("a map" => Never: serialize_map(Option<usize>));
+    unexpected!("a struct" => Never: serialize_struct(&'static str, usize), serialize_tuple_struct(&'static str, usize));
+    unexpected!(VARIANT => Never: serialize_tuple_variant(&'static str, u32, &'static str, usize),
+        serialize_struct_variant(&'static str, u32, &'static str, usize));
+
+    fn serialize_newtype_variant<T: ?Sized>(self, _: &str, _: u32, _: &str, _: &T) -> Result<(), Problem> {
+        Err(Problem::Unexpected(VARIANT))
+    }
+
+    fn serialize_bool(self, value: bool) -> Result<(), Problem> {
+        match self.kind() {
+            Kind::Bool | Kind::Text => self.text(if value { b"true" } else { b"false" }),
+            _ => Err(Problem::Unexpected("a boolean")),
+        }
+    }
+
+    #[inline]
+    fn serialize_str(self, value: &str) -> Result<(), Problem> {
+        match self.kind() {
+            Kind::Json => Err(Problem::Unexpected("a string")),
+            Kind::Bytes => self.serialize_bytes(value.as_bytes()),
+            _ => self.text(value.as_bytes()),
+        }
+    }
+
+    fn serialize_char(self, value: char) -> Result<(), Problem> {
+        self.serialize_str(value.encode_utf8(&mut [0; 4]))
+    }
+
+    fn serialize_unit_variant(self, _: &str, _: u32, variant: &str) -> Result<(), Problem> {
+        self.serialize_str(variant)
+    }
+
+    fn serialize_bytes(self, value: &[u8]) -> Result<(), Problem> {
+        if self.kind() != Kind::Bytes {
+            return Err(Problem::Unexpected("a byte string"));
+        }
+        if self.is_element {
+            // The array syntax removes one more backslash.
+            self.out.extend_from_slice(b"\\\\");
+        }
+        text::hex(value, self.out);
+        Ok(())
+    }
+
+    fn serialize_none(self) -> Result<(), Problem> {
+        self.out.extend_from_slice(if self.is_element { b"NULL" } else { text::NULL });
+        Ok(())
+    }
+
+    fn serialize_unit(self) -> Result<(), Problem> {
+        if self.kind() == Kind::Json { self.text(b"null") } else { self.serialize_none() }
+    }
+
+    fn serialize_unit_struct(self, _: &str) -> Result<(), Problem> {
+        self.serialize_unit()
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Problem> {
+        self.write(value)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &str, value: &T) -> Result<(), Problem> {
+        self.write(value)
+    }
+
+    fn serialize_seq(self, _: Option<usize>) -> Result<Array<'a>, Problem> {
+        if self.delimiter.is_none() || matches!(self.kind(), Kind::Json | Kind::Bytes) {
+            return Err(Problem::Unexpected("a sequence"));
+        }
+        self.out.push(b'{');
+        Ok(Array {
+            element: Cell { is_element: true, ..Cell::new(self.out, self.kind, self.delimiter) },
+            separator: None,
+        })
+    }
+
+    fn serialize_tuple(self, length: usize) -> Result<Array<'a>, Problem> {
+        self.serialize_seq(Some(length))
+    }
+}
+
+pub(super) struct Array<'a> {
+    element: Cell<'a>,
+    /// Precedes the next element.
+    separator: Option<u8>,
+}
+
+impl SerializeSeq for Array<'_> {
+    type Ok = ();
+    type Error = Problem;
+
+    fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Problem> {
+        self.element.out.extend(std::mem::replace(&mut self.separator, self.element.delimiter));
+        self.element.write(value).map_err(|problem| match problem {
+            Problem::Unexpected(_) => Problem::Unexpected("a sequence of another element type"),
+            other => other,
+        })
+    }
+
+    fn end(self) -> Result<(), Problem> {
+        self.element.out.push(b'}');
+        Ok(())
+    }
+}
+
+impl SerializeTuple for Array<'_> {
+    type Ok = ();
+    type Error = Problem;
+
+    fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Problem> {
+        SerializeSeq::serialize_element(self, value)
+    }
+
+    fn end(self) -> Result<(), Problem> {
+        SerializeSeq::end(self)
+    }
+}

@@ -1,0 +1,66 @@
+//! Other transactions that write to the same or to related tables.
+
+use ratified::{SinkError, TxnContext};
+use tokio_postgres::{error::SqlState, types::Oid};
+
+use crate::{
+    database::{Failure, Session},
+    sink::{
+        config::Settings,
+        connect::{COMMITTER, connect},
+        targets::Targets,
+    },
+};
+
+const WRITERS: &str = "WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE granted) \
+     SELECT string_agg(DISTINCT coalesce('prepared transaction ' || quote_literal(gid), \
+                                         format('process %s (%s)', l.pid, application_name)), ', ') \
+     FROM locks l LEFT JOIN pg_stat_activity USING (pid) \
+     LEFT JOIN (locks x JOIN pg_prepared_xacts ON transaction = x.transactionid) USING (virtualtransaction) \
+     WHERE l.relation = to_regclass($1) AND l.mode <> 'AccessShareLock' \
+     AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())";
+
+/// If the failure is a lock timeout, an error that names the other transactions that have locks in the table.
+pub(in crate::sink) async fn name_blockers(settings: &Settings, table: &str, failure: &Failure) -> Option<SinkError> {
+    if !failure.is(&SqlState::LOCK_NOT_AVAILABLE) {
+        return None;
+    }
+    let session = connect(settings, COMMITTER).await.ok()?.session;
+    let row = session.query_one("list locks", WRITERS, &[&table]).await.ok()?;
+    let holders: String = row.try_get(0).ok()?;
+    Some(SinkError::indeterminate(format!(
+        "{failure}; locks in table {table} are held by {holders}. End that transaction, and write each key from one job only"
+    )))
+}
+
+const ANNOUNCE: &str = "SELECT pg_advisory_xact_lock_shared(hashtext($1), t::int) FROM unnest($2::oid[]) t";
+const ANNOUNCED: &str = "SELECT objid::regclass::text FROM pg_locks JOIN pg_stat_activity USING (pid) \
+     WHERE locktype = 'advisory' AND classid = hashtext($1)::oid AND objid = ANY($2) AND datname = current_database() \
+     AND application_name <> current_setting('application_name') LIMIT 1";
+
+/// Rejects members of a `Composite` that depend on each other's rows, which they cannot see: valid rows would become
+/// dead letters. Each member announces its tables in advisory locks under the transaction id that they share.
+pub(in crate::sink) async fn check_other_members(
+    session: &Session,
+    targets: &Targets,
+    txn: &TxnContext,
+) -> Result<(), SinkError> {
+    let (mut own, mut related) = (Vec::<Oid>::new(), Vec::<Oid>::new());
+    for target in &targets.tables {
+        own.extend(target.behaviour.family.first());
+        related.extend(&target.behaviour.related);
+        related.extend(target.behaviour.family.iter().filter(|_| target.keyed.is_some()));
+    }
+    if related.is_empty() {
+        return Ok(());
+    }
+    let (doing, id) = ("check the other sinks of the transaction", format!("{} {}", txn.client, txn.txn_id));
+    session.execute(doing, ANNOUNCE, &[&id, &own]).await.map_err(Failure::into_determinate)?;
+    let row = session.query_opt(doing, ANNOUNCED, &[&id, &related]).await.map_err(Failure::into_determinate)?;
+    let Some(row) = row else { return Ok(()) };
+    let other: String = row.try_get(0).map_err(|error| Failure::new(doing, error))?;
+    Err(SinkError::unusable(format!(
+        "another sink of this job writes to table {other}, which shares keys or a foreign key with this sink. Sinks \
+         cannot see each other's rows; list related tables in one PostgresSink::builder"
+    )))
+}

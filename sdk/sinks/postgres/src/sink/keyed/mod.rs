@@ -1,0 +1,186 @@
+//! Upserts, deletes and inserts that ignore existing keys. A statement takes a batch as one text array per column.
+
+mod index;
+pub(super) mod locks;
+
+use std::{
+    collections::HashSet,
+    hash::{DefaultHasher, Hasher as _},
+};
+
+use bytes::Bytes;
+use ratified::SinkError;
+
+pub(super) use self::index::Index;
+use super::{
+    catalog::Behaviour,
+    columns::{Column, list},
+    config::Settings,
+    table::{Mode, Table},
+    text,
+};
+use crate::database::{Failure, Session};
+
+fn unsafe_table(table: &Table, why: &str) -> SinkError {
+    SinkError::unusable(format!("cannot write to table {table} by key: {why}"))
+}
+
+/// Rejects a table on which these kinds of statement would fail, or silently do something else.
+pub(super) async fn check_hazards(
+    session: &Session,
+    settings: &Settings,
+    table: &Table,
+    events: &[&str],
+) -> Result<(), SinkError> {
+    let (doing, query, name) = (format!("check table {table}"), include_str!("hazards.sql"), table.quoted());
+    let (is_mirror, may_skip) = (settings.is_mirror(), settings.allows_skipped_rows);
+    let row =
+        session.query_opt(&doing, query, &[&name, &table.key, &table.columns, &events, &is_mirror, &may_skip]).await;
+    let Some(row) = row.map_err(Failure::into_determinate)? else { return Ok(()) };
+    Err(unsafe_table(table, row.try_get(0).map_err(|error| Failure::new(&doing, error))?))
+}
+
+/// The parameters as a relation `u` with the columns `c0`, `c1` and so on of these types, and the row number `n`.
+pub(super) fn batch<'a>(types: impl IntoIterator<Item = &'a str>) -> String {
+    let casts: Vec<_> = types.into_iter().enumerate().map(|(at, kind)| format!("c{at}::{kind} AS c{at}")).collect();
+    let (arrays, names) = (list((1..=casts.len()).map(|at| format!("${at}::text[]"))), values(0..casts.len()));
+    format!("(SELECT {}, n FROM unnest({arrays}) WITH ORDINALITY AS texts ({names}, n)) u", list(casts))
+}
+
+/// These columns of a [`batch`].
+pub(super) fn values(indexes: impl IntoIterator<Item = usize>) -> String {
+    list(indexes.into_iter().map(|at| format!("c{at}")))
+}
+
+/// How many rows one statement may take, if the result must equal that of one statement per row.
+#[derive(Debug, Clone)]
+enum Batching {
+    /// A constraint is checked at the end of each statement, and would see later rows.
+    OneRow,
+    AllRows,
+    /// ON CONFLICT cannot update a row twice.
+    DistinctKeys {
+        /// The key columns whose texts show that two keys differ.
+        compared: Vec<usize>,
+        /// Validates the superseded rows, then writes each key's last row. Absent if anything depends on the others.
+        last_wins: Option<[String; 2]>,
+    },
+}
+
+/// The statements of one keyed target.
+#[derive(Debug, Clone)]
+pub(super) struct Keyed {
+    statement: String,
+    batching: Batching,
+}
+
+impl Keyed {
+    /// `name` is the table's qualified name.
+    pub(super) async fn plan(
+        session: &Session,
+        table: &Table,
+        name: &str,
+        behaviour: &Behaviour,
+    ) -> Result<Self, SinkError> {
+        let (all, indexes) = (Column::read_all(session, table).await?, Index::read_all(session, table).await?);
+        let find = |name: &String| {
+            let column = all.iter().find(|column| column.name == *name);
+            column.ok_or_else(|| unsafe_table(table, &format!("it has no column {name:?}; correct the key")))
+        };
+        let key = table.key.iter().map(find).collect::<Result<Vec<_>, _>>()?;
+        let filled = table.columns.iter().map(find).collect::<Result<Vec<_>, _>>()?;
+        let index = Index::of_key(&indexes, table)?;
+        key.iter().chain(&filled).try_for_each(|column| check_column(table, column))?;
+        let rows = batch(filled.iter().map(|column| column.cast_type.as_str()));
+        let mut keyed = if table.mode == Mode::Delete {
+            let statement = format!("DELETE FROM {name} t USING {rows} WHERE {}", index.matches(&key));
+            Self { statement, batching: Batching::AllRows }
+        } else {
+            let observes_each_row = indexes.len() > 1 || behaviour.has_triggers || behaviour.has_foreign_keys;
+            let can_skip = !observes_each_row && !key.iter().any(|column| column.has_loose_collation);
+            Self::insert(table, name, &filled, &rows, can_skip)
+        };
+        if behaviour.refers_to_itself() || indexes.iter().any(|index| !index.is_immediate) {
+            keyed.batching = Batching::OneRow;
+        }
+        Ok(keyed)
+    }
+
+    fn insert(table: &Table, name: &str, filled: &[&Column], rows: &str, can_skip: bool) -> Self {
+        let (key, others): (Vec<&Column>, Vec<_>) = filled.iter().partition(|column| table.key.contains(&column.name));
+        let (columns, key) = (table.column_list(), list(key.iter().map(|column| column.quoted())));
+        let insert = |from: &str, action: &str| {
+            format!(
+                "INSERT INTO {name} AS t ({columns}) OVERRIDING SYSTEM VALUE SELECT {} FROM {from} ORDER BY n \
+                 ON CONFLICT ({key}) DO {action}",
+                values(0..filled.len())
+            )
+        };
+        if table.mode == Mode::InsertOrIgnore || others.is_empty() {
+            return Self { statement: insert(rows, "NOTHING"), batching: Batching::AllRows };
+        }
+        let update =
+            format!("UPDATE SET {}", list(others.iter().map(|other| format!("{0} = excluded.{0}", other.quoted()))));
+        let mut compared = table.key_indexes();
+        let ranked =
+            format!("(SELECT *, max(n) OVER (PARTITION BY {}) AS last FROM {rows}) r", values(compared.clone()));
+        // DO NOTHING still checks types, NOT NULL and CHECK, so an invalid row is rejected whatever follows it.
+        let last_wins = can_skip.then(|| {
+            [
+                insert(&format!("{ranked} WHERE n < last"), "NOTHING"),
+                insert(&format!("{ranked} WHERE n = last"), &update),
+            ]
+        });
+        compared.retain(|at| filled.get(*at).is_some_and(|column| column.has_plain_spelling));
+        Self { statement: insert(rows, &update), batching: Batching::DistinctKeys { compared, last_wins } }
+    }
+
+    /// The statements that apply these rows, each with its part of them.
+    pub(super) fn statements(&self, rows: Bytes) -> Vec<(&str, Bytes)> {
+        let pieces = match &self.batching {
+            Batching::AllRows => vec![rows],
+            Batching::OneRow => split_at_repeats(&rows, &[]),
+            Batching::DistinctKeys { compared, last_wins } => {
+                let pieces = split_at_repeats(&rows, compared);
+                if let Some(statements) = last_wins.as_ref().filter(|_| pieces.len() > 1) {
+                    return statements.iter().map(|statement| (statement.as_str(), rows.clone())).collect();
+                }
+                pieces
+            }
+        };
+        pieces.into_iter().map(|rows| (self.statement.as_str(), rows)).collect()
+    }
+}
+
+fn check_column(table: &Table, column: &Column) -> Result<(), SinkError> {
+    let why = match table.key.contains(&column.name) {
+        true if column.is_generated => "is generated, so records cannot supply it; choose another key",
+        true if !column.is_not_null => "allows NULL, which matches no row; run ALTER TABLE ... SET NOT NULL",
+        false if column.is_always_identity && table.mode == Mode::Upsert => {
+            "is GENERATED ALWAYS and cannot be updated; omit it, or run ALTER TABLE ... SET GENERATED BY DEFAULT"
+        }
+        _ => return Ok(()),
+    };
+    Err(unsafe_table(table, &format!("column {:?} {why}", column.name)))
+}
+
+/// Starts a new piece at each row whose `compared` values may equal those of an earlier row of the piece.
+fn split_at_repeats(rows: &Bytes, compared: &[usize]) -> Vec<Bytes> {
+    let (mut pieces, mut seen, mut start, mut end) = (Vec::new(), HashSet::new(), 0, 0);
+    for line in text::lines(rows) {
+        let (mut hasher, mut value) = (DefaultHasher::new(), Vec::new());
+        for cell in compared.iter().filter_map(|at| text::cells(line).nth(*at)) {
+            text::unescape(cell, &mut value);
+            let significant = value.drain(..).filter(|byte| byte.is_ascii_alphanumeric() || !byte.is_ascii());
+            significant.skip_while(|byte| *byte == b'0').for_each(|byte| hasher.write_u8(byte.to_ascii_lowercase()));
+            hasher.write_u8(0);
+        }
+        if !seen.insert(hasher.finish()) {
+            pieces.push(rows.slice(start..end));
+            (seen, start) = (HashSet::from([hasher.finish()]), end);
+        }
+        end += line.len() + 1;
+    }
+    pieces.push(rows.slice(start..));
+    pieces
+}
