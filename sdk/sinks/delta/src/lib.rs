@@ -1,1 +1,33 @@
-//! An exactly-once append sink for Delta Lake tables.
+//! An exactly-once append sink for Delta Lake tables in a local directory or in S3.
+//!
+//! ```
+//! use ratified_delta::DeltaSink;
+//!
+//! #[derive(serde::Serialize, serde::Deserialize)]
+//! struct Order {
+//!     id: i64,
+//!     country: String,
+//! }
+//!
+//! let sink = DeltaSink::<Order>::records("lake/orders").create_table().partition_by(["country"]);
+//! ```
+//!
+//! [`LakeSink`] documents the options.
+
+mod actions;
+mod create;
+mod engine;
+mod evolution;
+mod layout;
+mod snapshot;
+mod statistics;
+mod table;
+
+pub use ratified_lake::{LakeSink, arrow};
+
+pub use self::table::DeltaTable;
+
+/// Appends serde records or Arrow batches to a [`DeltaTable`].
+pub type DeltaSink<R> = LakeSink<DeltaTable, R>;
+
+const ENGINE_INFO: &str = concat!("ratified/", env!("CARGO_PKG_VERSION"));

@@ -1,0 +1,118 @@
+//! Decides whether files that were staged under an earlier schema can still be committed.
+
+use ratified_runtime::author::Version;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The part of a note that describes the table at the time of staging.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StoredLayout {
+    pub(crate) version: Version<1>,
+    /// In the JSON format of the Delta protocol.
+    pub(crate) schema: Value,
+    /// Physical names, sorted.
+    pub(crate) partition_columns: Vec<String>,
+    pub(crate) column_mapping: bool,
+    pub(crate) partition_columns_in_files: bool,
+}
+
+impl StoredLayout {
+    /// Describes the first change since `staged` that would make its files unreadable or hide their values.
+    pub(crate) fn accepts(&self, staged: &Self) -> Result<(), String> {
+        let (old, new) = (&staged.partition_columns, &self.partition_columns);
+        if old != new {
+            return Err(format!("the partition columns are {new:?} instead of {old:?}"));
+        }
+        if self.partition_columns_in_files && !staged.partition_columns_in_files && !new.is_empty() {
+            return Err("data files must now contain the partition columns".to_owned());
+        }
+        self.check_struct(staged, &staged.schema, &self.schema, "")
+    }
+
+    fn physical_name<'a>(&self, field: &'a Value) -> &'a Value {
+        let mapped = field.pointer("/metadata/delta.columnMapping.physicalName");
+        mapped.filter(|_| self.column_mapping).unwrap_or(&field["name"])
+    }
+
+    fn check_struct(&self, staged: &Self, old: &Value, new: &Value, prefix: &str) -> Result<(), String> {
+        let path = |field: &Value| format!("{prefix}{}", field["name"].as_str().unwrap_or_default());
+        let is_same = |old: &Value, new: &Value| staged.physical_name(old) == self.physical_name(new);
+        let (old, new) = (items(old.get("fields")), items(new.get("fields")));
+        for field in new {
+            let before = old.iter().find(|old| is_same(old, field));
+            if field["nullable"] == false && before.is_none_or(|before| before["nullable"] == true) {
+                return Err(format!("column {:?} is now required", path(field)));
+            }
+            if let Some(before) = before {
+                self.check_type(staged, (&before["type"], &field["type"]), field, &path(field))?;
+            }
+        }
+        // Only column mapping distinguishes a dropped column from a renamed one.
+        let is_dropped = |old: &Value| self.column_mapping && new.iter().all(|new| new["name"] != old["name"]);
+        match old.iter().find(|old| !new.iter().any(|new| is_same(old, new)) && !is_dropped(old)) {
+            Some(field) => Err(format!("column {:?} was removed or replaced", path(field))),
+            None => Ok(()),
+        }
+    }
+
+    fn check_type(&self, staged: &Self, (old, new): (&Value, &Value), field: &Value, path: &str) -> Result<(), String> {
+        let child = |key: &str| self.check_type(staged, (&old[key], &new[key]), field, path);
+        if ["containsNull", "valueContainsNull"].iter().any(|key| old[key] == true && new[key] == false) {
+            return Err(format!("the elements of column {path:?} are now required"));
+        }
+        let widenings = items(field.pointer("/metadata/delta.typeChanges"));
+        let is_recorded = |key: &str, value| widenings.iter().any(|change| change.get(key) == Some(value));
+        match (old["type"].as_str(), new["type"].as_str()) {
+            (Some("struct"), Some("struct")) => self.check_struct(staged, old, new, &format!("{path}.")),
+            (Some("array"), Some("array")) => child("elementType"),
+            (Some("map"), Some("map")) => child("keyType").and(child("valueType")),
+            _ if old == new || (is_recorded("fromType", old) && is_recorded("toType", new)) => Ok(()),
+            _ => Err(format!("column {path:?} has type {new} instead of {old}")),
+        }
+    }
+}
+
+fn items(array: Option<&Value>) -> &[Value] {
+    array.and_then(Value::as_array).map_or(&[], Vec::as_slice)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const GOLDEN: &str =
+        r#"{"version":1,"schema":{},"partition_columns":["p"],"column_mapping":true,"partition_columns_in_files":false}"#;
+
+    fn layout(name: &str, data_type: &str, nullable: bool, metadata: Value) -> StoredLayout {
+        let field = json!({"name": name, "type": data_type, "nullable": nullable, "metadata": metadata});
+        let list = json!({"type": "array", "elementType": {"type": "struct", "fields": [field]}});
+        let schema = json!({"fields": [{"name": "outer", "type": list, "nullable": true}]});
+        StoredLayout { schema, ..serde_json::from_str(GOLDEN).unwrap() }
+    }
+
+    #[test]
+    fn the_stored_bytes_are_stable() {
+        assert_eq!(serde_json::to_string(&serde_json::from_str::<StoredLayout>(GOLDEN).unwrap()).unwrap(), GOLDEN);
+        assert!(serde_json::from_str::<StoredLayout>(&GOLDEN.replace(":1", ":2")).is_err());
+    }
+
+    #[test]
+    fn only_changes_that_readers_apply_to_old_files_are_accepted() {
+        let staged = layout("a", "integer", true, json!({}));
+        let physical = |name| json!({"delta.columnMapping.physicalName": name});
+        let widened = json!({"delta.typeChanges": [{"fromType": "integer", "toType": "long"}]});
+        for (current, is_accepted) in [
+            (layout("renamed", "integer", true, physical("a")), true),
+            (layout("a", "long", true, widened), true),
+            (layout("b", "long", true, physical("b")), true),
+            (StoredLayout { column_mapping: false, ..layout("b", "integer", true, json!({})) }, false),
+            (layout("a", "integer", true, physical("recreated")), false),
+            (layout("a", "long", true, json!({})), false),
+            (layout("a", "integer", false, json!({})), false),
+        ] {
+            assert_eq!(current.accepts(&staged).is_ok(), is_accepted, "{current:?}");
+        }
+    }
+}

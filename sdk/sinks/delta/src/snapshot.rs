@@ -1,0 +1,148 @@
+//! One version of a table, and the attempt to append to it.
+
+use std::{collections::HashMap, num::NonZero, sync::Arc};
+
+use async_trait::async_trait;
+use delta_kernel::{
+    Engine, SnapshotRef,
+    committer::FileSystemCommitter,
+    table_features::Operation,
+    transaction::{CommitResult, UpdateTableOperation},
+};
+use ratified_lake::{
+    Storage,
+    format::{Append, Attempt, Layout, Table},
+};
+use ratified_runtime::{SinkError, TxnId};
+use serde::Deserialize as _;
+use serde_json::Value;
+use tokio::sync::Mutex;
+
+use crate::{
+    ENGINE_INFO, actions,
+    engine::{Kernel, unsupported, without_backtrace},
+    evolution::StoredLayout,
+    layout::DeltaLayout,
+};
+
+const DEFAULT_CHECKPOINT_INTERVAL: u64 = 10;
+
+pub(crate) struct DeltaSnapshot {
+    kernel: Arc<Kernel>,
+    pub(crate) snapshot: SnapshotRef,
+    heads: Mutex<HashMap<String, Option<TxnId>>>,
+}
+
+impl DeltaSnapshot {
+    pub(crate) fn new(kernel: Arc<Kernel>, snapshot: SnapshotRef) -> Self {
+        Self { kernel, snapshot, heads: Mutex::default() }
+    }
+
+    fn unsupported_feature(&self) -> Option<String> {
+        let table = self.snapshot.table_configuration();
+        let properties = table.metadata().configuration();
+        if properties.contains_key("delta.setTransactionRetentionDuration") {
+            return Some("delta.setTransactionRetentionDuration, which expires the proof of commits".to_owned());
+        }
+        if let Some(name) = properties.keys().find(|name| name.starts_with("delta.constraints.")) {
+            return Some(format!("checkConstraints ({name})"));
+        }
+        let version = table.protocol().min_writer_version();
+        let legacy = match version {
+            3 => "checkConstraints",
+            4 => "changeDataFeed or generatedColumns",
+            5 => "columnMapping",
+            6 => "identityColumns",
+            _ => return table.ensure_operation_supported(Operation::Write).err().map(|e| without_backtrace(e).to_string()),
+        };
+        Some(format!("writer version {version} ({legacy})"))
+    }
+
+    fn writable_layout(&self) -> Result<DeltaLayout, SinkError> {
+        let layout = self.unsupported_feature().map_or_else(|| DeltaLayout::new(&self.snapshot), Err);
+        layout.map_err(|what| unsupported(self.storage().url(), &what))
+    }
+}
+
+#[async_trait]
+impl Table for DeltaSnapshot {
+    fn id(&self) -> String {
+        self.snapshot.table_configuration().metadata().id().to_owned()
+    }
+
+    fn version(&self) -> u64 {
+        self.snapshot.version()
+    }
+
+    fn revision(&self) -> String {
+        self.version().to_string()
+    }
+
+    fn storage(&self) -> &Storage {
+        &self.kernel.storage
+    }
+
+    async fn head(&self, key: &str) -> Result<Option<TxnId>, SinkError> {
+        let mut heads = self.heads.lock().await;
+        if let Some(head) = heads.get(key) {
+            return Ok(*head);
+        }
+        let (snapshot, [high, low]) = (self.snapshot.clone(), actions::application_ids(key));
+        let read = move |engine: &dyn Engine| {
+            Ok((snapshot.get_app_id_version(&high, engine)?, snapshot.get_app_id_version(&low, engine)?))
+        };
+        let head = match self.kernel.run("read", read).await? {
+            (None, None) => None,
+            (high, low) => Some(high.zip(low).and_then(|halves| actions::join(halves.into())).ok_or_else(|| {
+                let url = self.storage().url();
+                SinkError::unusable(format!("another writer changed the application ids {key}.* of {url}; restore them"))
+            })?),
+        };
+        heads.insert(key.to_owned(), head);
+        Ok(head)
+    }
+
+    fn layout(&self) -> Result<Arc<dyn Layout>, SinkError> {
+        Ok(Arc::new(self.writable_layout()?))
+    }
+
+    fn check(&self, staged: &Value) -> Result<(), SinkError> {
+        let staged = StoredLayout::deserialize(staged).map_err(SinkError::unusable)?;
+        self.writable_layout()?.stored.accepts(&staged).map_err(|change| {
+            SinkError::unusable(format!(
+                "the Delta table {} changed after these rows were written: {change}. Undo the change and restart the job",
+                self.storage().url()
+            ))
+        })
+    }
+
+    async fn append(&self, append: &Append) -> Result<Attempt, SinkError> {
+        let (snapshot, append) = (self.snapshot.clone(), append.clone());
+        let commit = move |engine: &dyn Engine| {
+            let mut builder =
+                snapshot.update_table(UpdateTableOperation::StreamingUpdate, ENGINE_INFO, true).with_blind_append();
+            for (id, half) in actions::application_ids(&append.key).into_iter().zip(actions::split(append.txn_id)) {
+                builder = builder.with_transaction_id(id, half);
+            }
+            let mut transaction = builder.build(engine, Box::new(FileSystemCommitter::new()))?;
+            for batch in actions::add_files(&append.files, &*transaction.stats_schema()?)? {
+                transaction.add_files(batch);
+            }
+            match transaction.commit(engine)? {
+                CommitResult::Committed(_) => Ok(Attempt::Applied),
+                CommitResult::Conflicted(_) => Ok(Attempt::Conflict),
+                CommitResult::Retryable(failed) => Err(failed.error),
+            }
+        };
+        self.kernel.run("commit to", commit).await
+    }
+
+    async fn maintain(&self) -> Result<(), SinkError> {
+        let snapshot = self.snapshot.clone();
+        let interval = snapshot.table_properties().checkpoint_interval.map_or(DEFAULT_CHECKPOINT_INTERVAL, NonZero::get);
+        if snapshot.version() - snapshot.log_segment().checkpoint_version.unwrap_or(0) < interval {
+            return Ok(());
+        }
+        self.kernel.run("checkpoint", move |engine| snapshot.checkpoint(engine, None).map(drop)).await
+    }
+}

@@ -1,0 +1,169 @@
+//! The location of a table: loading, creating and probing it.
+
+use std::{
+    fmt,
+    path::Path,
+    sync::{Arc, OnceLock},
+};
+
+use arrow_schema::Schema;
+use async_trait::async_trait;
+use delta_kernel::{Engine, KernelError, KernelResult, Snapshot, SnapshotRef};
+use object_store::{ObjectStoreExt as _, PutMode};
+use ratified_lake::{
+    Storage,
+    format::{Table, TableFormat},
+    store_error,
+};
+use ratified_runtime::{Place, SinkError};
+use tokio::sync::Mutex;
+use url::Url;
+use uuid::Uuid;
+
+use crate::{
+    create::first_commit,
+    engine::{Kernel, without_backtrace},
+    snapshot::DeltaSnapshot,
+};
+
+/// A listing that races with commits or log cleanup can have gaps.
+const LISTING_ATTEMPTS: u32 = 5;
+
+/// The location of a Delta table. Strings and paths convert to it.
+#[derive(Clone)]
+#[must_use]
+pub struct DeltaTable {
+    location: std::path::PathBuf,
+    options: Vec<(String, String)>,
+    cache: Arc<Cache>,
+}
+
+#[derive(Default)]
+struct Cache {
+    kernel: OnceLock<Result<Arc<Kernel>, SinkError>>,
+    latest: Mutex<Option<Arc<DeltaSnapshot>>>,
+}
+
+impl DeltaTable {
+    /// The table in a directory, or at a `file://` or `s3://` URL. S3 is configured by the `AWS_*` environment variables.
+    pub fn at(location: impl AsRef<Path>) -> Self {
+        Self { location: location.as_ref().to_owned(), options: Vec::new(), cache: Arc::default() }
+    }
+
+    /// Overrides an S3 setting, such as `aws_endpoint`, `aws_region`, `aws_access_key_id` or `aws_secret_access_key`.
+    pub fn storage_option(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.options.push((key.into(), value.into()));
+        Self { cache: Arc::default(), ..self }
+    }
+
+    fn kernel(&self) -> Result<Arc<Kernel>, SinkError> {
+        let connect = || {
+            let invalid = |why| SinkError::unusable(format!("the table location {:?} {why}; rename it", self.location));
+            let storage = Storage::open(self.location.to_str().ok_or_else(|| invalid("is not UTF-8"))?, &self.options)?;
+            if storage.url().path().contains("%25") {
+                return Err(invalid("contains `%`, which Delta readers decode inconsistently"));
+            }
+            if storage.url().to_file_path().is_ok_and(|path| path.ancestors().any(|path| path.components().as_path().is_file())) {
+                return Err(invalid("is a file or inside one"));
+            }
+            Kernel::new(storage).map(Arc::new)
+        };
+        self.cache.kernel.get_or_init(connect).clone()
+    }
+}
+
+impl<P: AsRef<Path>> From<P> for DeltaTable {
+    fn from(location: P) -> Self {
+        Self::at(location)
+    }
+}
+
+impl fmt::Debug for DeltaTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DeltaTable").field("location", &self.location).finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl TableFormat for DeltaTable {
+    fn place(&self) -> Place {
+        let Ok(kernel) = self.kernel() else { return Place::directory(&self.location) };
+        let url = kernel.storage.url();
+        match url.to_file_path() {
+            Ok(path) if url.scheme() == "file" => Place::directory(&path),
+            _ => Place::named(format!("s3://{}{}", url.authority(), url.path())),
+        }
+    }
+
+    async fn load(&self) -> Result<Option<Arc<dyn Table>>, SinkError> {
+        let kernel = self.kernel()?;
+        let mut latest = self.cache.latest.lock().await;
+        let (url, previous) = (kernel.storage.url().clone(), latest.as_ref().map(|latest| latest.snapshot.clone()));
+        let load = move |engine: &dyn Engine| match previous.and_then(|previous| update(engine, previous)) {
+            Some(updated) => Ok(Some(updated)),
+            None => read(engine, &url),
+        };
+        let loaded = kernel.run("read", load).await?;
+        *latest = loaded.map(|snapshot| match latest.take() {
+            Some(same) if Arc::ptr_eq(&same.snapshot, &snapshot) => same,
+            _ => Arc::new(DeltaSnapshot::new(kernel, snapshot)),
+        });
+        Ok(latest.clone().map(|latest| latest as _))
+    }
+
+    async fn create(&self, schema: &Schema, partition_by: &[String]) -> Result<(), SinkError> {
+        let storage = &self.kernel()?.storage;
+        let commit = first_commit(schema, partition_by)
+            .map_err(|why| SinkError::unusable(format!("cannot create the Delta table {}: {why}", storage.url())))?;
+        create_file(storage, "_delta_log/00000000000000000000.json", commit).await.map(drop)
+    }
+
+    async fn probe(&self) -> Result<(), SinkError> {
+        let storage = &self.kernel()?.storage;
+        let name = format!("_ratified/probe-{}", Uuid::new_v4());
+        create_file(storage, &name, "1".to_owned()).await?;
+        let is_overwritten = create_file(storage, &name, "2".to_owned()).await?;
+        storage.store().delete(&storage.path(&name)).await.map_err(store_error("delete", &name))?;
+        if is_overwritten {
+            return Err(SinkError::unusable(format!(
+                "the store of {} ignores conditional writes, so commits could overwrite each other; use one that \
+                 supports If-None-Match",
+                storage.url()
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// Returns `false` if the file already exists.
+async fn create_file(storage: &Storage, name: &str, content: String) -> Result<bool, SinkError> {
+    let path = storage.path(name);
+    match storage.store().put_opts(&path, content.into(), PutMode::Create.into()).await {
+        Ok(_) => Ok(true),
+        Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
+        Err(error) => Err(store_error("conditionally write", &path)(error)),
+    }
+}
+
+/// Reads only the log files after `previous`. Returns `None` if the log may no longer continue that state.
+fn update(engine: &dyn Engine, previous: SnapshotRef) -> Option<SnapshotRef> {
+    let anchor = previous.log_segment().listed.latest_commit_file.as_ref()?.location.clone();
+    let updated = Snapshot::builder_from(previous).build(engine).ok()?;
+    let found = engine.storage_handler().head(&anchor.location).ok()?;
+    // HTTP headers have whole seconds, while listings may have fractions.
+    let resolution_ms = if anchor.location.scheme() == "file" { 1 } else { 1000 };
+    (found.size == anchor.size && found.last_modified.abs_diff(anchor.last_modified) < resolution_ms).then_some(updated)
+}
+
+fn read(engine: &dyn Engine, url: &Url) -> KernelResult<Option<SnapshotRef>> {
+    let mut attempt = 1;
+    loop {
+        match Snapshot::builder_for(url).build(engine).map_err(without_backtrace) {
+            Ok(snapshot) => return Ok(Some(snapshot)),
+            Err(KernelError::EmptyLog) => return Ok(None),
+            Err(KernelError::MaxCatalogVersion(_)) => return Err(KernelError::unsupported("catalogManaged")),
+            Err(error) if attempt == LISTING_ATTEMPTS || matches!(error, KernelError::ObjectStore(_)) => return Err(error),
+            Err(_) => attempt += 1,
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Converts an Arrow batch to exactly the table's schema, without changing any value.
+
+use std::{fmt::Display, sync::Arc};
+
+use arrow_array::{
+    Array, ArrayRef, ListArray, MapArray, RecordBatch, StructArray, cast::AsArray as _, new_null_array,
+    types::Decimal128Type,
+};
+use arrow_cast::{CastOptions, can_cast_types, cast_with_options};
+use arrow_schema::{DataType, Fields, SchemaRef};
+use arrow_select::concat::concat;
+use ratified_runtime::SinkError;
+
+pub(crate) fn cast_batch(batch: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch, SinkError> {
+    let columns = by_name(&batch.clone().into(), schema.fields(), "")?;
+    RecordBatch::try_new(schema.clone(), columns).map_err(|error| {
+        SinkError::invalid_record(format!("{error}; provide a value, or make the table's column nullable"))
+    })
+}
+
+fn by_name(array: &StructArray, wanted: &Fields, prefix: &str) -> Result<Vec<ArrayRef>, SinkError> {
+    let mut unused: Vec<_> = array.fields().iter().zip(array.columns()).collect();
+    let mut columns = Vec::with_capacity(wanted.len());
+    for field in wanted {
+        let path = format!("{prefix}{}", field.name());
+        columns.push(match unused.iter().position(|(found, _)| found.name() == field.name()) {
+            Some(index) => cast(unused.remove(index).1, field.data_type(), &path)?,
+            None if field.is_nullable() => new_null_array(field.data_type(), array.len()),
+            None => return Err(SinkError::unusable(format!("the table requires column {path:?}; add it to the batch"))),
+        });
+    }
+    match unused.first().map(|(field, _)| format!("{prefix}{}", field.name())) {
+        Some(path) => Err(SinkError::unusable(format!(
+            "the batch has an extra column {path:?}; remove it, or add it to the table"
+        ))),
+        None => Ok(columns),
+    }
+}
+
+fn cast(array: &ArrayRef, wanted: &DataType, path: &str) -> Result<ArrayRef, SinkError> {
+    use DataType::{Dictionary, FixedSizeList, LargeList, LargeListView, List, ListView, Map, Null, Struct};
+
+    let invalid = |error| invalid_value(path, error);
+    let strict = CastOptions { safe: false, ..CastOptions::default() };
+    let convert = |array: &ArrayRef, to: &DataType| cast_with_options(array, to, &strict).map_err(invalid);
+    match (array.data_type(), wanted) {
+        (Null, _) => Ok(new_null_array(wanted, array.len())),
+        (Dictionary(_, values), _) => cast(&convert(array, values)?, wanted, path),
+        (Struct(_), Struct(fields)) => {
+            let columns = by_name(array.as_struct(), fields, &format!("{path}."))?;
+            Ok(Arc::new(StructArray::try_new(fields.clone(), columns, array.nulls().cloned()).map_err(invalid)?))
+        }
+        (LargeList(item) | FixedSizeList(item, _) | ListView(item) | LargeListView(item), List(_)) => {
+            cast(&convert(array, &List(item.clone()))?, wanted, path)
+        }
+        (List(_), List(item)) => {
+            let (_, offsets, values, nulls) = compact(array)?.as_list::<i32>().clone().into_parts();
+            let values = cast(&values, item.data_type(), path)?;
+            Ok(Arc::new(ListArray::try_new(item.clone(), offsets, values, nulls).map_err(invalid)?))
+        }
+        // Libraries name a map's key and value differently, so they are matched by position.
+        (Map(..), Map(entry, sorted)) if let Struct(pair) = entry.data_type() => {
+            let (_, offsets, entries, nulls, _) = compact(array)?.as_map().clone().into_parts();
+            let columns = entries.columns().iter().zip(pair).map(|(column, to)| cast(column, to.data_type(), path));
+            let entries = StructArray::try_new(pair.clone(), columns.collect::<Result<_, _>>()?, None).map_err(invalid)?;
+            Ok(Arc::new(MapArray::try_new(entry.clone(), offsets, entries, nulls, *sorted).map_err(invalid)?))
+        }
+        (found, _) if found == wanted => {
+            // Arrow does not enforce a decimal's precision, and Parquet would truncate the value.
+            if let Some(decimals) = array.as_primitive_opt::<Decimal128Type>() {
+                decimals.validate_decimal_precision(decimals.precision()).map_err(invalid)?;
+            }
+            Ok(array.clone())
+        }
+        (found, _) if are_similar(found, wanted) && can_cast_types(found, wanted) => {
+            let converted = convert(array, wanted)?;
+            if found.is_primitive() && convert(&converted, found)?.to_data() != array.to_data() {
+                return Err(invalid_value(path, format!("converting {found} to {wanted} would lose precision")));
+            }
+            Ok(converted)
+        }
+        (found, _) => Err(SinkError::unusable(format!(
+            "column {path:?} is {found} in the batch but {wanted} in the table; convert it before writing"
+        ))),
+    }
+}
+
+/// A sliced list or map still holds the values of other rows, which must not be validated.
+fn compact(array: &ArrayRef) -> Result<ArrayRef, SinkError> {
+    concat(&[array, &array.slice(0, 0)]).map_err(SinkError::unusable)
+}
+
+fn are_similar(found: &DataType, wanted: &DataType) -> bool {
+    use DataType::{
+        Binary, BinaryView, Date32, Date64, FixedSizeBinary, LargeBinary, LargeUtf8, Time32, Time64, Timestamp, Utf8,
+        Utf8View,
+    };
+    match (found, wanted) {
+        (LargeUtf8 | Utf8View, Utf8)
+        | (Binary | LargeBinary | BinaryView | FixedSizeBinary(_), Binary | LargeBinary | FixedSizeBinary(_))
+        | (Date64, Date32)
+        | (Time32(_) | Time64(_), Time64(_)) => true,
+        (Timestamp(_, from), Timestamp(_, to)) => from.is_some() == to.is_some(),
+        _ => found.is_numeric() && wanted.is_numeric(),
+    }
+}
+
+fn invalid_value(path: &str, error: impl Display) -> SinkError {
+    SinkError::invalid_record(format!("a value does not fit column {path:?}: {error}; correct it or change the column"))
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow_array::{
+        Decimal128Array, Float64Array, Int64Array, StringArray, TimestampNanosecondArray, UInt64Array, types::Int64Type,
+    };
+    use arrow_schema::{Field, Schema, TimeUnit::Microsecond};
+    use ratified_runtime::ErrorScope::{self, Record, Sink};
+
+    use super::*;
+
+    fn failure(array: impl Array + 'static, wanted: DataType) -> Option<ErrorScope> {
+        let batch = RecordBatch::try_from_iter([("a", Arc::new(array) as ArrayRef)]).unwrap();
+        cast_batch(&batch, &Arc::new(Schema::new(vec![Field::new("a", wanted, false)]))).err().map(|error| error.scope())
+    }
+
+    #[test]
+    fn a_changed_value_rejects_the_record_and_a_wrong_type_stops_the_job() {
+        let nanos = |value| TimestampNanosecondArray::from(vec![value]);
+        assert_eq!(failure(nanos(1000), DataType::Timestamp(Microsecond, None)), None);
+        assert_eq!(failure(nanos(1001), DataType::Timestamp(Microsecond, None)), Some(Record));
+        assert_eq!(failure(nanos(1000), DataType::Timestamp(Microsecond, Some("UTC".into()))), Some(Sink));
+        assert_eq!(failure(UInt64Array::from(vec![u64::MAX]), DataType::Int64), Some(Record));
+        assert_eq!(failure(Float64Array::from(vec![0.1]), DataType::Float32), Some(Record));
+        assert_eq!(failure(Int64Array::from(vec![None]), DataType::Int64), Some(Record));
+        assert_eq!(failure(StringArray::from(vec!["1"]), DataType::Int64), Some(Sink));
+        let too_long = Decimal128Array::from(vec![1000]).with_precision_and_scale(3, 0).unwrap();
+        assert_eq!(failure(too_long, DataType::Decimal128(3, 0)), Some(Record));
+    }
+
+    #[test]
+    fn a_slice_is_not_rejected_for_values_outside_it() {
+        let lists = ListArray::from_iter_primitive::<Int64Type, _, _>([Some([Some(1)]), Some([Some(i64::MAX)])]);
+        let wanted = DataType::new_list(DataType::Int32, false);
+        assert_eq!(failure(lists.slice(0, 1), wanted.clone()), None);
+        assert_eq!(failure(lists.slice(1, 1), wanted), Some(Record));
+    }
+}

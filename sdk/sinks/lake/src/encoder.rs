@@ -1,0 +1,219 @@
+//! Encodes a transaction's rows as Parquet files in bounded memory. Does no I/O.
+
+use std::{collections::BTreeMap, fmt::Display, mem, sync::Arc};
+
+use arrow_array::RecordBatch;
+use arrow_select::interleave::interleave_record_batch;
+use bytes::Bytes;
+use object_store::PutPayload;
+use parquet::{
+    arrow::{ArrowWriter, arrow_writer::ArrowWriterOptions},
+    basic::Compression,
+    file::properties::WriterProperties,
+};
+use ratified_runtime::SinkError;
+
+use crate::{
+    format::{DataFile, Layout, Partition},
+    partitions::{Rows, memory_size},
+    settings::{DEFAULT_FILE_BYTES, MAX_FILE_BYTES, Settings},
+    statistics,
+};
+
+/// Limits are checked after at most this many rows or bytes.
+const SLICE_ROWS: usize = 8192;
+const SLICE_BYTES: usize = 1 << 20;
+/// Memory that the Parquet writer does not report: per file, and per column chunk's metadata.
+const FILE_OVERHEAD_BYTES: usize = 12 << 10;
+const CHUNK_OVERHEAD_BYTES: usize = 1536;
+
+pub(crate) struct Encoder {
+    layout: Arc<dyn Layout>,
+    compression: Compression,
+    file_bytes: usize,
+    stem: String,
+    open: BTreeMap<usize, OpenFile>,
+    /// The sum over `open`.
+    usage: Usage,
+    pub(crate) files: Vec<DataFile>,
+    /// The content of closed files that are not yet uploaded, by index in `files`.
+    pub(crate) closed: Vec<(usize, PutPayload)>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Usage {
+    /// Row groups in progress. Limited to a quarter of the memory.
+    encoding: usize,
+    /// Finished row groups. Limited to half of the memory.
+    encoded: usize,
+}
+
+struct OpenFile {
+    partition: Arc<Partition>,
+    writer: ArrowWriter<Vec<u8>>,
+    content: Vec<Bytes>,
+    columns: usize,
+    usage: Usage,
+}
+
+impl Encoder {
+    pub(crate) fn new(layout: Arc<dyn Layout>, settings: &Settings, stem: String) -> Self {
+        let file_bytes = settings.file_bytes.or(layout.file_bytes()).unwrap_or(DEFAULT_FILE_BYTES).min(MAX_FILE_BYTES);
+        Self {
+            compression: settings.compression.unwrap_or(layout.compression()),
+            file_bytes: usize::try_from(file_bytes).unwrap_or(usize::MAX),
+            layout,
+            stem,
+            open: BTreeMap::new(),
+            usage: Usage::default(),
+            files: Vec::new(),
+            closed: Vec::new(),
+        }
+    }
+
+    /// Encodes `rows`, one partition after another. `is_last` closes every file.
+    pub(crate) fn encode(
+        &mut self,
+        rows: &[Rows],
+        partitions: &[Arc<Partition>],
+        memory_bytes: usize,
+        is_last: bool,
+    ) -> Result<(), SinkError> {
+        let batches: Vec<_> = rows.iter().map(|rows| &rows.batch).collect();
+        let mut groups = vec![Vec::new(); partitions.len()];
+        if partitions.len() > 1 {
+            for (batch, rows) in rows.iter().enumerate() {
+                for (row, partition) in rows.partitions.iter().enumerate() {
+                    groups.get_mut(*partition).ok_or_else(|| failed("unknown partition"))?.push((batch, row));
+                }
+            }
+        }
+        for (index, (partition, group)) in partitions.iter().zip(groups).enumerate() {
+            if partitions.len() == 1 {
+                batches.iter().try_for_each(|batch| self.write(index, partition, batch, memory_bytes))?;
+            }
+            for slice in group.chunks(SLICE_ROWS) {
+                self.write(index, partition, &gather(&batches, slice)?, memory_bytes)?;
+            }
+            if is_last {
+                self.close(index)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn write(
+        &mut self,
+        index: usize,
+        partition: &Arc<Partition>,
+        batch: &RecordBatch,
+        memory_bytes: usize,
+    ) -> Result<(), SinkError> {
+        let row_bytes = (memory_size(batch) / batch.num_rows().max(1)).max(1);
+        let step = (SLICE_BYTES.min(self.file_bytes / 2) / row_bytes).clamp(1, SLICE_ROWS);
+        for start in (0..batch.num_rows()).step_by(step) {
+            let mut file = match self.take(index) {
+                Some(file) => file,
+                None => OpenFile::new(partition.clone(), batch, self.compression)?,
+            };
+            file.writer.write(&batch.slice(start, step.min(batch.num_rows() - start))).map_err(failed)?;
+            file.measure(self.compression);
+            let is_large = file.writer.bytes_written() + file.writer.in_progress_size() >= self.file_bytes;
+            // Finishing a row group briefly needs a second copy of its pages.
+            if self.usage.encoding + file.usage.encoding + file.writer.in_progress_size() > memory_bytes / 4 {
+                file.finish_row_group()?;
+                file.measure(self.compression);
+            }
+            self.usage.encoding += file.usage.encoding;
+            self.usage.encoded += file.usage.encoded;
+            self.open.insert(index, file);
+            if is_large {
+                self.close(index)?;
+            }
+            while self.usage.encoded > memory_bytes / 2
+                && let Some((largest, _)) = self.open.iter().max_by_key(|(_, file)| file.usage.encoded)
+            {
+                self.close(*largest)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, index: usize) -> Option<OpenFile> {
+        let file = self.open.remove(&index)?;
+        self.usage.encoding -= file.usage.encoding;
+        self.usage.encoded -= file.usage.encoded;
+        Some(file)
+    }
+
+    fn close(&mut self, index: usize) -> Result<(), SinkError> {
+        let Some(mut file) = self.take(index) else { return Ok(()) };
+        file.finish_row_group()?;
+        let metadata = file.writer.finish().map_err(failed)?;
+        file.drain();
+        let content: PutPayload = file.content.into_iter().collect();
+        let rows = metadata.file_metadata().num_rows().unsigned_abs();
+        let statistics = self.layout.statistics(rows, &statistics::of_file(&metadata))?;
+        let number = self.files.len();
+        let path = format!("{}/{}-{number:05}.parquet", file.partition.directory.trim_end_matches('/'), self.stem);
+        self.files.push(DataFile {
+            path: path.trim_start_matches('/').to_owned(),
+            bytes: content.content_length() as u64,
+            rows,
+            partition: file.partition.values.clone(),
+            statistics: serde_json::value::to_raw_value(&statistics).map_err(failed)?,
+        });
+        self.closed.push((number, content));
+        Ok(())
+    }
+}
+
+impl OpenFile {
+    fn new(partition: Arc<Partition>, batch: &RecordBatch, compression: Compression) -> Result<Self, SinkError> {
+        let properties = WriterProperties::builder().set_compression(compression).build();
+        let options = ArrowWriterOptions::new().with_properties(properties).with_skip_arrow_metadata(true);
+        let writer = ArrowWriter::try_new_with_options(Vec::new(), batch.schema(), options).map_err(failed)?;
+        let columns = batch.schema_ref().flattened_fields().len();
+        Ok(Self { partition, writer, content: Vec::new(), columns, usage: Usage::default() })
+    }
+
+    fn finish_row_group(&mut self) -> Result<(), SinkError> {
+        let expected = self.writer.in_progress_size();
+        self.writer.inner_mut().reserve(expected);
+        self.writer.flush().map_err(failed)
+    }
+
+    /// Moves the output into an allocation of its exact size.
+    fn drain(&mut self) {
+        let output = mem::take(self.writer.inner_mut());
+        if !output.is_empty() {
+            self.content.push(output.into_boxed_slice().into());
+        }
+    }
+
+    fn measure(&mut self, compression: Compression) {
+        self.drain();
+        // Each column in progress has a compressor, whose memory the writer does not report.
+        let codec_bytes = if matches!(compression, Compression::ZSTD(_)) { 512 << 10 } else { 48 << 10 };
+        let is_encoding = self.writer.in_progress_rows() > 0;
+        let chunks = self.columns * (self.writer.flushed_row_groups().len() + 1);
+        self.usage = Usage {
+            encoding: if is_encoding { self.writer.memory_size() + self.columns * codec_bytes } else { 0 },
+            encoded: self.writer.bytes_written() + FILE_OVERHEAD_BYTES + chunks * CHUNK_OVERHEAD_BYTES,
+        };
+    }
+}
+
+/// Copies `(batch, row)` pairs, which are sorted. Arrow's cost grows with the batches passed, so unused ones are omitted.
+fn gather(batches: &[&RecordBatch], rows: &[(usize, usize)]) -> Result<RecordBatch, SinkError> {
+    let (mut used, mut indexes) = (Vec::new(), Vec::with_capacity(rows.len()));
+    for run in rows.chunk_by(|a, b| a.0 == b.0) {
+        indexes.extend(run.iter().map(|(_, row)| (used.len(), *row)));
+        used.extend(run.first().and_then(|(batch, _)| batches.get(*batch)).copied());
+    }
+    interleave_record_batch(&used, &indexes).map_err(failed)
+}
+
+fn failed(error: impl Display) -> SinkError {
+    SinkError::unusable(format!("cannot encode a Parquet file: {error}"))
+}

@@ -1,0 +1,201 @@
+//! The interface between the shared commit protocol and a table format.
+
+use std::sync::Arc;
+
+use arrow_array::{ArrayRef, RecordBatch};
+use arrow_schema::{Schema, SchemaRef};
+use async_trait::async_trait;
+use parquet::basic::Compression;
+use ratified_runtime::{Place, SinkError, TxnId};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, value::RawValue};
+
+pub use crate::statistics::{Bound, ColumnStatistics};
+use crate::storage::Storage;
+
+/// The address of one table in one format.
+#[async_trait]
+pub trait TableFormat: Send + Sync + 'static {
+    /// Identifies the table without connecting. Errors use it as the table's name.
+    fn place(&self) -> Place;
+
+    /// Reads the current state, or `None` if the table does not exist. It must include every commit that finished before
+    /// this call, and must not rely on the result of [`Table::append`].
+    ///
+    /// # Errors
+    /// The table cannot be read. Features that only prevent writing are reported by [`Table::layout`] and [`Table::check`].
+    async fn load(&self) -> Result<Option<Arc<dyn Table>>, SinkError>;
+
+    /// Creates the table, mapping each Arrow type to the closest one in the format. Succeeds if the table already exists.
+    ///
+    /// # Errors
+    /// A type or partition expression is unsupported, or the request failed.
+    async fn create(&self, schema: &Schema, partition_by: &[String]) -> Result<(), SinkError>;
+
+    /// Runs checks that are too expensive for every commit. Called at open, before anything is written.
+    ///
+    /// # Errors
+    /// The table cannot be written safely.
+    async fn probe(&self) -> Result<(), SinkError> {
+        Ok(())
+    }
+}
+
+/// An immutable state of a table.
+#[async_trait]
+pub trait Table: Send + Sync {
+    /// The id that distinguishes this table from a recreated one.
+    fn id(&self) -> String;
+
+    /// A number that grows with every append, and never decreases unless the table loses history.
+    fn version(&self) -> u64;
+
+    /// A value that differs after any change, including one to metadata only.
+    fn revision(&self) -> String;
+
+    /// The table's directory.
+    fn storage(&self) -> &Storage;
+
+    /// The transaction that was last appended under `key`.
+    ///
+    /// # Errors
+    /// The head is unreadable or malformed.
+    async fn head(&self, key: &str) -> Result<Option<TxnId>, SinkError>;
+
+    /// Describes how to write new files.
+    ///
+    /// # Errors
+    /// [`SinkError::unusable`], naming an unsupported table feature.
+    fn layout(&self) -> Result<Arc<dyn Layout>, SinkError>;
+
+    /// Checks that files written with an earlier [`Layout::stored`] can be appended to this state.
+    ///
+    /// # Errors
+    /// [`SinkError::unusable`], naming the incompatible change or unsupported feature.
+    fn check(&self, staged: &Value) -> Result<(), SinkError>;
+
+    /// Makes one attempt to add the files and set the head atomically, on the condition that nothing was appended since
+    /// this state. It must never rebase.
+    ///
+    /// # Errors
+    /// [`SinkError::Retry`] if the outcome is unknown. [`SinkError::Rejected`] if a new attempt would fail too.
+    async fn append(&self, append: &Append) -> Result<Attempt, SinkError>;
+
+    /// Optional upkeep, such as a log checkpoint, on a state loaded after a successful append.
+    ///
+    /// # Errors
+    /// Errors are only logged.
+    async fn maintain(&self) -> Result<(), SinkError> {
+        Ok(())
+    }
+}
+
+/// A table's schema and partitioning at one time.
+pub trait Layout: Send + Sync {
+    /// All columns, under the names that records use.
+    fn schema(&self) -> SchemaRef;
+
+    /// The description that [`Table::check`] and [`Table::append`] later receive, possibly in another process.
+    fn stored(&self) -> Value;
+
+    /// The table's compression, unless the sink sets one.
+    fn compression(&self) -> Compression {
+        Compression::SNAPPY
+    }
+
+    /// The table's target file size, unless the sink sets one.
+    fn file_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    /// Converts a batch of [`schema`](Self::schema) to the columns of a data file, with their Parquet field ids.
+    ///
+    /// # Errors
+    /// Any error stops the job.
+    fn to_file(&self, batch: RecordBatch) -> Result<RecordBatch, SinkError> {
+        Ok(batch)
+    }
+
+    /// One array per partition field, after its transform. Empty for an unpartitioned table.
+    ///
+    /// # Errors
+    /// [`SinkError::invalid_record`] if a value cannot be transformed.
+    fn partition_keys(&self, batch: &RecordBatch) -> Result<Vec<ArrayRef>, SinkError>;
+
+    /// Describes the partition of one row of [`partition_keys`](Self::partition_keys).
+    ///
+    /// # Errors
+    /// [`SinkError::invalid_record`] if the format cannot represent the value.
+    fn partition(&self, keys: &[ArrayRef], row: usize) -> Result<Partition, SinkError>;
+
+    /// Encodes a finished file's statistics for [`DataFile::statistics`].
+    ///
+    /// # Errors
+    /// Any error stops the job.
+    fn statistics(&self, rows: u64, columns: &[ColumnStatistics]) -> Result<Value, SinkError>;
+}
+
+/// The partition of a data file.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Partition {
+    /// The directory, relative to the table. Build its segments with [`partition_directory`].
+    pub directory: String,
+    /// The values, in the format's own encoding.
+    pub values: Value,
+}
+
+impl Partition {
+    /// Creates a partition. An empty `directory` is the table's own.
+    pub fn new(directory: String, values: Value) -> Self {
+        Self { directory, values }
+    }
+}
+
+/// A short `name=value` path segment that needs no escaping. It is lossy: readers take the values from table metadata.
+pub fn partition_directory(name: &str, value: Option<&str>) -> String {
+    let clean = |text: &str| -> String {
+        text.chars().take(48).map(|c| if c.is_ascii_alphanumeric() || "-.".contains(c) { c } else { '_' }).collect()
+    };
+    format!("{}={}", clean(name), clean(value.unwrap_or("__HIVE_DEFAULT_PARTITION__")))
+}
+
+/// One Parquet file of a transaction.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DataFile {
+    /// The final path, relative to the table.
+    pub path: String,
+    /// The size in bytes.
+    pub bytes: u64,
+    /// The number of rows.
+    pub rows: u64,
+    /// [`Partition::values`].
+    pub partition: Value,
+    /// The result of [`Layout::statistics`], as JSON text.
+    pub statistics: Box<RawValue>,
+}
+
+/// A request to publish one transaction. Its files are already at their final paths.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Append {
+    /// The name under which the head is stored: `ratified.<sink>.<client>`.
+    pub key: String,
+    /// The new head.
+    pub txn_id: TxnId,
+    /// [`Layout::stored`] at the time of staging.
+    pub layout: Value,
+    /// At least one file.
+    pub files: Arc<[DataFile]>,
+}
+
+/// The known outcome of [`Table::append`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Attempt {
+    /// The request was accepted.
+    Applied,
+    /// The table changed first.
+    Conflict,
+}

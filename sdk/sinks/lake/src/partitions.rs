@@ -1,0 +1,70 @@
+//! Assigns rows to partitions.
+
+use std::{collections::HashMap, sync::Arc};
+
+use arrow_array::RecordBatch;
+use arrow_row::{RowConverter, SortField};
+use ratified_runtime::SinkError;
+
+use crate::format::{Layout, Partition};
+
+/// A validated batch in the schema of the data files.
+pub(crate) struct Rows {
+    pub(crate) batch: RecordBatch,
+    /// Each row's index in [`Partitions::all`]. Empty in an unpartitioned table.
+    pub(crate) partitions: Vec<usize>,
+    /// The estimated memory, including the indexes that group the rows.
+    pub(crate) bytes: usize,
+}
+
+/// The partitions of one transaction.
+#[derive(Default)]
+pub(crate) struct Partitions {
+    indexes: HashMap<Box<[u8]>, usize>,
+    pub(crate) all: Vec<Arc<Partition>>,
+}
+
+impl Partitions {
+    pub(crate) fn assign(&mut self, layout: &dyn Layout, batch: RecordBatch) -> Result<Rows, SinkError> {
+        let keys = layout.partition_keys(&batch)?;
+        let mut partitions = Vec::new();
+        if !keys.is_empty() {
+            let fields = keys.iter().map(|key| SortField::new(key.data_type().clone())).collect();
+            let encoded = RowConverter::new(fields).and_then(|converter| converter.convert_columns(&keys));
+            let encoded = encoded.map_err(SinkError::unusable)?;
+            partitions.reserve_exact(batch.num_rows());
+            let mut previous = None;
+            for (row, key) in encoded.iter().enumerate() {
+                let index = match previous {
+                    Some((same, index)) if same == key => index,
+                    _ => self.index(key.data(), || layout.partition(&keys, row))?,
+                };
+                previous = Some((key, index));
+                partitions.push(index);
+            }
+        } else {
+            self.index(&[], || layout.partition(&[], 0))?;
+        }
+        let batch = layout.to_file(batch)?;
+        Ok(Rows { bytes: memory_size(&batch) + partitions.len() * 32, batch, partitions })
+    }
+
+    fn index(&mut self, key: &[u8], describe: impl FnOnce() -> Result<Partition, SinkError>) -> Result<usize, SinkError> {
+        if let Some(index) = self.indexes.get(key) {
+            return Ok(*index);
+        }
+        let index = self.all.len();
+        self.all.push(Arc::new(describe()?));
+        self.indexes.insert(key.into(), index);
+        Ok(index)
+    }
+}
+
+/// Counts spare capacity, but not the whole of a buffer that the batch is a small slice of.
+pub(crate) fn memory_size(batch: &RecordBatch) -> usize {
+    let sizes = batch.columns().iter().map(|column| {
+        let allocated = column.get_array_memory_size();
+        column.to_data().get_slice_memory_size().map_or(allocated, |used| allocated.min(2 * used + 1024))
+    });
+    sizes.sum()
+}

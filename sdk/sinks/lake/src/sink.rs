@@ -1,0 +1,193 @@
+//! The public sink and its options.
+
+use std::{any::Any, fmt, marker::PhantomData, sync::Arc, time::Duration};
+
+use arrow_array::RecordBatch;
+use arrow_schema::SchemaRef;
+use async_trait::async_trait;
+use parquet::basic::Compression;
+use ratified_object_store::arrow::{schema_of, to_record_batch};
+use ratified_runtime::{CheckpointHint, Place, RecordSize, SinkError, TwoPhaseSink};
+use serde::{Serialize, de::DeserializeOwned};
+
+#[cfg(feature = "drill")]
+use crate::hooks::{Request, Step};
+use crate::{
+    LakeCommitter, LakeHandle, LakeWriter,
+    cast::cast_batch,
+    format::TableFormat,
+    partitions::memory_size,
+    settings::{DEFAULT_NAME, Target},
+    writer::Convert,
+};
+
+/// Uncompressed, which typically fills a few files.
+const CHECKPOINT_BYTES: u64 = 1 << 30;
+
+/// An exactly-once append sink for records `R` and a table in format `F`.
+///
+/// Use it through the aliases `DeltaSink` and `IcebergSink`. Options are validated when the sink is opened.
+#[must_use]
+pub struct LakeSink<F, R> {
+    target: Target,
+    convert: Convert<R>,
+    /// Each writer holds a clone, so the reference count tells how many share the memory limit.
+    writers: Arc<()>,
+    format: PhantomData<F>,
+}
+
+impl<F: TableFormat, R: Serialize> LakeSink<F, R> {
+    /// Writes structs or maps, matching fields to columns by name. Absent nullable columns are null.
+    pub fn records(table: impl Into<F>) -> Self {
+        Self::new(table.into(), |schema, records| {
+            Ok(vec![to_record_batch(schema, records).map_err(SinkError::Rejected)?])
+        })
+    }
+}
+
+impl<F: TableFormat> LakeSink<F, RecordBatch> {
+    /// Writes Arrow batches, matching columns by name and converting similar types if no value changes. A batch is one
+    /// record, so one invalid row rejects all of it.
+    pub fn batches(table: impl Into<F>) -> Self {
+        Self::new(table.into(), |schema, batches| {
+            let cast = |(index, batch)| cast_batch(batch, schema).map_err(|error| error.at_record(index));
+            batches.iter().enumerate().map(cast).collect()
+        })
+    }
+}
+
+impl<F: TableFormat, R> LakeSink<F, R> {
+    fn new(table: F, convert: Convert<R>) -> Self {
+        Self { target: Target::new(Arc::new(table)), convert, writers: Arc::default(), format: PhantomData }
+    }
+
+    /// Creates the table from the fields of `R` if it does not exist. serde describes dates and decimals as strings; use
+    /// [`create_table_with`](Self::create_table_with) to give them their own types.
+    pub fn create_table(mut self) -> Self
+    where
+        R: DeserializeOwned,
+    {
+        let schema = schema_of::<R>().map_err(|cause| {
+            SinkError::unusable(format!("cannot derive the table's schema; use create_table_with: {cause}"))
+        });
+        self.target.settings.create = Some(schema);
+        self
+    }
+
+    /// Creates the table with this schema if it does not exist.
+    pub fn create_table_with(mut self, schema: SchemaRef) -> Self {
+        self.target.settings.create = Some(Ok(schema));
+        self
+    }
+
+    /// Partitions a new table by these columns or, in Iceberg, transforms. An existing table keeps its partitioning.
+    pub fn partition_by(mut self, fields: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.target.settings.partition_by = fields.into_iter().map(Into::into).collect();
+        self
+    }
+
+    /// Distinguishes sinks of one job that write to the same table. It must never change. Default: `default`.
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.target.settings.name = name.into();
+        self
+    }
+
+    /// Rejects any table with another id, such as one that was dropped and recreated.
+    pub fn table_id(mut self, id: impl Into<String>) -> Self {
+        self.target.settings.table_id = Some(id.into());
+        self
+    }
+
+    /// Keeps staged files and receipts outside the table: under a key prefix in its bucket, or an absolute directory on
+    /// its file system. It must never change. Default: `_ratified` inside the table.
+    pub fn staging_prefix(mut self, prefix: impl Into<String>) -> Self {
+        self.target.settings.staging_prefix = Some(prefix.into());
+        self
+    }
+
+    /// The size at which a file is closed, up to 2 GiB. Files are built in memory, so they are also limited to half of
+    /// [`memory_bytes`](Self::memory_bytes). Default: the table's target file size, or 128 MiB.
+    pub fn file_bytes(mut self, bytes: u64) -> Self {
+        self.target.settings.file_bytes = Some(bytes);
+        self
+    }
+
+    /// The memory for rows and open files across all partitions. The sink's writers share it, but each may use 4 MiB. A
+    /// lower limit produces smaller files. Default: 256 MiB.
+    pub fn memory_bytes(mut self, bytes: usize) -> Self {
+        self.target.settings.memory_bytes = bytes;
+        self
+    }
+
+    /// The Parquet compression. Default: Snappy in Delta Lake, and the table's codec in Iceberg.
+    pub fn compression(mut self, compression: Compression) -> Self {
+        self.target.settings.compression = Some(compression);
+        self
+    }
+
+    /// The checkpoint interval of a `Job::named` job that sets none. Default: 30 seconds.
+    pub fn commit_interval(mut self, interval: Duration) -> Self {
+        self.target.settings.commit_interval = interval;
+        self
+    }
+
+    /// Keeps each client's newest `count` receipts, and all that are younger than `age`. A commit that is repeated after
+    /// its receipt is deleted is rejected. Default: 10,000 and seven days.
+    pub fn keep_receipts(mut self, count: usize, age: Duration) -> Self {
+        (self.target.settings.keep_receipts, self.target.settings.keep_receipts_for) = (count, age);
+        self
+    }
+
+    /// Calls `hook` after each step of a commit.
+    #[cfg(feature = "drill")]
+    pub fn on_step(mut self, hook: impl Fn(Step) + Send + Sync + 'static) -> Self {
+        self.target.settings.hooks.on_step = Some(Arc::new(hook));
+        self
+    }
+
+    /// Lets `hook` delay or drop each append request, or replace its response.
+    #[cfg(feature = "drill")]
+    pub fn on_request(mut self, hook: impl Fn(Request) -> Request + Send + Sync + 'static) -> Self {
+        self.target.settings.hooks.on_request = Some(Arc::new(hook));
+        self
+    }
+}
+
+impl<F, R> fmt::Debug for LakeSink<F, R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Target { format, settings, .. } = &self.target;
+        f.debug_struct("LakeSink").field("table", &format.place()).field("name", &settings.name).finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl<F: TableFormat, R: Send + 'static> TwoPhaseSink for LakeSink<F, R> {
+    type Record = R;
+    type Handle = LakeHandle;
+    type Writer = LakeWriter<R>;
+    type Committer = LakeCommitter;
+
+    fn places(&self) -> Vec<Place> {
+        let (place, name) = (self.target.format.place(), &self.target.settings.name);
+        vec![if name == DEFAULT_NAME { place } else { Place::named(format!("{place}, sink {name}")) }]
+    }
+
+    fn checkpoint_hint(&self) -> CheckpointHint {
+        CheckpointHint::default().bytes(CHECKPOINT_BYTES).interval(self.target.settings.commit_interval)
+    }
+
+    fn record_size(&self, record: &R) -> Option<RecordSize> {
+        let batch: &RecordBatch = (record as &dyn Any).downcast_ref()?;
+        Some(RecordSize::new(batch.num_rows() as u64, memory_size(batch) as u64))
+    }
+
+    async fn writer(&self) -> Result<LakeWriter<R>, SinkError> {
+        let table = self.target.open().await?;
+        LakeWriter::new(self.target.clone(), table, self.convert, self.writers.clone())
+    }
+
+    async fn committer(&self) -> Result<LakeCommitter, SinkError> {
+        self.target.open().await?.layout()?;
+        Ok(LakeCommitter::new(self.target.clone()))
+    }
+}

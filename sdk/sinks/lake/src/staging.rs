@@ -1,0 +1,205 @@
+//! One client's staging directory: `staged/<txn>/` holds files and their note, and `receipts/` the proof of commits.
+
+use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use object_store::{ObjectMeta, PutPayload, path::Path};
+use ratified_runtime::{ClientName, SinkError, TxnId, author::not_as_staged};
+use serde::de::DeserializeOwned;
+use sha2::{Digest as _, Sha256};
+
+use crate::{
+    format::DataFile,
+    settings::Settings,
+    storage::{Storage, age},
+    stored::{Note, Receipt},
+};
+
+const CONCURRENT_REQUESTS: usize = 16;
+
+/// The content of a receipt file.
+pub(crate) enum Proof {
+    Receipt(Receipt),
+    /// An empty file, by which an operator accepts that the commit is missing.
+    Waived,
+}
+
+impl Proof {
+    pub(crate) fn into_receipt(self) -> Option<Receipt> {
+        match self {
+            Self::Receipt(receipt) => Some(receipt),
+            Self::Waived => None,
+        }
+    }
+}
+
+pub(crate) struct Staging {
+    storage: Storage,
+    root: Path,
+    /// `root` as handles store it. By default it is relative to the table, which can therefore be moved.
+    pub(crate) location: String,
+    /// The name of the client's head in the table.
+    pub(crate) key: String,
+}
+
+impl Staging {
+    pub(crate) fn new(storage: &Storage, settings: &Settings, client: &ClientName) -> Result<Self, SinkError> {
+        let key = format!("ratified.{}.{client}", settings.name);
+        // Hadoop rejects some characters of client names, and some file systems ignore case.
+        let own = format!("{}/{}-{}", settings.name, client.as_str().replace([':', '@', '~'], "_"), digest(&key));
+        let (root, location) = match &settings.staging_prefix {
+            None => {
+                let location = format!("_ratified/{own}");
+                (storage.path(&location), location)
+            }
+            Some(prefix) => {
+                let location = format!("/{}/{}/{own}", prefix.trim_matches('/'), digest(storage.url().path()));
+                (Path::parse(&location).map_err(SinkError::unusable)?, location)
+            }
+        };
+        Ok(Self { storage: storage.clone(), root, location, key })
+    }
+
+    /// The start of the final names of a transaction's files.
+    pub(crate) fn file_stem(&self, txn: TxnId) -> String {
+        format!("part-{txn}-{}", digest(&self.key))
+    }
+
+    pub(crate) fn note_path(&self, txn: TxnId) -> Path {
+        self.directory(txn).join("note.json")
+    }
+
+    pub(crate) fn receipts_path(&self) -> Path {
+        self.root.clone().join("receipts")
+    }
+
+    fn receipt_path(&self, txn: TxnId) -> Path {
+        self.receipts_path().join(format!("{txn}.json"))
+    }
+
+    fn directory(&self, txn: TxnId) -> Path {
+        self.root.clone().join("staged").join(txn.to_string())
+    }
+
+    fn file_path(&self, txn: TxnId, index: usize) -> Path {
+        self.directory(txn).join(format!("{index:05}.staged"))
+    }
+
+    pub(crate) async fn write_files(&self, txn: TxnId, files: Vec<(usize, PutPayload)>) -> Result<(), SinkError> {
+        let write = |(index, content)| async move { self.storage.write(&self.file_path(txn, index), content).await };
+        stream::iter(files).map(Ok).try_for_each_concurrent(CONCURRENT_REQUESTS, write).await
+    }
+
+    /// Copies the staged files to their final names.
+    pub(crate) async fn publish(&self, txn: TxnId, files: &[DataFile]) -> Result<(), SinkError> {
+        let targets: Vec<_> = files.iter().map(|file| (self.storage.path(&file.path), file.bytes)).collect();
+        let copy = |(index, (to, bytes))| async move { self.storage.publish(&self.file_path(txn, index), &to, bytes).await };
+        stream::iter(targets).enumerate().map(Ok).try_for_each_concurrent(CONCURRENT_REQUESTS, copy).await
+    }
+
+    /// Returns the note's checksum.
+    pub(crate) async fn write_note(&self, txn: TxnId, note: &Note) -> Result<u32, SinkError> {
+        let bytes = serde_json::to_vec(note).map_err(SinkError::unusable)?;
+        let crc32 = crc32fast::hash(&bytes);
+        self.storage.write(&self.note_path(txn), bytes.into()).await?;
+        Ok(crc32)
+    }
+
+    pub(crate) async fn note(&self, txn: TxnId, crc32: u32) -> Result<Option<Note>, SinkError> {
+        let path = self.note_path(txn);
+        let Some(bytes) = self.storage.read(&path).await? else { return Ok(None) };
+        if crc32fast::hash(&bytes) != crc32 {
+            return Err(not_as_staged(&path, "file", "its checksum differs"));
+        }
+        decode(&path, &bytes).map(Some)
+    }
+
+    /// Deletes the note first, so that no note lists a deleted file.
+    pub(crate) async fn remove(&self, txn: TxnId) -> Result<(), SinkError> {
+        self.storage.delete(vec![self.note_path(txn)]).await?;
+        self.storage.delete_directory(&self.directory(txn)).await
+    }
+
+    pub(crate) async fn staged(&self) -> Result<BTreeSet<TxnId>, SinkError> {
+        let names = self.storage.subdirectories(&self.root.clone().join("staged")).await?;
+        Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
+    }
+
+    pub(crate) async fn write_receipt(&self, txn: TxnId, receipt: &Receipt) -> Result<(), SinkError> {
+        let bytes = serde_json::to_vec(receipt).map_err(SinkError::unusable)?;
+        self.storage.write(&self.receipt_path(txn), bytes.into()).await
+    }
+
+    pub(crate) async fn proof(&self, txn: TxnId) -> Result<Option<Proof>, SinkError> {
+        let path = self.receipt_path(txn);
+        let Some(bytes) = self.storage.read(&path).await? else { return Ok(None) };
+        Ok(Some(if bytes.trim_ascii().is_empty() { Proof::Waived } else { Proof::Receipt(decode(&path, &bytes)?) }))
+    }
+
+    /// Lists the receipts, most recently written first.
+    pub(crate) async fn receipts(&self) -> Result<Vec<(TxnId, ObjectMeta)>, SinkError> {
+        let with_id =
+            |object: ObjectMeta| Some((object.location.filename()?.strip_suffix(".json")?.parse().ok()?, object));
+        let mut receipts: Vec<(TxnId, ObjectMeta)> =
+            self.storage.list(&self.receipts_path()).await?.into_iter().filter_map(with_id).collect();
+        receipts.sort_unstable_by_key(|(txn, object)| Reverse((object.last_modified, *txn)));
+        Ok(receipts)
+    }
+
+    /// The receipt of the latest table state. Ids may commit out of order and a restore resets modification times, so
+    /// the newest by each measure is read.
+    pub(crate) async fn latest_receipt(&self) -> Result<Option<Receipt>, SinkError> {
+        let ids: Vec<TxnId> = self.receipts().await?.into_iter().map(|(txn, _)| txn).collect();
+        let candidates: BTreeSet<TxnId> = ids.first().into_iter().chain(ids.iter().max()).copied().collect();
+        let mut receipts = Vec::new();
+        for txn in candidates {
+            receipts.extend(self.proof(txn).await?.and_then(Proof::into_receipt));
+        }
+        Ok(receipts.into_iter().max_by_key(|receipt| receipt.table_version))
+    }
+
+    pub(crate) async fn prune(&self, keep: usize, keep_for: Duration) -> Result<(), SinkError> {
+        let (receipts, staged) = (self.receipts().await?, self.staged().await?);
+        let greatest = receipts.iter().map(|(txn, _)| *txn).max();
+        let mut expired = Vec::new();
+        for (rank, (txn, object)) in receipts.into_iter().enumerate() {
+            // A note that outlived its receipt could be committed again.
+            if staged.contains(&txn) {
+                self.remove(txn).await?;
+            }
+            if rank >= keep && age(&object) >= keep_for && Some(txn) != greatest {
+                expired.push(object.location);
+            }
+        }
+        self.storage.delete(expired).await
+    }
+}
+
+fn decode<T: DeserializeOwned>(path: &Path, bytes: &[u8]) -> Result<T, SinkError> {
+    serde_json::from_slice(bytes)
+        .map_err(|error| SinkError::unusable(format!("cannot decode {path}: {error}. If it is damaged, restore it")))
+}
+
+fn digest(text: &str) -> String {
+    let value = Sha256::digest(text).iter().take(8).fold(0, |value, byte| value << 8 | u64::from(*byte));
+    format!("{value:016x}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_names_are_stable() {
+        let (storage, client) = (Storage::open("/lake/t", &[]).unwrap(), "a:1".parse().unwrap());
+        let (txn, own) = (TxnId::FIRST, "default/a_1-2aaf737f8e9b23fc");
+        let staging = Staging::new(&storage, &Settings::default(), &client).unwrap();
+        assert_eq!(staging.key, "ratified.default.a:1");
+        assert_eq!(staging.file_path(txn, 7).as_ref(), format!("lake/t/_ratified/{own}/staged/{txn}/00007.staged"));
+        assert_eq!(staging.receipt_path(txn).as_ref(), format!("lake/t/_ratified/{own}/receipts/{txn}.json"));
+
+        let settings = Settings { staging_prefix: Some("/outside/".to_owned()), ..Settings::default() };
+        let note = Staging::new(&storage, &settings, &client).unwrap().note_path(txn);
+        assert_eq!(note.as_ref(), format!("outside/1d9280f52d6f0daf/{own}/staged/{txn}/note.json"));
+    }
+}
