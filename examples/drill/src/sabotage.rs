@@ -10,7 +10,8 @@ use std::{
 use async_trait::async_trait;
 use clap::ValueEnum;
 use ratified::{
-    ClientName, Committed, Epoch, Place, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext, TxnId,
+    CheckpointHint, ClientName, Committed, Epoch, Place, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink,
+    TxnContext, TxnId,
 };
 
 use super::control::Control;
@@ -56,6 +57,14 @@ impl<S: TwoPhaseSink> TwoPhaseSink for DrilledSink<S> {
         self.inner.places()
     }
 
+    fn is_ordered(&self) -> bool {
+        self.inner.is_ordered()
+    }
+
+    fn checkpoint_hint(&self) -> CheckpointHint {
+        self.inner.checkpoint_hint()
+    }
+
     async fn writer(&self) -> Result<Self::Writer, SinkError> {
         let (inner, committer) = (self.inner.writer().await?, self.inner.committer().await?);
         Ok(DrilledWriter { inner, committer, shared: self.shared.clone() })
@@ -98,6 +107,14 @@ impl<W: SinkWriter, C: SinkCommitter<Handle = W::Handle>> SinkWriter for Drilled
             let _ = self.committer.commit(txn, handle).await?;
         }
         Ok(())
+    }
+
+    fn reads_earlier_commits(&self) -> bool {
+        self.inner.reads_earlier_commits()
+    }
+
+    fn is_full(&self) -> bool {
+        self.inner.is_full()
     }
 
     fn staged_bytes(&self) -> u64 {

@@ -25,6 +25,7 @@ pub mod process;
 pub mod program;
 mod s3;
 pub mod seaweedfs;
+pub mod table_tool;
 pub mod tally;
 
 pub use self::{

@@ -12,10 +12,14 @@ pub(crate) fn first_commit(schema: &Schema, partition_by: &[String]) -> Result<S
     let mut seen = HashSet::new();
     for name in partition_by {
         let field = schema.field_with_name(name).map_err(|_| {
-            format!("there is no column {name:?} to partition by; Delta has no transforms, so add the value as a column")
+            format!(
+                "there is no column {name:?} to partition by; Delta has no transforms, so add the value as a column"
+            )
         })?;
         if !can_partition_by(field.data_type()) || !seen.insert(name) {
-            return Err(format!("cannot partition by {name:?}; use distinct columns that are neither binary nor nested"));
+            return Err(format!(
+                "cannot partition by {name:?}; use distinct columns that are neither binary nor nested"
+            ));
         }
     }
     if partition_by.len() >= schema.fields().len() {
@@ -29,7 +33,8 @@ pub(crate) fn first_commit(schema: &Schema, partition_by: &[String]) -> Result<S
         json!({"minReaderVersion": 1, "minWriterVersion": 2})
     };
     let now = unix_millis(SystemTime::now());
-    let info = json!({"timestamp": now, "operation": "CREATE TABLE", "operationParameters": {}, "engineInfo": ENGINE_INFO});
+    let info =
+        json!({"timestamp": now, "operation": "CREATE TABLE", "operationParameters": {}, "engineInfo": ENGINE_INFO});
     let metadata = json!({
         "id": Uuid::new_v4(),
         "format": {"provider": "parquet", "options": {}},
@@ -38,7 +43,12 @@ pub(crate) fn first_commit(schema: &Schema, partition_by: &[String]) -> Result<S
         "configuration": {},
         "createdTime": now,
     });
-    Ok(format!("{}\n{}\n{}\n", json!({"commitInfo": info}), json!({"protocol": protocol}), json!({"metaData": metadata})))
+    Ok(format!(
+        "{}\n{}\n{}\n",
+        json!({"commitInfo": info}),
+        json!({"protocol": protocol}),
+        json!({"metaData": metadata})
+    ))
 }
 
 pub(crate) fn value_type(data_type: &DataType) -> &DataType {
@@ -86,12 +96,17 @@ fn delta_type(arrow: &DataType) -> Result<Value, String> {
         T::List(item) | T::LargeList(item) | T::FixedSizeList(item, _) => {
             json!({"type": "array", "elementType": delta_type(item.data_type())?, "containsNull": item.is_nullable()})
         }
-        T::Map(entry, _) if let T::Struct(pair) = entry.data_type() && let [key, value] = &pair[..] => json!({
-            "type": "map",
-            "keyType": delta_type(key.data_type())?,
-            "valueType": delta_type(value.data_type())?,
-            "valueContainsNull": value.is_nullable(),
-        }),
+        T::Map(entry, _)
+            if let T::Struct(pair) = entry.data_type()
+                && let [key, value] = &pair[..] =>
+        {
+            json!({
+                "type": "map",
+                "keyType": delta_type(key.data_type())?,
+                "valueType": delta_type(value.data_type())?,
+                "valueContainsNull": value.is_nullable(),
+            })
+        }
         other => return Err(format!("Delta has no type for {other}; use another type")),
     })
 }

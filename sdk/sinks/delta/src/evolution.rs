@@ -82,8 +82,7 @@ mod tests {
 
     use super::*;
 
-    const GOLDEN: &str =
-        r#"{"version":1,"schema":{},"partition_columns":["p"],"column_mapping":true,"partition_columns_in_files":false}"#;
+    const GOLDEN: &str = r#"{"version":1,"schema":{},"partition_columns":["p"],"column_mapping":true,"partition_columns_in_files":false}"#;
 
     fn layout(name: &str, data_type: &str, nullable: bool, metadata: Value) -> StoredLayout {
         let field = json!({"name": name, "type": data_type, "nullable": nullable, "metadata": metadata});

@@ -53,7 +53,12 @@ impl DeltaSnapshot {
             4 => "changeDataFeed or generatedColumns",
             5 => "columnMapping",
             6 => "identityColumns",
-            _ => return table.ensure_operation_supported(Operation::Write).err().map(|e| without_backtrace(e).to_string()),
+            _ => {
+                return table
+                    .ensure_operation_supported(Operation::Write)
+                    .err()
+                    .map(|e| without_backtrace(e).to_string());
+            }
         };
         Some(format!("writer version {version} ({legacy})"))
     }
@@ -95,7 +100,9 @@ impl Table for DeltaSnapshot {
             (None, None) => None,
             (high, low) => Some(high.zip(low).and_then(|halves| actions::join(halves.into())).ok_or_else(|| {
                 let url = self.storage().url();
-                SinkError::unusable(format!("another writer changed the application ids {key}.* of {url}; restore them"))
+                SinkError::unusable(format!(
+                    "another writer changed the application ids {key}.* of {url}; restore them"
+                ))
             })?),
         };
         heads.insert(key.to_owned(), head);
@@ -139,7 +146,8 @@ impl Table for DeltaSnapshot {
 
     async fn maintain(&self) -> Result<(), SinkError> {
         let snapshot = self.snapshot.clone();
-        let interval = snapshot.table_properties().checkpoint_interval.map_or(DEFAULT_CHECKPOINT_INTERVAL, NonZero::get);
+        let interval =
+            snapshot.table_properties().checkpoint_interval.map_or(DEFAULT_CHECKPOINT_INTERVAL, NonZero::get);
         if snapshot.version() - snapshot.log_segment().checkpoint_version.unwrap_or(0) < interval {
             return Ok(());
         }

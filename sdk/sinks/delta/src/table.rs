@@ -63,7 +63,11 @@ impl DeltaTable {
             if storage.url().path().contains("%25") {
                 return Err(invalid("contains `%`, which Delta readers decode inconsistently"));
             }
-            if storage.url().to_file_path().is_ok_and(|path| path.ancestors().any(|path| path.components().as_path().is_file())) {
+            if storage
+                .url()
+                .to_file_path()
+                .is_ok_and(|path| path.ancestors().any(|path| path.components().as_path().is_file()))
+            {
                 return Err(invalid("is a file or inside one"));
             }
             Kernel::new(storage).map(Arc::new)
@@ -162,7 +166,9 @@ fn read(engine: &dyn Engine, url: &Url) -> KernelResult<Option<SnapshotRef>> {
             Ok(snapshot) => return Ok(Some(snapshot)),
             Err(KernelError::EmptyLog) => return Ok(None),
             Err(KernelError::MaxCatalogVersion(_)) => return Err(KernelError::unsupported("catalogManaged")),
-            Err(error) if attempt == LISTING_ATTEMPTS || matches!(error, KernelError::ObjectStore(_)) => return Err(error),
+            Err(error) if attempt == LISTING_ATTEMPTS || matches!(error, KernelError::ObjectStore(_)) => {
+                return Err(error);
+            }
             Err(_) => attempt += 1,
         }
     }

@@ -26,7 +26,9 @@ fn by_name(array: &StructArray, wanted: &Fields, prefix: &str) -> Result<Vec<Arr
         columns.push(match unused.iter().position(|(found, _)| found.name() == field.name()) {
             Some(index) => cast(unused.remove(index).1, field.data_type(), &path)?,
             None if field.is_nullable() => new_null_array(field.data_type(), array.len()),
-            None => return Err(SinkError::unusable(format!("the table requires column {path:?}; add it to the batch"))),
+            None => {
+                return Err(SinkError::unusable(format!("the table requires column {path:?}; add it to the batch")));
+            }
         });
     }
     match unused.first().map(|(field, _)| format!("{prefix}{}", field.name())) {
@@ -62,7 +64,8 @@ fn cast(array: &ArrayRef, wanted: &DataType, path: &str) -> Result<ArrayRef, Sin
         (Map(..), Map(entry, sorted)) if let Struct(pair) = entry.data_type() => {
             let (_, offsets, entries, nulls, _) = compact(array)?.as_map().clone().into_parts();
             let columns = entries.columns().iter().zip(pair).map(|(column, to)| cast(column, to.data_type(), path));
-            let entries = StructArray::try_new(pair.clone(), columns.collect::<Result<_, _>>()?, None).map_err(invalid)?;
+            let entries =
+                StructArray::try_new(pair.clone(), columns.collect::<Result<_, _>>()?, None).map_err(invalid)?;
             Ok(Arc::new(MapArray::try_new(entry.clone(), offsets, entries, nulls, *sorted).map_err(invalid)?))
         }
         (found, _) if found == wanted => {
@@ -121,7 +124,9 @@ mod tests {
 
     fn failure(array: impl Array + 'static, wanted: DataType) -> Option<ErrorScope> {
         let batch = RecordBatch::try_from_iter([("a", Arc::new(array) as ArrayRef)]).unwrap();
-        cast_batch(&batch, &Arc::new(Schema::new(vec![Field::new("a", wanted, false)]))).err().map(|error| error.scope())
+        cast_batch(&batch, &Arc::new(Schema::new(vec![Field::new("a", wanted, false)])))
+            .err()
+            .map(|error| error.scope())
     }
 
     #[test]

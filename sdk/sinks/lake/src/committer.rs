@@ -80,7 +80,11 @@ impl LakeCommitter {
     ) -> Result<Round, SinkError> {
         let View { table, staging, state } = view;
         if let Err(error) = self.check_handle(view, handle) {
-            return if matches!(staging.proof(txn).await?, Some(Proof::Waived)) { Ok(Round::Proven) } else { Err(error) };
+            return if matches!(staging.proof(txn).await?, Some(Proof::Waived)) {
+                Ok(Round::Proven)
+            } else {
+                Err(error)
+            };
         }
         self.settle(view, client).await?;
         if state.head == Some(txn) {

@@ -49,7 +49,11 @@ impl Partitions {
         Ok(Rows { bytes: memory_size(&batch) + partitions.len() * 32, batch, partitions })
     }
 
-    fn index(&mut self, key: &[u8], describe: impl FnOnce() -> Result<Partition, SinkError>) -> Result<usize, SinkError> {
+    fn index(
+        &mut self,
+        key: &[u8],
+        describe: impl FnOnce() -> Result<Partition, SinkError>,
+    ) -> Result<usize, SinkError> {
         if let Some(index) = self.indexes.get(key) {
             return Ok(*index);
         }

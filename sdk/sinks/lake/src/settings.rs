@@ -118,8 +118,8 @@ impl Target {
         }
         let table = self.load().await?;
         if let Some(prefix) = &settings.staging_prefix {
- table.storage().check_same_file_system(prefix)?;
-}
+            table.storage().check_same_file_system(prefix)?;
+        }
         self.check_id(&*table, self.opened_id.get_or_init(|| table.id()))?;
         Ok(table)
     }

@@ -178,7 +178,7 @@ impl<F: TableFormat, R: Send + 'static> TwoPhaseSink for LakeSink<F, R> {
 
     fn record_size(&self, record: &R) -> Option<RecordSize> {
         let batch: &RecordBatch = (record as &dyn Any).downcast_ref()?;
-        Some(RecordSize::new(batch.num_rows() as u64, memory_size(batch) as u64))
+        Some(RecordSize::new(batch.num_rows() as u64, memory_size(batch)))
     }
 
     async fn writer(&self) -> Result<LakeWriter<R>, SinkError> {

@@ -93,7 +93,8 @@ impl Staging {
     /// Copies the staged files to their final names.
     pub(crate) async fn publish(&self, txn: TxnId, files: &[DataFile]) -> Result<(), SinkError> {
         let targets: Vec<_> = files.iter().map(|file| (self.storage.path(&file.path), file.bytes)).collect();
-        let copy = |(index, (to, bytes))| async move { self.storage.publish(&self.file_path(txn, index), &to, bytes).await };
+        let copy =
+            |(index, (to, bytes))| async move { self.storage.publish(&self.file_path(txn, index), &to, bytes).await };
         stream::iter(targets).enumerate().map(Ok).try_for_each_concurrent(CONCURRENT_REQUESTS, copy).await
     }
 

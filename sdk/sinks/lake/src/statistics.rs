@@ -134,7 +134,8 @@ mod tests {
 
     #[test]
     fn row_groups_of_only_nulls_or_nans_do_not_affect_the_bounds() {
-        let floats: ArrayRef = Arc::new(Float64Array::from(vec![Some(f64::NAN), None, Some(0.0), Some(-0.0), Some(2.5)]));
+        let floats: ArrayRef =
+            Arc::new(Float64Array::from(vec![Some(f64::NAN), None, Some(0.0), Some(-0.0), Some(2.5)]));
         let decimals: ArrayRef = Arc::new(Decimal128Array::from(vec![Some(3), Some(-300), None, None, Some(1 << 70)]));
         let batch = RecordBatch::try_from_iter([("float", floats), ("decimal", decimals)]).unwrap();
         let properties = WriterProperties::builder().set_max_row_group_row_count(Some(1)).build();

@@ -179,7 +179,12 @@ impl<R: Send + 'static> SinkWriter for LakeWriter<R> {
         self.write_borrowed(txn, handle, &mut records).await
     }
 
-    async fn write_borrowed(&mut self, txn: &TxnContext, _: &mut LakeHandle, records: &mut Vec<R>) -> Result<(), SinkError> {
+    async fn write_borrowed(
+        &mut self,
+        txn: &TxnContext,
+        _: &mut LakeHandle,
+        records: &mut Vec<R>,
+    ) -> Result<(), SinkError> {
         let mut open = self.current.take_open(txn)?;
         let added = self.add(&mut open, records);
         self.current.put(added.map(|()| Stage::Open(open)))?;
@@ -235,7 +240,9 @@ impl<R: Send + 'static> SinkWriter for LakeWriter<R> {
         self.is_full = false;
         // A failed load changes nothing, so the call can be repeated.
         self.table = table.map_err(|error| match error {
-            SinkError::Retry { after, cause, .. } => SinkError::Retry { after, certainty: Certainty::Determinate, cause },
+            SinkError::Retry { after, cause, .. } => {
+                SinkError::Retry { after, certainty: Certainty::Determinate, cause }
+            }
             other => other.with_scope(ErrorScope::Sink),
         })?;
         self.table.check(&self.layout.stored()).map_err(|error| error.with_scope(ErrorScope::Sink))?;

@@ -1,0 +1,134 @@
+//! Table features, log checkpoints and statistics.
+
+use std::{fs, path::Path};
+
+use ratified_delta::DeltaSink;
+use ratified_runtime::{Committed, ErrorScope, TwoPhaseSink as _};
+use serde_json::{Value, json};
+
+use crate::{
+    Delta,
+    suite::{Lake, Row, append, assert_stops, row, stage},
+};
+
+fn field(name: &str, data_type: impl Into<Value>, metadata: Value) -> Value {
+    json!({"name": name, "type": data_type.into(), "nullable": true, "metadata": metadata})
+}
+
+/// Creates a table with features that `deltalake` cannot enable.
+fn create(table: &Path, reader: &[&str], writer: &[&str], configuration: Value, fields: &[Value], partitions: &[&str]) {
+    let writer = [reader, writer].concat();
+    let actions = [
+        json!({"commitInfo": {"inCommitTimestamp": 1}}),
+        json!({"protocol": {"minReaderVersion": 3, "minWriterVersion": 7, "readerFeatures": reader, "writerFeatures": writer}}),
+        json!({"metaData": {
+            "id": "id", "format": {"provider": "parquet", "options": {}}, "partitionColumns": partitions,
+            "schemaString": json!({"type": "struct", "fields": fields}).to_string(), "configuration": configuration,
+        }}),
+    ];
+    fs::create_dir_all(table.join("_delta_log")).unwrap();
+    fs::write(table.join(format!("_delta_log/{:020}.json", 0)), actions.map(|action| action.to_string()).join("\n"))
+        .unwrap();
+}
+
+fn action(table: &Path, version: u64, kind: &str) -> Value {
+    let log = fs::read_to_string(table.join(format!("_delta_log/{version:020}.json"))).unwrap();
+    log.lines().find_map(|line| serde_json::from_str::<Value>(line).unwrap().get(kind).cloned()).unwrap()
+}
+
+#[tokio::test]
+async fn unsupported_features_are_rejected_at_open_by_name() {
+    let lake = Lake::<Delta>::start(false);
+    for (method, arguments, name) in [
+        ("set_property", ["delta.enableChangeDataFeed", "true"], "changeDataFeed"),
+        ("set_property", ["delta.setTransactionRetentionDuration", "interval 1 days"], "setTransactionRetention"),
+        ("add_constraint", ["positive", "id > 0"], "delta.constraints.positive"),
+    ] {
+        lake.next_table();
+        lake.append(1).await;
+        lake.tool.call(method, json!(arguments));
+        assert_stops(lake.sink().committer().await, name);
+    }
+    for (reader, writer, metadata, name) in [
+        (&[][..], "generatedColumns", json!({}), "generatedColumns"),
+        (&[], "identityColumns", json!({}), "identityColumns"),
+        (&[], "invariants", json!({"delta.invariants": "{}"}), "invariants"),
+        (&[], "allowColumnDefaults", json!({"CURRENT_DEFAULT": "1"}), "allowColumnDefaults"),
+        (&["futureFeature"], "appendOnly", json!({}), "futureFeature"),
+        (&["catalogManaged"], "inCommitTimestamp", json!({}), "catalogManaged"),
+    ] {
+        let table = tempfile::tempdir().unwrap();
+        let configuration = json!({"delta.enableInCommitTimestamps": "true"});
+        create(table.path(), reader, &[writer], configuration, &[field("id", "long", metadata)], &[]);
+        assert_stops(DeltaSink::<Row>::records(table.path()).committer().await, name);
+    }
+}
+
+#[tokio::test]
+async fn column_mapping_row_tracking_and_commit_timestamps_are_written() {
+    let mapped = |name, data_type: Value, id: u32| {
+        let metadata = json!({"delta.columnMapping.id": id, "delta.columnMapping.physicalName": format!("col-{id}")});
+        field(name, data_type, metadata)
+    };
+    let nested = json!({"type": "struct", "fields": [mapped("x", json!("long"), 3)]});
+    let fields = [mapped("label", json!("string"), 1), mapped("nested", nested, 2)];
+    let configuration = json!({
+        "delta.columnMapping.mode": "name",
+        "delta.columnMapping.maxColumnId": "3",
+        "delta.enableInCommitTimestamps": "true",
+    });
+    let table = tempfile::tempdir().unwrap();
+    let (table, writer) = (table.path(), ["inCommitTimestamp", "rowTracking", "domainMetadata", "appendOnly"]);
+    create(table, &["columnMapping", "deletionVectors"], &writer, configuration, &fields, &["label"]);
+    let records = [json!(5), json!(null), json!(-2)].map(|x| json!({"label": "a", "nested": {"x": x}}));
+    append(&DeltaSink::records(table), records.into()).await;
+
+    let add = action(table, 1, "add");
+    assert_eq!((&add["partitionValues"], &add["baseRowId"]), (&json!({"col-1": "a"}), &json!(0)));
+    let x = |value| json!({"col-2": {"col-3": value}});
+    assert_eq!(
+        serde_json::from_str::<Value>(add["stats"].as_str().unwrap()).unwrap(),
+        json!({"numRecords": 3, "nullCount": x(1), "minValues": x(-2), "maxValues": x(5), "tightBounds": true})
+    );
+    assert!(action(table, 1, "commitInfo")["inCommitTimestamp"].as_i64().unwrap() > 1);
+}
+
+#[tokio::test]
+async fn the_sinks_own_checkpoint_replaces_the_log() {
+    let lake = Lake::<Delta>::start(false);
+    let sink = lake.sink().partition_by(["label"]);
+    let mut all = Vec::new();
+    for id in 0..10 {
+        all.push(append(&sink, vec![row(id)]).await);
+    }
+    for version in 0..10 {
+        fs::remove_file(lake.directory().await.join(format!("_delta_log/{version:020}.json"))).unwrap();
+    }
+    assert_eq!(lake.commit(&all[0]).await.unwrap(), Committed::Already);
+    append(&sink, vec![row(10)]).await;
+    assert_eq!(lake.ids(), (0..=10).collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn a_partition_value_that_would_be_read_as_null_is_an_invalid_record() {
+    let table = tempfile::tempdir().unwrap();
+    let sink = DeltaSink::records(table.path()).create_table().partition_by(["label"]);
+    let error = stage(&sink, vec![Row { id: 1, label: Some(String::new()) }]).await.unwrap_err();
+    assert_eq!(error.scope(), ErrorScope::Record, "{error}");
+}
+
+#[tokio::test]
+async fn invalid_locations_and_damaged_logs_are_permanent_errors() {
+    let table = tempfile::tempdir().unwrap();
+    let log = table.path().join("_delta_log/00000000000000000000.json");
+    fs::create_dir(log.parent().unwrap()).unwrap();
+    fs::write(&log, "not JSON").unwrap();
+    for (location, text) in [
+        (table.path(), "check its _delta_log"),
+        (&log, "is a file"),
+        (Path::new(""), "invalid table location"),
+        (Path::new("other://bucket/table"), "not supported"),
+    ] {
+        assert_stops(DeltaSink::<Row>::records(location).create_table().committer().await, text);
+    }
+}

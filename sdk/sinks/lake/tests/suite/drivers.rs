@@ -1,0 +1,84 @@
+//! The sink in a job, in a `Composite`, and under an engine that rescales.
+
+use ratified_coordinator::{Config, Coordinator};
+use ratified_runtime::{
+    Barrier, Cause, CheckpointId, CoordinatorApi, EngineSinkBuilder, JobSinkBuilder, Snapshot, SnapshotElement, Worker,
+    job::{Job, MemorySource},
+    pending::FileStore,
+    sinks::composite::Composite,
+};
+
+use super::{Fixture, Lake, Row, row};
+
+/// Three members share the table. The second rejects two inputs, which must then reach only the third.
+pub(crate) async fn composite_job_with_dead_letters(lake: &Lake<impl Fixture>) {
+    type Output = Result<u64, u64>;
+    let dir = tempfile::tempdir().unwrap();
+    let coordinator = Coordinator::start(Config::local(dir.path().join("coordinator"))).await.unwrap();
+    for (end, first_start) in [(10, true), (20, false)] {
+        let copy = |id| row(if id % 10 == 3 { u64::MAX } else { 100 + id });
+        let sink = Composite::builder()
+            .member("rows", lake.sink().partition_by(["label"]), |output: &Output, rows: &mut Vec<Row>| {
+                rows.extend(output.map(row))
+            })
+            .member("copies", lake.sink().name("copies"), move |output: &Output, rows: &mut Vec<Row>| {
+                rows.extend(output.map(copy))
+            })
+            .member("letters", lake.sink().name("letters"), |output: &Output, rows: &mut Vec<Row>| {
+                rows.extend(output.err().map(|id| row(200 + id)));
+            });
+        let sink = JobSinkBuilder::new(sink.build().unwrap(), CoordinatorApi::new(&coordinator.base_url()).unwrap())
+            .pending(FileStore::new(dir.path().join("pending")))
+            .first_start(first_start);
+        let transform = |id: u64, emit: &mut Vec<Output>| {
+            emit.push(Ok(id));
+            Ok::<_, Cause>(())
+        };
+        let job =
+            Job::new("job".parse().unwrap(), MemorySource::new(0..end), transform, sink).on_rejected(|id, _, emit| {
+                emit.push(Err(id));
+                Ok(())
+            });
+        job.batch_records(5).checkpoint_records(5).run().await.unwrap();
+    }
+    let expected: Vec<_> = (0..20).chain(100..120).filter(|id| id % 10 != 3).chain([203, 213]).collect();
+    assert_eq!(lake.ids(), expected);
+    assert!(lake.files("/staged/").await.is_empty());
+    coordinator.shutdown().await.unwrap();
+}
+
+/// Each run stores a checkpoint, prepares another that never completes, and crashes before committing either.
+pub(crate) async fn rescaled_engine(lake: &Lake<impl Fixture>) {
+    let dir = tempfile::tempdir().unwrap();
+    let coordinator = Coordinator::start(Config::local(dir.path())).await.unwrap();
+    let (mut restored, mut state, mut written) = (None, Vec::<SnapshotElement>::new(), 0);
+    for (run, parallelism) in [(1, 2), (2, 3), (3, 1), (4, 2)] {
+        let mut workers = Vec::new();
+        for index in 0..parallelism {
+            let share = state.iter().skip(index as usize).step_by(parallelism as usize).cloned();
+            let worker = EngineSinkBuilder::new(lake.sink(), CoordinatorApi::new(&coordinator.base_url()).unwrap())
+                .worker(Worker::new(index, parallelism).unwrap())
+                .first_start(restored.is_none())
+                .open("engine".parse().unwrap(), restored, vec![Snapshot::from_elements(share)]);
+            workers.push(worker.await.unwrap());
+        }
+        assert_eq!(lake.ids(), (0..written).collect::<Vec<_>>());
+        let (stored, abandoned) = (CheckpointId::new(2 * run), CheckpointId::new(2 * run + 1));
+        (restored, state) = (Some(stored), Vec::new());
+        for worker in &mut workers {
+            worker.write(row(written)).await.unwrap();
+            written += 1;
+            state.extend(worker.pre_commit(Barrier::checkpoint(stored)).await.unwrap().into_elements());
+            worker.write(row(999)).await.unwrap();
+            let _ = worker.pre_commit(Barrier::checkpoint(abandoned)).await.unwrap();
+        }
+        if run == 4 {
+            workers.iter_mut().for_each(|worker| worker.checkpoint_completed(stored).unwrap());
+            for worker in &mut workers {
+                worker.flush_commits().await.unwrap();
+            }
+        }
+    }
+    assert_eq!(lake.ids(), (0..8).collect::<Vec<_>>());
+    coordinator.shutdown().await.unwrap();
+}
