@@ -14,7 +14,11 @@ use super::{
     names::Layout,
     route::Route,
 };
-use ratified::author::{Extension, NameError, Partition, TargetName};
+use ratified::{
+    Cause,
+    author::{Extension, NameError, Partition, TargetName},
+    job::{IntoSink, SinkContext},
+};
 
 /// The default part size: 8 MiB.
 pub const DEFAULT_PART_BYTES: usize = 8 * 1024 * 1024;
@@ -282,6 +286,14 @@ impl ObjectStoreSinkBuilder<arrow_array::RecordBatch> {
         self.route.split = Some(Arc::new(move |batch| crate::arrow::split::by_columns(batch, &columns)));
         self.route.partition = None;
         self
+    }
+}
+
+impl<R: Send + 'static> IntoSink for ObjectStoreSinkBuilder<R> {
+    type Sink = ObjectStoreSink<R>;
+
+    fn into_sink(self, _: &SinkContext) -> Result<ObjectStoreSink<R>, Cause> {
+        self.build().map_err(Cause::new)
     }
 }
 

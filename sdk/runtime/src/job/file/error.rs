@@ -23,7 +23,7 @@ pub enum FileSourceError {
         source: Arc<io::Error>,
     },
     /// The path is a pipe, a device or a directory.
-    #[error("{}: not a regular file, so it cannot be replayed after a restart; save the input to a file first", path.display())]
+    #[error("{}: not a regular file, so it cannot be replayed after a restart; save the input to a file first{}", path.display(), if path.is_dir() { ", or use DirectorySource" } else { "" })]
     NotAFile {
         /// The path.
         path: PathBuf,
@@ -108,12 +108,54 @@ pub enum FileSourceError {
         /// The record's first line.
         line: u64,
     },
+    /// A file of a directory was overwritten with other content after it was read.
+    #[error("{}: the file changed after {lines} lines were read, and only appends are allowed; restore it, or give it a new name to read it from the start", path.display())]
+    #[non_exhaustive]
+    Replaced {
+        /// The file.
+        path: PathBuf,
+        /// The number of lines that had been read.
+        lines: u64,
+    },
+    /// A partly read file of a directory is gone.
+    #[error("{}: the file was removed before it was read to its end; restore it, or continue without its remaining records with accept_loss({position:?})", path.display())]
+    #[non_exhaustive]
+    Removed {
+        /// The file.
+        path: PathBuf,
+        /// The argument for [`accept_loss`](super::DirectorySource::accept_loss).
+        position: String,
+    },
+    /// A directory source cannot read or write its list of finished files.
+    #[error("{}: cannot use the index of finished files: {why}", path.display())]
+    #[non_exhaustive]
+    Index {
+        /// The index directory, or a file in it.
+        path: PathBuf,
+        /// The cause and the remedy.
+        why: String,
+    },
     /// `read` was called before `seek`, or after a call that failed or was cancelled.
     #[error("{}: the source is not open, or an earlier read failed or was cancelled; call seek first", path.display())]
     Interrupted {
         /// The file.
         path: PathBuf,
     },
+}
+
+impl FileSourceError {
+    /// Whether this is an outage of a network file system.
+    pub(super) fn is_temporary(&self) -> bool {
+        use io::ErrorKind::{
+            HostUnreachable, NetworkDown, NetworkUnreachable, NotConnected, StaleNetworkFileHandle, TimedOut,
+        };
+
+        let Self::Io { source, .. } = self else { return false };
+        matches!(
+            source.kind(),
+            HostUnreachable | NetworkDown | NetworkUnreachable | NotConnected | StaleNetworkFileHandle | TimedOut
+        )
+    }
 }
 
 pub(super) fn failed(path: &Path) -> impl Fn(io::Error) -> FileSourceError + '_ {

@@ -1,19 +1,19 @@
 //! Buffered bytes of a file, with the position of those consumed.
 
-use std::{collections::BTreeSet, fs, path::Path};
+use std::{collections::BTreeSet, fs, path::Path, sync::Arc, time::Duration};
 
 use memchr::{memchr, memchr2, memchr2_iter};
 
 use super::{
     FilePosition, FileSourceError,
+    content::Content,
     error::failed,
     format,
-    watched::{CHUNK_BYTES, Prefix, WatchedFile},
+    run::{Accepted, Run},
+    watched::{CHUNK_BYTES, PROGRESS_BYTES, Prefix},
 };
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-/// A long seek logs its progress at this interval.
-const PROGRESS_BYTES: u64 = 1 << 30;
 const MAX_EARLY_ENDS: usize = 16 * 1024;
 
 /// How the end of the file is treated.
@@ -21,6 +21,10 @@ const MAX_EARLY_ENDS: usize = 16 * 1024;
 pub(super) struct Tail {
     pub(super) follow: bool,
     pub(super) require_line_end: bool,
+    /// How long the file must be unchanged before a last line without a line end is a record.
+    pub(super) settle: Duration,
+    /// The file is opened again if it has grown, so an incomplete line is not an error.
+    pub(super) is_revisited: bool,
 }
 
 /// Counts line ends across chunks; `\r\n` is one.
@@ -50,7 +54,10 @@ pub(super) struct Taken {
 
 #[derive(Debug)]
 pub(super) struct Input {
-    file: WatchedFile,
+    path: Arc<Path>,
+    file: Content,
+    /// The offset at which the file is taken to end, in order to repeat an earlier read.
+    limit: Option<u64>,
     pub(super) tail: Tail,
     /// Bytes from `start` on are not consumed yet.
     buffer: Vec<u8>,
@@ -72,7 +79,9 @@ impl Input {
             return Err(FileSourceError::NotAFile { path: path.to_owned() });
         }
         let mut input = Self {
-            file: WatchedFile::open(path).map_err(failed(path))?,
+            path: path.into(),
+            limit: None,
+            file: Content::open(path, tail.follow).map_err(failed(path))?,
             tail,
             buffer: Vec::new(),
             start: 0,
@@ -93,7 +102,7 @@ impl Input {
         self.poll();
         let target = Prefix { length: to.offset, crc32: to.crc32 };
         if to.offset < self.taken.length {
-            self.rewind(target).map_err(failed(self.file.path()))?;
+            self.rewind(target).map_err(failed(&self.path))?;
         }
         while self.taken.length < to.offset && self.peek()?.is_some() {
             let before = self.taken.length;
@@ -102,6 +111,10 @@ impl Input {
                 let (path, done) = (self.path().display(), self.taken.length);
                 tracing::info!(%path, done, total = to.offset, "verifying the bytes before the resume position");
             }
+        }
+        if self.taken.length < to.offset && self.is_truncated() {
+            let why = "the compressed data is truncated; run again when the file is complete";
+            return Err(failed(&self.path)(std::io::Error::other(why)));
         }
         if self.taken != target {
             return Err(FileSourceError::Changed { path: self.path().to_owned(), at: *to });
@@ -133,7 +146,51 @@ impl Input {
     }
 
     pub(super) fn path(&self) -> &Path {
-        self.file.path()
+        &self.path
+    }
+
+    pub(super) fn shared_path(&self) -> Arc<Path> {
+        self.path.clone()
+    }
+
+    /// The length of the text at the last check.
+    pub(super) fn length(&self) -> u64 {
+        self.file.length()
+    }
+
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.taken.length >= self.length() && !self.is_truncated()
+    }
+
+    fn is_truncated(&self) -> bool {
+        matches!(&self.file, Content::Compressed(file) if file.is_truncated)
+    }
+
+    /// Hides everything from an offset on, and returns the previous limit.
+    pub(super) fn end_at(&mut self, limit: Option<u64>) -> Option<u64> {
+        self.buffer.truncate(self.start);
+        self.poll();
+        std::mem::replace(&mut self.limit, limit)
+    }
+
+    pub(super) fn forget_early_ends(&mut self) {
+        self.early_ends.clear();
+    }
+
+    /// The buffered lines. Empty where a replay must end a record before its line end.
+    pub(super) fn run(&mut self) -> Result<Run<'_>, FileSourceError> {
+        self.start_line()?;
+        let is_regular = self.early_ends.last().is_none_or(|end| *end <= self.taken.length);
+        Ok(Run { bytes: if is_regular { self.ahead() } else { &[] }, first_line: self.ends.count + 1 })
+    }
+
+    pub(super) fn take_run(&mut self, accepted: Accepted) -> &[u8] {
+        let taken = self.buffer.get(self.start..self.start + accepted.bytes).unwrap_or_default();
+        self.taken.extend(taken);
+        self.ends =
+            LineEnds { count: self.ends.count + accepted.lines as u64, last: taken.last().copied().or(self.ends.last) };
+        self.start += taken.len();
+        taken
     }
 
     pub(super) fn position(&self) -> FilePosition {
@@ -141,7 +198,7 @@ impl Input {
         FilePosition { offset: self.taken.length, lines, crc32: self.taken.crc32 }
     }
 
-    fn is_inside_line(&self) -> bool {
+    pub(super) fn is_inside_line(&self) -> bool {
         self.taken.length > self.text_start && !matches!(self.ends.last, Some(b'\r' | b'\n'))
     }
 
@@ -165,10 +222,11 @@ impl Input {
             // Doubling keeps the repeated parsing of a long record linear.
             let (offset, wanted) = (self.taken.length + self.buffer.len() as u64, self.buffer.len().max(CHUNK_BYTES));
             let known_length = self.file.length();
-            let read = self.file.read(offset, wanted, &mut self.buffer).map_err(failed(self.file.path()))?;
-            if !self.file.is_intact(read < wanted && !self.tail.follow).map_err(failed(self.file.path()))? {
-                return Err(FileSourceError::Changed { path: self.path().to_owned(), at: self.position() });
-            }
+            let allowed = self.limit.map_or(wanted, |limit| limit.saturating_sub(offset).min(wanted as u64) as usize);
+            let read =
+                self.file.read(offset, allowed, &mut self.buffer, self.tail.follow).map_err(failed(&self.path))?;
+            let read =
+                read.ok_or_else(|| FileSourceError::Changed { path: self.path().to_owned(), at: self.position() })?;
             self.is_at_end = read < wanted && self.file.length() == known_length;
             if read > 0 {
                 return Ok(true);
@@ -239,13 +297,14 @@ impl Input {
 
     /// Whether the end of the file completes a last line that has no line end.
     pub(super) fn accepts_open_line(&self) -> Result<bool, FileSourceError> {
-        if self.tail.follow || self.tail.require_line_end {
-            return Ok(false);
+        if self.limit.is_some() || self.tail.follow || self.tail.require_line_end {
+            return Ok(self.limit.is_some());
         }
-        if self.file.has_grown() {
-            return Err(FileSourceError::StillWritten { path: self.path().to_owned() });
+        let Content::Plain(file) = &self.file else { return Ok(true) };
+        match file.has_grown(self.tail.settle).map_err(failed(&self.path))? {
+            true if !self.tail.is_revisited => Err(FileSourceError::StillWritten { path: self.path().to_owned() }),
+            has_grown => Ok(!has_grown),
         }
-        Ok(true)
     }
 
     /// Consumes a line and keeps at most `kept` bytes of it. `None` if no complete line is left.

@@ -1,14 +1,23 @@
 //! Lines as the source of a job.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use async_trait::async_trait;
 use thiserror::Error;
 
-use super::{DEFAULT_MAX_LINE_BYTES, FilePosition, LineReader, MAX_BAD_BYTES, RawLine, cursor::Cursor};
+use super::{
+    DEFAULT_MAX_LINE_BYTES, FilePosition, FileRecord, FileSource, FileSourceError, LineReader, MAX_BAD_BYTES, RawLine,
+    cursor::{Cursor, Reader, cursor_methods},
+    input::Input,
+    record::{Origin, file_record_methods},
+    typed::Decode,
+};
 use crate::{
     error::Cause,
-    job::{Read, Source},
+    job::{JobError, JobSource, Read, Runner, Source},
 };
 
 /// A line of text.
@@ -101,6 +110,12 @@ impl LineSource {
     pub fn path(&self) -> &Path {
         &self.cursor.path
     }
+
+    pub(super) fn parsed<T: 'static>(self, parse: fn(&str) -> Result<T, String>) -> FileSource<T> {
+        let Self { cursor, max_line_bytes, skip_blank_lines } = self;
+        let open = move |input| ParsedLines { lines: LineReader { input, max_line_bytes }, skip_blank_lines, parse };
+        FileSource::new(cursor.path, cursor.tail, Arc::new(move |input| Ok(Box::new(open(input)))))
+    }
 }
 
 #[async_trait]
@@ -114,18 +129,68 @@ impl Source for LineSource {
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
-        let (limit, skip_blank) = (self.max_line_bytes, self.skip_blank_lines);
-        let next = move |reader: &mut LineReader| loop {
-            match reader.next_line()? {
-                Some(line) if skip_blank && line.is_whole && line.bytes.trim_ascii().is_empty() => {}
-                line => return Ok(line.map(|line| as_text(line, limit))),
-            }
-        };
-        self.cursor.read(max_records, next).await
+        let skip_blank = self.skip_blank_lines;
+        self.cursor
+            .read(max_records, move |reader, _, out| next_text(reader, skip_blank).map(|line| out.extend(line)))
+            .await
     }
 
-    fn position(&self) -> FilePosition {
-        self.cursor.position
+    cursor_methods!();
+}
+
+impl From<LineSource> for FileSource<String> {
+    fn from(source: LineSource) -> Self {
+        source.parsed(|line| Ok(line.to_owned()))
+    }
+}
+
+#[async_trait]
+impl JobSource for LineSource {
+    type Source = FileSource<String>;
+    type Value = String;
+
+    file_record_methods!();
+
+    async fn run(self, job: Runner<FileSource<String>>) -> Result<(), JobError> {
+        job.run(self.into()).await
+    }
+}
+
+struct ParsedLines<T> {
+    lines: LineReader,
+    skip_blank_lines: bool,
+    parse: fn(&str) -> Result<T, String>,
+}
+
+impl<T: 'static> Reader for ParsedLines<T> {
+    fn input(&mut self) -> &mut Input {
+        &mut self.lines.input
+    }
+}
+
+impl<T: 'static> Decode<T> for ParsedLines<T> {
+    fn decode(&mut self, max: usize, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError> {
+        let (origin, parse) = (Origin::new(&self.lines.input), self.parse);
+        let accepted = self.lines.input.run()?.offer(max, self.lines.max_line_bytes, |line| {
+            !line.text.trim_ascii().is_empty()
+                && parse(line.text).map(|value| out.push(origin.record(value, &line))).is_ok()
+        });
+        if !origin.take(&mut self.lines.input, accepted) {
+            out.extend(next_text(&mut self.lines, self.skip_blank_lines)?.map(|line| match line {
+                Ok(Line { number, text }) => FileRecord::single(parse(&text), &self.lines.input, number, text.into()),
+                Err(bad) => FileRecord::single(Err(bad.fault.to_string()), &self.lines.input, bad.number, bad.bytes),
+            }));
+        }
+        Ok(())
+    }
+}
+
+fn next_text(reader: &mut LineReader, skip_blank: bool) -> Result<Option<Result<Line, BadLine>>, FileSourceError> {
+    loop {
+        match reader.next_line()? {
+            Some(line) if skip_blank && line.is_whole && line.bytes.trim_ascii().is_empty() => {}
+            line => return Ok(line.map(|line| as_text(line, reader.max_line_bytes))),
+        }
     }
 }
 

@@ -9,17 +9,19 @@ use std::{
 };
 
 pub(super) const CHUNK_BYTES: usize = 64 * 1024;
+/// A long pass over a file logs its progress at this interval.
+pub(super) const PROGRESS_BYTES: u64 = 1 << 30;
 /// Up to this length, every append triggers a full check.
 const SMALL_FILE_BYTES: u64 = 1024 * 1024;
 /// Every append to a larger file checks at least this many of the bytes read last.
 const TAIL_BYTES: u64 = 4096;
 /// The pause between full checks of a large growing file, as a multiple of their duration.
-const PAUSE_FACTOR: u32 = 20;
+pub(super) const PAUSE_FACTOR: u32 = 20;
 /// Two writes this close together may get the same timestamp.
 const CLOCK_TICK: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Stamp {
+pub(super) struct Stamp {
     length: u64,
     modified: Option<SystemTime>,
     inode: (u64, u64),
@@ -28,7 +30,7 @@ struct Stamp {
 }
 
 impl Stamp {
-    fn of(metadata: &Metadata) -> Self {
+    pub(super) fn of(metadata: &Metadata) -> Self {
         #[cfg(unix)]
         let (inode, changed) = {
             use std::os::unix::fs::MetadataExt as _;
@@ -37,6 +39,24 @@ impl Stamp {
         #[cfg(not(unix))]
         let (inode, changed) = Default::default();
         Self { length: metadata.len(), modified: metadata.modified().ok(), inode, changed }
+    }
+
+    /// Whether this is the same file as before, and longer.
+    pub(super) fn extends(&self, before: &Self) -> bool {
+        self.inode == before.inode && self.length > before.length
+    }
+
+    /// The distance of the last write from now. The clock of a file server may be ahead.
+    pub(super) fn age(&self) -> Duration {
+        self.modified.map_or(Duration::MAX, |at| at.elapsed().unwrap_or_else(|ahead| ahead.duration()))
+    }
+
+    /// The length and times, which unlike device numbers survive a remount.
+    pub(super) fn to_bytes(self) -> Vec<u8> {
+        let modified = self.modified.and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok()).unwrap_or_default();
+        [self.length, modified.as_nanos() as u64, self.changed.0 as u64, self.changed.1 as u64]
+            .map(u64::to_le_bytes)
+            .concat()
     }
 
     fn is_recent(&self) -> bool {
@@ -89,17 +109,18 @@ impl WatchedFile {
         })
     }
 
-    pub(super) fn path(&self) -> &Path {
-        &self.path
-    }
-
     /// The length at the last check.
     pub(super) fn length(&self) -> u64 {
         self.stamp.length
     }
 
-    pub(super) fn has_grown(&self) -> bool {
-        self.stamp.length > self.opened_length
+    /// Whether the file has grown since it was opened. Waits until its last write is `settle` old.
+    pub(super) fn has_grown(&self, settle: Duration) -> io::Result<bool> {
+        if self.stamp.length > self.opened_length {
+            return Ok(true);
+        }
+        std::thread::sleep(settle.saturating_sub(self.stamp.age()));
+        Ok(fs::metadata(&self.path)?.len() > self.opened_length)
     }
 
     /// Appends up to `length` bytes to `buffer`. They can be trusted once [`Self::is_intact`] has returned true.
@@ -145,7 +166,7 @@ impl WatchedFile {
         }
         self.stamp = now;
         self.needs_full_check |= now != before;
-        let may_wait = now == before || (now.inode == before.inode && now.length > before.length);
+        let may_wait = now == before || now.extends(&before);
         let started = Instant::now();
         let is_due = is_final || !may_wait || now.length <= SMALL_FILE_BYTES || started >= self.next_full_check;
         if !(self.needs_full_check && is_due) {

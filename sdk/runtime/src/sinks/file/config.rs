@@ -12,6 +12,7 @@ use super::{
 use crate::{
     author::{Extension, Partition, TargetName, json_line},
     error::{Cause, ErrorScope, SinkError},
+    job::{IntoSink, SinkContext},
 };
 
 /// The default write buffer: 256 KiB.
@@ -216,6 +217,18 @@ impl<R> FileSinkBuilder<R> {
             max_targets: bounded("max_targets", self.max_targets, MAX_TARGETS)?,
         };
         Ok(FileSink { settings: Arc::new(settings), disk: Arc::new(Disk::new(self.root, self.watch)) })
+    }
+}
+
+impl<R: Send + 'static> IntoSink for FileSinkBuilder<R> {
+    type Sink = FileSink<R>;
+
+    fn into_sink(mut self, context: &SinkContext) -> Result<FileSink<R>, Cause> {
+        // A dead letter holds a record that may have been rejected for its size.
+        if context.is_dead_letters && self.max_record_bytes == DEFAULT_MAX_RECORD_BYTES {
+            self.max_record_bytes = MAX_RECORD_BYTES;
+        }
+        self.build().map_err(Cause::new)
     }
 }
 

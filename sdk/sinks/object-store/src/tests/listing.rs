@@ -44,7 +44,8 @@ fn key_at(target: &str, second: u64) -> String {
 
 #[tokio::test]
 async fn foreign_keys_hide_no_object() {
-    let ours: BTreeSet<_> = (0..6000).map(|n| key_at(["a", "a", "a", "a", "a-b", "z"][n % 6], n as u64)).collect();
+    let ours: BTreeSet<_> =
+        (0..6000).map(|n| key_at(["a", "a", "a", "a/k=1/l=%2F", "a-b", "z"][n % 6], n as u64)).collect();
     let foreign =
         ["p//x", "p/a/", "p/a//x", "p/a/../x", "p/a/tmp//x", "p/b\tc", "p/c/", "p/c/\n", "p/zz//y"].map(String::from);
     let between = [600, 4200].map(|second| key_at("a", second) + "\t");

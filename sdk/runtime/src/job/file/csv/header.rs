@@ -5,6 +5,7 @@ use std::path::Path;
 use super::{
     Settings,
     columns::{self, Column, Expected, Mismatch},
+    infer,
     record::Records,
     shape::Shape,
 };
@@ -23,14 +24,14 @@ pub(super) struct Header {
 }
 
 /// A non-blank row that may be the header.
-struct Candidate {
+pub(super) struct Candidate {
     line: u64,
     end: FilePosition,
-    cells: Vec<String>,
+    pub(super) cells: Vec<String>,
 }
 
 impl Candidate {
-    fn filled(&self) -> usize {
+    pub(super) fn filled(&self) -> usize {
         self.cells.iter().filter(|cell| !cell.trim().is_empty()).count()
     }
 }
@@ -79,6 +80,9 @@ fn declared_delimiter(input: &mut Input) -> Result<Option<u8>, FileSourceError> 
 
 impl Search<'_> {
     fn run(&mut self, configured: Option<u8>) -> Result<Option<Header>, FileSourceError> {
+        if self.settings.infer_header && self.expected.count() == 0 {
+            return self.infer(configured);
+        }
         let delimiter = configured.unwrap_or(b',');
         let sample = self.sample(delimiter, false)?;
         if let Some(row) = sample.rows.last().filter(|_| sample.is_match) {
@@ -104,17 +108,61 @@ impl Search<'_> {
         if self.input.tail.follow && self.expected.count() > 1 && !is_known && only_titles {
             return Ok(None);
         }
-        if self.settings.skip_lines.is_none()
-            && !is_known
-            && let Some(line) = line_below_title(&sample.rows)
-        {
-            let why = format!(
-                "it looks like a title; set skip_lines({}) if the header is in line {line}, or skip_lines(0) to use it",
-                line - 1
-            );
-            return Err(unusable(self.input.path(), first.line, &why));
+        if !is_known {
+            self.check_title(&sample.rows)?;
         }
         self.accept(first, delimiter, self.is_padded(first))
+    }
+
+    fn check_title(&self, rows: &[Candidate]) -> Result<(), FileSourceError> {
+        let (None, Some(first), Some(line)) = (self.settings.skip_lines, rows.first(), line_below_title(rows)) else {
+            return Ok(());
+        };
+        let why = format!(
+            "it looks like a title; set skip_lines({}) if the header is in line {line}, or skip_lines(0) to use it",
+            line - 1
+        );
+        Err(unusable(self.input.path(), first.line, &why))
+    }
+
+    fn infer(&mut self, configured: Option<u8>) -> Result<Option<Header>, FileSourceError> {
+        let mut delimiter = configured.unwrap_or(b',');
+        let (mut best, mut others) = (self.sample(delimiter, true)?, Vec::new());
+        for other in OTHER_DELIMITERS.into_iter().filter(|_| configured.is_none()) {
+            let mut sample = self.sample(other, true)?;
+            if infer::rank(&sample.rows) > infer::rank(&best.rows) {
+                delimiter = other;
+                std::mem::swap(&mut best, &mut sample);
+            }
+            others.push(sample);
+        }
+        let (index, untrimmed) = (infer::header_index(&best.rows), self.sample(delimiter, false)?);
+        let later_names = untrimmed.rows.get(index).and_then(|row| row.cells.get(1..)).unwrap_or_default();
+        let trim = !later_names.is_empty() && later_names.iter().all(|name| name.starts_with(' '));
+        let Sample { rows, error, .. } = if trim { best } else { untrimmed };
+        error.filter(|_| index == 0).map_or(Ok(()), Err)?;
+        let Some((titles, table @ [row, ..])) = rows.split_at_checked(index) else { return Ok(None) };
+        self.check_title(table)?;
+        if row.cells.len() == 1 {
+            others.iter().try_for_each(|other| self.check_title(&other.rows))?;
+        }
+        let (path, line) = (self.input.path(), row.line);
+        if row.cells.iter().any(|name| name.contains([char::REPLACEMENT_CHARACTER, '\0'])) {
+            return Err(unusable(
+                path,
+                line,
+                "it is not UTF-8 text; convert the file to UTF-8, with iconv for example",
+            ));
+        }
+        if self.settings.skip_lines.is_none() && infer::is_data(&row.cells) {
+            let why =
+                format!("it looks like data; add a line of column names, or set skip_lines({}) to use it", line - 1);
+            return Err(unusable(path, line, &why));
+        }
+        if titles.iter().any(|title| title.filled() > 0) {
+            tracing::warn!(path = %path.display(), header_line = line, "skipping title rows; set skip_lines to override this");
+        }
+        self.accept(&Candidate { cells: infer::distinct_names(&row.cells), ..*row }, delimiter, trim)
     }
 
     fn empty_file(&self) -> Result<Option<Header>, FileSourceError> {

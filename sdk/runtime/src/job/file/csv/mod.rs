@@ -2,6 +2,7 @@
 
 mod columns;
 mod header;
+mod infer;
 mod reader;
 mod record;
 mod shape;
@@ -11,6 +12,7 @@ mod values;
 use std::{
     marker::PhantomData,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use async_trait::async_trait;
@@ -18,10 +20,14 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use self::{reader::RowReader, record::Limits, shape::Shape};
-use super::{FilePosition, cursor::Cursor};
+use super::{
+    FilePosition, FileSource,
+    cursor::{Cursor, cursor_methods},
+    record::file_record_methods,
+};
 use crate::{
     error::Cause,
-    job::{Read, Source},
+    job::{JobError, JobSource, Read, Runner, Source},
 };
 
 /// The default size limit of a CSV record: 1 MiB.
@@ -116,6 +122,7 @@ struct Settings {
     skip_lines: Option<u64>,
     trim: Option<bool>,
     decimal_comma: bool,
+    infer_header: bool,
     skip_blank_rows: bool,
     limits: Limits,
     required: Vec<String>,
@@ -135,6 +142,14 @@ impl<T> CsvSource<T> {
     #[must_use]
     pub fn delimiter(mut self, delimiter: u8) -> Self {
         self.settings.delimiter = Some(delimiter);
+        self
+    }
+
+    /// For maps of strings, whose column names are not known in advance: infers the delimiter (`,`, tab, `;` or `|`) and
+    /// title rows from the first 20 rows. Unnamed and repeated columns get their number, as in `column_3` and `id_4`.
+    #[must_use]
+    pub fn infer_header(mut self, infer: bool) -> Self {
+        self.settings.infer_header = infer;
         self
     }
 
@@ -239,10 +254,27 @@ impl<T: DeserializeOwned + Send + 'static> Source for CsvSource<T> {
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
-        self.cursor.read(max_records, RowReader::next_row).await
+        self.cursor.read(max_records, RowReader::rows).await
     }
 
-    fn position(&self) -> FilePosition {
-        self.cursor.position
+    cursor_methods!();
+}
+
+impl<T: DeserializeOwned + 'static> From<CsvSource<T>> for FileSource<T> {
+    fn from(CsvSource { cursor, settings, .. }: CsvSource<T>) -> Self {
+        let open = move |input| RowReader::open(input, settings.clone(), Shape::of::<T>());
+        Self::new(cursor.path, cursor.tail, Arc::new(move |input| Ok(Box::new(open(input)?))))
+    }
+}
+
+#[async_trait]
+impl<T: DeserializeOwned + Send + 'static> JobSource for CsvSource<T> {
+    type Source = FileSource<T>;
+    type Value = T;
+
+    file_record_methods!();
+
+    async fn run(self, job: Runner<FileSource<T>>) -> Result<(), JobError> {
+        job.run(self.into()).await
     }
 }

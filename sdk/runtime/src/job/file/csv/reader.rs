@@ -12,7 +12,15 @@ use super::{
 };
 use crate::{
     beginning::beginning,
-    job::file::{FileSourceError, MAX_BAD_BYTES, cursor::Reader, input::Input},
+    job::file::{
+        FilePosition, FileRecord, FileSourceError, MAX_BAD_BYTES,
+        cursor::Reader,
+        input::Input,
+        record::Origin,
+        run::{Accepted, RunLine},
+        typed::Decode,
+        watched::Prefix,
+    },
 };
 
 #[derive(Debug)]
@@ -30,13 +38,70 @@ impl Reader for RowReader {
     }
 }
 
+impl<T: DeserializeOwned> Decode<T> for RowReader {
+    fn decode(&mut self, max: usize, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError> {
+        let origin = Origin::new(&self.input);
+        let accepted = self.plain_rows(max, |value, line, _| out.push(origin.record(value, line)))?;
+        if !origin.take(&mut self.input, accepted)
+            && let Some(row) = self.next_row()?
+        {
+            let (line, value) =
+                row.map_or_else(|bad| (bad.line, Err(bad.fault.to_string())), |row| (row.line, Ok(row.value)));
+            let raw = self.header.as_ref().map(|header| header.records.raw.clone()).unwrap_or_default();
+            out.push(FileRecord::single(value, &self.input, line, raw));
+        }
+        Ok(())
+    }
+}
+
 impl RowReader {
     pub(super) fn open(mut input: Input, settings: Settings, shape: Shape) -> Result<Self, FileSourceError> {
         let header = header::read(&mut input, &settings, shape)?;
         Ok(Self { input, settings, shape, header })
     }
 
-    pub(super) fn next_row<T: DeserializeOwned>(&mut self) -> Result<Option<Result<Row<T>, BadRow>>, FileSourceError> {
+    /// Like [`Decode::decode`], for rows that each carry their position.
+    pub(super) fn rows<T: DeserializeOwned>(
+        &mut self,
+        max: usize,
+        out: &mut Vec<Result<Row<T>, BadRow>>,
+    ) -> Result<(), FileSourceError> {
+        self.input.start_line()?;
+        let start = self.input.position();
+        let mut prefix = Prefix { length: start.offset, crc32: start.crc32 };
+        let accepted = self.plain_rows(max, |value, line, run| {
+            prefix.extend(run.get(line.span.clone()).unwrap_or_default());
+            let end = FilePosition { offset: prefix.length, lines: line.number, crc32: prefix.crc32 };
+            out.push(Ok(Row { line: line.number, value, end }));
+        })?;
+        if self.input.take_run(accepted).is_empty() {
+            out.extend(self.next_row()?);
+        }
+        Ok(())
+    }
+
+    /// Passes valid one-line rows to `accept`, with the bytes of their run. Any other row is left to `next_row`.
+    fn plain_rows<T: DeserializeOwned>(
+        &mut self,
+        max: usize,
+        mut accept: impl FnMut(T, &RunLine<'_>, &[u8]),
+    ) -> Result<Accepted, FileSourceError> {
+        let Some(header) = self.header.as_ref().filter(|header| self.input.position().offset >= header.end.offset)
+        else {
+            return Ok(Accepted::default());
+        };
+        let (run, settings, mut cells) = (self.input.run()?, &self.settings, Vec::with_capacity(header.columns.len()));
+        Ok(run.offer(max, settings.limits.bytes, |line| {
+            header.records.splitter.split_line(line.text, &mut cells).is_some()
+                && cells.len() == header.columns.len()
+                && !(settings.skip_blank_rows && cells.iter().all(|cell| cell.trim_ascii().is_empty()))
+                && values::deserialize(&header.columns, &cells, settings.decimal_comma)
+                    .map(|value| accept(value, &line, run.bytes))
+                    .is_ok()
+        }))
+    }
+
+    fn next_row<T: DeserializeOwned>(&mut self) -> Result<Option<Result<Row<T>, BadRow>>, FileSourceError> {
         if self.header.is_none() {
             self.header = header::read(&mut self.input, &self.settings, self.shape)?;
         }

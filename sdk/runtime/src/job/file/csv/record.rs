@@ -35,17 +35,25 @@ pub(super) struct Framed {
 
 #[derive(Debug)]
 pub(super) struct Records {
-    splitter: Splitter,
+    pub(super) splitter: Splitter,
     limits: Limits,
     /// The number of columns, once the header is known.
     pub(super) width: Option<usize>,
     /// The fields of the last record.
     pub(super) fields: ByteRecord,
+    /// The last record as it is in the file.
+    pub(super) raw: Vec<u8>,
 }
 
 impl Records {
     pub(super) fn new(delimiter: u8, trim: bool, limits: Limits) -> Self {
-        Self { splitter: Splitter::new(delimiter, trim), limits, width: None, fields: ByteRecord::new() }
+        Self {
+            splitter: Splitter::new(delimiter, trim),
+            limits,
+            width: None,
+            fields: ByteRecord::new(),
+            raw: Vec::new(),
+        }
     }
 
     pub(super) fn is_blank(&self) -> bool {
@@ -116,6 +124,7 @@ impl Records {
                 return Err(FileSourceError::TooManyLines { path: input.path().to_owned(), line, limit });
             }
         }
+        raw.clone_into(&mut self.raw);
         if split.misquoted.is_some() {
             self.fields = ByteRecord::from(vec![raw]);
         }
@@ -132,7 +141,8 @@ impl Records {
                 limit: self.limits.bytes,
             });
         }
-        self.fields = ByteRecord::from(vec![taken.text]);
+        self.fields = ByteRecord::from(vec![&taken.text]);
+        self.raw = taken.text;
         Ok(Some(Framed { line, length: taken.length, fault: Some(fault), misquoted: None }))
     }
 }

@@ -2,7 +2,7 @@
 
 use csv::ByteRecord;
 use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
-use memchr::memchr_iter;
+use memchr::{memchr, memchr_iter};
 
 #[derive(Debug)]
 pub(super) struct Splitter {
@@ -27,6 +27,30 @@ impl Splitter {
             delimiter,
             trim,
             scratch: Vec::new(),
+        }
+    }
+
+    /// Splits a line without copying. `None` if it needs [`split`](Self::split), as for an escaped quote or a line break.
+    #[inline]
+    pub(super) fn split_line<'a>(&self, mut rest: &'a str, cells: &mut Vec<&'a str>) -> Option<()> {
+        cells.clear();
+        if self.trim || self.delimiter == b'"' {
+            return None;
+        }
+        loop {
+            let (cell, after) = match rest.strip_prefix('"') {
+                Some(quoted) => {
+                    let end = memchr(b'"', quoted.as_bytes())?;
+                    (quoted.get(..end)?, quoted.get(end + 1..)?)
+                }
+                None => rest.split_at_checked(memchr(self.delimiter, rest.as_bytes()).unwrap_or(rest.len()))?,
+            };
+            cells.push(cell);
+            match after.as_bytes().first() {
+                None => return Some(()),
+                Some(byte) if *byte == self.delimiter => rest = after.get(1..)?,
+                Some(_) => return None,
+            }
         }
     }
 

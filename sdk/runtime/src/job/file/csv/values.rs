@@ -1,9 +1,10 @@
 //! Deserializes the cells of a row.
 //!
-//! Every row that the `csv` crate's deserializer accepts gives the same value here. That one cannot name the column of a
-//! custom error, distinguish a missing column from a bad value, or read a spreadsheet's `TRUE`.
+//! Apart from hexadecimal integers, every row that the `csv` crate's deserializer accepts gives the same value here. That
+//! one cannot name the column of a custom error, distinguish a missing column from a bad value, or read a
+//! spreadsheet's `TRUE`.
 
-use std::{borrow::Cow, fmt};
+use std::{borrow::Cow, fmt, str::FromStr};
 
 use serde::{
     Deserializer,
@@ -36,6 +37,7 @@ pub(super) enum RowError {
 }
 
 impl RowError {
+    #[cold]
     pub(super) fn at(self, column: Option<&Column>, value: &str) -> Self {
         let (Self::Value(why), Some(column)) = (&self, column) else { return self };
         Self::Row(RowFault::Invalid { why: format!("column {}, value {}: {why}", quote(&column.name), quote(value)) })
@@ -61,6 +63,7 @@ impl de::Error for RowError {
     }
 }
 
+#[inline]
 pub(super) fn deserialize<T: DeserializeOwned>(
     columns: &[Column],
     cells: &[&str],
@@ -85,10 +88,19 @@ struct Cells<'de> {
 }
 
 impl<'de> Cells<'de> {
+    #[inline]
     fn take(&mut self) -> Result<&'de str, RowError> {
         let cell = self.cells.get(self.next).ok_or_else(|| RowError::custom("the row has too few fields"))?;
         self.next += 1;
         Ok(cell)
+    }
+
+    /// Takes a number that needs no cleaning.
+    #[inline]
+    fn take_plain<N: FromStr>(&mut self) -> Option<N> {
+        let value = self.cells.get(self.next).filter(|_| !self.decimal_comma)?.parse().ok()?;
+        self.next += 1;
+        Some(value)
     }
 
     fn take_number(&mut self) -> Result<Cow<'de, str>, RowError> {
@@ -99,9 +111,10 @@ impl<'de> Cells<'de> {
         }
     }
 
+    #[inline]
     fn value<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, RowError> {
-        let (column, cell) = (self.columns.get(self.next), self.cells.get(self.next).copied());
-        seed.deserialize(self).map_err(|error| error.at(column, cell.unwrap_or_default()))
+        let at = self.next;
+        seed.deserialize(&mut *self).map_err(|error| error.at(self.columns.get(at), self.cells.get(at).unwrap_or(&"")))
     }
 }
 
@@ -112,13 +125,14 @@ fn bad_number(kind: &str, text: &str, error: impl fmt::Display) -> RowError {
 
 macro_rules! integers {
     ($($method:ident $visit:ident $kind:ty),*) => {$(
+        #[inline]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RowError> {
+            if let Some(value) = self.take_plain::<$kind>() {
+                return visitor.$visit(value);
+            }
             let text = self.take_number()?;
-            let parsed = match text.strip_prefix("0x") {
-                Some(digits) => <$kind>::from_str_radix(digits, 16),
-                // Not `.000`, which may group thousands.
-                None => text.strip_suffix(".0").or_else(|| text.strip_suffix(".00")).unwrap_or(&text).parse(),
-            };
+            // Not `.000`, which may group thousands.
+            let parsed = text.strip_suffix(".0").or_else(|| text.strip_suffix(".00")).unwrap_or(&text).parse();
             visitor.$visit(parsed.map_err(|error| bad_number("an integer", &text, error))?)
         }
     )*};
@@ -127,6 +141,9 @@ macro_rules! integers {
 macro_rules! floats {
     ($($method:ident $visit:ident),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RowError> {
+            if let Some(value) = self.take_plain() {
+                return visitor.$visit(value);
+            }
             let text = self.take_number()?;
             visitor.$visit(text.parse().map_err(|error| bad_number("a number", &text, error))?)
         }
@@ -136,6 +153,7 @@ macro_rules! floats {
 /// Defines methods that ignore every argument except the visitor.
 macro_rules! methods {
     ($cells:ident, $visitor:ident; $($method:ident($($ignored:ty),*) => $body:expr;)*) => {$(
+        #[inline]
         fn $method<V: Visitor<'de>>($cells, $(_: $ignored,)* $visitor: V) -> Result<V::Value, RowError> {
             $body
         }
@@ -221,6 +239,7 @@ impl<'de> SeqAccess<'de> for Cells<'de> {
 impl<'de> MapAccess<'de> for Cells<'de> {
     type Error = RowError;
 
+    #[inline]
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, RowError> {
         while let Some(column) = self.columns.get(self.next_key) {
             self.next_key += 1;
@@ -232,6 +251,7 @@ impl<'de> MapAccess<'de> for Cells<'de> {
         Ok(None)
     }
 
+    #[inline]
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, RowError> {
         self.value(seed)
     }

@@ -102,6 +102,26 @@ async fn rows_without_field_names_are_never_guessed() {
 }
 
 #[tokio::test]
+async fn a_header_is_inferred_on_request() {
+    let infer = async |text| {
+        let rows = read::<BTreeMap<String, String>>(text, |source| source.infer_header(true)).await?;
+        Ok::<_, String>(rows[0].iter().flatten().map(|(name, value)| format!("{name}={value} ")).collect::<String>())
+    };
+    for (text, first) in [
+        ("a;b\n1,5;2,5\n3,5;4,5\n", "a=1,5 b=2,5 "),
+        ("a,b\n1,x|y|z\n2,x|y|z\n3,x|y|z\n", "a=1 b=x|y|z "),
+        ("Sales, March\n\na\tb\tc\n1\t2\t3\n", "a=1 b=2 c=3 "),
+        ("a, \"b, c\"\n1, \"x, y\"\n", "a=1 b, c=x, y "),
+        (",a,a,a_3\n1,2,3, 4\n", "a=2 a_3= 4 a_3_=3 column_1=1 "),
+    ] {
+        assert_eq!(infer(text).await.as_deref(), Ok(first), "{text:?}");
+    }
+    for (text, cause) in [("1,ada\n2,bo\n", "looks like data"), ("Title\na;b\n1;2\n", "looks like a title")] {
+        assert!(infer(text).await.unwrap_err().contains(cause), "{text:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_bad_value_has_its_line_column_and_text() {
     let text = "Host,Load\nnowhere,1\n127.0.0.1,1.250\n\"a\"b,1\n";
     let rows = read::<(Ipv4Addr, f64)>(text, |s| s.decimal_comma(true)).await.unwrap();
@@ -142,7 +162,7 @@ async fn serde_types_agree_with_the_csv_crate() {
         absent: u8,
         rest: Vec<String>,
     }
-    let text = "a,rest,c,d,e,f\nSmall,0x1f,ä,,true,1e3\nSmall,-7, ,3,false,0.5\n";
+    let text = "a,rest,c,d,e,f\nSmall,31,ä,,true,1e3\nSmall,-7, ,3,false,0.5\n";
     agrees::<(Size, i128, char, Option<u8>, bool, f32)>(text).await;
     agrees::<(String, Vec<serde_json::Value>)>(text).await;
     agrees::<Flattened>(text).await;

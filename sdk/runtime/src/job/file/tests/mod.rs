@@ -6,8 +6,12 @@ use super::*;
 use crate::job::{Read, Source};
 
 mod changes;
+#[cfg(all(feature = "gzip", feature = "zstd"))]
+mod compression;
 #[cfg(feature = "csv")]
 mod dialects;
+mod directories;
+mod records;
 #[cfg(feature = "csv")]
 mod restarts;
 #[cfg(feature = "csv")]
@@ -178,7 +182,9 @@ async fn what_is_no_utf8_text_is_refused_by_its_name() {
         (utf16(export, u16::to_le_bytes), "this is UTF-16 (little-endian), not UTF-8 text; convert it to UTF-8 first"),
         (utf16(export, u16::to_be_bytes), "this is UTF-16 (big-endian), not UTF-8 text"),
         (b"\xff\xfe\0\0i\0\0\0".to_vec(), "this is UTF-32 (little-endian), not UTF-8 text"),
+        #[cfg(not(feature = "gzip"))]
         (b"\x1f\x8b\x08\0\0\0\0\0".to_vec(), "this is gzip, not UTF-8 text; unpack it first"),
+        #[cfg(not(feature = "zstd"))]
         (b"\x28\xb5\x2f\xfdx".to_vec(), "this is zstd"),
         (b"BZh91AY&SYx".to_vec(), "this is bzip2"),
         (b"PK\x03\x04x".to_vec(), "this is a zip archive or an .xlsx spreadsheet"),
@@ -207,7 +213,7 @@ async fn what_cannot_be_read_again_is_refused_and_not_waited_for() {
     for path in [pipe, dir.path().to_owned(), "/dev/zero".into()] {
         let error = read_all(&mut LineSource::new(&path), None, 1).await.unwrap_err();
         let why = "not a regular file, so it cannot be replayed after a restart; save the input to a file first";
-        assert_eq!(error, format!("{}: {why}", path.display()));
+        assert!(error.starts_with(&format!("{}: {why}", path.display())), "{error}");
         #[cfg(feature = "csv")]
         {
             let csv = read_all(&mut super::csv::CsvSource::<Vec<String>>::new(&path), None, 1).await;
@@ -234,6 +240,10 @@ async fn blank_lines_can_be_skipped() {
     let (_dir, path) = file("a\n \t\nb\n\n");
     let (lines, _) = read_all(&mut LineSource::new(&path).skip_blank_lines(true), None, 1).await.unwrap();
     assert_eq!(lines, [line(1, "a"), line(3, "b")]);
+}
+
+fn backdate(path: &std::path::Path) {
+    fs::File::options().append(true).open(path).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
 }
 
 fn append(path: &std::path::Path, bytes: impl AsRef<[u8]>) {

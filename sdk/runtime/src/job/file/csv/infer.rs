@@ -1,0 +1,59 @@
+//! Finds the header of a file whose column names are not known in advance.
+
+use std::{cmp::Reverse, collections::BTreeSet};
+
+use super::header::Candidate;
+
+/// Narrower rows of text could be the values of a single column.
+const MIN_COLUMNS_BELOW_TITLE: usize = 3;
+
+/// The index of the header: the first row that is not blank, or a much wider row of names below title rows.
+pub(super) fn header_index(rows: &[Candidate]) -> usize {
+    let is_below_title = |(index, row): &(usize, &Candidate)| {
+        let (above, table) = rows.split_at(*index);
+        row.filled() >= MIN_COLUMNS_BELOW_TITLE
+            && above.iter().all(|title| title.filled() <= 2 && 2 * title.filled() < row.filled())
+            && 2 * matching(table) > table.len().max(2)
+            && !row.cells.iter().any(|cell| is_number(cell))
+    };
+    let first = || rows.iter().position(|row| row.filled() > 0).unwrap_or(0);
+    rows.iter().enumerate().find(is_below_title).map_or_else(first, |(index, _)| index)
+}
+
+/// Ranks the rows as one delimiter splits them; greater is better.
+pub(super) fn rank(rows: &[Candidate]) -> impl Ord + use<> {
+    let (titles, table) = rows.split_at(header_index(rows));
+    let width = table.first().map_or(0, |header| header.cells.len());
+    (width > 1).then(|| (titles.len() + matching(table), Reverse(titles.len()), width))
+}
+
+/// The number of rows that are as wide as the first.
+fn matching(rows: &[Candidate]) -> usize {
+    rows.iter().filter(|row| rows.first().is_some_and(|first| first.cells.len() == row.cells.len())).count()
+}
+
+fn is_number(cell: &str) -> bool {
+    cell.contains(|c: char| c.is_ascii_digit()) && cell.trim().parse::<f64>().is_ok()
+}
+
+/// Whether a row is more likely data than names. Years are common as the names of later columns.
+pub(super) fn is_data(cells: &[String]) -> bool {
+    cells.iter().enumerate().any(|(index, cell)| is_number(cell) && (index == 0 || cell.contains('.')))
+}
+
+/// Names an unnamed column after its number, and numbers repeated names.
+pub(super) fn distinct_names(cells: &[String]) -> Vec<String> {
+    let (mut taken, mut seen): (BTreeSet<_>, _) = (cells.iter().cloned().collect(), BTreeSet::new());
+    let name = |(number, cell): (usize, &String)| {
+        let is_blank = cell.trim().is_empty();
+        if !is_blank && seen.insert(cell.clone()) {
+            return cell.clone();
+        }
+        let mut name = format!("{}_{number}", if is_blank { "column" } else { cell });
+        while !taken.insert(name.clone()) {
+            name.push('_');
+        }
+        name
+    };
+    (1..).zip(cells).map(name).collect()
+}

@@ -1,0 +1,77 @@
+//! Keeps the finished files that do not fit in a position.
+//!
+//! Pages are immutable and named by their hash. Only those that a committed position leads to count, so neither an
+//! aborted checkpoint nor a fenced instance can affect them.
+
+use std::{
+    collections::HashMap,
+    fs,
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+};
+
+use super::position::{Entry, Page, hash};
+use crate::{author::sync_dir, job::FileSourceError};
+
+/// Keeps a position below 8 KiB.
+const PAGE_FILES: usize = 128;
+
+#[derive(Debug)]
+pub(super) struct Index {
+    pub(super) dir: PathBuf,
+}
+
+impl Index {
+    /// The latest entry of every file, by the hash of its name.
+    pub(super) fn load(&self, latest: &Page) -> Result<HashMap<u128, Entry>, FileSourceError> {
+        let (mut files, mut page) = (HashMap::new(), latest.clone());
+        loop {
+            for entry in page.files {
+                files.entry(entry.name).or_insert(entry);
+            }
+            let Some(previous) = page.previous else { return Ok(files) };
+            page = self.read(previous).map_err(|error| FileSourceError::Index {
+                path: self.path(previous),
+                why: format!("{error}; restore it, or set index_dir to the directory that earlier runs used"),
+            })?;
+        }
+    }
+
+    /// Adds an entry. A full page is made durable first, because the next commit may refer to it.
+    pub(super) fn add(&self, page: &mut Page, entry: Entry) -> Result<(), FileSourceError> {
+        page.files.retain(|known| known.name != entry.name);
+        if page.files.len() >= PAGE_FILES {
+            *page = Page::after(self.write(page).map_err(|error| FileSourceError::Index {
+                path: self.dir.clone(),
+                why: format!("{error}; set index_dir to a writable, persistent directory"),
+            })?);
+        }
+        page.files.push(entry);
+        Ok(())
+    }
+
+    fn path(&self, id: u128) -> PathBuf {
+        // The dot hides it from sources, wherever the index is.
+        self.dir.join(format!(".{id:032x}"))
+    }
+
+    fn read(&self, id: u128) -> io::Result<Page> {
+        let content = fs::read(self.path(id))?;
+        if hash(&content) != id {
+            return Err(io::Error::other("its checksum differs"));
+        }
+        Ok(serde_json::from_slice(&content)?)
+    }
+
+    fn write(&self, page: &Page) -> io::Result<u128> {
+        let (content, dir) = (serde_json::to_vec(page)?, std::path::absolute(&self.dir)?);
+        let (id, missing) = (hash(&content), dir.ancestors().take_while(|dir| !dir.exists()).count());
+        fs::create_dir_all(&dir)?;
+        let mut file = tempfile::Builder::new().make_in(&dir, |path: &Path| fs::File::create_new(path))?;
+        file.write_all(&content)?;
+        file.as_file().sync_all()?;
+        file.persist(self.path(id))?;
+        dir.ancestors().take(missing.max(1) + 1).try_for_each(sync_dir).map_err(io::Error::other)?;
+        Ok(id)
+    }
+}

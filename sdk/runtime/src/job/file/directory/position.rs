@@ -1,0 +1,79 @@
+//! The stored position of a directory source.
+
+use std::{fmt, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+use siphasher::sip128::SipHasher13;
+
+use crate::{author::Version, job::FilePosition};
+
+/// The position of a [`DirectorySource`](super::DirectorySource): the files that were read, and the place in the current
+/// one. Its size does not depend on the number of files.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DirectoryPosition {
+    version: Version<1>,
+    /// The number of finished visits. A file is visited again when it changes.
+    pub(super) visits: u64,
+    pub(super) finished: Arc<Page>,
+    pub(super) current: Option<Current>,
+}
+
+impl fmt::Debug for DirectoryPosition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DirectoryPosition")
+            .field("visits", &self.visits)
+            .field("current", &self.current)
+            .finish_non_exhaustive()
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Current {
+    pub(super) name: String,
+    pub(super) at: FilePosition,
+    /// The length of the text when the file was opened.
+    pub(super) length: u64,
+}
+
+/// The latest finished files. A full page moves to the index directory, under the hash of its content.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Page {
+    version: Version<1>,
+    pub(super) previous: Option<u128>,
+    pub(super) files: Vec<Entry>,
+}
+
+impl Page {
+    pub(super) fn after(previous: u128) -> Self {
+        Self { previous: Some(previous), ..Self::default() }
+    }
+}
+
+/// How far a file was read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredEntry", into = "StoredEntry")]
+pub(super) struct Entry {
+    /// The hash of the relative path.
+    pub(super) name: u128,
+    /// The hash of the file's metadata. If it differs, the file is verified and read from `end`.
+    pub(super) stamp: u64,
+    pub(super) end: FilePosition,
+}
+
+type StoredEntry = (u128, u64, u64, u64, u32);
+
+impl From<StoredEntry> for Entry {
+    fn from((name, stamp, offset, lines, crc32): StoredEntry) -> Self {
+        Self { name, stamp, end: FilePosition { offset, lines, crc32 } }
+    }
+}
+
+impl From<Entry> for StoredEntry {
+    fn from(Entry { name, stamp, end }: Entry) -> Self {
+        (name, stamp, end.offset, end.lines, end.crc32)
+    }
+}
+
+pub(super) fn hash(bytes: impl AsRef<[u8]>) -> u128 {
+    SipHasher13::new().hash(bytes.as_ref()).as_u128()
+}

@@ -1,0 +1,78 @@
+//! JSON Lines as the source of a job.
+
+use std::{marker::PhantomData, path::PathBuf};
+
+use async_trait::async_trait;
+use serde::de::DeserializeOwned;
+
+use super::{FileSource, LineSource, record::file_record_methods};
+use crate::{
+    beginning::beginning,
+    job::{JobError, JobSource, Runner},
+};
+
+/// serde's message may repeat a whole value.
+const MAX_REASON_BYTES: usize = 1000;
+
+/// Reads a file with one JSON value per line, each as a `T`. Blank lines are skipped, and any other line that is not a `T`
+/// is an unreadable record. For `Job::new`, convert it to a [`FileSource`].
+#[derive(Debug)]
+pub struct JsonLinesSource<T> {
+    lines: LineSource,
+    value: PhantomData<fn() -> T>,
+}
+
+impl<T> JsonLinesSource<T> {
+    /// Creates the source. The file is opened when the job starts.
+    pub fn new(path: impl Into<PathBuf>) -> Self {
+        Self { lines: LineSource::new(path).skip_blank_lines(true), value: PhantomData }
+    }
+
+    /// See [`LineSource::max_line_bytes`].
+    #[must_use]
+    pub fn max_line_bytes(self, bytes: usize) -> Self {
+        Self { lines: self.lines.max_line_bytes(bytes), ..self }
+    }
+
+    /// See [`LineSource::follow`].
+    #[must_use]
+    pub fn follow(self, follow: bool) -> Self {
+        Self { lines: self.lines.follow(follow), ..self }
+    }
+
+    /// See [`LineSource::require_line_end`].
+    #[must_use]
+    pub fn require_line_end(self, require: bool) -> Self {
+        Self { lines: self.lines.require_line_end(require), ..self }
+    }
+}
+
+fn parse<T: DeserializeOwned>(line: &str) -> Result<T, String> {
+    serde_json::from_str(line).map_err(|error| {
+        // Tracking the path is slow, so it is done only for a line that has failed.
+        let tracked = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_str(line));
+        let reason = match tracked.err().filter(|_| error.is_data()) {
+            Some(error) => error.to_string(),
+            None => format!("invalid JSON: {error}"),
+        };
+        beginning(&reason, MAX_REASON_BYTES).replace(" at line 1 column ", " at column ")
+    })
+}
+
+impl<T: DeserializeOwned + 'static> From<JsonLinesSource<T>> for FileSource<T> {
+    fn from(source: JsonLinesSource<T>) -> Self {
+        source.lines.parsed(parse)
+    }
+}
+
+#[async_trait]
+impl<T: DeserializeOwned + Send + 'static> JobSource for JsonLinesSource<T> {
+    type Source = FileSource<T>;
+    type Value = T;
+
+    file_record_methods!();
+
+    async fn run(self, job: Runner<FileSource<T>>) -> Result<(), JobError> {
+        job.run(self.into()).await
+    }
+}

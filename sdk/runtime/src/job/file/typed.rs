@@ -1,0 +1,115 @@
+//! One file of any format as a source of [`FileRecord`]s.
+
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use async_trait::async_trait;
+
+use super::{
+    FilePosition, FileRecord, FileSourceError,
+    cursor::{Cursor, Reader, fill},
+    input::{Input, Tail},
+    record::file_record_methods,
+};
+use crate::{
+    error::Cause,
+    job::{JobError, JobSource, Read, Runner, Source},
+};
+
+/// How long a file must be unchanged before a last line without a line end counts as complete.
+pub(super) const SETTLE_TIME: Duration = Duration::from_secs(1);
+
+pub(super) trait Decode<T>: Reader {
+    /// Appends 1 to `max` records and stops directly after the last. Appends none at the end of the file.
+    fn decode(&mut self, max: usize, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError>;
+}
+
+pub(super) type Decoder<T> = Box<dyn Decode<T>>;
+pub(super) type Format<T> = Arc<dyn Fn(Input) -> Result<Decoder<T>, FileSourceError> + Send + Sync>;
+
+impl<T: 'static> Reader for Decoder<T> {
+    fn input(&mut self) -> &mut Input {
+        (**self).input()
+    }
+}
+
+/// Moves to a position. If that follows half a line that was unreadable and has since been completed, moves to the start
+/// of that line: only a dead letter was written for it.
+pub(super) fn resume<T: 'static>(decoder: &mut Decoder<T>, to: &FilePosition) -> Result<(), FileSourceError> {
+    let grown = match decoder.input().seek(to) {
+        Err(grown @ FileSourceError::Grown { .. }) => grown,
+        result => return result,
+    };
+    let (mut at, mut unreadable) = (FilePosition::default(), None);
+    decoder.input().seek(&at)?;
+    let limit = decoder.input().end_at(Some(to.offset));
+    while let (records, end) = fill(decoder, at, 1, |decoder, max, out| decoder.decode(max, out))?
+        && let Some(record) = records.first()
+    {
+        (unreadable, at) = (record.value().is_none().then_some(at), end);
+    }
+    decoder.input().end_at(limit);
+    decoder.input().forget_early_ends();
+    decoder.input().seek(&unreadable.filter(|_| at.offset == to.offset).ok_or(grown)?)
+}
+
+/// A file whose records keep their original content, converted from a `CsvSource`, a
+/// [`JsonLinesSource`](super::JsonLinesSource) or a [`LineSource`](super::LineSource). `Job::named` converts them itself.
+///
+/// A last line without a line end is read only after the file has been unchanged for a second.
+pub struct FileSource<T> {
+    pub(super) cursor: Cursor<Decoder<T>>,
+    pub(super) format: Format<T>,
+}
+
+impl<T: 'static> FileSource<T> {
+    pub(super) fn new(path: PathBuf, tail: Tail, format: Format<T>) -> Self {
+        let mut cursor = Cursor::new(path);
+        cursor.tail = Tail { settle: SETTLE_TIME, ..tail };
+        Self { cursor, format }
+    }
+
+    /// The file's path.
+    pub fn path(&self) -> &Path {
+        &self.cursor.path
+    }
+}
+
+impl<T> fmt::Debug for FileSource<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FileSource").field("path", &self.cursor.path).finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl<T: Send + 'static> Source for FileSource<T> {
+    type Record = FileRecord<T>;
+    type Position = FilePosition;
+
+    async fn seek(&mut self, position: Option<&FilePosition>) -> Result<(), Cause> {
+        let format = self.format.clone();
+        self.cursor.seek_with(position.copied(), move |input| format(input), resume).await
+    }
+
+    async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
+        self.cursor.read(max_records, |decoder, max, out| decoder.decode(max, out)).await
+    }
+
+    super::cursor::cursor_methods!();
+}
+
+#[async_trait]
+impl<T: Send + 'static> JobSource for FileSource<T> {
+    type Source = Self;
+    type Value = T;
+
+    file_record_methods!();
+
+    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
+        job.run(self).await
+    }
+}
