@@ -2,6 +2,8 @@
 
 #[cfg(feature = "csv")]
 pub use crate::job::CsvSource;
+#[cfg(feature = "iceberg")]
+pub use crate::iceberg::{IcebergSink, IcebergTable};
 #[cfg(feature = "kafka")]
 pub use crate::kafka::{Brokers, KafkaGroup, KafkaMessage, KafkaRecord, KafkaSink, KafkaSource, StartAt};
 #[cfg(feature = "parquet")]

@@ -1,1 +1,43 @@
-//! An exactly-once append sink for Apache Iceberg tables.
+//! An exactly-once append sink for Apache Iceberg tables in a REST catalog, on S3 or in a local directory.
+//!
+//! ```no_run
+//! use ratified_iceberg::{IcebergSink, IcebergTable};
+//!
+//! #[derive(serde::Serialize, serde::Deserialize)]
+//! struct Order {
+//!     id: i64,
+//!     customer: String,
+//! }
+//!
+//! let table = IcebergTable::rest("http://localhost:8181", "shop.orders");
+//! let sink = IcebergSink::<Order>::records(table).create_table().partition_by(["bucket(16, customer)"]);
+//! ```
+//!
+//! Each commit adds a snapshot and stores its transaction id in a table property, in one conditional request. The
+//! property survives compaction and snapshot expiry, so a commit with an unknown outcome is never applied twice.
+
+mod avro;
+mod catalog;
+mod config;
+mod create;
+mod evolution;
+mod layout;
+mod manifest;
+mod metadata;
+mod metrics;
+mod schema;
+mod snapshot;
+mod storage;
+mod table;
+mod transform;
+mod value;
+
+pub use ratified_lake::{LakeSink, arrow};
+
+pub use self::config::IcebergTable;
+
+/// Appends serde records or Arrow batches to an [`IcebergTable`]. See [`LakeSink`] for the constructors and options.
+pub type IcebergSink<R> = LakeSink<IcebergTable, R>;
+
+/// Iceberg's catalog and table properties.
+type Properties = std::collections::BTreeMap<String, String>;

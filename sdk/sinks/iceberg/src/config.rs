@@ -1,0 +1,150 @@
+//! The address and settings of a table.
+
+use std::{fmt, sync::Arc};
+
+use arrow_schema::Schema;
+use async_trait::async_trait;
+use ratified_lake::format::{Table, TableFormat};
+use ratified_runtime::{Place, SinkError};
+use tokio::sync::OnceCell;
+
+use crate::{
+    Properties,
+    catalog::{Catalog, parse_url},
+    create,
+    storage::{self, StorageCache},
+    table::LoadedTable,
+};
+
+/// A table in an Iceberg REST catalog. The settings are validated when the sink opens.
+#[derive(Clone)]
+pub struct IcebergTable {
+    url: String,
+    name: String,
+    properties: Properties,
+    storage_options: Vec<(String, String)>,
+    location: Option<String>,
+    table_properties: Properties,
+    catalog: OnceCell<Arc<Catalog>>,
+    storage: Arc<StorageCache>,
+}
+
+impl IcebergTable {
+    /// The table `namespace.table` in the catalog at `url`, which excludes `/v1`. Dots also separate nested namespaces.
+    pub fn rest(url: impl Into<String>, name: impl Into<String>) -> Self {
+        Self {
+            url: url.into(),
+            name: name.into(),
+            properties: Properties::new(),
+            storage_options: Vec::new(),
+            location: None,
+            table_properties: Properties::new(),
+            catalog: OnceCell::new(),
+            storage: Arc::default(),
+        }
+    }
+
+    /// Selects the catalog's warehouse.
+    #[must_use]
+    pub fn warehouse(self, warehouse: impl Into<String>) -> Self {
+        self.property("warehouse", warehouse)
+    }
+
+    /// Authenticates with a fixed bearer token.
+    #[must_use]
+    pub fn token(self, token: impl Into<String>) -> Self {
+        self.property("token", token)
+    }
+
+    /// Authenticates with OAuth 2.0 client credentials, and renews the token when it expires. The properties
+    /// `oauth2-server-uri` and `scope` default to the catalog's own endpoint and `catalog`.
+    #[must_use]
+    pub fn oauth(self, client_id: impl AsRef<str>, client_secret: impl AsRef<str>) -> Self {
+        self.property("credential", format!("{}:{}", client_id.as_ref(), client_secret.as_ref()))
+    }
+
+    /// Sets a standard Iceberg client property. The sink reads these, and logs a warning for any other:
+    ///
+    /// - Catalog: `warehouse`, `prefix`, `header.<name>`.
+    /// - Authentication: `token`, `credential`, `oauth2-server-uri`, `scope`, `audience`, `resource`.
+    /// - S3: `s3.endpoint`, `s3.region`, `client.region`, `s3.access-key-id`, `s3.secret-access-key`, `s3.session-token`.
+    #[must_use]
+    pub fn property(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.properties.insert(key.into(), value.into());
+        self.catalog.take();
+        self
+    }
+
+    /// Sets several [properties](Self::property).
+    #[must_use]
+    pub fn properties(self, properties: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>) -> Self {
+        properties.into_iter().fold(self, |table, (key, value)| table.property(key, value))
+    }
+
+    /// Sets an option of the `object_store` S3 client, such as `aws_sse_kms_key_id`. It overrides the properties.
+    #[must_use]
+    pub fn storage_option(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.storage_options.push((key.into(), value.into()));
+        self
+    }
+
+    /// The directory of a table that the sink creates. By default the catalog chooses it.
+    #[must_use]
+    pub fn location(mut self, location: impl Into<String>) -> Self {
+        self.location = Some(location.into());
+        self
+    }
+
+    /// Sets a property of a table that the sink creates. An existing table is not changed.
+    #[must_use]
+    pub fn table_property(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.table_properties.insert(key.into(), value.into());
+        self
+    }
+
+    async fn catalog(&self) -> Result<&Arc<Catalog>, SinkError> {
+        let connect = || async { Catalog::connect(&self.url, &self.name, &self.properties).await.map(Arc::new) };
+        self.catalog.get_or_try_init(connect).await
+    }
+}
+
+/// Omits the properties, which contain secrets.
+impl fmt::Debug for IcebergTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("IcebergTable").field(&self.place()).finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl TableFormat for IcebergTable {
+    fn place(&self) -> Place {
+        let url = parse_url(&self.url).map_or_else(|_| "an invalid URL".to_owned(), String::from);
+        let scopes = ["warehouse", "prefix"].into_iter();
+        let scopes: String = scopes.filter_map(|key| Some(format!(", {key} {}", self.properties.get(key)?))).collect();
+        Place::named(format!("Iceberg table {} at {}{scopes}", self.name, url.trim_end_matches('/')))
+    }
+
+    async fn load(&self) -> Result<Option<Arc<dyn Table>>, SinkError> {
+        let catalog = self.catalog().await?;
+        let Some((metadata, config)) = catalog.load().await? else { return Ok(None) };
+        let options = storage::options(config, &self.properties, &self.storage_options)?;
+        let storage = self.storage.open(metadata.location(), &options)?;
+        Ok(Some(Arc::new(LoadedTable { catalog: Arc::clone(catalog), metadata, storage, options })))
+    }
+
+    async fn create(&self, schema: &Schema, partition_by: &[String]) -> Result<(), SinkError> {
+        let definition = create::definition(schema, partition_by, self.location.as_deref(), &self.table_properties)?;
+        self.catalog().await?.create(definition).await
+    }
+
+    async fn probe(&self) -> Result<(), SinkError> {
+        let known =
+            ["warehouse", "prefix", "token", "credential", "oauth2-server-uri", "scope", "audience", "resource"];
+        for key in self.properties.keys() {
+            if !(known.contains(&key.as_str()) || key.starts_with("header.") || storage::is_property(key)) {
+                tracing::warn!(property = ?key, "ignoring an unknown Iceberg client property");
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,155 @@
+//! The parts of a table's metadata that an append needs.
+//!
+//! Schemas and specs are parsed on demand, so a past commit can be proved after the table gains an unsupported feature.
+
+use std::{collections::BTreeMap, fmt::Display};
+
+use iceberg::spec::{FormatVersion, PartitionSpec, Schema, Transform};
+use ratified_runtime::SinkError;
+use serde::{Deserialize, Deserializer};
+use serde_json::{Map, Value};
+
+use crate::{Properties, schema};
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct Metadata {
+    /// The location of the metadata file.
+    #[serde(skip)]
+    pub(crate) file: String,
+    format_version: u32,
+    #[serde(default)]
+    pub(crate) table_uuid: String,
+    location: String,
+    #[serde(default)]
+    pub(crate) last_sequence_number: i64,
+    pub(crate) last_updated_ms: i64,
+    #[serde(default)]
+    pub(crate) current_schema_id: i32,
+    #[serde(default)]
+    schemas: Vec<Value>,
+    #[serde(default)]
+    default_spec_id: i32,
+    #[serde(default)]
+    partition_specs: Vec<Value>,
+    #[serde(default, deserialize_with = "null_as_default")]
+    pub(crate) properties: Properties,
+    current_snapshot_id: Option<i64>,
+    #[serde(default, deserialize_with = "null_as_default")]
+    snapshots: Vec<Snapshot>,
+    #[serde(default, deserialize_with = "null_as_default")]
+    refs: BTreeMap<String, Map<String, Value>>,
+    #[serde(default, deserialize_with = "null_as_default")]
+    pub(crate) next_row_id: u64,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct Snapshot {
+    pub(crate) snapshot_id: i64,
+    pub(crate) manifest_list: Option<String>,
+    #[serde(default, deserialize_with = "null_as_default")]
+    pub(crate) summary: Properties,
+}
+
+pub(crate) fn null_as_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    from: D,
+) -> Result<T, D::Error> {
+    Option::deserialize(from).map(Option::unwrap_or_default)
+}
+
+pub(crate) fn unsupported(feature: impl Display, remedy: &str) -> SinkError {
+    SinkError::unusable(format!("the Iceberg table uses {feature}, which this sink does not support; {remedy}"))
+}
+
+pub(crate) fn invalid(problem: impl Display) -> SinkError {
+    SinkError::unusable(format!("invalid Iceberg metadata: {problem}; check the table with another client"))
+}
+
+impl Metadata {
+    pub(crate) fn location(&self) -> &str {
+        self.location.trim_end_matches('/')
+    }
+
+    /// The format version, if the sink can append to this table.
+    pub(crate) fn writable_version(&self) -> Result<FormatVersion, SinkError> {
+        if self.properties.contains_key("encryption.key-id") {
+            return Err(unsupported("table encryption (encryption.key-id)", "use server-side encryption instead"));
+        }
+        let version = match self.format_version {
+            1 => return Err(unsupported("format version 1", "set the table property format-version to 2")),
+            2 => FormatVersion::V2,
+            3 => FormatVersion::V3,
+            other => return Err(unsupported(format!("format version {other}"), "use a table of version 2 or 3")),
+        };
+        if self.current_snapshot()?.is_some_and(|snapshot| snapshot.manifest_list.is_none()) {
+            return Err(unsupported("a snapshot without a manifest list", "rewrite the table's manifests"));
+        }
+        Ok(version)
+    }
+
+    pub(crate) fn schema(&self) -> Result<Schema, SinkError> {
+        schema::parse(find(&self.schemas, "schema-id", self.current_schema_id)?)
+    }
+
+    pub(crate) fn default_spec(&self) -> Result<PartitionSpec, SinkError> {
+        let spec = find(&self.partition_specs, "spec-id", self.default_spec_id)?;
+        let fields = spec.get("fields").and_then(Value::as_array).into_iter().flatten();
+        for name in fields.filter_map(|field| field.get("transform")?.as_str()) {
+            if matches!(name.parse(), Err(_) | Ok(Transform::Unknown)) {
+                return Err(unsupported(format!("the partition transform {name:?}"), "change the partition spec"));
+            }
+        }
+        PartitionSpec::deserialize(spec).map_err(invalid)
+    }
+
+    /// A spec that partitions rows as `staged` does. An id is not enough: maintenance removes unused specs, and their
+    /// ids are reused.
+    pub(crate) fn equivalent_spec(&self, staged: &PartitionSpec) -> Option<PartitionSpec> {
+        let shape = |spec: &PartitionSpec| Vec::from_iter(spec.fields().iter().map(|f| (f.source_id, f.transform)));
+        let specs = self.partition_specs.iter().filter_map(|spec| PartitionSpec::deserialize(spec).ok());
+        specs.filter(|spec| shape(spec) == shape(staged)).max_by_key(|spec| spec.spec_id() == staged.spec_id())
+    }
+
+    /// The reference `main`, with its retention settings.
+    pub(crate) fn main_branch(&self) -> Option<&Map<String, Value>> {
+        self.refs.get("main")
+    }
+
+    pub(crate) fn current_snapshot(&self) -> Result<Option<&Snapshot>, SinkError> {
+        let main = self.main_branch().and_then(|branch| branch.get("snapshot-id")?.as_i64());
+        let Some(id) = main.or(self.current_snapshot_id.filter(|id| *id != -1)) else { return Ok(None) };
+        let found = self.snapshots.iter().find(|snapshot| snapshot.snapshot_id == id);
+        found.map(Some).ok_or_else(|| invalid(format!("the current snapshot {id} is missing")))
+    }
+
+    /// The directory for data files, relative to the table.
+    pub(crate) fn data_directory(&self) -> Result<&str, SinkError> {
+        let keys = ["write.data.path", "write.object-storage.path", "write.folder-storage.path"];
+        let Some((key, path)) = keys.into_iter().find_map(|key| self.properties.get_key_value(key)) else {
+            return Ok("data");
+        };
+        self.relative(path).ok_or_else(|| {
+            unsupported(format!("a data directory outside the table ({key} = {path:?})"), "unset the property")
+        })
+    }
+
+    /// The location for new manifests.
+    pub(crate) fn manifest_directory(&self) -> String {
+        match self.properties.get("write.metadata.path") {
+            Some(path) => path.trim_end_matches('/').to_owned(),
+            None => format!("{}/metadata", self.location()),
+        }
+    }
+
+    /// The path of a location inside the table's directory.
+    pub(crate) fn relative<'a>(&self, location: &'a str) -> Option<&'a str> {
+        let rest = location.strip_prefix(self.location())?;
+        (rest.is_empty() || rest.starts_with('/')).then(|| rest.trim_matches('/'))
+    }
+}
+
+fn find<'a>(items: &'a [Value], key: &str, id: i32) -> Result<&'a Value, SinkError> {
+    let found = items.iter().find(|item| item.get(key).is_some_and(|value| value == id));
+    found.ok_or_else(|| invalid(format!("{key} {id} is missing")))
+}

@@ -1,0 +1,151 @@
+//! Builds the manifest list and the conditional catalog request of one commit attempt.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use iceberg::{
+    io::FileIO,
+    spec::{FormatVersion, ManifestFile, ManifestList, ManifestListWriter, PartitionSpec},
+};
+use ratified_lake::format::{Append, DataFile};
+use ratified_runtime::SinkError;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::{
+    Properties,
+    metadata::{Metadata, Snapshot},
+};
+
+/// The catalog applies all updates if all requirements hold, and otherwise none.
+pub(crate) struct Commit {
+    pub(crate) requirements: Value,
+    pub(crate) updates: Value,
+}
+
+impl Commit {
+    /// Adds a partition spec without making it the default.
+    pub(crate) fn add_spec(table: &Metadata, spec: &PartitionSpec) -> Self {
+        Self {
+            requirements: json!([{"type": "assert-table-uuid", "uuid": table.table_uuid}]),
+            updates: json!([{"action": "add-spec", "spec": spec}]),
+        }
+    }
+}
+
+/// The snapshot of one attempt. Its file names are unique, because an earlier attempt's request may still arrive.
+pub(crate) struct NewSnapshot<'a> {
+    pub(crate) table: &'a Metadata,
+    pub(crate) parent: Option<&'a Snapshot>,
+    pub(crate) id: i64,
+    pub(crate) sequence_number: i64,
+    pub(crate) manifest: String,
+    pub(crate) manifest_list: String,
+    version: FormatVersion,
+}
+
+pub(crate) struct EncodedList {
+    pub(crate) bytes: Bytes,
+    /// The number of row ids that the list assigns, in format version 3.
+    pub(crate) assigned_rows: Option<u64>,
+}
+
+impl<'a> NewSnapshot<'a> {
+    pub(crate) fn new(table: &'a Metadata, attempt: Uuid) -> Result<Self, SinkError> {
+        let (high, low) = attempt.as_u64_pair();
+        let id = (high ^ low).cast_signed() & i64::MAX;
+        let directory = table.manifest_directory();
+        Ok(Self {
+            table,
+            parent: table.current_snapshot()?,
+            id,
+            sequence_number: table.last_sequence_number.saturating_add(1),
+            manifest: format!("{directory}/{attempt}-m0.avro"),
+            manifest_list: format!("{directory}/snap-{id}-1-{attempt}.avro"),
+            version: table.writable_version()?,
+        })
+    }
+
+    fn parent_id(&self) -> Option<i64> {
+        self.parent.map(|parent| parent.snapshot_id)
+    }
+
+    /// Lists the new manifest, then the parent's data and delete manifests that have live files.
+    pub(crate) async fn encode_list(&self, added: ManifestFile, parent: Option<Bytes>) -> iceberg::Result<EncodedList> {
+        let output = FileIO::new_with_memory().new_output("memory:/list")?;
+        let (file, first_row) = (output.writer().await?, self.table.next_row_id);
+        let mut writer = if self.version == FormatVersion::V3 {
+            ManifestListWriter::v3(file, self.id, self.parent_id(), self.sequence_number, Some(first_row))
+        } else {
+            ManifestListWriter::v2(file, self.id, self.parent_id(), self.sequence_number)
+        };
+        writer.add_manifests([added].into_iter())?;
+        if let Some(bytes) = parent {
+            let inherited = ManifestList::parse_with_version(&bytes, self.version)?.consume_entries().into_iter();
+            writer.add_manifests(inherited.filter(|each| each.has_added_files() || each.has_existing_files()))?;
+        }
+        let assigned_rows = writer.next_row_id().map(|next| next - first_row);
+        writer.close().await?;
+        Ok(EncodedList { bytes: output.to_input_file().read().await?, assigned_rows })
+    }
+
+    /// No requirement can guard a property. The head is safe because it changes only together with `main`.
+    pub(crate) fn commit(&self, append: &Append, assigned_rows: Option<u64>, now_ms: i64) -> Commit {
+        let mut summary = summary(&append.files, self.parent);
+        summary.insert("ratified.txn-id".to_owned(), append.txn_id.to_string());
+        let mut snapshot = json!({
+            "snapshot-id": self.id,
+            "parent-snapshot-id": self.parent_id(),
+            "sequence-number": self.sequence_number,
+            // Catalogs reject a snapshot that predates the table's history, as it would with a slow clock.
+            "timestamp-ms": now_ms.max(self.table.last_updated_ms),
+            "manifest-list": self.manifest_list,
+            "schema-id": self.table.current_schema_id,
+            "summary": summary,
+            "first-row-id": assigned_rows.and(Some(self.table.next_row_id)),
+            "added-rows": assigned_rows,
+        });
+        if let Some(members) = snapshot.as_object_mut() {
+            members.retain(|_, value| !value.is_null());
+        }
+        let mut branch = self.table.main_branch().cloned().unwrap_or_default();
+        let fixed = [("action", "set-snapshot-ref"), ("ref-name", "main"), ("type", "branch")];
+        branch.extend(fixed.map(|(key, value)| (key.to_owned(), json!(value))));
+        branch.insert("snapshot-id".to_owned(), json!(self.id));
+        Commit {
+            requirements: json!([
+                {"type": "assert-table-uuid", "uuid": self.table.table_uuid},
+                {"type": "assert-ref-snapshot-id", "ref": "main", "snapshot-id": self.parent_id()},
+                {"type": "assert-current-schema-id", "current-schema-id": self.table.current_schema_id},
+            ]),
+            updates: json!([
+                {"action": "add-snapshot", "snapshot": snapshot},
+                branch,
+                {"action": "set-properties", "updates": {&append.key: append.txn_id.to_string()}},
+            ]),
+        }
+    }
+}
+
+/// A total that the parent lacks stays absent: engines answer `COUNT(*)` from the totals.
+fn summary(files: &[DataFile], parent: Option<&Snapshot>) -> Properties {
+    let partitions: HashSet<_> = files.iter().map(|file| &file.partition).collect();
+    let mut summary = Properties::from([
+        ("operation".to_owned(), "append".to_owned()),
+        ("changed-partition-count".to_owned(), partitions.len().to_string()),
+    ]);
+    for (name, added) in [
+        ("data-files", files.len() as u64),
+        ("records", files.iter().map(|file| file.rows).sum()),
+        ("files-size", files.iter().map(|file| file.bytes).sum()),
+        ("delete-files", 0),
+        ("position-deletes", 0),
+        ("equality-deletes", 0),
+    ] {
+        summary.extend((added > 0).then(|| (format!("added-{name}"), added.to_string())));
+        let key = format!("total-{name}");
+        let before = parent.map_or(Some(0), |parent| parent.summary.get(&key)?.parse().ok());
+        summary.extend(before.map(|before| (key, added.saturating_add(before).to_string())));
+    }
+    summary
+}
