@@ -1,9 +1,14 @@
-//! Runs the example without a declared first start, with one, and again as rows are appended.
+//! Runs the example as rows are appended, and through an outage and a signal.
 #![allow(clippy::unwrap_used, reason = "test code")]
 
-use std::{fs, path::Path, process::Command};
+use std::{
+    fs,
+    path::Path,
+    process::{Command, Stdio},
+    time::Duration,
+};
 
-use ratified_coordinator::{Config, Coordinator};
+use ratified_coordinator::{Config, Coordinator, issue_token};
 use ratified_servers::Postgres;
 
 const TABLES: [&str; 2] =
@@ -30,13 +35,9 @@ async fn every_row_is_in_the_database_once_and_rows_that_are_none_are_in_the_oth
     let rows = "id,customer,cents\n1,ada,1250\n2,grace,many\n3,edsger,99\n";
     fs::write(&file, rows).unwrap();
 
-    let (is_well, told) = run(dir.path(), &database, &url, &[]);
-    assert!(!is_well && told.contains("orders-to-postgres"), "{told}");
-    assert_eq!(server.sql("SELECT count(*) FROM orders"), "0");
-
     let (is_well, told) = run(dir.path(), &database, &url, &["--first-start"]);
     assert!(is_well, "{told}");
-    assert_eq!(told, "3 rows read, 1 transactions committed\n");
+    assert!(told.starts_with("3 rows read, 1 transactions committed\n") && told.contains("1 dead letter,"), "{told}");
     let (is_well, told) = run(dir.path(), &database, &url, &[]);
     assert!(is_well, "{told}");
     assert_eq!(told, "0 rows read, 0 transactions committed\n");
@@ -60,4 +61,48 @@ async fn every_row_is_in_the_database_once_and_rows_that_are_none_are_in_the_oth
         "6|t|t\n7|f|t"
     );
     coordinator.shutdown().await.unwrap();
+}
+
+/// Holds every COPY while the table `hold` has a row.
+const HOLD: &str = "CREATE TABLE hold AS SELECT 1; CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS \
+    $$ BEGIN WHILE EXISTS (SELECT FROM hold) LOOP PERFORM pg_sleep(0.05); END LOOP; RETURN NULL; END $$; \
+    CREATE TRIGGER hold AFTER INSERT ON orders EXECUTE FUNCTION hold()";
+
+fn wait_until_held(server: &Postgres) {
+    let is_held = |_| {
+        std::thread::sleep(Duration::from_millis(100));
+        server.sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'") != "0"
+    };
+    assert!((0..600).any(is_held), "the job never wrote");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_command_line_with_a_token_survives_a_database_crash_and_sigterm() {
+    let (dir, mut server) = (tempfile::tempdir().unwrap(), Postgres::start());
+    let path = |name| dir.path().join(name);
+    fs::write(path("tokens"), issue_token(&"orders-to-postgres".parse().unwrap(), &path("token")).unwrap()).unwrap();
+    let mut config = Config::local(path("coordinator"));
+    config.token_file = Some(path("tokens"));
+    let coordinator = Coordinator::start(config).await.unwrap();
+    server.sql(&format!("{}; {HOLD}", TABLES.join(";")));
+    let rows: Vec<_> = (1..=5000).map(|id| format!("{id},ada,1\n")).collect();
+    fs::write(path("orders.csv"), format!("id,customer,cents\nbad\n{}", rows.concat())).unwrap();
+    let mut job = Command::new(env!("CARGO_BIN_EXE_csv-to-postgres"));
+    job.current_dir(&dir).env("DATABASE_URL", server.url()).env("RATIFYD_URL", coordinator.base_url());
+    job.env("RATIFY_TOKEN_FILE", "token").stdout(Stdio::piped()).stderr(Stdio::piped());
+
+    let running = job.spawn().unwrap();
+    wait_until_held(&server);
+    server.crash();
+    wait_until_held(&server);
+    assert!(Command::new("sh").args(["-c", &format!("kill -TERM {}", running.id())]).status().unwrap().success());
+    wait_until_held(&server);
+    server.sql("DELETE FROM hold");
+    let output = running.wait_with_output().unwrap();
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && log.contains("warning: temporary") && log.contains("stopped on"), "{log}");
+
+    assert!(job.output().unwrap().status.success());
+    assert_eq!(server.sql("SELECT count(*), count(DISTINCT id) FROM orders"), "5000|5000");
+    assert_eq!(server.sql("SELECT line FROM rejects"), "2");
 }

@@ -7,12 +7,11 @@ use std::{
 
 use async_trait::async_trait;
 use ratified::{
-    Cause, ClientName, CoordinatorApi, JobSinkBuilder, TwoPhaseSink,
-    job::{Job, JobReport, Read, Source, Transform},
-    pending::FileStore,
-    sinks::file::{FileSink, FileSinkBuilder, FileSinkError, TargetName},
+    Cause, ClientName,
+    job::{JobReport, Read, Source},
+    prelude::*,
+    sinks::file::{FileSinkBuilder, FileSinkError, TargetName},
 };
-use ratified_coordinator::{Config, Coordinator};
 
 use crate::{Catalogue, Position, Row};
 
@@ -25,6 +24,13 @@ pub const REJECTS: &str = "rejects";
 pub struct CatalogueSource {
     path: PathBuf,
     catalogue: Option<Catalogue>,
+}
+
+impl CatalogueSource {
+    /// A source of this file.
+    pub fn new(path: &Path) -> Self {
+        Self { path: path.to_owned(), catalogue: None }
+    }
 }
 
 #[async_trait]
@@ -74,17 +80,13 @@ impl AsRef<[u8]> for OutputRow {
     }
 }
 
-/// The transformation: a line that is refused is written, too, and one that is left out is counted by the source.
-///
-/// # Errors
-/// Never.
-pub fn transform(row: Row, rows: &mut Vec<OutputRow>) -> Result<(), Cause> {
+/// The transform. Rejected lines are written too; filtered lines are only counted, by the source.
+pub fn transform(row: Row) -> Option<OutputRow> {
     match row {
-        Row::Kept(event) => rows.push(OutputRow::Event(event.to_csv())),
-        Row::Rejected(reject) => rows.push(OutputRow::Reject(reject.to_csv())),
-        Row::Filtered => {}
+        Row::Kept(event) => Some(OutputRow::Event(event.to_csv())),
+        Row::Rejected(reject) => Some(OutputRow::Reject(reject.to_csv())),
+        Row::Filtered => None,
     }
-    Ok(())
 }
 
 /// The sink: two kinds of files in one directory, both in the same transaction.
@@ -101,15 +103,6 @@ pub fn sink(output: &Path) -> Result<FileSinkBuilder<OutputRow>, FileSinkError> 
     Ok(FileSink::raw(output, default).route(route).extension("csv"))
 }
 
-/// The three of them together.
-pub fn job<S: TwoPhaseSink<Record = OutputRow>>(
-    client: ClientName,
-    input: &Path,
-    sink: JobSinkBuilder<S>,
-) -> Job<CatalogueSource, impl Transform<Row, OutputRow>, S> {
-    Job::new(client, CatalogueSource { path: input.to_owned(), catalogue: None }, transform, sink)
-}
-
 /// How the job is run.
 #[derive(Debug, Clone)]
 pub struct Run {
@@ -123,7 +116,7 @@ pub struct Run {
     pub coordinator: Option<String>,
     /// The job's own name at the coordinator: it must stay the same for ever, and be nobody else's.
     pub client: ClientName,
-    /// Whether the coordinator may not know the job yet. Later that means that it has lost what it knew, and is an error.
+    /// Creates the client without proof of a first start.
     pub first_start: bool,
     /// A checkpoint is taken after so many lines.
     pub checkpoint_records: u64,
@@ -135,20 +128,17 @@ impl Run {
     /// # Errors
     /// The caller must mend what it names; running it again is always safe.
     pub async fn run(&self) -> Result<JobReport<Position>, Box<dyn Error>> {
-        let Some(url) = &self.coordinator else {
-            let coordinator = Coordinator::start(Config::local(self.data_dir.join("coordinator"))).await?;
-            let report = self.run_at(&coordinator.base_url()).await;
-            coordinator.shutdown().await?;
-            return report;
-        };
-        self.run_at(url).await
-    }
-
-    async fn run_at(&self, coordinator: &str) -> Result<JobReport<Position>, Box<dyn Error>> {
-        let sink = JobSinkBuilder::new(sink(&self.output)?.build()?, CoordinatorApi::new(coordinator)?)
-            .pending(FileStore::new(self.data_dir.join("pending")))
-            .first_start(self.first_start);
-        let job = job(self.client.clone(), &self.input, sink).checkpoint_records(self.checkpoint_records);
-        Ok(job.run().await?)
+        let mut job = Job::named(&self.client)
+            .source(CustomSource::new(CatalogueSource::new(&self.input)))
+            .flat_map(transform)
+            .sink(sink(&self.output)?.build()?)
+            .state_dir(&self.data_dir)
+            .first_start(self.first_start)
+            .checkpoint_records(self.checkpoint_records)
+            .batch_records(usize::try_from(self.checkpoint_records.min(512))?);
+        if let Some(url) = &self.coordinator {
+            job = job.coordinator(url);
+        }
+        Ok(job.run().await?.last_attempt().cloned().ok_or("stopped before the job started")?)
     }
 }

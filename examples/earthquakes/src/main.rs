@@ -36,8 +36,7 @@ struct Cli {
     /// The job's name at the coordinator.
     #[arg(long, value_name = "NAME", default_value = "earthquakes")]
     client: ClientName,
-    /// Register the job on its first run. Without this flag an unknown job is an error, because the coordinator may
-    /// have lost its data.
+    /// Register the job even if it cannot prove that this is its first run.
     #[arg(long)]
     first_start: bool,
     /// Lines per checkpoint.

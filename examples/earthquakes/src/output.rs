@@ -74,8 +74,7 @@ impl Written {
         let mut catalogue = Catalogue::open(input)?;
         let (mut written, mut rows) = (Self::default(), Vec::new());
         while let Some(row) = catalogue.next_row()? {
-            // The transformation refuses nothing.
-            let _ = transform(row, &mut rows);
+            rows.extend(transform(row));
             for row in rows.drain(..) {
                 match row {
                     OutputRow::Event(text) => written.events.extend(text.into_bytes()),

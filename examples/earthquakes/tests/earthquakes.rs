@@ -16,7 +16,7 @@ fn first_run(dir: &Path, args: &[&str]) -> Output {
 fn run_again_it_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let args = ["--output", "out", "--data-dir", "data"];
-    let first = first_run(dir.path(), &args);
+    let first = run(EARTHQUAKES, dir.path(), &args);
     let told = text(&first);
     assert_eq!(first.status.code(), Some(0), "{told}");
     assert!(told.contains("started at the beginning"), "{told}");
@@ -75,15 +75,6 @@ fn an_output_that_somebody_removed_is_an_error() {
 }
 
 #[test]
-fn a_first_start_is_one_only_if_it_says_so() {
-    let dir = tempfile::tempdir().unwrap();
-    let output = run(EARTHQUAKES, dir.path(), &["--output", "out", "--data-dir", "data"]);
-    assert_eq!(output.status.code(), Some(3));
-    assert!(text(&output).contains("the coordinator does not know earthquakes"), "{}", text(&output));
-    assert!(!dir.path().join("out").exists(), "nothing was written");
-}
-
-#[test]
 fn a_coordinator_that_has_forgotten_the_job_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let args = ["--output", "out", "--data-dir", "data"];
@@ -91,5 +82,5 @@ fn a_coordinator_that_has_forgotten_the_job_is_an_error() {
     fs::remove_dir_all(dir.path().join("data")).unwrap();
     let output = run(EARTHQUAKES, dir.path(), &args);
     assert_eq!(output.status.code(), Some(3));
-    assert!(text(&output).contains("the coordinator does not know earthquakes"), "{}", text(&output));
+    assert!(text(&output).contains("the sink has unknown transactions of earthquakes"), "{}", text(&output));
 }

@@ -1,21 +1,13 @@
 //! The job: rows of a file into baskets, these into PostgreSQL and their items into an object store, under one decision.
 
-use std::path::Path;
-
-use ratified::{
-    Cause, ClientName, JobSinkBuilder, TwoPhaseSink,
-    job::{Job, Transform},
-    sinks::composite::{Composite, CompositeError},
-};
-
+use ratified::sinks::composite::{Composite, CompositeError};
 use ratified_object_store::ObjectStoreSink;
-
 use ratified_postgres::PostgresSink;
 
 use crate::{
     basket::{Basket, Reject},
     items::{self, ItemRow},
-    source::{Observer, OrderSource, Unit},
+    source::Unit,
     tables::TableRow,
 };
 
@@ -28,14 +20,9 @@ pub enum Entry {
     Reject(Reject),
 }
 
-/// The transformation: a basket, and what was refused between its rows.
-///
-/// # Errors
-/// Never.
-pub fn transform(unit: Unit, entries: &mut Vec<Entry>) -> Result<(), Cause> {
-    entries.extend(unit.basket.map(Entry::Basket));
-    entries.extend(unit.rejects.into_iter().map(Entry::Reject));
-    Ok(())
+/// The transform: a basket, then the rows rejected between its rows.
+pub fn transform(unit: Unit) -> impl Iterator<Item = Entry> {
+    unit.basket.map(Entry::Basket).into_iter().chain(unit.rejects.into_iter().map(Entry::Reject))
 }
 
 /// The sink: both places as one. A batch is visible in both of them, or in none.
@@ -57,14 +44,4 @@ pub fn sink(
         Entry::Reject(_) => {}
     };
     Composite::builder().member("postgres", tables, to_tables).member("store", lake, to_lake).build()
-}
-
-/// Source, transformation and sink together. `observer` is told how far the source is.
-pub fn job<S: TwoPhaseSink<Record = Entry>>(
-    client: ClientName,
-    input: &Path,
-    observer: Observer,
-    sink: JobSinkBuilder<S>,
-) -> Job<OrderSource, impl Transform<Unit, Entry>, S> {
-    Job::new(client, OrderSource::new(input, observer), transform, sink)
 }

@@ -1,6 +1,6 @@
 //! Grocery purchases: rows in, baskets into PostgreSQL and their items into an object store, exactly once in both.
 //!
-//! [`job`](mod@job) has source, transformation and sink together, [`Run`] runs them; the other modules say what a row
+//! [`job`](mod@job) has the transform and the sink, [`Run`] runs them; the other modules say what a row
 //! means, and where it goes.
 
 mod basket;

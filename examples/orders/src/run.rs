@@ -10,11 +10,9 @@ use std::{
 };
 
 use indicatif::{ProgressBar, ProgressStyle};
-use ratified::{ClientName, CoordinatorApi, JobSinkBuilder, job::JobReport, pending::FileStore};
-use ratified_coordinator::{Config, Coordinator};
-use ratified_postgres::Database;
+use ratified::{ClientName, job::JobReport, prelude::*};
 
-use super::{AMOUNT_NAMES, Cents, Lake, OrderPosition, Place, SchemaName, Tables, Visible, job};
+use super::{AMOUNT_NAMES, Cents, Lake, OrderPosition, OrderSource, Place, SchemaName, Tables, Visible, job};
 
 /// Baskets that are read and written at a time.
 const BATCH_BASKETS: u64 = 256;
@@ -36,7 +34,7 @@ pub struct Run {
     pub coordinator: Option<String>,
     /// The job's name at the coordinator.
     pub client: ClientName,
-    /// Whether the coordinator may not know the job yet. Later that means that it has lost what it knew, and is an error.
+    /// Creates the client without proof of a first start.
     pub first_start: bool,
     /// A checkpoint is taken after so many baskets.
     pub checkpoint_baskets: u64,
@@ -64,40 +62,26 @@ impl Run {
         let tables = Tables::new(Database::new(&self.postgres)?, self.schema.clone());
         let lake = Lake::new(self.store.clone())?;
         tables.make().await.map_err(|error| format!("PostgreSQL: {error}"))?;
-        let begun = Instant::now();
-        let report = match &self.coordinator {
-            Some(url) => self.run_at(url, &tables, &lake, progress.clone()).await?,
-            None => {
-                let coordinator = Coordinator::start(Config::local(self.data_dir.join("coordinator"))).await?;
-                let report = self.run_at(&coordinator.base_url(), &tables, &lake, progress.clone()).await;
-                coordinator.shutdown().await?;
-                report?
-            }
-        };
-        let took = begun.elapsed();
+        let observed = progress.clone();
+        let source = OrderSource::new(&self.input, Arc::new(move |position: &OrderPosition| observed.at(position)));
+        let mut job = Job::named(&self.client)
+            .source(CustomSource::new(source))
+            .flat_map(job::transform)
+            .sink(job::sink(tables.sink()?.build()?, lake.sink()?.build()?)?)
+            .state_dir(&self.data_dir)
+            .first_start(self.first_start)
+            .checkpoint_records(self.checkpoint_baskets)
+            .batch_records(usize::try_from(self.checkpoint_baskets.min(BATCH_BASKETS))?);
+        if let Some(url) = &self.coordinator {
+            job = job.coordinator(url);
+        }
+        let summary = job.run().await?;
+        let report = summary.last_attempt::<OrderPosition>().cloned().ok_or("stopped before the job started")?;
+        let took = summary.elapsed;
         let resident = progress.finish();
         let visible = Visible::of(&tables, &lake).await?;
         visible.check(&report.position.tally)?;
         Ok(Done { report, visible, took, resident, schema: self.schema.clone(), store: self.store.clone() })
-    }
-
-    async fn run_at(
-        &self,
-        coordinator: &str,
-        tables: &Tables,
-        lake: &Lake,
-        progress: Arc<Progress>,
-    ) -> Result<JobReport<OrderPosition>, Box<dyn Error>> {
-        let sink = job::sink(tables.sink()?.build()?, lake.sink()?.build()?)?;
-        let sink = JobSinkBuilder::new(sink, CoordinatorApi::new(coordinator)?)
-            .pending(FileStore::new(self.data_dir.join("pending")))
-            .first_start(self.first_start);
-        let observer = Arc::new(move |position: &OrderPosition| progress.at(position));
-        let batch = usize::try_from(self.checkpoint_baskets.min(BATCH_BASKETS))?;
-        let job = job::job(self.client.clone(), &self.input, observer, sink)
-            .checkpoint_records(self.checkpoint_baskets)
-            .batch_records(batch);
-        Ok(job.run().await?)
     }
 }
 

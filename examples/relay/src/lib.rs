@@ -1,10 +1,9 @@
 //! Purchases from one topic into another one and into PostgreSQL: each batch is in both places, or in none.
 
 use ratified::{
-    Cause, ClientName, JobSinkBuilder, SinkError, TwoPhaseSink,
-    job::{Job, Transform},
+    Cause, ClientName, SinkError,
     sinks::composite::{Composite, CompositeError},
-    topic::{Delivered, Message, Topic, TopicReader},
+    topic::{Delivered, Message, Topic},
 };
 use ratified_postgres::{CopyRow, PgRecord, PostgresSink};
 
@@ -38,13 +37,9 @@ pub fn read(row: &str) -> Output {
     cents.map_or_else(refused, |cents| Output::Sale { basket, product, cents })
 }
 
-/// The transformation.
-///
-/// # Errors
-/// Never: a row that is no purchase is written where it belongs.
-pub fn transform(purchase: Delivered, out: &mut Vec<Output>) -> Result<(), Cause> {
-    out.push(read(&String::from_utf8_lossy(&purchase.message.payload)));
-    Ok(())
+/// The transform.
+pub fn transform(purchase: Delivered) -> Output {
+    read(&String::from_utf8_lossy(&purchase.message.payload))
 }
 
 impl PgRecord for Output {
@@ -78,15 +73,6 @@ pub fn sink(tables: PostgresSink<Output>, sales: &Topic) -> Result<Composite<Out
         .member("postgres", tables, |output: &Output, rows: &mut Vec<Output>| rows.push(output.clone()))
         .member("topic", sales.sink(), to_topic)
         .build()
-}
-
-/// Source, transformation and sink together: what is in the topic of purchases by now.
-pub fn job<S: TwoPhaseSink<Record = Output>>(
-    client: ClientName,
-    purchases: &Topic,
-    sink: JobSinkBuilder<S>,
-) -> Job<TopicReader, impl Transform<Delivered, Output>, S> {
-    Job::new(client, purchases.reader().until_end(), transform, sink)
 }
 
 /// Puts the rows of a file into the topic of purchases, as a till would.

@@ -6,12 +6,12 @@ use clap::Parser;
 #[cfg(feature = "nats")]
 use ratified::topic::nats::{Durability, NatsLog};
 use ratified::{
-    CoordinatorApi, JobSinkBuilder,
+    job::Job,
     pending::FileStore,
     topic::{LocalLog, Topic},
 };
 use ratified_postgres::{Database, PostgresSink, Table};
-use relay::{fill, job, sink};
+use relay::{fill, sink, transform};
 
 /// Copies purchases from the topic `purchases` to the topic `sales` and to PostgreSQL, exactly once. Set DATABASE_URL and
 /// RATIFYD_URL. By default the topics are subdirectories of the working directory.
@@ -21,7 +21,7 @@ struct Cli {
     /// Publish the purchases in this CSV file, then exit.
     #[arg(long, value_name = "FILE")]
     fill: Option<PathBuf>,
-    /// Register the job with the coordinator. Use it for the first run only.
+    /// Register the job even if it cannot prove that this is its first run.
     #[arg(long, conflicts_with = "fill")]
     first_start: bool,
     /// Store the topics in NATS, such as nats://USER:PASSWORD@HOST:4222. Requires --durability and `--features nats`.
@@ -61,11 +61,15 @@ async fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
         .await
         .map_err(|error| error.to_string())?;
     let tables = [Table::new("sale", ["basket", "product", "cents"])?, Table::new("refused", ["row"])?];
-    let both = sink(PostgresSink::builder(database, tables).build()?, &sales)?;
-    let both = JobSinkBuilder::new(both, CoordinatorApi::new(&variable("RATIFYD_URL")?)?)
-        .pending(FileStore::new("relay.pending"))
-        .first_start(cli.first_start);
-    let report = job("relay".parse()?, &purchases, both).run().await?;
+    let report = Job::named("relay")
+        .source(purchases.reader().until_end())
+        .map(transform)
+        .sink(sink(PostgresSink::builder(database, tables).build()?, &sales)?)
+        .coordinator(variable("RATIFYD_URL")?)
+        .sink_options(|options| options.pending(FileStore::new("relay.pending")))
+        .first_start(cli.first_start)
+        .run()
+        .await?;
     println!("{} purchases read, {} transactions committed", report.records_in, report.commits);
     Ok(())
 }

@@ -1,36 +1,19 @@
 //! Copies input.csv to JSON Lines files in out/, exactly once.
 
-use std::{collections::BTreeMap, env, error::Error, process::ExitCode};
+use std::collections::BTreeMap;
 
-use ratified::{
-    Cause, CoordinatorApi, JobSinkBuilder,
-    job::{BadRow, CsvSource, Job, Row},
-    sinks::file::FileSink,
-};
-
-type Record = BTreeMap<String, String>;
-
-fn transform(row: Result<Row<Record>, BadRow>, out: &mut Vec<Record>) -> Result<(), Cause> {
-    let row = row.map_err(|bad| Cause::new(format!("line {}: {}", bad.line, bad.fault)))?;
-    out.push(row.value);
-    Ok(())
-}
-
-async fn run() -> Result<(), Box<dyn Error>> {
-    let url = env::var("RATIFY_URL").map_err(|_| "set RATIFY_URL to the coordinator's URL")?;
-    let files = FileSink::json_lines("out", "rows".parse()?).build()?;
-    let is_new = env::args().any(|arg| arg == "--first-start");
-    let sink = JobSinkBuilder::new(files, CoordinatorApi::new(&url)?).first_start(is_new);
-    let report = Job::new("first-job".parse()?, CsvSource::new("input.csv"), transform, sink).run().await?;
-    println!("rows copied: {}", report.records_out);
-    Ok(())
-}
+use ratified::prelude::*;
 
 #[tokio::main]
-async fn main() -> ExitCode {
-    if let Err(error) = run().await {
-        eprintln!("error: {error}");
-        return ExitCode::FAILURE;
+async fn main() -> Result<(), RunError> {
+    let mut job = Job::named("first-job")
+        .source(CsvSource::<BTreeMap<String, String>>::new("input.csv"))
+        .sink(FileSink::json("out"))
+        .dead_letters(FileSink::json("rejects"))
+        .state_dir("first-job.state");
+    if let Ok(url) = std::env::var("RATIFY_URL") {
+        job = job.coordinator(url);
     }
-    ExitCode::SUCCESS
+    println!("{}", job.run().await?);
+    Ok(())
 }

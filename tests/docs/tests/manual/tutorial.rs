@@ -43,15 +43,18 @@ fn the_tutorial_runs_kills_and_resumes_a_job() {
     assert!(output.status.success(), "{printed}");
     let mut lines = printed.lines().map(str::trim);
     for expected in blocks("text").lines() {
-        assert!(lines.any(|line| line == expected), "{expected:?} is missing or out of order in\n{printed}");
+        let matches =
+            |line: &str| expected.strip_suffix("...").map_or(line == expected, |start| line.starts_with(start));
+        assert!(lines.any(matches), "{expected:?} is missing or out of order in\n{printed}");
     }
-    let copied = printed.lines().filter_map(|line| line.strip_prefix("rows copied: ")?.parse::<u32>().ok());
+    let copied =
+        printed.lines().filter_map(|line| line.strip_prefix("first-job: ")?.split(' ').next()?.parse::<u32>().ok());
     let copied: Vec<_> = copied.collect();
-    assert!(matches!(copied[..], [2, 0, 1..500_000]), "the kill must land mid-stream: {copied:?}");
+    assert!(matches!(copied[..], [3, 0, 1..500_000]), "the kill must land mid-stream: {copied:?}");
 }
 
 #[test]
-fn the_readme_shows_the_job_that_the_tutorial_runs() {
+fn the_tutorial_shows_the_job_that_it_runs() {
     let job = fs::read_to_string(root().join("examples/quickstart/src/bin/first-job.rs")).unwrap();
-    assert!(Page::read("README.md").blocks.contains(&("rust".to_owned(), job)));
+    assert!(Page::read("docs/getting-started.md").blocks.contains(&("rust".to_owned(), job)));
 }

@@ -4,7 +4,7 @@ use std::{error::Error, path::PathBuf};
 
 use clap::Args;
 use earthquakes::{Tally, job};
-use ratified::{JobSinkBuilder, pending::FileStore, sinks::file::FileStep};
+use ratified::{JobSinkBuilder, job::Job, pending::FileStore, sinks::file::FileStep};
 use ratified_drill::{Control, DrilledSink, KillPoint, NearCoordinator, cli};
 
 /// The job's name at the coordinator.
@@ -50,7 +50,11 @@ impl JobArgs {
             .on_point(move |point| points.point(point));
         let batch =
             usize::try_from(self.checkpoint_records).map_or(BATCH_RECORDS, |records| records.min(BATCH_RECORDS));
-        let job = job::job(CLIENT.parse()?, &self.input, sink)
+        let transform = |input, emit: &mut Vec<_>| {
+            emit.extend(job::transform(input));
+            Ok(())
+        };
+        let job = Job::new(CLIENT.parse()?, job::CatalogueSource::new(&self.input), transform, sink)
             .checkpoint_records(self.checkpoint_records)
             .batch_records(batch);
         let report = job.run().await?;

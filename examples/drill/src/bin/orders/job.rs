@@ -4,7 +4,7 @@ use std::{error::Error, path::PathBuf, sync::Arc};
 
 use clap::Args;
 use orders::{Lake, Place, SchemaName, Tables, job};
-use ratified::{JobSinkBuilder, pending::FileStore};
+use ratified::{JobSinkBuilder, job::Job, pending::FileStore};
 use ratified_drill::{Control, DrilledSink, KillPoint, NearCoordinator, cli};
 use ratified_postgres::{Database, PostgresStep};
 
@@ -61,7 +61,11 @@ impl JobArgs {
             .first_start(true)
             .on_point(move |point| points.point(point));
         let batch = usize::try_from(self.checkpoint_baskets.min(BATCH_BASKETS))?;
-        let job = job::job(CLIENT.parse()?, &self.input, Arc::new(|_| {}), sink)
+        let transform = |input, emit: &mut Vec<_>| {
+            emit.extend(job::transform(input));
+            Ok(())
+        };
+        let job = Job::new(CLIENT.parse()?, orders::OrderSource::new(&self.input, Arc::new(|_| {})), transform, sink)
             .checkpoint_records(self.checkpoint_baskets)
             .batch_records(batch);
         let report = job.run().await?;

@@ -8,6 +8,7 @@ use std::{
 use clap::Args;
 use ratified::{
     Cause, JobSinkBuilder,
+    job::Job,
     job::{Read, Source as _},
     pending::FileStore,
     topic::{
@@ -20,7 +21,7 @@ use ratified_drill::{
     places::{HALF_STAGED, HALF_VISIBLE},
 };
 use ratified_postgres::{Database, PostgresSink, PostgresStep, Table};
-use relay::{job, sink};
+use relay::sink;
 
 use crate::PURCHASES;
 
@@ -107,8 +108,13 @@ impl JobArgs {
             .first_start(true)
             .on_point(move |point| points.point(point));
         let batch = usize::try_from(self.checkpoint_records.min(256))?;
-        let job =
-            job("relay".parse()?, &purchases, both).checkpoint_records(self.checkpoint_records).batch_records(batch);
+        let transform = |input, emit: &mut Vec<_>| {
+            emit.push(relay::transform(input));
+            Ok(())
+        };
+        let job = Job::new("relay".parse()?, purchases.reader().until_end(), transform, both)
+            .checkpoint_records(self.checkpoint_records)
+            .batch_records(batch);
         let report = job.run().await?;
         coordinator.stop().await?;
         control.done(&report.records_in.to_string());

@@ -1,0 +1,37 @@
+# A job that calls .coordinator(url), .serve_metrics("0.0.0.0:9464") and .idle_when_fenced(true).
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: orders
+spec:
+  # Only a job that reads a Kafka consumer group can use more replicas.
+  replicas: 1
+  # In a rolling update, the surviving pod could be the fenced one.
+  strategy: {type: Recreate}
+  selector:
+    matchLabels: {app: orders}
+  template:
+    metadata:
+      labels: {app: orders}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "9464"}
+    spec:
+      # Longer than the job's close_deadline of 30 seconds.
+      terminationGracePeriodSeconds: 45
+      securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532}
+      containers:
+        - name: orders
+          image: orders:1.0
+          env:
+            - {name: RATIFY_URL, value: "https://ratifyd:7117"}
+            - {name: RATIFY_TOKEN_FILE, value: /etc/ratified/token}
+            - {name: RATIFY_CA, value: /etc/ratified/ca.pem}
+            - name: DATABASE_URL
+              valueFrom:
+                secretKeyRef: {name: orders, key: database-url}
+          ports:
+            - {name: metrics, containerPort: 9464}
+          volumeMounts:
+            - {name: credentials, mountPath: /etc/ratified, readOnly: true}
+      volumes:
+        - name: credentials
+          secret: {secretName: orders, defaultMode: 0440}
