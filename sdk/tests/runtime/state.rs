@@ -1,11 +1,16 @@
 //! Stateful transforms: the state always belongs to the committed position.
 
-use std::{collections::HashMap, fs, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    fs,
+    sync::Mutex,
+    time::Duration,
+};
 
 use proptest::{prelude::*, strategy::ValueTree, test_runner::TestRunner};
 use ratified::{
-    JobSinkBuilder, SinkError, TwoPhaseSink,
-    job::{Job, JobError, State, StateDirectory, Step},
+    BoxError, JobSinkBuilder, SinkError, TwoPhaseSink,
+    job::{CustomSource, Job, JobError, Pipeline, State, StateDirectory, Step},
     sinks::composite::Composite,
 };
 
@@ -19,13 +24,15 @@ type Counts = HashMap<u64, u64>;
 type NumberJob<S> = Job<Numbers, Step<u64, String>, S>;
 
 /// Emits the running count of the number's key zero to two times.
+fn count(counts: &mut Counts, number: u64, emit: &mut Vec<String>) -> Result<(), BoxError> {
+    let count = counts.entry(number % 7).or_default();
+    *count += 1;
+    emit.extend((0..number % 3).map(|_| format!("{number}:{count}")));
+    Ok(())
+}
+
 fn counting(state: State<Counts>) -> Step<u64, String> {
-    Step::stateful(state, |counts, number, emit| {
-        let count = counts.entry(number % 7).or_default();
-        *count += 1;
-        emit.extend((0..number % 3).map(|_| format!("{number}:{count}")));
-        Ok(())
-    })
+    Step::stateful(state, count)
 }
 
 fn outputs_of(number: u64) -> Vec<String> {
@@ -200,4 +207,33 @@ async fn large_state_is_limited_verified_and_cleaned_up() {
     fs::write(&file, bytes).unwrap();
     stored(99_000).run().await.unwrap();
     assert_eq!((world.sink.visible().concat().as_str(), files().len()), ("123456", 1));
+}
+
+fn supervised(kind: Kind) -> Pipeline<CustomSource<Numbers>, u64, true> {
+    Job::named("counts").source(CustomSource::new(Numbers {
+        outage_at: Some(25),
+        max_read: 1,
+        ..Numbers::below(60, kind)
+    }))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_job_that_reopens_after_an_outage_restores_its_state() {
+    for (kind, checkpoint) in [(Kind::Rewinds, 100), (Kind::Copies, 10), (Kind::Transactions, 10)] {
+        let world = World::start().await;
+        world.sink.fail("pre_commit", SinkError::indeterminate("outage"));
+        let job = supervised(kind).map(|number| number).stateful(State::version(1), count).sink(world.sink.clone());
+        let summary = job.coordinator_api(world.api()).checkpoint_records(checkpoint).run().await.unwrap();
+        assert_eq!((world.sink.visible(), summary.restarts, summary.records_in), (expected(60), 2, 60));
+    }
+}
+
+#[tokio::test]
+async fn a_filter_with_hidden_state_stops_the_job_instead_of_dropping_records_after_an_outage() {
+    let (world, seen) = (World::start().await, Mutex::new(HashSet::new()));
+    let distinct = supervised(Kind::Seeks).filter(move |number| seen.lock().unwrap().insert(*number));
+    let job = distinct.flat_map(outputs_of).sink(world.sink.clone()).coordinator_api(world.api());
+    let error = job.checkpoint_records(10).run().await.unwrap_err();
+    assert!(error.to_string().contains("`stateful` step"), "{error}");
+    assert_eq!(world.sink.visible(), expected(20));
 }

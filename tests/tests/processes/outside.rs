@@ -110,6 +110,7 @@ async fn every_number_that_is_watched_is_one_that_is_told() {
     let names = words.filter(|word| word.starts_with("ratified_") || word.starts_with("process_"));
     // Exported only with a certificate or on etcd; the coordinator's own tests cover these.
     let of_some = [
+        "ratified_sdk_cdc_retained_wal_bytes",
         "ratified_certificate_expires_timestamp_seconds",
         "ratified_etcd_db_bytes",
         "ratified_etcd_problem",

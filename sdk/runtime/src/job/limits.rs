@@ -46,7 +46,7 @@ impl Limits {
             checkpoint_bytes: hint.bytes.unwrap_or(128 * MIB).max(1),
             checkpoint_interval: hint.interval.unwrap_or(defaults.checkpoint_interval),
             batch_records: 2048,
-            replay_buffer_bytes: hint.bytes.unwrap_or(0).clamp(20 * MIB, 96 * MIB) as usize,
+            replay_buffer_bytes: hint.bytes.unwrap_or(0).clamp(20 * MIB, 64 * MIB) as usize,
             is_pipelined: true,
             is_named: true,
             ..defaults

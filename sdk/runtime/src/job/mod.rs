@@ -8,6 +8,7 @@ mod channel;
 mod dead_letters;
 mod feed;
 mod file;
+mod history;
 mod inputs;
 mod limits;
 mod outputs;
@@ -40,6 +41,7 @@ pub use step::Step;
 use self::{
     dead_letters::{DeadLetterHandler, DivertReason},
     feed::Shared,
+    history::History,
     limits::Limits,
     progress::{Reporter, Totals},
     run::Running,
@@ -118,8 +120,8 @@ pub enum JobError {
     /// The transform or the dead-letter handler had to run twice for one input, and emitted a different number of records.
     #[error(
         "a stateful transform or dead-letter handler cannot be replayed: it emitted {first} records for an input, then \
-         {second}. Keep its state in Step::stateful, or avoid the replay with a sink that implements write_borrowed and \
-         a checkpoint within replay_buffer_bytes. The replay followed this error: {cause}"
+         {second}. Move its state into a `stateful` step. A rejection needs no replay if the sink implements \
+         write_borrowed and the checkpoint fits replay_buffer_bytes. The replay followed this error: {cause}"
     )]
     #[non_exhaustive]
     ReplayDiverged {
@@ -215,6 +217,7 @@ pub struct Job<Src: Source, T, S: TwoPhaseSink> {
     client: ClientName,
     limits: Limits,
     state_store: Option<Arc<dyn StateStore>>,
+    history: Shared<History>,
     reporter: Reporter,
     stop: StopHandle,
 }
@@ -241,8 +244,8 @@ impl<Src: Source, S: TwoPhaseSink> Job<Src, Step<Src::Record, S::Record>, S> {
 impl<Src: Source, T, S: TwoPhaseSink> Job<Src, T, S> {
     fn assemble(client: ClientName, source: Src, step: Step<Src::Record, S::Record>, sink: JobSinkBuilder<S>) -> Self {
         let (source, step) = (Arc::new(Mutex::new(source)), Arc::new(Mutex::new(step)));
-        let (transform, handler, diverted, limits, state_store, reporter, stop) = Default::default();
-        Self { source, step, transform, handler, diverted, sink, client, limits, state_store, reporter, stop }
+        let (transform, handler, diverted, limits, state_store, history, reporter, stop) = Default::default();
+        Self { source, step, transform, handler, diverted, sink, client, limits, state_store, history, reporter, stop }
     }
 
     /// Replaces all limits with the defaults of `Job::named` for this sink.

@@ -19,6 +19,7 @@ use self::{
 };
 use super::{
     JobError, Source, Step, StopHandle,
+    history::History,
     limits::Limits,
     step::{Emitted, Properties},
 };
@@ -34,6 +35,7 @@ pub(super) type Shared<T> = Arc<Mutex<T>>;
 struct Transformer<Src: Source, O> {
     reader: Stage<Reader<Src>>,
     step: Shared<Step<Src::Record, O>>,
+    history: Option<Shared<History>>,
     pace: Arc<Pace>,
     stop: StopHandle,
     /// The last batch start that preceded the stop.
@@ -55,6 +57,10 @@ impl<Src: Source, O: Send + 'static> Producer for Transformer<Src, O> {
         }
         let emitted = step.apply(records).await.map_err(JobError::Transform)?;
         self.pace.transformed(read.count, started.elapsed());
+        // A source that copies its records may return them in another order.
+        if let Some(history) = self.history.as_ref().filter(|_| read.copies.is_empty()) {
+            history.lock().await.check(&emitted.counts)?;
+        }
         Ok(Some((read, emitted)))
     }
 }
@@ -70,13 +76,19 @@ impl<Src: Source, O: Send + 'static> Feed<Src, O> {
         source: Shared<Src>,
         step: Shared<Step<Src::Record, O>>,
         properties: Properties,
+        history: Shared<History>,
+        needs_copies: bool,
         limits: &Limits,
         stop: StopHandle,
     ) -> Result<Self, JobError> {
         let pace = Arc::new(Pace::new(limits, properties.concurrency));
+        pace.set_needs_copies(needs_copies);
+        // An async call may get another response the second time.
+        let history =
+            (limits.is_named && !properties.is_repeatable && properties.concurrency.is_none()).then_some(history);
         let reader = Reader::new(source, limits.clone(), pace.clone(), stop.clone());
         let (reader, reading) = Stage::start("ratified-read", reader, limits.is_pipelined)?;
-        let transformer = Transformer { reader, step, pace: pace.clone(), stop, unstopped_at: Instant::now() };
+        let transformer = Transformer { reader, step, history, pace: pace.clone(), stop, unstopped_at: Instant::now() };
         let runs_ahead = limits.is_pipelined && !properties.is_stateful;
         let (transformer, transforming) = Stage::start("ratified-step", transformer, runs_ahead)?;
         Ok(Self { transformer, workers: [transforming, reading], pace })

@@ -1,7 +1,7 @@
 //! Chooses the size of each read, so that batches are bounded in bytes and in processing time.
 
 use std::{
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -23,6 +23,8 @@ pub(in crate::job) struct Pace {
     by_input_bytes: AtomicUsize,
     by_output_bytes: AtomicUsize,
     by_time: AtomicUsize,
+    /// Whether the writer keeps copies of the inputs.
+    needs_copies: AtomicBool,
 }
 
 impl Pace {
@@ -32,7 +34,23 @@ impl Pace {
         let max_records = if is_adaptive { limits.batch_records.min(per_checkpoint) } else { limits.batch_records };
         let min_records = concurrency.map_or(1, |limit| limit.saturating_mul(CALLS_PER_SLOT).min(per_checkpoint));
         let [by_input_bytes, by_output_bytes, by_time] = [usize::MAX; 3].map(AtomicUsize::new);
-        Self { is_adaptive, max_records, min_records, by_input_bytes, by_output_bytes, by_time }
+        Self {
+            is_adaptive,
+            max_records,
+            min_records,
+            by_input_bytes,
+            by_output_bytes,
+            by_time,
+            needs_copies: true.into(),
+        }
+    }
+
+    pub(super) fn needs_copies(&self) -> bool {
+        self.needs_copies.load(Relaxed)
+    }
+
+    pub(in crate::job) fn set_needs_copies(&self, is_needed: bool) {
+        self.needs_copies.store(is_needed, Relaxed);
     }
 
     /// The size of the read that follows `read` records. Reads double at first, because no size is known yet.

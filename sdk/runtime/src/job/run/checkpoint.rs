@@ -62,6 +62,9 @@ impl<Src: Source, S: TwoPhaseSink> Running<'_, Src, S> {
         }
         let (outputs, rejection) = (mem::take(&mut self.outputs), self.rejection.take().filter(|_| inputs > 0));
         self.retention = self.retention.after(inputs, rejection.is_some());
+        if self.retention == Retention::Rewind {
+            self.feed()?.pace.set_needs_copies(false);
+        }
         if let Some(error) = rejection {
             self.retired.clear();
             let recovery = Recovery::new(self, outputs.into_groups(), position.clone(), error);
@@ -98,8 +101,10 @@ impl<Src: Source, S: TwoPhaseSink> Running<'_, Src, S> {
         }
         let state = saved.as_ref().map(|saved| saved.encode()).unwrap_or_default();
         totals.commits = u64::from(self.runtime.has_staged());
+        self.history.lock().await.committing(self.runtime.next_sequence().1, totals.records_in as usize);
         let committed =
             self.runtime.commit(&Checkpoint { position: &encoded, state: &state }.encode(&description)).await?;
+        self.history.lock().await.committed();
         self.unacknowledged.extend(committed.map(|txn_id| (txn_id, position)));
         self.interval.records_in -= totals.records_in;
         self.interval.rows_in = self.interval.rows_in.saturating_sub(totals.rows_in);

@@ -14,6 +14,7 @@ use super::{
     dead_letters::{DeadLetterHandler, DeadLetterLog, DivertReason, Diverted},
     decode_position,
     feed::{Feed, Mark, Shared},
+    history::History,
     inputs::Inputs,
     limits::Limits,
     outputs::Outputs,
@@ -57,6 +58,7 @@ pub(super) struct Running<'j, Src: Source, S: TwoPhaseSink> {
     stop: StopHandle,
     feed: Option<Feed<Src, S::Record>>,
     state: CommittedState,
+    history: Shared<History>,
     /// The end of the last batch received.
     mark: Mark<Src::Position>,
     outputs: Outputs<S::Record>,
@@ -94,6 +96,12 @@ impl<'j, Src: Source, S: TwoPhaseSink> Running<'j, Src, S> {
             // Opening has applied every commit, and the previous run may have ended before it acknowledged the last.
             source.acknowledge(position).await.map_err(JobError::Source)?;
         }
+        let mut history = job.history.lock().await;
+        if resumed_from.is_none() && !source.can_rewind() {
+            // The source may have started from a newer snapshot.
+            *history = History::default();
+        }
+        history.resume(runtime.next_sequence().1);
         Ok(Self {
             inputs: Inputs::new(job.source.clone(), source.position(), resumed_from.is_none()),
             step: job.step.clone(),
@@ -111,6 +119,7 @@ impl<'j, Src: Source, S: TwoPhaseSink> Running<'j, Src, S> {
             stop: job.stop.clone(),
             feed: None,
             state,
+            history: job.history.clone(),
             mark: Mark::of(&*source, &job.limits),
             outputs: Outputs::default(),
             retired: VecDeque::new(),
@@ -176,7 +185,10 @@ impl<'j, Src: Source, S: TwoPhaseSink> Running<'j, Src, S> {
             Some(feed) => Ok(feed),
             closed => {
                 let (source, step) = (self.inputs.source.clone(), self.step.clone());
-                Ok(closed.insert(Feed::start(source, step, self.properties, &self.limits, self.stop.clone())?))
+                let (history, needs_copies) = (self.history.clone(), self.retention != Retention::Rewind);
+                let feed =
+                    Feed::start(source, step, self.properties, history, needs_copies, &self.limits, self.stop.clone());
+                Ok(closed.insert(feed?))
             }
         }
     }

@@ -37,7 +37,7 @@ impl CommittedState {
         store: Option<Arc<dyn StateStore>>,
         stored: Option<&[u8]>,
     ) -> Result<Self, Cause> {
-        let mut state = Self { client, store, last: None };
+        let mut state = Self { client: format::prefix(&client), store, last: None };
         if let Some(stored) = stored {
             let reference = Reference::decode(stored).map_err(Cause::new)?;
             let snapshot = match reference {

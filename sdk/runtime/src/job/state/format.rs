@@ -4,7 +4,7 @@
 //! in a commit  a snapshot or a reference
 //! snapshot     format u8 = 1, then for each stateful step: version u32  length u32  value (as in positions)
 //! reference    format u8 = 2  epoch u64  checkpoint u64  length u64  crc32 u32
-//! object       a snapshot, named {client}.{epoch}.{checkpoint}.{crc32 as 8 hex digits}.state
+//! object       a snapshot, named {prefix}.{epoch}.{checkpoint}.{crc32 as 8 hex digits}.state
 //! ```
 
 use super::Checkpointed;
@@ -95,6 +95,13 @@ impl Reference {
     }
 }
 
+/// The client's name. If it has characters that file systems or object stores change, they become `_` and the name's
+/// checksum follows.
+pub(super) fn prefix(client: &str) -> String {
+    let plain = client.replace([':', '@', '~'], "_");
+    if plain == client { plain } else { format!("{plain}-{:08x}", crc32fast::hash(client.as_bytes())) }
+}
+
 /// Whether the name is that of a snapshot which this client wrote before `next`.
 pub(super) fn is_written_before(name: &str, client: &str, next: Sequence) -> bool {
     let parts: Vec<_> = name.rsplitn(5, '.').collect();
@@ -121,6 +128,7 @@ mod tests {
         assert_eq!(reference.encode(), bytes);
         assert_eq!(Reference::decode(bytes), Ok(Some(reference)));
         assert_eq!(reference.name("job"), "job.3.4.cbf43926.state");
+        assert_eq!(["a.b", "a~b"].map(prefix), ["a.b", "a_b-a4542c09"]);
     }
 
     #[test]
