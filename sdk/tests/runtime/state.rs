@@ -237,3 +237,16 @@ async fn a_filter_with_hidden_state_stops_the_job_instead_of_dropping_records_af
     assert!(error.to_string().contains("`stateful` step"), "{error}");
     assert_eq!(world.sink.visible(), expected(20));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_checkpoint_larger_than_the_buffer_is_committed_in_parts_up_to_a_rejected_record() {
+    let world = World::start().await;
+    world.sink.reject("write", "50:8");
+    let job =
+        supervised(Kind::Rewinds).map(|number| number).stateful(State::version(1), count).sink(world.sink.clone());
+    let job = job.coordinator_api(world.api()).checkpoint_interval(Duration::MAX);
+    let error = job.replay_buffer_bytes(1000).run().await.unwrap_err();
+    assert!(error.to_string().contains("too long"), "{error}");
+    assert_eq!(world.sink.visible(), expected(50));
+    assert!(world.sink.calls().iter().filter(|call| call.starts_with("commit")).count() > 2);
+}

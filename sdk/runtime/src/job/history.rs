@@ -1,9 +1,13 @@
-//! Detects a transform with hidden state when a supervised job reopens. A filter that remembers its inputs, for example,
-//! would drop all the uncommitted records that it sees a second time.
+//! Detects a transform with hidden state when a job returns to its last commit. A filter that remembers its inputs, for
+//! example, would drop all the uncommitted records that it sees a second time.
 
 use std::collections::VecDeque;
 
-use super::{JobError, step::Counts};
+use super::{
+    JobError,
+    limits::Limits,
+    step::{Counts, Properties},
+};
 
 const MAX_INPUTS: usize = 1 << 20;
 const UNKNOWN: u8 = u8::MAX;
@@ -19,7 +23,12 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Starts an attempt whose next commit has this number.
+    /// Whether a job's transform is checked. An async call may get another response the second time.
+    pub(super) fn covers(limits: &Limits, step: Properties) -> bool {
+        limits.is_named && !step.is_repeatable && step.concurrency.is_none()
+    }
+
+    /// Returns to the last commit, given the number of the next.
     pub(super) fn resume(&mut self, checkpoint: u64) {
         self.committing.take_if(|(number, _)| *number == checkpoint);
         self.committed();
@@ -43,7 +52,7 @@ impl History {
         self.counts.resize(self.transformed.clamp(self.counts.len(), MAX_INPUTS), UNKNOWN);
         for (first, second) in self.counts.range_mut(start..).zip(batch.iter()) {
             if *first != UNKNOWN && usize::from(*first) != second {
-                let cause = "the job reopened after an outage".to_owned();
+                let cause = "an outage or a rejected record (see the preceding warning)".to_owned();
                 return Err(JobError::ReplayDiverged { first: usize::from(*first), second, cause });
             }
             *first = u8::try_from(second).unwrap_or(UNKNOWN);

@@ -94,11 +94,12 @@ impl<Src: Source> Inputs<Src> {
         }
     }
 
-    /// Returns the source to the start of a checkpoint whose batches were not registered. The reader must have ended.
+    /// Returns the source to the start of the checkpoint. The reader must have ended.
     pub(super) async fn rewind(&mut self) -> Result<(), Cause> {
         let mut source = self.source.lock().await;
         source.seek((!self.is_at_beginning).then_some(&self.start)).await?;
         self.start = source.position();
+        self.batches.clear();
         Ok(())
     }
 

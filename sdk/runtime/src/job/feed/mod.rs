@@ -83,9 +83,7 @@ impl<Src: Source, O: Send + 'static> Feed<Src, O> {
     ) -> Result<Self, JobError> {
         let pace = Arc::new(Pace::new(limits, properties.concurrency));
         pace.set_needs_copies(needs_copies);
-        // An async call may get another response the second time.
-        let history =
-            (limits.is_named && !properties.is_repeatable && properties.concurrency.is_none()).then_some(history);
+        let history = History::covers(limits, properties).then_some(history);
         let reader = Reader::new(source, limits.clone(), pace.clone(), stop.clone());
         let (reader, reading) = Stage::start("ratified-read", reader, limits.is_pipelined)?;
         let transformer = Transformer { reader, step, history, pace: pace.clone(), stop, unstopped_at: Instant::now() };

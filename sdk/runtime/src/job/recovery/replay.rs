@@ -58,12 +58,7 @@ impl<Src: Source, S: TwoPhaseSink> Recovery<'_, '_, Src, S> {
 
     /// Runs the transform again, up to the end of one source batch. Returns the number of inputs.
     async fn replay(&mut self, inputs: Range<usize>) -> Result<usize, JobError> {
-        if !self.job.properties.is_repeatable && !std::mem::replace(&mut self.job.has_replayed, true) {
-            tracing::warn!(
-                error = %self.last_error,
-                "running the transform again on uncommitted records; its output must not depend on earlier calls"
-            );
-        }
+        self.job.warn_of_replay(&self.last_error);
         let fetched = self.job.inputs.fetch(inputs.clone()).await;
         let (records, _) = fetched.map_err(|cause| self.cannot_reread(&cause))?;
         let emitted = self.job.step.lock().await.apply(records).await.map_err(JobError::Transform)?;

@@ -8,7 +8,7 @@ use super::{Retention, Running};
 use crate::{
     error::ErrorScope,
     job::{JobError, Source, encode_position, feed::Mark, position::Checkpoint, progress::Totals, recovery::Recovery},
-    runtime::metrics,
+    runtime::{RuntimeError, metrics},
     sink::TwoPhaseSink,
 };
 
@@ -62,7 +62,9 @@ impl<Src: Source, S: TwoPhaseSink> Running<'_, Src, S> {
         }
         let (outputs, rejection) = (mem::take(&mut self.outputs), self.rejection.take().filter(|_| inputs > 0));
         self.retention = self.retention.after(inputs, rejection.is_some());
-        if self.retention == Retention::Rewind {
+        if self.retention == Retention::Rewind && !self.properties.is_repeatable {
+            self.retention = Retention::Keep;
+        } else if self.retention == Retention::Rewind {
             self.feed()?.pace.set_needs_copies(false);
         }
         if let Some(error) = rejection {
@@ -120,6 +122,15 @@ impl<Src: Source, S: TwoPhaseSink> Running<'_, Src, S> {
         self.state.restore(self.step.lock().await.states()).map_err(JobError::State)
     }
 
+    pub(in crate::job) fn warn_of_replay(&mut self, error: &RuntimeError) {
+        if !self.properties.is_repeatable && !mem::replace(&mut self.has_replayed, true) {
+            tracing::warn!(
+                %error,
+                "running the transform again on uncommitted records; its output must not depend on earlier calls"
+            );
+        }
+    }
+
     /// Whether the sink has rejected a checkpoint whose outputs were not kept.
     pub(super) fn must_rewind(&self) -> bool {
         self.retention == Retention::Rewind && self.rejection.is_some()
@@ -127,6 +138,10 @@ impl<Src: Source, S: TwoPhaseSink> Running<'_, Src, S> {
 
     pub(super) async fn rewind(&mut self) -> Result<(), JobError> {
         self.close_feed().await;
+        if let Some(error) = self.rejection.clone() {
+            self.warn_of_replay(&error);
+        }
+        self.history.lock().await.resume(self.runtime.next_sequence().1);
         self.restore_state().await?;
         self.inputs.rewind().await.map_err(JobError::Source)?;
         self.mark = Mark::of(&*self.inputs.source.lock().await, &self.limits);

@@ -49,7 +49,7 @@ pub(super) struct Running<'j, Src: Source, S: TwoPhaseSink> {
     pub(super) limits: Limits,
     pub(super) dead_letters: DeadLetterLog,
     pub(super) diverted: Diverted,
-    pub(super) has_replayed: bool,
+    has_replayed: bool,
     /// The counts since the last commit.
     pub(super) interval: Totals,
     pub(super) sink: Arc<S>,
@@ -65,6 +65,8 @@ pub(super) struct Running<'j, Src: Source, S: TwoPhaseSink> {
     /// Batches of the previous checkpoint. One is freed per new batch, so that no checkpoint waits for all of them.
     retired: VecDeque<Vec<S::Record>>,
     retention: Retention,
+    /// A checkpoint that has dropped its outputs needs a replay in any case, and a rewind does that in bounded memory.
+    may_rewind_when_full: bool,
     /// While set, outputs are only collected, and recovery stages them at the checkpoint. It stays set after a
     /// checkpoint with dead letters, because the next one is likely to have some too.
     rejection: Option<RuntimeError>,
@@ -128,6 +130,7 @@ impl<'j, Src: Source, S: TwoPhaseSink> Running<'j, Src, S> {
             } else {
                 Retention::Keep
             },
+            may_rewind_when_full: History::covers(&job.limits, properties) && source.can_rewind(),
             rejection: None,
             has_boundaries: source.has_boundaries(),
             output_bytes: 0,

@@ -3,7 +3,7 @@
 use super::{Retention, Running};
 use crate::{
     error::ErrorScope,
-    job::{JobError, Source, feed::ReadInfo, progress::Totals, step::Emitted},
+    job::{JobError, Source, feed::ReadInfo, outputs::Group, progress::Totals, step::Emitted},
     runtime::RuntimeError,
     sink::TwoPhaseSink,
 };
@@ -43,6 +43,9 @@ impl<Src: Source, S: TwoPhaseSink> Running<'_, Src, S> {
         self.output_bytes = self.output_bytes.saturating_add(bytes);
         if !is_recoverable || (self.is_buffer_exceeded() && !self.needs_outputs() && self.rejection.is_none()) {
             self.outputs.release();
+            if self.may_rewind_when_full && self.inputs.copied_bytes() == 0 {
+                self.retention = Retention::Rewind;
+            }
         }
         self.retired.pop_front();
         Ok(())
@@ -63,7 +66,10 @@ impl<Src: Source, S: TwoPhaseSink> Running<'_, Src, S> {
     }
 
     pub(super) fn is_buffer_exceeded(&self) -> bool {
-        self.output_bytes.saturating_add(self.inputs.copied_bytes()) > self.limits.replay_buffer_bytes
+        // Recovery needs memory for inputs without outputs too, which matters in checkpoints that have no row limit.
+        let groups =
+            if self.limits.is_named { self.interval.records_in as usize * size_of::<Group<S::Record>>() } else { 0 };
+        self.output_bytes.saturating_add(self.inputs.copied_bytes() + groups) > self.limits.replay_buffer_bytes
     }
 
     /// Whether a full buffer ends the checkpoint, instead of being dropped.
@@ -109,8 +115,11 @@ impl<Src: Source, S: TwoPhaseSink> Running<'_, Src, S> {
         let Err(error) = staged else { return Ok(()) };
         // Even an error of the sink gets one more attempt if that is safe for the transform: a new writer sees a changed
         // schema, and `try_write` can tell a broken trigger from one that validates rows.
-        let may_recover =
-            |scope| scope != ErrorScope::Sink || self.outputs.is_complete() || self.retention == Retention::Rewind;
+        let may_recover = |scope| {
+            scope != ErrorScope::Sink
+                || self.outputs.is_complete()
+                || (self.retention == Retention::Rewind && self.properties.is_repeatable)
+        };
         if self.has_boundaries || !error.staging_scope().is_some_and(may_recover) {
             return Err(error.into());
         }
