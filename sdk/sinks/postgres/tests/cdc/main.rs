@@ -1,0 +1,12 @@
+//! Change capture and mirroring against real servers.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
+
+mod postgres {
+    mod ddl;
+    mod failures;
+    mod mirror;
+    mod reader;
+    mod records;
+    mod setup;
+    mod stream;
+}
