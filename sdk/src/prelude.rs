@@ -12,6 +12,8 @@ pub use crate::object_store::Parquet;
 pub use crate::object_store::{JsonLines, ObjectStoreSink};
 #[cfg(feature = "postgres")]
 pub use crate::postgres::{Database, PostgresSink, PostgresSource};
+#[cfg(feature = "cdc")]
+pub use crate::postgres::{MirrorSink, cdc::CdcSource};
 pub use crate::{
     BoxError,
     author::Partition,

@@ -1,3 +1,69 @@
-//! Mirrors the tables of a publication into another PostgreSQL database.
+//! Mirrors the tables of a publication into another PostgreSQL database, exactly once.
 
-fn main() {}
+use std::{net::SocketAddr, path::PathBuf};
+
+use anyhow::Context as _;
+use clap::Parser;
+use ratified::prelude::*;
+
+/// Copies the tables of a publication into empty tables of the same names, and then applies every change.
+#[derive(Parser)]
+struct Args {
+    /// URL of the source database. It needs wal_level = logical
+    #[arg(env = "SOURCE_URL", hide_env_values = true)]
+    source: String,
+    /// URL of the target database. It needs max_prepared_transactions > 0
+    #[arg(env = "TARGET_URL", hide_env_values = true)]
+    target: String,
+    /// An existing publication in the source database
+    #[arg(env = "PUBLICATION")]
+    publication: String,
+    /// Name of the job and its replication slot. Each mirror needs its own
+    #[arg(long, default_value = "pg_mirror")]
+    name: String,
+    /// Directory for the job's state [default: NAME.state]
+    #[arg(long)]
+    state_dir: Option<PathBuf>,
+    /// URL of a shared coordinator, instead of one in the state directory
+    #[arg(long)]
+    coordinator: Option<String>,
+    /// Add new nullable columns without a default to the target
+    #[arg(long)]
+    add_columns: bool,
+    /// Exit after applying the changes made so far
+    #[arg(long)]
+    until_caught_up: bool,
+    /// Continue past the change whose error gave this token
+    #[arg(long, value_name = "TOKEN")]
+    accept: Vec<String>,
+    /// Serve Prometheus metrics on this address
+    #[arg(long, value_name = "ADDRESS")]
+    metrics: Option<SocketAddr>,
+    /// Drop the replication slot and exit. The job cannot resume afterwards
+    #[arg(long)]
+    retire: bool,
+}
+
+#[tokio::main]
+async fn main() -> anyhow::Result<()> {
+    let args = Args::parse();
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+    let source = CdcSource::new(&Database::new(&args.source).context("source")?, &args.publication, &args.name)?;
+    if args.retire {
+        let existed = source.retire().await.map_err(anyhow::Error::msg)?;
+        println!("slot {} {}", args.name, if existed { "was dropped" } else { "does not exist" });
+        return Ok(());
+    }
+    let source = args.accept.into_iter().fold(source, CdcSource::accept).until_caught_up(args.until_caught_up);
+    let sink = MirrorSink::new(&Database::new(&args.target).context("target")?, &source).add_columns(args.add_columns);
+    let state_dir = args.state_dir.unwrap_or_else(|| format!("{}.state", args.name).into());
+    let mut job = Job::named(&args.name).source(source).sink(sink).state_dir(state_dir);
+    if let Some(url) = args.coordinator {
+        job = job.coordinator(url);
+    }
+    if let Some(address) = args.metrics {
+        job = job.serve_metrics(address);
+    }
+    println!("{}", job.run().await?);
+    Ok(())
+}

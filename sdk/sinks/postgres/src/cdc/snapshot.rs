@@ -202,6 +202,10 @@ async fn ensure_slot(settings: &Settings, control: &Control, connection: &mut Co
         )));
     }
     if existing.is_some() {
+        tracing::warn!(
+            slot = settings.slot,
+            "the snapshot reuses an existing slot; no other job can resume from it afterwards"
+        );
         return Slot::usable(existing, &settings.slot).map(drop);
     }
     tracing::info!(slot = settings.slot, "creating the replication slot; this waits for open transactions");

@@ -141,7 +141,7 @@ impl Tracker {
             if !is_member && !self.settings.allow_removed_tables {
                 let gap =
                     format!("table {} (OID {oid}) was dropped, detached or removed from the publication", known.name);
-                gaps.push((gap, digest(&(oid, known.membership))));
+                gaps.push((gap, digest(&("removed", oid, known.membership))));
             }
             is_member
         });
@@ -155,7 +155,7 @@ impl Tracker {
         match self.unaccepted(digest(&events)).filter(|_| !gaps.is_empty()) {
             None => Ok(()),
             Some(token) => Err(Cause::new(format!(
-                "{}. The stream does not carry the affected rows. Bring the target up to date and resume with \
+                "{}. The stream does not carry the affected rows. Repeat that change in the target and resume with \
                  accept({token:?}); otherwise {START_OVER}",
                 gaps.join("; ")
             ))),

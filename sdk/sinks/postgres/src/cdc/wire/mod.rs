@@ -22,7 +22,7 @@ use crate::database::of_state;
 
 const READ_BYTES: usize = 256 * 1024;
 /// The longest wait for data before a read returns to the job.
-const POLL: Duration = Duration::from_millis(20);
+const POLL: Duration = Duration::from_millis(50);
 /// A tag and a length.
 const HEADER_BYTES: usize = 5;
 const COPY_BOTH_RESPONSE_TAG: u8 = b'W';

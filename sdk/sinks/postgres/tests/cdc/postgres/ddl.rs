@@ -58,7 +58,10 @@ async fn publication_changes_stop_the_job_before_it_advances() {
     assert!(reader.committed.is_empty());
     let cases = [
         ("", "public.u joined"),
-        ("ALTER PUBLICATION p DROP TABLE u; ALTER PUBLICATION p ADD TABLE u", "public.u left the publication and returned"),
+        (
+            "ALTER PUBLICATION p DROP TABLE u; ALTER PUBLICATION p ADD TABLE u",
+            "public.u left the publication and returned",
+        ),
         ("DROP TABLE u", "table public.u (OID"),
         ("ALTER PUBLICATION p SET (publish = 'insert')", "was altered or replaced"),
     ];
@@ -69,7 +72,8 @@ async fn publication_changes_stop_the_job_before_it_advances() {
 async fn partition_operations_that_the_stream_omits_stop_the_job() {
     let server = server(PARTITIONS);
     let mut reader = Reader::after_snapshot(&server).await;
-    let attach = "BEGIN; CREATE TABLE t2 (LIKE t); INSERT INTO t2 VALUES (2); ALTER TABLE t ATTACH PARTITION t2 DEFAULT; COMMIT";
+    let attach =
+        "BEGIN; CREATE TABLE t2 (LIKE t); INSERT INTO t2 VALUES (2); ALTER TABLE t ATTACH PARTITION t2 DEFAULT; COMMIT";
     let cases = [
         ("TRUNCATE t1; INSERT INTO t VALUES (1)", "public.t1 was truncated"),
         (attach, "public.t2 joined"),
@@ -82,7 +86,9 @@ async fn partition_operations_that_the_stream_omits_stop_the_job() {
 
 #[tokio::test]
 async fn tables_that_enter_a_published_schema_with_rows_stop_the_job() {
-    let server = server("CREATE SCHEMA other; CREATE TABLE t AS SELECT 1 AS id; CREATE PUBLICATION p FOR TABLES IN SCHEMA public");
+    let server = server(
+        "CREATE SCHEMA other; CREATE TABLE t AS SELECT 1 AS id; CREATE PUBLICATION p FOR TABLES IN SCHEMA public",
+    );
     let mut reader = Reader::after_snapshot(&server).await;
     let cases = [
         ("CREATE TABLE other.u AS SELECT 2; ALTER TABLE other.u SET SCHEMA public", "public.u joined"),

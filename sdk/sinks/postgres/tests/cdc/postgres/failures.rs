@@ -11,7 +11,8 @@ async fn an_advanced_missing_or_recreated_slot_stops_the_job() {
     let server = server(TABLE);
     let mut reader = Reader::after_snapshot(&server).await;
     released(&server).await;
-    let moved = server.sql("INSERT INTO t VALUES (1); SELECT end_lsn FROM pg_replication_slot_advance('s', pg_current_wal_lsn())");
+    let moved = server
+        .sql("INSERT INTO t VALUES (1); SELECT end_lsn FROM pg_replication_slot_advance('s', pg_current_wal_lsn())");
     let own = reader.position.as_ref().unwrap().lsn();
     reader.fails(source(&server), &format!("is at {moved}, after the job's position {own}")).await;
     assert!(source(&server).retire().await.unwrap());

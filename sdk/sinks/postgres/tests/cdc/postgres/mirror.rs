@@ -29,7 +29,12 @@ impl Mirror {
     async fn new(schema: &str) -> Self {
         let (server, dir) = (server(schema), tempfile::tempdir().unwrap());
         server.sql(&format!("CREATE DATABASE target;\n{IN_TARGET}{}", server.schema()));
-        Self { server, coordinator: Coordinator::start(Config::local(dir.path())).await.unwrap(), add_columns: false, _dir: dir }
+        Self {
+            server,
+            coordinator: Coordinator::start(Config::local(dir.path())).await.unwrap(),
+            add_columns: false,
+            _dir: dir,
+        }
     }
 
     fn target(&self, sql: &str) -> String {
@@ -41,7 +46,12 @@ impl Mirror {
         let target = Database::new(&self.server.url().replace("/postgres?", "/target?")).unwrap();
         let sink = MirrorSink::new(&target, &source).add_columns(self.add_columns);
         let job = Job::named("mirror").source(source).sink(sink).coordinator(self.coordinator.base_url());
-        job.checkpoint_interval(Duration::from_millis(200)).stop_on_signals(false).run().await.map(drop).map_err(|error| error.to_string())
+        job.checkpoint_interval(Duration::from_millis(200))
+            .stop_on_signals(false)
+            .run()
+            .await
+            .map(drop)
+            .map_err(|error| error.to_string())
     }
 
     async fn assert_equal_after(&self, sql: &str) {
@@ -161,7 +171,10 @@ async fn column_lists_and_row_filters() {
     ] {
         mirror.server.sql(sql);
         mirror.run().await.unwrap();
-        assert_eq!(mirror.target("TABLE t ORDER BY id"), mirror.server.sql("SELECT id, v FROM t WHERE id % 2 = 0 ORDER BY id"));
+        assert_eq!(
+            mirror.target("TABLE t ORDER BY id"),
+            mirror.server.sql("SELECT id, v FROM t WHERE id % 2 = 0 ORDER BY id")
+        );
     }
 }
 
@@ -215,14 +228,22 @@ async fn a_backlog_applies_to_a_target_that_was_altered_first() {
     mirror.assert_equal_after(ALL).await;
     let ddl = "ALTER TABLE t RENAME a TO c; ALTER TABLE t DROP b, ADD d int DEFAULT 4, ALTER id TYPE bigint";
     mirror.target(ddl);
-    mirror.assert_equal_after(&format!("BEGIN; INSERT INTO t VALUES (2, 'a', 'b'); {ddl}; INSERT INTO t VALUES (3, 'c', 5); COMMIT")).await;
+    mirror
+        .assert_equal_after(&format!(
+            "BEGIN; INSERT INTO t VALUES (2, 'a', 'b'); {ddl}; INSERT INTO t VALUES (3, 'c', 5); COMMIT"
+        ))
+        .await;
 }
 
 #[tokio::test]
 async fn only_nullable_columns_without_a_default_are_carried_over() {
     let mirror = Mirror { add_columns: true, ..Mirror::new(TABLE).await };
     mirror.assert_equal_after("INSERT INTO t VALUES (1)").await;
-    mirror.assert_equal_after("INSERT INTO t VALUES (2); ALTER TABLE t ADD a varchar(5)[]; UPDATE t SET a = '{x}' WHERE id = 2").await;
+    mirror
+        .assert_equal_after(
+            "INSERT INTO t VALUES (2); ALTER TABLE t ADD a varchar(5)[]; UPDATE t SET a = '{x}' WHERE id = 2",
+        )
+        .await;
     mirror.assert_equal_after("ALTER TABLE t ADD b int").await;
     for (name, default) in [("fixed", "7"), ("computed", "7 + 0 * random()")] {
         let ddl = format!("ALTER TABLE t ADD {name} int DEFAULT {default}; ALTER TABLE t ALTER {name} DROP DEFAULT");

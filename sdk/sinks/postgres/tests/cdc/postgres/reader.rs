@@ -18,7 +18,7 @@ pub(super) const BATCH: usize = 100;
 pub(super) const LARGE: &str = "(SELECT string_agg(md5(n::text), '') FROM generate_series(1, 500) AS n)";
 
 pub(super) fn server(sql: &str) -> Postgres {
-    let server = Postgres::start_with(&[("wal_level", "logical"), ("fsync", "off")]);
+    let server = Postgres::start_with(&[("wal_level", "logical"), ("fsync", "off"), ("autovacuum", "off")]);
     server.sql(sql);
     server
 }

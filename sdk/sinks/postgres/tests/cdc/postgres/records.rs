@@ -51,7 +51,10 @@ async fn values_are_the_same_in_the_snapshot_and_the_stream_whatever_the_default
         "moods": ["Glad"], "grid": [["a,\"}\\", ""], [null, "NULL"]], "boxes": ["(1,1),(0,0)", "(2,2),(0,0)"], "empty": []});
     for (change, (op, xid)) in reader.committed.iter().zip([("r", None), ("c", Some(xid))]) {
         let ms = change.timestamp_ms();
-        assert_eq!(server.sql(&format!("SELECT to_timestamp({ms} / 1e3) BETWEEN pg_postmaster_start_time() AND now()")), "t");
+        assert_eq!(
+            server.sql(&format!("SELECT to_timestamp({ms} / 1e3) BETWEEN pg_postmaster_start_time() AND now()")),
+            "t"
+        );
         let origin = json!({"connector": "postgresql", "ts_ms": ms, "snapshot": (op == "r").to_string(), "db": "postgres",
             "schema": "public", "table": "t", "txId": xid, "lsn": change.commit_lsn().as_u64(), "index": 0});
         assert_eq!(json!(change), json!({"before": null, "after": after, "source": origin, "op": op, "ts_ms": ms}));
@@ -90,7 +93,8 @@ async fn messages_are_keyed_for_compaction() {
     let messages = reader.committed.iter().flat_map(|change| change.messages().unwrap());
     let found: Vec<_> = messages.map(|message| json!([parse(message.key), parse(message.value)["op"]])).collect();
     let (old, new) = (json!({"id": 1}), json!({"id": 2}));
-    let expected = json!([[old, "c"], [old, "u"], [old, "d"], [old, null], [new, "c"], [new, "d"], [new, null], [null, "t"]]);
+    let expected =
+        json!([[old, "c"], [old, "u"], [old, "d"], [old, null], [new, "c"], [new, "d"], [new, null], [null, "t"]]);
     assert_eq!(json!([found[..8], found[8..]]), json!([expected, expected]));
     assert_eq!(reader.committed[3].before().unwrap().deserialize::<serde_json::Value>().unwrap(), new);
     assert_eq!(reader.committed[0].table().topic("my shop"), "my_shop.public.t");

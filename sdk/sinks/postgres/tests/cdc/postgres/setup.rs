@@ -17,7 +17,8 @@ async fn the_sql_in_each_setup_error_fixes_it() {
     let database = Database::new(&server.url().replace("tester", "App")).unwrap();
     let app = || CdcSource::new(&database, r#"it's, a \ "P""#, "1").unwrap().whole_rows(true);
     let mut reader = Reader::default();
-    for expected in ["wal_level", "REPLICATION", "IDENTITY FULL", "GRANT SELECT", "BYPASSRLS", "max_replication_slots"] {
+    for expected in ["wal_level", "REPLICATION", "IDENTITY FULL", "GRANT SELECT", "BYPASSRLS", "max_replication_slots"]
+    {
         let error = reader.fails(app(), expected).await;
         assert_eq!(server.sql("SELECT count(*) FROM pg_replication_slots"), "0");
         server.sql(error.rsplit_once("run ").unwrap().1.trim_end_matches(" and restart the server"));
@@ -44,7 +45,9 @@ async fn every_url_form_and_authentication_method_of_the_sink_works() {
     authority.write(&dir.join("ca.pem"));
     authority.issue(&dir, "cert", &[]);
     server.give(&authority.issue(&dir, "db", &["localhost"]).key);
-    for (key, value) in [("ssl", "on"), ("ssl_cert_file", "../db.pem"), ("ssl_key_file", "../db.key"), ("ssl_ca_file", "../ca.pem")] {
+    for (key, value) in
+        [("ssl", "on"), ("ssl_cert_file", "../db.pem"), ("ssl_key_file", "../db.key"), ("ssl_ca_file", "../ca.pem")]
+    {
         server.set(key, value);
     }
     let rules = "local all all trust\nhost all tester all trust\nhostssl all cert all cert\nhost all scram all scram-sha-256\n\

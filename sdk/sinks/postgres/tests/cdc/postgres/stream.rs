@@ -93,11 +93,13 @@ async fn a_blocked_job_stays_connected_reports_retained_wal_and_lets_the_server_
     reader.resume(&mut blocked).await.unwrap();
     server.sql("INSERT INTO t SELECT n, repeat('x', 1500) FROM generate_series(1, 700) AS n");
     let start = blocked.position().lsn();
-    until(async || blocked.read(1000).await.is_ok() && blocked.position().lsn().as_u64() > start.as_u64() + 1_000_000).await;
+    until(async || blocked.read(1000).await.is_ok() && blocked.position().lsn().as_u64() > start.as_u64() + 1_000_000)
+        .await;
     let has_replied = format!("SELECT reply_time > '{}' FROM pg_stat_replication", server.sql("SELECT now()"));
     until(async || server.sql(&has_replied) == "t").await;
     assert_eq!(server.sql(&format!("SELECT confirmed_flush_lsn <= '{start}' FROM pg_replication_slots")), "t");
-    let retained = |line: &str| line.strip_prefix("ratified_sdk_cdc_retained_wal_bytes{slot=\"s\"} ")?.parse::<f64>().ok();
+    let retained =
+        |line: &str| line.strip_prefix("ratified_sdk_cdc_retained_wal_bytes{slot=\"s\"} ")?.parse::<f64>().ok();
     until(async || metrics.render().lines().find_map(retained) > Some(1e6)).await;
     server.shut_down();
 }

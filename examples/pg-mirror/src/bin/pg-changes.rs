@@ -1,0 +1,37 @@
+//! Writes the changes of a publication to JSON Lines files, exactly once.
+
+use std::path::PathBuf;
+
+use clap::Parser;
+use ratified::prelude::*;
+
+/// Writes a snapshot of a publication and then every change to files, in Debezium's envelope.
+#[derive(Parser)]
+struct Args {
+    /// URL of the source database. It needs wal_level = logical
+    source: String,
+    /// Output directory
+    output: PathBuf,
+    /// An existing publication in the source database
+    publication: String,
+    /// Name of the job and its replication slot. The job keeps its state in NAME.state
+    #[arg(long, default_value = "pg_changes")]
+    name: String,
+    /// Exit after writing the changes made so far
+    #[arg(long)]
+    until_caught_up: bool,
+    /// Continue past the change whose error gave this token
+    #[arg(long, value_name = "TOKEN")]
+    accept: Vec<String>,
+}
+
+#[tokio::main]
+async fn main() -> anyhow::Result<()> {
+    let args = Args::parse();
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+    let source = CdcSource::new(&Database::new(&args.source)?, &args.publication, &args.name)?;
+    let source = args.accept.into_iter().fold(source, CdcSource::accept).until_caught_up(args.until_caught_up);
+    let job = Job::named(&args.name).source(source).sink(FileSink::json(args.output));
+    println!("{}", job.state_dir(format!("{}.state", args.name)).run().await?);
+    Ok(())
+}
