@@ -73,6 +73,9 @@ fn classify(action: &'static str, table: &Url, error: KernelError) -> SinkError 
         | KernelError::Arrow(ArrowError::ExternalError(_) | ArrowError::IoError(..))) => {
             of_store(object_store::Error::Generic { store: "Delta log", source: error.into() })
         }
+        KernelError::Arrow(ArrowError::ParquetError(text)) if text.starts_with("External") => {
+            of_store(object_store::Error::Generic { store: "Delta log", source: text.into() })
+        }
         KernelError::Unsupported(what) => unsupported(table, &what),
         error => SinkError::unusable(format!("cannot {action} {table}: {error}; check its _delta_log directory")),
     }

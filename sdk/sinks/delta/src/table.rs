@@ -160,6 +160,12 @@ fn update(engine: &dyn Engine, previous: SnapshotRef) -> Option<SnapshotRef> {
 }
 
 fn read(engine: &dyn Engine, url: &Url) -> KernelResult<Option<SnapshotRef>> {
+    if let Ok(directory) = url.to_file_path()
+        && url.scheme() == "file"
+        && !directory.try_exists()?
+    {
+        return Ok(None);
+    }
     let mut attempt = 1;
     loop {
         match Snapshot::builder_for(url).build(engine).map_err(without_backtrace) {

@@ -72,7 +72,9 @@ impl Storage {
 
     /// The store's path for a path relative to this directory.
     pub fn path(&self, relative: &str) -> Path {
-        self.root.parts().chain(Path::from(relative).parts()).collect()
+        // `Path::from` escapes characters that table metadata stores literally.
+        let relative = Path::parse(relative).unwrap_or_else(|_| Path::from(relative));
+        self.root.parts().chain(relative.parts()).collect()
     }
 
     /// The directory's URL, with a trailing slash.

@@ -1,6 +1,10 @@
 //! Validates records, and stages them while a blocking thread encodes the previous ones.
 
-use std::{fmt, mem, slice, sync::Arc};
+use std::{
+    fmt, mem, slice,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use arrow_array::RecordBatch;
 use arrow_schema::SchemaRef;
@@ -25,6 +29,8 @@ const PENDING_BYTES_PER_PARTITION: usize = 1 << 20;
 /// The estimated memory for committing one file.
 const COMMIT_BYTES_PER_FILE: usize = 16 << 10;
 const MAX_PARTITIONS: usize = 100_000;
+/// After an idle period, the schema and the credentials from a catalog may be out of date.
+const MAX_TABLE_AGE: Duration = Duration::from_secs(5);
 
 pub(crate) type Convert<R> = fn(&SchemaRef, &[R]) -> Result<Vec<RecordBatch>, SinkError>;
 
@@ -33,6 +39,7 @@ pub struct LakeWriter<R> {
     target: Target,
     /// The latest state, whose layout the next transaction uses.
     table: Arc<dyn Table>,
+    loaded_at: Instant,
     layout: Arc<dyn Layout>,
     convert: Convert<R>,
     writers: Arc<()>,
@@ -107,7 +114,29 @@ impl<R> LakeWriter<R> {
         writers: Arc<()>,
     ) -> Result<Self, SinkError> {
         let (layout, current) = (table.layout()?, Current::default());
-        Ok(Self { target, table, layout, convert, writers, current, staged_bytes: 0, is_full: false })
+        Ok(Self {
+            target,
+            table,
+            loaded_at: Instant::now(),
+            layout,
+            convert,
+            writers,
+            current,
+            staged_bytes: 0,
+            is_full: false,
+        })
+    }
+
+    /// A failed load changes nothing, so the call that needed it can be repeated.
+    fn set_table(&mut self, loaded: Result<Arc<dyn Table>, SinkError>) -> Result<(), SinkError> {
+        self.table = loaded.map_err(|error| match error {
+            SinkError::Retry { after, cause, .. } => {
+                SinkError::Retry { after, certainty: Certainty::Determinate, cause }
+            }
+            other => other.with_scope(ErrorScope::Sink),
+        })?;
+        self.loaded_at = Instant::now();
+        Ok(())
     }
 
     /// This writer's share of the sink's memory.
@@ -156,6 +185,10 @@ impl<R: Send + 'static> SinkWriter for LakeWriter<R> {
     type Handle = LakeHandle;
 
     async fn begin(&mut self, txn: &TxnContext) -> Result<LakeHandle, SinkError> {
+        if self.loaded_at.elapsed() > MAX_TABLE_AGE {
+            let loaded = self.target.load().await;
+            self.set_table(loaded)?;
+        }
         self.layout = self.table.layout()?;
         self.is_full = false;
         let staging = Staging::new(self.table.storage(), &self.target.settings, &txn.client)?;
@@ -238,13 +271,7 @@ impl<R: Send + 'static> SinkWriter for LakeWriter<R> {
         let (content, table) = future::join(finish, self.target.load()).await;
         self.current.put(content.clone().map(Stage::Prepared))?;
         self.is_full = false;
-        // A failed load changes nothing, so the call can be repeated.
-        self.table = table.map_err(|error| match error {
-            SinkError::Retry { after, cause, .. } => {
-                SinkError::Retry { after, certainty: Certainty::Determinate, cause }
-            }
-            other => other.with_scope(ErrorScope::Sink),
-        })?;
+        self.set_table(table)?;
         self.table.check(&self.layout.stored()).map_err(|error| error.with_scope(ErrorScope::Sink))?;
         handle.content = content?;
         Ok(())
