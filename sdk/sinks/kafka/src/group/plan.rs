@@ -121,8 +121,12 @@ mod tests {
 
     #[test]
     fn plans_and_names_are_stored_as_these_bytes() {
-        let (plan, stored) = (plan(&[(1, 7)]), b"GOLDEN");
-        assert_eq!(encode_position(&plan).unwrap().escape_ascii().to_string(), stored.escape_ascii().to_string());
+        let plan = plan(&[(1, 7)]);
+        let stored = b"\x02\x0f\n\x07version\x03\x01\n\x05count\x04\x06\n\x05start\x0f\n\x07version\x03\x01\n\x06\
+            origin\x0f\n\x05topic\n\x01t\n\x08topic_id\r\n\x02id\n\ncluster_id\x0c\n\x05split\x0f\n\x06\
+            number\x03\0\n\x02of\x03\x01\x10\x10\n\npartitions\x0f\x04\x02\x04\x0e\x10\n\x07anchors\x0f\
+            \x10\x10\x10";
+        assert_eq!(encode_position(&plan).unwrap(), stored);
         assert_eq!(decode_position::<Plan>(stored).unwrap(), plan);
         let newer = encode_position(&BTreeMap::from([("version".to_owned(), 2_u8)])).unwrap();
         assert!(decode_position::<Plan>(&newer).unwrap_err().to_string().contains("version 2"));

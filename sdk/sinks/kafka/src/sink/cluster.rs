@@ -82,7 +82,9 @@ pub(super) async fn open(settings: &Settings, plain: Arc<Plain>) -> Result<Layou
         targets.push(SharedTarget::new(Target::new(topic, partitions, &own, &settings.brokers.config())));
     }
     if !kept_once.is_empty() {
+        settings.replication_warning.call_once(|| {
         tracing::warn!(topics = ?kept_once, "min.insync.replicas is 1, so losing one broker can lose acknowledged rows; raise it to 2");
+});
     }
     // Without the right to read it, nothing longer than the sink's own timeout is counted on.
     let longest = told.longest.unwrap_or(settings.transaction_timeout);

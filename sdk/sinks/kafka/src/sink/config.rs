@@ -3,7 +3,7 @@
 use std::{
     fmt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, Once, PoisonError},
     time::Duration,
 };
 
@@ -94,6 +94,7 @@ pub(super) struct Settings {
     pub(super) ends: Ends,
     pub(super) sweep_every: Duration,
     pub(super) strict_timestamps: bool,
+    pub(super) replication_warning: Once,
     layout: Mutex<Option<Arc<Layout>>>,
     watch: Option<Watch>,
 }
@@ -176,6 +177,7 @@ impl KafkaSink {
             ends: Ends::default(),
             sweep_every: DEFAULT_SWEEP_EVERY,
             strict_timestamps: false,
+            replication_warning: Once::new(),
             layout: Mutex::default(),
             watch: None,
         };

@@ -81,6 +81,10 @@ impl<T: DeserializeOwned + Send + 'static> Source for KafkaJson<T> {
         position.after(&record.message)
     }
 
+    fn can_rewind(&self) -> bool {
+        true
+    }
+
     fn commits_start(&self) -> bool {
         self.source.commits_start()
     }
@@ -121,7 +125,8 @@ impl<T: DeserializeOwned + Send + 'static> JobSource for KafkaJson<T> {
         KafkaSource::dead_letter(&record.message, reason)
     }
 
-    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
+    async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
+        self.source.settings.repeats_order = false;
         job.run(self).await
     }
 }

@@ -109,6 +109,8 @@ pub(crate) struct Settings {
     split: Split,
     pub(crate) discovery: Duration,
     is_bounded: bool,
+    /// Whether a seek repeats the order of the partitions. That is slow, and needed only if `copy_record` is not used.
+    repeats_order: bool,
     pub(crate) start: Start,
     accepts_loss: bool,
     accepted_losses: BTreeSet<String>,
@@ -165,6 +167,7 @@ impl KafkaSource {
             split: Split::default(),
             discovery: DEFAULT_DISCOVERY,
             is_bounded: false,
+            repeats_order: true,
             start: Start::Earliest,
             accepts_loss: false,
             accepted_losses: BTreeSet::new(),
@@ -316,6 +319,10 @@ impl Source for KafkaSource {
         position.after(record)
     }
 
+    fn can_rewind(&self) -> bool {
+        true
+    }
+
     fn commits_start(&self) -> bool {
         self.readers.iter().any(|reader| reader.commits_start)
     }
@@ -363,7 +370,8 @@ impl JobSource for KafkaSource {
         DeadLetter::new(position, record.value.as_deref().unwrap_or_default(), reason)
     }
 
-    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
+    async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
+        self.settings.repeats_order = false;
         job.run(self).await
     }
 }

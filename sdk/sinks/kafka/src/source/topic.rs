@@ -101,6 +101,9 @@ impl TopicReader {
         }
         self.commits_start = has_losses || (stored.is_none() && self.pinned.is_some());
         self.ends = look.ends.iter().map(|(partition, ends)| (*partition, ends.high)).collect();
+        if !settings.repeats_order {
+            self.progress = Progress::default();
+        }
         self.progress.seek(position, settings.is_bounded.then_some(&look));
         cluster.assign(&self.progress.wanted())?;
         let looks = Looks { next: Instant::now() + settings.discovery, running: None, was_missing: false };

@@ -30,7 +30,7 @@ fn login(cluster: &Cluster) -> Brokers {
     reach(&cluster.server().login_address(0).to_string()).set("security.protocol", "sasl_plaintext").unwrap()
 }
 
-fn as_user(cluster: &Cluster, user: &str) -> Brokers {
+pub(crate) fn as_user(cluster: &Cluster, user: &str) -> Brokers {
     let user = user.to_owned();
     login(cluster).oauth(move || Ok::<_, String>(token(&user, Duration::from_secs(3600)))).unwrap()
 }

@@ -120,8 +120,12 @@ pub(crate) async fn rest(source: &mut KafkaSource) -> Vec<String> {
 
 /// The offset that the topic's readers have reported for its first partition.
 pub(crate) fn group_offset(cluster: &Cluster, topic: &str) -> i64 {
+    offset_of_group(cluster, topic, &format!("readers of {topic}"))
+}
+
+pub(crate) fn offset_of_group(cluster: &Cluster, topic: &str, group: &str) -> i64 {
     let mut config = ClientConfig::new();
-    config.set("bootstrap.servers", &cluster.brokers).set("group.id", format!("readers of {topic}"));
+    config.set("bootstrap.servers", &cluster.brokers).set("group.id", group);
     let consumer: BaseConsumer = config.create().unwrap();
     wait_for("the group to have an offset", || {
         let mut list = TopicPartitionList::new();
