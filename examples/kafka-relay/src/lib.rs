@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use ratified::{
-    Cause, ClientName, JobSinkBuilder, TwoPhaseSink,
-    job::{Job, Transform},
+    Cause,
     sinks::composite::{Composite, CompositeError},
 };
-use ratified_kafka::{KafkaMessage, KafkaRecord, KafkaSink, KafkaSource};
+use ratified_kafka::{KafkaMessage, KafkaRecord, KafkaSink};
 use ratified_postgres::{CopyRow, PgRecord, PostgresSink};
 use serde::Deserialize;
 use serde_json::json;
@@ -37,19 +36,11 @@ pub enum Output {
     },
 }
 
-/// The transformation.
-///
-/// # Errors
-/// None: an invalid message becomes [`Output::Refused`].
-pub fn transform(message: KafkaMessage, out: &mut Vec<Output>) -> Result<(), Cause> {
-    out.push(match serde_json::from_slice(&message.value.unwrap_or_default()) {
-        Ok(purchase) => Output::Sale(purchase),
-        Err(error) => {
-            let place = format!("{}-{}@{}", message.topic, message.partition, message.offset);
-            Output::Refused { message: place, why: error.to_string() }
-        }
-    });
-    Ok(())
+impl From<KafkaMessage> for Output {
+    fn from(message: KafkaMessage) -> Self {
+        let place = || format!("{}-{}@{}", message.topic, message.partition, message.offset);
+        message.json().map_or_else(|error| Self::Refused { message: place(), why: error.to_string() }, Self::Sale)
+    }
 }
 
 impl PgRecord for Output {
@@ -85,13 +76,4 @@ pub fn sink(tables: PostgresSink<Output>, kafka: KafkaSink, topic: &str) -> Resu
         .member("postgres", tables, |output: &Output, rows: &mut Vec<Output>| rows.push(output.clone()))
         .member("kafka", kafka, to_topic)
         .build()
-}
-
-/// Source, transformation and sink together.
-pub fn job<S: TwoPhaseSink<Record = Output>>(
-    client: ClientName,
-    purchases: KafkaSource,
-    sink: JobSinkBuilder<S>,
-) -> Job<KafkaSource, impl Transform<KafkaMessage, Output>, S> {
-    Job::new(client, purchases, transform, sink)
 }

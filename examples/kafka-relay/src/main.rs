@@ -1,10 +1,11 @@
 //! Runs the relay.
 
-use std::{env, error::Error, io, process::ExitCode};
+use std::{env, io};
 
+use anyhow::Context as _;
 use clap::Parser;
-use kafka_relay::{job, sink};
-use ratified::{CoordinatorApi, JobSinkBuilder, pending::FileStore};
+use kafka_relay::{Output, sink};
+use ratified::{job::Job, pending::FileStore};
 use ratified_kafka::{Brokers, KafkaSink, KafkaSource};
 use ratified_postgres::{Database, PostgresSink, Table};
 use tracing_subscriber::filter::LevelFilter;
@@ -26,7 +27,7 @@ struct Cli {
     /// A librdkafka property, such as `security.protocol=SASL_SSL`. Can be repeated.
     #[arg(long = "set", value_name = "PROPERTY=VALUE")]
     properties: Vec<String>,
-    /// Register a new job. Use only for the first run.
+    /// Register a new job. A first start is also detected automatically.
     #[arg(long)]
     first_start: bool,
     /// Stop at the current end of the input topic.
@@ -35,47 +36,34 @@ struct Cli {
 }
 
 #[tokio::main]
-async fn main() -> ExitCode {
+async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt().with_max_level(LevelFilter::WARN).with_writer(io::stderr).init();
-    match run(Cli::parse()).await {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("error: {error}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-async fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
+    let cli = Cli::parse();
     let mut brokers = Brokers::new(&cli.brokers)?;
     for property in &cli.properties {
-        let (property, value) = property.split_once('=').ok_or("--set takes PROPERTY=VALUE")?;
+        let (property, value) = property.split_once('=').context("--set takes PROPERTY=VALUE")?;
         brokers = brokers.set(property, value)?;
     }
-    let database = Database::new(&variable("DATABASE_URL")?)?;
+    let database = Database::new(&env::var("DATABASE_URL").context("DATABASE_URL")?)?;
     database
         .run(
             "CREATE TABLE IF NOT EXISTS sale (basket bigint, product bigint, cents bigint); \
              CREATE TABLE IF NOT EXISTS refused (message text, why text)",
         )
         .await
-        .map_err(|error| error.to_string())?;
+        .map_err(anyhow::Error::msg)?;
     let tables = [Table::new("sale", ["basket", "product", "cents"])?, Table::new("refused", ["message", "why"])?];
     let tables = PostgresSink::builder(database, tables).build()?;
-    let both = sink(tables, KafkaSink::builder(brokers.clone(), [&cli.to]).build()?, &cli.to)?;
-    let both = JobSinkBuilder::new(both, CoordinatorApi::new(&variable("RATIFYD_URL")?)?)
-        .pending(FileStore::new("kafka-relay.pending"))
-        .first_start(cli.first_start);
-
-    let mut purchases = KafkaSource::new(brokers, &cli.from, "kafka-relay")?;
-    if cli.until_end {
-        purchases = purchases.until_end();
-    }
-    let report = job("kafka-relay".parse()?, purchases, both).run().await?;
+    let purchases = KafkaSource::new(brokers.clone(), &cli.from, "kafka-relay")?;
+    let report = Job::named("kafka-relay")
+        .source(if cli.until_end { purchases.until_end() } else { purchases })
+        .map(Output::from)
+        .sink(sink(tables, KafkaSink::builder(brokers, [&cli.to]).build()?, &cli.to)?)
+        .coordinator(env::var("RATIFYD_URL").context("RATIFYD_URL")?)
+        .sink_options(|options| options.pending(FileStore::new("kafka-relay.pending")))
+        .first_start(cli.first_start)
+        .run()
+        .await?;
     println!("{} purchases read, {} transactions committed", report.records_in, report.commits);
     Ok(())
-}
-
-fn variable(name: &str) -> Result<String, String> {
-    env::var(name).map_err(|error| format!("{name}: {error}"))
 }

@@ -49,7 +49,9 @@ mod kafka {
     }
 
     fn produce(brokers: &str, purchases: &[&str]) {
-        let producer: BaseProducer = ClientConfig::new().set("bootstrap.servers", brokers).create().unwrap();
+        // One batch, so that no checkpoint can fall between the purchases.
+        let producer: BaseProducer =
+            ClientConfig::new().set("bootstrap.servers", brokers).set("linger.ms", "1000").create().unwrap();
         for purchase in purchases {
             producer.send(BaseRecord::<(), str>::to("purchases").payload(purchase)).unwrap();
         }

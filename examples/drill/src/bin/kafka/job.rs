@@ -3,13 +3,13 @@
 use std::error::Error;
 
 use clap::Args;
-use kafka_relay::{job, sink};
-use ratified::{JobSinkBuilder, pending::FileStore};
+use kafka_relay::{Output, sink};
+use ratified::{JobSinkBuilder, job::Job, pending::FileStore};
 use ratified_drill::{
     Control, DrilledSink, NearCoordinator, cli,
     places::{HALF_STAGED, HALF_VISIBLE},
 };
-use ratified_kafka::{Brokers, KafkaSink, KafkaSource};
+use ratified_kafka::{Brokers, KafkaMessage, KafkaSink, KafkaSource};
 use ratified_postgres::{Database, PostgresSink, PostgresStep, Table};
 
 /// How the job is run.
@@ -73,8 +73,13 @@ impl JobArgs {
             .on_point(move |point| points.point(point));
         let purchases = KafkaSource::new(brokers, &self.purchases, &self.sales)?.until_end();
         let batch = usize::try_from(self.checkpoint_records.min(256))?;
-        let job =
-            job(self.sales.parse()?, purchases, both).checkpoint_records(self.checkpoint_records).batch_records(batch);
+        let transform = |message: KafkaMessage, emit: &mut Vec<Output>| {
+            emit.push(message.into());
+            Ok(())
+        };
+        let job = Job::new(self.sales.parse()?, purchases, transform, both)
+            .checkpoint_records(self.checkpoint_records)
+            .batch_records(batch);
         let report = job.run().await?;
         coordinator.stop().await?;
         control.done(&report.records_in.to_string());
