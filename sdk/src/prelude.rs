@@ -17,7 +17,10 @@ pub use crate::postgres::{MirrorSink, cdc::CdcSource};
 pub use crate::{
     BoxError,
     author::Partition,
-    job::{CustomSource, DeadLetter, DeadLetterBudget, Job, LineSource, MemorySource, RunError, State},
+    job::{
+        CustomSource, DeadLetter, DeadLetterBudget, DirectorySource, Job, JsonLinesSource, LineSource, MemorySource,
+        RunError, State,
+    },
     job_ext::JobExt,
     sinks::file::FileSink,
 };

@@ -1,3 +1,106 @@
-//! Loads CSV or JSON Lines files into a directory, exactly once.
+//! Loads CSV or JSON Lines into a directory exactly once: `cargo run -p ingest -- INPUT OUTPUT_DIR`.
 
-fn main() {}
+mod input;
+#[cfg(feature = "parquet")]
+mod parquet;
+mod record;
+
+use std::{fs, path::PathBuf, process::ExitCode, time::Duration};
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::Parser;
+use indicatif::{ProgressBar, ProgressStyle};
+use ratified::{
+    TwoPhaseSink,
+    job::{FileSource, JobBuilder, JobSource},
+    prelude::*,
+    sinks::file::MAX_RECORD_BYTES,
+};
+
+use crate::{
+    input::Input,
+    record::{Record, Value},
+};
+
+/// Loads CSV or JSON Lines into a directory exactly once. Run the same command again to resume, or to add new rows.
+#[derive(Parser)]
+struct Args {
+    #[command(flatten)]
+    input: Input,
+    /// Receives the data, the unreadable records in _rejected, and the job's state in _state
+    output_dir: PathBuf,
+    /// Write Parquet instead of JSON Lines; needs `--features parquet`
+    #[arg(long)]
+    parquet: bool,
+}
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    let Err(error) = ingest(&Args::parse()).await else { return ExitCode::SUCCESS };
+    eprintln!("error: {}", input::explain(&error));
+    ExitCode::FAILURE
+}
+
+async fn ingest(args: &Args) -> Result<()> {
+    let (is_json, out) = (args.input.is_json().await?, &args.output_dir);
+    fs::create_dir_all(out).with_context(|| format!("cannot create the directory {}", out.display()))?;
+    ensure!(!args.input.contains(out), "the output would be read as input; choose an OUTPUT_DIR outside INPUT");
+    if is_json { read(args, Input::json).await } else { read(args, Input::csv).await }
+}
+
+type Open<V> = fn(&Input) -> FileSource<Record<V>>;
+
+async fn read<V: Value>(args: &Args, open: Open<V>) -> Result<()> {
+    if args.input.path.is_file() {
+        return write(args, || open(&args.input)).await;
+    }
+    write(args, || DirectorySource::new(open(&args.input)).index_dir(args.output_dir.join("_state/files"))).await
+}
+
+async fn write<V: Value, S>(args: &Args, source: impl Fn() -> S) -> Result<()>
+where
+    S: JobSource<Value = Record<V>, Source = S> + ratified::job::Source,
+{
+    if args.parquet {
+        #[cfg(feature = "parquet")]
+        {
+            let sink = parquet::sink(source(), &args.output_dir).await?;
+            return run(args, Job::named("ingest-parquet").source(source()).try_map(parquet::as_text).sink(sink)).await;
+        }
+        #[cfg(not(feature = "parquet"))]
+        bail!("--parquet needs a build with `--features parquet`");
+    }
+    let sink = FileSink::json(&args.output_dir).max_record_bytes(MAX_RECORD_BYTES);
+    run(args, Job::named("ingest").source(source()).sink(sink)).await
+}
+
+async fn run(args: &Args, job: JobBuilder<impl JobSource, impl TwoPhaseSink>) -> Result<()> {
+    let bar =
+        ProgressBar::new(1000).with_style(ProgressStyle::with_template("{wide_bar} {percent}% {msg}, {eta} left")?);
+    let (shown, mut next_line, rejected) = (bar.clone(), 1, args.output_dir.join("_rejected"));
+    let summary = job
+        // Not .jsonl, so that a reader of OUTPUT_DIR/**/*.jsonl finds only data.
+        .dead_letters(FileSink::json(&rejected).extension("txt"))
+        .state_dir(args.output_dir.join("_state"))
+        .checkpoint_interval(Duration::from_secs(if args.parquet { 10 } else { 1 }))
+        .on_progress(move |progress| {
+            shown.set_message(format!("{} records", progress.rows_in));
+            shown.set_position((progress.fraction().unwrap_or(0.0) * 1000.0) as u64);
+            if shown.is_hidden() && progress.elapsed.as_secs() >= next_line {
+                eprintln!("{}% {}", shown.position() / 10, shown.message());
+                next_line = progress.elapsed.as_secs() + 5;
+            }
+        })
+        .run()
+        .await;
+    bar.finish_and_clear();
+    let summary = summary?;
+    println!("{summary}\noutput: {}", args.output_dir.display());
+    if summary.dead_letters > 0 {
+        println!("unreadable records, with line numbers and reasons: {}", rejected.display());
+        if summary.records_out == 0 && !summary.resumed {
+            bail!("no record was readable; fix the input and load it into a new OUTPUT_DIR");
+        }
+    }
+    Ok(())
+}

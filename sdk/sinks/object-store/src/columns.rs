@@ -188,6 +188,7 @@ impl<R: Send + 'static> Format<R> for Parquet<R> {
             as_batch: self.as_batch,
             projection,
             input_bytes: 0,
+            encoded_input_bytes: 0,
             rows: Vec::new(),
             pending: Vec::new(),
             pending_rows: 0,
@@ -270,6 +271,8 @@ struct ParquetEncoder<R> {
     as_batch: AsBatch<R>,
     projection: Vec<usize>,
     input_bytes: u64,
+    /// The part of `input_bytes` that is no longer pending.
+    encoded_input_bytes: u64,
     rows: Vec<R>,
     pending: Vec<RecordBatch>,
     pending_rows: usize,
@@ -301,7 +304,7 @@ impl<R> ParquetEncoder<R> {
     }
 
     fn write_pending(&mut self) -> Result<(), Cause> {
-        (self.pending_bytes, self.pending_rows) = (0, 0);
+        (self.pending_bytes, self.pending_rows, self.encoded_input_bytes) = (0, 0, self.input_bytes);
         for batch in self.pending.drain(..) {
             for start in (0..batch.num_rows()).step_by(self.batch_rows) {
                 let rows = self.batch_rows.min(batch.num_rows() - start);
@@ -342,7 +345,7 @@ impl<R: Send> Encoder<R> for ParquetEncoder<R> {
     }
 
     fn held_bytes(&self) -> usize {
-        self.writer.in_progress_size()
+        self.writer.in_progress_size() + (self.input_bytes - self.encoded_input_bytes) as usize
     }
 
     fn finish(mut self: Box<Self>, out: &mut Vec<u8>) -> Result<(), Cause> {

@@ -147,7 +147,9 @@ pub(super) fn fill<R: Reader, T>(
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, FileSourceError> + Send + 'static,
 ) -> Result<T, Cause> {
-    tokio::task::spawn_blocking(work)
+    // The job may have a subscriber of its own.
+    let subscriber = tracing::Dispatch::default();
+    tokio::task::spawn_blocking(move || tracing::dispatcher::with_default(&subscriber, work))
         .await
         .map_err(Cause::new)?
         .map_err(|error| if error.is_temporary() { Cause::temporary(error) } else { Cause::new(error) })

@@ -10,7 +10,7 @@ use std::{fmt::Write, net::SocketAddr, sync::Arc};
 use async_trait::async_trait;
 use ratified::{Cause, testkit::HarnessError};
 use ratified_object_store::{
-    ObjectStep, ObjectStoreSink, Parquet,
+    ObjectStep, ObjectStoreSink, Parquet, Partition,
     arrow::{
         array::{ArrayRef, RecordBatch, UInt64Array, cast::AsArray, types::UInt64Type},
         parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder,
@@ -72,6 +72,8 @@ impl Setup for Objects {
             ObjectStep::PutPart { .. } => room.check(),
             _ => Ok(()),
         };
+        // One partition keeps the order that the testkit expects.
+        let builder = builder.partition_by(|_| Partition::new("page", "../ä b%2F").and_null("day"));
         builder.prefix(&prefix(at)).file_bytes(10_000).on_step(full).build().unwrap()
     }
 

@@ -170,7 +170,8 @@ impl<T: Send + 'static> JobSource for DirectorySource<T> {
 
     file_record_methods!();
 
-    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
+    async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
+        self.settings.index_dir = self.settings.index_dir.or_else(|| Some(job.state_dir()?.join("files")));
         job.run(self).await
     }
 }

@@ -1,0 +1,118 @@
+//! The input's options and format.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, anyhow, bail, ensure};
+use ratified::{
+    job::{FileSource, FileSourceError, JobError, Read, Source},
+    prelude::*,
+};
+use serde_json::value::RawValue;
+
+use crate::record::Record;
+
+const MAX_RECORD_BYTES: usize = 8 * 1024 * 1024;
+
+#[derive(clap::Args)]
+pub(crate) struct Input {
+    /// A file, a directory or a quoted glob. Files may be compressed with gzip
+    #[arg(value_name = "INPUT")]
+    pub(crate) path: PathBuf,
+    /// The CSV delimiter, or `tab` [default: detected]
+    #[arg(long, value_parser = delimiter)]
+    delimiter: Option<u8>,
+    /// The number of lines above the CSV header [default: detected]
+    #[arg(long)]
+    skip_lines: Option<u64>,
+    /// The most lines in a CSV record. With 1, an unmatched quote rejects only its own line
+    #[arg(long)]
+    max_record_lines: Option<u64>,
+    /// Leave a last line without a line end for the next run, because the file is still being written
+    #[arg(long)]
+    require_line_end: bool,
+}
+
+fn delimiter(text: &str) -> Result<u8> {
+    match text.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        [byte] if !b"\"\r\n".contains(byte) => Ok(*byte),
+        _ => bail!("use `tab`, or one ASCII character other than a quote or a line end"),
+    }
+}
+
+impl Input {
+    pub(crate) fn csv(&self) -> FileSource<Record<String>> {
+        let mut csv = CsvSource::new(&self.path).infer_header(true).skip_blank_rows(true);
+        csv = self.delimiter.into_iter().fold(csv, CsvSource::delimiter);
+        csv = self.skip_lines.into_iter().fold(csv, CsvSource::skip_lines);
+        csv = self.max_record_lines.into_iter().fold(csv, CsvSource::max_record_lines);
+        csv.max_record_bytes(MAX_RECORD_BYTES).require_line_end(self.require_line_end).into()
+    }
+
+    pub(crate) fn json(&self) -> FileSource<Record<Box<RawValue>>> {
+        JsonLinesSource::new(&self.path).max_line_bytes(MAX_RECORD_BYTES).require_line_end(self.require_line_end).into()
+    }
+
+    /// Decides by the first line, and then by the extension.
+    pub(crate) async fn is_json(&self) -> Result<bool> {
+        let (path, is_plain) = (self.path.display(), self.path.is_file() || self.path.is_dir());
+        ensure!(
+            is_plain || !self.path.exists(),
+            "{path} cannot be read again after a restart; save it to a file first"
+        );
+        let mut lines =
+            DirectorySource::new(LineSource::new(&self.path).skip_blank_lines(true)).settle_time(Default::default());
+        lines.seek(None).await.map_err(|cause| anyhow!("{}", cause.as_error()))?;
+        let first = loop {
+            match lines.read(1).await.map_err(|cause| anyhow!("{}", cause.as_error()))? {
+                Read::Records(mut records) => break records.remove(0),
+                Read::Idle => {}
+                Read::End if is_plain => return Ok(false),
+                Read::End => bail!("no file with content matches {path}; check the glob"),
+            }
+        };
+        let name = first.path().to_string_lossy().to_lowercase();
+        let extension = name.trim_end_matches(".gz").trim_end_matches(".zst").rsplit('.').next().unwrap_or_default();
+        match (first.content().trim_ascii(), extension) {
+            (b"{" | b"[" | [b'[', b'{', ..], _) | ([b'[', ..], "json") => {
+                bail!(
+                    "{path} is a JSON document, not JSON Lines; convert it with `jq -c .`, or `jq -c '.[]'` for an array"
+                )
+            }
+            ([b'{', ..], _) | (_, "jsonl" | "ndjson" | "json") => Ok(true),
+            _ => Ok(false),
+        }
+    }
+
+    /// Whether files in this directory could match the input.
+    pub(crate) fn contains(&self, dir: &Path) -> bool {
+        let (Ok(path), Ok(dir)) = (std::path::absolute(&self.path), dir.canonicalize()) else { return false };
+        let Some(root) = path.ancestors().find(|root| root.exists()) else { return false };
+        let (Ok(glob), Ok(root)) = (path.strip_prefix(root), root.canonicalize()) else { return false };
+        let is_recursive = glob.as_os_str().is_empty() || glob.iter().any(|level| level == "**");
+        let is_reached = |below: &Path| is_recursive || below.iter().count() < glob.iter().count();
+        let is_other_type =
+            glob.extension().is_some_and(|found| ["csv", "tsv", "gz", "zst"].iter().any(|known| found == *known));
+        !is_other_type && dir.strip_prefix(root).is_ok_and(is_reached)
+    }
+}
+
+/// Restates the library's remedies in terms of the command line.
+pub(crate) fn explain(error: &anyhow::Error) -> String {
+    const OTHER_INPUT: &str = "OUTPUT_DIR holds another input, or rows that have since changed; use a new OUTPUT_DIR. To load \
+         several files into one, pass their directory as INPUT";
+    let cause = match error.downcast_ref().and_then(RunError::job_error) {
+        Some(JobError::Position(_)) => return OTHER_INPUT.to_owned(),
+        Some(JobError::Source(cause)) => cause.as_error().downcast_ref(),
+        _ => None,
+    };
+    match cause {
+        Some(FileSourceError::Changed { path, .. }) => format!("{}: {OTHER_INPUT}", path.display()),
+        Some(cause @ (FileSourceError::Grown { .. } | FileSourceError::StillWritten { .. })) => {
+            format!("{cause}\nflag: --require-line-end")
+        }
+        Some(cause @ FileSourceError::StrayQuote { .. }) => format!("{cause}\nflag: --max-record-lines 1"),
+        Some(cause @ FileSourceError::Header { .. }) => format!("{cause}\nflags: --skip-lines N, --delimiter CHAR"),
+        _ => format!("{error:#}"),
+    }
+}

@@ -1,0 +1,137 @@
+//! The program as a user runs it, and file jobs whose output is checked by pyarrow and DuckDB.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a failure here is a failed test")]
+
+mod partitions;
+
+use std::{fs, path::Path, process::Command, thread, time::Duration};
+
+use serde_json::{Value, json};
+use tempfile::{TempDir, tempdir};
+
+fn command(dir: &TempDir, args: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ingest"));
+    command.current_dir(dir).args(args.split(' '));
+    command
+}
+
+/// Standard output on success, standard error otherwise.
+fn run(command: &mut Command) -> Result<String, String> {
+    let done = command.output().unwrap();
+    if done.status.success() {
+        Ok(String::from_utf8(done.stdout).unwrap())
+    } else {
+        Err(String::from_utf8(done.stderr).unwrap())
+    }
+}
+
+fn ingest(dir: &TempDir, args: &str) -> Result<String, String> {
+    run(&mut command(dir, args))
+}
+
+/// Runs a script and returns its variable `result`.
+fn python(dir: &TempDir, script: &str) -> Value {
+    let script = format!("import json\nresult = None\n{script}\nprint(json.dumps(result))");
+    serde_json::from_str(&run(Command::new(ratified_servers::python()).current_dir(dir).args(["-c", &script])).unwrap())
+        .unwrap()
+}
+
+/// The content of `path/**/*.extension`, including hidden directories.
+fn content(path: &Path, extension: &str) -> String {
+    if path.extension().is_some_and(|found| found == extension) {
+        return fs::read_to_string(path).unwrap();
+    }
+    let mut entries: Vec<_> = fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+    entries.sort();
+    entries.iter().map(|entry| content(entry, extension)).collect()
+}
+
+fn output(dir: &TempDir) -> String {
+    content(&dir.path().join("out"), "jsonl")
+}
+
+fn input(name: &str, content: impl AsRef<[u8]>) -> TempDir {
+    let dir = tempdir().unwrap();
+    fs::write(dir.path().join(name), content).unwrap();
+    dir
+}
+
+#[test]
+fn the_earthquakes_load_once_and_another_input_is_rejected() {
+    let dir = input("in.csv", include_bytes!("../../../data/earthquakes.csv"));
+    ingest(&dir, "in.csv out").unwrap();
+    assert!(ingest(&dir, "./in.csv out").unwrap().contains(": 0 records read"));
+    fs::write(dir.path().join("other.csv"), "a,b\n1,2\n").unwrap();
+    for args in ["other.csv out", "*.csv out"] {
+        assert!(ingest(&dir, args).unwrap_err().contains("use a new OUTPUT_DIR"), "{args}");
+    }
+    let rows: Value = output(&dir).lines().map(|line| serde_json::from_str::<Value>(line).unwrap()).collect();
+    assert_eq!(rows, python(&dir, "import csv\nresult = list(csv.DictReader(open('in.csv', encoding='utf-8')))"));
+}
+
+#[test]
+fn values_and_column_order_are_kept_and_bad_records_are_set_aside() {
+    let json = "{\"z\":1.10,\"a\":[123456789012345678901]}\n";
+    let csv = "{\"z\":\"007\",\"a\":\"123456789012345678901\"}\n";
+    for (text, expected) in
+        [("\u{feff}z;a\r\n007;123456789012345678901\r\nbad\r\n", csv), (&format!("{json}\nbad\n"), json)]
+    {
+        let dir = input("in", text);
+        assert!(ingest(&dir, "in out").unwrap().contains("1 written, 1 dead letter"));
+        assert_eq!(output(&dir), expected);
+        let letter: Value = serde_json::from_str(&content(&dir.path().join("out/_rejected"), "txt")).unwrap();
+        assert_eq!([&letter["position"], &letter["content"]], ["in line 3", "bad"]);
+    }
+}
+
+#[test]
+fn a_killed_run_resumes() {
+    let rows = 0..130_000;
+    let dir = input("in.csv", format!("n\n{}", rows.clone().map(|n| format!("{n}\n")).collect::<String>()));
+    let mut child = command(&dir, "in.csv out").spawn().unwrap();
+    while output(&dir).is_empty() && child.try_wait().unwrap().is_none() {
+        thread::sleep(Duration::from_millis(5));
+    }
+    child.kill().unwrap();
+    child.wait().unwrap();
+    assert!(ingest(&dir, "in.csv out").unwrap().contains("resumed"));
+    assert!(output(&dir).lines().eq(rows.map(|n| format!("{{\"n\":\"{n}\"}}"))));
+}
+
+#[test]
+fn late_files_and_completed_lines_are_added() {
+    let dir = input("b.csv", "n\n1\n2");
+    ingest(&dir, "*.csv out --require-line-end").unwrap();
+    python(
+        &dir,
+        "import gzip\nopen('a.csv', 'wb').write(gzip.compress(b'n\\n7\\n'))\nopen('b.csv', 'a').write('5\\n')",
+    );
+    ingest(&dir, "*.csv out --require-line-end").unwrap();
+    assert_eq!(output(&dir), ["1", "7", "25"].map(|n| format!("{}\n", json!({"n": n}))).concat());
+}
+
+#[test]
+fn unusable_input_names_its_remedy() {
+    for (text, args, remedy) in [
+        ("[\n{\"a\": 1}\n]\n", "in out", "jq -c"),
+        ("a,b\n\"1,2\n3,4\n", "in out", "--max-record-lines 1"),
+        ("a,b\n1\n", "in out", "no record was readable"),
+        ("a,b\n1,2\n", ". out", "outside INPUT"),
+        ("", "missing.csv out", "missing.csv: No such file"),
+        ("", "*.tsv out", "check the glob"),
+    ] {
+        let dir = input("in", text);
+        let error = ingest(&dir, args).unwrap_err();
+        assert!(error.contains(remedy) && output(&dir).is_empty(), "{error}");
+    }
+}
+
+#[cfg(feature = "parquet")]
+#[test]
+fn parquet_has_the_columns_of_all_records() {
+    let dir = input("in", "{\"z\":\"007\",\"a\":null}\nbad\n{\"a\":1.10,\"late\":[1]}\n");
+    for _ in 0..2 {
+        ingest(&dir, "in out --parquet").unwrap();
+    }
+    let columns = python(&dir, "import pyarrow.parquet as pq\nresult = list(pq.read_table('out').to_pydict().items())");
+    assert_eq!(columns, json!([["z", ["007", null]], ["a", [null, "1.10"]], ["late", [null, "[1]"]]]));
+}
