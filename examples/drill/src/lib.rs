@@ -9,6 +9,8 @@ mod child;
 pub mod cli;
 mod control;
 mod error;
+#[cfg(feature = "lake")]
+pub mod lake;
 mod message;
 mod near;
 mod pass;

@@ -23,10 +23,10 @@ pub const POINTS: [KillPoint; 7] = [
 /// What was found in one place, in all passes.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Place {
-    found: u64,
-    lost: u64,
-    doubled: u64,
-    phantom: u64,
+    pub(crate) found: u64,
+    pub(crate) lost: u64,
+    pub(crate) doubled: u64,
+    pub(crate) phantom: u64,
     /// Passes in which the order was another one.
     disordered: u64,
 }
@@ -46,7 +46,7 @@ impl Place {
         self.disordered += u64::from(expected != found);
     }
 
-    const fn is_exact(&self) -> bool {
+    pub(crate) const fn is_exact(&self) -> bool {
         self.lost + self.doubled + self.phantom + self.disordered == 0
     }
 }

@@ -157,6 +157,11 @@ impl<C: SinkCommitter> SinkCommitter for DrilledCommitter<C> {
         self.inner.list_visible(client).await
     }
 
+    async fn verify_committed(&self, txn: &TxnContext, handle: Option<&C::Handle>) -> Result<(), SinkError> {
+        // Sabotage must be detected by comparing the output.
+        if self.shared.sabotage.is_some() { Ok(()) } else { self.inner.verify_committed(txn, handle).await }
+    }
+
     async fn fence(&self, client: &ClientName, epoch: Epoch) -> Result<(), SinkError> {
         self.inner.fence(client, epoch).await
     }

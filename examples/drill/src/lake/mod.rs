@@ -1,0 +1,175 @@
+//! The crash test of the Delta Lake and Iceberg sinks.
+//!
+//! Besides being killed, the job loses commit responses, sends requests late and races a second committer. A foreign
+//! writer appends throughout, and the table is compacted, expired and vacuumed between a crash and the restart.
+
+mod faults;
+mod foreign;
+mod job;
+mod report;
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::Duration,
+};
+
+use clap::Args;
+use ratified::TwoPhaseSink as _;
+use ratified_lake::format::TableFormat;
+use ratified_servers::table_tool::spark_lines;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::runtime::Handle;
+
+use self::{foreign::ForeignWriter, job::JobArgs, report::Findings};
+use crate::{DrillError, KillPoint, Plan, Subject, Victim, cli, of_subject};
+
+const POINTS: [KillPoint; 7] = [
+    KillPoint::BEGUN,
+    KillPoint::PRE_COMMITTED,
+    KillPoint::DECIDED,
+    faults::COPIED,
+    faults::ATTEMPTED,
+    faults::RECEIPT_WRITTEN,
+    KillPoint::APPLIED,
+];
+const FAULT_LOG: &str = "faults.log";
+
+/// A table format's servers.
+pub trait Lakehouse: 'static {
+    /// The sink's table type.
+    type Format: TableFormat;
+    /// `delta` or `iceberg`.
+    const NAME: &str;
+    /// The table's partition fields.
+    const PARTITION_BY: &[&str];
+
+    /// Starts the servers for tables on a local disk or in S3.
+    fn start(s3: bool) -> Self;
+
+    /// The address of a new table, which may be stored in `dir`.
+    fn address(&self, dir: &Path, name: &str) -> Address;
+
+    /// The table at an address.
+    fn table(address: &Address) -> Self::Format;
+}
+
+/// How the job and the readers find a table.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Address {
+    /// The table's location, or its catalog's URL.
+    pub uri: String,
+    /// The table's name.
+    pub table: String,
+    /// Client settings.
+    pub properties: Vec<(String, String)>,
+}
+
+/// Crash test: repeatedly kills a job that appends grocery purchases to a lakehouse table, then checks every row with
+/// independent readers.
+#[derive(Debug, Args)]
+struct Cli {
+    /// CSV file of purchases.
+    #[arg(long, value_name = "FILE", default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/../data/transactions.csv"))]
+    input: PathBuf,
+    /// Read only the first N purchases.
+    #[arg(long, value_name = "N", default_value_t = 2000)]
+    rows: usize,
+    /// Purchases per checkpoint.
+    #[arg(long, value_name = "N", default_value_t = 40, value_parser = clap::value_parser!(u16).range(1..))]
+    checkpoint_records: u16,
+    /// Store the tables in SeaweedFS instead of on the local disk.
+    #[arg(long)]
+    s3: bool,
+    /// Also read the tables with Spark, which Maven fetches on first use.
+    #[arg(long, conflicts_with = "s3")]
+    spark: bool,
+}
+
+/// The whole program of one format's crash test.
+pub async fn main<L: Lakehouse>() -> ExitCode {
+    cli::start(L::NAME, run::<L>, JobArgs::run::<L>).await
+}
+
+fn run<L: Lakehouse>(cli: Cli, plan: Plan, runtime: Handle) -> Result<report::LakeReport, DrillError> {
+    let expected = job::purchases(&cli.input, cli.rows)?.iter().map(job::Purchase::line).collect();
+    let (servers, findings) = (L::start(cli.s3), Findings::default());
+    let mut drill = Drill { cli, runtime, expected, seed: plan.seed, starts: 0, pass: None, servers, findings };
+    let survived = plan.run(&mut drill)?;
+    Ok(report::LakeReport { plan, survived, findings: drill.findings })
+}
+
+struct Drill<L> {
+    cli: Cli,
+    runtime: Handle,
+    expected: Vec<String>,
+    seed: u64,
+    starts: u64,
+    pass: Option<(Address, ForeignWriter)>,
+    servers: L,
+    findings: Findings,
+}
+
+impl<L: Lakehouse> Subject for Drill<L> {
+    fn points(&self) -> &'static [KillPoint] {
+        &POINTS
+    }
+
+    fn victims(&self) -> &'static [Victim] {
+        &[Victim::Job, Victim::Job, Victim::Job, Victim::Both, Victim::Coordinator]
+    }
+
+    fn longest_random(&self) -> Duration {
+        Duration::from_millis(400)
+    }
+
+    fn checkpoint_flag(&self) -> &'static str {
+        "--checkpoint-records"
+    }
+
+    fn job_args(&mut self, dir: &Path) -> Result<Vec<(&'static str, String)>, DrillError> {
+        self.starts += 1;
+        let (address, foreign) = match &mut self.pass {
+            Some(pass) => pass,
+            empty => {
+                let dir = std::path::absolute(dir).map_err(of_subject)?;
+                let address = self.servers.address(&dir, &format!("purchases{}", self.starts));
+                self.runtime.block_on(job::sink::<L>(&address).committer()).map_err(of_subject)?;
+                empty.insert((address.clone(), ForeignWriter::start(L::NAME, &address)))
+            }
+        };
+        if self.starts.is_multiple_of(2) {
+            foreign.maintain();
+            self.findings.maintenance_runs += 1;
+        }
+        Ok(vec![
+            ("input", self.cli.input.display().to_string()),
+            ("rows", self.cli.rows.to_string()),
+            ("checkpoint-records", self.cli.checkpoint_records.to_string()),
+            ("address", json!(address).to_string()),
+            ("fault-seed", self.seed.wrapping_add(self.starts).to_string()),
+            ("fault-log", dir.join(FAULT_LOG).display().to_string()),
+        ])
+    }
+
+    fn passed(&mut self, dir: &Path, _: &str) -> Result<(), DrillError> {
+        let (address, foreign) = self.pass.take().ok_or_else(|| of_subject("the job never started"))?;
+        let (table, findings) = (foreign.stop()?, &mut self.findings);
+        let mut expected = table.foreign_lines();
+        findings.foreign_appends += expected.len();
+        expected.extend_from_slice(&self.expected);
+        findings.compare("Python", &expected, table.tool.lines());
+        if self.cli.spark {
+            findings.compare("Spark", &expected, spark_lines(L::NAME, &json!(address)));
+        }
+        let (filters, wrong) = table.tool.check_filters(1);
+        findings.filters += filters;
+        findings.wrong_filters.extend(wrong);
+        for fault in fs::read_to_string(dir.join(FAULT_LOG)).map_err(of_subject)?.lines() {
+            *findings.faults.entry(fault.to_owned()).or_default() += 1;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,60 @@
+//! Short runs of the lakehouse crash tests, with a correct sink and with a sabotaged one.
+#![cfg(any(feature = "delta", feature = "iceberg"))]
+#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
+
+use ratified_servers::{
+    program::{note_kills, numbers, run, text},
+    tally,
+};
+
+/// Its first two kills hit the job between the decision and the append.
+const SEED: u64 = 32;
+
+fn drill(program: &str, kills: usize, options: &str, code: i32) -> String {
+    let (dir, line) = (tempfile::tempdir().unwrap(), format!("--kills {kills} --seed {SEED} {options}"));
+    let output = run(program, dir.path(), &line.split(' ').collect::<Vec<_>>());
+    let report = text(&output);
+    assert_eq!(output.status.code(), Some(code), "{report}");
+    tally::seed("lakehouse crash test", SEED);
+    note_kills(kills);
+    report
+}
+
+fn is_exact(program: &str) {
+    let report = drill(program, 11, "--rows 480", 0);
+    assert!(matches!(numbers(&report, "Python")[..], [960.., 0, 0, 0]), "{report}");
+    for event in
+        ["lost responses", "late requests", "raced commits", "foreign appends", "maintenance runs", "filtered reads"]
+    {
+        assert!(numbers(&report, event)[0] > 0, "{event}: {report}");
+    }
+}
+
+fn detects_sabotage(program: &str) {
+    let report = drill(program, 2, "--rows 240 --sabotage forgetful", 1);
+    assert!(numbers(&report, "Python")[1] > 0, "no rows were lost: {report}");
+}
+
+#[cfg(feature = "delta")]
+#[test]
+fn delta_keeps_every_row_exactly_once() {
+    is_exact(env!("CARGO_BIN_EXE_drill-delta"));
+}
+
+#[cfg(feature = "delta")]
+#[test]
+fn a_sabotaged_delta_sink_fails() {
+    detects_sabotage(env!("CARGO_BIN_EXE_drill-delta"));
+}
+
+#[cfg(feature = "iceberg")]
+#[test]
+fn iceberg_keeps_every_row_exactly_once() {
+    is_exact(env!("CARGO_BIN_EXE_drill-iceberg"));
+}
+
+#[cfg(feature = "iceberg")]
+#[test]
+fn a_sabotaged_iceberg_sink_fails() {
+    detects_sabotage(env!("CARGO_BIN_EXE_drill-iceberg"));
+}
