@@ -1,14 +1,17 @@
 //! Whole jobs: every input is in the sink, or is a dead letter because of its own content.
 
+mod by_name;
 mod constraints;
 mod invariant;
+mod keyed;
 mod operations;
+mod outages;
 
-use std::{path::PathBuf, time::Duration};
+use std::{fmt::Debug, path::PathBuf, time::Duration};
 
 use ratified::{
     Cause, CoordinatorApi, JobSinkBuilder, TwoPhaseSink,
-    job::{Job, MemorySource, Transform},
+    job::{IntoSink, Job, MemorySource, Transform},
 };
 use ratified_coordinator::{Config, Coordinator, Handle};
 use ratified_postgres::{CopyRow, Database, PgRecord, PostgresSink, PostgresSinkBuilder, PostgresStep, Staging, Table};
@@ -56,6 +59,19 @@ fn dead_letter(input: i64) -> Row {
     Row { table: 2, ..order(input) }
 }
 
+fn trigger(table: &str, body: &str) -> String {
+    format!(
+        "CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {body}; RETURN NEW; END $$; \
+         CREATE TRIGGER t BEFORE INSERT ON {table} FOR EACH ROW EXECUTE FUNCTION f()"
+    )
+}
+
+#[track_caller]
+fn assert_fails<T: Debug>(result: Result<T, impl ToString>, cause: &str) {
+    let result = result.map_err(|error| error.to_string());
+    assert!(result.as_ref().is_err_and(|error| error.contains(cause)), "expected {cause:?}, got {result:?}");
+}
+
 /// One input per row.
 fn singly(rows: impl IntoIterator<Item = Row>) -> Vec<Vec<Row>> {
     rows.into_iter().map(|row| vec![row]).collect()
@@ -73,9 +89,13 @@ struct Shop {
 
 impl Shop {
     async fn start() -> Self {
+        Self::start_with(&[("fsync", "off")]).await
+    }
+
+    async fn start_with(settings: &[(&str, &str)]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let coordinator = Coordinator::start(Config::local(dir.path().join("coordinator"))).await.unwrap();
-        Self { server: Postgres::start_with(&[("fsync", "off")]), coordinator, dir, round: 0 }
+        Self { server: Postgres::start_with(settings), coordinator, dir, round: 0 }
     }
 
     /// Starts over with empty tables, changed by `statements`, and a new client.
@@ -84,6 +104,45 @@ impl Shop {
         let columns = "(id bigint PRIMARY KEY, parent bigint, amount float8 CHECK (amount >= 0))";
         let tables = TABLES.map(|table| format!("CREATE TABLE {table} {columns};")).concat();
         self.server.sql(&format!("DROP SCHEMA public CASCADE; CREATE SCHEMA public; {tables} {statements}"));
+    }
+
+    /// Starts over with only the tables of `statements` and one for dead letters, and a new client.
+    fn create(&mut self, statements: &str) {
+        self.round += 1;
+        let letters = "CREATE TABLE letters (n serial, position text, content text, reason text)";
+        self.server.sql(&format!("DROP SCHEMA public CASCADE; CREATE SCHEMA public; {letters}; {statements}"));
+    }
+
+    fn database(&self) -> Database {
+        Database::new(&self.server.url()).unwrap()
+    }
+
+    /// A sink of the table `t`.
+    fn table<R: Serialize>(&self) -> PostgresSinkBuilder<R> {
+        PostgresSink::table(&self.database(), "public.t")
+    }
+
+    /// Runs a job with checkpoints of this size, and returns the number of dead letters or the error.
+    async fn load<R: Clone + Debug + Send + Sync + 'static>(
+        &self,
+        sink: impl IntoSink<Sink: TwoPhaseSink<Record = R>>,
+        records: &[R],
+        size: usize,
+    ) -> Result<u64, String> {
+        let job = Job::named(format!("shop-{}", self.round))
+            .source(MemorySource::new(records.to_vec()))
+            .sink(sink)
+            .dead_letters(PostgresSink::table(&self.database(), "letters"))
+            .coordinator(self.coordinator.base_url())
+            .stop_on_signals(false)
+            .batch_records(size)
+            .checkpoint_records(size as u64);
+        job.run().await.map(|summary| summary.dead_letters).map_err(|error| error.to_string())
+    }
+
+    /// The rows of the table `t`, sorted.
+    fn rows(&self) -> String {
+        self.server.sql("SELECT string_agg(t::text, ' ' ORDER BY t) FROM t")
     }
 
     fn files(&self) -> PathBuf {

@@ -9,13 +9,6 @@ use ratified_postgres::{PostgresCommitter, PostgresHandle, PostgresWriter};
 use super::*;
 use crate::site::STAGINGS;
 
-fn trigger(table: &str, body: &str) -> String {
-    format!(
-        "CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {body}; RETURN NEW; END $$; \
-         CREATE TRIGGER t BEFORE INSERT ON {table} FOR EACH ROW EXECUTE FUNCTION f()"
-    )
-}
-
 fn child(id: i64, parent: i64) -> Row {
     Row { parent: Some(parent), ..order(id) }
 }
@@ -41,6 +34,9 @@ async fn only_invalid_inputs_become_dead_letters_whatever_the_checkpoint_size() 
         ),
         (trigger("items", lookup), singly([order(1), item(2, 1), item(3, 4), order(4), item(5, 4)]), "2 5|1 4|2"),
         (trigger("orders", "IF NEW.id = 2 THEN RAISE 'not two'; END IF"), singly([1, 2].map(order)), "|1|1"),
+        (trigger("orders", "IF NEW.id = 2 THEN RETURN NULL; END IF"), singly([1, 2, 3].map(order)), "|1 3|1"),
+        (trigger("orders", "INSERT INTO items VALUES (NEW.*); RETURN NULL"), singly([1, 2].map(order)), "1 2||"),
+        ("ALTER TABLE orders ALTER id TYPE smallint".into(), singly([88_888, 1, 99_999].map(order)), "|1|0 2"),
         // The key of a rejected input stays free.
         (FOREIGN_KEY.into(), vec![vec![order(1), negative(item(2, 1))], vec![order(1)]], "|1|0"),
     ];
@@ -90,6 +86,12 @@ async fn a_broken_table_stops_the_job_and_every_row_arrives_after_the_repair() {
         (trigger("orders", "INSERT INTO items VALUES (NULL)"), "not-null", drop_trigger),
         ("ALTER TABLE orders ADD extra int DEFAULT 0 CHECK (extra > 0)".into(), "extra_check", drop_column),
         ("ALTER TABLE orders ADD extra int GENERATED ALWAYS AS IDENTITY (MAXVALUE 5)".into(), "maximum", drop_column),
+        (trigger("orders", "RETURN NULL"), "returning NULL", drop_trigger),
+        (
+            "ALTER TABLE orders ALTER id TYPE uuid USING NULL".into(),
+            "accepted no value",
+            "ALTER TABLE orders ALTER id TYPE int USING 0",
+        ),
         (PARTITIONED.into(), "no partition", "CREATE TABLE rest PARTITION OF orders DEFAULT"),
     ];
     let (mut shop, inputs) = (Shop::start().await, singly((0..20).map(order)));

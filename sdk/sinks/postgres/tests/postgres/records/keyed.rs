@@ -1,0 +1,183 @@
+//! Upserts, deletes and inserts that ignore existing keys.
+
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use ratified::{SinkWriter, sinks::composite::Composite};
+use serde_json::{Value, json};
+
+use super::*;
+use crate::site::txn;
+
+fn upserts(shop: &Shop) -> PostgresSinkBuilder<Value> {
+    shop.table().upsert(["id"]).delete_when(|record: &Value| record["gone"] == true)
+}
+
+/// Random changes, and the SQL that applies them one by one and notes each failure.
+fn changes(seed: u64, action: &str, lowest: i32) -> (Vec<Value>, String) {
+    let mut random = StdRng::seed_from_u64(seed);
+    let change = |_| {
+        // Several spellings of each key.
+        let id = format!("{}{}", ["", "0", " +"][random.random_range(0..3)], random.random_range(0..6));
+        let (record, statement) = match random.random_range(lowest..8) {
+            6.. => (json!({"id": id, "gone": true}), format!("DELETE FROM t WHERE id = '{id}'")),
+            v => {
+                (json!({"id": id, "v": v}), format!("INSERT INTO t VALUES ('{id}', {v}) ON CONFLICT (id) DO {action}"))
+            }
+        };
+        (
+            record,
+            format!("DO $$ BEGIN {statement}; EXCEPTION WHEN OTHERS THEN INSERT INTO letters DEFAULT VALUES; END $$;"),
+        )
+    };
+    (0..60).map(change).unzip()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_result_equals_one_statement_per_record_at_any_checkpoint_size() {
+    let update = "UPDATE SET v = excluded.v";
+    let counter = trigger("t", "NEW.kept := OLD.kept + 1").replace("INSERT", "UPDATE");
+    let partitioned = "ALTER TABLE t RENAME TO rest; CREATE TABLE t (LIKE rest INCLUDING ALL) PARTITION BY LIST (id); \
+         ALTER TABLE t ATTACH PARTITION rest DEFAULT; CREATE TABLE one PARTITION OF t FOR VALUES IN (1)";
+    let cases = [
+        ("", update, 0),
+        ("", "NOTHING", -1),
+        ("ALTER TABLE t ALTER id TYPE numeric", update, -1),
+        ("ALTER TABLE t ADD UNIQUE (v)", update, 0),
+        ("ALTER TABLE t ADD UNIQUE (v) DEFERRABLE", update, 0),
+        ("ALTER TABLE t ADD FOREIGN KEY (v) REFERENCES t", update, 0),
+        ("CREATE TABLE child (id int REFERENCES t); INSERT INTO child VALUES (0), (2)", update, 0),
+        (&counter, update, 0),
+        (partitioned, update, -1),
+    ];
+    let mut shop = Shop::start().await;
+    for (seed, (change, action, lowest)) in (0..).zip(cases) {
+        let schema = format!(
+            "CREATE TABLE t (id int PRIMARY KEY, v int CHECK (v >= 0), kept int DEFAULT 0); \
+             INSERT INTO t VALUES (0, 0, 7), (2, 2, 7); {change};"
+        );
+        let (records, script) = changes(seed, action, lowest);
+        shop.create(&format!("{schema} {script}"));
+        let expected = (Ok(shop.server.sql("SELECT count(*) FROM letters").parse().unwrap()), shop.rows());
+        for size in [9, 100] {
+            shop.create(&schema);
+            let sink = if action == update { upserts(&shop) } else { upserts(&shop).insert_or_ignore(["id"]) };
+            assert_eq!((shop.load(sink, &records, size).await, shop.rows()), expected, "{size}, {action}, {change}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_compare_as_their_type_and_values_are_never_truncated() {
+    let mut shop = Shop::start().await;
+    shop.create(
+        "CREATE SCHEMA hidden; CREATE EXTENSION citext SCHEMA hidden; CREATE DOMAIN short AS varchar(2); \
+         CREATE TABLE t (id hidden.citext, at timestamptz(0), v short, w int, PRIMARY KEY (at, id))",
+    );
+    let (utc, berlin) = ("2024-01-01T00:00:00Z", "2024-01-01T01:00:00.2+01:00");
+    let records = [
+        json!({"id": "a", "at": utc, "v": "1", "w": 1}),
+        json!({"id": "A", "at": berlin, "v": "2", "w": 2}),
+        json!({"id": "a", "at": utc, "v": "long", "w": 3}),
+        json!({"id": "a", "at": utc, "w": 4}),
+        json!({"id": "b", "at": utc}),
+        json!({"id": "B", "at": berlin, "gone": true}),
+        json!({"id": null, "at": utc, "gone": true}),
+    ];
+    assert_eq!(shop.load(upserts(&shop).upsert(["id", "at"]), &records, 100).await, Ok(2));
+    assert_eq!(shop.server.sql("SELECT id, v, w FROM t"), "a|2|4");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn related_tables_change_in_order_under_slow_commits_in_a_composite() {
+    let delete = |row: Row| Row { amount: 0.0, ..row };
+    let inputs = singly([
+        order(1),
+        item(1, 1),
+        item(2, 2),
+        order(2),
+        item(2, 1),
+        delete(order(1)),
+        item(1, 2),
+        delete(item(2, 0)),
+        delete(order(1)),
+    ]);
+    let mut shop = Shop::start().await;
+    for size in [1, 2, 100] {
+        shop.reset(FOREIGN_KEY);
+        let sink =
+            shop.sink(Staging::Prepared, 30).upsert(["id"]).delete_when(|row| row.amount == 0.0).build().unwrap();
+        let sink = Composite::builder().member("db", sink, |row: &Row, rows| rows.push(row.clone())).build().unwrap();
+        assert!(sink.is_ordered());
+        shop.job_on(shop.runtime(sink), &inputs).batch_records(size).checkpoint_records(1).run().await.unwrap();
+        assert_eq!(shop.ids(), "1|2|2 5", "{size}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_that_need_each_others_rows_are_rejected() {
+    let mut shop = Shop::start().await;
+    shop.create("CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE free (id int PRIMARY KEY); CREATE TABLE child (id int PRIMARY KEY REFERENCES t)");
+    for (n, (tables, is_valid)) in
+        (1..).zip([(["t", "child"], false), (["child", "t"], false), (["free", "free"], false), (["t", "free"], true)])
+    {
+        let both = tables.into_iter().zip(["a", "b"]).fold(Composite::builder(), |both, (table, name)| {
+            let sink = PostgresSink::table(&shop.database(), table).upsert(["id"]).name(name).build().unwrap();
+            both.member(name, sink, |record: &Value, records| records.push(record.clone()))
+        });
+        let begun = both.build().unwrap().writer().await.unwrap().begin(&txn(n)).await.map(drop);
+        if is_valid { begun.unwrap() } else { assert_fails(begun, "one PostgresSink::builder") }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unsafe_tables_are_rejected_at_open_by_name() {
+    let mut shop = Shop::start().await;
+    shop.server.sql("CREATE ROLE job LOGIN; GRANT CREATE ON DATABASE postgres TO job");
+    let database = Database::new(&shop.server.url().replace("tester@", "job@")).unwrap();
+    let loose = "CREATE COLLATION loose (provider = icu, locale = 'und-u-ks-level2', deterministic = false)";
+    for (change, cause) in [
+        ("DROP INDEX i", "no unique index on exactly (\"id\")"),
+        ("DROP INDEX i; CREATE UNIQUE INDEX i ON t (id, v)", "\"i\" has other columns"),
+        ("DROP INDEX i; CREATE UNIQUE INDEX i ON t (id) WHERE v > 0", "\"i\" is partial"),
+        ("DROP INDEX i; CREATE UNIQUE INDEX i ON t (lower(id))", "\"i\" is on an expression"),
+        ("DROP INDEX i; ALTER TABLE t ADD CONSTRAINT i EXCLUDE (id WITH =)", "\"i\" is an exclusion"),
+        (
+            &format!("DROP INDEX i; {loose}; CREATE UNIQUE INDEX i ON t (id COLLATE loose)"),
+            "\"i\" has another collation",
+        ),
+        ("ALTER TABLE t ADD CONSTRAINT late UNIQUE (id) DEFERRABLE", "\"late\" is deferrable"),
+        ("ALTER TABLE t ALTER id DROP NOT NULL", "\"id\" allows NULL"),
+        ("ALTER TABLE t DROP id", "no column \"id\""),
+        ("ALTER TABLE t DROP id, ADD id int PRIMARY KEY GENERATED ALWAYS AS (v) STORED", "\"id\" is generated"),
+        ("CREATE TABLE heir () INHERITS (t)", "table heir inherits"),
+        ("CREATE RULE keep AS ON DELETE TO t DO INSTEAD NOTHING", "rule keep"),
+        ("ALTER TABLE t ENABLE ROW LEVEL SECURITY", "row security"),
+        ("ALTER TABLE t SET UNLOGGED", "unlogged"),
+        ("CREATE PUBLICATION feed FOR TABLE t", "publication feed"),
+        (&trigger("t", "NEW.id := lower(NEW.id)"), "trigger t assigns key column id"),
+        (&trigger("t", "IF NEW.v = 0 THEN RETURN NULL; END IF"), "trigger t can skip"),
+        (&trigger("t", "NULL").replace("INSERT", "DELETE"), "trigger t can skip"),
+        ("REVOKE SELECT ON t FROM job", "GRANT SELECT ON t TO job"),
+        ("REVOKE UPDATE ON t FROM job", "GRANT UPDATE ON t TO job"),
+        ("REVOKE DELETE ON t FROM job", "GRANT DELETE ON t TO job"),
+    ] {
+        shop.create(&format!(
+            "CREATE TABLE t (id text NOT NULL, v int); CREATE UNIQUE INDEX i ON t (id) INCLUDE (v); \
+             GRANT USAGE ON SCHEMA public TO job; GRANT ALL ON t TO job; {change}"
+        ));
+        let sink = PostgresSink::table(&database, "t").upsert(["id"]).delete_when(Value::is_null);
+        assert_fails(sink.build().unwrap().writer().await, cause);
+    }
+    assert_fails(upserts(&shop).staging(Staging::Ledger).build(), "must be Staging::Prepared");
+    assert_fails(shop.table().delete_when(Value::is_null).build(), "combined with upsert");
+    assert_fails(shop.sink(Staging::Prepared, 0).upsert(["other"]).build(), "listed in Table::new");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lock_timeout_names_the_blocking_transaction() {
+    let mut shop = Shop::start().await;
+    let impatient = trigger("t", "SET LOCAL lock_timeout = 10");
+    shop.create(&format!("CREATE TABLE t (id int PRIMARY KEY); {impatient}; BEGIN; INSERT INTO t VALUES (1); PREPARE TRANSACTION 'forgotten'"));
+    let mut writer = upserts(&shop).build().unwrap().writer().await.unwrap();
+    let mut handle = writer.begin(&txn(1)).await.unwrap();
+    assert_fails(writer.write(&txn(1), &mut handle, vec![json!({"id": 1})]).await, "prepared transaction 'forgotten'");
+}
