@@ -17,11 +17,19 @@ pub(super) struct Fault {
     pub(super) row: Option<usize>,
     /// The column that rejected a value, and may reject all of them.
     pub(super) column: Option<String>,
+    /// The row would fail in the same way in any batch.
+    pub(super) is_repeatable: bool,
 }
 
 impl From<SinkError> for Fault {
     fn from(error: SinkError) -> Self {
-        Self { error: error.or_scope(ErrorScope::Sink), doubted_tables: Vec::new(), row: None, column: None }
+        Self {
+            error: error.or_scope(ErrorScope::Sink),
+            doubted_tables: Vec::new(),
+            row: None,
+            column: None,
+            is_repeatable: false,
+        }
     }
 }
 
@@ -33,7 +41,7 @@ impl From<Failure> for Fault {
 
 impl Fault {
     pub(super) fn doubtful(error: SinkError, table: usize) -> Self {
-        Self { error, doubted_tables: vec![table], row: None, column: None }
+        Self { error, doubted_tables: vec![table], row: None, column: None, is_repeatable: false }
     }
 
     pub(super) fn at_record(self, index: usize) -> Self {
@@ -54,6 +62,7 @@ impl Fault {
             doubted_tables,
             row,
             column: None,
+            is_repeatable: false,
         }
     }
 
@@ -71,7 +80,9 @@ impl Fault {
             target.behaviour.names.iter().chain([&target.stage]).fold(failure.to_string(), |message, name| {
                 message.replace(&format!("COPY {name}, line {line}"), &format!("table {}", target.table))
             });
-        let fault = Self::of(failure, [target]);
+        let is_of_the_values = column.is_some() || error.code().code() == "23514";
+        let mut fault = Self::of(failure, [target]);
+        fault.is_repeatable = is_of_the_values && fault.doubted_tables.is_empty() && !target.behaviour.has_triggers;
         Self { error: SinkError::rejected(message).with_scope(fault.error.scope()), column: column.cloned(), ..fault }
     }
 
@@ -101,7 +112,9 @@ impl Fault {
 fn scope_of(error: &DbError, targets: &[&Target]) -> Option<ErrorScope> {
     let code = error.code().code();
     let is_about_data = code.starts_with("22") || code.starts_with("23");
-    let owner = targets.iter().find(|target| error.table().is_some_and(|table| target.is_named(table)));
+    let named = targets.iter().filter(|target| error.table().is_some_and(|table| target.is_named(table)));
+    // A table has further targets for deletes and for partial rows.
+    let owner = named.max_by_key(|target| target.filled.len());
     let is_in_value = copy_line(error).is_some_and(|(_, rest)| rest.starts_with(", column "));
     let runs_code = targets.iter().any(|target| target.behaviour.has_triggers || target.behaviour.has_defaults);
     let is_keyed = targets.iter().any(|target| target.keyed.is_some());

@@ -33,6 +33,8 @@ pub(super) struct Behaviour {
     pub(super) has_foreign_keys: bool,
     pub(super) has_unique_keys: bool,
     pub(super) has_deferrable: bool,
+    /// The quoted names of constraints that are deferrable, but not deferred.
+    pub(super) initially_immediate: Vec<String>,
     pub(super) has_defaults: bool,
     pub(super) has_row_security: bool,
     /// Partition bounds, generated columns, checks on defaults, or indexes that a value can fail.
@@ -65,6 +67,7 @@ impl Behaviour {
             has_foreign_keys: row.try_get("has_foreign_keys")?,
             has_unique_keys: row.try_get("has_unique_keys")?,
             has_deferrable: row.try_get("has_deferrable")?,
+            initially_immediate: row.try_get("initially_immediate")?,
             has_defaults: row.try_get("has_defaults")?,
             has_row_security: row.try_get("has_row_security")?,
             has_other_checks: row.try_get("has_other_checks")?,

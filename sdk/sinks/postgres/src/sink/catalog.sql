@@ -23,6 +23,9 @@ WITH family AS (
     WHERE tgrelid IN (TABLE family) AND NOT tgisinternal AND tgenabled <> 'D'
         AND (tgtype & 4 > 0 AND 'INSERT' = ANY ($3::text[]) OR tgtype & 8 > 0 AND 'DELETE' = ANY ($3)
              OR tgtype & 16 > 0 AND 'UPDATE' = ANY ($3))
+), deferrables AS (
+    SELECT connamespace, conname, condeferred FROM pg_constraint
+    WHERE condeferrable AND (conrelid IN (TABLE family) OR confrelid IN (TABLE family) AND $3 <> '{INSERT}')
 ), opaque AS (
     SELECT edits_rows FROM functions WHERE lanname <> 'plpgsql' OR 'execute' = ANY (words)
         OR EXISTS (SELECT FROM pg_proc WHERE pronamespace <> 'pg_catalog'::regnamespace
@@ -55,8 +58,9 @@ SELECT
     EXISTS (SELECT FROM unfilled WHERE attrelid = $1::text::regclass AND pg_get_serial_sequence($1, attname) IS NOT NULL) AS numbers_rows,
     EXISTS (SELECT FROM constraints WHERE kind = 'f') AS has_foreign_keys,
     EXISTS (SELECT FROM constraints WHERE kind IN ('u', 'x') AND NOT ignores_record) AS has_unique_keys,
-    EXISTS (SELECT FROM pg_constraint WHERE condeferrable
-            AND (conrelid IN (TABLE family) OR confrelid IN (TABLE family) AND $3 <> '{INSERT}')) AS has_deferrable,
+    ARRAY(SELECT format('%s.%I', connamespace::regnamespace, conname) FROM deferrables
+          WHERE NOT condeferred AND has_schema_privilege(connamespace, 'USAGE')) AS initially_immediate,
+    EXISTS (TABLE deferrables) AS has_deferrable,
     EXISTS (SELECT FROM pg_attrdef JOIN unfilled ON (adrelid, adnum) = (attrelid, attnum) WHERE NOT is_generated) AS has_defaults,
     row_security_active($1::text::regclass) AS has_row_security,
     EXISTS (SELECT FROM constraints WHERE kind = 'c' AND reads_unfilled)

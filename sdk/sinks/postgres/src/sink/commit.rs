@@ -1,7 +1,7 @@
 //! Outcomes of prepared transactions.
 
 use ratified::{ClientName, Committed, SinkError, TxnContext, TxnId};
-use tokio_postgres::error::SqlState;
+use tokio_postgres::{error::SqlState, types::Type};
 
 use super::{
     config::{PostgresStep, Settings},
@@ -63,7 +63,11 @@ pub(super) async fn commit(
 pub(super) async fn is_prepared(connected: &Connected, settings: &Settings, txn: &TxnContext) -> Result<bool, Failure> {
     let gid = Gid::new(&settings.sink, connected.database, &txn.client, txn.txn_id);
     let query = "SELECT 1 FROM pg_prepared_xacts WHERE gid = $1 AND database = current_database()";
-    Ok(connected.session.query_opt("find the prepared transaction", query, &[&gid.as_str()]).await?.is_some())
+    Ok(!connected
+        .session
+        .query_typed("find the prepared transaction", query, &[(&gid.as_str(), Type::TEXT)])
+        .await?
+        .is_empty())
 }
 
 /// Rolls back what is prepared, if it is.

@@ -211,8 +211,8 @@ impl Transaction {
         if let Some(id) = self.stage_id {
             return self.commit_staged(txn, id).await;
         }
-        let written: Vec<_> = self.targets.tables.iter().filter(|target| !target.filled.is_empty()).collect();
-        commit::prepare(&self.line.connected, &self.settings, txn, |failure| Fault::of(failure, written)).await
+        commit::prepare(&self.line.connected, &self.settings, txn, |failure| Fault::of(failure, &self.targets.tables))
+            .await
     }
 
     async fn check_types(&self) -> Result<(), SinkError> {

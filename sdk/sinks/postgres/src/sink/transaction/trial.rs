@@ -36,6 +36,8 @@ pub(super) struct Trial {
     /// By table: see [`Fault::doubted_tables`].
     doubts: BTreeMap<usize, SinkError>,
     suspects: Suspects,
+    /// The target, text and error of the last invalid row. A job confirms a rejection by trying that row alone.
+    invalid: Option<(usize, Vec<u8>, SinkError)>,
 }
 
 impl Trial {
@@ -64,6 +66,12 @@ impl Transaction {
         encoder: &mut Encoder<R>,
         records: &mut [R],
     ) -> Result<Result<usize, SinkError>, Fault> {
+        if let ([record], Some(Trial { invalid: Some((table, row, error)), .. })) = (&*records, &self.trial)
+            && encoder.encode(record).is_ok_and(|target| target == *table)
+            && encoder.row() == row
+        {
+            return Ok(Err(error.clone().at_record(0)));
+        }
         self.flush().await?;
         self.finish_copy().await?;
         let before = self.trial.as_mut().map_or("SAVEPOINT trial", Trial::settle);
@@ -133,6 +141,8 @@ impl Transaction {
                 let earlier: usize = runs.iter().filter(|run| run.table == table).map(|run| run.count).sum();
                 let mut of_table = tables.iter().enumerate().filter(|(_, other)| **other == table);
                 let row = fault.row.and_then(|row| text::lines(&bytes).nth(row));
+                self.trial.get_or_insert_default().invalid =
+                    row.filter(|_| fault.is_repeatable).map(|row| (table, row.to_vec(), fault.error.clone()));
                 let fault = self.suspect(table, row.unwrap_or_default(), fault);
                 return Err(match fault.row.and_then(|row| of_table.nth(earlier.saturating_add(row))) {
                     Some((index, _)) => fault.at_record(index),
@@ -190,8 +200,13 @@ impl Transaction {
         if deferring.is_empty() {
             return Ok(());
         }
-        let statements = "SET CONSTRAINTS ALL IMMEDIATE; SET CONSTRAINTS ALL DEFERRED";
-        self.line.session().run("check deferred constraints", statements).await.map_err(|failure| {
+        let mut statements = "SET CONSTRAINTS ALL IMMEDIATE; SET CONSTRAINTS ALL DEFERRED".to_owned();
+        // If these stayed deferred, a later change of the same key could hide a violation.
+        let keyed = self.targets.tables.iter().filter(|target| target.keyed.is_some());
+        for name in keyed.flat_map(|target| &target.behaviour.initially_immediate) {
+            statements += &format!("; SET CONSTRAINTS {name} IMMEDIATE");
+        }
+        self.line.session().run("check deferred constraints", &statements).await.map_err(|failure| {
             // Later rows may satisfy a constraint trigger, as they may a foreign key.
             let is_of_a_trigger = failure.db_error().is_some_and(|error| error.table().is_none());
             let mut fault = Fault::of(failure, deferring);

@@ -87,6 +87,14 @@ async fn keys_compare_as_their_type_and_values_are_never_truncated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deferred_violation_rejects_only_its_record() {
+    let mut shop = Shop::start().await;
+    shop.create("CREATE TABLE t (id int PRIMARY KEY, v int UNIQUE INITIALLY DEFERRED)");
+    let records = [json!({"id": 1, "v": 1}), json!({"id": 9, "gone": true}), json!({"id": 2, "v": 1})];
+    assert_eq!((shop.load(upserts(&shop), &records, 100).await, shop.rows().as_str()), (Ok(1), "(1,1)"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn related_tables_change_in_order_under_slow_commits_in_a_composite() {
     let delete = |row: Row| Row { amount: 0.0, ..row };
     let inputs = singly([
