@@ -11,6 +11,7 @@
 mod support;
 
 mod boundaries;
+mod builder;
 mod channel;
 mod chaos;
 mod dead_letters;
@@ -34,5 +35,6 @@ mod rights;
 mod split;
 mod state;
 mod state_kills;
+mod supervision;
 mod topic;
 mod urls;

@@ -1,0 +1,210 @@
+//! `Job::named`: transforms, dead letters, the state directory and the metrics endpoint.
+
+use std::{collections::BTreeMap, fs, path::Path};
+
+use ratified::{
+    ApiOptions, ClientQuery, Code, CoordinatorApi, Credential, SinkError,
+    job::{JobBuilder, JobError, channel},
+    prelude::*,
+};
+
+use crate::support::{World, sink::TestSink};
+
+fn numbers(world: &World, inputs: &[&'static str]) -> JobBuilder<MemorySource<&'static str>, TestSink> {
+    Job::named("numbers")
+        .source(MemorySource::new(inputs.to_vec()))
+        .parse(|text| Ok(text.parse::<u32>()?.to_string()))
+        .sink(world.sink.clone())
+        .coordinator_api(world.api())
+}
+
+fn content(letter: &DeadLetter) -> String {
+    letter.content.replace('"', "")
+}
+
+fn json_lines(dir: &Path) -> Vec<serde_json::Value> {
+    let mut files: Vec<_> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "jsonl"));
+    files.sort();
+    let text: String = files.iter().map(|file| fs::read_to_string(file).unwrap()).collect();
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+#[tokio::test]
+async fn every_kind_of_step_chains_and_the_state_resumes() {
+    let (world, letters) = (World::start().await, TestSink::default());
+    for inputs in [&["1", "x", "0", "2"][..], &["1", "x", "0", "2", "3"]] {
+        let job = Job::named("sums")
+            .source(MemorySource::new(inputs.to_vec()))
+            .parse(|text| Ok(text.parse::<u32>()?))
+            .filter(|n| *n > 0)
+            .flat_map(|n| [n, n])
+            .map_async(4, |n| async move { Ok(u8::try_from(n * 10)?) })
+            .stateful(State::version(1), |sum: &mut u8, n, emit| {
+                *sum += n;
+                emit.push(*sum);
+                Ok(())
+            })
+            .map(|sum| sum.to_string())
+            .sink(world.sink.clone())
+            .dead_letters_with(letters.clone(), content)
+            .coordinator_api(world.api());
+        assert_eq!(tokio::spawn(job.run()).await.unwrap().unwrap().resumed, inputs.len() == 5);
+    }
+    assert_eq!(world.sink.visible(), ["10", "20", "40", "60", "90", "120"]);
+    assert_eq!(letters.visible(), ["x"]);
+}
+
+#[tokio::test]
+async fn an_error_in_a_transform_stops_the_job_and_is_no_dead_letter() {
+    let (world, letters) = (World::start().await, TestSink::default());
+    let job = Job::named("bytes").source(MemorySource::new([300])).try_map(|n: u32| Ok(u8::try_from(n)?.to_string()));
+    let job = job.sink(world.sink.clone()).dead_letters_with(letters.clone(), content).coordinator_api(world.api());
+    let error = job.run().await.unwrap_err();
+    assert!(format!("{error:?}").starts_with("the transform failed: "), "{error}");
+    assert!(letters.visible().is_empty());
+}
+
+#[tokio::test]
+async fn unreadable_and_rejected_inputs_are_dead_letters_at_any_checkpoint_size() {
+    for (size, call) in [(1, "write"), (2, "pre_commit"), (100, "write"), (100, "pre_commit")] {
+        let (world, letters) = (World::start().await, TestSink::default());
+        world.sink.reject(call, "3");
+        let job = numbers(&world, &["a", "1", "b", "03", "4", "c"]).dead_letters_with(letters.clone(), content);
+        let summary = job.checkpoint_records(size as u64).batch_records(size).run().await.unwrap();
+        assert_eq!(world.sink.visible(), ["1", "4"]);
+        assert_eq!(letters.visible(), ["a", "b", "03", "c"]);
+        assert!(summary.to_string().starts_with("numbers: 6 records read, 2 written, 4 dead letters"), "{summary}");
+        assert_eq!(world.sink.staged() + letters.staged(), 0);
+    }
+}
+
+#[tokio::test]
+async fn a_bad_input_stops_the_job_until_a_dead_letter_sink_is_added() {
+    let (world, letters) = (World::start().await, TestSink::default());
+    let error = numbers(&world, &["1", "x", "2"]).run().await.unwrap_err().to_string();
+    assert!(error.starts_with("cannot read") && error.contains(".dead_letters(sink)"), "{error}");
+    assert_eq!(world.sink.visible(), ["1"]);
+    numbers(&world, &["1", "x", "2"]).dead_letters_with(letters.clone(), content).run().await.unwrap();
+    assert_eq!([world.sink.visible().concat(), letters.visible().concat()], ["12", "x"]);
+}
+
+#[tokio::test]
+async fn the_default_budget_counts_unreadable_and_rejected_inputs_together() {
+    for (unreadable, rejected) in [(95, 0), (88, 4)] {
+        let (world, letters) = (World::start().await, TestSink::default());
+        world.sink.reject("write", "3");
+        let inputs = [vec!["1"; 100 - unreadable - rejected], vec!["x"; unreadable], vec!["3"; rejected]].concat();
+        let error = numbers(&world, &inputs).dead_letters_with(letters.clone(), content).run().await.unwrap_err();
+        assert!(matches!(error.job_error(), Some(JobError::TooManyRejected { .. })), "{error}");
+        assert!(error.to_string().contains("invalid digit"), "{error}");
+        assert!(letters.visible().is_empty());
+    }
+}
+
+#[tokio::test]
+async fn dead_letters_commit_with_the_output_or_not_at_all() {
+    let (world, letters) = (World::start().await, TestSink::default());
+    let job = || numbers(&world, &["1", "x"]).dead_letters_with(letters.clone(), content);
+    letters.reject("pre_commit", "x");
+    assert!(job().run().await.unwrap_err().to_string().contains("dead-letters"));
+    assert!(world.sink.visible().is_empty());
+
+    letters.validate("pre_commit", |_| None);
+    letters.fail("commit", SinkError::unusable("no permission"));
+    job().run().await.unwrap_err();
+    let error = numbers(&world, &["1", "x"]).run().await.unwrap_err();
+    assert!(error.to_string().contains("add the dead-letter sink again"), "{error}");
+    assert_eq!(job().run().await.unwrap().records_in, 0);
+    assert_eq!([world.sink.visible(), letters.visible()], [["1"], ["x"]]);
+}
+
+#[tokio::test]
+async fn a_csv_job_resumes_from_its_state_directory_and_notices_its_loss() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name| dir.path().join(name);
+    fs::write(path("in.csv"), "a,b\n1.5,2\nmany,\"3\"\ninf,4\n").unwrap();
+    let job = || {
+        Job::named("csv")
+            .source(CsvSource::<BTreeMap<String, f64>>::new(path("in.csv")))
+            .sink(FileSink::json(path("out")))
+            .dead_letters(FileSink::json(path("rejects")))
+            .state_dir(path("state"))
+    };
+    assert_eq!(job().run().await.unwrap().records_in, 3);
+    assert_eq!(job().run().await.unwrap().records_in, 0);
+    fs::remove_dir_all(path("state")).unwrap();
+    let error = job().run().await.unwrap_err();
+    assert!(error.to_string().contains("would duplicate"), "{error}");
+
+    assert_eq!(json_lines(&path("out")), [serde_json::json!({"a": 1.5, "b": 2.0})]);
+    let letters = json_lines(&path("rejects"));
+    assert_eq!(letters.iter().map(|letter| &letter["content"]).collect::<Vec<_>>(), ["many,\"3\"", "inf,4"]);
+    assert!(letters[1]["position"].as_str().unwrap().ends_with("line 4"), "{letters:?}");
+}
+
+#[tokio::test]
+async fn a_running_job_locks_its_directory_requires_its_token_and_serves_metrics() {
+    let (dir, sink) = (tempfile::tempdir().unwrap(), TestSink::default());
+    let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let (mut sender, source) = channel::<String, u64>(1);
+    let job = Job::named("live").source(source).sink(sink.clone()).state_dir(dir.path()).checkpoint_records(1);
+    let running = tokio::spawn(job.serve_metrics(address).run());
+    sender.send(41, "a".to_owned()).await.unwrap();
+    sink.until_called("commit 0").await;
+
+    let second = Job::named("live").source(MemorySource::new([])).sink(sink).state_dir(dir.path());
+    assert!(second.run().await.unwrap_err().to_string().contains("another job is running"));
+    let (url, all) = (fs::read_to_string(dir.path().join("url")).unwrap(), ClientQuery::default());
+    let anonymous = CoordinatorApi::new(&url).unwrap().clients(&all).await.unwrap_err();
+    assert_eq!(anonymous.code(), Some(Code::Unauthenticated));
+    let options = ApiOptions::default().credential(Credential::token_file(dir.path().join("token")));
+    let mut clients = CoordinatorApi::with_options(&url, options).unwrap().clients(&all).await.unwrap().items;
+    assert!(clients.remove(0).last_committed.unwrap().position.unwrap().contains("41"));
+
+    let metrics = http_get(address, "/metrics").await;
+    assert!(metrics.contains("ratified_job_restarts_total{client=\"live\"} 0"), "{metrics}");
+    drop(sender);
+    assert_eq!(running.await.unwrap().unwrap().records_out, 1);
+}
+
+async fn http_get(address: std::net::SocketAddr, path: &str) -> String {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    let (mut socket, mut response) = (tokio::net::TcpStream::connect(address).await.unwrap(), String::new());
+    socket.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
+    socket.read_to_string(&mut response).await.unwrap();
+    response
+}
+
+#[tokio::test]
+async fn an_invalid_configuration_is_reported_before_anything_is_created() {
+    let dir = tempfile::tempdir().unwrap();
+    let out = dir.path().join("out");
+    let job = |name| Job::named(name).source(MemorySource::new([1])).sink(FileSink::json(&out));
+    for (job, message) in [
+        (job("two words"), "invalid job name \"two words\""),
+        (job("a"), "the job has no coordinator"),
+        (job("a").coordinator("ratifyd"), "invalid coordinator client configuration"),
+        (job("a").dead_letters(FileSink::json(&out)), "the output also uses directory"),
+    ] {
+        let error = job.run().await.unwrap_err();
+        assert!(error.to_string().contains(message), "{error}");
+    }
+    assert!(!out.exists());
+}
+
+#[tokio::test]
+async fn it_finishes_and_resumes_the_work_of_job_new() {
+    let world = World::start().await;
+    let copy = |text: &str, emit: &mut Vec<String>| {
+        emit.push(text.to_owned());
+        Ok(())
+    };
+    world.sink.fail("commit", SinkError::unusable("no permission"));
+    let sink = world.job_builder().first_start(true);
+    Job::new("numbers".parse().unwrap(), MemorySource::new(["1"]), copy, sink).run().await.unwrap_err();
+    let summary = numbers(&world, &["1", "2"]).dead_letters_with(TestSink::default(), content).run().await.unwrap();
+    assert_eq!(summary.last_attempt::<u64>().unwrap().resumed_from, Some(1));
+    assert_eq!(world.sink.visible(), ["1", "2"]);
+}
