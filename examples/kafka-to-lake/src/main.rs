@@ -1,3 +1,71 @@
-//! Loads a Kafka topic or a CSV file into a Delta Lake or Iceberg table.
+//! Loads a Kafka topic or a CSV file into a Delta Lake or Iceberg table, exactly once.
 
-fn main() {}
+mod args;
+mod purchase;
+
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use clap::Parser;
+use indicatif::{HumanCount, ProgressBar, ProgressFinish};
+use ratified::{job::JobSource, prelude::*};
+use ratified_lake::{LakeSink, format::TableFormat};
+use tracing_subscriber::filter::LevelFilter;
+
+use self::{args::Args, purchase::Purchase};
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let args = Args::parse();
+    tracing_subscriber::fmt().with_max_level(LevelFilter::WARN).with_writer(std::io::stderr).init();
+    match &args {
+        Args { csv: Some(path), .. } => choose_table(CsvSource::<Purchase>::new(path), &args).await,
+        #[cfg(feature = "kafka")]
+        Args { topic: Some(topic), brokers: Some(brokers), .. } => {
+            let source = ratified_kafka::KafkaSource::new(ratified_kafka::Brokers::new(brokers)?, topic, &args.name)?;
+            let source = if args.until_end { source.until_end() } else { source };
+            choose_table(source.json::<Purchase>(), &args).await
+        }
+        _ => bail!("--topic needs a build with the feature `kafka`"),
+    }
+}
+
+async fn choose_table(source: impl JobSource<Value = Purchase>, args: &Args) -> Result<()> {
+    match args {
+        Args { delta: Some(location), .. } => run(source, ratified_delta::DeltaTable::at(location), args).await,
+        #[cfg(feature = "iceberg")]
+        Args { iceberg: Some(name), catalog: Some(url), .. } => {
+            let table = ratified_iceberg::IcebergTable::rest(url, name)
+                .properties(args.token.iter().map(|token| ("token", token)))
+                .properties(args.credential.iter().map(|credential| ("credential", credential)))
+                .properties(args.property.clone());
+            run(source, table, args).await
+        }
+        _ => bail!("--iceberg needs a build with the feature `iceberg`"),
+    }
+}
+
+async fn run<F: TableFormat>(source: impl JobSource<Value = Purchase>, table: F, args: &Args) -> Result<()> {
+    let sink = LakeSink::<F, Purchase>::records(table)
+        .create_table_with(purchase::schema())
+        .partition_by(&args.partition_by)
+        .commit_interval(Duration::from_secs(args.commit_seconds));
+    let rejects = args.dead_letters.clone().unwrap_or_else(|| format!("{}.rejects", args.name).into());
+    let spinner = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
+    let summary = Job::named(&args.name)
+        .source(source)
+        .sink(sink)
+        .dead_letters(FileSink::json(&rejects))
+        .state_dir(args.state_dir.clone().unwrap_or_else(|| format!("{}.state", args.name).into()))
+        .on_progress(move |progress| {
+            spinner.set_message(format!("{} rows read, {} commits", HumanCount(progress.rows_in), progress.commits));
+            spinner.tick();
+        })
+        .run()
+        .await?;
+    println!("{summary}");
+    if summary.dead_letters > 0 {
+        eprintln!("the rejected records are in {}", rejects.display());
+    }
+    Ok(())
+}
