@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use delta_kernel::{
     Engine, SnapshotRef,
     committer::FileSystemCommitter,
-    table_features::Operation,
+    table_features::{Operation, TableFeature},
     transaction::{CommitResult, UpdateTableOperation},
 };
 use ratified_lake::{
@@ -46,6 +46,10 @@ impl DeltaSnapshot {
         }
         if let Some(name) = properties.keys().find(|name| name.starts_with("delta.constraints.")) {
             return Some(format!("checkConstraints ({name})"));
+        }
+        // The kernel would reject a decided commit whose clustering column has no bounds, as with NaN.
+        if table.is_feature_supported(&TableFeature::ClusteredTable) {
+            return Some("clustering".to_owned());
         }
         let version = table.protocol().min_writer_version();
         let legacy = match version {

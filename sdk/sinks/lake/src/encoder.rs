@@ -97,6 +97,13 @@ impl Encoder {
             }
             if is_last {
                 self.close(index)?;
+            } else if partitions.len() > 1
+                && self.usage.encoding > memory_bytes / 4
+                && let Some(mut file) = self.take(index)
+            {
+                file.finish_row_group()?;
+                file.measure(self.compression);
+                self.put(index, file);
             }
         }
         Ok(())
@@ -119,14 +126,14 @@ impl Encoder {
             file.writer.write(&batch.slice(start, step.min(batch.num_rows() - start))).map_err(failed)?;
             file.measure(self.compression);
             let is_large = file.writer.bytes_written() + file.writer.in_progress_size() >= self.file_bytes;
-            // Finishing a row group briefly needs a second copy of its pages.
-            if self.usage.encoding + file.usage.encoding + file.writer.in_progress_size() > memory_bytes / 4 {
+            // Finishing a row group briefly copies its pages. A small one is not worth finishing while more rows follow,
+            // because its successor needs the same column encoders.
+            let pages = file.writer.in_progress_size();
+            if pages > memory_bytes / 16 && self.usage.encoding + file.usage.encoding + pages > memory_bytes / 4 {
                 file.finish_row_group()?;
                 file.measure(self.compression);
             }
-            self.usage.encoding += file.usage.encoding;
-            self.usage.encoded += file.usage.encoded;
-            self.open.insert(index, file);
+            self.put(index, file);
             if is_large {
                 self.close(index)?;
             }
@@ -137,6 +144,12 @@ impl Encoder {
             }
         }
         Ok(())
+    }
+
+    fn put(&mut self, index: usize, file: OpenFile) {
+        self.usage.encoding += file.usage.encoding;
+        self.usage.encoded += file.usage.encoded;
+        self.open.insert(index, file);
     }
 
     fn take(&mut self, index: usize) -> Option<OpenFile> {

@@ -52,6 +52,7 @@ async fn unsupported_features_are_rejected_at_open_by_name() {
     for (reader, writer, metadata, name) in [
         (&[][..], "generatedColumns", json!({}), "generatedColumns"),
         (&[], "identityColumns", json!({}), "identityColumns"),
+        (&[], "clustering", json!({}), "feature: clustering"),
         (&[], "invariants", json!({"delta.invariants": "{}"}), "invariants"),
         (&[], "allowColumnDefaults", json!({"CURRENT_DEFAULT": "1"}), "allowColumnDefaults"),
         (&["futureFeature"], "appendOnly", json!({}), "futureFeature"),

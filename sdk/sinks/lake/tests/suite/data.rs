@@ -114,20 +114,24 @@ pub(crate) async fn file_sizes(lake: &Lake<impl Fixture>) {
 }
 
 pub(crate) async fn many_partitions(lake: &Lake<impl Fixture>) {
-    const MEMORY: u64 = 32 << 20;
-    const ROUNDS: u64 = 40;
+    const MEMORY: u64 = 8 << 20;
+    const ROWS: u64 = 11_000;
     let sink = lake.sink().partition_by(["id"]).memory_bytes(MEMORY as usize).compression(Compression::UNCOMPRESSED);
     let (mut writer, txn) = (sink.writer().await.unwrap(), new_txn());
     let mut handle = writer.begin(&txn).await.unwrap();
-    for round in 0..ROUNDS {
-        writer.write(&txn, &mut handle, (0..1000).map(|id| wide_row(id, round)).collect()).await.unwrap();
+    let partition = |number: u64| number / 1000 % 10 * 100 + number % 100;
+    for start in (0..ROWS).step_by(1000) {
+        let rows = (start..start + 1000).map(|number| wide_row(partition(number), number));
+        writer.write(&txn, &mut handle, rows.collect()).await.unwrap();
     }
     let uploaded: u64 = sizes(&lake.files(".staged").await).iter().sum();
-    assert!(uploaded > ROUNDS * 1_000_000 - MEMORY, "only {uploaded} bytes have left memory");
+    assert!(uploaded > ROWS * 1000 - MEMORY, "only {uploaded} bytes have left memory");
     writer.pre_commit(&txn, &mut handle).await.unwrap();
     assert!(serde_json::to_vec(&handle).unwrap().len() < 300);
     assert_eq!(commit(&sink, &(txn, handle)).await.unwrap(), Committed::Now);
-    assert!(lake.ids().into_iter().eq((0..1000 * ROUNDS).map(|row| row / ROUNDS)));
+    let mut expected: Vec<_> = (0..ROWS).map(partition).collect();
+    expected.sort_unstable();
+    assert!(lake.ids() == expected);
 }
 
 pub(crate) async fn invalid_settings<X: Fixture>(lake: &Lake<X>) {
