@@ -1,9 +1,11 @@
 //! The names that most jobs need, for the enabled features: `use ratified::prelude::*;`.
 
-#[cfg(feature = "csv")]
-pub use crate::job::CsvSource;
+#[cfg(feature = "delta")]
+pub use crate::delta::{DeltaSink, DeltaTable};
 #[cfg(feature = "iceberg")]
 pub use crate::iceberg::{IcebergSink, IcebergTable};
+#[cfg(feature = "csv")]
+pub use crate::job::CsvSource;
 #[cfg(feature = "kafka")]
 pub use crate::kafka::{Brokers, KafkaGroup, KafkaMessage, KafkaRecord, KafkaSink, KafkaSource, StartAt};
 #[cfg(feature = "parquet")]
