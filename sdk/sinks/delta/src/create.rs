@@ -27,8 +27,9 @@ pub(crate) fn first_commit(schema: &Schema, partition_by: &[String]) -> Result<S
     }
     let is_local_time = |data_type: &DataType| matches!(value_type(data_type), DataType::Timestamp(_, None));
     let protocol = if schema.flattened_fields().iter().any(|field| is_local_time(field.data_type())) {
-        let features = ["timestampNtz"];
-        json!({"minReaderVersion": 3, "minWriterVersion": 7, "readerFeatures": features, "writerFeatures": features})
+        // These include the features of version 2. Spark cannot read required columns without `invariants`.
+        let (reader, writer) = (["timestampNtz"], ["appendOnly", "invariants", "timestampNtz"]);
+        json!({"minReaderVersion": 3, "minWriterVersion": 7, "readerFeatures": reader, "writerFeatures": writer})
     } else {
         json!({"minReaderVersion": 1, "minWriterVersion": 2})
     };
@@ -109,4 +110,19 @@ fn delta_type(arrow: &DataType) -> Result<Value, String> {
         }
         other => return Err(format!("Delta has no type for {other}; use another type")),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow_schema::{Field, TimeUnit};
+
+    use super::*;
+
+    #[test]
+    fn every_protocol_allows_required_columns() {
+        for (zone, expected) in [(Some("UTC".into()), r#""minWriterVersion":2"#), (None, r#""invariants""#)] {
+            let schema = Schema::new(vec![Field::new("at", DataType::Timestamp(TimeUnit::Second, zone), false)]);
+            assert!(first_commit(&schema, &[]).unwrap().contains(expected));
+        }
+    }
 }
