@@ -26,7 +26,7 @@ impl Index {
     pub(super) fn load(&self, latest: &Page) -> Result<HashMap<u128, Entry>, FileSourceError> {
         let (mut files, mut page) = (HashMap::new(), latest.clone());
         loop {
-            for entry in page.files {
+            for entry in page.files.iter() {
                 files.entry(entry.name).or_insert(entry);
             }
             let Some(previous) = page.previous else { return Ok(files) };
@@ -39,14 +39,16 @@ impl Index {
 
     /// Adds an entry. A full page is made durable first, because the next commit may refer to it.
     pub(super) fn add(&self, page: &mut Page, entry: Entry) -> Result<(), FileSourceError> {
-        page.files.retain(|known| known.name != entry.name);
-        if page.files.len() >= PAGE_FILES {
+        if page.files.iter().any(|known| known.name == entry.name) {
+            page.files = page.files.iter().filter(|known| known.name != entry.name).collect::<Vec<_>>().into();
+        }
+        if page.files.iter().count() >= PAGE_FILES {
             *page = Page::after(self.write(page).map_err(|error| FileSourceError::Index {
                 path: self.dir.clone(),
                 why: format!("{error}; set index_dir to a writable, persistent directory"),
             })?);
         }
-        page.files.push(entry);
+        page.files = page.files.clone().with(entry);
         Ok(())
     }
 

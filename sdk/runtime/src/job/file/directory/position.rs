@@ -14,7 +14,7 @@ pub struct DirectoryPosition {
     version: Version<1>,
     /// The number of finished visits. A file is visited again when it changes.
     pub(super) visits: u64,
-    pub(super) finished: Arc<Page>,
+    pub(super) finished: Page,
     pub(super) current: Option<Current>,
 }
 
@@ -40,12 +40,40 @@ pub(super) struct Current {
 pub(super) struct Page {
     version: Version<1>,
     pub(super) previous: Option<u128>,
-    pub(super) files: Vec<Entry>,
+    pub(super) files: Entries,
 }
 
 impl Page {
     pub(super) fn after(previous: u128) -> Self {
         Self { previous: Some(previous), ..Self::default() }
+    }
+}
+
+/// A list that shares its older entries with its clones, because a job keeps a position for every batch of a checkpoint.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Vec<Entry>", into = "Vec<Entry>")]
+pub(super) struct Entries(Option<Arc<(Entry, Entries)>>);
+
+impl Entries {
+    /// Newest first.
+    pub(super) fn iter(&self) -> impl Iterator<Item = Entry> {
+        std::iter::successors(self.0.as_deref(), |(_, older)| older.0.as_deref()).map(|(entry, _)| *entry)
+    }
+
+    pub(super) fn with(self, entry: Entry) -> Self {
+        Self(Some(Arc::new((entry, self))))
+    }
+}
+
+impl From<Vec<Entry>> for Entries {
+    fn from(entries: Vec<Entry>) -> Self {
+        entries.into_iter().rfold(Self::default(), Self::with)
+    }
+}
+
+impl From<Entries> for Vec<Entry> {
+    fn from(entries: Entries) -> Self {
+        entries.iter().collect()
     }
 }
 

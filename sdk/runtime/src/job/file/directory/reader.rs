@@ -4,7 +4,6 @@ use std::{
     collections::{BTreeSet, HashMap, VecDeque},
     fs::{self, Metadata},
     io,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -284,7 +283,7 @@ impl<T: 'static> DirectoryReader<T> {
             self.finished.insert(name, entry);
             entry
         });
-        self.index.add(Arc::make_mut(&mut self.position.finished), entry)?;
+        self.index.add(&mut self.position.finished, entry)?;
         (self.position.visits, self.position.current) = (self.position.visits + 1, None);
         Ok(())
     }
