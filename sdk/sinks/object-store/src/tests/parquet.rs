@@ -98,7 +98,11 @@ fn a_codec_works_or_is_named_in_an_error() {
         assert_eq!(with(codec).unwrap(), clean());
     }
     for codec in [Compression::LZO, Compression::BROTLI(Default::default())] {
-        let error = with(codec).unwrap_err();
+        let error = match with(codec) {
+            // Another crate in the build may enable Brotli.
+            Ok(batch) if codec != Compression::LZO && batch == clean() => continue,
+            result => result.unwrap_err(),
+        };
         assert!(
             error.scope() == ErrorScope::Sink && error.to_string().contains(&format!("{codec} of column \"tax\"")),
             "{error}"
