@@ -35,6 +35,7 @@ struct Feed {
     next: u64,
     limit: Arc<AtomicU64>,
     fails_once: Arc<AtomicBool>,
+    is_gone: Arc<AtomicBool>,
 }
 
 #[async_trait]
@@ -50,6 +51,9 @@ impl Source for Feed {
     async fn read(&mut self, _: usize) -> Result<Read<String>, Cause> {
         if self.fails_once.swap(false, SeqCst) {
             return Err(Cause::temporary("connection reset"));
+        }
+        if self.is_gone.load(SeqCst) {
+            return Err(Cause::new("the feed was deleted"));
         }
         if self.next >= self.limit.load(SeqCst) {
             return Ok(Read::Idle);
@@ -184,6 +188,19 @@ async fn two_copies_started_together_settle_on_one_owner() {
     owner.publish_up_to(9).await;
     owner.stop().await.unwrap();
     assert_eq!(world.sink.visible().concat(), "123456789");
+}
+
+#[tokio::test]
+async fn a_permanent_error_ends_the_run_and_counts_as_fencing_after_a_takeover() {
+    let world = World::start().await;
+    let old = Instance::start(&world, |job| job);
+    old.publish_up_to(1).await;
+    let new = Instance::start(&world, |job| job);
+    new.publish_up_to(2).await;
+    for (job, is_fenced) in [(old, true), (new, false)] {
+        job.feed.is_gone.store(true, SeqCst);
+        assert_eq!(job.task.await.unwrap().unwrap_err().is_fenced(), is_fenced);
+    }
 }
 
 #[tokio::test]

@@ -186,6 +186,19 @@ async fn a_token_shows_what_its_holder_may_see_and_do() {
 }
 
 #[tokio::test]
+async fn the_position_of_a_job_is_shown_as_text() {
+    let ratifyd = Ratifyd::start(Config::new()).await;
+    let job = Session::open(&ratifyd.raw(), "orders", 1).await;
+    job.begin(1, json!({})).await.ok(201);
+    job.commit(1, json!({"payload": "AQMAAAAAHAAAAAMQAAAAPGI+aW4uY3N2IGxpbmUgNwMAAAACAwc="})).await.ok(200);
+    let browser = Browser::start().await;
+    for page in ["clients", "clients/orders"] {
+        visit(&browser, &ratifyd, page).await;
+        browser.until("document.querySelector('main').innerText.includes('<b>in.csv line 7')").await;
+    }
+}
+
+#[tokio::test]
 async fn long_lists_have_pages_and_what_is_stale_says_so() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let raw = ratifyd.raw();

@@ -94,6 +94,20 @@ async fn prepared(subtasks: u64) -> (Ratifyd, Shell, Vec<Session>) {
 }
 
 #[tokio::test]
+async fn register_never_fences_a_job_and_listings_show_its_position() {
+    let ratifyd = Ratifyd::start(Config::new()).await;
+    let shell = Shell { url: ratifyd.url() };
+    assert_eq!(shell.told("register orders"), "orders is registered: start its job\n");
+    let job = Session::open(&ratifyd.raw(), "orders", 1).await;
+    assert_eq!(shell.json("register orders")["created"], false);
+    job.begin(1, json!({})).await.ok(201);
+    job.commit(1, json!({"payload": "AQMAAAAAHAAAAAMQAAAAPGI+aW4uY3N2IGxpbmUgNwMAAAACAwc="})).await.ok(200);
+    for command in ["clients", "show orders"] {
+        assert!(shell.told(command).contains("owner 1  <b>in.csv line 7\n"), "{command}");
+    }
+}
+
+#[tokio::test]
 async fn from_an_alert_to_a_resolved_transaction() {
     let (_ratifyd, shell, jobs) = prepared(1).await;
     let stuck = shell.run("stuck --older-than 0s --check");

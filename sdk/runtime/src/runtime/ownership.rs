@@ -1,18 +1,24 @@
 //! How a supervised job opens its client: it creates the client only on proof of a first start, and reopens it only
 //! while it still holds the epoch.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
-use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenAnswer, OpenRequest};
+use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenAnswer, OpenRequest, ShortText};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::{decide::of_client, error::RuntimeError, open::Opening};
 use crate::{
-    api::ClientQuery,
+    api::{ClientQuery, CoordinatorApi},
     error::ApiError,
     pending::PendingContents,
     sink::{SinkCommitter, TwoPhaseSink},
 };
+
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Shared by all attempts of one job.
 #[derive(Debug, Default)]
@@ -36,6 +42,20 @@ impl Ownership {
         self.lock().resumed == Some(true)
     }
 
+    /// The fencing error, if the coordinator confirms that the client has a newer owner.
+    pub(crate) async fn find_successor(
+        &self,
+        coordinator: &CoordinatorApi,
+        client: &ClientName,
+        this: &ShortText,
+    ) -> Option<RuntimeError> {
+        let epoch = match *self.lock() {
+            State { epoch, unanswered: None, .. } => epoch?,
+            _ => return None,
+        };
+        fenced_since(&coordinator.until(Instant::now() + LOOKUP_TIMEOUT), client, epoch, this).await.ok()?
+    }
+
     pub(super) fn next_incarnation(&self) -> Incarnation {
         let mut state = self.lock();
         let fresh = Incarnation::new(Uuid::new_v4()).if_epoch(state.epoch);
@@ -45,6 +65,22 @@ impl Ownership {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+async fn fenced_since(
+    coordinator: &CoordinatorApi,
+    client: &ClientName,
+    epoch: Epoch,
+    this: &ShortText,
+) -> Result<Option<RuntimeError>, ApiError> {
+    let query = ClientQuery { prefix: Some(client.to_string()), page_size: Some(1), ..ClientQuery::default() };
+    let mut items = coordinator.clients(&query).await?.items.into_iter();
+    Ok(items.find(|item| item.client_name == *client && item.epoch > epoch).map(|item| RuntimeError::Fenced {
+        client: item.client_name,
+        this: this.to_string(),
+        current_epoch: Some(item.epoch),
+        owner: item.owner,
+    }))
 }
 
 impl<S: TwoPhaseSink> Opening<S> {
@@ -86,15 +122,8 @@ impl<S: TwoPhaseSink> Opening<S> {
             return Err(self.env.name_owners(error).await);
         };
         // An unconditional open could fence a successor, so the listing only chooses the error.
-        let query = ClientQuery { prefix: Some(client.to_string()), page_size: Some(1), ..ClientQuery::default() };
-        let (items, client) = (coordinator.clients(&query).await?.items, client.clone());
-        Err(match items.into_iter().find(|item| item.client_name == client && item.epoch != epoch) {
-            Some(item) => {
-                let this = self.settings.owner.to_string();
-                RuntimeError::Fenced { client, this, current_epoch: Some(item.epoch), owner: item.owner }
-            }
-            None => RuntimeError::ReopenUnsupported { client },
-        })
+        let fenced = fenced_since(&coordinator, client, epoch, &self.settings.owner).await?;
+        Err(fenced.unwrap_or_else(|| RuntimeError::ReopenUnsupported { client: client.clone() }))
     }
 
     async fn prove_first_start(&self, client: &ClientName, pending: &PendingContents) -> Result<(), RuntimeError> {

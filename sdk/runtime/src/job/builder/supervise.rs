@@ -101,7 +101,7 @@ impl<J: JobSource, S: TwoPhaseSink> Supervisor<J, S> {
     async fn supervise(self: Arc<Self>, source: J::Source, split: Option<Split>) -> Result<(), JobError> {
         let ownership = Arc::new(Ownership::default());
         let mut counted = Counted { job: self.driver(source, split, ownership.clone()), supervisor: &self };
-        let (job, mut backoff) = (&mut counted.job, Duration::ZERO);
+        let (job, mut backoff, mut outage) = (&mut counted.job, Duration::ZERO, None);
         let (client, stop) = (job.client.clone(), job.stop.clone());
         let restarts = metrics::counter!(description: "Temporary failures after which the job reopened.", "ratified_job_restarts_total", "client" => client.to_string());
         loop {
@@ -115,21 +115,34 @@ impl<J: JobSource, S: TwoPhaseSink> Supervisor<J, S> {
                     return Ok(());
                 }
                 Ok(_) => return Ok(()),
-                // Stopped while starting: this run has nothing to finish.
-                Err(JobError::StopIncomplete { unfinished: 0, records: 0 }) if backoff.is_zero() => return Ok(()),
+                // Stopped while opening. After an outage, commits of this run may still be unpublished.
+                Err(JobError::StopIncomplete { unfinished: 0, records: 0 }) => return outage.map_or(Ok(()), Err),
                 Err(error) if is_temporary(&error) && (had_opened || ownership.has_opened()) && !stop.is_stopped() => {
                     error
+                }
+                // A successor can cause these, for example by deleting state. A supervisor would restart this process.
+                Err(
+                    error @ (JobError::Source(_) | JobError::State(_) | JobError::Runtime(RuntimeError::Sink { .. })),
+                ) => {
+                    let fenced =
+                        ownership.find_successor(&job.sink.coordinator, &client, &job.sink.settings.owner).await;
+                    return Err(fenced.map_or(error, JobError::Runtime));
                 }
                 Err(error) => return Err(error),
             };
             let was_healthy = job.totals().commits > commits || started.elapsed() >= STABLE_AFTER;
             backoff = if was_healthy { MIN_BACKOFF } else { (backoff * 2).clamp(MIN_BACKOFF, MAX_BACKOFF) };
-            tracing::warn!(%client, %error, "temporary failure; resuming from the last commit in {backoff:?}");
+            let cause = match &error {
+                JobError::Runtime(RuntimeError::TxnAborted { txn_id, .. }) => format!("transaction {txn_id} timed out"),
+                other => other.to_string(),
+            };
+            tracing::warn!(%client, %cause, "temporary failure; resuming from the last commit in {backoff:?}");
             restarts.increment(1);
             self.update(|summary| summary.restarts += 1);
             if tokio::time::timeout(backoff, stop.stopped()).await.is_ok() {
                 return Err(error);
             }
+            outage = Some(error);
         }
     }
 
