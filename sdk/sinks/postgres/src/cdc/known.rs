@@ -190,7 +190,10 @@ mod tests {
 
     #[test]
     fn the_stored_bytes_are_stable_and_a_newer_version_is_rejected() {
-        let golden: &[u8] = b"GOLDEN";
+        let golden: &[u8] = b"\x02\x0f\n\x07version\x03\x01\n\x06system\x03\x07\n\x08timeline\x03\x01\n\x08database\x03\x05\
+            \n\x04slot\n\x04shop\n\x03lsn\x03@\n\x0blast_commit\x0e\x03\x10\r\x04\x12\x10\n\x06tables\x0b-n4\x0b\x9c\x01\
+            \xfe\xff\xff\xff\x0fn4\x0b\x9c\xfe\xff\xff\xff\x0fG\xdcT\x0c\x01\'\xe98>\x01\x9d\xcf\x97\xa1\
+            \x03s.t\x01\x02id\x17\x01\x01\x01\x10";
         let position = CdcPosition {
             system: 7,
             timeline: 1,

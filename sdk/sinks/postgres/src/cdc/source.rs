@@ -185,8 +185,7 @@ impl CdcSource {
                 self.phase = Phase::Stream(stream);
                 Ok(read)
             }
-            // A connection that never caught up may fail the same way again, and is left to the job's backoff.
-            Err(error) if error.is_temporary() && !stream.is_inside && stream.tracker.has_caught_up => {
+            Err(error) if error.is_temporary() && stream.can_reconnect(self.position.lsn) => {
                 tracing::warn!(%error, "reconnecting to the source");
                 self.phase = Phase::Disconnected;
                 Ok(Read::Idle)

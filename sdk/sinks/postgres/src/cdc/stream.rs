@@ -69,6 +69,7 @@ pub(super) struct Stream {
     pub(super) position: CdcPosition,
     /// Part of a transaction was delivered.
     pub(super) is_inside: bool,
+    start: Lsn,
     overlap: Option<Overlap>,
     batch: Batch,
     /// A message to decode again.
@@ -118,6 +119,7 @@ impl Stream {
             feedback,
             decoder: Decoder::new(),
             tracker,
+            start: position.lsn,
             overlap: Overlap::new(&position, confirmed),
             position,
             is_inside: false,
@@ -139,6 +141,12 @@ impl Stream {
                 Slot::await_confirmed(&self.tracker.control.session, &self.settings.slot, lsn).await;
             }
         }
+    }
+
+    /// Whether a failed stream can be replaced at once. One that made no progress may fail the same way again, and is left
+    /// to the job's backoff.
+    pub(super) fn can_reconnect(&self, delivered: Lsn) -> bool {
+        !self.is_inside && (self.tracker.has_caught_up || delivered > self.start)
     }
 
     fn has_ended(&self) -> bool {
@@ -229,7 +237,7 @@ impl Stream {
             Event::Keepalive(lsn) => {
                 self.position.lsn = self.position.lsn.max(lsn.min(horizon));
                 // A quiet server repeats its position. That checks the catalog, but must not hold up later messages.
-                let is_check_due = self.tracker.is_due() || self.settings.until_caught_up;
+                let is_check_due = (self.tracker.is_due() && !self.tracker.is_settled) || self.settings.until_caught_up;
                 return Ok((lsn > horizon || (lsn == horizon && is_check_due)).then_some(Need::Horizon));
             }
             Event::Begin(commit) if commit.lsn >= horizon => {

@@ -45,6 +45,8 @@ pub(super) struct Tracker {
     next_read: Instant,
     /// The stream has reached the first reading.
     pub(super) has_caught_up: bool,
+    /// All WAL up to the horizon is checked, so only new WAL needs another reading.
+    pub(super) is_settled: bool,
 }
 
 impl Tracker {
@@ -59,6 +61,7 @@ impl Tracker {
             next_read: latest.at,
             latest,
             has_caught_up: false,
+            is_settled: false,
         };
         tracker.check_membership().await?;
         Ok(tracker)
@@ -106,6 +109,7 @@ impl Tracker {
         self.latest = Reading { catalog: Arc::new(self.control.catalog().await?), at };
         self.next_read = Instant::now() + (at.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
         self.check_membership().await?;
+        self.is_settled = is_reached && self.pending.catalog.flushed == self.horizon();
         if !is_reached {
             return Ok(Vec::new());
         }

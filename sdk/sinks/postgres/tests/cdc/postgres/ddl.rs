@@ -38,6 +38,16 @@ async fn column_changes_stop_the_job_by_name_even_without_later_rows() {
 }
 
 #[tokio::test]
+async fn a_running_job_stops_for_ddl_on_a_quiet_table() {
+    let server = server(TABLE);
+    let (mut reader, mut running) = (Reader::after_snapshot(&server).await, source(&server));
+    reader.resume(&mut running).await.unwrap();
+    server.sql("INSERT INTO t VALUES (1); SET synchronous_commit = off; ALTER TABLE t ADD c int DEFAULT 7");
+    assert!(reader.finish(&mut running).await.unwrap_err().to_string().contains("column \"c\" was added"));
+    assert_eq!(reader.ids(), [1]);
+}
+
+#[tokio::test]
 async fn rows_before_a_schema_change_commit_and_each_row_has_the_columns_of_its_time() {
     let server = server(TABLE);
     let mut reader = Reader::after_snapshot(&server).await;
