@@ -4,8 +4,11 @@
 mod kafka {
     use std::{process::Command, time::Duration};
 
+    use ratified::{job::Job, sinks::file::FileSink};
     use ratified_coordinator::{Config, Coordinator};
-    use ratified_servers::{Kafka, Postgres};
+    use ratified_kafka::{Brokers, KafkaGroup};
+    use ratified_postgres::{Database, PostgresSink};
+    use ratified_servers::{Kafka, Postgres, process::wait_for};
     use rdkafka::{
         ClientConfig,
         producer::{BaseProducer, BaseRecord, Producer as _},
@@ -46,6 +49,52 @@ mod kafka {
         let refused = "purchases-0@1|missing field `product` at line 1 column 12";
         assert_eq!(server.sql("SELECT * FROM refused"), refused);
         coordinator.shutdown().await.unwrap();
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_workers_of_a_group_share_a_table_and_a_dead_letter_directory() {
+        #[derive(serde::Deserialize, serde::Serialize)]
+        struct Row {
+            id: i32,
+        }
+        let (dir, kafka, server) = (tempfile::tempdir().unwrap(), Kafka::shared(), Postgres::start());
+        let coordinator = Coordinator::start(Config::local(dir.path().join("coordinator"))).await.unwrap();
+        let (topic, rejects) = (format!("ids-{}", std::process::id()), dir.path().join("rejects"));
+        kafka.create_topic(&topic, 3, &[]);
+        server.sql("CREATE TABLE ids (id int CHECK (id > 0))");
+        let producer: BaseProducer = ClientConfig::new()
+            .set("bootstrap.servers", kafka.brokers())
+            .set("enable.idempotence", "true")
+            .create()
+            .unwrap();
+        let mut workers = Vec::new();
+        for last in [3, 6] {
+            let job = Job::named(&topic)
+                .source(KafkaGroup::new(Brokers::new(&kafka.brokers()).unwrap(), [&topic]).unwrap().json::<Row>())
+                .sink(PostgresSink::table(&Database::new(&server.url()).unwrap(), "ids"))
+                .dead_letters(FileSink::json(&rejects))
+                .checkpoint_interval(Duration::from_millis(200))
+                .coordinator(coordinator.base_url());
+            workers.push((job.stop_handle(), tokio::spawn(job.run())));
+            for id in (last - 2..=last).flat_map(|id: i32| [-id, id]) {
+                let value = format!(r#"{{"id":{id}}}"#);
+                producer.send(BaseRecord::<(), str>::to(&topic).partition(id.abs() % 3).payload(&value)).unwrap();
+            }
+            producer.flush(Duration::from_secs(60)).unwrap();
+            wait_for("the rows", || {
+                std::thread::sleep(Duration::from_millis(200));
+                (server.sql("SELECT count(DISTINCT id) FROM ids") == last.to_string()).then_some(())
+            });
+        }
+        for (stop, worker) in workers {
+            stop.stop();
+            worker.await.unwrap().unwrap();
+        }
+        assert_eq!(server.sql("SELECT array_agg(id ORDER BY id) FROM ids"), "{1,2,3,4,5,6}");
+        let files = std::fs::read_dir(&rejects).unwrap().map(|entry| entry.unwrap().path());
+        let files = files.filter(|path| path.extension().is_some_and(|extension| extension == "jsonl"));
+        let letters: String = files.map(|path| std::fs::read_to_string(path).unwrap()).collect();
+        assert_eq!([1, 2, 3, 4, 5, 6].map(|id| letters.matches(&format!(":-{id}}}")).count()), [1; 6], "{letters}");
     }
 
     fn produce(brokers: &str, purchases: &[&str]) {

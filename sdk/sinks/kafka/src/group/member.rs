@@ -3,7 +3,11 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+        mpsc,
+    },
     thread,
     time::{Duration, Instant},
 };
@@ -84,6 +88,7 @@ fn partitions_in(list: &TopicPartitionList) -> Vec<Partition> {
 struct Context {
     events: UnboundedSender<Event>,
     offsets: GroupOffsets,
+    has_revoked: AtomicBool,
 }
 
 impl Context {
@@ -116,6 +121,7 @@ impl ConsumerContext for Context {
             let (hold, released) = mpsc::channel();
             self.send(Event::Revoked { partitions, is_lost: consumer.assignment_lost(), hold });
             let _ = released.recv();
+            self.has_revoked.store(true, Ordering::Relaxed);
             consumer.incremental_unassign(list)
         };
         if let Err(error) = result {
@@ -146,7 +152,11 @@ impl Member {
         let ((sender, events), (has_left, left)) = (unbounded_channel(), oneshot::channel());
         let topics: Vec<_> = settings.topics.iter().map(AsRef::as_ref).collect();
         let consumer = brokers
-            .connect(&config, Context { events: sender, offsets }, BaseConsumer::client)
+            .connect(
+                &config,
+                Context { events: sender, offsets, has_revoked: AtomicBool::new(false) },
+                BaseConsumer::client,
+            )
             .and_then(|consumer| consumer.subscribe(&topics).map(|()| consumer))
             .map_err(|error| join_error(settings, &error))?;
         let (settings, subscriber) = (settings.clone(), tracing::dispatcher::get_default(Clone::clone));
@@ -195,7 +205,10 @@ fn poll(consumer: &BaseConsumer<Context>, settings: &Settings) {
             Some(Ok(_)) => {}
             None => thread::sleep(POLL_INTERVAL),
         }
-        // The group revokes a deleted topic's partitions, so their sources do not report it.
+        // The group revokes a deleted topic's partitions, so their sources may not report it.
+        if context.has_revoked.swap(false, Ordering::Relaxed) {
+            missing_since.get_or_insert_with(Instant::now);
+        }
         if missing_since.take_if(|since| since.elapsed() >= MISSING_GRACE).is_some() {
             let is_missing = |topic: &&Arc<str>| partitions_of(consumer.client(), topic, MISSING_GRACE) == Ok(None);
             settings.topics.iter().filter(is_missing).for_each(|topic| context.send(Event::Failed(missing(topic))));

@@ -3,7 +3,10 @@
 use std::{
     collections::BTreeMap,
     future::Future,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -44,6 +47,8 @@ struct Watch {
     ids: Mutex<Ids>,
     untold: Rarely,
     refusal: Refusal,
+    /// Requests to the group only time out in this case.
+    is_group_denied: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -88,6 +93,7 @@ impl ClientContext for Watch {
     }
 
     fn error(&self, error: DriverError, reason: &str) {
+        self.is_group_denied.fetch_or(code_of(&error) == Some(Code::GroupAuthorizationFailed), Ordering::Relaxed);
         self.refusal.hear(&error, reason);
         Events.error(error, reason);
     }
@@ -137,8 +143,8 @@ impl Cluster {
         let mut config = consumer_config(brokers, group);
         let debug = config.get("debug").map_or_else(|| "topic".to_owned(), |debug| format!("{debug},topic"));
         config.set("debug", debug).set_log_level(RDKafkaLogLevel::Debug);
-        let (ids, untold, refusal) = Default::default();
-        let watch = Watch { topic: topic.clone(), ids, untold, refusal };
+        let (ids, untold, refusal, is_group_denied) = Default::default();
+        let watch = Watch { topic: topic.clone(), ids, untold, refusal, is_group_denied };
         let consumer = brokers.connect(&config, watch, Consumer::client);
         let consumer = consumer.map_err(|error| cannot("create a Kafka consumer", &error))?;
         let cluster =
@@ -200,12 +206,29 @@ impl Cluster {
         )))
     }
 
-    /// What the group has committed in these partitions.
+    /// What the group has committed in these partitions. Must not be called once records are read: it would take them.
     pub(crate) async fn committed(&self, look: &Look) -> Result<BTreeMap<i32, i64>, Cause> {
         let (list, timeout) = (self.list(look.ends.keys().map(|partition| (*partition, 0)))?, self.timeout);
         let (consumer, topic) = (self.consumer()?.clone(), self.topic.clone());
         off_thread(move || {
-            let committed = consumer.committed_offsets(list, timeout).and_then(|committed| checked_offsets(&committed));
+            let (began, mut attempt) = (Instant::now(), Duration::from_secs(1));
+            let committed = loop {
+                match consumer
+                    .committed_offsets(list.clone(), attempt)
+                    .and_then(|committed| checked_offsets(&committed))
+                {
+                    Err(error) if meaning_of(&error) == Meaning::Passing && began.elapsed() < timeout => {
+                        while consumer.poll(POLL).is_some() {}
+                        if consumer.context().is_group_denied.load(Ordering::Relaxed)
+                            || code_of(&error) == Some(Code::GroupAuthorizationFailed)
+                        {
+                            break Err(DriverError::OffsetFetch(Code::GroupAuthorizationFailed));
+                        }
+                        attempt = (attempt * 2).min(timeout.saturating_sub(began.elapsed()));
+                    }
+                    committed => break committed,
+                }
+            };
             committed.map_err(|error| cannot(&format!("fetch the group's offsets in {topic}"), &error))
         })
         .await

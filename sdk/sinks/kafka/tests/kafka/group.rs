@@ -128,7 +128,8 @@ impl Worker {
     }
 
     async fn expect_error(self, text: &str) {
-        let error = tokio::time::timeout(PATIENCE, self.task).await.unwrap().unwrap().unwrap_err().to_string();
+        let ended = tokio::time::timeout(PATIENCE * 2, self.task).await.unwrap_or_else(|_| panic!("no error: {text}"));
+        let error = ended.unwrap().unwrap_err().to_string();
         assert!(error.contains(text), "{error}");
     }
 }
