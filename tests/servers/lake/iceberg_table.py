@@ -39,7 +39,8 @@ class Table:
         self.saved = ""
 
     def load(self) -> Loaded:
-        return self.catalog.load_table(self.name)
+        table: Loaded = self.catalog.load_table(self.name)
+        return table
 
     def scan(self, filter: tuple[str, str, Any] | None = None) -> pa.Table:
         """Returns the matching rows, oldest commit first."""
