@@ -20,7 +20,7 @@ with parquet.ParquetWriter('orders/all.parquet', reader.schema) as writer:
 const COUNT: &str = r#"
 import duckdb
 print(*duckdb.sql("""select count(*), sum(id), count_if(customer = 'customer-' || (id % 9973) and cents = id % 50000)
-                     from 'orders/*.parquet'""").fetchone())
+                     from 'orders/*.parquet'""").fetchall()[0])
 "#;
 
 fn main() -> Result<()> {
