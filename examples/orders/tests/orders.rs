@@ -82,7 +82,7 @@ fn a_row_that_is_none_is_refused_with_its_line_and_a_file_may_grow() {
     fs::remove_dir_all(dir.path().join("data")).unwrap();
     let output = run(ORDERS, dir.path(), &args);
     assert_eq!(output.status.code(), Some(3));
-    assert!(text(&output).contains("the coordinator does not know orders"), "{}", text(&output));
+    assert!(text(&output).contains("the sink has unknown transactions of orders"), "{}", text(&output));
 }
 
 #[test]

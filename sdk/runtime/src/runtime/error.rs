@@ -98,8 +98,7 @@ pub enum RuntimeError {
     /// The job restores an older state than the sink has committed: its records would be written twice. The caller must
     /// restore a newer checkpoint, or accept the duplicates (`accept_rewind`).
     #[error(
-        "restoring {} would duplicate the output that {client} has {}; restore a newer checkpoint or set \
-         accept_rewind_to (accept_rewind if there is no checkpoint)",
+        "restoring {} would duplicate the output that {client} has {}; restore a newer checkpoint or set accept_rewind",
         restored_checkpoint(restored),
         progress(committed)
     )]
