@@ -1,8 +1,14 @@
-//! Encodes a transaction's rows as Parquet files in bounded memory. Does no I/O.
+//! Encodes a transaction's rows as Parquet files in bounded memory. It never writes to the table's store.
 
-use std::{collections::BTreeMap, fmt::Display, mem, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashSet},
+    fmt::Display,
+    mem,
+    sync::Arc,
+};
 
-use arrow_array::RecordBatch;
+use arrow_array::{ArrayRef, RecordBatch};
+use arrow_row::{RowConverter, SortField};
 use arrow_select::interleave::interleave_record_batch;
 use bytes::Bytes;
 use object_store::PutPayload;
@@ -17,6 +23,7 @@ use crate::{
     format::{DataFile, Layout, Partition},
     partitions::{Rows, memory_size},
     settings::{DEFAULT_FILE_BYTES, MAX_FILE_BYTES, Settings},
+    spill::Spill,
     statistics,
 };
 
@@ -26,6 +33,8 @@ const SLICE_BYTES: usize = 1 << 20;
 /// Memory that the Parquet writer does not report: per file, and per column chunk's metadata.
 const FILE_OVERHEAD_BYTES: usize = 12 << 10;
 const CHUNK_OVERHEAD_BYTES: usize = 1536;
+/// One partition per this much memory is encoded as its rows arrive. The others are spilled.
+const BYTES_PER_OPEN_PARTITION: usize = 32 << 20;
 
 pub(crate) struct Encoder {
     layout: Arc<dyn Layout>,
@@ -33,6 +42,9 @@ pub(crate) struct Encoder {
     file_bytes: usize,
     stem: String,
     open: BTreeMap<usize, OpenFile>,
+    spill: Option<Spill>,
+    /// Whether [`Self::unspill`] must be called next.
+    pub(crate) is_unspilling: bool,
     /// The sum over `open`.
     usage: Usage,
     pub(crate) files: Vec<DataFile>,
@@ -65,13 +77,15 @@ impl Encoder {
             layout,
             stem,
             open: BTreeMap::new(),
+            spill: None,
+            is_unspilling: false,
             usage: Usage::default(),
             files: Vec::new(),
             closed: Vec::new(),
         }
     }
 
-    /// Encodes `rows`, one partition after another. `is_last` closes every file.
+    /// Encodes `rows`, one partition after another. `is_last` closes every file that has no spilled rows.
     pub(crate) fn encode(
         &mut self,
         rows: &[Rows],
@@ -92,8 +106,15 @@ impl Encoder {
             if partitions.len() == 1 {
                 batches.iter().try_for_each(|batch| self.write(index, partition, batch, memory_bytes))?;
             }
+            let is_open = is_last || index < memory_bytes.div_ceil(BYTES_PER_OPEN_PARTITION);
+            let is_spilled = !is_open || self.spill.as_ref().is_some_and(|spill| spill.contains(index));
             for slice in group.chunks(SLICE_ROWS) {
-                self.write(index, partition, &gather(&batches, slice)?, memory_bytes)?;
+                let batch = gather(&batches, slice)?;
+                match &mut self.spill {
+                    _ if !is_spilled => self.write(index, partition, &batch, memory_bytes)?,
+                    Some(spill) => spill.push(index, &batch)?,
+                    empty => empty.insert(Spill::new(batch.schema_ref())?).push(index, &batch)?,
+                }
             }
             if is_last {
                 self.close(index)?;
@@ -104,6 +125,26 @@ impl Encoder {
                 file.finish_row_group()?;
                 file.measure(self.compression);
                 self.put(index, file);
+            }
+        }
+        self.is_unspilling = self.spill.as_ref().is_some_and(|spill| is_last || spill.is_full(memory_bytes / 16));
+        Ok(())
+    }
+
+    /// Encodes spilled rows until none are left, or until the closed files should be uploaded.
+    pub(crate) fn unspill(&mut self, partitions: &[Arc<Partition>], memory_bytes: usize) -> Result<(), SinkError> {
+        while self.closed.iter().map(|(_, file)| file.content_length() + FILE_OVERHEAD_BYTES).sum::<usize>()
+            < memory_bytes / 8
+            && let Some(spill) = &mut self.spill
+        {
+            let Some((index, batch)) = spill.pop()? else {
+                (self.spill, self.is_unspilling) = (None, false);
+                break;
+            };
+            let is_complete = !spill.contains(index);
+            self.write(index, partitions.get(index).ok_or_else(|| failed("unknown partition"))?, &batch, memory_bytes)?;
+            if is_complete {
+                self.close(index)?;
             }
         }
         Ok(())
@@ -183,8 +224,13 @@ impl Encoder {
 
 impl OpenFile {
     fn new(partition: Arc<Partition>, batch: &RecordBatch, compression: Compression) -> Result<Self, SinkError> {
-        let properties = WriterProperties::builder().set_compression(compression).build();
-        let options = ArrowWriterOptions::new().with_properties(properties).with_skip_arrow_metadata(true);
+        let mut properties = WriterProperties::builder().set_compression(compression);
+        for (field, column) in batch.schema_ref().fields().iter().zip(batch.columns()) {
+            if looks_unique(column) {
+                properties = properties.set_column_dictionary_enabled(field.name().as_str().into(), false);
+            }
+        }
+        let options = ArrowWriterOptions::new().with_properties(properties.build()).with_skip_arrow_metadata(true);
         let writer = ArrowWriter::try_new_with_options(Vec::new(), batch.schema(), options).map_err(failed)?;
         let columns = batch.schema_ref().flattened_fields().len();
         Ok(Self { partition, writer, content: Vec::new(), columns, usage: Usage::default() })
@@ -215,6 +261,17 @@ impl OpenFile {
             encoded: self.writer.bytes_written() + FILE_OVERHEAD_BYTES + chunks * CHUNK_OVERHEAD_BYTES,
         };
     }
+}
+
+/// Whether a sample has no repeated value, as with ids and timestamps. A dictionary would then only cost time and space.
+fn looks_unique(column: &ArrayRef) -> bool {
+    if column.len() < 512 || !column.data_type().is_primitive() {
+        return false;
+    }
+    let (sample, mut seen) = (column.slice(0, column.len().min(2048)), HashSet::new());
+    let converter = RowConverter::new(vec![SortField::new(column.data_type().clone())]);
+    let Ok(rows) = converter.and_then(|converter| converter.convert_columns(&[sample])) else { return false };
+    rows.iter().all(|row| seen.insert(row.data()))
 }
 
 /// Copies `(batch, row)` pairs, which are sorted. Arrow's cost grows with the batches passed, so unused ones are omitted.

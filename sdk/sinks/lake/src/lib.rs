@@ -16,10 +16,12 @@ mod hooks;
 mod partitions;
 mod settings;
 mod sink;
+mod spill;
 mod staging;
 mod statistics;
 mod storage;
 mod stored;
+mod worker;
 mod writer;
 
 #[doc(hidden)]

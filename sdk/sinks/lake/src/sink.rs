@@ -112,8 +112,8 @@ impl<F: TableFormat, R> LakeSink<F, R> {
         self
     }
 
-    /// The memory for rows and open files across all partitions. The sink's writers share it, but each may use 4 MiB. A
-    /// lower limit produces smaller files. Default: 256 MiB.
+    /// The memory for rows and open files across all partitions. The sink's writers share it, but each may use 4 MiB. One
+    /// partition per 32 MiB stays in memory; the rows of others wait in a temporary file. Default: 256 MiB.
     pub fn memory_bytes(mut self, bytes: usize) -> Self {
         self.target.settings.memory_bytes = bytes;
         self

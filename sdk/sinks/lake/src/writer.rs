@@ -1,4 +1,4 @@
-//! Validates records, and stages them while a blocking thread encodes the previous ones.
+//! Validates records, and stages them while another thread encodes the previous ones.
 
 use std::{
     fmt, mem, slice,
@@ -22,6 +22,7 @@ use crate::{
     settings::{MIN_MEMORY_BYTES, Target},
     staging::Staging,
     stored::{Content, LakeHandle, Note},
+    worker::Worker,
 };
 
 /// Rows wait until there are this many bytes per partition, or an eighth of the memory.
@@ -43,6 +44,7 @@ pub struct LakeWriter<R> {
     layout: Arc<dyn Layout>,
     convert: Convert<R>,
     writers: Arc<()>,
+    worker: Worker,
     current: Current<Open, Content>,
     staged_bytes: u64,
     is_full: bool,
@@ -56,28 +58,32 @@ struct Open {
     pending_bytes: usize,
     /// The length of `pending` before the last write.
     undo_length: usize,
-    /// Yields the encoder when it is idle. It does no I/O, so nothing is written after an abort.
+    /// Yields the encoder when it is idle. It uploads nothing, so nothing is staged after an abort.
     encoder: BoxFuture<'static, Result<Encoder, SinkError>>,
+    worker: Worker,
     closed_files: usize,
 }
 
 impl Open {
-    /// Waits for the encoder and uploads the files that it closed.
-    async fn upload(&mut self) -> Result<Encoder, SinkError> {
+    /// Waits until the encoder is idle. The files that it closed last remain to be uploaded.
+    async fn idle_encoder(&mut self, memory_bytes: usize) -> Result<Encoder, SinkError> {
         let mut encoder = (&mut self.encoder).await?;
+        while encoder.is_unspilling {
+            self.staging.write_files(self.txn, mem::take(&mut encoder.closed)).await?;
+            let partitions = self.partitions.all.clone();
+            encoder = self.worker.run(move || encoder.unspill(&partitions, memory_bytes).map(|()| encoder)).await?;
+        }
         self.closed_files = encoder.files.len();
-        self.staging.write_files(self.txn, mem::take(&mut encoder.closed)).await?;
         Ok(encoder)
     }
 
     async fn start_encoding(&mut self, memory_bytes: usize, is_last: bool) -> Result<(), SinkError> {
-        let mut encoder = self.upload().await?;
+        let mut encoder = self.idle_encoder(memory_bytes).await?;
+        self.staging.write_files(self.txn, mem::take(&mut encoder.closed)).await?;
         let (rows, partitions) = (mem::take(&mut self.pending), self.partitions.all.clone());
         self.pending_bytes = 0;
-        let task = tokio::task::spawn_blocking(move || {
-            encoder.encode(&rows, &partitions, memory_bytes, is_last).map(|()| encoder)
-        });
-        self.encoder = Box::pin(async { task.await.map_err(SinkError::unusable)? });
+        self.encoder =
+            self.worker.run(move || encoder.encode(&rows, &partitions, memory_bytes, is_last).map(|()| encoder));
         Ok(())
     }
 
@@ -91,12 +97,15 @@ impl Open {
 
     async fn finish(mut self, layout: &dyn Layout, memory_bytes: usize) -> Result<Content, SinkError> {
         self.start_encoding(memory_bytes, true).await?;
-        let files = self.upload().await?.files;
+        let Encoder { files, closed, .. } = self.idle_encoder(memory_bytes).await?;
         if files.is_empty() {
             return Ok(Content::Empty);
         }
         let note = Note { version: Version, layout: layout.stored(), files: files.into() };
-        Ok(Content::Note { crc32: self.staging.write_note(self.txn, &note).await? })
+        // The note need not wait for the files: nobody reads it before the handle has its checksum.
+        let (uploaded, crc32) =
+            future::join(self.staging.write_files(self.txn, closed), self.staging.write_note(self.txn, &note)).await;
+        uploaded.and(crc32).map(|crc32| Content::Note { crc32 })
     }
 }
 
@@ -121,6 +130,7 @@ impl<R> LakeWriter<R> {
             layout,
             convert,
             writers,
+            worker: Worker::start()?,
             current,
             staged_bytes: 0,
             is_full: false,
@@ -202,6 +212,7 @@ impl<R: Send + 'static> SinkWriter for LakeWriter<R> {
             pending_bytes: 0,
             undo_length: 0,
             encoder: Box::pin(future::ok(encoder)),
+            worker: self.worker.clone(),
             closed_files: 0,
         };
         self.current.begin(txn, open);

@@ -113,20 +113,36 @@ pub(crate) async fn file_sizes(lake: &Lake<impl Fixture>) {
     assert_eq!(lake.ids(), (0..1000).collect::<Vec<_>>());
 }
 
+pub(crate) async fn large_partitions(lake: &Lake<impl Fixture>) {
+    let sink = lake.sink().partition_by(["id"]).memory_bytes(4 << 20).compression(Compression::UNCOMPRESSED);
+    let (mut writer, txn) = (sink.writer().await.unwrap(), new_txn());
+    let mut handle = writer.begin(&txn).await.unwrap();
+    // One partition is encoded at once, and the other is spilled.
+    for start in (0..10_000).step_by(250) {
+        let rows = (start..start + 250).map(|number| wide_row(number % 2, number));
+        writer.write(&txn, &mut handle, rows.collect()).await.unwrap();
+    }
+    assert!(!lake.files(".staged").await.is_empty(), "nothing has left memory");
+    writer.pre_commit(&txn, &mut handle).await.unwrap();
+    let sizes = sizes(&lake.files(".staged").await);
+    assert!(sizes.iter().all(|size| *size < 3 << 20), "{sizes:?}");
+    assert_eq!(commit(&sink, &(txn, handle)).await.unwrap(), Committed::Now);
+    assert!(lake.ids() == [[0; 5000], [1; 5000]].concat());
+}
+
 pub(crate) async fn many_partitions(lake: &Lake<impl Fixture>) {
     const MEMORY: u64 = 8 << 20;
     const ROWS: u64 = 11_000;
     let sink = lake.sink().partition_by(["id"]).memory_bytes(MEMORY as usize).compression(Compression::UNCOMPRESSED);
     let (mut writer, txn) = (sink.writer().await.unwrap(), new_txn());
     let mut handle = writer.begin(&txn).await.unwrap();
-    let partition = |number: u64| number / 1000 % 10 * 100 + number % 100;
+    let partition = |number: u64| number % 1000;
     for start in (0..ROWS).step_by(1000) {
         let rows = (start..start + 1000).map(|number| wide_row(partition(number), number));
         writer.write(&txn, &mut handle, rows.collect()).await.unwrap();
     }
-    let uploaded: u64 = sizes(&lake.files(".staged").await).iter().sum();
-    assert!(uploaded > ROWS * 1000 - MEMORY, "only {uploaded} bytes have left memory");
     writer.pre_commit(&txn, &mut handle).await.unwrap();
+    assert_eq!(lake.files(".staged").await.len(), 1000, "one file per partition, although the rows exceed memory");
     assert!(serde_json::to_vec(&handle).unwrap().len() < 300);
     assert_eq!(commit(&sink, &(txn, handle)).await.unwrap(), Committed::Now);
     let mut expected: Vec<_> = (0..ROWS).map(partition).collect();

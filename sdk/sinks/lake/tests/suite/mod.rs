@@ -41,7 +41,7 @@ macro_rules! tests {
             failures::outside_prefix, failures::schema_changes, failures::changed_partitioning);
         $crate::suite::tests!($fixture, false, readers_see_the_values_that_were_written:
             data::types_and_statistics, data::batches_by_name, data::file_sizes, data::invalid_settings);
-        $crate::suite::tests!($fixture, false, memory_is_bounded: data::many_partitions);
+        $crate::suite::tests!($fixture, false, memory_is_bounded: data::large_partitions, data::many_partitions);
         $crate::suite::tests!($fixture, false, works_under_every_driver:
             drivers::composite_job_with_dead_letters, drivers::rescaled_engine);
         mod s3_suite {
