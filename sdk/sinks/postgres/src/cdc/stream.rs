@@ -4,10 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ratified::{Cause, job::Read};
-use tokio::{
-    sync::Notify,
-    time::{Instant, sleep},
-};
+use tokio::{sync::Notify, time::Instant};
 
 use super::{
     BATCH_BYTES, CdcPosition, Change, Lsn, Operation, START_OVER,
@@ -25,9 +22,6 @@ use crate::database::identifier;
 
 /// A read returns after this time even if messages keep arriving.
 const MAX_READ_TIME: Duration = Duration::from_millis(100);
-/// The server sends each row separately. A pause after a smaller read saves both sides a wakeup per row.
-const SMALL_READ_BYTES: usize = 32 * 1024;
-const SMALL_READ_PAUSE: Duration = Duration::from_millis(1);
 
 /// The reason why decoding paused.
 enum Need {
@@ -75,7 +69,6 @@ pub(super) struct Stream {
     /// A message to decode again.
     held: Option<Bytes>,
     is_in_transaction: bool,
-    was_read_small: bool,
     acknowledged: Lsn,
     draining_since: Option<Instant>,
 }
@@ -126,7 +119,6 @@ impl Stream {
             batch: Batch::default(),
             held: None,
             is_in_transaction: false,
-            was_read_small: false,
             acknowledged: Lsn::default(),
             draining_since: None,
         })
@@ -158,7 +150,7 @@ impl Stream {
         while !self.has_ended() {
             let continues = match self.decode_buffered(max_records)? {
                 Need::Delivery => false,
-                Need::Data => Instant::now() < deadline && self.fill().await?,
+                Need::Data => Instant::now() < deadline && self.reader.fill(self.settings.timeout()).await? > 0,
                 // Both steps can stop the job, so complete transactions are delivered first.
                 Need::Horizon | Need::Definition(_) if self.batch.complete.is_some() => false,
                 Need::Horizon => self.advance().await?,
@@ -189,15 +181,6 @@ impl Stream {
 
     fn is_full(&self, max_records: usize) -> bool {
         self.batch.changes.len() >= max_records || self.batch.bytes >= BATCH_BYTES
-    }
-
-    async fn fill(&mut self) -> Result<bool, Cause> {
-        if self.was_read_small {
-            sleep(SMALL_READ_PAUSE).await;
-        }
-        let bytes = self.reader.fill(self.settings.timeout()).await?;
-        self.was_read_small = bytes < SMALL_READ_BYTES;
-        Ok(bytes > 0)
     }
 
     fn decode_buffered(&mut self, max_records: usize) -> Result<Need, Cause> {

@@ -14,7 +14,7 @@ use tokio::{
 use tokio_postgres::config::{Host, SslMode, SslNegotiation};
 use tokio_rustls::TlsConnector;
 
-use super::{Connection, Socket, disconnected};
+use super::{Connection, Socket, disconnected, tcp::BatchingStream};
 use crate::{
     Database,
     cdc::SESSION_SETTINGS,
@@ -80,8 +80,7 @@ async fn dial(host: Option<&Host>, address: Option<&IpAddr>, port: u16) -> io::R
         }
         (None, None) => return Err(io::ErrorKind::InvalidInput.into()),
     };
-    socket.set_nodelay(true)?;
-    Ok(Box::new(socket))
+    Ok(Box::new(BatchingStream::new(socket)?))
 }
 
 /// Negotiates TLS, and returns the server's certificate if TLS is in use.

@@ -5,6 +5,7 @@
 mod connect;
 mod feedback;
 mod login;
+mod tcp;
 
 use std::{fmt::Display, str::FromStr, time::Duration};
 
@@ -110,6 +111,8 @@ impl Reader {
 
     /// Waits briefly for data, and returns the number of bytes received.
     pub(super) async fn fill(&mut self, max_silence: Duration) -> Result<usize, Cause> {
+        // A backlog is always readable, and the feedback task may share this thread.
+        tokio::task::coop::consume_budget().await;
         self.buffer.reserve(READ_BYTES);
         match timeout(POLL, self.socket.read_buf(&mut self.buffer)).await {
             Ok(Ok(0)) => Err(disconnected("the server closed it")),
