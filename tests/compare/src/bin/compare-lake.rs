@@ -220,8 +220,9 @@ impl Bench {
         };
         let flink = |table: &Table| {
             let mut command = Command::new("java");
+            command.args(["lang", "nio", "util"].map(|name| format!("--add-opens=java.base/java.{name}=ALL-UNNAMED")));
             // About the heap of a default TaskManager. The JVM's own default depends on the machine's memory.
-            command.args(["-Xmx512m", "--add-opens=java.base/java.util=ALL-UNNAMED", "KafkaToIceberg"]);
+            command.args(["-Xmx512m", "KafkaToIceberg"]);
             command.args([&brokers, topic]).args(&table.address).arg(self.dir.path().join(&table.client));
             command.env("CLASSPATH", &classpath);
             command
