@@ -1,6 +1,10 @@
 //! Opens a replication connection with the hosts and TLS settings of a [`Database`].
 
-use std::{io, net::IpAddr, sync::Arc};
+use std::{
+    io,
+    net::IpAddr,
+    sync::{Arc, atomic::AtomicBool},
+};
 
 use bytes::BytesMut;
 use postgres_protocol::message::frontend;
@@ -48,10 +52,12 @@ impl Connection {
         let config = &database.config;
         let (host, address) = (config.get_hosts().get(index), config.get_hostaddrs().get(index));
         let port = config.get_ports().get(index).or(config.get_ports().first()).copied().unwrap_or(DEFAULT_PORT);
-        let opened = async { secure(dial(host, address, port).await.map_err(disconnected)?, database, host).await };
+        let is_replicating = Arc::new(AtomicBool::new(false));
+        let socket = dial(host, address, port, is_replicating.clone());
+        let opened = async { secure(socket.await.map_err(disconnected)?, database, host).await };
         let limit = config.get_connect_timeout().copied().unwrap_or(database.timeout);
         let (socket, certificate) = timeout(limit, opened).await.map_err(disconnected)??;
-        let mut connection = Self::new(socket, database.timeout);
+        let mut connection = Self::new(socket, database.timeout, is_replicating);
         connection.log_in(config, user, certificate.as_deref()).await.map_err(|error| {
             // Poolers use the SQLSTATE of a temporary error for this.
             if error.to_string().contains("unsupported startup parameter") {
@@ -70,7 +76,12 @@ impl Connection {
     }
 }
 
-async fn dial(host: Option<&Host>, address: Option<&IpAddr>, port: u16) -> io::Result<Box<dyn Socket>> {
+async fn dial(
+    host: Option<&Host>,
+    address: Option<&IpAddr>,
+    port: u16,
+    is_replicating: Arc<AtomicBool>,
+) -> io::Result<Box<dyn Socket>> {
     let socket = match (address, host) {
         (Some(address), _) => TcpStream::connect((*address, port)).await?,
         (None, Some(Host::Tcp(name))) => TcpStream::connect((name.as_str(), port)).await?,
@@ -80,7 +91,7 @@ async fn dial(host: Option<&Host>, address: Option<&IpAddr>, port: u16) -> io::R
         }
         (None, None) => return Err(io::ErrorKind::InvalidInput.into()),
     };
-    Ok(Box::new(BatchingStream::new(socket)?))
+    Ok(Box::new(BatchingStream::new(socket, is_replicating)?))
 }
 
 /// Negotiates TLS, and returns the server's certificate if TLS is in use.

@@ -3,7 +3,7 @@
 
 use std::{
     io,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::{Duration, SystemTime},
 };
 
@@ -49,6 +49,7 @@ impl Feedback {
     /// Takes a connection that has started replication. Closes it when `shutdown` is notified, since a server does not
     /// finish its shutdown while a client has unconfirmed WAL.
     pub(in crate::cdc) fn start(connection: Connection, shutdown: Arc<Notify>) -> (Reader, Self) {
+        connection.is_replicating.store(true, Ordering::Relaxed);
         let period = PERIOD.min(connection.timeout / 8);
         let sender = Arc::new(Mutex::new(Sender { socket: connection.writer, confirmed: Lsn::default() }));
         let shared = sender.clone();

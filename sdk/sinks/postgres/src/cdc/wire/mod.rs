@@ -7,7 +7,12 @@ mod feedback;
 mod login;
 mod tcp;
 
-use std::{fmt::Display, str::FromStr, time::Duration};
+use std::{
+    fmt::Display,
+    str::FromStr,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use postgres_protocol::message::{backend, frontend};
@@ -152,12 +157,19 @@ pub(super) struct Connection {
     pub(super) reader: Reader,
     writer: WriteHalf<Box<dyn Socket>>,
     timeout: Duration,
+    /// Shared with the socket below TLS, which then batches for longer.
+    is_replicating: Arc<AtomicBool>,
 }
 
 impl Connection {
-    fn new(socket: Box<dyn Socket>, timeout: Duration) -> Self {
+    fn new(socket: Box<dyn Socket>, timeout: Duration, is_replicating: Arc<AtomicBool>) -> Self {
         let (socket, writer) = tokio::io::split(socket);
-        Self { reader: Reader { socket, buffer: BytesMut::new(), heard_at: Instant::now() }, writer, timeout }
+        Self {
+            reader: Reader { socket, buffer: BytesMut::new(), heard_at: Instant::now() },
+            writer,
+            timeout,
+            is_replicating,
+        }
     }
 
     async fn send(&mut self, encode: impl FnOnce(&mut BytesMut) -> std::io::Result<()>) -> Result<(), Cause> {

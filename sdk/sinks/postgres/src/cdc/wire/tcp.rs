@@ -8,6 +8,10 @@ use std::{
     io::{self, Read as _, Write as _},
     net::{self, Shutdown},
     pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -22,9 +26,12 @@ use super::READ_BYTES;
 
 const SMALL_READ_BYTES: usize = 32 * 1024;
 const PAUSE: Duration = Duration::from_millis(1);
+/// Long enough for the server's kernel to merge rows into large packets, which doubles the rate of a backlog.
+const REPLICATION_PAUSE: Duration = Duration::from_millis(20);
 
 pub(super) struct BatchingStream {
     socket: net::TcpStream,
+    is_replicating: Arc<AtomicBool>,
     pause: Option<Pin<Box<Sleep>>>,
     /// Registered duplicates of the socket, which exist only during a wait.
     reading: Option<TcpStream>,
@@ -32,9 +39,9 @@ pub(super) struct BatchingStream {
 }
 
 impl BatchingStream {
-    pub(super) fn new(socket: TcpStream) -> io::Result<Self> {
+    pub(super) fn new(socket: TcpStream, is_replicating: Arc<AtomicBool>) -> io::Result<Self> {
         socket.set_nodelay(true)?;
-        Ok(Self { socket: socket.into_std()?, pause: None, reading: None, writing: None })
+        Ok(Self { socket: socket.into_std()?, is_replicating, pause: None, reading: None, writing: None })
     }
 }
 
@@ -60,7 +67,7 @@ fn poll_io(
 
 impl AsyncRead for BatchingStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Self { socket, pause, reading, .. } = self.get_mut();
+        let Self { socket, is_replicating, pause, reading, .. } = self.get_mut();
         if let Some(pause) = pause {
             ready!(pause.as_mut().poll(cx));
         }
@@ -68,7 +75,8 @@ impl AsyncRead for BatchingStream {
         let read = |mut socket: &net::TcpStream| socket.read(buffer.initialize_unfilled_to(space));
         let bytes = ready!(poll_io(socket, reading, |socket| socket.poll_read_ready(cx), read))?;
         buffer.advance(bytes);
-        *pause = (bytes < space.min(SMALL_READ_BYTES)).then(|| Box::pin(sleep(PAUSE)));
+        let length = if is_replicating.load(Ordering::Relaxed) { REPLICATION_PAUSE } else { PAUSE };
+        *pause = (bytes < space.min(SMALL_READ_BYTES)).then(|| Box::pin(sleep(length)));
         Poll::Ready(Ok(()))
     }
 }
