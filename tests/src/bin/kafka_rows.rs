@@ -100,9 +100,11 @@ fn librdkafka(brokers: &str, topic: &str, rows: u64) -> Result<(), BoxError> {
             }
         }
     };
+    // As in the sink, connecting first avoids librdkafka's retry timers.
+    for _ in 0..2 {
+        producer.client().fetch_metadata(Some(topic), TIMEOUT)?;
+    }
     producer.init_transactions(TIMEOUT)?;
-    // Otherwise librdkafka may wait a second before it looks the topic up.
-    producer.client().fetch_metadata(Some(topic), TIMEOUT)?;
     let mut ids = 0..rows;
     while !ids.is_empty() {
         producer.begin_transaction()?;

@@ -35,6 +35,12 @@ pub(crate) fn ends_of<C: ClientContext>(
     }
 }
 
+/// Connects a new producer. Without a connection, librdkafka requests its producer id only every 500 ms. Blocks.
+pub(crate) fn connect_early<C: ClientContext>(client: &Client<C>, topic: &str) {
+    // The first response can come from the bootstrap connection, which is then closed. Later calls report any failure.
+    let _ = (0..2).try_for_each(|_| client.fetch_metadata(Some(topic), Duration::from_millis(500)).map(drop));
+}
+
 const fn is_changing(code: Option<Code>) -> bool {
     matches!(code, Some(Code::NotLeaderForPartition | Code::LeaderNotAvailable | Code::OffsetNotAvailable))
 }

@@ -83,6 +83,12 @@ pub(crate) fn produce_batch<C: ProducerContext<DeliveryOpaque = usize>>(
     }
 }
 
+/// Sends queued records regardless of `linger.ms`, for a millisecond. The `flush` of `rdkafka` does not override it.
+pub(crate) fn send_lingering<C: ProducerContext>(producer: &BaseProducer<C>) {
+    // SAFETY: the producer is alive while borrowed. Its reports are events, so the call runs no callbacks.
+    unsafe { bindings::rd_kafka_flush(producer.client().native_ptr(), 1) };
+}
+
 /// Sets the token for a client's next login.
 pub(crate) fn set_token<C: ClientContext>(client: &Client<C>, token: &OAuthToken) -> Result<(), String> {
     let text = |text: &String| CString::new(text.as_str()).map_err(|_| "the token contains a NUL byte".to_owned());

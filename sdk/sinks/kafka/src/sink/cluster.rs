@@ -169,7 +169,7 @@ impl Admin {
         let client = self.client()?;
         blocking(move || {
             let ask = |patience| client.inner().fetch_metadata(Some(&topic), patience);
-            plain.first_answer(&brokers, ask).map(drop)
+            plain.first_answer(&brokers, ask).map(|_| plain.connect(&topic))
         })
         .await
     }

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 
 use crate::{
     connection::Brokers,
-    ends::{ends_of, partitions_of},
+    ends::{connect_early, ends_of, partitions_of},
     events::{Events, close},
     failure::{code_of, harmless},
     login::{Refusal, Unanswered, first_answer},
@@ -25,6 +25,8 @@ use crate::{
 
 /// What the queue of librdkafka holds at most before writers wait, in KiB.
 const QUEUE_KIB: &str = "8192";
+/// librdkafka sends five records of a partition at a time, and spins while more are queued.
+const MAX_IN_FLIGHT: u64 = 5;
 /// How long a writer waits before it looks again whether the queue has room.
 const QUEUE_WAIT: Duration = Duration::from_millis(2);
 /// How often a note is written whose place the brokers do not tell.
@@ -67,10 +69,17 @@ impl Flight {
             }
             Err(why) => state.failed = state.failed.take().or(Some(why)),
         }
-        let is_last = state.on_their_way == 0;
         drop(state);
-        if is_last {
-            self.landed.notify_waiters();
+        self.landed.notify_waiters();
+    }
+
+    async fn until_fewer_than(&self, count: u64) {
+        loop {
+            let landed = self.landed.notified();
+            if self.state().on_their_way < count {
+                return;
+            }
+            landed.await;
         }
     }
 
@@ -86,20 +95,12 @@ impl Flight {
 
     /// Waits for every report: the first and the last offset, if there was any record; or the first failure.
     pub(super) async fn settled(&self) -> Result<Option<(i64, i64)>, SinkError> {
-        loop {
-            let landed = self.landed.notified();
-            tokio::pin!(landed);
-            landed.as_mut().enable();
-            let state = self.state().clone();
-            if state.on_their_way == 0 {
-                self.check()?;
-                if state.is_place_unknown {
-                    return Err(SinkError::determinate(NO_OFFSET));
-                }
-                return Ok(state.offsets);
-            }
-            landed.await;
+        self.until_fewer_than(1).await;
+        self.check()?;
+        if self.is_place_unknown() {
+            return Err(SinkError::determinate(NO_OFFSET));
         }
+        Ok(self.state().offsets)
     }
 }
 
@@ -206,6 +207,11 @@ impl Plain {
         })
     }
 
+    /// Blocks.
+    pub(super) fn connect(&self, topic: &str) {
+        self.producer.iter().for_each(|producer| connect_early(producer.client(), topic));
+    }
+
     /// The offset behind the last record of a partition. Blocks.
     pub(super) fn end(&self, (topic, partition): (&str, i32), timeout: Duration) -> Result<i64, SinkError> {
         let producer = self.producer.as_ref().ok_or(DriverError::Canceled);
@@ -227,6 +233,7 @@ impl Plain {
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(), SinkError> {
+        flight.until_fewer_than(MAX_IN_FLIGHT).await;
         loop {
             flight.check()?;
             match self.try_to_send(flight, (topic, partition), key, value) {

@@ -80,7 +80,7 @@ impl<'a> Publication<'a> {
         let (partition, note) = (owner.partition(), owner.note(self.txn.txn_id));
         let (marker, pruned) = known.marker_with(self.txn.txn_id);
         let marker = serde_json::to_vec(&marker).map_err(SinkError::unusable)?;
-        producer.begin().map_err(|error| self.failed(producer, error))?;
+        producer.begin(!matches!(self.targets[..], [(_, 1)])).map_err(|error| self.failed(producer, error))?;
         self.send_rows(producer, &note)?;
         // The marker goes first: a reader of uncommitted records must see it before the tombstones that depend on it.
         let mut tombstones = pruned.into_iter().map(|id| owner.abort_record(id)).chain([note]);

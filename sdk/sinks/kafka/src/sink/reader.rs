@@ -91,7 +91,7 @@ impl Reader {
             .set("fetch.wait.max.ms", "10")
             .set("fetch.queue.backoff.ms", "2")
             .set("fetch.error.backoff.ms", "100")
-            .set("queued.max.messages.kbytes", "4096");
+            .set("queued.max.messages.kbytes", "2048");
         let consumer = brokers
             .connect(&config, Events, BaseConsumer::client)
             .map_err(|error| harmless("create a Kafka consumer", &error))?;

@@ -169,7 +169,7 @@ impl<'a> Row<'a> {
         let (key, value) = (take(rest)?, take(rest)?);
         let count = u16::from_le_bytes(number(rest)?);
         let header = |_| Some((std::str::from_utf8(take(rest)??).ok()?, take(rest)?));
-        let headers = (0..count).map(header).collect::<Option<_>>()?;
+        let headers = if count == 0 { Vec::new() } else { (0..count).map(header).collect::<Option<_>>()? };
         Some(Self { target: target.into(), partition, timestamp_ms, key, value, headers })
     }
 }

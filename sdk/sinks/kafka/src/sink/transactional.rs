@@ -18,6 +18,7 @@ use rdkafka::{
 use super::{limits::Shape, record::Row};
 use crate::{
     connection::Brokers,
+    ends::connect_early,
     events::{Events, close},
     failure::{code_of, passing, told},
     ffi::{self, KeyValue},
@@ -25,7 +26,9 @@ use crate::{
 
 const QUEUE_KIB: usize = 32 * 1024;
 /// librdkafka needs about 200 bytes for each queued record, which `QUEUE_KIB` does not count.
-const QUEUE_RECORDS: &str = "50000";
+const QUEUE_RECORDS: &str = "30000";
+/// Long, because librdkafka spins while records older than this wait for a response. Commits do not wait for it.
+const LINGER_MS: &str = "100";
 /// The delivery opaques of rows and of records in the marker topic.
 const ROW: usize = 0;
 const MARKER: usize = 1;
@@ -94,12 +97,14 @@ pub(super) fn is_purged(error: &DriverError) -> bool {
     matches!(code_of(error), Some(Code::PurgeQueue | Code::PurgeInflight | Code::InvalidDifferentRecord))
 }
 
-/// Handles one delivery report, or sleeps if there is none. A `poll` with a short timeout would spin.
-fn await_reports(producer: &BaseProducer<Reports>) {
+/// Handles one delivery report, or waits briefly if there is none. A `poll` with a short timeout would spin.
+fn await_reports(producer: &BaseProducer<Reports>, sends_partial_batches: bool) {
     let before = producer.in_flight_count();
     producer.poll(Duration::ZERO);
-    if producer.in_flight_count() == before {
-        thread::sleep(POLL / 2);
+    match producer.in_flight_count() == before {
+        true if sends_partial_batches => ffi::send_lingering(producer),
+        true => thread::sleep(POLL / 2),
+        false => {}
     }
 }
 
@@ -109,6 +114,8 @@ pub(super) struct Transactional {
     shape: Shape,
     timeout: Duration,
     sent: u32,
+    /// Whether rows go to several partitions, so that the queue can fill before any batch does.
+    is_spread: bool,
 }
 
 impl Drop for Transactional {
@@ -121,8 +128,9 @@ impl Transactional {
     /// Fences every other committer of this id, and ends what it has left: aborted, or committed if that was decided.
     pub(super) fn open(brokers: &Brokers, id: &str, markers: String, shape: Shape) -> Result<Self, SinkError> {
         let timeout = brokers.call_timeout();
-        let mut config =
-            brokers.with_defaults(&[("linger.ms", "2"), ("queue.buffering.max.messages", QUEUE_RECORDS)]).config();
+        let mut config = brokers
+            .with_defaults(&[("linger.ms", LINGER_MS), ("queue.buffering.max.messages", QUEUE_RECORDS)])
+            .config();
         config
             .set("transactional.id", id)
             .set("enable.idempotence", "true")
@@ -134,7 +142,9 @@ impl Transactional {
         let failed = |error| passing(&format!("initialize the Kafka transactional id {id}"), &error);
         let reports = Reports { markers: markers.into(), delivered: Mutex::default() };
         let producer = brokers.connect(&config, reports, BaseProducer::client).map_err(failed)?;
-        let opened = Self { producer: Some(producer), shape, timeout, sent: 0 };
+        let opened = Self { producer: Some(producer), shape, timeout, sent: 0, is_spread: false };
+        let client = opened.producer()?.client();
+        connect_early(client, &client.context().markers);
         opened.producer()?.init_transactions(timeout).map_err(failed)?;
         Ok(opened)
     }
@@ -147,7 +157,8 @@ impl Transactional {
         self.shape
     }
 
-    pub(super) fn begin(&self) -> Result<(), DriverError> {
+    pub(super) fn begin(&mut self, is_spread: bool) -> Result<(), DriverError> {
+        self.is_spread = is_spread;
         self.open_producer()?.begin_transaction()
     }
 
@@ -204,7 +215,7 @@ impl Transactional {
             if began.elapsed() > self.shape.transaction_timeout {
                 return Err(DriverError::MessageProduction(Code::QueueFull));
             }
-            await_reports(producer);
+            await_reports(producer, self.is_spread);
         }
     }
 
@@ -233,7 +244,7 @@ impl Transactional {
                         return Err(error);
                     }
                     record = back;
-                    await_reports(producer);
+                    await_reports(producer, self.is_spread);
                 }
             }
         }
@@ -249,7 +260,7 @@ impl Transactional {
     pub(super) fn flush(&self) -> Result<(), DriverError> {
         let (producer, began) = (self.open_producer()?, Instant::now());
         while producer.in_flight_count() > 0 {
-            await_reports(producer);
+            await_reports(producer, true);
             self.check()?;
             if began.elapsed() > self.shape.transaction_timeout {
                 return Err(DriverError::Flush(Code::OperationTimedOut));
