@@ -59,6 +59,9 @@ pub(crate) struct Args {
     /// Records that do not fit the table, as JSON lines [default: NAME.rejects]
     #[arg(long, value_name = "DIR")]
     pub(crate) dead_letters: Option<PathBuf>,
+    /// Memory for rows and open files; less memory produces smaller files
+    #[arg(long, value_name = "N", default_value_t = 256, value_parser = value_parser!(u16).range(4..))]
+    pub(crate) memory_mib: u16,
     /// Time between commits
     #[arg(long, value_name = "N", default_value_t = 30, value_parser = value_parser!(u64).range(1..=300))]
     pub(crate) commit_seconds: u64,

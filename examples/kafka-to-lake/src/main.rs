@@ -49,6 +49,7 @@ async fn run<F: TableFormat>(source: impl JobSource<Value = Purchase>, table: F,
     let sink = LakeSink::<F, Purchase>::records(table)
         .create_table_with(purchase::schema())
         .partition_by(&args.partition_by)
+        .memory_bytes(usize::from(args.memory_mib) << 20)
         .commit_interval(Duration::from_secs(args.commit_seconds));
     let rejects = args.dead_letters.clone().unwrap_or_else(|| format!("{}.rejects", args.name).into());
     let spinner = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);

@@ -230,6 +230,12 @@ impl Bench {
         let speed = |speed| report.at_least("Kafka to Iceberg, speed relative to Flink", speed, 2.0);
         let memory = self.race("iceberg", ours, ("Flink 2.1", flink), speed)?;
         report.at_most("Kafka to Iceberg, peak memory relative to Flink", memory, 0.25);
+        let limited = self.fill("iceberg", |table| {
+            let mut command = ours(table);
+            command.args(["--memory-mib", "64"]);
+            command
+        })?;
+        println!("Ratified with memory_bytes of 64 MiB: {limited}");
         Ok(())
     }
 }
