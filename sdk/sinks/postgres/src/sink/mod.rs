@@ -1,5 +1,6 @@
 //! The sink: see the [crate](crate).
 
+mod binary;
 mod blame;
 mod catalog;
 mod columns;

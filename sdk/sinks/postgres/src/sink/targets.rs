@@ -3,7 +3,9 @@
 use tokio_postgres::Row;
 
 use super::{
+    binary::BinaryType,
     catalog::{Behaviour, Fingerprint},
+    columns::Column,
     config::Settings,
     control::DDL_LOCK,
     fitness,
@@ -36,11 +38,17 @@ pub(super) struct Target {
     pub(super) behaviour: Behaviour,
     /// Absent if rows are appended by COPY.
     pub(super) keyed: Option<Keyed>,
+    /// The types of the filled columns, if COPY can use the binary format.
+    pub(super) binary: Option<Vec<BinaryType>>,
 }
 
 impl Target {
     pub(super) fn copy(&self) -> String {
         format!("COPY {} ({}) FROM STDIN", self.table, self.columns)
+    }
+
+    pub(super) fn copy_binary(&self) -> String {
+        self.copy() + " (FORMAT binary)"
     }
 
     pub(super) fn copy_to_stage(&self, settings: &Settings) -> String {
@@ -102,7 +110,8 @@ impl Targets {
                 None
             };
             let (columns, filled) = (table.column_list(), table.columns().to_vec());
-            self.tables.push(Target { index, table: found.table, columns, filled, stage, behaviour, keyed });
+            let binary = binary_types(session, settings, table).await?;
+            self.tables.push(Target { index, table: found.table, columns, filled, stage, behaviour, keyed, binary });
         }
         self.order = Dependencies::new(&self.tables, Target::follows);
         Ok(())
@@ -115,6 +124,20 @@ impl Targets {
     pub(super) fn missing(&self, index: usize) -> SinkError {
         no_such_table(index, self.tables.len())
     }
+}
+
+async fn binary_types(
+    session: &Session,
+    settings: &Settings,
+    table: &Table,
+) -> Result<Option<Vec<BinaryType>>, SinkError> {
+    let copies_directly = settings.staging == Staging::Prepared && !table.is_keyed() && !table.columns.is_empty();
+    // Binary values would be misread after an unnoticed change of type.
+    if !copies_directly || !settings.depends_on_types() {
+        return Ok(None);
+    }
+    let columns = Column::read_all(session, table).await?;
+    Ok(table.columns.iter().map(|name| BinaryType::of(columns.iter().find(|column| column.name == *name)?)).collect())
 }
 
 pub(super) fn no_such_table(index: usize, count: usize) -> SinkError {
