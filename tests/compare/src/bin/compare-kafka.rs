@@ -28,7 +28,7 @@ fn main() -> Result<()> {
     };
     let (url, directory) = (coordinator.url.as_str(), directory.path().to_string_lossy());
     // Creates the internal topics and warms up the broker.
-    run("ratified", rows.min(1_000_000), &[url])?;
+    run("ratified", rows, &[url])?;
 
     let mut report = Report::default();
     for (staging, args, target) in [("topic", &[url][..], 0.75), ("directory", &[url, &directory], 0.9)] {

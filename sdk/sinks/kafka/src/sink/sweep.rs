@@ -127,6 +127,8 @@ impl Sweeper {
         if first == end {
             return Ok(());
         }
+        // Without its metadata, librdkafka waits up to a second before it fetches from a topic.
+        reader.ends((&markers, partition))?;
         let barrier = block_on(self.plain.get()?.note((&markers, partition), BARRIER, None))?;
         let read = reader.read((&markers, partition), unfinished.read_to(), STEP_TIMEOUT, |message| {
             unfinished.take(message.offset(), message.key(), message.payload());

@@ -26,7 +26,7 @@ use crate::{
 
 const QUEUE_KIB: usize = 32 * 1024;
 /// librdkafka needs about 200 bytes for each queued record, which `QUEUE_KIB` does not count.
-const QUEUE_RECORDS: &str = "30000";
+const QUEUE_RECORDS: &str = "20000";
 /// Long, because librdkafka spins while records older than this wait for a response. Commits do not wait for it.
 const LINGER_MS: &str = "100";
 /// The delivery opaques of rows and of records in the marker topic.
