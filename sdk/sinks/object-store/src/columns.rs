@@ -264,6 +264,16 @@ fn data_bytes(batch: &RecordBatch) -> usize {
     batch.columns().iter().map(|column| column.to_data().get_slice_memory_size().unwrap_or_default()).sum()
 }
 
+/// Reuses the allocation of a row group, which is usually the larger of the two.
+fn append(out: &mut Vec<u8>, mut bytes: Vec<u8>) {
+    if bytes.len() > out.len() {
+        bytes.splice(..0, out.iter().copied());
+        *out = bytes;
+    } else {
+        out.append(&mut bytes);
+    }
+}
+
 struct ParquetEncoder<R> {
     writer: ArrowWriter<Vec<u8>>,
     schema: SchemaRef,
@@ -319,7 +329,7 @@ impl<R> ParquetEncoder<R> {
 
     fn take_output(&mut self, out: &mut Vec<u8>) {
         // Its offsets count what was written, not what is still there.
-        out.append(&mut mem::take(self.writer.inner_mut()));
+        append(out, mem::take(self.writer.inner_mut()));
     }
 }
 
@@ -351,7 +361,7 @@ impl<R: Send> Encoder<R> for ParquetEncoder<R> {
     fn finish(mut self: Box<Self>, out: &mut Vec<u8>) -> Result<(), Cause> {
         self.gather()?;
         self.write_pending()?;
-        out.append(&mut self.writer.into_inner().map_err(misconfigured)?);
+        append(out, self.writer.into_inner().map_err(misconfigured)?);
         Ok(())
     }
 }

@@ -290,12 +290,16 @@ impl<'a, C> Nested<'a, C> {
     /// Makes the child of this name the next.
     #[inline]
     fn select<E: Error>(&mut self, name: &str) -> Result<(), E> {
-        if self.children.get(self.next).is_none_or(|field| field.name() != name) {
-            self.next = self.children.iter().position(|field| field.name() == name).ok_or_else(|| {
-                let names: Vec<_> = self.children.iter().map(|field| field.name()).collect();
-                self.column.mismatch::<E>(format_args!("field {name:?} has no column among {names:?}"))
-            })?;
-        }
+        if self.children.get(self.next).is_some_and(|field| field.name() == name) { Ok(()) } else { self.search(name) }
+    }
+
+    /// Out of line, so that `select` is inlined and compares with a constant name.
+    #[inline(never)]
+    fn search<E: Error>(&mut self, name: &str) -> Result<(), E> {
+        self.next = self.children.iter().position(|field| field.name() == name).ok_or_else(|| {
+            let names: Vec<_> = self.children.iter().map(|field| field.name()).collect();
+            self.column.mismatch::<E>(format_args!("field {name:?} has no column among {names:?}"))
+        })?;
         Ok(())
     }
 
@@ -335,7 +339,7 @@ impl<C: SerializeStruct> SerializeStruct for Nested<'_, C> {
     type Ok = C::Ok;
     type Error = C::Error;
 
-    #[inline]
+    #[inline(always)]
     fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), C::Error> {
         self.select(name)?;
         let column = self.next_column();

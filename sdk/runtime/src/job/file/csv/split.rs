@@ -43,7 +43,7 @@ impl Splitter {
                     let end = memchr(b'"', quoted.as_bytes())?;
                     (quoted.get(..end)?, quoted.get(end + 1..)?)
                 }
-                None => rest.split_at_checked(memchr(self.delimiter, rest.as_bytes()).unwrap_or(rest.len()))?,
+                None => rest.split_at_checked(find_near(self.delimiter, rest.as_bytes()).unwrap_or(rest.len()))?,
             };
             cells.push(cell);
             match after.as_bytes().first() {
@@ -95,9 +95,38 @@ impl Splitter {
     }
 }
 
+/// Like `memchr`, whose call costs more than searching a short field in place.
+#[inline]
+fn find_near(wanted: u8, bytes: &[u8]) -> Option<usize> {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    let (words, rest) = bytes.as_chunks::<8>();
+    for (index, word) in words.iter().enumerate() {
+        // Matching bytes become zero, and the lowest zero byte sets the lowest bit of `found`.
+        let word = u64::from_le_bytes(*word) ^ (ONES * u64::from(wanted));
+        let found = word.wrapping_sub(ONES) & !word & (ONES << 7);
+        if found != 0 {
+            return Some(8 * index + found.trailing_zeros() as usize / 8);
+        }
+    }
+    rest.iter().position(|byte| *byte == wanted).map(|at| 8 * words.len() + at)
+}
+
 /// The value without padding after its closing quote, if quoting it again would give `raw`.
 fn quoted_value<'a>(raw: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
     let quoted = raw.trim_ascii_end();
     let value = value.get(..value.len().checked_sub(raw.len() - quoted.len())?)?;
     (quoted.ends_with(b"\"") && quoted.len() == value.len() + 2 + memchr_iter(b'"', value).count()).then_some(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn find_near_agrees_with_memchr() {
+        for (filler, at) in (0..=u8::MAX).flat_map(|filler| (0..20).map(move |at| (filler, at))) {
+            let bytes: Vec<_> = (0..19).map(|index| if index == at { b',' } else { filler }).collect();
+            assert_eq!(find_near(b',', &bytes), memchr(b',', &bytes), "{bytes:?}");
+        }
+    }
 }
