@@ -15,6 +15,9 @@ pub(super) struct Limits {
     pub(super) batch_records: usize,
     pub(super) idle_pause: Duration,
     pub(super) replay_buffer_bytes: usize,
+    /// Checkpoints stay under twice the buffer, so that rejections at most double the number of commits. Cleared if the
+    /// sink or the user chooses a size.
+    pub(super) follows_buffer: bool,
     pub(super) budget: Option<DeadLetterBudget>,
     pub(super) is_pipelined: bool,
     /// The job was built by `Job::named`. It stores readable positions, and a stop interrupts its start.
@@ -30,6 +33,7 @@ impl Default for Limits {
             batch_records: 512,
             idle_pause: Duration::from_millis(50),
             replay_buffer_bytes: 64 << 20,
+            follows_buffer: false,
             budget: None,
             is_pipelined: false,
             is_named: false,
@@ -47,6 +51,7 @@ impl Limits {
             checkpoint_interval: hint.interval.unwrap_or(defaults.checkpoint_interval),
             batch_records: 2048,
             replay_buffer_bytes: hint.bytes.unwrap_or(0).clamp(20 * MIB, 64 * MIB) as usize,
+            follows_buffer: hint.bytes.is_none(),
             is_pipelined: true,
             is_named: true,
             ..defaults

@@ -281,6 +281,7 @@ impl<Src: Source, T, S: TwoPhaseSink> Job<Src, T, S> {
     #[must_use]
     pub fn checkpoint_bytes(mut self, bytes: u64) -> Self {
         self.limits.checkpoint_bytes = bytes.max(1);
+        self.limits.follows_buffer = false;
         self
     }
 
@@ -288,6 +289,7 @@ impl<Src: Source, T, S: TwoPhaseSink> Job<Src, T, S> {
     #[must_use]
     pub fn checkpoint_records(mut self, count: u64) -> Self {
         self.limits.checkpoint_records = count.max(1);
+        self.limits.follows_buffer = false;
         self
     }
 

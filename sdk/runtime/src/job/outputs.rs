@@ -6,14 +6,41 @@ use super::step::Counts;
 pub(super) struct Group<O> {
     pub(super) count: usize,
     /// `None` if the sink has consumed them, or they did not fit in memory.
-    pub(super) records: Option<Vec<O>>,
+    pub(super) records: Option<Records<O>>,
     /// They have passed `SinkWriter::check_record`.
     pub(super) is_checked: bool,
 }
 
 impl<O> Group<O> {
-    pub(super) fn new(records: Vec<O>) -> Self {
-        Self { count: records.len(), records: Some(records), is_checked: false }
+    /// Takes the next `count` records.
+    pub(super) fn new(records: &mut impl Iterator<Item = O>, count: usize) -> Self {
+        Self { count, records: Some(Records::take(records, count)), is_checked: false }
+    }
+}
+
+/// A list that holds a single record without an allocation.
+pub(super) enum Records<O> {
+    One(O),
+    Many(Vec<O>),
+}
+
+impl<O> Records<O> {
+    pub(super) fn take(records: &mut impl Iterator<Item = O>, count: usize) -> Self {
+        if count == 1
+            && let Some(record) = records.next()
+        {
+            return Self::One(record);
+        }
+        let mut many = Vec::with_capacity(count);
+        many.extend(records.take(count));
+        Self::Many(many)
+    }
+
+    pub(super) fn move_to(self, batch: &mut Vec<O>) {
+        match self {
+            Self::One(record) => batch.push(record),
+            Self::Many(records) => batch.extend(records),
+        }
     }
 }
 
@@ -67,8 +94,7 @@ impl<O> Outputs<O> {
         let group = |count: usize| {
             let missing = count.min(lost);
             lost -= missing;
-            let mut records = Vec::with_capacity(count - missing);
-            records.extend(kept.by_ref().take(count - missing));
+            let records = Records::take(&mut kept, count - missing);
             Group { count, records: (missing == 0).then_some(records), is_checked: false }
         };
         let mut groups = Vec::with_capacity(self.counts.inputs());
@@ -91,7 +117,12 @@ mod tests {
         outputs.batch.extend([4, 5]);
         outputs.keep_batch(2);
         outputs.batch.push(6);
-        let groups: Vec<_> = outputs.into_groups().into_iter().map(|group| group.records).collect();
+        let list = |records: Records<u8>| {
+            let mut list = Vec::new();
+            records.move_to(&mut list);
+            list
+        };
+        let groups: Vec<_> = outputs.into_groups().into_iter().map(|group| group.records.map(list)).collect();
         assert_eq!(groups, [None, Some(vec![]), None, Some(vec![5, 6])]);
     }
 }

@@ -13,6 +13,9 @@ const BATCH_TIME: Duration = Duration::from_secs(1);
 /// Concurrency drops at the end of each batch, so a batch has at least this many calls per slot.
 const CALLS_PER_SLOT: usize = 4;
 
+/// The batch size while the sink rejects records. The batch of each rejected input is read twice.
+const REJECTING_RECORDS: usize = 256;
+
 /// Each stage stores how many inputs would have filled its last batch.
 #[derive(Debug)]
 pub(in crate::job) struct Pace {
@@ -23,6 +26,7 @@ pub(in crate::job) struct Pace {
     by_input_bytes: AtomicUsize,
     by_output_bytes: AtomicUsize,
     by_time: AtomicUsize,
+    is_rejecting: AtomicBool,
     /// Whether the writer keeps copies of the inputs.
     needs_copies: AtomicBool,
 }
@@ -41,8 +45,13 @@ impl Pace {
             by_input_bytes,
             by_output_bytes,
             by_time,
+            is_rejecting: false.into(),
             needs_copies: true.into(),
         }
+    }
+
+    pub(in crate::job) fn set_rejecting(&self, is_rejecting: bool) {
+        self.is_rejecting.store(is_rejecting, Relaxed);
     }
 
     pub(super) fn needs_copies(&self) -> bool {
@@ -59,7 +68,8 @@ impl Pace {
             return self.max_records;
         }
         let by_bytes = self.by_input_bytes.load(Relaxed).min(self.by_output_bytes.load(Relaxed));
-        let wanted = read.min(self.by_time.load(Relaxed)).min(by_bytes).max(self.min_records);
+        let by_rejections = if self.is_rejecting.load(Relaxed) { REJECTING_RECORDS } else { usize::MAX };
+        let wanted = read.min(by_rejections).min(self.by_time.load(Relaxed)).min(by_bytes).max(self.min_records);
         // The first reads add up to one full batch, which keeps checkpoints at round numbers.
         wanted.min(if read < self.max_records { self.max_records - read } else { self.max_records })
     }

@@ -5,7 +5,11 @@ use std::ops::Range;
 use super::{Failure, Interrupt, Recovery, stride::Stride};
 use crate::{
     error::ErrorScope,
-    job::{JobError, Source, outputs::Group, progress::Totals},
+    job::{
+        JobError, Source,
+        outputs::{Group, Records},
+        progress::Totals,
+    },
     runtime::RuntimeError,
     sink::TwoPhaseSink,
 };
@@ -88,17 +92,23 @@ impl<Src: Source, S: TwoPhaseSink> Recovery<'_, '_, Src, S> {
 
     /// The outputs that stand for an input in this pass.
     pub(super) fn group(&mut self, input: usize) -> Option<&mut Group<S::Record>> {
-        if self.rejected.contains_key(&input) { self.letters.get_mut(&input) } else { self.groups.get_mut(input) }
+        // Most inputs come after the last rejection, and need no search.
+        let is_rejected = self.rejected.last_key_value().is_some_and(|(last, _)| input <= *last)
+            && self.rejected.contains_key(&input);
+        if is_rejected { self.letters.get_mut(&input) } else { self.groups.get_mut(input) }
     }
 
     async fn try_chunk(&mut self, chunk: &[usize]) -> Result<Option<Declined>, Interrupt> {
         self.produce_outputs(chunk).await?;
         self.reached = chunk.iter().fold(self.reached, |reached, input| reached.max(input + 1));
-        let (mut records, mut ends, mut checked) = (Vec::new(), Vec::with_capacity(chunk.len()), 0);
+        let (mut records, mut ends, mut checked) =
+            (Vec::with_capacity(chunk.len()), Vec::with_capacity(chunk.len()), 0);
         for &input in chunk {
-            if let Some(Group { records: Some(own), is_checked, .. }) = self.group(input) {
-                checked += if *is_checked && checked == records.len() { own.len() } else { 0 };
-                records.append(own);
+            if let Some(group) = self.group(input).filter(|group| group.count > 0)
+                && let Some(own) = group.records.take()
+            {
+                checked += if group.is_checked && checked == records.len() { group.count } else { 0 };
+                own.move_to(&mut records);
             }
             ends.push(records.len());
         }
@@ -112,10 +122,7 @@ impl<Src: Source, S: TwoPhaseSink> Recovery<'_, '_, Src, S> {
         for (&input, &end) in chunk.iter().zip(&ends) {
             let Some(group) = self.group(input).filter(|group| group.count > 0) else { continue };
             group.is_checked |= end <= checked;
-            match &mut group.records {
-                Some(own) if is_kept => own.extend(records.by_ref().take(group.count)),
-                consumed => *consumed = None,
-            }
+            group.records = is_kept.then(|| Records::take(&mut records, group.count));
         }
         match staged {
             Ok(Ok(())) => {

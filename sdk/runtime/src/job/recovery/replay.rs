@@ -36,7 +36,8 @@ impl<Src: Source, S: TwoPhaseSink> Recovery<'_, '_, Src, S> {
         let Some(handler) = &mut self.job.handler else { return Err(JobError::Rejected(rejection)) };
         let mut emitted = Vec::new();
         handler(record, &rejection, &mut emitted).map_err(JobError::Transform)?;
-        match self.letters.insert(input, Group::new(emitted)).zip(self.letters.get(&input)) {
+        let count = emitted.len();
+        match self.letters.insert(input, Group::new(&mut emitted.into_iter(), count)).zip(self.letters.get(&input)) {
             Some((first, second)) => self.check_repeated(first.count, second.count),
             None => Ok(()),
         }
@@ -65,7 +66,7 @@ impl<Src: Source, S: TwoPhaseSink> Recovery<'_, '_, Src, S> {
         let mut records = emitted.records.into_iter();
         for (input, second) in inputs.zip(emitted.counts.iter()) {
             let Some(group) = self.groups.get_mut(input) else { break };
-            let (first, repeated) = (group.count, Group::new(records.by_ref().take(second).collect()));
+            let (first, repeated) = (group.count, Group::new(&mut records, second));
             if group.records.is_none() || self.job.properties.is_stateful {
                 *group = repeated;
             }

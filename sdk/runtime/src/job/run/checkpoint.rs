@@ -20,6 +20,9 @@ impl<Src: Source, S: TwoPhaseSink> Running<'_, Src, S> {
             || self.runtime.is_full()
             || self.is_rejection_urgent()
             || (self.is_buffer_exceeded() && self.needs_outputs())
+            || (self.limits.follows_buffer
+                && self.handler.is_some()
+                && self.recovery_bytes() / 5 * 3 > self.limits.replay_buffer_bytes)
     }
 
     /// The staged bytes, or an estimate if the sink reports none.

@@ -39,7 +39,9 @@ impl<Src: Source, S: TwoPhaseSink> Running<'_, Src, S> {
         let like_inputs = read.bytes / read.count.max(1) * count.min(read.count);
         let estimate = like_inputs.max(count.saturating_mul(self.runtime.bytes_per_record()));
         let bytes = reported_bytes.unwrap_or(estimate).saturating_add(count * size_of::<S::Record>());
-        self.feed()?.pace.emitted(read.count, bytes);
+        let (is_rejecting, pace) = (self.rejection.is_some(), &self.feed()?.pace);
+        pace.emitted(read.count, bytes);
+        pace.set_rejecting(is_rejecting);
         self.output_bytes = self.output_bytes.saturating_add(bytes);
         if !is_recoverable || (self.is_buffer_exceeded() && !self.needs_outputs() && self.rejection.is_none()) {
             self.outputs.release();
@@ -66,10 +68,15 @@ impl<Src: Source, S: TwoPhaseSink> Running<'_, Src, S> {
     }
 
     pub(super) fn is_buffer_exceeded(&self) -> bool {
+        self.recovery_bytes() > self.limits.replay_buffer_bytes
+    }
+
+    /// The estimated memory that recovering this checkpoint needs.
+    pub(super) fn recovery_bytes(&self) -> usize {
         // Recovery needs memory for inputs without outputs too, which matters in checkpoints that have no row limit.
         let groups =
             if self.limits.is_named { self.interval.records_in as usize * size_of::<Group<S::Record>>() } else { 0 };
-        self.output_bytes.saturating_add(self.inputs.copied_bytes() + groups) > self.limits.replay_buffer_bytes
+        self.output_bytes.saturating_add(self.inputs.copied_bytes() + groups)
     }
 
     /// Whether a full buffer ends the checkpoint, instead of being dropped.
