@@ -118,3 +118,20 @@ async fn a_timestamp_that_expires_while_staged_moves_to_a_header_unless_the_sink
     assert_eq!((kept.timestamp_ms, kept.headers.as_str()), (now, ""));
     assert_eq!((replaced.timestamp_ms > now, replaced.headers), (true, format!("ratified.timestamp:{old}")));
 }
+
+#[tokio::test]
+async fn rows_keep_their_order_when_the_producer_queue_fills() {
+    let cluster = Cluster::shared();
+    let topic = cluster.topic("queue", 2, &[]);
+    let brokers = cluster.reached().set("queue.buffering.max.messages", "70").unwrap();
+    let sink = ratified_kafka::KafkaSink::builder(brokers, [&topic]).name(&topic).build().unwrap();
+    let record = |n: i32| {
+        let record = KafkaRecord::new(&*topic, n.to_string()).partition(n % 2);
+        // A row with a header is sent outside the batches.
+        if n % 301 == 0 { record.header("h", "x") } else { record }
+    };
+    let handle = stage_records(&sink, &txn(1), (0..2000).map(record).collect()).await;
+    let _ = commit_until_told(&sink, &txn(1), &handle).await;
+    let expected = (0..2000).step_by(2).chain((1..2000).step_by(2)).map(|n| n.to_string());
+    assert_eq!(cluster.judged(&topic), Vec::from_iter(expected));
+}
