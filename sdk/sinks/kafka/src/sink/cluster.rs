@@ -182,7 +182,11 @@ impl Admin {
         // Metadata tell only of the brokers that are there now: one that is away for a moment counts, too.
         let plans = (1..=REPLICAS).rev().map(&plan).chain([plan(REPLICAS).with_default_replicas()]);
         self.make(topic, plans.collect()).await?;
-        let found = self.look_for_a_while(topic).await?;
+        // The topic exists, so a busy broker gets the whole timeout to learn of it.
+        let (began, mut found) = (std::time::Instant::now(), None);
+        while found.is_none() && began.elapsed() < self.timeout {
+            found = self.look_for_a_while(topic).await?;
+        }
         found.ok_or_else(|| SinkError::determinate(format!("Kafka topic {topic} was created but is not visible yet")))
     }
 
