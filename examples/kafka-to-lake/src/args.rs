@@ -60,7 +60,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DIR")]
     pub(crate) dead_letters: Option<PathBuf>,
     /// Memory for rows and open files; less memory produces smaller files
-    #[arg(long, value_name = "N", default_value_t = 128, value_parser = value_parser!(u16).range(4..))]
+    #[arg(long, value_name = "N", default_value_t = 96, value_parser = value_parser!(u16).range(4..))]
     pub(crate) memory_mib: u16,
     /// Time between commits
     #[arg(long, value_name = "N", default_value_t = 30, value_parser = value_parser!(u64).range(1..=300))]

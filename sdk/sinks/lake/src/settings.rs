@@ -17,7 +17,7 @@ use crate::{
 };
 
 pub(crate) const DEFAULT_NAME: &str = "default";
-pub(crate) const DEFAULT_FILE_BYTES: u64 = 64 << 20;
+pub(crate) const DEFAULT_FILE_BYTES: u64 = 128 << 20;
 /// S3 uploads and copies at most 5 GiB in one request.
 pub(crate) const MAX_FILE_BYTES: u64 = 2 << 30;
 pub(crate) const MIN_MEMORY_BYTES: usize = 4 << 20;
@@ -47,7 +47,7 @@ impl Default for Settings {
             table_id: None,
             staging_prefix: None,
             file_bytes: None,
-            memory_bytes: 128 << 20,
+            memory_bytes: 96 << 20,
             compression: None,
             commit_interval: Duration::from_secs(30),
             keep_receipts: 10_000,

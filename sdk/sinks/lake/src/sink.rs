@@ -106,14 +106,14 @@ impl<F: TableFormat, R> LakeSink<F, R> {
     }
 
     /// The size at which a file is closed, up to 2 GiB. Files are built in memory, so they are also limited to half of
-    /// [`memory_bytes`](Self::memory_bytes). Default: the table's target file size, or 64 MiB.
+    /// [`memory_bytes`](Self::memory_bytes). Default: the table's target file size, or 128 MiB.
     pub fn file_bytes(mut self, bytes: u64) -> Self {
         self.target.settings.file_bytes = Some(bytes);
         self
     }
 
     /// The memory for rows and open files across all partitions. The sink's writers share it, but each may use 4 MiB. One
-    /// partition per 32 MiB stays in memory; the rows of others wait in a temporary file. Default: 128 MiB.
+    /// partition per 32 MiB stays in memory; the rows of others wait in a temporary file. Default: 96 MiB.
     pub fn memory_bytes(mut self, bytes: usize) -> Self {
         self.target.settings.memory_bytes = bytes;
         self
