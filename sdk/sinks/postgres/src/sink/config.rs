@@ -121,9 +121,9 @@ impl Settings {
         self.tables.iter().any(|table| table.columns.is_empty())
     }
 
-    /// Whether values pass through a staging table, a cast or a conversion, which an altered column would outdate.
+    /// Whether values pass through a staging table or a cast, which an altered column would outdate.
     pub(super) fn depends_on_types(&self) -> bool {
-        self.staging == Staging::Ledger || self.is_keyed() || self.maps_by_name()
+        self.staging == Staging::Ledger || self.is_keyed()
     }
 
     pub(super) fn step(&self, step: PostgresStep) {

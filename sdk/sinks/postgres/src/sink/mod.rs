@@ -1,6 +1,5 @@
 //! The sink: see the [crate](crate).
 
-mod binary;
 mod blame;
 mod catalog;
 mod columns;

@@ -3,9 +3,7 @@
 use tokio_postgres::Row;
 
 use super::{
-    binary::BinaryType,
     catalog::{Behaviour, Fingerprint},
-    columns::Column,
     config::Settings,
     control::DDL_LOCK,
     fitness,
@@ -38,17 +36,11 @@ pub(super) struct Target {
     pub(super) behaviour: Behaviour,
     /// Absent if rows are appended by COPY.
     pub(super) keyed: Option<Keyed>,
-    /// The types of the filled columns, if COPY can use the binary format.
-    pub(super) binary: Option<Vec<BinaryType>>,
 }
 
 impl Target {
     pub(super) fn copy(&self) -> String {
         format!("COPY {} ({}) FROM STDIN", self.table, self.columns)
-    }
-
-    pub(super) fn copy_binary(&self) -> String {
-        self.copy() + " (FORMAT binary)"
     }
 
     pub(super) fn copy_to_stage(&self, settings: &Settings) -> String {
@@ -110,8 +102,7 @@ impl Targets {
                 None
             };
             let (columns, filled) = (table.column_list(), table.columns().to_vec());
-            let binary = binary_types(session, settings, table).await?;
-            self.tables.push(Target { index, table: found.table, columns, filled, stage, behaviour, keyed, binary });
+            self.tables.push(Target { index, table: found.table, columns, filled, stage, behaviour, keyed });
         }
         self.order = Dependencies::new(&self.tables, Target::follows);
         Ok(())
@@ -124,20 +115,6 @@ impl Targets {
     pub(super) fn missing(&self, index: usize) -> SinkError {
         no_such_table(index, self.tables.len())
     }
-}
-
-async fn binary_types(
-    session: &Session,
-    settings: &Settings,
-    table: &Table,
-) -> Result<Option<Vec<BinaryType>>, SinkError> {
-    let copies_directly = settings.staging == Staging::Prepared && !table.is_keyed() && !table.columns.is_empty();
-    // Binary values would be misread after an unnoticed change of type.
-    if !copies_directly || !settings.depends_on_types() {
-        return Ok(None);
-    }
-    let columns = Column::read_all(session, table).await?;
-    Ok(table.columns.iter().map(|name| BinaryType::of(columns.iter().find(|column| column.name == *name)?)).collect())
 }
 
 pub(super) fn no_such_table(index: usize, count: usize) -> SinkError {

@@ -11,7 +11,6 @@ use tokio_postgres::error::SqlState;
 
 use self::trial::Trial;
 use super::{
-    binary,
     blame::Fault,
     catalog::Fingerprint,
     commit,
@@ -38,15 +37,6 @@ struct Rows {
     count: usize,
 }
 
-/// The COPY in progress.
-#[derive(Clone, Copy)]
-struct Copying {
-    table: usize,
-    /// The number of rows sent before it.
-    first: u64,
-    is_binary: bool,
-}
-
 pub(super) struct Transaction {
     pub(super) line: Line,
     settings: Arc<Settings>,
@@ -56,7 +46,8 @@ pub(super) struct Transaction {
     stage_id: Option<i64>,
     buffers: Runs<Rows>,
     buffered_bytes: usize,
-    copying: Option<Copying>,
+    /// The table of the COPY in progress, and the number of rows sent before it.
+    copying: Option<(usize, u64)>,
     keyed_statements: usize,
     /// The order in which staged rows will be moved.
     moves: Runs<Span>,
@@ -186,19 +177,15 @@ impl Transaction {
 
     async fn send(&mut self, table: usize, bytes: Bytes, count: usize) -> Result<(), Fault> {
         self.settings.step(PostgresStep::Copy);
-        let mut converted = self.targets.get(table)?.binary.as_ref().and_then(|types| binary::convert(&bytes, types));
-        let is_binary = converted.is_some();
-        if self.copying.is_none_or(|current| (current.table, current.is_binary) != (table, is_binary)) {
+        if self.copying.is_none_or(|(current, _)| current != table) {
             self.finish_copy().await?;
-            self.copying = Some(Copying { table, first: self.rows, is_binary });
-            converted = converted.map(|rows| [binary::HEADER, &rows].concat());
+            self.copying = Some((table, self.rows));
         }
         let (target, first) = (self.targets.get(table)?, self.rows);
         self.rows += count as u64;
-        let sent = match (self.stage_id, converted) {
-            (None, Some(rows)) => self.line.send(&target.copy_binary(), rows.into()).await,
-            (None, None) => self.line.send(&target.copy(), bytes).await,
-            (Some(id), _) => {
+        let sent = match self.stage_id {
+            None => self.line.send(&target.copy(), bytes).await,
+            Some(id) => {
                 let span =
                     self.moves.next_row(table, &self.targets.order).ok_or_else(|| self.targets.missing(table))?;
                 span.extend(first..self.rows);
@@ -209,12 +196,8 @@ impl Transaction {
     }
 
     async fn finish_copy(&mut self) -> Result<(), Fault> {
-        let Some(Copying { table, first, is_binary }) = self.copying.take() else { return Ok(()) };
+        let Some((table, first)) = self.copying.take() else { return Ok(()) };
         let target = self.targets.get(table)?;
-        if is_binary {
-            let sent = self.line.send(&target.copy_binary(), binary::TRAILER.into()).await;
-            sent.map_err(|failure| Fault::of(failure, [target]))?;
-        }
         let stored = self.line.finish().await.map_err(|failure| Fault::of(failure, [target]))?;
         Fault::check_skipped((self.rows - first).saturating_sub(stored), target, &self.settings)
     }

@@ -125,30 +125,6 @@ async fn absent_fields_get_defaults_and_dead_letters_share_the_database_with_or_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn binary_copy_equals_text_and_never_outlives_a_column_type() {
-    let mut shop = Shop::start_with(&[("fsync", "off"), ("log_statement", "mod")]).await;
-    shop.create("CREATE TABLE t (a smallint, b int, c bigint, d float8, e boolean, f uuid, g varchar(40))");
-    let records = vec![
-        json!({"a": i16::MIN, "b": i32::MAX, "c": i64::MIN, "d": 0.1 + 0.2, "e": true, "f": Uuid::max(), "g": AWKWARD}),
-        json!({"a": " 7", "d": "NaN", "e": "yes"}),
-        json!({"a": "007", "c": 999_999_999_999_999_999_i64, "d": 0, "e": false, "g": ""}),
-    ];
-    commit(shop.table().staging(Staging::Ledger), 1, records.clone()).await.unwrap();
-    commit(shop.table().buffer_bytes(1), 2, records).await.unwrap();
-    assert_eq!(shop.server.sql("SELECT count(*), count(DISTINCT t::text) FROM t"), "6|3");
-    assert_eq!(shop.server.log().matches("FORMAT binary").count(), 2);
-    for record in [json!({"a": 32_768}), json!({"d": "1e999"})] {
-        assert_fails(commit(shop.table(), 3, vec![record]).await, "out of range");
-    }
-
-    let mut writer = shop.table().build().unwrap().writer().await.unwrap();
-    let mut handle = writer.begin(&txn(4)).await.unwrap();
-    writer.write(&txn(4), &mut handle, vec![json!({"c": 1})]).await.unwrap();
-    shop.server.sql("ALTER TABLE t ALTER c TYPE float8");
-    assert_fails(writer.pre_commit(&txn(4), &mut handle).await, "column types changed");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mismatch_is_an_error_of_the_sink_that_names_the_field() {
     let mut shop = Shop::start().await;
     for (columns, cause) in [
