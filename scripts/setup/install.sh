@@ -6,7 +6,8 @@ TOOLS="$TARGET/test-tools"
 export TEST_SERVERS="${TEST_SERVERS:-$TARGET/test-servers}"
 export AXE_CORE="${AXE_CORE:-$TARGET/axe-core/axe.min.js}"
 KAFKA_JARS="$(realpath -m "${KAFKA_JARS:-$TARGET/kafka}")"
-export KAFKA_JARS
+ICEBERG_JARS="$(realpath -m "${ICEBERG_JARS:-$TARGET/iceberg-jars}")"
+export KAFKA_JARS ICEBERG_JARS
 FLINK="$TARGET/flink-java"
 export PATH="$PATH:$TOOLS/bin:$TOOLS/node_modules/.bin"
 
@@ -29,8 +30,8 @@ need_packages() {
   command -v npm >/dev/null 2>&1 || missing+=(npm)
   command -v etcd >/dev/null 2>&1 || missing+=(etcd-server)
   command -v etcdctl >/dev/null 2>&1 || missing+=(etcd-client)
-  { is_without kafka && is_without flink; } || command -v javac >/dev/null 2>&1 || missing+=(default-jdk-headless)
-  { is_without kafka && is_without flink; } || command -v mvn >/dev/null 2>&1 || missing+=(maven)
+  { is_without kafka && is_without flink && is_without iceberg; } || command -v javac >/dev/null 2>&1 || missing+=(default-jdk-headless)
+  { is_without kafka && is_without flink && is_without iceberg; } || command -v mvn >/dev/null 2>&1 || missing+=(maven)
   compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || [ -n "${PGBIN:-}" ] || missing+=(postgresql)
   [ "${#missing[@]}" -eq 0 ] && return 0
   local as_root=()
@@ -125,6 +126,12 @@ need_kafka() {
   scripts/kafka-jars "$KAFKA_JARS" && return 0
   echo "cannot download Kafka; check Maven, set KAFKA_JARS to a directory with the jars of tests/servers/kafka/jars.sha256," >&2
   echo "or skip its tests with TEST_WITHOUT=kafka" >&2
+  exit 1
+}
+
+need_iceberg() {
+  tests/servers/iceberg/fetch "$ICEBERG_JARS" && return 0
+  echo "cannot install the Iceberg REST catalog; check Maven, or skip its tests with TEST_WITHOUT=iceberg" >&2
   exit 1
 }
 
