@@ -135,7 +135,7 @@ pub trait Report: Display + Send + 'static {
 
 /// Logs warnings and worse to stderr.
 pub fn log_to_stderr() {
-    tracing_subscriber::fmt().with_max_level(LevelFilter::WARN).with_writer(io::stderr).init();
+    tracing_subscriber::fmt().with_ansi(false).with_max_level(LevelFilter::WARN).with_writer(io::stderr).init();
 }
 
 /// Carries out a drill of so many kills, prints what it has found, and ends well only if that is exact.

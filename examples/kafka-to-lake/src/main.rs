@@ -17,7 +17,7 @@ use self::{args::Args, purchase::Purchase};
 #[tokio::main]
 async fn main() -> Result<()> {
     let args = Args::parse();
-    tracing_subscriber::fmt().with_max_level(LevelFilter::WARN).with_writer(std::io::stderr).init();
+    tracing_subscriber::fmt().with_ansi(false).with_max_level(LevelFilter::WARN).with_writer(std::io::stderr).init();
     match &args {
         Args { csv: Some(path), .. } => choose_table(CsvSource::<Purchase>::new(path), &args).await,
         #[cfg(feature = "kafka")]

@@ -16,7 +16,7 @@ use self::engine::{Checkpoint, Engine, EngineError, Start, unexpected};
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    tracing_subscriber::fmt().with_max_level(LevelFilter::ERROR).with_writer(io::stderr).init();
+    tracing_subscriber::fmt().with_ansi(false).with_max_level(LevelFilter::ERROR).with_writer(io::stderr).init();
     match play().await {
         Ok(()) => {
             scene("All scenarios passed: no records lost, and none duplicated except by the accepted rewind.");

@@ -47,7 +47,7 @@ struct Args {
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let args = Args::parse();
-    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+    tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
     let source = CdcSource::new(&Database::new(&args.source).context("source")?, &args.publication, &args.name)?;
     if args.retire {
         let existed = source.retire().await.map_err(anyhow::Error::msg)?;

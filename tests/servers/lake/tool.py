@@ -42,7 +42,7 @@ def check_filters(table: Any, count: int) -> tuple[int, list[str]]:
             continue
         chosen = {values[(2 * index + 1) * len(values) // (2 * count)] for index in range(count)}
         for comparison, value in [("null", None)] + [(each, value) for value in chosen for each in COMPARISONS]:
-            expected = [row for row, cell in zip(columns[key], cells) if matches(cell, comparison, value)]
+            expected = [row for row, cell in zip(columns[key], cells, strict=True) if matches(cell, comparison, value)]
             found = table.scan((name, comparison, value))[key].to_pylist()
             checked += 1
             if sorted(found) != sorted(expected):
