@@ -90,6 +90,7 @@ impl Failure {
     }
 
     /// The failure as an error of a source, marked as temporary if a retry may succeed.
+    #[cfg(feature = "cdc")]
     pub(crate) fn into_cause(self) -> Cause {
         if self.certainty().is_some() { Cause::temporary(self.to_string()) } else { Cause::new(self.to_string()) }
     }
