@@ -7,7 +7,9 @@ use tokio_postgres::{
     error::{DbError, SqlState},
 };
 
-use ratified::{Cause, Certainty, SinkError};
+#[cfg(feature = "cdc")]
+use ratified::Cause;
+use ratified::{Certainty, SinkError};
 
 const CREDENTIALS: &str = "check the user and the password in the URL or in PGPASSWORD";
 /// Permanent connection errors and their remedies. They are matched by text because the driver hides its error kinds, and
