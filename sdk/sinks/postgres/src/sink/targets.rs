@@ -57,7 +57,7 @@ impl Target {
         self.behaviour.follows(&other.behaviour)
             || (is_keyed && self.behaviour.interacts_with(&other.behaviour))
             || (self.table == other.table && self.behaviour.numbers_rows)
-            // Runs in one staging table are told apart by ranges of row numbers, so they must not interleave.
+            // Runs in one staging table are identified by ranges of row numbers, so they must not interleave.
             || (!self.stage.is_empty() && self.stage == other.stage)
     }
 }
