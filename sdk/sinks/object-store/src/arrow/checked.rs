@@ -9,7 +9,10 @@ use serde::{
     ser::{Error, Impossible, SerializeMap, SerializeSeq, SerializeStruct, SerializeTuple, SerializeTupleStruct},
 };
 
-use super::exact::{fits_f32, fits_mantissa, fits_scale, fits_unit};
+use super::{
+    exact::{fits_f32, fits_mantissa, fits_scale, fits_unit, plain_decimal},
+    temporal::Temporal,
+};
 
 /// The destination of a value.
 #[derive(Clone, Copy)]
@@ -69,11 +72,14 @@ impl<'a> Column<'a> {
 
     #[cold]
     fn inexact<T, E: Error>(self, value: impl ToString) -> Result<T, E> {
+        Err(self.invalid(value, "round the value or widen the column"))
+    }
+
+    #[cold]
+    fn invalid<E: Error>(self, value: impl ToString, remedy: &str) -> E {
         let (name, kind, value) = (self.field.name(), self.data_type(), value.to_string());
         let value: String = value.chars().take(100).collect();
-        Err(E::custom(format_args!(
-            "column {name:?} is {kind} and cannot hold {value:?} exactly; round the value or widen the column"
-        )))
+        E::custom(format_args!("column {name:?} is {kind} and cannot hold {value:?}; {remedy}"))
     }
 }
 
@@ -110,6 +116,10 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
     }
 
     fn serialize_i128(self, value: i128) -> Result<S::Ok, S::Error> {
+        if let Some(temporal) = Temporal::of(self.column.data_type()) {
+            let units = temporal.count(value).map_err(|remedy| self.column.invalid::<S::Error>(value, &remedy))?;
+            return self.inner.serialize_i64(units);
+        }
         match (self.column.data_type(), i64::try_from(value), u64::try_from(value)) {
             (DataType::Decimal128(..), ..) => self.serialize_str(&value.to_string()),
             (DataType::Float32, ..) if fits_mantissa(value, f32::MANTISSA_DIGITS) => {
@@ -168,14 +178,24 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
         use DataType::*;
 
         let fits = match self.column.data_type() {
-            Utf8 | LargeUtf8 | Utf8View | Dictionary(..) | Date32 | Date64 => true,
-            Decimal128(_, scale) => fits_scale(value, *scale),
-            Timestamp(unit, _) | Time32(unit) | Time64(unit) | Duration(unit) => fits_unit(value, *unit),
+            Utf8 | LargeUtf8 | Utf8View | Dictionary(..) => true,
+            Decimal128(_, scale) => {
+                return match plain_decimal(value) {
+                    Some(plain) if fits_scale(&plain, *scale) => self.inner.serialize_str(&plain),
+                    Some(_) => self.column.inexact(value),
+                    None => Err(self.column.invalid(value, "use a number such as -1234.5")),
+                };
+            }
+            Duration(unit) => fits_unit(value, *unit),
             FixedSizeBinary(16) if value.len() != 16 => {
                 return self.inner.serialize_bytes(uuid::Uuid::try_parse(value).map_err(Error::custom)?.as_bytes());
             }
             kind if is_binary(kind) => true,
-            _ => return self.column.wrong_kind("a string"),
+            kind => {
+                let Some(temporal) = Temporal::of(kind) else { return self.column.wrong_kind("a string") };
+                let units = temporal.parse(value).map_err(|remedy| self.column.invalid::<S::Error>(value, &remedy))?;
+                return self.inner.serialize_i64(units);
+            }
         };
         if fits { self.inner.serialize_str(value) } else { self.column.inexact(value) }
     }

@@ -1,5 +1,7 @@
 //! Decides whether a column holds a value exactly.
 
+use std::borrow::Cow;
+
 use arrow_schema::TimeUnit;
 
 /// Whether a float with this many significant bits holds the integer.
@@ -14,17 +16,40 @@ pub(super) fn fits_f32(value: f64) -> bool {
     value.is_nan() || f64::from(narrow) == value || narrow.to_string().parse() == Ok(value)
 }
 
-/// Whether the text is a plain decimal number without non-zero digits beyond the scale.
-pub(super) fn fits_scale(text: &str, scale: i8) -> bool {
-    let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
-    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
-    let digits = || whole.bytes().chain(fraction.bytes());
-    digits().next().is_some()
-        && digits().all(|digit| digit.is_ascii_digit())
-        && digits().skip(whole.len().saturating_add_signed(scale.into())).all(|digit| digit == b'0')
+/// The number without an exponent, or `None` if the text is not a number.
+pub(super) fn plain_decimal(text: &str) -> Option<Cow<'_, str>> {
+    let scientific = text.split_once(['e', 'E']);
+    let (whole, fraction) = split_digits(scientific.map_or(text, |(mantissa, _)| mantissa));
+    if whole.len() + fraction.len() == 0 || !whole.bytes().chain(fraction.bytes()).all(|digit| digit.is_ascii_digit()) {
+        return None;
+    }
+    let Some((_, exponent)) = scientific else { return Some(text.into()) };
+    let exponent: i8 = exponent.parse().ok()?;
+    let zeros = "0".repeat(exponent.unsigned_abs().into());
+    let digits = format!("{zeros}{whole}{fraction}{zeros}");
+    let (whole, fraction) =
+        digits.split_at_checked((zeros.len() + whole.len()).checked_add_signed(exponent.into())?)?;
+    let (whole, fraction) = (whole.trim_start_matches('0'), fraction.trim_end_matches('0'));
+    Some(format!("{}{whole:0>1}.{fraction:0>1}", if text.starts_with('-') { "-" } else { "" }).into())
 }
 
-/// Whether a time has no non-zero digits below the unit.
+/// Whether a plain decimal number has no non-zero digits beyond the scale.
+pub(super) fn fits_scale(text: &str, scale: i8) -> bool {
+    let (whole, fraction) = split_digits(text);
+    whole
+        .bytes()
+        .chain(fraction.bytes())
+        .skip(whole.len().saturating_add_signed(scale.into()))
+        .all(|digit| digit == b'0')
+}
+
+/// The text before and after the decimal point, without the sign.
+fn split_digits(text: &str) -> (&str, &str) {
+    let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
+    unsigned.split_once('.').unwrap_or((unsigned, ""))
+}
+
+/// Whether a duration has no non-zero digits below the unit.
 pub(super) fn fits_unit(text: &str, unit: TimeUnit) -> bool {
     let kept = match unit {
         TimeUnit::Second => 0,

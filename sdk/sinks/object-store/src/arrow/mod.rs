@@ -1,9 +1,11 @@
 //! Conversion of serde records to Arrow, and the versions of the Arrow and Parquet crates that this sink uses.
 
+mod chars;
 mod checked;
 mod conform;
 mod exact;
 pub(crate) mod split;
+mod temporal;
 #[cfg(test)]
 mod tests;
 
@@ -30,7 +32,8 @@ use crate::format::{invalid_record, misconfigured};
 const MAX_TRACING_PASSES: usize = 10_000;
 
 /// Converts records to a batch with exactly this schema. Fields match columns by name, and an absent nullable column
-/// is null. Dates, times and decimals are accepted as text, which is how `chrono` and decimal types serialize.
+/// is null. Dates, times and decimals are accepted as text, which is how `chrono` and decimal types serialize. An
+/// integer date or time counts its column's unit.
 ///
 /// # Errors
 /// The cause has a [scope](ratified::ErrorScope). A struct whose field names or kinds differ from the schema is an error
@@ -50,7 +53,7 @@ pub fn to_record_batch<T: Serialize>(schema: &SchemaRef, records: &[T]) -> Resul
     RecordBatch::try_new(schema.clone(), batch.columns().to_vec()).map_err(misconfigured)
 }
 
-/// Derives a schema from a struct. An `Option` is nullable, and an enum without data is a string.
+/// Derives a schema from a struct. An `Option` is nullable, and a `char` or an enum without data is a string.
 ///
 /// # Errors
 /// The type does not reveal its columns, as with `#[serde(flatten)]`, `serde_json::Value` and fields that are parsed
@@ -65,22 +68,26 @@ pub fn schema_of<T: DeserializeOwned>() -> Result<SchemaRef, Cause> {
         .from_type_budget(MAX_TRACING_PASSES);
     let fields = Vec::<FieldRef>::from_type::<T>(options).map_err(|error| {
         misconfigured(format!(
-            "cannot derive a schema from {}: {}. Dates, decimals and untyped fields need an explicit schema, as in \
-             Parquet::with_schema",
+            "cannot derive a schema from {}: {}. Dates, decimals and untyped fields need an explicit schema: use \
+             Parquet::with_schema for files, or create_table_with for a table",
             std::any::type_name::<T>(),
-            describe(&error)
+            // Further sentences recommend options of `serde_arrow`, which callers cannot set.
+            describe(&error).split(". ").next().unwrap_or_default()
         ))
     })?;
-    Ok(Arc::new(Schema::new(fields.iter().map(portable).collect::<Result<Vec<_>, _>>()?)))
+    let chars = chars::char_fields::<T>(&Arc::new(Field::new_struct("", fields.clone(), false)));
+    Ok(Arc::new(Schema::new(fields.iter().map(|field| portable(field, &chars)).collect::<Result<Vec<_>, _>>()?)))
 }
 
 /// Replaces the types that Parquet and table formats lack.
-fn portable(field: &FieldRef) -> Result<FieldRef, Cause> {
+fn portable(field: &FieldRef, chars: &[FieldRef]) -> Result<FieldRef, Cause> {
+    let child = |child| portable(child, chars);
     let data_type = match field.data_type() {
+        DataType::UInt32 if chars.iter().any(|found| Arc::ptr_eq(found, field)) => DataType::Utf8,
         DataType::Dictionary(..) => DataType::Utf8,
-        DataType::Struct(fields) => DataType::Struct(fields.iter().map(portable).collect::<Result<_, _>>()?),
-        DataType::List(item) => DataType::List(portable(item)?),
-        DataType::Map(entry, sorted) => DataType::Map(portable(entry)?, *sorted),
+        DataType::Struct(fields) => DataType::Struct(fields.iter().map(child).collect::<Result<_, _>>()?),
+        DataType::List(item) => DataType::List(child(item)?),
+        DataType::Map(entry, sorted) => DataType::Map(child(entry)?, *sorted),
         DataType::Union(..) => {
             let name = field.name();
             return Err(misconfigured(format!("field {name:?} is an enum with data; use a struct of optional fields")));
@@ -92,5 +99,7 @@ fn portable(field: &FieldRef) -> Result<FieldRef, Cause> {
 
 /// The message, with the path and type of the field.
 fn describe(error: &serde_arrow::Error) -> String {
-    error.to_string().trim_start_matches("Error: ").trim_start_matches("serde::ser::Error: ").to_owned()
+    // `serde_arrow` misspells the annotation of a decimal column.
+    let text = error.to_string().replace("\", filed: \"", ".");
+    text.trim_start_matches("Error: ").trim_start_matches("serde::ser::Error: ").to_owned()
 }

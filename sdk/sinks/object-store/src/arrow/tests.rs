@@ -30,6 +30,9 @@ fn a_value_is_stored_exactly_or_rejected() {
     for (result, expected) in [
         (stored(money(), 0.29), "0.29"),
         (stored(money(), "-1.500"), "-1.50"),
+        (stored(money(), "1e2"), "100.00"),
+        (stored(money(), "-12.5E-1"), "-1.25"),
+        (stored(money(), "0E-100"), "0.00"),
         (stored(money(), 7), "7.00"),
         (stored(Float32, 0.1), "0.1"),
         (stored(Float64, 0), "0.0"),
@@ -44,6 +47,10 @@ fn a_value_is_stored_exactly_or_rejected() {
         stored(money(), "1.005"),
         stored(money(), 1000.0),
         stored(money(), ""),
+        stored(money(), "1,5"),
+        stored(money(), "e2"),
+        stored(money(), "1e-3"),
+        stored(money(), "1e127"),
         stored(money(), f64::NAN),
         stored(Float32, 0.123_456_789_012),
         stored(Float32, 1e300),
@@ -93,4 +100,63 @@ fn a_derived_schema_holds_its_type() {
     let batch = to_record_batch(&schema_of::<Order>().unwrap(), &orders).unwrap();
     assert_eq!(serde_arrow::from_record_batch::<Vec<Order>>(&batch).unwrap(), orders);
     assert!(schema_of::<serde_json::Value>().unwrap_err().to_string().contains("Parquet::with_schema"));
+}
+
+#[test]
+fn a_char_is_a_string_at_any_depth() {
+    #[derive(Serialize, Deserialize)]
+    enum Size {
+        Small,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Letter<C>(C);
+    #[derive(Serialize, Deserialize)]
+    struct Record<C: Ord> {
+        others: (u32, i8, f64, bool, String, Size),
+        list: Vec<Option<Letter<C>>>,
+        map: BTreeMap<C, (u32, C)>,
+    }
+    assert_eq!(schema_of::<Record<char>>().unwrap(), schema_of::<Record<String>>().unwrap());
+}
+
+#[test]
+fn dates_agree_with_chrono() {
+    let dates = temporal::Temporal::of(&Date32).unwrap();
+    for day in (-719_162..2_932_896).step_by(97).chain(10_000..12_000).chain([2_932_896]) {
+        let text = arrow_array::temporal_conversions::date32_to_datetime(day).unwrap().date().to_string();
+        assert_eq!(dates.parse(&text), Ok(day.into()), "{text}");
+    }
+}
+
+#[test]
+fn timestamps_are_parsed_in_iso_and_sql_forms() {
+    for (text, has_zone, millis) in [
+        ("1970-01-02", false, 86_400_000),
+        ("1970-01-01 01:02", false, 3_720_000),
+        ("1969-12-31 23:59:59.9990000000", false, -1),
+        ("1970-01-01T00:00:01.5Z", true, 1500),
+        ("1969-12-31 23:59:60 UTC", true, 0),
+        ("1970-01-01 02:00:00+02", true, 0),
+        ("1970-01-01 05:30:00 +0530", true, 0),
+        ("1970-01-01 00:00:00-00:44:30", true, 2_670_000),
+    ] {
+        let column = |zone: bool| temporal::Temporal::of(&Timestamp(TimeUnit::Millisecond, zone.then(|| "UTC".into())));
+        assert_eq!(column(has_zone).unwrap().parse(text), Ok(millis), "{text}");
+        assert!(column(!has_zone).unwrap().parse(text).unwrap_err().contains("an offset"), "{text}");
+    }
+}
+
+#[test]
+fn implausible_dates_and_times_are_rejected() {
+    for (kind, values) in [
+        (Date32, json!(["01-02-24", "24-01-02", "1900-02-29", "2024-04-31", "2024-01-02 10:00", "", 20_240_102])),
+        (Date64, json!([1, "0000-01-01"])),
+        (Time32(TimeUnit::Second), json!([-1, 86_400, "24:00", "23:59:60", "01:00 PM", "01:02.5"])),
+        (Timestamp(TimeUnit::Second, None), json!(["24-01-02T03:04:05", 1_704_164_645_000_i64])),
+        (Timestamp(TimeUnit::Nanosecond, None), json!(["9999-01-01", "2024-01-02 03:04:05.0000000001"])),
+    ] {
+        for value in values.as_array().unwrap() {
+            assert_eq!(stored(kind.clone(), value), Err(ErrorScope::Record), "{value}");
+        }
+    }
 }
