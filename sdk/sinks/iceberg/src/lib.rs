@@ -32,7 +32,7 @@ mod table;
 mod transform;
 mod value;
 
-pub use ratified_lake::{LakeSink, arrow};
+pub use ratified_lake::{LakeSink, arrow, format::TableFormat};
 
 pub use self::config::IcebergTable;
 

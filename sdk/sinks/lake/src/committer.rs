@@ -102,7 +102,7 @@ impl LakeCommitter {
             staging.write_receipt(txn, state).await?;
             return Ok(Round::Recorded);
         }
-        let note = note.ok_or_else(|| lost(&staging.note_path(txn)))?;
+        let note = note.ok_or_else(|| lost(&staging.storage.display(&staging.note_path(txn))))?;
         table.check(&note.layout)?;
         staging.publish(txn, &note.files).await?;
 
@@ -155,9 +155,10 @@ impl LakeCommitter {
         match known.contradiction(&view.state, of_head.as_ref()) {
             Some(why) => Err(SinkError::unusable(format!(
                 "{} has lost history: {why}. Restore its latest state. To continue without \
-                 the lost rows, delete {} and restart the job",
+                 the lost rows, delete {} and restart the job; if it then reports a missing commit, create the empty \
+                 file that it names",
                 self.target.format.place(),
-                view.staging.receipts_path()
+                view.staging.storage.display(&view.staging.receipts_path())
             ))),
             None => Ok(()),
         }
@@ -257,7 +258,7 @@ impl SinkCommitter for LakeCommitter {
             "commit {txn_id} is missing from {}, so resuming would leave a gap. Restore the table's latest state. To \
              continue without the lost rows, create the empty file {}/{txn_id}.json",
             self.target.format.place(),
-            staging.receipts_path()
+            staging.storage.display(&staging.receipts_path())
         )))
     }
 }

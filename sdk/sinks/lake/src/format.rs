@@ -157,7 +157,14 @@ pub fn partition_directory(name: &str, value: Option<&str>) -> String {
     let clean = |text: &str| -> String {
         text.chars().take(48).map(|c| if c.is_ascii_alphanumeric() || "-.".contains(c) { c } else { '_' }).collect()
     };
-    format!("{}={}", clean(name), clean(value.unwrap_or("__HIVE_DEFAULT_PARTITION__")))
+    // SeaweedFS's table buckets require an identifier and a value that is not empty.
+    let prefix = if name.chars().next().is_none_or(|c| c.is_ascii_digit()) { "c" } else { "" };
+    let value = match value {
+        None => "__HIVE_DEFAULT_PARTITION__",
+        Some("") => "__EMPTY__",
+        Some(value) => value,
+    };
+    format!("{prefix}{}={}", clean(name).replace(['-', '.'], "_"), clean(value))
 }
 
 /// One Parquet file of a transaction.

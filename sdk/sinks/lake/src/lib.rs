@@ -5,6 +5,7 @@
 //! committed. This proof survives compaction, snapshot expiry and vacuum.
 
 mod cast;
+mod columns;
 mod committer;
 mod encoder;
 pub mod format;

@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use arrow_array::RecordBatch;
 use arrow_schema::SchemaRef;
 use object_store::path::Path;
 use parquet::basic::Compression;
@@ -121,7 +122,18 @@ impl Target {
             table.storage().check_same_file_system(prefix)?;
         }
         self.check_id(&*table, self.opened_id.get_or_init(|| table.id()))?;
+        self.warn_of_ignored_partitioning(&*table)?;
         Ok(table)
+    }
+
+    fn warn_of_ignored_partitioning(&self, table: &dyn Table) -> Result<(), SinkError> {
+        let (layout, partition_by) = (table.layout()?, &self.settings.partition_by);
+        let fields = layout.partition_keys(&RecordBatch::new_empty(layout.schema()))?.len();
+        if !partition_by.is_empty() && fields != partition_by.len() {
+            let table = self.format.place();
+            tracing::warn!(%table, ?partition_by, "partition_by is ignored: the table exists with {fields} partition fields");
+        }
+        Ok(())
     }
 
     pub(crate) async fn load(&self) -> Result<Arc<dyn Table>, SinkError> {

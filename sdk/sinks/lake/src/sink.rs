@@ -3,7 +3,7 @@
 use std::{any::Any, fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use arrow_array::RecordBatch;
-use arrow_schema::SchemaRef;
+use arrow_schema::{Schema, SchemaRef};
 use async_trait::async_trait;
 use parquet::basic::Compression;
 use ratified_object_store::arrow::{schema_of, to_record_batch};
@@ -15,6 +15,7 @@ use crate::hooks::{Request, Step};
 use crate::{
     LakeCommitter, LakeHandle, LakeWriter,
     cast::cast_batch,
+    columns::as_declared,
     format::TableFormat,
     partitions::memory_size,
     settings::{DEFAULT_NAME, Target},
@@ -39,8 +40,14 @@ pub struct LakeSink<F, R> {
 impl<F: TableFormat, R: Serialize> LakeSink<F, R> {
     /// Writes structs or maps, matching fields to columns by name. Absent nullable columns are null.
     pub fn records(table: impl Into<F>) -> Self {
-        Self::new(table.into(), |schema, records| {
-            Ok(vec![to_record_batch(schema, records).map_err(SinkError::Rejected)?])
+        Self::new(table.into(), |schema, declared, records| {
+            let convert = |schema: &SchemaRef| to_record_batch(schema, records).map_err(SinkError::Rejected);
+            Ok(vec![match declared.map(|declared| as_declared(schema.fields(), declared.fields())) {
+                Some(fields) if fields != *schema.fields() => {
+                    cast_batch(&convert(&Arc::new(Schema::new(fields)))?, schema)?
+                }
+                _ => convert(schema)?,
+            }])
         })
     }
 }
@@ -49,7 +56,7 @@ impl<F: TableFormat> LakeSink<F, RecordBatch> {
     /// Writes Arrow batches, matching columns by name and converting similar types if no value changes. A batch is one
     /// record, so one invalid row rejects all of it.
     pub fn batches(table: impl Into<F>) -> Self {
-        Self::new(table.into(), |schema, batches| {
+        Self::new(table.into(), |schema, _, batches| {
             let cast = |(index, batch)| cast_batch(batch, schema).map_err(|error| error.at_record(index));
             batches.iter().enumerate().map(cast).collect()
         })
@@ -67,14 +74,14 @@ impl<F: TableFormat, R> LakeSink<F, R> {
     where
         R: DeserializeOwned,
     {
-        let schema = schema_of::<R>().map_err(|cause| {
-            SinkError::unusable(format!("cannot derive the table's schema; use create_table_with: {cause}"))
-        });
-        self.target.settings.create = Some(schema);
+        self.target.settings.create = Some(schema_of::<R>().map_err(SinkError::Rejected));
         self
     }
 
     /// Creates the table with this schema if it does not exist.
+    ///
+    /// Tables store microseconds. The times in serde records are read in this schema's units and converted, even if the
+    /// table exists.
     pub fn create_table_with(mut self, schema: SchemaRef) -> Self {
         self.target.settings.create = Some(Ok(schema));
         self

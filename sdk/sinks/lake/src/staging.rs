@@ -34,7 +34,7 @@ impl Proof {
 }
 
 pub(crate) struct Staging {
-    storage: Storage,
+    pub(crate) storage: Storage,
     root: Path,
     /// `root` as handles store it. By default it is relative to the table, which can therefore be moved.
     pub(crate) location: String,
@@ -110,9 +110,9 @@ impl Staging {
         let path = self.note_path(txn);
         let Some(bytes) = self.storage.read(&path).await? else { return Ok(None) };
         if crc32fast::hash(&bytes) != crc32 {
-            return Err(not_as_staged(&path, "file", "its checksum differs"));
+            return Err(not_as_staged(&self.storage.display(&path), "file", "its checksum differs"));
         }
-        decode(&path, &bytes).map(Some)
+        decode(&self.storage.display(&path), &bytes).map(Some)
     }
 
     /// Deletes the note first, so that no note lists a deleted file.
@@ -134,7 +134,11 @@ impl Staging {
     pub(crate) async fn proof(&self, txn: TxnId) -> Result<Option<Proof>, SinkError> {
         let path = self.receipt_path(txn);
         let Some(bytes) = self.storage.read(&path).await? else { return Ok(None) };
-        Ok(Some(if bytes.trim_ascii().is_empty() { Proof::Waived } else { Proof::Receipt(decode(&path, &bytes)?) }))
+        Ok(Some(if bytes.trim_ascii().is_empty() {
+            Proof::Waived
+        } else {
+            Proof::Receipt(decode(&self.storage.display(&path), &bytes)?)
+        }))
     }
 
     /// Lists the receipts, most recently written first.
@@ -176,7 +180,7 @@ impl Staging {
     }
 }
 
-fn decode<T: DeserializeOwned>(path: &Path, bytes: &[u8]) -> Result<T, SinkError> {
+fn decode<T: DeserializeOwned>(path: &str, bytes: &[u8]) -> Result<T, SinkError> {
     serde_json::from_slice(bytes)
         .map_err(|error| SinkError::unusable(format!("cannot decode {path}: {error}. If it is damaged, restore it")))
 }

@@ -82,6 +82,11 @@ impl Storage {
         &self.url
     }
 
+    /// The absolute path or the URL of an object, for messages.
+    pub(crate) fn display(&self, path: &Path) -> String {
+        if self.local.is_some() { format!("/{path}") } else { format!("s3://{}/{path}", self.url.authority()) }
+    }
+
     pub(crate) async fn read(&self, path: &Path) -> Result<Option<Bytes>, SinkError> {
         optional(async { self.store.get(path).await?.bytes().await }.await).map_err(store_error("read", path))
     }
@@ -129,10 +134,10 @@ impl Storage {
         if copy.as_ref().is_some_and(|copy| age(copy) < RECENT) {
             return Ok(());
         }
-        let lost = || ratified_runtime::author::lost(&format!("the staged file {from}"));
+        let lost = || ratified_runtime::author::lost(&format!("the staged file {}", self.display(from)));
         let size = self.metadata(from).await?.ok_or_else(lost)?.size;
         if size != bytes {
-            return Err(not_as_staged(from, "file", &format!("it has {size} bytes instead of {bytes}")));
+            return Err(not_as_staged(&self.display(from), "file", &format!("it has {size} bytes instead of {bytes}")));
         }
         // A local copy is a hard link, which shares the original's modification time.
         let touch = |file| fs::File::open(file)?.set_modified(SystemTime::now());

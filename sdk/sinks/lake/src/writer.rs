@@ -16,6 +16,7 @@ use ratified_runtime::{
 };
 
 use crate::{
+    columns::reassigned_name,
     encoder::Encoder,
     format::{Layout, Table},
     partitions::{Partitions, Rows},
@@ -33,7 +34,8 @@ const MAX_PARTITIONS: usize = 100_000;
 /// After an idle period, the schema and the credentials from a catalog may be out of date.
 const MAX_TABLE_AGE: Duration = Duration::from_secs(5);
 
-pub(crate) type Convert<R> = fn(&SchemaRef, &[R]) -> Result<Vec<RecordBatch>, SinkError>;
+/// Takes the table's schema, and the one that the sink would create it with.
+pub(crate) type Convert<R> = fn(&SchemaRef, Option<&SchemaRef>, &[R]) -> Result<Vec<RecordBatch>, SinkError>;
 
 /// The writer of a [`LakeSink`](crate::LakeSink).
 pub struct LakeWriter<R> {
@@ -149,6 +151,19 @@ impl<R> LakeWriter<R> {
         Ok(())
     }
 
+    /// Stricter than the check at commit, because these rows may have arrived after the table changed.
+    fn check_table(&self) -> Result<(), SinkError> {
+        self.table.check(&self.layout.stored())?;
+        match reassigned_name(self.layout.schema().fields(), self.table.layout()?.schema().fields()) {
+            Some(name) => Err(SinkError::unusable(format!(
+                "another column of {} took the name {name:?} during the checkpoint; restart the job to write the \
+                 checkpoint's rows under the new schema",
+                self.target.format.place()
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// This writer's share of the sink's memory.
     fn memory_bytes(&self) -> usize {
         let writers = (Arc::strong_count(&self.writers) - 1).max(1);
@@ -159,7 +174,9 @@ impl<R> LakeWriter<R> {
         if records.is_empty() {
             return Ok(Vec::new());
         }
-        let batches = (self.convert)(&self.layout.schema(), records)?.into_iter().filter(|batch| batch.num_rows() > 0);
+        let declared = self.target.settings.create.as_ref().and_then(|schema| schema.as_ref().ok());
+        let batches =
+            (self.convert)(&self.layout.schema(), declared, records)?.into_iter().filter(|batch| batch.num_rows() > 0);
         batches.map(|batch| partitions.assign(&*self.layout, batch)).collect()
     }
 
@@ -283,7 +300,7 @@ impl<R: Send + 'static> SinkWriter for LakeWriter<R> {
         self.current.put(content.clone().map(Stage::Prepared))?;
         self.is_full = false;
         self.set_table(table)?;
-        self.table.check(&self.layout.stored()).map_err(|error| error.with_scope(ErrorScope::Sink))?;
+        self.check_table().map_err(|error| error.with_scope(ErrorScope::Sink))?;
         handle.content = content?;
         Ok(())
     }

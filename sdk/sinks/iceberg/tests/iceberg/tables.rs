@@ -8,7 +8,7 @@ use std::{
 
 use ratified_iceberg::{IcebergSink, IcebergTable, arrow::parquet::arrow::arrow_reader::ParquetRecordBatchReader};
 use ratified_lake::format::TableFormat;
-use ratified_runtime::{Committed, TwoPhaseSink};
+use ratified_runtime::{Committed, SinkWriter, TwoPhaseSink};
 use ratified_servers::{IcebergCatalog, python, table_tool::TableTool};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -226,4 +226,28 @@ async fn table_properties_apply_and_the_stored_format_is_stable() {
         assert!(path.contains("/données/id_trunc=30/") && fs::exists(path).unwrap(), "{path}");
     }
     assert!(!root.join("metadata").exists());
+}
+
+#[tokio::test]
+async fn only_prepared_rows_follow_a_renamed_column_whose_name_is_reused() {
+    let catalog = IcebergCatalog::apache();
+    let remote = Remote::new(&catalog, "reused");
+    let sink = IcebergSink::records(remote.table()).create_table();
+    let prepared = prepare(&sink, 1).await;
+    let (mut writer, txn) = (sink.writer().await.unwrap(), suite::new_txn());
+    let mut handle = writer.begin(&txn).await.unwrap();
+
+    let mut schema = remote.metadata().await["schemas"][0].take();
+    let optional = |id, name| json!({"id": id, "name": name, "type": "string", "required": false});
+    schema["fields"] = json!([schema["fields"][0], optional(2, "old"), optional(3, "city")]);
+    let select = json!({"action": "set-current-schema", "schema-id": -1});
+    remote.update(json!([{"action": "add-schema", "schema": schema}, select])).await;
+
+    writer.write(&txn, &mut handle, vec![row(2)]).await.unwrap();
+    suite::assert_stops(writer.pre_commit(&txn, &mut handle).await, "took the name \"city\"");
+    commit(&sink, prepared).await;
+    append(&sink, vec![row(2)]).await;
+    let mut lines = remote.tool().lines();
+    lines.sort();
+    assert_eq!(lines, ["1,Oslo,None", "2,None,Oslo"]);
 }

@@ -182,7 +182,7 @@ pub(crate) async fn lost_history(lake: &Lake<impl Fixture>) {
 
     let receipts = lake.files("/receipts/").await;
     receipts.iter().for_each(|receipt| fs::remove_file(receipt).unwrap());
-    assert_stops(verify(lake, &lost).await, &receipts[1].to_str().unwrap()[1..]);
+    assert_stops(verify(lake, &lost).await, &format!("empty file {}", receipts[1].display()));
     fs::write(&receipts[1], "").unwrap();
     verify(lake, &lost).await.unwrap();
     assert_eq!(lake.commit(&pending).await.unwrap(), Now);

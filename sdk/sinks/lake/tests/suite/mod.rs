@@ -4,6 +4,7 @@ pub(crate) mod contract;
 pub(crate) mod data;
 pub(crate) mod drivers;
 pub(crate) mod failures;
+pub(crate) mod values;
 
 use std::{
     fmt::Debug,
@@ -40,7 +41,8 @@ macro_rules! tests {
             failures::missing_staged_file, failures::rollback, failures::lost_history, failures::recreated_table,
             failures::outside_prefix, failures::schema_changes, failures::changed_partitioning);
         $crate::suite::tests!($fixture, false, readers_see_the_values_that_were_written:
-            data::types_and_statistics, data::batches_by_name, data::file_sizes, data::invalid_settings);
+            data::types_and_statistics, data::batches_by_name, data::file_sizes, data::invalid_settings,
+            values::declared_types, values::characters);
         $crate::suite::tests!($fixture, false, memory_is_bounded: data::large_partitions, data::many_partitions);
         $crate::suite::tests!($fixture, false, works_under_every_driver:
             drivers::composite_job_with_dead_letters, drivers::rescaled_engine);
@@ -48,7 +50,7 @@ macro_rules! tests {
             use super::*;
             $crate::suite::tests!($fixture, true, s3_commits_apply_once:
                 contract::storage_checks, failures::late_request, failures::racing_committers,
-                failures::maintenance_during_an_outage);
+                failures::maintenance_during_an_outage, values::unusual_partitions);
         }
     };
     ($fixture:ty, $s3:expr, $name:ident: $($module:ident::$scenario:ident),+) => {
