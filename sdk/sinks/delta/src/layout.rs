@@ -144,8 +144,13 @@ fn partition_value(value: &Scalar) -> Result<Option<String>, String> {
 
 /// Rejects column rules that this sink would not enforce, and types that it cannot write.
 fn check_field(field: &StructField) -> Result<(), String> {
-    let rules = [("CURRENT_DEFAULT", "allowColumnDefaults"), ("__CHAR_VARCHAR_TYPE_STRING", "CHAR or VARCHAR length")];
-    match rules.iter().find(|(key, _)| field.metadata().contains_key(*key)) {
+    let rules = [
+        ("delta.generationExpression", "generatedColumns"),
+        ("delta.identity.", "identityColumns"),
+        ("CURRENT_DEFAULT", "allowColumnDefaults"),
+        ("__CHAR_VARCHAR_TYPE_STRING", "CHAR or VARCHAR length"),
+    ];
+    match rules.iter().find(|(prefix, _)| field.metadata().keys().any(|key| key.starts_with(prefix))) {
         Some((_, feature)) => Err(format!("{feature} (column {:?})", field.name())),
         None => check_type(field.name(), field.data_type()),
     }

@@ -19,11 +19,12 @@ mod create;
 mod engine;
 mod evolution;
 mod layout;
+mod protocol;
 mod snapshot;
 mod statistics;
 mod table;
 
-pub use ratified_lake::{LakeSink, arrow};
+pub use ratified_lake::{LakeSink, arrow, format::TableFormat};
 
 pub use self::table::DeltaTable;
 

@@ -6,7 +6,6 @@ use async_trait::async_trait;
 use delta_kernel::{
     Engine, SnapshotRef,
     committer::FileSystemCommitter,
-    table_features::{Operation, TableFeature},
     transaction::{CommitResult, UpdateTableOperation},
 };
 use ratified_lake::{
@@ -20,9 +19,10 @@ use tokio::sync::Mutex;
 
 use crate::{
     ENGINE_INFO, actions,
-    engine::{Kernel, unsupported, without_backtrace},
+    engine::{Kernel, unsupported},
     evolution::StoredLayout,
     layout::DeltaLayout,
+    protocol::{for_writing, unsupported_feature},
 };
 
 const DEFAULT_CHECKPOINT_INTERVAL: u64 = 10;
@@ -38,37 +38,8 @@ impl DeltaSnapshot {
         Self { kernel, snapshot, heads: Mutex::default() }
     }
 
-    fn unsupported_feature(&self) -> Option<String> {
-        let table = self.snapshot.table_configuration();
-        let properties = table.metadata().configuration();
-        if properties.contains_key("delta.setTransactionRetentionDuration") {
-            return Some("delta.setTransactionRetentionDuration, which expires the proof of commits".to_owned());
-        }
-        if let Some(name) = properties.keys().find(|name| name.starts_with("delta.constraints.")) {
-            return Some(format!("checkConstraints ({name})"));
-        }
-        // The kernel would reject a decided commit whose clustering column has no bounds, as with NaN.
-        if table.is_feature_supported(&TableFeature::ClusteredTable) {
-            return Some("clustering".to_owned());
-        }
-        let version = table.protocol().min_writer_version();
-        let legacy = match version {
-            3 => "checkConstraints",
-            4 => "changeDataFeed or generatedColumns",
-            5 => "columnMapping",
-            6 => "identityColumns",
-            _ => {
-                return table
-                    .ensure_operation_supported(Operation::Write)
-                    .err()
-                    .map(|e| without_backtrace(e).to_string());
-            }
-        };
-        Some(format!("writer version {version} ({legacy})"))
-    }
-
     fn writable_layout(&self) -> Result<DeltaLayout, SinkError> {
-        let layout = self.unsupported_feature().map_or_else(|| DeltaLayout::new(&self.snapshot), Err);
+        let layout = unsupported_feature(&self.snapshot).map_or_else(|| DeltaLayout::new(&self.snapshot), Err);
         layout.map_err(|what| unsupported(self.storage().url(), &what))
     }
 }
@@ -130,8 +101,9 @@ impl Table for DeltaSnapshot {
     async fn append(&self, append: &Append) -> Result<Attempt, SinkError> {
         let (snapshot, append) = (self.snapshot.clone(), append.clone());
         let commit = move |engine: &dyn Engine| {
-            let mut builder =
-                snapshot.update_table(UpdateTableOperation::StreamingUpdate, ENGINE_INFO, true).with_blind_append();
+            let mut builder = for_writing(&snapshot)?
+                .update_table(UpdateTableOperation::StreamingUpdate, ENGINE_INFO, true)
+                .with_blind_append();
             for (id, half) in actions::application_ids(&append.key).into_iter().zip(actions::split(append.txn_id)) {
                 builder = builder.with_transaction_id(id, half);
             }
@@ -155,6 +127,6 @@ impl Table for DeltaSnapshot {
         if snapshot.version() - snapshot.log_segment().checkpoint_version.unwrap_or(0) < interval {
             return Ok(());
         }
-        self.kernel.run("checkpoint", move |engine| snapshot.checkpoint(engine, None).map(drop)).await
+        self.kernel.run("checkpoint", move |engine| for_writing(&snapshot)?.checkpoint(engine, None).map(drop)).await
     }
 }

@@ -1,14 +1,15 @@
 //! Table features, log checkpoints and statistics.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, process::Command};
 
 use ratified_delta::DeltaSink;
-use ratified_runtime::{Committed, ErrorScope, TwoPhaseSink as _};
+use ratified_runtime::{Committed, ErrorScope, SinkCommitter as _, SinkWriter as _, TwoPhaseSink as _};
+use ratified_servers::python;
 use serde_json::{Value, json};
 
 use crate::{
     Delta,
-    suite::{Lake, Row, append, assert_stops, row, stage},
+    suite::{Lake, Row, append, assert_stops, new_txn, row, stage},
 };
 
 fn field(name: &str, data_type: impl Into<Value>, metadata: Value) -> Value {
@@ -40,7 +41,6 @@ fn action(table: &Path, version: u64, kind: &str) -> Value {
 async fn unsupported_features_are_rejected_at_open_by_name() {
     let lake = Lake::<Delta>::start(false);
     for (method, arguments, name) in [
-        ("set_property", ["delta.enableChangeDataFeed", "true"], "changeDataFeed"),
         ("set_property", ["delta.setTransactionRetentionDuration", "interval 1 days"], "setTransactionRetention"),
         ("add_constraint", ["positive", "id > 0"], "delta.constraints.positive"),
     ] {
@@ -50,17 +50,25 @@ async fn unsupported_features_are_rejected_at_open_by_name() {
         assert_stops(lake.sink().committer().await, name);
     }
     for (reader, writer, metadata, name) in [
-        (&[][..], "generatedColumns", json!({}), "generatedColumns"),
-        (&[], "identityColumns", json!({}), "identityColumns"),
+        (&[][..], "generatedColumns", json!({"delta.generationExpression": "1"}), "generatedColumns"),
+        (&[], "identityColumns", json!({"delta.identity.start": 1}), "identityColumns"),
         (&[], "clustering", json!({}), "feature: clustering"),
         (&[], "invariants", json!({"delta.invariants": "{}"}), "invariants"),
         (&[], "allowColumnDefaults", json!({"CURRENT_DEFAULT": "1"}), "allowColumnDefaults"),
+        (&[], "futureWriterFeature", json!({}), "futureWriterFeature"),
         (&["futureFeature"], "appendOnly", json!({}), "futureFeature"),
         (&["catalogManaged"], "inCommitTimestamp", json!({}), "catalogManaged"),
     ] {
         let table = tempfile::tempdir().unwrap();
         let configuration = json!({"delta.enableInCommitTimestamps": "true"});
-        create(table.path(), reader, &[writer], configuration, &[field("id", "long", metadata)], &[]);
+        create(
+            table.path(),
+            reader,
+            &[writer, "checkConstraints"],
+            configuration,
+            &[field("id", "long", metadata)],
+            &[],
+        );
         assert_stops(DeltaSink::<Row>::records(table.path()).committer().await, name);
     }
 }
@@ -132,4 +140,84 @@ async fn invalid_locations_and_damaged_logs_are_permanent_errors() {
     ] {
         assert_stops(DeltaSink::<Row>::records(location).create_table().committer().await, text);
     }
+}
+
+fn write_commit(table: &Path, version: u64, action: &Value) {
+    fs::write(table.join(format!("_delta_log/{version:020}.json")), action.to_string()).unwrap();
+}
+
+/// Runs Python statements on the `deltalake` table `t`, and returns their output.
+fn run_python(table: &Path, code: &str) -> String {
+    let script = format!("import sys, deltalake, pyarrow; t = deltalake.DeltaTable(sys.argv[1]); {code}");
+    let output = Command::new(python()).args(["-c", &script]).arg(table).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
+}
+
+#[tokio::test]
+async fn dropping_a_constraint_frees_a_decided_commit_and_appends_reach_the_change_feed() {
+    let lake = Lake::<Delta>::start(false);
+    lake.append(1).await;
+    let (running, table) = (lake.sink().committer().await.unwrap(), lake.directory().await);
+    let (txn, handle) = lake.stage(2).await;
+    lake.tool.call("add_constraint", json!(["small", "id < 2"]));
+    assert_stops(running.commit(&txn, &handle).await, "delta.constraints.small");
+    run_python(&table, "t.alter.drop_constraint('small')");
+    assert_eq!(running.commit(&txn, &handle).await.unwrap(), Committed::Now);
+    lake.tool.call("set_property", json!(["delta.enableChangeDataFeed", "true"]));
+    lake.append(3).await;
+    assert_eq!(lake.ids(), [1, 2, 3]);
+    let feed = "c = pyarrow.table(t.load_cdf(5).read_all()).to_pydict(); print(c['id'], c['_change_type'])";
+    assert_eq!(run_python(&table, feed), "[3] ['insert']");
+}
+
+/// Commits the table's first metadata again, with column mapping and these names for `Row`'s columns and a third.
+fn map_columns(table: &Path, version: u64, names: [&str; 3]) {
+    let fields = [(1, "long"), (2, "string"), (3, "string")].into_iter().zip(names).map(|((id, kind), name)| {
+        field(
+            name,
+            kind,
+            json!({"delta.columnMapping.id": id, "delta.columnMapping.physicalName": format!("col-{id}")}),
+        )
+    });
+    let mut metadata = action(table, 0, "metaData");
+    metadata["schemaString"] = json!({"type": "struct", "fields": Vec::from_iter(fields)}).to_string().into();
+    metadata["configuration"] = json!({"delta.columnMapping.mode": "name", "delta.columnMapping.maxColumnId": "3"});
+    write_commit(table, version, &json!({"metaData": metadata}));
+}
+
+#[tokio::test]
+async fn unused_features_allow_appends_and_log_checkpoints_keep_the_protocol() {
+    let listed = ["invariants", "checkConstraints", "generatedColumns", "identityColumns"];
+    for (reader, writer, features) in [(1, 4, None), (2, 5, None), (2, 6, None), (1, 7, Some(listed))] {
+        let table = tempfile::tempdir().unwrap();
+        let (table, sink) = (table.path(), DeltaSink::records(table.path()).create_table().partition_by(["label"]));
+        sink.committer().await.unwrap();
+        let protocol = json!({"minReaderVersion": reader, "minWriterVersion": writer, "writerFeatures": features});
+        write_commit(table, 1, &json!({"protocol": protocol}));
+        if writer == 5 {
+            map_columns(table, 2, ["id", "label", "other"]);
+        }
+        for id in 0..10 {
+            append(&sink, vec![row(id)]).await;
+        }
+        (0..=9).for_each(|version| fs::remove_file(table.join(format!("_delta_log/{version:020}.json"))).unwrap());
+        let read = "p = t.protocol(); q = deltalake.QueryBuilder().register('t', t); \
+            r = pyarrow.table(q.execute('select sum(id), max(label) from t').read_all()); \
+            print(p.min_writer_version, len(p.writer_features or []), r[0][0], r[1][0])";
+        assert_eq!(run_python(table, read), format!("{writer} {} 45 l1", features.map_or(0, |listed| listed.len())));
+    }
+}
+
+#[tokio::test]
+async fn an_open_transaction_fails_when_its_columns_swap_names() {
+    let table = tempfile::tempdir().unwrap();
+    let table = table.path();
+    create(table, &["columnMapping"], &[], json!({}), &[field("id", "long", json!({}))], &[]);
+    map_columns(table, 1, ["id", "label", "other"]);
+    let (mut writer, txn) = (DeltaSink::records(table).writer().await.unwrap(), new_txn());
+    let mut handle = writer.begin(&txn).await.unwrap();
+    map_columns(table, 2, ["id", "other", "label"]);
+    writer.write(&txn, &mut handle, vec![row(1)]).await.unwrap();
+    assert_stops(writer.pre_commit(&txn, &mut handle).await, "took the name \"label\"");
 }
