@@ -8,8 +8,11 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Parser;
 use indicatif::{HumanCount, ProgressBar, ProgressFinish};
-use ratified::{job::JobSource, prelude::*};
-use ratified_lake::{LakeSink, format::TableFormat};
+use ratified::{
+    job::JobSource,
+    prelude::*,
+    sinks::delta::{LakeSink, TableFormat},
+};
 use tracing_subscriber::filter::LevelFilter;
 
 use self::{args::Args, purchase::Purchase};
@@ -22,7 +25,7 @@ async fn main() -> Result<()> {
         Args { csv: Some(path), .. } => choose_table(CsvSource::<Purchase>::new(path), &args).await,
         #[cfg(feature = "kafka")]
         Args { topic: Some(topic), brokers: Some(brokers), .. } => {
-            let source = ratified_kafka::KafkaSource::new(ratified_kafka::Brokers::new(brokers)?, topic, &args.name)?;
+            let source = KafkaSource::new(Brokers::new(brokers)?, topic, &args.name)?;
             let source = if args.until_end { source.until_end() } else { source };
             choose_table(source.json::<Purchase>(), &args).await
         }
@@ -32,10 +35,10 @@ async fn main() -> Result<()> {
 
 async fn choose_table(source: impl JobSource<Value = Purchase>, args: &Args) -> Result<()> {
     match args {
-        Args { delta: Some(location), .. } => run(source, ratified_delta::DeltaTable::at(location), args).await,
+        Args { delta: Some(location), .. } => run(source, DeltaTable::at(location), args).await,
         #[cfg(feature = "iceberg")]
         Args { iceberg: Some(name), catalog: Some(url), .. } => {
-            let table = ratified_iceberg::IcebergTable::rest(url, name)
+            let table = IcebergTable::rest(url, name)
                 .properties(args.token.iter().map(|token| ("token", token)))
                 .properties(args.credential.iter().map(|credential| ("credential", credential)))
                 .properties(args.property.clone());

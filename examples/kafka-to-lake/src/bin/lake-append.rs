@@ -4,16 +4,19 @@ use std::{fs::File, io, path::PathBuf, time::Instant};
 
 use anyhow::Result;
 use clap::Parser;
-use ratified::{CoordinatorApi, JobSinkBuilder, pending::FileStore};
-use ratified_delta::DeltaSink;
-use ratified_iceberg::{IcebergSink, IcebergTable};
-use ratified_lake::{
-    LakeSink,
-    arrow::{
-        array::{RecordBatch, RecordBatchReader},
-        parquet::arrow::arrow_reader::ParquetRecordBatchReader,
+use ratified::{
+    CoordinatorApi, JobSinkBuilder,
+    pending::FileStore,
+    sinks::{
+        delta::{
+            DeltaSink, LakeSink, TableFormat,
+            arrow::{
+                array::{RecordBatch, RecordBatchReader},
+                parquet::arrow::arrow_reader::ParquetRecordBatchReader,
+            },
+        },
+        iceberg::{IcebergSink, IcebergTable},
     },
-    format::TableFormat,
 };
 
 const BATCH_ROWS: usize = 10_000;
