@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Deserialize;
 
-use super::{Lsn, types::TypeId};
+use super::{Lsn, Value, types::TypeId};
 use crate::database::qualified;
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -36,6 +36,17 @@ impl Catalog {
     /// The tables that store the rows of a published table: itself or its partitions.
     pub(super) fn storage_of(&self, oid: u32) -> impl Iterator<Item = &Table> {
         self.tables.iter().filter(move |table| table.published_as == oid && !table.is_partitioned)
+    }
+
+    /// The value that adding a column gave to existing rows, if a default is involved. The table must not have been
+    /// rewritten since.
+    pub(super) fn initial_value(&self, oid: u32, name: &str) -> Option<Value<'static>> {
+        let stored = || self.storage_of(oid).flat_map(|table| &table.columns).filter(|column| column.name == name);
+        let mut values = stored().filter_map(|column| column.initial.as_ref());
+        match values.next() {
+            Some(first) => values.all(|other| other == first).then(|| Value::Text(first.clone().into())),
+            None => stored().any(|column| column.has_default).then_some(Value::Null),
+        }
     }
 }
 
@@ -107,6 +118,9 @@ pub(super) struct Attribute {
     pub(super) is_published: bool,
     pub(super) is_key: bool,
     pub(super) starts_null: bool,
+    pub(super) has_default: bool,
+    /// The value of rows that are older than the column, unless it is NULL or the table was rewritten since.
+    pub(super) initial: Option<String>,
     pub(super) can_be_large: bool,
     pub(super) is_readable: bool,
 }

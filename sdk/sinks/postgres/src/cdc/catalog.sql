@@ -45,6 +45,7 @@ WITH RECURSIVE publication AS (
         ELSE attgenerated = '' OR (attgenerated = 's' AND p.has_generated IS TRUE) END,
       'is_key', (attnum = ANY ((k.indkey::int2[])[0:k.indnkeyatts - 1])) IS TRUE,
       'starts_null', NOT (attnotnull OR atthasdef OR atthasmissing),
+      'has_default', atthasdef AND attgenerated = '', 'initial', array_to_string(attmissingval, ''),
       'can_be_large', attlen = -1 AND c.reltoastrelid <> 0,
       'is_readable', (has_schema_privilege(s.oid, 'USAGE') AND has_column_privilege(c.oid, attnum, 'SELECT')) IS NOT FALSE
     ) ORDER BY attnum) AS columns

@@ -86,6 +86,25 @@ impl KnownTable {
         self.column(column)?.number
     }
 
+    /// The index from which a relation's columns are certain to be new, rather than renamed or newly published.
+    pub(super) fn first_added(&self, relation: &Relation, now: &Table) -> Option<usize> {
+        // Without numbers, `file` may be more recent than the stream, and so hide a rewrite.
+        self.columns.iter().find_map(|column| column.number)?;
+        let mut sent = relation.columns.iter().peekable();
+        for old in &self.columns {
+            let is_dropped = old.number.is_some_and(|number| now.columns.iter().all(|column| column.number != number));
+            if sent.next_if(|column| column.name == old.name).is_none() && !is_dropped {
+                return None;
+            }
+        }
+        Some(relation.columns.len() - sent.len())
+    }
+
+    /// After a change of the publication, a column that appears may have had values all along.
+    pub(super) fn forget_numbers(&mut self) {
+        self.columns.iter_mut().for_each(|column| column.number = None);
+    }
+
     pub(super) fn adopt(&mut self, relation: &Relation) {
         let columns = relation.columns.iter().map(|column| KnownColumn {
             name: column.name.clone(),
@@ -155,6 +174,16 @@ impl Known {
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Cause> {
         postcard::from_bytes(bytes)
             .map_err(|error| Cause::new(format!("the stored position is damaged: {error}; {}", super::START_OVER)))
+    }
+
+    /// A name that has passed between this table, now called `name`, and another one.
+    pub(super) fn reused_name<'a>(&'a self, oid: u32, name: &'a str, catalog: &Catalog) -> Option<&'a str> {
+        let own = self.tables.get(&oid)?;
+        if self.tables.iter().any(|(other, known)| *other != oid && known.shape.is_some() && known.name == name) {
+            return Some(name);
+        }
+        let is_taken = catalog.published().any(|table| table.oid != oid && table.to_string() == own.name);
+        (own.name != name && is_taken).then_some(&own.name)
     }
 
     /// Whether the rows of a published table are in other files than at this position.

@@ -141,6 +141,7 @@ impl Control {
             name: relation.name.clone(),
             columns,
             has_full_identity: relation.has_full_identity,
+            renamed_from: None,
         })
     }
 

@@ -39,6 +39,8 @@ pub struct TableSchema {
     pub columns: Vec<Column>,
     /// Whether the table has REPLICA IDENTITY FULL.
     pub has_full_identity: bool,
+    /// The table's previous `schema.name`, in the first definition after a rename.
+    pub(crate) renamed_from: Option<String>,
 }
 
 impl fmt::Display for TableSchema {
@@ -61,6 +63,8 @@ pub struct Column {
     pub is_key: bool,
     /// Adding the column left NULL in all existing rows.
     pub(crate) was_null: bool,
+    /// The value in all existing rows. It holds only at the [`Operation::Alter`] that adds the column.
+    pub(crate) initial: Option<Value<'static>>,
     /// The column's present name in the source, if it was renamed after this change.
     pub(crate) renamed_to: Option<String>,
     /// The source dropped the column after this change.

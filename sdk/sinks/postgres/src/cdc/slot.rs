@@ -113,6 +113,18 @@ pub(super) async fn create(
     }
 }
 
+/// Fails if the slot exists: a snapshot would discard the changes that it holds for its owner.
+pub(super) async fn check_unused(settings: &Settings) -> Result<(), Cause> {
+    let (control, name) = (Control::open(&settings.publication).await?, &settings.slot);
+    if Slot::read(&control.session, name).await?.is_none() {
+        return Ok(());
+    }
+    Err(Cause::new(format!(
+        "replication slot {name} exists, but this job did not create it; use another slot name. If nothing needs its \
+         changes, run SELECT pg_drop_replication_slot('{name}')"
+    )))
+}
+
 pub(super) async fn retire(settings: &Settings) -> Result<bool, Cause> {
     let session = Session::connect(&settings.publication.database, APPLICATION).await.map_err(Failure::into_cause)?;
     if Slot::released(&session, settings).await?.is_none() {

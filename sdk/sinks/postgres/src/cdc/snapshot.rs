@@ -201,11 +201,13 @@ async fn ensure_slot(settings: &Settings, control: &Control, connection: &mut Co
             control.server.max_slots + missing
         )));
     }
-    if existing.is_some() {
+    if existing.is_some() && !settings.claims_slot {
         tracing::warn!(
             slot = settings.slot,
             "the snapshot reuses an existing slot; no other job can resume from it afterwards"
         );
+    }
+    if existing.is_some() {
         return Slot::usable(existing, &settings.slot).map(drop);
     }
     tracing::info!(slot = settings.slot, "creating the replication slot; this waits for open transactions");

@@ -29,6 +29,8 @@ pub(super) struct Settings {
     pub(super) allow_schema_changes: bool,
     pub(super) allow_removed_tables: bool,
     pub(super) accepted: Vec<String>,
+    /// The job commits the slot's name before the slot is created, and so can recognize another owner's.
+    pub(super) claims_slot: bool,
     feeds_mirror: Arc<AtomicBool>,
 }
 
@@ -45,6 +47,8 @@ impl Settings {
 enum Phase {
     /// Before `seek`, or after a failed or cancelled read.
     Closed,
+    /// The position holds only the slot's name, and the next read starts the snapshot.
+    Claiming,
     Snapshot(Box<Snapshot>),
     /// At a boundary, from which the next read starts the stream.
     Disconnected,
@@ -84,6 +88,7 @@ impl CdcSource {
             allow_schema_changes: false,
             allow_removed_tables: false,
             accepted: Vec::new(),
+            claims_slot: false,
             feeds_mirror: Arc::default(),
         };
         let (position, acknowledged) = Default::default();
@@ -210,7 +215,14 @@ impl Source for CdcSource {
         (self.phase, self.acknowledged) = (Phase::Closed, Lsn::default());
         self.position = position.cloned().unwrap_or_default();
         self.monitor = Some(Monitor::start(self.settings.clone()));
-        self.phase = if self.position == CdcPosition::default() {
+        let needs_snapshot = self.position.lsn == Lsn::default();
+        self.phase = if needs_snapshot && self.settings.claims_slot {
+            if self.position.slot != self.settings.slot {
+                slot::check_unused(&self.settings).await?;
+                self.position.slot.clone_from(&self.settings.slot);
+            }
+            Phase::Claiming
+        } else if needs_snapshot {
             Phase::Snapshot(Box::new(Box::pin(Snapshot::open(&self.settings)).await?))
         } else {
             let stream = self.open_stream().await?;
@@ -225,6 +237,10 @@ impl Source for CdcSource {
         let read = match std::mem::replace(&mut self.phase, Phase::Closed) {
             Phase::Closed => {
                 return Err(Cause::new("call seek before the first read, and after a failed or cancelled one"));
+            }
+            Phase::Claiming => {
+                let snapshot = Box::pin(Snapshot::open(&self.settings)).await?;
+                self.read_snapshot(Box::new(snapshot), max_records).await?
             }
             Phase::Snapshot(snapshot) => self.read_snapshot(snapshot, max_records).await?,
             Phase::Stream(stream) => self.read_stream(stream, max_records).await?,
@@ -255,9 +271,13 @@ impl Source for CdcSource {
     fn at_boundary(&self) -> bool {
         match &self.phase {
             Phase::Closed | Phase::Snapshot(_) => false,
-            Phase::Disconnected => true,
+            Phase::Claiming | Phase::Disconnected => true,
             Phase::Stream(stream) => !stream.is_inside,
         }
+    }
+
+    fn commits_start(&self) -> bool {
+        matches!(self.phase, Phase::Claiming)
     }
 
     fn has_boundaries(&self) -> bool {
@@ -303,7 +323,8 @@ impl JobSource for CdcSource {
         DeadLetter::new(format!("{} LSN {} change {}", record.table, record.commit.lsn, record.index), content, reason)
     }
 
-    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
+    async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
+        self.settings.claims_slot = true;
         job.run(self).await
     }
 }

@@ -1,6 +1,6 @@
 //! Reads transactions from the slot, and batches them so that a job can checkpoint between them.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ratified::{Cause, job::Read};
@@ -71,6 +71,8 @@ pub(super) struct Stream {
     is_in_transaction: bool,
     acknowledged: Lsn,
     draining_since: Option<Instant>,
+    /// By table, which columns were in the replica identity of its last definition.
+    identities: HashMap<u32, Vec<bool>>,
 }
 
 impl Stream {
@@ -121,6 +123,7 @@ impl Stream {
             is_in_transaction: false,
             acknowledged: Lsn::default(),
             draining_since: None,
+            identities: HashMap::new(),
         })
     }
 
@@ -274,10 +277,18 @@ impl Stream {
     }
 
     async fn define(&mut self, relation: &Relation) -> Result<bool, Cause> {
-        if self.tracker.is_changed(relation) && !self.is_drained() {
+        let identity: Vec<_> = relation.columns.iter().map(|column| column.is_identity).collect();
+        let has_new_key = self.identities.get(&relation.oid).is_some_and(|old| *old != identity);
+        let (is_changed, feeds_mirror) = (self.tracker.is_changed(relation), self.settings.feeds_mirror());
+        if (is_changed || (has_new_key && feeds_mirror)) && !self.is_drained() {
             return Ok(false);
         }
-        self.decoder.define(relation.oid, self.tracker.resolve(relation).await?);
+        let table = self.tracker.resolve(relation).await?;
+        if is_changed && feeds_mirror {
+            self.batch.push(Change::new(Arc::new(table.clone()), Operation::Alter, self.decoder.commit, 0));
+        }
+        self.identities.insert(relation.oid, identity);
+        self.decoder.define(relation.oid, table);
         Ok(true)
     }
 }

@@ -124,6 +124,7 @@ impl Tracker {
         let (mut gaps, version) = (Vec::new(), digest(&catalog.version));
         if std::mem::replace(&mut self.known.version, version) != version {
             gaps.push((format!("publication {:?} was altered or replaced", self.settings.publication.name), version));
+            self.known.tables.values_mut().for_each(KnownTable::forget_numbers);
         }
         for table in &catalog.tables {
             let membership = digest(&table.membership);
@@ -131,6 +132,7 @@ impl Tracker {
                 if std::mem::replace(&mut known.membership, membership) != membership {
                     let gap = "left the publication and returned, or has a new parent, row filter or column list";
                     gaps.push((format!("table {table} {gap}"), membership));
+                    known.forget_numbers();
                 }
                 continue;
             }
@@ -159,8 +161,9 @@ impl Tracker {
         match self.unaccepted(digest(&events)).filter(|_| !gaps.is_empty()) {
             None => Ok(()),
             Some(token) => Err(Cause::new(format!(
-                "{}. The stream does not carry the affected rows. Repeat that change in the target and resume with \
-                 accept({token:?}); otherwise {START_OVER}",
+                "{}. The stream does not carry the affected rows. Do not repeat the change in the target now: the job \
+                 may have stopped before or after it. Pause writes to the affected tables, resume with \
+                 accept({token:?}), and when the job has caught up, copy or drop them in the target; otherwise {START_OVER}",
                 gaps.join("; ")
             ))),
         }
@@ -250,8 +253,30 @@ impl Tracker {
         if !self.is_changed(relation) {
             return Ok(schema);
         }
-        if known.shape.is_some() {
-            self.check_policy(&known.difference(relation), catalog)?;
+        let name = schema.to_string();
+        if let Some(reused) = self.known.reused_name(relation.oid, &name, catalog) {
+            // A mirror cannot see whether its target has followed.
+            let is_allowed = self.settings.allow_schema_changes && !self.settings.feeds_mirror();
+            self.check_policy(
+                &format!("table {reused} was renamed, and another table has its name"),
+                catalog,
+                is_allowed,
+            )?;
+        } else if known.shape.is_some() {
+            let is_allowed = self.settings.allow_schema_changes || self.settings.feeds_mirror();
+            self.check_policy(&known.difference(relation), catalog, is_allowed)?;
+            schema.renamed_from = Some(known.name.clone()).filter(|old| *old != name);
+        }
+        if is_rewritten {
+            tracing::warn!(
+                table = name,
+                "the source rewrote this table and does not send its rows again; if the change computed new values, \
+                 check that the target has the same"
+            );
+        } else if let Some(first) = catalog.table(relation.oid).and_then(|now| known.first_added(relation, now)) {
+            for column in schema.columns.iter_mut().skip(first) {
+                column.initial = catalog.initial_value(relation.oid, &column.name);
+            }
         }
         self.known.tables.entry(relation.oid).and_modify(|known| known.adopt(relation));
         if is_rewritten {
@@ -261,14 +286,14 @@ impl Tracker {
         Ok(schema)
     }
 
-    fn check_policy(&self, change: &str, catalog: &Catalog) -> Result<(), Cause> {
+    fn check_policy(&self, change: &str, catalog: &Catalog, is_allowed: bool) -> Result<(), Cause> {
         // One token covers a whole migration: all changes up to the present schema.
         let present: Vec<_> =
             catalog.published().map(KnownTable::of).map(|table| (table.shape, table.versions)).collect();
-        let is_allowed = self.settings.allow_schema_changes || self.settings.feeds_mirror();
         if let Some(token) = self.unaccepted(digest(&present)).filter(|_| !is_allowed) {
+            let option = if self.settings.feeds_mirror() { "" } else { ", or set allow_schema_changes(true)" };
             return Err(Cause::new(format!(
-                "{change}. Alter the target to match and resume with accept({token:?}), or set allow_schema_changes(true)"
+                "{change}. Alter the target to match and resume with accept({token:?}){option}"
             )));
         }
         tracing::info!(change, "the source's schema changed");

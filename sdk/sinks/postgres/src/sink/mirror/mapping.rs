@@ -50,7 +50,8 @@ impl Policy {
                 }
                 (Some(own), _) if own.type_name == *kind || is_widened(own) => continue,
                 (Some(own), _) => format!(
-                    "column {name} has type {kind} in the source, but {} in the target; run {alter} ALTER COLUMN {} TYPE {kind}",
+                    "column {name} has type {kind} in the source, but {} in the target; with the source's USING clause and time \
+                     zone, run {alter} ALTER COLUMN {} TYPE {kind}",
                     own.type_name,
                     own.quoted()
                 ),

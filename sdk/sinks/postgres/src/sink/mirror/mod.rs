@@ -1,5 +1,6 @@
 //! Applies captured changes to the tables of the same names in another database.
 
+mod alter;
 mod mapping;
 mod net;
 mod plan;

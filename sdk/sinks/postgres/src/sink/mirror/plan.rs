@@ -6,6 +6,7 @@ use bytes::Bytes;
 use ratified::SinkError;
 
 use super::{
+    alter,
     mapping::{Policy, counterpart},
     net::{NetChanges, fill_unchanged, has_unchanged},
     source_error,
@@ -68,6 +69,14 @@ impl Planner {
         };
         let sent = (sent.len() < version.columns.len()).then_some(sent);
         Ok(Plan { version: version.clone(), table, own_rows, sent, key, statements, changes: NetChanges::default() })
+    }
+
+    /// Like [`plan`](Self::plan), at the point in the stream where the table was altered.
+    pub(super) async fn alter(&self, session: &Session, version: &Arc<TableSchema>) -> Result<Plan, SinkError> {
+        alter::check_renamed(session, version).await?;
+        let plan = self.plan(session, version).await?;
+        alter::backfill(session, version, &plan.table, &plan.own_rows).await?;
+        Ok(plan)
     }
 
     /// The target's columns, after adding those that the policy allows.

@@ -206,15 +206,20 @@ impl Connection {
     }
 
     /// Returns the index of the plan for this version, which replaces the table's previous plan.
-    async fn adopt(&mut self, version: &Arc<TableSchema>, must_check: bool) -> Result<usize, SinkError> {
+    async fn adopt(&mut self, version: &Arc<TableSchema>, is_alter: bool) -> Result<usize, SinkError> {
         let index =
             self.plans.iter().position(|plan| is_same_table(&plan.version, version)).unwrap_or(self.plans.len());
         self.by_version.retain(|_, plan| *plan != index);
         match self.plans.get_mut(index) {
-            Some(plan) if plan.version == *version && !must_check => plan.version = version.clone(),
+            Some(plan) if plan.version == *version && !is_alter => plan.version = version.clone(),
             _ => {
                 self.flush().await?;
-                let plan = self.planner.plan(self.line.session(), version).await?;
+                let (planner, session) = (&self.planner, self.line.session());
+                let plan = if is_alter {
+                    planner.alter(session, version).await?
+                } else {
+                    planner.plan(session, version).await?
+                };
                 match self.plans.get_mut(index) {
                     Some(previous) => *previous = plan,
                     None => self.plans.push(plan),

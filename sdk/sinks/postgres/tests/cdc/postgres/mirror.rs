@@ -22,6 +22,7 @@ struct Mirror {
     server: Postgres,
     coordinator: Handle,
     add_columns: bool,
+    token: String,
     _dir: TempDir,
 }
 
@@ -33,6 +34,7 @@ impl Mirror {
             server,
             coordinator: Coordinator::start(Config::local(dir.path())).await.unwrap(),
             add_columns: false,
+            token: String::new(),
             _dir: dir,
         }
     }
@@ -42,7 +44,7 @@ impl Mirror {
     }
 
     async fn run(&self) -> Result<(), String> {
-        let source = source(&self.server).until_caught_up(true);
+        let source = source(&self.server).until_caught_up(true).accept(&self.token);
         let target = Database::new(&self.server.url().replace("/postgres?", "/target?")).unwrap();
         let sink = MirrorSink::new(&target, &source).add_columns(self.add_columns);
         let job = Job::named("mirror").source(source).sink(sink).coordinator(self.coordinator.base_url());
@@ -213,7 +215,9 @@ async fn a_schema_change_stops_the_mirror_until_the_target_is_altered() {
         ("ALTER TABLE orders RENAME cents TO price", row, "price"),
         ("ALTER TABLE orders ALTER price TYPE numeric USING price / 100.0", row, "price"),
         ("ALTER TABLE orders DROP tax", row, "tax"),
+        ("ALTER TABLE orders DROP CONSTRAINT orders_pkey, ADD PRIMARY KEY (id, price)", row, "price"),
         ("CREATE TABLE orders_new (id int)", "INSERT INTO orders_new VALUES (1)", "orders_new"),
+        ("ALTER TABLE orders_new RENAME TO other", "INSERT INTO other VALUES (2)", "renamed to public.other"),
     ] {
         mirror.server.sql(&format!("{row}; {ddl}; {after}"));
         mirror.assert_stops(&["orders", name]).await;
@@ -252,4 +256,53 @@ async fn only_nullable_columns_without_a_default_are_carried_over() {
         mirror.target(&ddl);
         mirror.assert_equal_after("").await;
     }
+}
+
+#[tokio::test]
+async fn existing_rows_get_the_sources_value_in_an_added_column() {
+    let schema =
+        "CREATE TABLE t (id serial PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE t1 PARTITION OF t DEFAULT";
+    let (mirror, row) = (Mirror::new(schema).await, "INSERT INTO t DEFAULT VALUES");
+    mirror.assert_equal_after(&format!("{ALL} WITH (publish_via_partition_root); {row}")).await;
+    for (ddl, after) in [
+        ("ADD a int DEFAULT 5; ALTER TABLE t ALTER a DROP DEFAULT", row),
+        ("ADD b int; ALTER TABLE t ALTER b SET DEFAULT 5", row),
+        ("ADD c timestamptz NOT NULL DEFAULT now()", ""),
+        (
+            "DROP a, ADD d text[] DEFAULT '{it''s,NULL}'; ALTER TABLE t ALTER d DROP DEFAULT",
+            "UPDATE t SET d = '{}' WHERE id = 1",
+        ),
+        ("RENAME d TO e", row),
+    ] {
+        mirror.target(&format!("ALTER TABLE t {ddl}"));
+        mirror.assert_equal_after(&format!("{row}; ALTER TABLE t {ddl}; {after}")).await;
+    }
+}
+
+#[tokio::test]
+async fn a_name_that_passes_to_another_table_stops_the_mirror() {
+    let mut mirror = Mirror::new("CREATE TABLE t AS SELECT 1 AS id; CREATE TABLE u AS SELECT 2 AS id").await;
+    mirror.assert_equal_after(ALL).await;
+    for ddl in [
+        "ALTER TABLE t RENAME TO x; ALTER TABLE u RENAME TO t; ALTER TABLE x RENAME TO u",
+        "ALTER TABLE t RENAME TO old; CREATE TABLE t (id int)",
+    ] {
+        mirror.server.sql(&format!("INSERT INTO t VALUES (3); {ddl}; INSERT INTO t VALUES (4)"));
+        mirror.token = token(&mirror.run().await.unwrap_err()).to_owned();
+        mirror.target(ddl);
+        mirror.assert_equal_after("").await;
+    }
+}
+
+#[tokio::test]
+async fn a_new_job_leaves_a_foreign_slot_alone_and_reuses_its_own() {
+    let mirror = Mirror::new(TABLE).await;
+    mirror.server.sql("SELECT pg_create_logical_replication_slot('s', 'pgoutput'); INSERT INTO t VALUES (1)");
+    mirror.assert_stops(&["did not create it", "pg_drop_replication_slot('s')"]).await;
+    mirror.server.sql("SELECT pg_drop_replication_slot('s')");
+    mirror.target("INSERT INTO t VALUES (2)");
+    mirror.assert_stops(&["not empty"]).await;
+    assert_eq!(mirror.server.sql("SELECT slot_name FROM pg_replication_slots"), "s");
+    mirror.target("TRUNCATE t");
+    mirror.assert_equal_after("").await;
 }
