@@ -88,20 +88,22 @@ impl Fault {
 
     /// Fails if BEFORE triggers have skipped rows that must not be skipped.
     pub(super) fn check_skipped(skipped: u64, target: &Target, settings: &Settings) -> Result<(), Self> {
-        if skipped == 0 || settings.allows_skipped_rows {
+        if skipped == 0 || settings.allows_skipped_rows == Some(true) {
             return Ok(());
         }
         let message = format!(
             "a BEFORE trigger on table {} skipped a row by returning NULL; if that is intended, set allow_skipped_rows(true)",
             target.table
         );
+        // Programs that implement `PgRecord` rely on triggers that route or deduplicate rows.
+        let is_lenient = settings.allows_skipped_rows.is_none() && !settings.maps_by_name();
+        if is_lenient && (target.behaviour.may_route || target.behaviour.may_filter) {
+            settings.skip_warning.call_once(|| tracing::warn!("{message}, and otherwise allow_skipped_rows(false)"));
+            return Ok(());
+        }
         match target.behaviour.may_route {
             // The row may be stored elsewhere, so it is not a dead letter.
-            true if settings.maps_by_name() => Err(SinkError::unusable(message).into()),
-            true => {
-                settings.routing_warning.call_once(|| tracing::warn!("assuming that rows are routed: {message}"));
-                Ok(())
-            }
+            true => Err(SinkError::unusable(message).into()),
             false if target.behaviour.skips_on_content => Err(SinkError::invalid_record(message).into()),
             false => Err(Self::doubtful(SinkError::invalid_record(message), target.index)),
         }
@@ -131,6 +133,12 @@ fn scope_of(error: &DbError, targets: &[&Target]) -> Option<ErrorScope> {
         // A missing partition is a check violation without a constraint.
         ("23514", _) if error.constraint().is_none() => Some(ErrorScope::Sink),
         (_, Some(target)) if is_about_data || code == "54000" => scope_of_constraint(error, target),
+        // A trigger failed to write to another table, such as an audit log whose sequence trails its rows.
+        ("23502" | "23505", None)
+            if error.table().is_some() && !targets.iter().any(|target| target.behaviour.has_children) =>
+        {
+            Some(ErrorScope::Sink)
+        }
         // Some types report bad input as a syntax error or an exceeded limit.
         ("42601" | "54000" | "54001", _) if is_in_value => Some(ErrorScope::Record),
         // A failed cast does not name its column. A trial repeats it through COPY, which does.

@@ -26,6 +26,8 @@ pub(super) struct Behaviour {
     pub(super) raises_on_content: bool,
     /// A BEFORE trigger may store a row elsewhere.
     pub(super) may_route: bool,
+    /// A BEFORE trigger may skip a row because of its values.
+    pub(super) may_filter: bool,
     /// Every `RETURN NULL` in its BEFORE triggers directly follows a condition on `NEW`.
     pub(super) skips_on_content: bool,
     /// A sequence records the order in which rows arrive.
@@ -36,9 +38,14 @@ pub(super) struct Behaviour {
     /// The quoted names of constraints that are deferrable, but not deferred.
     pub(super) initially_immediate: Vec<String>,
     pub(super) has_defaults: bool,
+    /// Other tables inherit from it, so a trigger may route rows to them.
+    pub(super) has_children: bool,
     pub(super) has_row_security: bool,
     /// Partition bounds, generated columns, checks on defaults, or indexes that a value can fail.
     has_other_checks: bool,
+    /// An SQL condition that holds for every row that violates a CHECK or NOT NULL constraint. Absent if the table has
+    /// other constraints, or checks that call user functions, which may read earlier rows.
+    violation: Option<String>,
 }
 
 impl Behaviour {
@@ -62,6 +69,7 @@ impl Behaviour {
             raises_on_content: row.try_get("raises_on_content")?,
             related: row.try_get("related")?,
             may_route: row.try_get("may_route")?,
+            may_filter: row.try_get("may_filter")?,
             skips_on_content: row.try_get("skips_on_content")?,
             numbers_rows: row.try_get("numbers_rows")?,
             has_foreign_keys: row.try_get("has_foreign_keys")?,
@@ -69,8 +77,10 @@ impl Behaviour {
             has_deferrable: row.try_get("has_deferrable")?,
             initially_immediate: row.try_get("initially_immediate")?,
             has_defaults: row.try_get("has_defaults")?,
+            has_children: row.try_get("has_children")?,
             has_row_security: row.try_get("has_row_security")?,
             has_other_checks: row.try_get("has_other_checks")?,
+            violation: row.try_get("violation")?,
         })
     }
 
@@ -91,6 +101,11 @@ impl Behaviour {
     fn triggers_reach(&self, other: &Self) -> bool {
         self.touches_anything
             || [&other.family, &other.parents, &other.touched].iter().any(|oids| overlap(&self.touched, oids))
+    }
+
+    /// A COPY filter that passes every invalid row, if the table's rows can be validated without inserting them.
+    pub(super) fn screen(&self) -> Option<&str> {
+        self.violation.as_deref().filter(|_| !self.checks_more_than_its_stage() && !self.numbers_rows)
     }
 
     /// Whether the table can reject a row that its staging table accepts.

@@ -17,7 +17,7 @@ WITH family AS (
         coalesce(keys && ARRAY(SELECT attnum FROM unfilled WHERE attrelid = relid), true) AS reads_unfilled
     FROM rules
 ), functions AS (
-    SELECT DISTINCT lanname, tgtype & 3 = 3 AS edits_rows,
+    SELECT DISTINCT lanname, tgtype & 3 = 3 AS edits_rows, tgqual IS NOT NULL AS has_condition,
         lower(prosrc) AS source, regexp_split_to_array(lower(prosrc), '\W+') AS words
     FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid JOIN pg_language l ON l.oid = prolang
     WHERE tgrelid IN (TABLE family) AND NOT tgisinternal AND tgenabled <> 'D'
@@ -53,6 +53,10 @@ SELECT
     EXISTS (SELECT FROM opaque WHERE edits_rows) OR EXISTS (
         SELECT FROM functions WHERE edits_rows AND source ~ '\m(insert\s+into|merge\s+into|delete\s+from|update\s[^;]*\mset)\M'
     ) AS may_route,
+    EXISTS (
+        SELECT FROM functions WHERE edits_rows AND source ~ '\mnull\M'
+            AND (has_condition OR source ~ '\mnew\.' AND words && '{if,case,exception}')
+    ) AS may_filter,
     coalesce((SELECT bool_and(regexp_replace(source, '\m(els)?if\M[^;]*\mnew\.[^;]*\mthen\s+return\M', '', 'g') !~ '\mreturn\s+null\M')
               FROM functions WHERE edits_rows AND source ~ '\mreturn\s+null\M'), false) AS skips_on_content,
     EXISTS (SELECT FROM unfilled WHERE attrelid = $1::text::regclass AND pg_get_serial_sequence($1, attname) IS NOT NULL) AS numbers_rows,
@@ -62,6 +66,20 @@ SELECT
           WHERE NOT condeferred AND has_schema_privilege(connamespace, 'USAGE')) AS initially_immediate,
     EXISTS (TABLE deferrables) AS has_deferrable,
     EXISTS (SELECT FROM pg_attrdef JOIN unfilled ON (adrelid, adnum) = (attrelid, attnum) WHERE NOT is_generated) AS has_defaults,
+    -- A row of a wider table may not fit in a page. COPY's WHERE clause needs SELECT, and has no system columns.
+    (SELECT array_to_string('{false}'::text[]
+         || ARRAY(SELECT format('%I IS NULL', attname) FROM pg_attribute WHERE attrelid = t.oid AND attnum > 0 AND attnotnull)
+         || ARRAY(SELECT format('(%s) IS FALSE', pg_get_expr(conbin, conrelid)) FROM pg_constraint
+                  WHERE conrelid = t.oid AND contype = 'c' ORDER BY conname), ' OR ')
+     FROM pg_class t
+     WHERE oid = $1::text::regclass AND relkind = 'r' AND relnatts <= 100 AND has_table_privilege(oid, 'SELECT')
+         AND NOT EXISTS (SELECT FROM rules WHERE kind <> 'c' OR 0 >= ANY (keys))
+         -- COPY fails with an internal error on a comparison that is negated, by NOT or by = or <> on booleans.
+         AND NOT EXISTS (SELECT FROM pg_constraint WHERE conrelid = t.oid AND conbin::text ~ ':boolop not |:opno (85|91) ')
+         AND NOT EXISTS (SELECT FROM pg_depend JOIN pg_constraint c ON (classid, objid) = ('pg_constraint'::regclass, c.oid)
+                         WHERE conrelid = t.oid AND refclassid = 'pg_proc'::regclass)
+    ) AS violation,
+    EXISTS (SELECT FROM pg_inherits WHERE inhparent IN (TABLE family) AND inhrelid NOT IN (TABLE family)) AS has_children,
     row_security_active($1::text::regclass) AS has_row_security,
     EXISTS (SELECT FROM constraints WHERE kind = 'c' AND reads_unfilled)
         OR EXISTS (SELECT FROM unfilled WHERE is_generated)

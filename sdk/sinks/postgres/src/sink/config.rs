@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, Once},
+    sync::{Arc, Mutex, Once, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -78,12 +78,13 @@ pub(super) struct Settings {
     pub(super) max_row_bytes: usize,
     pub(super) keep_markers: u32,
     pub(super) keep_markers_for: Duration,
-    pub(super) allows_skipped_rows: bool,
+    pub(super) allows_skipped_rows: Option<bool>,
     pub(super) trusts_column_types: bool,
     /// By table and column, a hash of the first row whose value was rejected.
     pub(super) excused_rows: Arc<Mutex<BTreeMap<(String, String), u64>>>,
     pub(super) fallback_warning: Arc<Once>,
-    pub(super) routing_warning: Arc<Once>,
+    pub(super) has_screen_failed: Arc<AtomicBool>,
+    pub(super) skip_warning: Arc<Once>,
     watch: Option<Watch>,
 }
 
@@ -100,11 +101,12 @@ impl Settings {
             max_row_bytes: DEFAULT_MAX_ROW_BYTES,
             keep_markers: DEFAULT_KEEP_MARKERS,
             keep_markers_for: DEFAULT_KEEP_MARKERS_FOR,
-            allows_skipped_rows: false,
+            allows_skipped_rows: None,
             trusts_column_types: false,
             excused_rows: Arc::default(),
             fallback_warning: Arc::new(Once::new()),
-            routing_warning: Arc::new(Once::new()),
+            has_screen_failed: Arc::default(),
+            skip_warning: Arc::new(Once::new()),
             watch: None,
         }
     }
@@ -210,10 +212,11 @@ impl<R> PostgresSinkBuilder<R> {
         self
     }
 
-    /// Lets BEFORE triggers filter or redirect rows by returning NULL. By default a filtered row is rejected.
+    /// Lets BEFORE triggers filter or redirect rows by returning NULL. With `false`, a filtered row is rejected.
+    /// That is the default, except that [`PostgresSink::builder`] appends with a warning if the trigger reads the row.
     #[must_use]
     pub fn allow_skipped_rows(mut self, allows: bool) -> Self {
-        self.settings.allows_skipped_rows = allows;
+        self.settings.allows_skipped_rows = Some(allows);
         self
     }
 

@@ -112,7 +112,10 @@ impl Line {
     }
 
     pub(super) fn queue(&mut self, statements: String) {
-        self.queued = Some(statements);
+        self.queued = Some(match self.queued.take() {
+            Some(earlier) => format!("{earlier}; {statements}"),
+            None => statements,
+        });
     }
 
     /// Runs the queued statements, if no COPY has done so.

@@ -112,6 +112,12 @@ impl Targets {
         self.tables.get(index).ok_or_else(|| self.missing(index))
     }
 
+    pub(super) fn can_screen(&self) -> bool {
+        // A target without columns stands for a table whose records have not been seen yet.
+        let mut written = self.tables.iter().filter(|target| !target.filled.is_empty() || target.keyed.is_some());
+        written.all(|target| target.keyed.is_none() && target.behaviour.screen().is_some())
+    }
+
     pub(super) fn missing(&self, index: usize) -> SinkError {
         no_such_table(index, self.tables.len())
     }

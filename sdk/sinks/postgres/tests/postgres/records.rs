@@ -22,6 +22,8 @@ use tempfile::TempDir;
 /// The child is listed before its parent on purpose.
 const TABLES: [&str; 3] = ["items", "orders", "rejects"];
 const FOREIGN_KEY: &str = "ALTER TABLE items ADD FOREIGN KEY (parent) REFERENCES orders";
+const NO_KEYS: &str = "ALTER TABLE items DROP CONSTRAINT items_pkey; ALTER TABLE orders DROP CONSTRAINT orders_pkey; \
+     ALTER TABLE rejects DROP CONSTRAINT rejects_pkey";
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Row {

@@ -2,8 +2,11 @@
 //! subtransactions slow down other sessions.
 //!
 //! Rows go to their targets in both stagings. A ledger rolls all of them back at the end, and stages the accepted ones.
+//!
+//! Short COPY statements cost the server about twice as much per row as a long one. So if no row can depend on another,
+//! batches are only screened: a WHERE clause drops the valid rows, and they are sent in one COPY at the end.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
 use ratified::{ErrorScope, SinkError};
@@ -24,7 +27,7 @@ use crate::{
 struct Run {
     table: usize,
     count: usize,
-    /// Kept only for a ledger.
+    /// Kept only if the rows are sent again.
     bytes: Bytes,
 }
 
@@ -38,14 +41,19 @@ pub(super) struct Trial {
     suspects: Suspects,
     /// The target, text and error of the last invalid row. A job confirms a rejection by trying that row alone.
     invalid: Option<(usize, Vec<u8>, SinkError)>,
+    /// Decided by the first rows, because their target may not be known before.
+    is_screening: Option<bool>,
+    /// The target and text of the rows that passed the screen before the last invalid one. A job tries them next.
+    screened: Option<(usize, Bytes)>,
 }
 
 impl Trial {
-    /// The statement that ends the last batch.
-    fn settle(&mut self) -> &'static str {
-        let Some(runs) = self.last.take() else { return "ROLLBACK TO batch; RELEASE batch" };
+    /// Ends the last batch, and returns the statements that start another.
+    fn next_batch(&mut self) -> Option<&'static str> {
+        let Some(runs) = self.last.take() else { return Some("ROLLBACK TO batch") };
         self.accepted.extend(runs);
-        "RELEASE batch"
+        // A screen stores nothing that a later rollback must keep.
+        (self.is_screening != Some(true)).then_some("RELEASE batch; SAVEPOINT batch")
     }
 
     fn check_doubts(&self) -> Result<(), SinkError> {
@@ -74,11 +82,16 @@ impl Transaction {
         }
         self.flush().await?;
         self.finish_copy().await?;
-        let before = self.trial.as_mut().map_or("SAVEPOINT trial", Trial::settle);
-        self.line.queue(format!("{before}; SAVEPOINT batch"));
+        if let Some(statements) =
+            self.trial.as_mut().map_or(Some("SAVEPOINT trial; SAVEPOINT batch"), Trial::next_batch)
+        {
+            self.line.queue(statements.to_owned());
+        }
         let tried = self.insert_batch(encoder, records).await;
         self.buffers.take();
-        self.line.run_queued().await?;
+        if tried.is_err() {
+            self.line.run_queued().await?;
+        }
         let bytes = std::mem::take(&mut self.buffered_bytes);
         let trial = self.trial.get_or_insert_default();
         match tried {
@@ -135,9 +148,15 @@ impl Transaction {
     ) -> Result<Vec<Run>, Fault> {
         let tables = self.buffer_batch(encoder, records).await?;
         let (targets, mut runs) = (self.targets.clone(), Vec::<Run>::new());
+        let can_screen = targets.can_screen() && !self.settings.has_screen_failed.load(Relaxed);
+        let is_screening = *self.trial.get_or_insert_default().is_screening.get_or_insert(can_screen);
         for (table, rows) in self.buffers.take() {
             let (target, bytes) = (targets.get(table)?, Bytes::from(rows.bytes));
-            if let Err(fault) = self.try_run(target, bytes.clone(), rows.count).await {
+            let tried = match target.behaviour.screen().filter(|_| is_screening && can_screen) {
+                Some(filter) => self.screen_run(target, bytes.clone(), filter).await,
+                None => self.try_run(target, bytes.clone(), rows.count).await,
+            };
+            if let Err(fault) = tried {
                 let earlier: usize = runs.iter().filter(|run| run.table == table).map(|run| run.count).sum();
                 let mut of_table = tables.iter().enumerate().filter(|(_, other)| **other == table);
                 let row = fault.row.and_then(|row| text::lines(&bytes).nth(row));
@@ -153,11 +172,29 @@ impl Transaction {
             runs.push(Run {
                 table,
                 count: rows.count,
-                bytes: if self.stage_id.is_some() { bytes } else { Bytes::new() },
+                bytes: if self.stage_id.is_some() || is_screening { bytes } else { Bytes::new() },
             });
         }
         self.check_deferred(&runs).await?;
         Ok(runs)
+    }
+
+    async fn screen_run(&mut self, target: &Target, bytes: Bytes, filter: &str) -> Result<(), Fault> {
+        let screened = &mut self.trial.get_or_insert_default().screened;
+        if screened.take().is_some_and(|(table, rows)| table == target.index && rows.starts_with(&bytes)) {
+            return Ok(());
+        }
+        self.settings.step(PostgresStep::Copy);
+        let sent = self.line.send(&format!("{} WHERE {filter}", target.copy()), bytes.clone()).await;
+        let Err(failure) = sent.and(self.line.finish().await) else { return Ok(()) };
+        let fault = Fault::of_row(failure, target, &self.settings);
+        if !matches!(fault.error, SinkError::Rejected(_)) {
+            // The filter may be the cause, and a supervised job would then retry forever.
+            self.settings.has_screen_failed.store(true, Relaxed);
+        }
+        let valid: usize = text::lines(&bytes).take(fault.row.unwrap_or(0)).map(|line| line.len() + 1).sum();
+        *screened = Some((target.index, bytes.slice(..valid)));
+        Err(fault)
     }
 
     async fn try_run(&mut self, target: &Target, bytes: Bytes, count: usize) -> Result<(), Fault> {
@@ -219,12 +256,15 @@ impl Transaction {
 
     pub(super) async fn end_trial(&mut self) -> Result<(), Fault> {
         let Some(mut trial) = self.trial.take() else { return Ok(()) };
-        let (settle, doing) = (trial.settle(), "release the savepoints");
+        let (settle, doing) = (trial.next_batch(), "release the savepoints");
         trial.check_doubts()?;
-        let end = if self.stage_id.is_some() { "ROLLBACK TO trial" } else { settle };
+        let is_ledger = self.stage_id.is_some();
+        let sends_again = is_ledger || trial.is_screening == Some(true);
+        let end = settle.filter(|_| !sends_again).unwrap_or("ROLLBACK TO trial");
+        self.line.run_queued().await?;
         self.line.session().run(doing, &format!("{end}; RELEASE trial")).await?;
         trial.suspects.check(self.line.session(), &self.settings, &self.targets, &self.client).await?;
-        if self.stage_id.is_none() {
+        if !sends_again {
             self.rows += trial.accepted.iter().map(|run| run.count as u64).sum::<u64>();
             return Ok(());
         }
@@ -234,7 +274,8 @@ impl Transaction {
             }
             self.finish_copy().await
         };
-        // The targets accept these rows, for example once a trigger has completed them.
-        staged.await.map_err(|fault| fault.error.with_scope(ErrorScope::Sink).into())
+        // A ledger's targets accept these rows, for example once a trigger has completed them. A screen can miss a
+        // constraint that was added since, and the job then tries again with a new writer.
+        staged.await.map_err(|fault| if is_ledger { fault.error.with_scope(ErrorScope::Sink).into() } else { fault })
     }
 }

@@ -34,7 +34,12 @@ async fn only_invalid_inputs_become_dead_letters_whatever_the_checkpoint_size() 
         ),
         (trigger("items", lookup), singly([order(1), item(2, 1), item(3, 4), order(4), item(5, 4)]), "2 5|1 4|2"),
         (trigger("orders", "IF NEW.id = 2 THEN RAISE 'not two'; END IF"), singly([1, 2].map(order)), "|1|1"),
-        (trigger("orders", "IF NEW.id = 2 THEN RETURN NULL; END IF"), singly([1, 2, 3].map(order)), "|1 3|1"),
+        (trigger("orders", "IF NEW.id = 2 THEN RETURN NULL; END IF"), singly([1, 2, 3].map(order)), "|1 3|"),
+        (
+            trigger("orders", "PERFORM FROM orders WHERE id = NEW.id; IF FOUND THEN RETURN NULL; END IF"),
+            singly([1, 1, 3].map(order)),
+            "|1 3|",
+        ),
         (trigger("orders", "INSERT INTO items VALUES (NEW.*); RETURN NULL"), singly([1, 2].map(order)), "1 2||"),
         ("ALTER TABLE orders ALTER id TYPE smallint".into(), singly([88_888, 1, 99_999].map(order)), "|1|0 2"),
         // The key of a rejected input stays free.
@@ -84,6 +89,7 @@ async fn a_broken_table_stops_the_job_and_every_row_arrives_after_the_repair() {
         (trigger("orders", "PERFORM 1 / 0"), "division by zero", drop_trigger),
         (trigger("orders", "INSERT INTO gone VALUES (1)"), "does not exist", drop_trigger),
         (trigger("orders", "INSERT INTO items VALUES (NULL)"), "not-null", drop_trigger),
+        (trigger("orders", "INSERT INTO items VALUES (NEW.id % 15)"), "items_pkey", drop_trigger),
         ("ALTER TABLE orders ADD extra int DEFAULT 0 CHECK (extra > 0)".into(), "extra_check", drop_column),
         ("ALTER TABLE orders ADD extra int GENERATED ALWAYS AS IDENTITY (MAXVALUE 5)".into(), "maximum", drop_column),
         (trigger("orders", "RETURN NULL"), "returning NULL", drop_trigger),
@@ -121,6 +127,27 @@ async fn sparse_rejections_cost_one_extra_transaction_and_a_few_statements_each(
     let count = |wanted| steps.lock().unwrap().iter().filter(|step| **step == wanted).count();
     assert_eq!(count(PostgresStep::Begin), 3);
     assert!(count(PostgresStep::Copy) <= 20 * 6, "{}", count(PostgresStep::Copy));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_table_without_keys_gets_its_valid_rows_in_order_whatever_its_checks() {
+    let mut shop = Shop::start().await;
+    let inputs = singly([child(5, 1), order(2), child(4, 1), negative(child(3, 1)), child(1, 1)]);
+    for (change, expected) in [
+        ("ALTER parent SET NOT NULL", "5 4 1"),
+        ("ADD CHECK (parent > 0)", "5 2 4 1"),
+        ("ADD CHECK (NOT id = 2)", "5 4 1"),
+        ("ADD CHECK ((id = 2) = false)", "5 4 1"),
+        ("ADD CHECK (id NOT BETWEEN 2 AND 2 AND id::text NOT LIKE '2%' COLLATE \"C\")", "5 4 1"),
+        ("ADD CHECK (1 / (id - 2) < 9)", "5 4 1"),
+        ("ADD CHECK (orders IS NOT NULL)", "5 4 1"),
+        ("ADD CHECK (id::text NOT IN ('2', 'it''s; %s'))", "5 4 1"),
+    ] {
+        shop.reset(&format!("{NO_KEYS}; ALTER TABLE orders {change}"));
+        shop.job(Staging::Prepared, &inputs).run().await.unwrap();
+        assert_eq!(shop.server.sql("SELECT string_agg(id::text, ' ') FROM orders"), expected, "{change}");
+    }
+    assert_eq!(shop.server.sql("SELECT count(DISTINCT xmin::text) FROM orders"), "1", "no subtransactions");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

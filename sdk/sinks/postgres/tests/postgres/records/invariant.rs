@@ -16,12 +16,14 @@ const SEEDS: u64 = 10;
 struct Setup {
     postgres: Option<Staging>,
     has_files: bool,
+    has_keys: bool,
 }
 
 impl Setup {
     fn accepts(&self, stored: &[Row], row: &Row) -> bool {
         let has = |table, id| stored.iter().any(|other| (other.table, other.id) == (table, id));
-        let fits_table = row.amount >= 0.0 && !has(row.table, row.id) && row.parent.is_none_or(|id| has(1, id));
+        let fits_keys = !has(row.table, row.id) && row.parent.is_none_or(|id| has(1, id));
+        let fits_table = row.amount >= 0.0 && (fits_keys || !self.has_keys);
         (fits_table || self.postgres.is_none()) && (row.amount.is_finite() || !self.has_files)
     }
 
@@ -43,7 +45,7 @@ impl Setup {
 }
 
 fn sorted(mut rows: Vec<Row>) -> Vec<Row> {
-    rows.sort_by_key(|row| (row.table, row.id));
+    rows.sort_by_key(|row| (row.table, row.id, row.parent, row.amount.to_bits()));
     rows
 }
 
@@ -110,7 +112,8 @@ async fn check(first_seed: u64, setup: impl Fn(u64) -> Setup) {
         println!("seed {seed}");
         let (rng, setup) = (&mut StdRng::seed_from_u64(seed), setup(seed));
         let timing = ["", "", "DEFERRABLE INITIALLY DEFERRED"].choose(rng).unwrap();
-        shop.reset(&format!("{FOREIGN_KEY} {timing}; ALTER TABLE orders ADD FOREIGN KEY (parent) REFERENCES orders"));
+        let keys = format!("{FOREIGN_KEY} {timing}; ALTER TABLE orders ADD FOREIGN KEY (parent) REFERENCES orders");
+        shop.reset(if setup.has_keys { &keys } else { NO_KEYS });
         let (inputs, target) = (generate(rng), || "rows".parse().unwrap());
         let files = FileSink::json_lines(shop.files(), target()).build().unwrap();
         let (latency, buffer) = (*[0, 5, 20].choose(rng).unwrap(), *[1, 40, 1 << 18].choose(rng).unwrap());
@@ -136,21 +139,28 @@ async fn check(first_seed: u64, setup: impl Fn(u64) -> Setup) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn prepared_transactions_agree_with_the_model() {
-    check(0, |_| Setup { postgres: Some(Staging::Prepared), has_files: false }).await;
+    check(0, |_| Setup { postgres: Some(Staging::Prepared), has_files: false, has_keys: true }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ledger_agrees_with_the_model() {
-    check(1000, |_| Setup { postgres: Some(Staging::Ledger), has_files: false }).await;
+    check(1000, |_| Setup { postgres: Some(Staging::Ledger), has_files: false, has_keys: true }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn files_agree_with_the_model() {
-    check(2000, |_| Setup { postgres: None, has_files: true }).await;
+    check(2000, |_| Setup { postgres: None, has_files: true, has_keys: true }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_composite_agrees_with_the_model() {
     let staging = |seed: u64| if seed.is_multiple_of(2) { Staging::Prepared } else { Staging::Ledger };
-    check(3000, |seed| Setup { postgres: Some(staging(seed)), has_files: true }).await;
+    check(3000, |seed| Setup { postgres: Some(staging(seed)), has_files: true, has_keys: true }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn screened_tables_agree_with_the_model() {
+    let staging = |seed: u64| if seed.is_multiple_of(3) { Staging::Ledger } else { Staging::Prepared };
+    check(4000, |seed| Setup { postgres: Some(staging(seed)), has_files: seed.is_multiple_of(2), has_keys: false })
+        .await;
 }
