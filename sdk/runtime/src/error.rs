@@ -84,13 +84,16 @@ impl fmt::Debug for Cause {
 
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.0.error, f)?;
-        let mut source = self.0.error.source();
+        let (mut text, mut source) = (self.0.error.to_string(), self.0.error.source());
         while let Some(error) = source {
-            write!(f, ": {error}")?;
+            // Many errors already end with the text of their source.
+            let suffix = format!(": {error}");
+            if !text.ends_with(&suffix) {
+                text += &suffix;
+            }
             source = error.source();
         }
-        Ok(())
+        f.write_str(&text)
     }
 }
 

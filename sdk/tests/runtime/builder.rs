@@ -208,3 +208,12 @@ async fn it_finishes_and_resumes_the_work_of_job_new() {
     assert_eq!(summary.last_attempt::<u64>().unwrap().resumed_from, Some(1));
     assert_eq!(world.sink.visible(), ["1", "2"]);
 }
+
+#[tokio::test]
+async fn a_directory_source_skips_the_state_directory() {
+    let (input, out) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    fs::write(input.path().join("a"), "1\n").unwrap();
+    let job = Job::named("lines").source(DirectorySource::new(LineSource::new(input.path())));
+    job.sink(FileSink::json(out.path())).state_dir(input.path().join("state")).run().await.unwrap();
+    assert_eq!(json_lines(out.path()), ["1"]);
+}

@@ -6,6 +6,9 @@ use super::DeadLetterBudget;
 use crate::size::CheckpointHint;
 
 const MIB: u64 = 1 << 20;
+/// The sink idles during each checkpoint, but a large one takes long to repeat after a rejection. So default checkpoints
+/// grow by this factor once as many in a row had no rejection.
+const GROWTH: u32 = 5;
 
 #[derive(Debug, Clone)]
 pub(super) struct Limits {
@@ -15,7 +18,7 @@ pub(super) struct Limits {
     pub(super) batch_records: usize,
     pub(super) idle_pause: Duration,
     pub(super) replay_buffer_bytes: usize,
-    /// Checkpoints stay under twice the buffer, so that rejections at most double the number of commits. Cleared if the
+    /// Checkpoints start under twice the buffer, so that rejections at most double the number of commits. Cleared if the
     /// sink or the user chooses a size.
     pub(super) follows_buffer: bool,
     pub(super) budget: Option<DeadLetterBudget>,
@@ -42,6 +45,13 @@ impl Default for Limits {
 }
 
 impl Limits {
+    /// Whether a checkpoint is large enough. `recovery_bytes` is 0 for a job without dead letters.
+    pub(super) fn is_reached(&self, rows: u64, recovery_bytes: usize, clean_checkpoints: u32) -> bool {
+        let scale = if self.follows_buffer && clean_checkpoints >= GROWTH { GROWTH } else { 1 };
+        rows / u64::from(scale) >= self.checkpoint_records
+            || (self.follows_buffer && recovery_bytes / scale as usize / 5 * 3 > self.replay_buffer_bytes)
+    }
+
     /// The defaults of `Job::named`.
     pub(super) fn tuned(hint: CheckpointHint) -> Self {
         let defaults = Self::default();
@@ -56,5 +66,19 @@ impl Limits {
             is_named: true,
             ..defaults
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_default_checkpoints_follow_the_buffer_and_grow_while_nothing_is_rejected() {
+        let cases = [(99_999, 33, 0), (100_000, 0, 4), (1, 34, 4), (499_999, 166, 5), (500_000, 0, 9), (1, 167, 9)];
+        let reached = |limits: &Limits| cases.map(|(rows, mib, clean)| limits.is_reached(rows, mib << 20, clean));
+        let defaults = Limits::tuned(CheckpointHint::default());
+        assert_eq!(reached(&defaults), [false, true, true, false, true, true]);
+        assert_eq!(reached(&Limits { follows_buffer: false, ..defaults }), [false, true, false, true, true, false]);
     }
 }

@@ -1,6 +1,7 @@
 //! Runs a stage ahead of its consumer.
 
 use std::{
+    cell::Cell,
     panic::{AssertUnwindSafe, resume_unwind},
     thread,
     time::Duration,
@@ -17,6 +18,15 @@ use crate::{error::Cause, job::JobError};
 
 /// The batches that a stage may be ahead, including the one in progress.
 const QUEUED_BATCHES: usize = 3;
+
+thread_local! {
+    static IS_WORKER: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether this thread runs one stage and nothing else, so that it may block.
+pub(in crate::job) fn is_worker_thread() -> bool {
+    IS_WORKER.get()
+}
 
 pub(super) trait Producer: Send + 'static {
     type Item: Send + 'static;
@@ -89,7 +99,11 @@ impl Worker {
         if runtime.runtime_flavor() == RuntimeFlavor::CurrentThread {
             runtime.spawn(work);
         } else {
-            thread::Builder::new().name(name.to_owned()).spawn(move || runtime.block_on(work)).map_err(|error| {
+            let run = move || {
+                IS_WORKER.set(true);
+                runtime.block_on(work);
+            };
+            thread::Builder::new().name(name.to_owned()).spawn(run).map_err(|error| {
                 JobError::Source(Cause::new(format!(
                     "cannot start a thread: {error}; raise the process's thread limit"
                 )))

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     error::Cause,
-    job::{Read, SourceProgress},
+    job::{Read, SourceProgress, feed::is_worker_thread},
 };
 
 /// A batch ends early after this much input, so that long records do not multiply memory use.
@@ -147,10 +147,14 @@ pub(super) fn fill<R: Reader, T>(
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, FileSourceError> + Send + 'static,
 ) -> Result<T, Cause> {
-    // The job may have a subscriber of its own.
-    let subscriber = tracing::Dispatch::default();
-    tokio::task::spawn_blocking(move || tracing::dispatcher::with_default(&subscriber, work))
-        .await
-        .map_err(Cause::new)?
-        .map_err(|error| if error.is_temporary() { Cause::temporary(error) } else { Cause::new(error) })
+    let result = if is_worker_thread() {
+        work()
+    } else {
+        // The job may have a subscriber of its own.
+        let subscriber = tracing::Dispatch::default();
+        tokio::task::spawn_blocking(move || tracing::dispatcher::with_default(&subscriber, work))
+            .await
+            .map_err(Cause::new)?
+    };
+    result.map_err(|error| if error.is_temporary() { Cause::temporary(error) } else { Cause::new(error) })
 }

@@ -118,7 +118,7 @@ pub enum FileSourceError {
         lines: u64,
     },
     /// A partly read file of a directory is gone.
-    #[error("{}: the file was removed before it was read to its end; restore it, or continue without its remaining records with accept_loss({position:?})", path.display())]
+    #[error("{}: the file was removed or renamed before it was read to its end; restore it, or continue without its remaining records with accept_loss({position:?})", path.display())]
     #[non_exhaustive]
     Removed {
         /// The file.

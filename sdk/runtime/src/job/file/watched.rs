@@ -41,6 +41,10 @@ impl Stamp {
         Self { length: metadata.len(), modified: metadata.modified().ok(), inode, changed }
     }
 
+    pub(super) fn inode(&self) -> u64 {
+        self.inode.1
+    }
+
     /// Whether this is the same file as before, and longer.
     pub(super) fn extends(&self, before: &Self) -> bool {
         self.inode == before.inode && self.length > before.length

@@ -14,15 +14,15 @@ use crate::{
 
 impl<Src: Source, S: TwoPhaseSink> Running<'_, Src, S> {
     pub(super) fn is_checkpoint_due(&self) -> bool {
-        self.interval.rows_in >= self.limits.checkpoint_records
+        let recovery_bytes = if self.handler.is_some() { self.recovery_bytes() } else { 0 };
+        // A checkpoint that keeps its outputs would need more memory to grow.
+        let clean = if self.retention == Retention::Rewind { self.clean_checkpoints } else { 0 };
+        self.limits.is_reached(self.interval.rows_in, recovery_bytes, clean)
             || self.checkpoint_bytes() >= self.limits.checkpoint_bytes
             || self.committed_at.elapsed() >= self.limits.checkpoint_interval
             || self.runtime.is_full()
             || self.is_rejection_urgent()
             || (self.is_buffer_exceeded() && self.needs_outputs())
-            || (self.limits.follows_buffer
-                && self.handler.is_some()
-                && self.recovery_bytes() / 5 * 3 > self.limits.replay_buffer_bytes)
     }
 
     /// The staged bytes, or an estimate if the sink reports none.
@@ -64,6 +64,7 @@ impl<Src: Source, S: TwoPhaseSink> Running<'_, Src, S> {
             return Ok(());
         }
         let (outputs, rejection) = (mem::take(&mut self.outputs), self.rejection.take().filter(|_| inputs > 0));
+        self.clean_checkpoints = if rejection.is_some() { 0 } else { self.clean_checkpoints.saturating_add(1) };
         self.retention = self.retention.after(inputs, rejection.is_some());
         if self.retention == Retention::Rewind && !self.properties.is_repeatable {
             self.retention = Retention::Keep;

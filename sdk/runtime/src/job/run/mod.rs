@@ -70,6 +70,8 @@ pub(super) struct Running<'j, Src: Source, S: TwoPhaseSink> {
     /// While set, outputs are only collected, and recovery stages them at the checkpoint. It stays set after a
     /// checkpoint with dead letters, because the next one is likely to have some too.
     rejection: Option<RuntimeError>,
+    /// The checkpoints since the sink last rejected one.
+    clean_checkpoints: u32,
     has_boundaries: bool,
     /// The estimated memory of the checkpoint's outputs, whether or not they are kept.
     output_bytes: usize,
@@ -99,7 +101,7 @@ impl<'j, Src: Source, S: TwoPhaseSink> Running<'j, Src, S> {
             source.acknowledge(position).await.map_err(JobError::Source)?;
         }
         let mut history = job.history.lock().await;
-        if resumed_from.is_none() && !source.can_rewind() {
+        if (resumed_from.is_none() || source.commits_start()) && !source.can_rewind() {
             // The source may have started from a newer snapshot.
             *history = History::default();
         }
@@ -132,6 +134,7 @@ impl<'j, Src: Source, S: TwoPhaseSink> Running<'j, Src, S> {
             },
             may_rewind_when_full: History::covers(&job.limits, properties) && source.can_rewind(),
             rejection: None,
+            clean_checkpoints: 0,
             has_boundaries: source.has_boundaries(),
             output_bytes: 0,
             unacknowledged: VecDeque::new(),

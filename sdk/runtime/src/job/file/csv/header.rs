@@ -25,7 +25,7 @@ pub(super) struct Header {
 
 /// A non-blank row that may be the header.
 pub(super) struct Candidate {
-    line: u64,
+    pub(super) line: u64,
     end: FilePosition,
     pub(super) cells: Vec<String>,
 }
@@ -136,6 +136,11 @@ impl Search<'_> {
             }
             others.push(sample);
         }
+        if infer::rank(&best.rows).is_some_and(|rank| others.iter().any(|other| infer::rank(&other.rows) == Some(rank)))
+        {
+            let line = best.rows.first().map_or(1, |row| row.line);
+            return Err(unusable(self.input.path(), line, "two delimiters fit the file equally well; set delimiter"));
+        }
         let (index, untrimmed) = (infer::header_index(&best.rows), self.sample(delimiter, false)?);
         let later_names = untrimmed.rows.get(index).and_then(|row| row.cells.get(1..)).unwrap_or_default();
         let trim = !later_names.is_empty() && later_names.iter().all(|name| name.starts_with(' '));
@@ -162,7 +167,11 @@ impl Search<'_> {
         if titles.iter().any(|title| title.filled() > 0) {
             tracing::warn!(path = %path.display(), header_line = line, "skipping title rows; set skip_lines to override this");
         }
-        self.accept(&Candidate { cells: infer::distinct_names(&row.cells), ..*row }, delimiter, trim)
+        let cells = infer::distinct_names(&row.cells);
+        if let Some((column, name)) = row.cells.iter().zip(&cells).find(|(cell, name)| cell != name) {
+            tracing::warn!(path = %path.display(), ?column, ?name, "numbering columns whose name is empty or repeated");
+        }
+        self.accept(&Candidate { cells, ..*row }, delimiter, trim)
     }
 
     fn empty_file(&self) -> Result<Option<Header>, FileSourceError> {

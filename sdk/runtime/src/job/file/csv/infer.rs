@@ -11,7 +11,11 @@ const MIN_COLUMNS_BELOW_TITLE: usize = 3;
 pub(super) fn header_index(rows: &[Candidate]) -> usize {
     let is_below_title = |(index, row): &(usize, &Candidate)| {
         let (above, table) = rows.split_at(*index);
+        // `name,,` above rows of text could as well be a header with unnamed columns.
+        let may_be_data = matches!(above, [title] if title.filled() > 0 && title.cells.len() == row.cells.len() && title.line + 1 == row.line)
+            && !table.iter().flat_map(|row| &row.cells).any(|cell| is_number(cell));
         row.filled() >= MIN_COLUMNS_BELOW_TITLE
+            && !may_be_data
             && above.iter().all(|title| title.filled() <= 2 && 2 * title.filled() < row.filled())
             && 2 * matching(table) > table.len().max(2)
             && !row.cells.iter().any(|cell| is_number(cell))
@@ -21,7 +25,7 @@ pub(super) fn header_index(rows: &[Candidate]) -> usize {
 }
 
 /// Ranks the rows as one delimiter splits them; greater is better.
-pub(super) fn rank(rows: &[Candidate]) -> impl Ord + use<> {
+pub(super) fn rank(rows: &[Candidate]) -> Option<(usize, Reverse<usize>, usize)> {
     let (titles, table) = rows.split_at(header_index(rows));
     let width = table.first().map_or(0, |header| header.cells.len());
     (width > 1).then(|| (titles.len() + matching(table), Reverse(titles.len()), width))

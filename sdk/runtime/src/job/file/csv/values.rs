@@ -1,8 +1,8 @@
 //! Deserializes the cells of a row.
 //!
-//! Apart from hexadecimal integers, every row that the `csv` crate's deserializer accepts gives the same value here. That
-//! one cannot name the column of a custom error, distinguish a missing column from a bad value, or read a
-//! spreadsheet's `TRUE`.
+//! Apart from hexadecimal integers and [`Inference`], every row that the `csv` crate's deserializer accepts gives the same
+//! value here. That one cannot name the column of a custom error, distinguish a missing column from a bad value, or read
+//! a spreadsheet's `TRUE`.
 
 use std::{borrow::Cow, fmt, str::FromStr};
 
@@ -70,7 +70,15 @@ pub(super) fn deserialize<T: DeserializeOwned>(
     decimal_comma: bool,
 ) -> Result<T, RowError> {
     let is_present = |field: &String| columns.iter().any(|column| column.field.as_ref() == Some(field));
-    T::deserialize(&mut Cells { columns, cells, next_key: 0, next: 0, decimal_comma }).map_err(|error| match error {
+    let attempt = |inference| {
+        let mut row = Cells { columns, cells, next_key: 0, next: 0, decimal_comma, inference, has_inferred: false };
+        (T::deserialize(&mut row), row.has_inferred)
+    };
+    let result = match attempt(Inference::Lossless) {
+        (Err(_), true) => infer_again(|inference| attempt(inference).0),
+        (result, _) => result,
+    };
+    result.map_err(|error| match error {
         // A hand-written `Deserialize` may report an empty cell this way.
         RowError::Header(Mismatch::Missing(field)) if is_present(&field) => {
             RowError::Value(format!("column {field:?} has no value"))
@@ -79,12 +87,49 @@ pub(super) fn deserialize<T: DeserializeOwned>(
     })
 }
 
+/// How a cell is presented to a type that does not state what it expects, such as a flattened field or a JSON value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Inference {
+    /// As a number or boolean, unless that would change it.
+    Lossless,
+    /// As a number or boolean whenever it parses.
+    Eager,
+    Text,
+}
+
+#[cold]
+fn infer_again<T>(attempt: impl Fn(Inference) -> Result<T, RowError>) -> Result<T, RowError> {
+    attempt(Inference::Eager).or_else(|error| attempt(Inference::Text).map_err(|_| error)).map_err(
+        |error| match error {
+            // Every cell is a valid string, so the row is not at fault.
+            RowError::Value(why) if why.starts_with("invalid type") && why.ends_with("expected a string") => {
+                RowError::Header(Mismatch::Ambiguous(format!(
+                    "a flattened struct cannot mix text and numbers ({why}); move its fields into the row type"
+                )))
+            }
+            error => error,
+        },
+    )
+}
+
+/// Whether a number would lose part of this text, as with a postcode, a phone number, a long id or the name `Nan`.
+fn is_changed_as_number(text: &str) -> bool {
+    const F64_DIGITS: usize = 17;
+    let mantissa = text.split(['e', 'E']).next().unwrap_or(text).trim_start_matches(['-', '0', '.']);
+    let is_long = mantissa.bytes().filter(u8::is_ascii_digit).count() > F64_DIGITS;
+    matches!(text.as_bytes(), [b'+', ..] | [b'0', b'0'..=b'9', ..])
+        || text.parse::<f64>().is_ok_and(|number| !number.is_finite())
+        || (is_long && text.parse::<u64>().is_err() && text.parse::<i64>().is_err())
+}
+
 struct Cells<'de> {
     columns: &'de [Column],
     cells: &'de [&'de str],
     next_key: usize,
     next: usize,
     decimal_comma: bool,
+    inference: Inference,
+    has_inferred: bool,
 }
 
 impl<'de> Cells<'de> {
@@ -212,6 +257,10 @@ impl<'de> Deserializer<'de> for &mut Cells<'de> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RowError> {
         let text = self.take()?;
+        self.has_inferred = true;
+        if self.inference == Inference::Text || (self.inference == Inference::Lossless && is_changed_as_number(text)) {
+            return visitor.visit_str(text);
+        }
         macro_rules! first_that_parses {
             ($($visit:ident),*) => {$(
                 if let Ok(value) = text.parse() {

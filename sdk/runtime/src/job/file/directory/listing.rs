@@ -43,9 +43,18 @@ impl Selection {
     }
 
     /// Visits each file with its path relative to the root, in no particular order.
-    pub(super) fn list(&self, mut visit: impl FnMut(String, &Metadata)) -> Result<(), FileSourceError> {
+    pub(super) fn list(
+        &self,
+        excluded: Option<&Path>,
+        mut visit: impl FnMut(String, &Metadata),
+    ) -> Result<(), FileSourceError> {
         let mut dirs = vec![(String::new(), self.root.clone())];
         while let Some((prefix, dir)) = dirs.pop() {
+            if !prefix.is_empty()
+                && excluded.is_some_and(|excluded| dir.canonicalize().is_ok_and(|dir| dir == excluded))
+            {
+                continue;
+            }
             let entries = match fs::read_dir(&dir) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound && !prefix.is_empty() => continue,
                 entries => entries.map_err(failed(&dir))?,

@@ -1,5 +1,6 @@
 //! A directory or glob as the source of a job.
 
+mod finished;
 mod index;
 mod listing;
 mod position;
@@ -33,9 +34,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Reads every file of a directory tree or glob once, including files that arrive late and lines that are appended.
 ///
-/// Each listing is read in the order of names. A file is identified by its relative path, so a renamed file is read
-/// again. Finished files may be removed. Hidden names, markers such as `_SUCCESS` and temporary names such as `*.tmp` are
-/// ignored.
+/// Each listing is read in the order of names. Finished files may be renamed or removed, but a copy under a new name is
+/// read again. Hidden names, markers such as `_SUCCESS` and temporary names such as `*.tmp` are ignored.
 ///
 /// ```
 /// # use ratified::job::{DirectorySource, JsonLinesSource};
@@ -57,6 +57,8 @@ struct Settings {
     settle_time: Duration,
     poll_interval: Duration,
     index_dir: Option<PathBuf>,
+    /// The canonical path of the job's state directory, which is never read.
+    state_dir: Option<PathBuf>,
     accepted_loss: Option<String>,
 }
 
@@ -71,6 +73,7 @@ impl<T> DirectorySource<T> {
             settle_time: if cursor.tail.follow { FOLLOW_SETTLE_TIME } else { SETTLE_TIME },
             poll_interval: POLL_INTERVAL,
             index_dir: None,
+            state_dir: None,
             accepted_loss: None,
         };
         Self { settings, format, position: DirectoryPosition::default(), reader: None }
@@ -172,6 +175,7 @@ impl<T: Send + 'static> JobSource for DirectorySource<T> {
 
     async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
         self.settings.index_dir = self.settings.index_dir.or_else(|| Some(job.state_dir()?.join("files")));
+        self.settings.state_dir = job.state_dir().and_then(|dir| dir.canonicalize().ok());
         job.run(self).await
     }
 }

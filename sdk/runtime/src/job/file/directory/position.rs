@@ -33,6 +33,9 @@ pub(super) struct Current {
     pub(super) at: FilePosition,
     /// The length of the text when the file was opened.
     pub(super) length: u64,
+    /// Recognizes the file after a rename.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) identity: Option<u32>,
 }
 
 /// The latest finished files. A full page moves to the index directory, under the hash of its content.

@@ -1,7 +1,7 @@
 //! Visits the new and changed files of a directory, one at a time. Blocks.
 
 use std::{
-    collections::{BTreeSet, HashMap, VecDeque},
+    collections::{BTreeSet, VecDeque},
     fs::{self, Metadata},
     io,
     time::{Duration, Instant},
@@ -9,6 +9,7 @@ use std::{
 
 use super::{
     Settings,
+    finished::{self, Finished, identity, incomplete},
     index::Index,
     listing::Selection,
     position::{Current, DirectoryPosition, Entry, hash},
@@ -50,7 +51,7 @@ pub(super) struct DirectoryReader<T> {
     journal: VecDeque<Visit>,
     first_visit: u64,
     /// The finished files as of the end of the journal.
-    finished: HashMap<u128, Entry>,
+    finished: Finished,
     /// The names and sizes of the files to visit, last first.
     queue: Vec<(String, u64)>,
     /// Files whose last record was incomplete at their latest visit.
@@ -71,7 +72,7 @@ impl<T: 'static> DirectoryReader<T> {
         let selection = Selection::new(&settings.path)?;
         let index = Index { dir: settings.index_dir.clone().unwrap_or_else(|| selection.root.join(".ratified")) };
         let mut reader = Self {
-            finished: index.load(&position.finished)?,
+            finished: Finished::new(index.load(&position.finished)?),
             first_visit: position.visits,
             settings,
             format,
@@ -167,18 +168,18 @@ impl<T: 'static> DirectoryReader<T> {
         self.position.current.clone().or_else(|| self.visit().map(|visit| visit.start.clone())).or_else(|| {
             let (name, size) = self.queue.pop()?;
             self.queued_bytes -= size;
-            let at = self.finished.get(&hash(&name)).map(|entry| entry.end).unwrap_or_default();
-            Some(Current { name, at, length: 0 })
+            let (at, identity) = self.finished.get(&name).map(|entry| (entry.end, identity(entry.stamp))).unzip();
+            Some(Current { name, at: at.unwrap_or_default(), length: 0, identity })
         })
     }
 
     /// Queues the new and changed files. Returns whether any other file has an incomplete end that may still be written.
     fn list(&mut self) -> Result<bool, FileSourceError> {
         let (mut queue, mut total_bytes, mut is_waiting) = (Vec::new(), 0, false);
-        self.selection.list(|name, metadata| {
+        self.selection.list(self.settings.state_dir.as_deref(), |name, metadata| {
             total_bytes += metadata.len();
             let (stamp, is_fresh) = self.stamp(metadata);
-            match self.finished.get(&hash(&name)).map(|entry| entry.stamp) {
+            match self.finished.get(&name).map(|entry| entry.stamp) {
                 _ if self.position.current.as_ref().is_some_and(|current| current.name == name) => {}
                 Some(known) if known == stamp => {}
                 Some(known) if known == incomplete(stamp) && is_fresh => is_waiting = true,
@@ -202,8 +203,7 @@ impl<T: 'static> DirectoryReader<T> {
     }
 
     fn stamp(&self, metadata: &Metadata) -> (u64, bool) {
-        let stamp = Stamp::of(metadata);
-        (hash(stamp.to_bytes()) as u64, stamp.age() < self.settings.settle_time)
+        (finished::stamp(metadata), Stamp::of(metadata).age() < self.settings.settle_time)
     }
 
     fn read_file(&mut self, current: &mut Current, max: usize) -> Result<Vec<FileRecord<T>>, FileSourceError> {
@@ -217,12 +217,14 @@ impl<T: 'static> DirectoryReader<T> {
         let (records, end) = fill(&mut decoder, current.at, max, |decoder, max, out| decoder.decode(max, out))?;
         self.bytes_read += end.offset.saturating_sub(current.at.offset);
         (current.at, self.decoder) = (end, Some(decoder));
-        current.length = self.visit().map_or(current.length, |visit| visit.start.length);
+        if let Some(Visit { start, .. }) = self.visit() {
+            (current.length, current.identity) = (start.length, start.identity);
+        }
         Ok(records)
     }
 
     /// `None` for a fresh file that is shorter than before, as while it is uploaded again.
-    fn open_file(&mut self, current: &Current) -> Result<Option<Decoder<T>>, FileSourceError> {
+    fn open_file(&mut self, current: &mut Current) -> Result<Option<Decoder<T>>, FileSourceError> {
         let path = self.selection.root.join(&current.name);
         // Taken before reading, so that any later write causes another visit.
         let metadata = fs::metadata(&path).map_err(failed(&path))?;
@@ -234,7 +236,17 @@ impl<T: 'static> DirectoryReader<T> {
         if let Some(visit) = self.visit() {
             decoder.input().end_at(visit.outcome.map(|outcome| outcome.end.offset));
         } else {
-            let start = Current { length, ..current.clone() };
+            // The file may have been read further under another name.
+            let offset = current.at.offset;
+            for end in self.finished.ends(identity(stamp)).into_iter().filter(|end| end.offset > offset) {
+                match resume(&mut (self.format)(Input::open(&path, tail)?)?, &end) {
+                    Err(FileSourceError::Changed { .. }) => continue,
+                    verified => verified?,
+                }
+                current.at = end;
+                break;
+            }
+            let start = Current { length, identity: Some(identity(stamp)), ..current.clone() };
             self.journal.push_back(Visit { start, stamp, size: metadata.len(), is_fresh, outcome: None });
             if is_fresh && length < current.at.offset {
                 return Ok(None);
@@ -262,7 +274,8 @@ impl<T: 'static> DirectoryReader<T> {
         let (slot, name, end) = (self.slot(), hash(&current.name), current.at);
         let is_whole = self.decoder.take().is_some_and(|mut decoder| decoder.input().is_exhausted());
         if slot == self.journal.len() {
-            self.journal.push_back(Visit { start: current, stamp: 0, size: 0, is_fresh: false, outcome: None });
+            let stamp = current.identity.map_or(0, finished::removed);
+            self.journal.push_back(Visit { start: current, stamp, size: 0, is_fresh: false, outcome: None });
         }
         let Some(visit) = self.journal.get_mut(slot) else { return Ok(()) };
         let entry = *visit.outcome.get_or_insert_with(|| {
@@ -280,16 +293,11 @@ impl<T: 'static> DirectoryReader<T> {
                 self.unfinished.insert(visit.start.name.clone());
             }
             let entry = Entry { name, stamp: if is_final { visit.stamp } else { incomplete(visit.stamp) }, end };
-            self.finished.insert(name, entry);
+            self.finished.insert(entry);
             entry
         });
         self.index.add(&mut self.position.finished, entry)?;
         (self.position.visits, self.position.current) = (self.position.visits + 1, None);
         Ok(())
     }
-}
-
-/// The stamp of a file that needs another visit once it has settled.
-fn incomplete(stamp: u64) -> u64 {
-    !stamp
 }

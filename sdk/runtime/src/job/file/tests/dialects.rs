@@ -116,7 +116,12 @@ async fn a_header_is_inferred_on_request() {
     ] {
         assert_eq!(infer(text).await.as_deref(), Ok(first), "{text:?}");
     }
-    for (text, cause) in [("1,ada\n2,bo\n", "looks like data"), ("Title\na;b\n1;2\n", "looks like a title")] {
+    for (text, cause) in [
+        ("1,ada\n2,bo\n", "looks like data"),
+        ("Title\na;b\n1;2\n", "looks like a title"),
+        ("name,,\nann,red,cat\nbob,blue,dog\n", "looks like a title"),
+        ("Name;Price, EUR\nx;1,5\n", "two delimiters"),
+    ] {
         assert!(infer(text).await.unwrap_err().contains(cause), "{text:?}");
     }
 }
@@ -167,4 +172,31 @@ async fn serde_types_agree_with_the_csv_crate() {
     agrees::<(String, Vec<serde_json::Value>)>(text).await;
     agrees::<Flattened>(text).await;
     agrees::<Lenient>("a,rest\nx,1\n2, y \n").await;
+}
+
+#[tokio::test]
+async fn text_that_looks_like_a_number_stays_text_in_untyped_and_flattened_fields() {
+    #[derive(Debug, Deserialize)]
+    struct Flat<T> {
+        #[serde(flatten)]
+        rest: T,
+    }
+    #[derive(Debug, Deserialize, PartialEq)]
+    struct Mixed {
+        a: String,
+        b: u8,
+    }
+    async fn flat<T: DeserializeOwned + Send + 'static>(row: &str) -> Result<T, String> {
+        Ok(read::<Flat<T>>(&format!("a,b\n{row}\n"), |source| source)
+            .await?
+            .remove(0)
+            .unwrap_or_else(|bad| panic!("{bad}"))
+            .rest)
+    }
+    for text in ["01234", "+4930123", "Nan", "1e999", "123456789012345678901", "12345678901234567.89"] {
+        assert_eq!(flat(&format!("{text},0.5")).await, Ok(serde_json::json!({"a": text, "b": 0.5})));
+    }
+    assert_eq!(flat::<BTreeMap<String, String>>("12,true").await.unwrap()["a"], "12");
+    assert_eq!(flat("x,07").await, Ok(Mixed { a: "x".into(), b: 7 }));
+    assert!(flat::<Mixed>("12,7").await.unwrap_err().contains("move its fields"));
 }

@@ -121,6 +121,25 @@ async fn a_partly_read_file_that_is_removed_is_reported() {
 }
 
 #[tokio::test]
+async fn a_renamed_file_is_not_read_again_but_another_with_the_same_content_is() {
+    let (dir, path) = file("a\nb\n");
+    let mut live = following(dir.path()).await;
+    let all = steps(&mut live).await;
+    let mut finished = encode_position(&live.position()).ok();
+    put(&dir, "done/other", "a\nb\n");
+    fs::rename(&path, dir.path().join("done/moved")).unwrap();
+    assert_eq!(available(&mut live).await, "ab");
+    assert_eq!(run(source(dir.path()), &mut finished).await.unwrap(), "ab");
+    let after = |index: usize| encode_position(&all[index].1).ok();
+    assert_eq!(run(source(dir.path()), &mut after(1)).await.unwrap(), "ab");
+    assert_eq!(run(source(dir.path()).accept_loss("input:1"), &mut after(0)).await.unwrap(), "bab");
+    append(&dir.path().join("done/moved"), "c\n");
+    assert_eq!(run(source(dir.path()), &mut finished).await.unwrap(), "c");
+    fs::rename(dir.path().join("done/moved"), path).unwrap();
+    assert_eq!(run(source(dir.path()), &mut finished).await.unwrap(), "");
+}
+
+#[tokio::test]
 async fn globs_select_files_and_temporary_names_are_ignored() {
     let dir = TempDir::new().unwrap();
     let names =
@@ -141,7 +160,8 @@ async fn globs_select_files_and_temporary_names_are_ignored() {
         assert_eq!(run(source(&dir.path().join(glob)), &mut None).await.unwrap(), expected, "{glob}");
     }
     for (glob, cause) in [("missing/*.csv", "No such file"), ("a**", "correct the glob")] {
-        assert!(run(source(&dir.path().join(glob)), &mut None).await.unwrap_err().contains(cause), "{glob}");
+        let error = run(source(&dir.path().join(glob)), &mut None).await.unwrap_err();
+        assert_eq!(error.matches(cause).count(), 1, "{error}");
     }
 }
 

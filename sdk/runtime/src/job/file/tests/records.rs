@@ -57,3 +57,12 @@ async fn csv_rows_keep_their_original_text() {
     let ids: Vec<_> = records.iter().map(|row| (row.line(), row.value().map(|order| order.id))).collect();
     assert_eq!(ids, [(2, Some(7)), (3, Some(2)), (5, None), (6, None), (7, Some(5))]);
 }
+
+#[tokio::test]
+async fn json_floats_keep_their_last_digit() {
+    let (_dir, path) = file("0.21291890726713458\n");
+    let mut source = FileSource::from(JsonLinesSource::<f64>::new(path));
+    source.seek(None).await.unwrap();
+    let Read::Records(records) = source.read(1).await.unwrap() else { panic!("no record") };
+    assert_eq!(records[0].value().unwrap().to_string(), "0.21291890726713458");
+}
