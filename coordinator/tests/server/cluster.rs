@@ -301,3 +301,18 @@ fn who_is_told_to_stop_hands_over_at_once() {
     owner(&nodes);
     assert_eq!(nodes[0].send("GET", &txn(&id(1)), &Value::Null).unwrap().1["state"], "COMMITTED");
 }
+
+#[test]
+fn a_forwarded_open_keeps_its_epoch_condition() {
+    let (dir, etcd) = (tempfile::tempdir().unwrap(), Etcd::start(1));
+    let nodes: Vec<_> = (0..2).map(|name| Node::start(dir.path(), name, &etcd, 10)).collect();
+    let other = &nodes[1 - owner(&nodes)];
+    let open = |number: u8, epoch: u8| {
+        let body = json!({"incarnation": format!("6ba7b810-9dad-41d1-80b4-00c04fd430c{number}"), "create": true});
+        let send = || other.send("POST", &format!("/v1/clients/c/open?ifEpoch={epoch}"), &body);
+        wait_for("a response from the owner", || send().filter(|(status, _)| *status != 503)).1
+    };
+    assert_eq!(open(1, 0)["epoch"], 1);
+    assert_eq!(open(2, 1)["epoch"], 2);
+    assert_eq!(open(3, 1)["code"], "FENCED");
+}
