@@ -21,6 +21,9 @@ pub(crate) struct Input {
     /// The CSV delimiter, or `tab` [default: detected]
     #[arg(long, value_parser = delimiter)]
     delimiter: Option<u8>,
+    /// Read quotes in CSV as ordinary characters
+    #[arg(long)]
+    no_quoting: bool,
     /// The number of lines above the CSV header [default: detected]
     #[arg(long)]
     skip_lines: Option<u64>,
@@ -42,7 +45,7 @@ fn delimiter(text: &str) -> Result<u8> {
 
 impl Input {
     pub(crate) fn csv(&self) -> FileSource<Record<String>> {
-        let mut csv = CsvSource::new(&self.path).infer_header(true).skip_blank_rows(true);
+        let mut csv = CsvSource::new(&self.path).infer_header(true).skip_blank_rows(true).quoting(!self.no_quoting);
         csv = self.delimiter.into_iter().fold(csv, CsvSource::delimiter);
         csv = self.skip_lines.into_iter().fold(csv, CsvSource::skip_lines);
         csv = self.max_record_lines.into_iter().fold(csv, CsvSource::max_record_lines);
@@ -111,7 +114,9 @@ pub(crate) fn explain(error: &anyhow::Error) -> String {
         Some(cause @ (FileSourceError::Grown { .. } | FileSourceError::StillWritten { .. })) => {
             format!("{cause}\nflag: --require-line-end")
         }
-        Some(cause @ FileSourceError::StrayQuote { .. }) => format!("{cause}\nflag: --max-record-lines 1"),
+        Some(cause @ FileSourceError::StrayQuote { .. }) => {
+            format!("{cause}\nflags: --max-record-lines 1, --no-quoting")
+        }
         Some(cause @ FileSourceError::Header { .. }) => format!("{cause}\nflags: --skip-lines N, --delimiter CHAR"),
         _ => format!("{error:#}"),
     }

@@ -30,6 +30,9 @@ struct Args {
     /// Add new nullable columns without a default to the target
     #[arg(long)]
     add_columns: bool,
+    /// Target columns that the source does not publish, separated by commas
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    extra_columns: Vec<String>,
     /// Exit after applying the changes made so far
     #[arg(long)]
     until_caught_up: bool,
@@ -55,7 +58,9 @@ async fn main() -> anyhow::Result<()> {
         return Ok(());
     }
     let source = args.accept.into_iter().fold(source, CdcSource::accept).until_caught_up(args.until_caught_up);
-    let sink = MirrorSink::new(&Database::new(&args.target).context("target")?, &source).add_columns(args.add_columns);
+    let sink = MirrorSink::new(&Database::new(&args.target).context("target")?, &source)
+        .add_columns(args.add_columns)
+        .extra_columns(args.extra_columns);
     let state_dir = args.state_dir.unwrap_or_else(|| format!("{}.state", args.name).into());
     let mut job = Job::named(&args.name).source(source).sink(sink).state_dir(state_dir);
     if let Some(url) = args.coordinator {

@@ -45,7 +45,7 @@ fn with_declared_type(field: &Field, declared: &DataType) -> FieldRef {
 pub(crate) fn reassigned_name(old: &[FieldRef], new: &[FieldRef]) -> Option<String> {
     old.iter().find_map(|old| {
         let new = new.iter().find(|new| new.name() == old.name())?;
-        let mut ids = IDENTITY_KEYS.iter().filter_map(|key| old.metadata().get(*key).zip(new.metadata().get(*key)));
+        let mut ids = IDENTITY_KEYS.iter().filter_map(|key| old.metadata().get(key).zip(new.metadata().get(key)));
         if ids.any(|(old, new)| old != new) {
             return Some(old.name().clone());
         }

@@ -43,7 +43,7 @@ const PERMANENT_TEXTS: [(&str, &str); 5] = [
     ("status code: 403", PERMISSIONS),
     ("redirect without LOCATION", REGION),
     ("invalid peer certificate", "correct the endpoint, or add its CA to the client's root certificates"),
-    ("URL scheme is not allowed", "use an https endpoint, or set with_allow_http(true)"),
+    ("URL scheme is not allowed", "use an https endpoint, or set AWS_ALLOW_HTTP=true or with_allow_http(true)"),
 ];
 
 #[derive(Debug, thiserror::Error)]

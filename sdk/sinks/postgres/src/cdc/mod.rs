@@ -41,6 +41,6 @@ const START_OVER: &str = "a new snapshot is needed: retire the slot, empty the t
 /// Gives values the same text in the snapshot and the stream, whatever the server's and the role's defaults are.
 const SESSION_SETTINGS: &str = "SET DateStyle = 'ISO'; SET IntervalStyle = 'postgres'; SET TimeZone = 'UTC'; \
      SET extra_float_digits = 3; SET bytea_output = 'hex'; SET lc_monetary = 'C'; SET search_path = pg_catalog; \
-     SET row_security = off; SET jit = off; SET statement_timeout = 0; \
+     SET row_security = off; SET jit = off; SET quote_all_identifiers = off; SET statement_timeout = 0; \
      SELECT set_config(name, '0', false) FROM pg_settings \
      WHERE name IN ('idle_in_transaction_session_timeout', 'idle_session_timeout', 'transaction_timeout')";

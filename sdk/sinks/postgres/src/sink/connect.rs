@@ -55,7 +55,7 @@ async fn reach(settings: &Settings, application: &str) -> Result<(Connected, boo
     // JIT would take far longer to compile the catalog queries than they take to run.
     let limits = format!(
         "SET lock_timeout = {lock}; SET statement_timeout = {statement}; SET client_min_messages = warning; \
-         SET default_transaction_read_only = off; SET jit = off"
+         SET default_transaction_read_only = off; SET jit = off; SET quote_all_identifiers = off"
     );
     session.run(doing, &limits).await?;
     session.run(doing, SAFE).await?;

@@ -176,6 +176,13 @@ impl<T> CsvSource<T> {
         self
     }
 
+    /// With `false`, a quote is an ordinary character, as in most tab-separated files. Default: `true`.
+    #[must_use]
+    pub fn quoting(mut self, quoting: bool) -> Self {
+        self.settings.limits.quoting = quoting;
+        self
+    }
+
     /// Skips rows of empty fields, such as `,,`, even if they are a valid `T`. Otherwise only invalid ones are skipped.
     #[must_use]
     pub fn skip_blank_rows(mut self, skip: bool) -> Self {

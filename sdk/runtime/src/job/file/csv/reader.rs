@@ -136,7 +136,7 @@ fn parse<T: DeserializeOwned>(header: &Header, framed: Framed, decimal_comma: bo
         return Err(RowError::Row(fault));
     }
     if let Some((index, raw)) = framed.misquoted {
-        let why = "text follows the closing quote; write a quote inside a quoted field as \"\"";
+        let why = "text follows the closing quote; write a quote inside a quoted field as \"\", or set quoting(false)";
         return Err(RowError::Value(why.to_owned()).at(header.columns.get(index), &raw));
     }
     let (expected, found) = (header.columns.len(), header.records.fields.len());

@@ -16,11 +16,12 @@ use crate::job::file::{
 pub(super) struct Limits {
     pub(super) bytes: usize,
     pub(super) lines: u64,
+    pub(super) quoting: bool,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { bytes: DEFAULT_MAX_RECORD_BYTES, lines: DEFAULT_MAX_RECORD_LINES }
+        Self { bytes: DEFAULT_MAX_RECORD_BYTES, lines: DEFAULT_MAX_RECORD_LINES, quoting: true }
     }
 }
 
@@ -48,7 +49,7 @@ pub(super) struct Records {
 impl Records {
     pub(super) fn new(delimiter: u8, trim: bool, limits: Limits) -> Self {
         Self {
-            splitter: Splitter::new(delimiter, trim),
+            splitter: Splitter::new(delimiter, trim, limits.quoting),
             limits,
             width: None,
             fields: ByteRecord::new(),
@@ -69,7 +70,7 @@ impl Records {
                 Some(_) => break,
             }
         }
-        let (line, Limits { bytes, lines }) = (input.position().lines + 1, self.limits);
+        let (line, Limits { bytes, lines, .. }) = (input.position().lines + 1, self.limits);
         loop {
             let window = input.ahead().get(..bytes.saturating_add(1)).unwrap_or(input.ahead());
             let only_line =
@@ -97,7 +98,7 @@ impl Records {
         if !input.accepts_open_line()? {
             return Ok(None);
         }
-        let Limits { bytes, lines } = self.limits;
+        let Limits { bytes, lines, .. } = self.limits;
         match self.splitter.split(&[input.ahead(), b"\n"].concat(), &mut self.fields) {
             Some(split) => {
                 let framed = self.check(input, line, split)?;
@@ -134,7 +135,7 @@ impl Records {
     /// Consumes one line as a bad row, provided the next line is certain to start a record.
     fn bad_line(&mut self, input: &mut Input, line: u64, fault: RowFault) -> Result<Option<Framed>, FileSourceError> {
         let Some(taken) = input.take_line(MAX_BAD_BYTES)? else { return Ok(None) };
-        if taken.has_quote && self.limits.lines > 1 {
+        if taken.has_quote && self.limits.quoting && self.limits.lines > 1 {
             return Err(FileSourceError::RecordTooLong {
                 path: input.path().to_owned(),
                 line,

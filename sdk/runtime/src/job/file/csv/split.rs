@@ -9,6 +9,7 @@ pub(super) struct Splitter {
     parser: Box<Reader>,
     pub(super) delimiter: u8,
     trim: bool,
+    quoting: bool,
     scratch: Vec<u8>,
 }
 
@@ -21,11 +22,12 @@ pub(super) struct Split {
 }
 
 impl Splitter {
-    pub(super) fn new(delimiter: u8, trim: bool) -> Self {
+    pub(super) fn new(delimiter: u8, trim: bool, quoting: bool) -> Self {
         Self {
-            parser: Box::new(ReaderBuilder::new().delimiter(delimiter).build()),
+            parser: Box::new(ReaderBuilder::new().delimiter(delimiter).quoting(quoting).build()),
             delimiter,
             trim,
+            quoting,
             scratch: Vec::new(),
         }
     }
@@ -38,7 +40,7 @@ impl Splitter {
             return None;
         }
         loop {
-            let (cell, after) = match rest.strip_prefix('"') {
+            let (cell, after) = match rest.strip_prefix('"').filter(|_| self.quoting) {
                 Some(quoted) => {
                     let end = memchr(b'"', quoted.as_bytes())?;
                     (quoted.get(..end)?, quoted.get(end + 1..)?)
@@ -77,7 +79,7 @@ impl Splitter {
             let ReadFieldResult::Field { record_end } = result else { return None };
             let (raw, mut value) = (rest.get(..read.checked_sub(1)?)?, self.scratch.get(..written)?);
             rest = rest.get(read..)?;
-            if raw.starts_with(b"\"") {
+            if self.quoting && raw.starts_with(b"\"") {
                 match quoted_value(raw, value) {
                     Some(inner) => value = inner,
                     None => {

@@ -200,3 +200,14 @@ async fn text_that_looks_like_a_number_stays_text_in_untyped_and_flattened_field
     assert_eq!(flat("x,07").await, Ok(Mixed { a: "x".into(), b: 7 }));
     assert!(flat::<Mixed>("12,7").await.unwrap_err().contains("move its fields"));
 }
+
+#[tokio::test]
+async fn without_quoting_every_line_is_a_row_and_keeps_its_quotes() {
+    let cells = ["\"Hi\" he said", "\"start", "\"whole\"", "12\""];
+    let text = format!("id\ttext\n1\t{}", cells.join("\n1\t"));
+    let plain: Options<(u8, String)> = |source| source.delimiter(b'\t').quoting(false);
+    for options in [plain, |source| source.delimiter(b'\t').quoting(false).trim(true)] {
+        let rows = read(&text, options).await;
+        assert_eq!(rows.unwrap(), cells.map(|cell| Ok((1, cell.to_owned()))));
+    }
+}

@@ -40,7 +40,7 @@ impl Mirror {
     }
 
     fn target(&self, sql: &str) -> String {
-        self.server.sql(&format!("{IN_TARGET}{sql}"))
+        self.server.sql(&format!("{IN_TARGET}SET quote_all_identifiers = off; {sql}"))
     }
 
     async fn run(&self) -> Result<(), String> {
@@ -83,7 +83,8 @@ async fn built_in_and_user_defined_types() {
         "UPDATE types SET id = id + 10; INSERT INTO types SELECT DISTINCT ON (id) * FROM keyless; UPDATE types SET int2 = 1",
         "UPDATE keyless SET id = id + 5 WHERE ctid IN ('(0,1)', '(0,2)'); DELETE FROM keyless WHERE id < 5; UPDATE types SET int8 = 1",
     ];
-    assert_mirrors(include_str!("types.sql"), ALL, &changes).await;
+    let publication = format!("{ALL}; ALTER DATABASE target SET quote_all_identifiers = on");
+    assert_mirrors(include_str!("types.sql"), &publication, &changes).await;
 }
 
 #[tokio::test]
