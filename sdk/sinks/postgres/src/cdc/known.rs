@@ -48,6 +48,7 @@ pub(super) struct KnownTable {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct KnownColumn {
+    /// Empty for an unpublished column, of which only the number is kept.
     name: String,
     type_id: TypeId,
     number: Option<u16>,
@@ -69,8 +70,8 @@ impl KnownTable {
         if table.is_published() {
             known.shape = Some(shape(&table.relation()));
             known.numbers = Some(digest(&table.published_columns().map(|column| column.number).collect::<Vec<_>>()));
-            known.columns.extend(table.published_columns().map(|column| KnownColumn {
-                name: column.name.clone(),
+            known.columns.extend(table.columns.iter().map(|column| KnownColumn {
+                name: if column.is_published { column.name.clone() } else { String::new() },
                 type_id: column.type_id,
                 number: Some(column.number),
             }));
@@ -78,8 +79,16 @@ impl KnownTable {
         known
     }
 
+    fn published(&self) -> impl Iterator<Item = &KnownColumn> {
+        self.columns.iter().filter(|column| !column.name.is_empty())
+    }
+
+    fn unpublished(&self) -> impl Iterator<Item = &KnownColumn> {
+        self.columns.iter().filter(|column| column.name.is_empty())
+    }
+
     fn column(&self, name: &str) -> Option<&KnownColumn> {
-        self.columns.iter().find(|column| column.name == name)
+        self.published().find(|column| column.name == name)
     }
 
     pub(super) fn number_of(&self, column: &str) -> Option<u16> {
@@ -90,8 +99,12 @@ impl KnownTable {
     pub(super) fn first_added(&self, relation: &Relation, now: &Table) -> Option<usize> {
         // Without numbers, `file` may be more recent than the stream, and so hide a rewrite.
         self.columns.iter().find_map(|column| column.number)?;
+        // DROP EXPRESSION publishes a generated column, which keeps its values.
+        if self.unpublished().any(|old| now.published_columns().any(|column| Some(column.number) == old.number)) {
+            return None;
+        }
         let mut sent = relation.columns.iter().peekable();
-        for old in &self.columns {
+        for old in self.published() {
             let is_dropped = old.number.is_some_and(|number| now.columns.iter().all(|column| column.number != number));
             if sent.next_if(|column| column.name == old.name).is_none() && !is_dropped {
                 return None;
@@ -111,7 +124,7 @@ impl KnownTable {
             type_id: column.type_id,
             number: self.number_of(&column.name),
         });
-        self.columns = columns.collect();
+        self.columns = columns.chain(self.unpublished().cloned()).collect();
         self.name = format!("{}.{}", relation.schema, relation.name);
         (self.shape, self.numbers) = (Some(shape(relation)), None);
     }
@@ -120,7 +133,7 @@ impl KnownTable {
     pub(super) fn difference(&self, relation: &Relation) -> String {
         let name = format!("{}.{}", relation.schema, relation.name);
         let names: Vec<_> = relation.columns.iter().map(|column| &column.name).collect();
-        let removed = self.columns.iter().filter(|column| !names.contains(&&column.name));
+        let removed = self.published().filter(|column| !names.contains(&&column.name));
         let mut changes: Vec<_> =
             removed.map(|column| format!("column {:?} was dropped or renamed", column.name)).collect();
         changes.extend(relation.columns.iter().filter_map(|column| match self.column(&column.name) {

@@ -307,3 +307,12 @@ async fn a_new_job_leaves_a_foreign_slot_alone_and_reuses_its_own() {
     mirror.target("TRUNCATE t");
     mirror.assert_equal_after("").await;
 }
+
+#[tokio::test]
+async fn a_column_that_is_no_longer_generated_keeps_its_values() {
+    let mirror = Mirror::new("CREATE TABLE t (id int PRIMARY KEY, g int GENERATED ALWAYS AS (id * 2) STORED)").await;
+    mirror.assert_equal_after(&format!("{ALL}; INSERT INTO t VALUES (1)")).await;
+    let ddl = "ALTER TABLE t ALTER g DROP EXPRESSION; ALTER TABLE t ALTER g SET DEFAULT 0";
+    mirror.target(ddl);
+    mirror.assert_equal_after(ddl).await;
+}
