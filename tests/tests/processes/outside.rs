@@ -1,4 +1,4 @@
-//! What `docs/operate` gives to those who run a coordinator: each file is looked at by the program that it is for.
+//! What `examples/deploy` gives to those who run a coordinator: each file is looked at by the program that it is for.
 
 use std::{
     collections::BTreeSet,
@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 fn file(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operate").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/deploy").join(name)
 }
 
 fn text(name: &str) -> String {
