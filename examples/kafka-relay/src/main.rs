@@ -11,7 +11,7 @@ use ratified_postgres::{Database, PostgresSink, Table};
 use tracing_subscriber::filter::LevelFilter;
 
 /// Copies purchases from a Kafka topic to another topic and to PostgreSQL, exactly once. Set DATABASE_URL to the
-/// database and RATIFYD_URL to the coordinator.
+/// database and RATIFY_URL (or RATIFYD_URL) to the coordinator.
 #[derive(Debug, Parser)]
 #[command(max_term_width = 100)]
 struct Cli {
@@ -44,6 +44,7 @@ async fn main() -> anyhow::Result<()> {
         let (property, value) = property.split_once('=').context("--set takes PROPERTY=VALUE")?;
         brokers = brokers.set(property, value)?;
     }
+    let coordinator = env::var("RATIFYD_URL").or_else(|_| env::var("RATIFY_URL")).context("RATIFY_URL")?;
     let database = Database::new(&env::var("DATABASE_URL").context("DATABASE_URL")?)?;
     database
         .run(
@@ -59,7 +60,7 @@ async fn main() -> anyhow::Result<()> {
         .source(if cli.until_end { purchases.until_end() } else { purchases })
         .map(Output::from)
         .sink(sink(tables, KafkaSink::builder(brokers, [&cli.to]).build()?, &cli.to)?)
-        .coordinator(env::var("RATIFYD_URL").context("RATIFYD_URL")?)
+        .coordinator(coordinator)
         .sink_options(|options| options.pending(FileStore::new("kafka-relay.pending")))
         .first_start(cli.first_start)
         .run()
