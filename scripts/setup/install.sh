@@ -102,6 +102,17 @@ need_servers() {
 need_linters() {
   need_python "$TOOLS/python" scripts/lint/requirements.txt
   [ -x "$TOOLS/node_modules/.bin/eslint" ] || npm install --silent --prefix "$TOOLS" eslint@9.9.1 @eslint/js@9.9.1 globals@15.9.0
+  need_actionlint
+}
+
+# The program on PATH, else conda-forge's build, else a build from source.
+need_actionlint() {
+  local version=1.7.12
+  command -v actionlint >/dev/null 2>&1 || from_conda_forge actionlint "actionlint=$version" ||
+    GOBIN="$TOOLS/bin" go install "github.com/rhysd/actionlint/cmd/actionlint@v$version" || {
+    echo "cannot install actionlint $version; put it, micromamba or Go on PATH" >&2
+    exit 1
+  }
 }
 
 # axe-core checks the dashboard's accessibility.
