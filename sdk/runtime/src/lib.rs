@@ -6,6 +6,8 @@
 mod api;
 pub mod author;
 mod beginning;
+mod connector;
+mod connectors;
 mod credential;
 mod deprecated;
 mod error;
@@ -17,9 +19,6 @@ pub mod participant;
 pub mod pending;
 mod retry;
 pub mod runtime;
-mod sink;
-pub mod sinks;
-mod size;
 #[cfg(feature = "testkit")]
 pub mod testkit;
 mod tls;
@@ -33,6 +32,15 @@ pub mod transport;
 #[allow(unreachable_pub, reason = "public only under the `simulation` feature")]
 mod transport;
 
+/// The file and composite sinks. Sinks that need a driver are separate crates, such as `ratified-postgres`.
+pub mod sinks {
+    pub use crate::connectors::{composite, file::sink as file};
+}
+
+// TEMPORARY alias
+#[allow(unused_imports)]
+use connector as sink;
+
 pub use ratified_protocol as protocol;
 pub use ratified_protocol::{
     CheckpointId, ClientName, Code, EndReason, Epoch, Generation, Outcome, ParticipantName, Problem, StoreId, Told,
@@ -42,6 +50,10 @@ pub use ratified_protocol::{
 pub use api::{
     ApiOptions, AuditStart, Backup, BackupError, ClientQuery, CoordinatorApi, DryRun, EventQuery, MetStore,
     ParticipantQuery, StuckQuery, TxnQuery,
+};
+pub use connector::{
+    Capabilities, CheckpointHint, CommitOrder, Committed, MAX_VISIBLE, Place, RecordSize, SinkCommitter, SinkWriter,
+    Slot, TwoPhaseSink, TxnContext, WriterCapabilities,
 };
 pub use credential::Credential;
 pub use deprecated::*;
@@ -53,7 +65,5 @@ pub use runtime::{
     OpenReport, RuntimeError, SelfCheckpointing, SinkBuilder, SinkName, Snapshot, SnapshotElement, UnnamedPolicy,
     Worker,
 };
-pub use sink::{CommitOrder, Committed, MAX_VISIBLE, Place, SinkCommitter, SinkWriter, Slot, TwoPhaseSink, TxnContext};
-pub use size::{CheckpointHint, RecordSize};
 pub use tls::Tls;
 pub use trace::Tracer;

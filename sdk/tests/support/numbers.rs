@@ -53,7 +53,8 @@ impl Source for Numbers {
         if self.outage_at.take_if(|at| *at <= start).is_some() {
             return Err(Cause::temporary("outage"));
         }
-        let limit = if self.has_boundaries() { self.end.min((start + 1).next_multiple_of(10)) } else { self.end };
+        let limit =
+            if self.capabilities().has_boundaries { self.end.min((start + 1).next_multiple_of(10)) } else { self.end };
         let end = limit.min(start + self.max_read.min(max_records as u64));
         self.next.store(end, SeqCst);
         Ok(if start == end { Read::End } else { Read::Records((start..end).collect()) })
@@ -64,7 +65,7 @@ impl Source for Numbers {
     }
 
     fn at_boundary(&self) -> bool {
-        !self.has_boundaries() || self.position().is_multiple_of(10)
+        !self.capabilities().has_boundaries || self.position().is_multiple_of(10)
     }
 
     fn has_boundaries(&self) -> bool {

@@ -4,7 +4,7 @@ use std::mem;
 
 use ratified_protocol::TxnId;
 
-use crate::{error::SinkError, sink::TxnContext};
+use crate::{connector::TxnContext, error::SinkError};
 
 /// A writer's current transaction. `O` is its state while open, and `P` its state once prepared.
 ///

@@ -7,6 +7,7 @@
 //! * [`TargetName`], [`Partition`], [`Extension`] and [`client_checksum`] name files and objects.
 //! * [`json_line`] encodes a record as JSON and rejects values that JSON would change.
 //! * [`Newest`] collects the result of [`list_visible`](crate::SinkCommitter::list_visible).
+//! * [`Wrapped`] adds behaviour to another sink, and forwards everything else.
 //! * [`FileError`], [`compare_file`] and [`blocking`] help with local disks.
 //!
 //! Test the finished sink with the `testkit` feature.
@@ -59,6 +60,8 @@ pub use self::{
     partition::Partition,
     version::{Version, VersionUpTo},
 };
+
+pub use crate::connector::{Wrapped, WrappedCommitter, WrappedWriter, Wrapper};
 
 pub(crate) use self::disk::{checksum, remedy};
 use crate::error::SinkError;

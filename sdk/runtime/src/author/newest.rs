@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ratified_protocol::TxnId;
 
-use crate::sink::MAX_VISIBLE;
+use crate::connector::MAX_VISIBLE;
 
 /// Collects the newest [`MAX_VISIBLE`] distinct transaction ids in bounded memory.
 #[derive(Debug, Default)]

@@ -7,9 +7,9 @@ use ratified_protocol::{Check, CheckRequest, Verdict};
 
 use super::{HalfError, HalfId, Shared};
 use crate::{
+    connector::TwoPhaseSink,
     error::{ApiError, Cause},
     runtime::metrics,
-    sink::TwoPhaseSink,
 };
 
 /// How long the coordinator may wait with its answer.

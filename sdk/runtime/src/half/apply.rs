@@ -10,10 +10,10 @@ use super::{
     queue::{Queue, Sequence},
 };
 use crate::{
+    connector::{CommitOrder, Committed, SinkCommitter, TwoPhaseSink, TxnContext},
     error::{ApiError, SinkError},
     retry::Limit,
     runtime::{Envelope, Point, decode_handle, metrics, until_sink_settles},
-    sink::{CommitOrder, Committed, SinkCommitter, TwoPhaseSink, TxnContext},
 };
 
 /// How long the coordinator may hold a request for new decisions.

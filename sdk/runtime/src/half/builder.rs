@@ -21,10 +21,10 @@ use super::{
 };
 use crate::{
     api::CoordinatorApi,
+    connector::{SinkCommitter, TwoPhaseSink},
     error::SinkError,
     ids::{IdSource, this_process},
     runtime::{Observer, OwnedTask},
-    sink::{SinkCommitter, TwoPhaseSink},
 };
 
 /// What half messages keep to.
@@ -168,7 +168,7 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
     /// # Errors
     /// See [`HalfError`]. Opening again is always safe.
     pub async fn open(self) -> Result<HalfMessages<S>, HalfError> {
-        if self.sink.is_ordered() {
+        if self.sink.capabilities().is_ordered {
             let why = "the sink needs ordered transactions, which half messages cannot guarantee; use Job or JobSink";
             return Err(HalfError::Sink { call: "sink.is_ordered", error: SinkError::unusable(why) });
         }

@@ -71,10 +71,10 @@ use self::{
 };
 use crate::{
     api::CoordinatorApi,
+    connector::{Slot, TwoPhaseSink, TxnContext},
     error::{ApiError, Cause},
     ids::IdSource,
     runtime::{Envelope, Observer, OwnedTask, Point, encode_handle, metrics},
-    sink::{Slot, TwoPhaseSink, TxnContext},
 };
 
 pub use self::{

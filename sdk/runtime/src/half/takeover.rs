@@ -7,9 +7,9 @@ use tokio::time::Instant;
 
 use super::{HalfError, HalfId, Shared};
 use crate::{
+    connector::{Committed, TwoPhaseSink},
     error::ApiError,
     ids::random_u32,
-    sink::{Committed, TwoPhaseSink},
 };
 
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(25);

@@ -6,10 +6,10 @@ use tokio::{sync::Semaphore, time::Instant};
 
 use super::HalfError;
 use crate::{
+    connector::{SinkWriter, TwoPhaseSink, TxnContext},
     error::{Certainty, SinkError},
     retry::{Limit, Retrier, RetryDelays},
     runtime::metrics,
-    sink::{SinkWriter, TwoPhaseSink, TxnContext},
 };
 
 /// Writers that are not in use, and how many may be.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::DeadLetterBudget;
-use crate::size::CheckpointHint;
+use crate::connector::CheckpointHint;
 
 const MIB: u64 = 1 << 20;
 /// The sink idles during each checkpoint, but a large one takes long to repeat after a rejection. So default checkpoints

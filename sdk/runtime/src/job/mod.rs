@@ -4,10 +4,8 @@
 //! restarted job resumes from that position.
 
 mod builder;
-mod channel;
 mod dead_letters;
 mod feed;
-mod file;
 mod history;
 mod inputs;
 mod limits;
@@ -16,7 +14,6 @@ mod position;
 mod progress;
 mod recovery;
 mod run;
-mod source;
 mod state;
 mod step;
 
@@ -27,16 +24,22 @@ use thiserror::Error;
 use tokio::sync::{Mutex, watch};
 
 pub use builder::*;
-pub use channel::{ChannelError, ChannelSender, ChannelSource, channel};
 pub use dead_letters::{DeadLetterBudget, Rejection};
-#[cfg(feature = "csv")]
-pub use file::csv::*;
-pub use file::*;
 pub use position::{PositionError, decode_position, encode_position};
 pub use progress::Progress;
-pub use source::{MemorySource, Read, Source, SourceProgress};
 pub use state::{State, StateDirectory, StateStore};
 pub use step::Step;
+
+#[cfg(feature = "csv")]
+pub use crate::connectors::file::source::csv::*;
+pub use crate::{
+    connector::{Read, Source, SourceCapabilities, SourceProgress},
+    connectors::{
+        channel::{ChannelError, ChannelSender, ChannelSource, channel},
+        file::source::*,
+        memory::MemorySource,
+    },
+};
 
 use self::{
     dead_letters::{DeadLetterHandler, DivertReason},
@@ -47,9 +50,9 @@ use self::{
     run::Running,
 };
 use crate::{
+    connector::TwoPhaseSink,
     error::Cause,
     runtime::{JobSinkBuilder, OpenReport, RuntimeError},
-    sink::TwoPhaseSink,
 };
 
 /// Maps one input to any number of sink records. Its fields are not checkpointed; use [`Step::stateful`] for state.
@@ -132,7 +135,7 @@ pub enum JobError {
         /// The sink's error.
         cause: String,
     },
-    /// [`Job::on_rejected`] was combined with a source that [has boundaries](Source::has_boundaries).
+    /// [`Job::on_rejected`] was combined with a source that [has boundaries](SourceCapabilities::has_boundaries).
     #[error("on_rejected would split the transactions of a source with boundaries; remove it from this job")]
     HandlerWithBoundaries,
     /// The state of a [stateful transform](Step::stateful) cannot be saved or restored.
@@ -250,7 +253,7 @@ impl<Src: Source, T, S: TwoPhaseSink> Job<Src, T, S> {
 
     /// Replaces all limits with the defaults of `Job::named` for this sink.
     fn tuned(mut self) -> Self {
-        self.limits = Limits::tuned(self.sink.sink.checkpoint_hint());
+        self.limits = Limits::tuned(self.sink.sink.capabilities().checkpoint_hint);
         self
     }
 
@@ -369,7 +372,7 @@ impl<Src: Source, T, S: TwoPhaseSink> Job<Src, T, S> {
     /// Opens the sink and runs from the last commit. It can be called again after an error.
     async fn attempt(&mut self) -> Result<JobReport<Src::Position>, JobError> {
         const NOT_STARTED: JobError = JobError::StopIncomplete { unfinished: 0, records: 0 };
-        if self.handler.is_some() && self.source.lock().await.has_boundaries() {
+        if self.handler.is_some() && self.source.lock().await.capabilities().has_boundaries {
             return Err(JobError::HandlerWithBoundaries);
         }
         self.reporter.start();

@@ -12,7 +12,7 @@ use ratified_protocol::TxnId;
 use tokio::sync::Mutex;
 
 use super::{ParticipantError, ParticipantPoint, Shared, entry::Entry};
-use crate::sink::{SinkWriter, TwoPhaseSink, TxnContext};
+use crate::connector::{SinkWriter, TwoPhaseSink, TxnContext};
 
 /// A transaction between joining and acknowledging.
 pub(super) struct Live<S: TwoPhaseSink> {

@@ -8,9 +8,9 @@ use tokio::sync::watch;
 use super::{Observer, OwnedTask, Participant, ParticipantError, Progress, Shared, pull};
 use crate::{
     api::CoordinatorApi,
+    connector::TwoPhaseSink,
     pending::{MemoryStore, PendingStore},
     runtime::LostPolicy,
-    sink::TwoPhaseSink,
 };
 
 /// Points in a branch's lifecycle where a crash test can observe or kill the process.

@@ -4,9 +4,9 @@ use ratified_protocol::{ClientName, Code, Outcome, ParticipantName, Problem, Tol
 use thiserror::Error;
 
 use crate::{
+    connector::TxnContext,
     error::{ApiError, SinkError},
     pending::PendingError,
-    sink::TxnContext,
 };
 
 /// A participant failed to join a transaction or has stopped.

@@ -60,9 +60,9 @@ use tokio::sync::watch;
 use self::{branch::Live, error::about};
 use crate::{
     api::CoordinatorApi,
+    connector::{SinkCommitter, TwoPhaseSink, TxnContext},
     pending::PendingLog,
     runtime::{LostPolicy, OwnedTask},
-    sink::{SinkCommitter, TwoPhaseSink, TxnContext},
 };
 
 pub use self::builder::ParticipantPoint;

@@ -12,10 +12,10 @@ use super::{
     entry::Entry,
 };
 use crate::{
+    connector::{SinkCommitter, TwoPhaseSink},
     error::SinkError,
     retry::Limit,
     runtime::LostPolicy,
-    sink::{SinkCommitter, TwoPhaseSink},
 };
 
 impl<S: TwoPhaseSink> Shared<S> {

@@ -14,9 +14,9 @@ use super::{
 };
 use crate::{
     api::CoordinatorApi,
+    connector::TwoPhaseSink,
     ids::this_process,
     pending::{MemoryStore, PendingStore},
-    sink::TwoPhaseSink,
 };
 
 /// What a runtime is told once.

@@ -20,10 +20,10 @@ use super::{
     policy::Point,
 };
 use crate::{
+    connector::{SinkCommitter, TxnContext},
     error::SinkError,
     pending::PendingLog,
     retry::Limit,
-    sink::{SinkCommitter, TxnContext},
 };
 
 /// How often the age of the oldest pending transaction is told.

@@ -19,7 +19,7 @@ use super::{
     snapshot::{Snapshot, SnapshotElement},
     unnamed::Unnamed,
 };
-use crate::{retry::Limit, sink::TwoPhaseSink};
+use crate::{connector::TwoPhaseSink, retry::Limit};
 
 /// A sink driven by an engine's checkpoints.
 ///
@@ -44,7 +44,7 @@ impl<S: TwoPhaseSink> EngineSink<S> {
         if let Some(element) = named.iter().find(|element| restored.is_none_or(|r| element.checkpoint > r)) {
             return Err(RuntimeError::SnapshotNotRestored { snapshot: element.checkpoint, restored });
         }
-        if builder.sink.is_ordered() {
+        if builder.sink.capabilities().is_ordered {
             return Err(RuntimeError::OrderedSink);
         }
         let driver = builder.driver.clone();

@@ -20,9 +20,9 @@ use super::{
 };
 use crate::{
     api::{ClientQuery, CoordinatorApi},
+    connector::{Committed, SinkCommitter, TxnContext},
     error::{Cause, Certainty, SinkError},
     retry::{Attempt, Ended, Limit, RetryDelays, until_settled},
-    sink::{Committed, SinkCommitter, TxnContext},
 };
 
 /// How long a fenced owner looks for the name of the new one.

@@ -224,7 +224,7 @@ pub enum RuntimeError {
         /// The client.
         client: ClientName,
     },
-    /// An engine opened an [ordered](crate::TwoPhaseSink::is_ordered) sink.
+    /// An engine opened an [ordered](crate::Capabilities::is_ordered) sink.
     #[error(
         "the sink needs each transaction to be visible before the next begins, which an engine cannot guarantee; \
          use Job or JobSink"

@@ -13,7 +13,7 @@ use super::{
     policy::Lost,
     snapshot::SnapshotElement,
 };
-use crate::sink::{Committed, TwoPhaseSink, TxnContext};
+use crate::connector::{Committed, TwoPhaseSink, TxnContext};
 
 /// Whether finishing came to its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -193,9 +193,9 @@ mod tests {
 
     use super::*;
     use crate::{
+        connector::Slot,
         pending::{MemoryStore, PendingStore},
         runtime::interval::Owned,
-        sink::Slot,
     };
 
     fn element(client: &str, last: u8) -> SnapshotElement {

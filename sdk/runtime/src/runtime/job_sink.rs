@@ -19,8 +19,8 @@ use super::{
     open::{OpenReport, Opening, Raised},
 };
 use crate::{
+    connector::{Slot, TwoPhaseSink, TxnContext},
     error::ApiError,
-    sink::{Slot, TwoPhaseSink, TxnContext},
 };
 
 /// A self-checkpointing sink for one source split. Each split is a client, so rescaling moves whole splits.

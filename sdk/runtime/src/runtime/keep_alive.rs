@@ -10,7 +10,7 @@ use super::{
     decide::{KeptAlive, of_keep_alive},
     env::Env,
 };
-use crate::sink::SinkCommitter;
+use crate::connector::SinkCommitter;
 
 /// Renews the current transaction at a third of its timeout.
 pub(crate) struct KeepAlive {

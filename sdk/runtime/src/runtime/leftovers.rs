@@ -14,8 +14,8 @@ use super::{
     snapshot::SnapshotElement,
 };
 use crate::{
+    connector::{SinkCommitter, TwoPhaseSink},
     error::SinkError,
-    sink::{SinkCommitter, TwoPhaseSink},
 };
 
 impl<S: TwoPhaseSink> Opening<S> {

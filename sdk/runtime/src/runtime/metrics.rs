@@ -38,7 +38,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::sink::Committed;
+use crate::connector::Committed;
 
 static NEXT: AtomicU64 = AtomicU64::new(0);
 /// The pending transactions of all runtimes of the process, oldest first: one gauge must speak for all of them.

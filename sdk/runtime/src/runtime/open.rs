@@ -27,11 +27,11 @@ use super::{
 };
 use crate::{
     api::{ClientQuery, CoordinatorApi, TxnQuery},
+    connector::{SinkCommitter, Slot, TwoPhaseSink, TxnContext},
     error::{ApiError, SinkError},
     ids::IdSource,
     pending::PendingStore,
     retry::Limit,
-    sink::{SinkCommitter, Slot, TwoPhaseSink, TxnContext},
 };
 
 /// Most unfinished transactions in one answer to `open`; the rest is listed.
@@ -298,7 +298,7 @@ impl<S: TwoPhaseSink> Opening<S> {
 
     /// Where the sink is.
     pub(super) fn place(&self) -> String {
-        let places: Vec<_> = self.sink.places().iter().map(ToString::to_string).collect();
+        let places: Vec<_> = self.sink.capabilities().places.iter().map(ToString::to_string).collect();
         if places.is_empty() { "an unknown location".to_owned() } else { places.join(", ") }
     }
 

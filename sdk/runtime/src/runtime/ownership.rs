@@ -13,9 +13,9 @@ use uuid::Uuid;
 use super::{decide::of_client, error::RuntimeError, open::Opening};
 use crate::{
     api::{ClientQuery, CoordinatorApi},
+    connector::{SinkCommitter, TwoPhaseSink},
     error::ApiError,
     pending::PendingContents,
-    sink::{SinkCommitter, TwoPhaseSink},
 };
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -13,7 +13,7 @@ use super::{
     bytes::{Reader, Writer},
     error::RuntimeError,
 };
-use crate::{handle, sink::Slot};
+use crate::{connector::Slot, handle};
 
 const HANDLE: u8 = 1;
 const HANDLE_AND_POSITION: u8 = 2;

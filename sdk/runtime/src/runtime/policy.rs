@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr, sync::Arc};
 use ratified_protocol::{CheckpointId, ClientName, EndReason, IdError, MAX_NAME_CHARS, Told};
 
 use super::error::RuntimeError;
-use crate::sink::Slot;
+use crate::connector::Slot;
 
 /// The stable name of a sink. Its clients are named `<sink>.<slot>`. Do not include a job id or host name: a restarted
 /// job finds its unfinished transactions by this name.

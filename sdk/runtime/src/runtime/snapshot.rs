@@ -16,7 +16,7 @@ use super::{
     bytes::{Reader, Writer},
     error::RuntimeError,
 };
-use crate::{api::MetStore, sink::Slot};
+use crate::{api::MetStore, connector::Slot};
 
 /// A worker's unfinished transactions at a barrier. Elements are independent, so an engine may split and merge
 /// snapshots when it rescales.

@@ -15,8 +15,8 @@ use super::{
     policy::UnnamedPolicy,
 };
 use crate::{
+    connector::{SinkCommitter, TxnContext},
     retry::Limit,
-    sink::{SinkCommitter, TxnContext},
 };
 
 /// Waits for the first completed checkpoint, then looks.

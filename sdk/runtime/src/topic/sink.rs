@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::{Topic, actor::Pending};
 use crate::{
     author::{Current, Stage, Version},
+    connector::{Capabilities, Committed, Place, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext},
     error::{Certainty, ErrorScope, SinkError},
-    sink::{Committed, Place, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext},
 };
 
 /// How many parts of a transaction may be on their way to the log.
@@ -55,9 +55,11 @@ impl TwoPhaseSink for TopicSink {
     type Writer = TopicWriter;
     type Committer = TopicCommitter;
 
-    fn places(&self) -> Vec<Place> {
-        vec![Place::named(format!("topic {}", self.topic.log().id()))]
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::default().place(Place::named(format!("topic {}", self.topic.log().id())))
     }
+
+    crate::deprecated_flags!(sink);
 
     async fn writer(&self) -> Result<TopicWriter, SinkError> {
         Ok(TopicWriter { topic: self.topic.clone(), current: Current::default(), staged_bytes: 0 })

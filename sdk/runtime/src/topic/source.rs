@@ -14,7 +14,7 @@ use super::{
 use crate::{
     author::Version,
     error::{Cause, SinkError},
-    job::{DeadLetter, JobError, JobSource, Read, Runner, Source},
+    job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceCapabilities},
 };
 
 /// How long a read waits for something new.
@@ -308,6 +308,10 @@ impl Source for TopicReader {
                 }
             }
         }
+    }
+
+    fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities::default().bounded(self.is_bounded)
     }
 
     fn position(&self) -> TopicPosition {

@@ -7,7 +7,7 @@ use arrow_schema::{Schema, SchemaRef};
 use async_trait::async_trait;
 use parquet::basic::Compression;
 use ratified_object_store::arrow::{schema_of, to_record_batch};
-use ratified_runtime::{CheckpointHint, Place, RecordSize, SinkError, TwoPhaseSink};
+use ratified_runtime::{Capabilities, CheckpointHint, Place, RecordSize, SinkError, TwoPhaseSink};
 use serde::{Serialize, de::DeserializeOwned};
 
 #[cfg(feature = "drill")]
@@ -174,14 +174,14 @@ impl<F: TableFormat, R: Send + 'static> TwoPhaseSink for LakeSink<F, R> {
     type Writer = LakeWriter<R>;
     type Committer = LakeCommitter;
 
-    fn places(&self) -> Vec<Place> {
+    fn capabilities(&self) -> Capabilities {
         let (place, name) = (self.target.format.place(), &self.target.settings.name);
-        vec![if name == DEFAULT_NAME { place } else { Place::named(format!("{place}, sink {name}")) }]
+        let place = if name == DEFAULT_NAME { place } else { Place::named(format!("{place}, sink {name}")) };
+        let hint = CheckpointHint::default().bytes(CHECKPOINT_BYTES).interval(self.target.settings.commit_interval);
+        Capabilities::default().place(place).checkpoint_hint(hint)
     }
 
-    fn checkpoint_hint(&self) -> CheckpointHint {
-        CheckpointHint::default().bytes(CHECKPOINT_BYTES).interval(self.target.settings.commit_interval)
-    }
+    ratified_runtime::deprecated_flags!(sink);
 
     fn record_size(&self, record: &R) -> Option<RecordSize> {
         let batch: &RecordBatch = (record as &dyn Any).downcast_ref()?;

@@ -11,7 +11,7 @@ use arrow_schema::SchemaRef;
 use async_trait::async_trait;
 use futures_util::future::{self, BoxFuture};
 use ratified_runtime::{
-    Certainty, ErrorScope, SinkError, SinkWriter, TxnContext, TxnId,
+    Certainty, ErrorScope, SinkError, SinkWriter, TxnContext, TxnId, WriterCapabilities,
     author::{Current, Stage, Version},
 };
 
@@ -273,9 +273,11 @@ impl<R: Send + 'static> SinkWriter for LakeWriter<R> {
         Ok(added)
     }
 
-    fn can_undo(&self) -> bool {
-        true
+    fn capabilities(&self) -> WriterCapabilities {
+        WriterCapabilities::default().can_undo(true)
     }
+
+    ratified_runtime::deprecated_flags!(writer);
 
     async fn undo_write(&mut self, txn: &TxnContext, _: &mut LakeHandle) -> Result<(), SinkError> {
         let mut open = self.current.take_open(txn)?;

@@ -60,7 +60,7 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 
 use self::{backend::Backend, config::Settings};
-use ratified::{CheckpointHint, Place, RecordSize, SinkError, TwoPhaseSink};
+use ratified::{Capabilities, RecordSize, SinkError, TwoPhaseSink};
 
 /// The version of the `object_store` crate that this sink uses.
 pub use ::object_store as store;
@@ -112,13 +112,11 @@ impl<R: Send + 'static> TwoPhaseSink for ObjectStoreSink<R> {
     type Writer = ObjectWriter<R>;
     type Committer = ObjectCommitter;
 
-    fn places(&self) -> Vec<Place> {
-        vec![self.backend.place()]
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::default().place(self.backend.place()).checkpoint_hint(self.settings.format.checkpoint_hint())
     }
 
-    fn checkpoint_hint(&self) -> CheckpointHint {
-        self.settings.format.checkpoint_hint()
-    }
+    ratified::deprecated_flags!(sink);
 
     fn record_size(&self, record: &R) -> Option<RecordSize> {
         self.settings.format.record_size(record)

@@ -7,9 +7,9 @@ use ratified_protocol::ClientName;
 
 use super::{dead_letter::DeadLetter, runner::Runner};
 use crate::{
+    connector::TwoPhaseSink,
     error::Cause,
     job::{ChannelSource, JobError, MemorySource, Source},
-    sink::TwoPhaseSink,
 };
 
 /// The role of a sink in its job.
@@ -18,7 +18,7 @@ use crate::{
 pub struct SinkContext {
     /// The job's name.
     pub job: ClientName,
-    /// Whether the sink receives dead letters. It then needs a [location](TwoPhaseSink::places) apart from the output's.
+    /// Whether the sink receives dead letters. It then needs a [location](crate::Capabilities::places) apart from the output's.
     pub is_dead_letters: bool,
 }
 

@@ -19,10 +19,10 @@ use super::{
 };
 use crate::{
     api::CoordinatorApi,
+    connector::TwoPhaseSink,
     error::Cause,
     job::{DeadLetterBudget, Progress, StateDirectory, StateStore, StopHandle},
     runtime::JobSinkBuilder,
-    sink::TwoPhaseSink,
     sinks::composite::Composite,
 };
 

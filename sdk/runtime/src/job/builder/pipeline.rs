@@ -10,9 +10,9 @@ use super::{
     options::JobBuilder,
 };
 use crate::{
+    connector::TwoPhaseSink,
     error::{BoxError, Cause},
     job::{State, Step},
-    sink::TwoPhaseSink,
 };
 
 /// Creates the transform, once per split.

@@ -21,11 +21,11 @@ use super::{
     runner::{Runner, Split},
 };
 use crate::{
+    connector::TwoPhaseSink,
     error::{ApiError, SinkError},
     job::{DeadLetterBudget, Ended, Job, JobError, Progress, Source, StateStore, Step},
     pending::MemoryStore,
     runtime::{JobSinkBuilder, Ownership, RuntimeError},
-    sink::TwoPhaseSink,
 };
 
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
@@ -158,7 +158,7 @@ impl<J: JobSource, S: TwoPhaseSink> Supervisor<J, S> {
         settings.generation = split.generation.or(settings.generation);
         settings.owner = split.owner.unwrap_or(settings.owner);
         let sink = JobSinkBuilder { sink: self.outlet.clone(), coordinator, pending, settings, driver };
-        let has_boundaries = source.has_boundaries();
+        let has_boundaries = source.capabilities().has_boundaries;
         let mut job = self.apply_limits(Job::from_step(split.client, source, (self.steps)(), sink).tuned());
         job.stop = split.stop;
         if !self.outlet.has_letters() {

@@ -11,14 +11,11 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::{sync::Mutex, time::Instant};
 
+pub(super) use self::reader::{Mark, ReadInfo};
 use self::{
     pace::Pace,
     reader::Reader,
     worker::{Producer, Stage},
-};
-pub(super) use self::{
-    reader::{Mark, ReadInfo},
-    worker::is_worker_thread,
 };
 use super::{
     JobError, Source, Step, StopHandle,

@@ -74,7 +74,7 @@ impl<Src: Source> Reader<Src> {
             rows += size.map_or(1, |size| size.rows);
             memory += size.map_or(0, |size| size.bytes);
         }
-        if self.pace.needs_copies() && !source.has_boundaries() {
+        if self.pace.needs_copies() && !source.capabilities().has_boundaries {
             copies.extend(records.iter().map_while(|record| source.copy_record(record)));
         }
         drop(source);

@@ -1,7 +1,6 @@
 //! Runs a stage ahead of its consumer.
 
 use std::{
-    cell::Cell,
     panic::{AssertUnwindSafe, resume_unwind},
     thread,
     time::Duration,
@@ -18,15 +17,6 @@ use crate::{error::Cause, job::JobError};
 
 /// The batches that a stage may be ahead, including the one in progress.
 const QUEUED_BATCHES: usize = 3;
-
-thread_local! {
-    static IS_WORKER: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Whether this thread runs one stage and nothing else, so that it may block.
-pub(in crate::job) fn is_worker_thread() -> bool {
-    IS_WORKER.get()
-}
 
 pub(super) trait Producer: Send + 'static {
     type Item: Send + 'static;
@@ -99,10 +89,7 @@ impl Worker {
         if runtime.runtime_flavor() == RuntimeFlavor::CurrentThread {
             runtime.spawn(work);
         } else {
-            let run = move || {
-                IS_WORKER.set(true);
-                runtime.block_on(work);
-            };
+            let run = move || runtime.block_on(work);
             thread::Builder::new().name(name.to_owned()).spawn(run).map_err(|error| {
                 JobError::Source(Cause::new(format!(
                     "cannot start a thread: {error}; raise the process's thread limit"

@@ -16,7 +16,7 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 use tokio::time::Instant;
 
 use super::{JobError, Source, dead_letters::Causes, outputs::Group, progress::Totals, run::Running};
-use crate::{error::ErrorScope, runtime::RuntimeError, sink::TwoPhaseSink};
+use crate::{connector::TwoPhaseSink, error::ErrorScope, runtime::RuntimeError};
 
 /// Each probe stages the whole uncommitted prefix, so the prefix is committed after this many bisections.
 const MAX_BISECTIONS_PER_COMMIT: usize = 16;

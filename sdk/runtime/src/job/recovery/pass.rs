@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::{Failure, Interrupt, Recovery, stride::Stride};
 use crate::{
+    connector::TwoPhaseSink,
     error::ErrorScope,
     job::{
         JobError, Source,
@@ -11,7 +12,6 @@ use crate::{
         progress::Totals,
     },
     runtime::RuntimeError,
-    sink::TwoPhaseSink,
 };
 
 /// Rejections are slow, so a large checkpoint is checked against the budget before its end.
@@ -32,7 +32,7 @@ impl<Src: Source, S: TwoPhaseSink> Recovery<'_, '_, Src, S> {
         self.rewind_state().await?;
         let queue: Vec<_> = inputs.filter(|input| self.piece.is_final || !self.rejected.contains_key(input)).collect();
         // In an ordered sink, a postponed update would overwrite a later one.
-        let postponed = self.stage_in_order(&queue, !self.job.sink.is_ordered()).await?;
+        let postponed = self.stage_in_order(&queue, !self.job.sink.capabilities().is_ordered).await?;
         self.stage_postponed(postponed).await?;
         let sealed = self.job.runtime.seal().await;
         sealed.map_err(|error| self.interrupt(error, None))

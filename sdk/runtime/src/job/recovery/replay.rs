@@ -4,10 +4,10 @@ use std::ops::Range;
 
 use super::Recovery;
 use crate::{
+    connector::TwoPhaseSink,
     error::{Cause, SinkError},
     job::{JobError, Rejection, Source, outputs::Group},
     runtime::RuntimeError,
-    sink::TwoPhaseSink,
 };
 
 impl<Src: Source, S: TwoPhaseSink> Recovery<'_, '_, Src, S> {

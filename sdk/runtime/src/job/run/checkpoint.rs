@@ -6,10 +6,10 @@ use tokio::time::Instant;
 
 use super::{Retention, Running};
 use crate::{
+    connector::TwoPhaseSink,
     error::ErrorScope,
     job::{JobError, Source, encode_position, feed::Mark, position::Checkpoint, progress::Totals, recovery::Recovery},
     runtime::{RuntimeError, metrics},
-    sink::TwoPhaseSink,
 };
 
 impl<Src: Source, S: TwoPhaseSink> Running<'_, Src, S> {
@@ -37,7 +37,7 @@ impl<Src: Source, S: TwoPhaseSink> Running<'_, Src, S> {
     }
 
     pub(super) async fn commit_start(&mut self) -> Result<(), JobError> {
-        if self.inputs.source.lock().await.commits_start() {
+        if self.inputs.source.lock().await.capabilities().commits_start {
             self.commit(self.mark.position.clone(), Totals::default()).await?;
             self.inputs.restart(self.mark.position.clone()).await.map_err(JobError::Source)?;
         }

@@ -24,9 +24,9 @@ use super::{
     step::Properties,
 };
 use crate::{
+    connector::TwoPhaseSink,
     error::Cause,
     runtime::{JobSink, RuntimeError},
-    sink::TwoPhaseSink,
 };
 
 /// How the outputs of a rejected checkpoint are obtained again.
@@ -101,7 +101,7 @@ impl<'j, Src: Source, S: TwoPhaseSink> Running<'j, Src, S> {
             source.acknowledge(position).await.map_err(JobError::Source)?;
         }
         let mut history = job.history.lock().await;
-        if (resumed_from.is_none() || source.commits_start()) && !source.can_rewind() {
+        if (resumed_from.is_none() || source.capabilities().commits_start) && !source.capabilities().can_rewind {
             // The source may have started from a newer snapshot.
             *history = History::default();
         }
@@ -127,15 +127,15 @@ impl<'j, Src: Source, S: TwoPhaseSink> Running<'j, Src, S> {
             mark: Mark::of(&*source, &job.limits),
             outputs: Outputs::default(),
             retired: VecDeque::new(),
-            retention: if properties.is_repeatable && source.can_rewind() {
+            retention: if properties.is_repeatable && source.capabilities().can_rewind {
                 Retention::Rewind
             } else {
                 Retention::Keep
             },
-            may_rewind_when_full: History::covers(&job.limits, properties) && source.can_rewind(),
+            may_rewind_when_full: History::covers(&job.limits, properties) && source.capabilities().can_rewind,
             rejection: None,
             clean_checkpoints: 0,
-            has_boundaries: source.has_boundaries(),
+            has_boundaries: source.capabilities().has_boundaries,
             output_bytes: 0,
             unacknowledged: VecDeque::new(),
             resumed_from,

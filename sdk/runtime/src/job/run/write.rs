@@ -2,10 +2,10 @@
 
 use super::{Retention, Running};
 use crate::{
+    connector::TwoPhaseSink,
     error::ErrorScope,
     job::{JobError, Source, feed::ReadInfo, outputs::Group, progress::Totals, step::Emitted},
     runtime::RuntimeError,
-    sink::TwoPhaseSink,
 };
 
 impl<Src: Source, S: TwoPhaseSink> Running<'_, Src, S> {

@@ -4,8 +4,8 @@ use ratified_protocol::{CheckpointId, ClientItem, ClientName, IdError, OpenAnswe
 
 use super::{Found, Labelled, Share};
 use crate::{
+    connector::Slot,
     runtime::policy::{SinkName, Worker},
-    sink::Slot,
 };
 
 /// The label that keeps an engine's run.

@@ -3,8 +3,8 @@
 use ratified_protocol::{CheckpointId, LastCommitted, Payload};
 
 use crate::{
+    connector::Slot,
     runtime::{error::RuntimeError, payload::Envelope},
-    sink::Slot,
 };
 
 /// The position of the last commit, and the number of the next one.

@@ -15,11 +15,11 @@ use super::{
 };
 use crate::{
     api::MetStore,
+    connector::{CommitOrder, SinkWriter, Slot, TwoPhaseSink, TxnContext},
     error::{Certainty, SinkError},
     ids::IdSource,
     pending::PendingLog,
     retry::{Limit, Retrier},
-    sink::{CommitOrder, SinkWriter, Slot, TwoPhaseSink, TxnContext},
 };
 
 /// A client this runtime has opened.
@@ -177,7 +177,8 @@ impl<S: TwoPhaseSink> Intervals<S> {
             return Ok(());
         }
         let is_ordered = self.drive.deciding == Deciding::FromOpen
-            && (self.sink.is_ordered() || self.writer.as_ref().is_none_or(SinkWriter::reads_earlier_commits));
+            && (self.sink.capabilities().is_ordered
+                || self.writer.as_ref().is_none_or(|writer| writer.capabilities().reads_earlier_commits));
         self.env.status.until_fewer_than(if is_ordered { 1 } else { self.settings.max_pending }).await?;
         self.begin().await
     }

@@ -4,9 +4,9 @@ use tokio::time::Instant;
 
 use super::{Intervals, failed_send, writer_of};
 use crate::{
+    connector::{SinkWriter, TwoPhaseSink},
     retry::Limit,
     runtime::error::RuntimeError,
-    sink::{SinkWriter, TwoPhaseSink},
 };
 
 const CALL: &str = "sink.write";

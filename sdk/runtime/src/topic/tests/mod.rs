@@ -11,8 +11,8 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::{
+    connector::{Committed, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext},
     job::{Read, Source},
-    sink::{Committed, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext},
 };
 
 async fn open(dir: &TempDir) -> Topic {

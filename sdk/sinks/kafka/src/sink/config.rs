@@ -346,7 +346,7 @@ mod tests {
 
     #[test]
     fn sinks_of_one_name_and_prefix_in_one_cluster_are_in_one_place() {
-        let place = |builder: KafkaSinkBuilder| builder.build().unwrap().places();
+        let place = |builder: KafkaSinkBuilder| builder.build().unwrap().capabilities().places;
         assert_eq!(place(builder(1)), place(builder(2)));
         assert_ne!(place(builder(1)), place(builder(1).name("sums")));
         assert_ne!(place(builder(1)), place(builder(1).prefix("team")));

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 use bytes::Bytes;
 use ratified::{
-    Cause, CheckpointHint, Place, SinkError, SinkWriter, TwoPhaseSink, TxnContext,
+    Capabilities, Cause, SinkError, SinkWriter, TwoPhaseSink, TxnContext,
     author::json_line,
     job::{IntoSink, SinkContext},
 };
@@ -88,13 +88,11 @@ impl<T: Serialize + Send + 'static> TwoPhaseSink for KafkaJsonSink<T> {
     type Writer = KafkaJsonWriter<T>;
     type Committer = KafkaCommitter;
 
-    fn places(&self) -> Vec<Place> {
-        self.sink.places()
+    fn capabilities(&self) -> Capabilities {
+        self.sink.capabilities()
     }
 
-    fn checkpoint_hint(&self) -> CheckpointHint {
-        self.sink.checkpoint_hint()
-    }
+    ratified::deprecated_flags!(sink);
 
     async fn writer(&self) -> Result<Self::Writer, SinkError> {
         Ok(KafkaJsonWriter { writer: self.sink.writer().await?, topic: self.topic.clone(), key: self.key.clone() })

@@ -27,7 +27,7 @@ mod writer;
 use std::{fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use ratified::{CheckpointHint, Place, SinkError, TwoPhaseSink};
+use ratified::{Capabilities, CheckpointHint, SinkError, TwoPhaseSink};
 
 use self::{cluster::Layout, config::Settings, plain::SharedPlain, sweep::Sweeper};
 
@@ -88,15 +88,15 @@ impl TwoPhaseSink for KafkaSink {
     type Writer = KafkaWriter;
     type Committer = KafkaCommitter;
 
-    fn places(&self) -> Vec<Place> {
+    fn capabilities(&self) -> Capabilities {
         let (name, prefix) = (&self.settings.name, &self.settings.prefix);
-        vec![self.settings.brokers.place(&format!("the sink {name:?} of {prefix:?}"))]
+        let place = self.settings.brokers.place(&format!("the sink {name:?} of {prefix:?}"));
+        // Each commit takes several round trips, and consumers expect records soon.
+        let hint = CheckpointHint::default().records(500_000).interval(Duration::from_secs(1));
+        Capabilities::default().place(place).checkpoint_hint(hint)
     }
 
-    fn checkpoint_hint(&self) -> CheckpointHint {
-        // Each commit takes several round trips, and consumers expect records soon.
-        CheckpointHint::default().records(500_000).interval(Duration::from_secs(1))
-    }
+    ratified::deprecated_flags!(sink);
 
     /// # Errors
     /// [`SinkError::Rejected`] names the topic that is missing, or whose settings would lose rows.

@@ -5,7 +5,7 @@ use std::{marker::PhantomData, sync::OnceLock};
 use async_trait::async_trait;
 use ratified::{
     Cause,
-    job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceProgress},
+    job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceCapabilities, SourceProgress},
 };
 use serde::de::DeserializeOwned;
 
@@ -81,13 +81,11 @@ impl<T: DeserializeOwned + Send + 'static> Source for KafkaJson<T> {
         position.after(&record.message)
     }
 
-    fn can_rewind(&self) -> bool {
-        true
+    fn capabilities(&self) -> SourceCapabilities {
+        self.source.capabilities()
     }
 
-    fn commits_start(&self) -> bool {
-        self.source.commits_start()
-    }
+    ratified::deprecated_flags!(source);
 
     fn progress(&self) -> SourceProgress {
         self.source.progress()

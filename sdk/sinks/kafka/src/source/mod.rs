@@ -23,7 +23,7 @@ use std::{
 use async_trait::async_trait;
 use ratified::{
     Cause,
-    job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceProgress},
+    job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceCapabilities, SourceProgress},
 };
 use serde::de::DeserializeOwned;
 
@@ -319,13 +319,12 @@ impl Source for KafkaSource {
         position.after(record)
     }
 
-    fn can_rewind(&self) -> bool {
-        true
+    fn capabilities(&self) -> SourceCapabilities {
+        let capabilities = SourceCapabilities::default().bounded(self.settings.is_bounded).can_rewind(true);
+        capabilities.commits_start(self.readers.iter().any(|reader| reader.commits_start))
     }
 
-    fn commits_start(&self) -> bool {
-        self.readers.iter().any(|reader| reader.commits_start)
-    }
+    ratified::deprecated_flags!(source);
 
     fn progress(&self) -> SourceProgress {
         let age =

@@ -58,7 +58,7 @@ async fn a_timestamp_selects_the_first_record_at_or_after_it() {
         let mut values = rest(&mut source).await;
         values.sort();
         assert_eq!(values, expected);
-        assert_eq!((source.commits_start(), source.progress().lag_records), (true, Some(0)));
+        assert_eq!((source.capabilities().commits_start, source.progress().lag_records), (true, Some(0)));
     }
 }
 
@@ -94,7 +94,7 @@ async fn an_accepted_loss_does_not_cover_the_next_one() {
         let error = source.seek(Some(&position)).await.unwrap_err();
         assert!(!error.is_temporary(), "{error}");
         source = opened(source.accept_loss_at(error.to_string().split('"').nth(1).unwrap()), Some(&position)).await;
-        assert_eq!((source.position().offset(0), source.commits_start()), (Some(offset), true));
+        assert_eq!((source.position().offset(0), source.capabilities().commits_start), (Some(offset), true));
     }
 }
 

@@ -200,7 +200,8 @@ fn sinks_of_one_place_say_so() {
     let dir = tempfile::tempdir().unwrap();
     let memory = || ObjectStoreSink::multipart(InMemory::new(), target("o"), Raw);
     let local = || ObjectStoreSink::local(dir.path(), target("o"), Raw);
-    let place = |builder: ObjectStoreSinkBuilder<String>, prefix| builder.prefix(prefix).build().unwrap().places();
+    let place =
+        |builder: ObjectStoreSinkBuilder<String>, prefix| builder.prefix(prefix).build().unwrap().capabilities().places;
     assert_eq!(place(memory(), "p"), place(memory(), "p"));
     assert_ne!(place(memory(), "p"), place(memory(), "q"));
     assert_eq!(place(local(), "p"), [ratified::Place::directory(&dir.path().join("p"))]);

@@ -12,7 +12,7 @@ use std::{
 use async_trait::async_trait;
 use ratified::{
     Cause,
-    job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceProgress},
+    job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceCapabilities, SourceProgress},
 };
 
 use super::{
@@ -276,12 +276,15 @@ impl Source for CdcSource {
         }
     }
 
-    fn commits_start(&self) -> bool {
-        matches!(self.phase, Phase::Claiming)
+    fn capabilities(&self) -> SourceCapabilities {
+        let capabilities = SourceCapabilities::default().bounded(self.settings.until_caught_up).has_boundaries(true);
+        capabilities.commits_start(matches!(self.phase, Phase::Claiming))
     }
 
-    fn has_boundaries(&self) -> bool {
-        true
+    ratified::deprecated_flags!(source);
+
+    fn copy_record(&self, record: &Change) -> Option<Change> {
+        Some(record.clone())
     }
 
     async fn acknowledge(&mut self, position: &CdcPosition) -> Result<(), Cause> {

@@ -362,7 +362,12 @@ mod tests {
     fn sinks_of_one_name_in_one_database_are_in_one_place() {
         let place = |url: &str, name: &str| {
             let table = Table::new("t", ["a"]).unwrap();
-            PostgresSink::<Nothing>::builder(Database::new(url).unwrap(), [table]).name(name).build().unwrap().places()
+            PostgresSink::<Nothing>::builder(Database::new(url).unwrap(), [table])
+                .name(name)
+                .build()
+                .unwrap()
+                .capabilities()
+                .places
         };
         let (url, same) = ("postgresql://u@h:5432/d", "host=h port=5432 user=other dbname=d");
         assert_eq!(place(url, "main"), place(same, "main"));

@@ -32,7 +32,7 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 
 use self::{config::Settings, encode::Mapping};
-use ratified::{CheckpointHint, Place, SinkError, TwoPhaseSink};
+use ratified::{Capabilities, CheckpointHint, SinkError, TwoPhaseSink};
 
 pub use self::config::PostgresStep;
 pub(crate) use self::control::DDL_LOCK;
@@ -80,17 +80,14 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
     type Writer = PostgresWriter<R>;
     type Committer = PostgresCommitter;
 
-    fn places(&self) -> Vec<Place> {
-        vec![self.settings.database.place(self.settings.sink.as_str())]
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::default()
+            .place(self.settings.database.place(self.settings.sink.as_str()))
+            .ordered(self.settings.is_keyed())
+            .checkpoint_hint(CheckpointHint::default().records(CHECKPOINT_ROWS))
     }
 
-    fn is_ordered(&self) -> bool {
-        self.settings.is_keyed()
-    }
-
-    fn checkpoint_hint(&self) -> CheckpointHint {
-        CheckpointHint::default().records(CHECKPOINT_ROWS)
-    }
+    ratified::deprecated_flags!(sink);
 
     /// # Errors
     /// [`SinkError::Rejected`] names the table that is missing, may not be written or lacks a column.

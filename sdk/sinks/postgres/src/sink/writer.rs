@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use async_trait::async_trait;
 use ratified::{
-    Certainty, CommitOrder, ErrorScope, SinkError, SinkWriter, TxnContext, TxnId,
+    Certainty, CommitOrder, ErrorScope, SinkError, SinkWriter, TxnContext, TxnId, WriterCapabilities,
     author::{Current, Stage},
 };
 
@@ -62,7 +62,9 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
                     Encoder::open(line.session(), &self.settings, self.encoder.mapping.clone()).await?;
             }
         }
-        if self.settings.is_keyed() || (txn.commit_order == CommitOrder::Sequential && self.reads_earlier_commits()) {
+        if self.settings.is_keyed()
+            || (txn.commit_order == CommitOrder::Sequential && self.capabilities().reads_earlier_commits)
+        {
             line.await_commit(&self.settings, txn, self.last_staged).await?;
         }
         let open = Transaction::begin(line, txn, self.settings.clone(), self.targets.clone()).await?;
@@ -107,22 +109,22 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
         self.is_full
     }
 
-    fn can_undo(&self) -> bool {
-        true
-    }
-
     async fn undo_write(&mut self, txn: &TxnContext, _: &mut PostgresHandle) -> Result<(), SinkError> {
         let mut open = self.current.take_open(txn)?;
         open.undo_write();
         self.current.put(Ok(Stage::Open(open)))
     }
 
-    fn reads_earlier_commits(&self) -> bool {
+    fn capabilities(&self) -> WriterCapabilities {
         // A duplicate of a prepared row waits for that row's commit by itself.
         let is_ledger = self.settings.staging == Staging::Ledger;
         let mut tables = self.targets.tables.iter().map(|target| &target.behaviour);
-        tables.any(|table| table.has_foreign_keys || table.has_triggers || (is_ledger && table.has_unique_keys))
+        let reads =
+            tables.any(|table| table.has_foreign_keys || table.has_triggers || (is_ledger && table.has_unique_keys));
+        WriterCapabilities::default().can_undo(true).reads_earlier_commits(reads)
     }
+
+    ratified::deprecated_flags!(writer);
 
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut PostgresHandle) -> Result<(), SinkError> {
         handle.rows = match self.current.take(txn)? {

@@ -22,7 +22,7 @@ use self::{
 use crate::database::{Database, Failure, PostgresError, checked_name};
 use ratified::{
     Cause,
-    job::{DeadLetter, JobError, JobSource, Read, Runner, Source},
+    job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceCapabilities},
 };
 
 type Decode<R> = Arc<dyn Fn(&Row) -> Result<R, Cause> + Send + Sync>;
@@ -227,6 +227,10 @@ impl<R: Send + 'static> Source for PostgresSource<R> {
         }
         self.options.takes_over = false;
         Ok(Read::Records(records))
+    }
+
+    fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities::default().bounded(!self.options.follows)
     }
 
     fn position(&self) -> PostgresPosition {

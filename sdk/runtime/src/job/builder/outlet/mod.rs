@@ -14,8 +14,7 @@ pub(super) use self::writer::Unreadable;
 use self::{committer::Committer, handle::Handle, writer::Writer};
 use super::dead_letter::{DeadLetter, Item};
 use crate::{
-    Cause, CheckpointHint, ErrorScope, Place, RecordSize, SinkError, SinkWriter, TwoPhaseSink,
-    sinks::composite::Composite,
+    Capabilities, Cause, ErrorScope, RecordSize, SinkError, SinkWriter, TwoPhaseSink, sinks::composite::Composite,
 };
 
 pub(super) struct Outlet<S> {
@@ -29,8 +28,8 @@ impl<S: TwoPhaseSink> Outlet<S> {
     }
 
     pub(super) fn with_letters(self, letters: Composite<DeadLetter>) -> Result<Self, Cause> {
-        let taken = self.output.places();
-        match letters.places().iter().find(|place| taken.contains(place)) {
+        let taken = self.output.capabilities().places;
+        match letters.capabilities().places.iter().find(|place| taken.contains(place)) {
             Some(place) => {
                 Err(Cause::new(format!("the output also uses {place}; choose another location or sink name")))
             }
@@ -50,16 +49,11 @@ impl<S: TwoPhaseSink> TwoPhaseSink for Outlet<S> {
     type Writer = Writer<S::Writer>;
     type Committer = Committer<S::Committer>;
 
-    fn places(&self) -> Vec<Place> {
-        self.output.places().into_iter().chain(self.letters.iter().flat_map(Composite::places)).collect()
-    }
-
-    fn is_ordered(&self) -> bool {
-        self.output.is_ordered() || self.letters.as_ref().is_some_and(Composite::is_ordered)
-    }
-
-    fn checkpoint_hint(&self) -> CheckpointHint {
-        self.output.checkpoint_hint()
+    fn capabilities(&self) -> Capabilities {
+        let output = self.output.capabilities();
+        // Dead letters are rare, so their sink does not choose the checkpoint size.
+        let hint = output.checkpoint_hint;
+        self.letters.iter().map(Composite::capabilities).fold(output, Capabilities::merge).checkpoint_hint(hint)
     }
 
     fn record_size(&self, record: &Self::Record) -> Option<RecordSize> {

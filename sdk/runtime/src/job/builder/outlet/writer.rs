@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use super::handle::Handle;
 use crate::{
-    ErrorScope, SinkError, SinkWriter, TxnContext,
+    ErrorScope, SinkError, SinkWriter, TxnContext, WriterCapabilities,
     job::builder::dead_letter::{DeadLetter, Item},
     sinks::composite::CompositeWriter,
 };
@@ -174,8 +174,9 @@ impl<W: SinkWriter> SinkWriter for Writer<W> {
         staged
     }
 
-    fn reads_earlier_commits(&self) -> bool {
-        self.output.reads_earlier_commits() || self.letters.as_ref().is_some_and(SinkWriter::reads_earlier_commits)
+    fn capabilities(&self) -> WriterCapabilities {
+        let output = self.output.capabilities().can_undo(false);
+        self.letters.iter().map(SinkWriter::capabilities).fold(output, WriterCapabilities::merge)
     }
 
     fn is_full(&self) -> bool {

@@ -10,7 +10,7 @@ mod writer;
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use ratified::{Cause, CheckpointHint, Place, SinkError, TwoPhaseSink};
+use ratified::{Capabilities, Cause, CheckpointHint, SinkError, TwoPhaseSink};
 
 pub use self::writer::MirrorWriter;
 use super::{DEFAULT_SCHEMA, PostgresCommitter, PostgresHandle, config::Settings, names::SinkId};
@@ -89,17 +89,12 @@ impl TwoPhaseSink for MirrorSink {
     type Writer = MirrorWriter;
     type Committer = PostgresCommitter;
 
-    fn places(&self) -> Vec<Place> {
-        vec![self.target.place(&self.name)]
+    fn capabilities(&self) -> Capabilities {
+        let hint = CheckpointHint::default().interval(Duration::from_secs(1));
+        Capabilities::default().place(self.target.place(&self.name)).ordered(true).checkpoint_hint(hint)
     }
 
-    fn is_ordered(&self) -> bool {
-        true
-    }
-
-    fn checkpoint_hint(&self) -> CheckpointHint {
-        CheckpointHint::default().interval(Duration::from_secs(1))
-    }
+    ratified::deprecated_flags!(sink);
 
     async fn writer(&self) -> Result<MirrorWriter, SinkError> {
         let (publication, policy) = (self.publication.clone(), self.policy.clone());

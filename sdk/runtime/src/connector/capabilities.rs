@@ -1,0 +1,156 @@
+//! The properties that a connector declares to the runtime. Every default is safe for a connector that only implements
+//! the required methods.
+
+use super::{CheckpointHint, Place};
+
+/// The properties of a [sink](super::TwoPhaseSink::capabilities).
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Capabilities {
+    /// The sink's locations, as far as they are known without connecting. A job rejects two sinks that share one.
+    pub places: Vec<Place>,
+    /// Whether each transaction must be visible before the next begins, as with updates and deletes. A job then behaves
+    /// as with `max_pending(1)`. Engines and half messages cannot guarantee that order, and reject the sink.
+    pub is_ordered: bool,
+    /// The default checkpoint limits of a job built with `Job::named`.
+    pub checkpoint_hint: CheckpointHint,
+}
+
+impl Capabilities {
+    /// Adds a location.
+    #[must_use]
+    pub fn place(mut self, place: Place) -> Self {
+        self.places.push(place);
+        self
+    }
+
+    /// Sets `is_ordered`.
+    #[must_use]
+    pub fn ordered(mut self, is_ordered: bool) -> Self {
+        self.is_ordered = is_ordered;
+        self
+    }
+
+    /// Sets `checkpoint_hint`.
+    #[must_use]
+    pub fn checkpoint_hint(mut self, hint: CheckpointHint) -> Self {
+        self.checkpoint_hint = hint;
+        self
+    }
+
+    /// The capabilities of two sinks that commit together.
+    pub(crate) fn merge(mut self, other: Self) -> Self {
+        self.places.extend(other.places);
+        Self {
+            places: self.places,
+            is_ordered: self.is_ordered || other.is_ordered,
+            checkpoint_hint: self.checkpoint_hint.merge(other.checkpoint_hint),
+        }
+    }
+}
+
+/// The properties of a [writer](super::SinkWriter::capabilities). They may depend on the destination's schema.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WriterCapabilities {
+    /// Whether [`undo_write`](super::SinkWriter::undo_write) is implemented.
+    pub can_undo: bool,
+    /// Whether records are validated against earlier commits, as by a foreign key. A job then waits for those commits
+    /// before `begin`. Unlike an [ordered](Capabilities::is_ordered) sink, this one is still accepted by engines.
+    pub reads_earlier_commits: bool,
+}
+
+impl WriterCapabilities {
+    /// Sets `can_undo`.
+    #[must_use]
+    pub const fn can_undo(mut self, can_undo: bool) -> Self {
+        self.can_undo = can_undo;
+        self
+    }
+
+    /// Sets `reads_earlier_commits`.
+    #[must_use]
+    pub const fn reads_earlier_commits(mut self, reads: bool) -> Self {
+        self.reads_earlier_commits = reads;
+        self
+    }
+
+    /// The capabilities of two writers that receive the same batches.
+    pub(crate) const fn merge(self, other: Self) -> Self {
+        Self {
+            can_undo: self.can_undo && other.can_undo,
+            reads_earlier_commits: self.reads_earlier_commits || other.reads_earlier_commits,
+        }
+    }
+}
+
+/// The properties of a [source](super::Source::capabilities). A job reads them after each start's first `seek`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SourceCapabilities {
+    /// Whether the input has an end, as a file does that is not followed. If a signal stops a job before that end, the
+    /// job returns an error.
+    pub is_bounded: bool,
+    /// Whether `seek` can return to the last commit at any time. A job whose transform can be repeated then keeps no
+    /// outputs in memory, and reads a checkpoint again if the sink rejects a record.
+    pub can_rewind: bool,
+    /// Whether the job must commit the position before its first read, because `seek` chose it: the end of a topic, for
+    /// example.
+    pub commits_start: bool,
+    /// Whether [`at_boundary`](super::Source::at_boundary) can be `false`. A job never splits or rereads a checkpoint of
+    /// such a source, so a rejection by the sink stops it. Without this flag, the rule applies only once a batch has
+    /// ended between boundaries.
+    pub has_boundaries: bool,
+}
+
+impl SourceCapabilities {
+    /// Sets `is_bounded`.
+    #[must_use]
+    pub const fn bounded(mut self, is_bounded: bool) -> Self {
+        self.is_bounded = is_bounded;
+        self
+    }
+
+    /// Sets `can_rewind`.
+    #[must_use]
+    pub const fn can_rewind(mut self, can_rewind: bool) -> Self {
+        self.can_rewind = can_rewind;
+        self
+    }
+
+    /// Sets `commits_start`.
+    #[must_use]
+    pub const fn commits_start(mut self, commits_start: bool) -> Self {
+        self.commits_start = commits_start;
+        self
+    }
+
+    /// Sets `has_boundaries`.
+    #[must_use]
+    pub const fn has_boundaries(mut self, has_boundaries: bool) -> Self {
+        self.has_boundaries = has_boundaries;
+        self
+    }
+}
+
+/// Implements the deprecated flag methods of a `sink`, `writer` or `source` from its `capabilities`. Every built-in
+/// connector needs this, because wrappers written for 0.2.0 forward those methods.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! deprecated_flags {
+    (sink) => {
+        $crate::deprecated_flags!($crate::TwoPhaseSink:
+            places -> Vec<$crate::Place>, is_ordered -> bool, checkpoint_hint -> $crate::CheckpointHint);
+    };
+    (writer) => {
+        $crate::deprecated_flags!($crate::SinkWriter: can_undo -> bool, reads_earlier_commits -> bool);
+    };
+    (source) => {
+        $crate::deprecated_flags!($crate::job::Source: can_rewind -> bool, commits_start -> bool, has_boundaries -> bool);
+    };
+    ($owner:path: $($flag:ident -> $type:ty),*) => {
+        $(fn $flag(&self) -> $type {
+            <Self as $owner>::capabilities(self).$flag
+        })*
+    };
+}

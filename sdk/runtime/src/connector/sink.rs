@@ -1,0 +1,392 @@
+//! The traits that a sink implements.
+//!
+//! As in Flink's two-phase sink, a writer stages data and a committer publishes it. Commits are idempotent: every call
+//! carries the transaction id, and a [`TwoPhaseSink::Handle`] lets another process finish the transaction.
+
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+};
+
+use async_trait::async_trait;
+use ratified_protocol::{CheckpointId, ClientName, Epoch, TxnId};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::{Capabilities, CheckpointHint, RecordSize, WriterCapabilities};
+use crate::error::SinkError;
+
+/// The maximum number of ids that [`SinkCommitter::list_visible`] returns.
+pub const MAX_VISIBLE: usize = 1000;
+
+/// The index of the worker that began a transaction. It is stored with the transaction, so a job can be rescaled while
+/// transactions are pending.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Slot(u32);
+
+impl Slot {
+    /// The slot with this zero-based index.
+    pub const fn new(index: u32) -> Self {
+        Self(index)
+    }
+
+    /// The index.
+    pub const fn as_u32(self) -> u32 {
+        self.0
+    }
+}
+
+impl fmt::Display for Slot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// How the driver applies the commits of one client.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum CommitOrder {
+    /// Earlier transactions may still be undecided, as under an engine. A writer must not wait for them.
+    #[default]
+    Unspecified,
+    /// Every earlier transaction is decided and is being applied in order, as in a job. A writer may wait for them.
+    /// Set in calls to the writer.
+    Sequential,
+    /// Many commits are applied at once, and may be repeated in any order, as with half messages. Set in calls to the
+    /// committer.
+    Concurrent,
+}
+
+/// Identifies the transaction of a sink call. (`client`, `txn_id`) is unique; the other fields serve fencing, naming
+/// and logging.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TxnContext {
+    /// The client that owns the transaction. Stable across restarts and hosts.
+    pub client: ClientName,
+    /// The transaction id. Never reused.
+    pub txn_id: TxnId,
+    /// The caller's epoch, which after a restart is greater than the one that began the transaction. A worker that
+    /// finishes a transaction of another worker's client passes the original epoch.
+    pub epoch: Epoch,
+    /// The worker index that began it; 0 in a job without workers.
+    pub slot: Slot,
+    /// The transaction's checkpoint, if known. Available from `pre_commit` on.
+    pub checkpoint: Option<CheckpointId>,
+    /// How the client's commits are applied.
+    pub commit_order: CommitOrder,
+}
+
+impl TxnContext {
+    /// A context of slot 0 and without a checkpoint.
+    pub fn new(client: ClientName, txn_id: TxnId, epoch: Epoch) -> Self {
+        Self { client, txn_id, epoch, slot: Slot::new(0), checkpoint: None, commit_order: CommitOrder::Unspecified }
+    }
+
+    /// Sets the slot.
+    #[must_use]
+    pub fn with_slot(mut self, slot: Slot) -> Self {
+        self.slot = slot;
+        self
+    }
+
+    /// Sets the commit order.
+    #[must_use]
+    pub fn with_commit_order(mut self, commit_order: CommitOrder) -> Self {
+        self.commit_order = commit_order;
+        self
+    }
+
+    /// Sets the checkpoint.
+    #[must_use]
+    pub fn with_checkpoint(mut self, checkpoint: Option<CheckpointId>) -> Self {
+        self.checkpoint = checkpoint;
+        self
+    }
+}
+
+/// The result of [`SinkCommitter::commit`].
+#[must_use = "whether a commit was a repetition must be counted"]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Committed {
+    /// This call published the data.
+    Now,
+    /// The data was already published. This requires proof from the sink, such as a marker row or the target file.
+    /// Missing staged data is not proof.
+    Already,
+}
+
+/// The location of a sink's data. Two sinks of one client in the same location would mistake each other's data for
+/// their own.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Place(String);
+
+impl Place {
+    /// A directory. Symbolic links are resolved in the part of the path that exists.
+    pub fn directory(path: &Path) -> Self {
+        let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        let resolved = path.ancestors().find_map(|there| {
+            let rest = path.strip_prefix(there).ok()?;
+            // An empty rest would add a separator.
+            let real = there.canonicalize().ok()?;
+            Some(if rest.as_os_str().is_empty() { real } else { real.join(rest) })
+        });
+        let path: PathBuf = resolved.unwrap_or(path).components().collect();
+        Self(format!("directory {}", path.display()))
+    }
+
+    /// Any other location, identified by a canonical string.
+    pub fn named(text: impl Into<String>) -> Self {
+        Self(text.into())
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// A system that can stage data invisibly, keep it across a crash, and make it visible by id.
+///
+/// To add behaviour to an existing sink, use [`Wrapped`](super::Wrapped), which forwards every optional method.
+#[async_trait]
+pub trait TwoPhaseSink: Send + Sync + 'static {
+    /// The record type.
+    type Record: Send + 'static;
+    /// The data that another process needs to finish a transaction. It must fit in 64 KiB together with the source
+    /// position; store larger data in the sink and refer to it. A handle that does not survive a JSON round trip, such
+    /// as one with NaN or `Some(None)`, is an error before the decision.
+    type Handle: Serialize + DeserializeOwned + PartialEq + Clone + Send + Sync + 'static;
+    /// Stages data.
+    type Writer: SinkWriter<Record = Self::Record, Handle = Self::Handle>;
+    /// Makes staged data visible, or removes it.
+    type Committer: SinkCommitter<Handle = Self::Handle>;
+
+    /// Creates a writer, after older epochs are fenced. A job calls this again after it aborts a transaction, and half
+    /// messages call it for each concurrent message.
+    ///
+    /// # Errors
+    /// [`SinkError::Retry`] is retried until the deadline of `open`.
+    async fn writer(&self) -> Result<Self::Writer, SinkError>;
+
+    /// Creates a committer. This is the first call of each `open`.
+    ///
+    /// # Errors
+    /// [`SinkError::Retry`] is retried until the deadline of `open`.
+    async fn committer(&self) -> Result<Self::Committer, SinkError>;
+
+    /// The sink's locations, ordering and preferred checkpoint size. The default reads the deprecated methods below.
+    #[allow(deprecated, reason = "connectors written for 0.2.0 override these methods")]
+    fn capabilities(&self) -> Capabilities {
+        Capabilities { places: self.places(), is_ordered: self.is_ordered(), checkpoint_hint: self.checkpoint_hint() }
+    }
+
+    /// The size of a record that holds many rows, or whose memory differs much from its staged size. With the default,
+    /// `None`, a job counts one row and estimates the memory.
+    fn record_size(&self, record: &Self::Record) -> Option<RecordSize> {
+        let _ = record;
+        None
+    }
+
+    /// See [`Capabilities::places`].
+    #[deprecated(since = "0.3.0", note = "use `capabilities`")]
+    fn places(&self) -> Vec<Place> {
+        Vec::new()
+    }
+
+    /// See [`Capabilities::is_ordered`].
+    #[deprecated(since = "0.3.0", note = "use `capabilities`")]
+    fn is_ordered(&self) -> bool {
+        false
+    }
+
+    /// See [`Capabilities::checkpoint_hint`].
+    #[deprecated(since = "0.3.0", note = "use `capabilities`")]
+    fn checkpoint_hint(&self) -> CheckpointHint {
+        CheckpointHint::default()
+    }
+}
+
+/// Stages one transaction at a time, invisibly to readers. The runtime sets no timeout on these calls, so the sink
+/// needs its own. Only `begin`, `write` and `pre_commit` are required.
+#[async_trait]
+pub trait SinkWriter: Send + 'static {
+    /// The record type.
+    type Record: Send + 'static;
+    /// See [`TwoPhaseSink::Handle`].
+    type Handle: Send + Sync + 'static;
+
+    /// Begins staging a new transaction that the coordinator already knows.
+    ///
+    /// # Errors
+    /// A determinate [`SinkError::Retry`] is retried within a deadline. Any other error ends the transaction.
+    async fn begin(&mut self, txn: &TxnContext) -> Result<Self::Handle, SinkError>;
+
+    /// Stages a batch, which may be empty. May update the handle.
+    ///
+    /// # Errors
+    /// Any error ends the transaction. Give a permanent error its [scope](crate::ErrorScope).
+    async fn write(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut Self::Handle,
+        records: Vec<Self::Record>,
+    ) -> Result<(), SinkError>;
+
+    /// Makes the staged data durable while keeping it invisible. Earlier background failures must surface here.
+    /// `commit` receives the handle as this call leaves it.
+    ///
+    /// # Errors
+    /// A determinate [`SinkError::Retry`] is retried within a deadline. Any other error ends the transaction.
+    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut Self::Handle) -> Result<(), SinkError>;
+
+    /// Whether the writer can undo a batch, and whether it reads earlier commits. The default reads the deprecated
+    /// methods below.
+    #[allow(deprecated, reason = "connectors written for 0.2.0 override these methods")]
+    fn capabilities(&self) -> WriterCapabilities {
+        WriterCapabilities { can_undo: self.can_undo(), reads_earlier_commits: self.reads_earlier_commits() }
+    }
+
+    /// Like [`write`](Self::write), but leaves `records` unchanged, also on failure. A job can then stage them again after
+    /// a rejection without running its transform twice. The reference is mutable only so that records need not be `Sync`.
+    ///
+    /// The default takes the records and calls `write`.
+    ///
+    /// # Errors
+    /// As for `write`.
+    async fn write_borrowed(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut Self::Handle,
+        records: &mut Vec<Self::Record>,
+    ) -> Result<(), SinkError> {
+        self.write(txn, handle, std::mem::take(records)).await
+    }
+
+    /// Runs the checks of [`write`](Self::write) that need no I/O, and stages nothing. A job calls this only after a
+    /// rejection, to find all invalid records in one pass. The default accepts every record.
+    ///
+    /// # Errors
+    /// [`SinkError::invalid_record`] if `write` would reject this record in any transaction.
+    fn check_record(&mut self, record: &Self::Record) -> Result<(), SinkError> {
+        let _ = record;
+        Ok(())
+    }
+
+    /// Like [`write_borrowed`](Self::write_borrowed), but validates the batch fully and stages all of it or none. After a
+    /// rejection, a job stages a whole transaction through this method. A batch never splits one input's outputs.
+    ///
+    /// The default calls `write_borrowed`, so that every error ends the transaction.
+    ///
+    /// # Errors
+    /// The inner error rejects a record and leaves the transaction as it was. The outer error ends the transaction.
+    async fn try_write(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut Self::Handle,
+        records: &mut Vec<Self::Record>,
+    ) -> Result<Result<(), SinkError>, SinkError> {
+        self.write_borrowed(txn, handle, records).await.map(Ok)
+    }
+
+    /// Removes the batch that the preceding [`try_write`](Self::try_write) staged, because another member of a
+    /// [`Composite`](crate::sinks::composite::Composite) rejected its part. It is called only if the writer declares
+    /// [`can_undo`](WriterCapabilities::can_undo).
+    ///
+    /// # Errors
+    /// Any error ends the transaction. The default always fails.
+    async fn undo_write(&mut self, txn: &TxnContext, handle: &mut Self::Handle) -> Result<(), SinkError> {
+        let _ = (txn, handle);
+        Err(SinkError::unusable("the sink does not implement undo_write; remove can_undo from its capabilities"))
+    }
+
+    /// Whether the open transaction is close to a limit. A job then checkpoints after the current batch, which is cheaper
+    /// than recovering from [`SinkError::capacity`]. Default: `false`.
+    fn is_full(&self) -> bool {
+        false
+    }
+
+    /// The total bytes staged by this writer, used for a metric and to estimate a job's memory. Default: 0.
+    fn staged_bytes(&self) -> u64 {
+        0
+    }
+
+    /// See [`WriterCapabilities::can_undo`].
+    #[deprecated(since = "0.3.0", note = "use `capabilities`")]
+    fn can_undo(&self) -> bool {
+        false
+    }
+
+    /// See [`WriterCapabilities::reads_earlier_commits`].
+    #[deprecated(since = "0.3.0", note = "use `capabilities`")]
+    fn reads_earlier_commits(&self) -> bool {
+        false
+    }
+}
+
+/// Commits and aborts transactions, using only the context and the handle. It runs concurrently with the writer and
+/// with other processes, and finishes transactions that they staged.
+///
+/// The runtime sets no timeout once an outcome is decided; report the sink's own timeouts as [`SinkError::Retry`]. A
+/// call may be cancelled at any point, and is then repeated.
+#[async_trait]
+pub trait SinkCommitter: Clone + Send + Sync + 'static {
+    /// See [`TwoPhaseSink::Handle`].
+    type Handle: Send + Sync + 'static;
+
+    /// Publishes the staged data after the commit is decided. Must be idempotent, including under concurrent calls.
+    ///
+    /// Return [`Committed::Already`] only with proof from the sink. Data that is neither staged nor published is lost:
+    /// return [`SinkError::Rejected`].
+    ///
+    /// # Errors
+    /// [`SinkError::Retry`] is retried indefinitely. [`SinkError::Rejected`] stops the job and leaves the transaction
+    /// pending.
+    async fn commit(&self, txn: &TxnContext, handle: &Self::Handle) -> Result<Committed, SinkError>;
+
+    /// Removes everything staged under this id. Must succeed without a handle, and when nothing is staged.
+    ///
+    /// # Errors
+    /// As for `commit`.
+    async fn abort(&self, txn: &TxnContext, handle: Option<&Self::Handle>) -> Result<(), SinkError>;
+
+    /// Lists the client's transactions that have unpublished data, for cleanup at `open`.
+    ///
+    /// # Errors
+    /// [`SinkError::Retry`] is retried until the deadline of `open`.
+    async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError>;
+
+    /// Lists the client's newest [`MAX_VISIBLE`] published transactions in ascending order, so that `open` can detect a
+    /// job that would duplicate them. Include partly published transactions; empty ones are optional. The default,
+    /// `None`, means that the sink cannot list them.
+    ///
+    /// # Errors
+    /// [`SinkError::Retry`] is retried until the deadline of `open`.
+    async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
+        let _ = client;
+        Ok(None)
+    }
+
+    /// Checks at `open` that the sink still has the client's last applied commit, to detect a sink that was restored
+    /// from an older backup. The handle is absent if later commits stored only a position.
+    ///
+    /// Use only evidence that consumers and retention never remove, such as a commit marker. The default checks nothing.
+    ///
+    /// # Errors
+    /// [`SinkError::Rejected`], naming the missing commit. [`SinkError::Retry`] is retried until the deadline of `open`.
+    async fn verify_committed(&self, txn: &TxnContext, handle: Option<&Self::Handle>) -> Result<(), SinkError> {
+        let _ = (txn, handle);
+        Ok(())
+    }
+
+    /// Releases the sessions, locks and uploads of owners older than `epoch`. Prepared data must remain. The default
+    /// does nothing.
+    ///
+    /// # Errors
+    /// [`SinkError::Retry`] is retried until the deadline of `open`.
+    async fn fence(&self, client: &ClientName, epoch: Epoch) -> Result<(), SinkError> {
+        let _ = (client, epoch);
+        Ok(())
+    }
+}

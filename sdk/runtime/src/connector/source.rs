@@ -1,0 +1,222 @@
+//! Where records come from.
+
+use std::{fmt, time::Duration};
+
+use async_trait::async_trait;
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{RecordSize, SourceCapabilities};
+use crate::error::Cause;
+
+/// The result of [`Source::read`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Read<R> {
+    /// Records, up to the requested number.
+    Records(Vec<R>),
+    /// No records are available yet.
+    Idle,
+    /// The source is exhausted.
+    End,
+}
+
+/// How far a source has read, and how much remains. Unknown values are `None`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SourceProgress {
+    /// A counter of the uncompressed bytes of all records returned. Only its increase during a read is used.
+    pub bytes_read: Option<u64>,
+    /// The size of the whole input, including the part that earlier runs read.
+    pub total_bytes: Option<u64>,
+    /// The bytes after the current position, in the same measure as `total_bytes`.
+    pub lag_bytes: Option<u64>,
+    /// The records after the current position.
+    pub lag_records: Option<u64>,
+    /// The age of the last record read; zero once the source has caught up.
+    pub lag_time: Option<Duration>,
+}
+
+impl SourceProgress {
+    /// Sets `bytes_read`.
+    #[must_use]
+    pub fn bytes_read(mut self, bytes: impl Into<Option<u64>>) -> Self {
+        self.bytes_read = bytes.into();
+        self
+    }
+
+    /// Sets `total_bytes`.
+    #[must_use]
+    pub fn total_bytes(mut self, bytes: impl Into<Option<u64>>) -> Self {
+        self.total_bytes = bytes.into();
+        self
+    }
+
+    /// Sets `lag_bytes`.
+    #[must_use]
+    pub fn lag_bytes(mut self, bytes: impl Into<Option<u64>>) -> Self {
+        self.lag_bytes = bytes.into();
+        self
+    }
+
+    /// Sets `lag_records`.
+    #[must_use]
+    pub fn lag_records(mut self, count: impl Into<Option<u64>>) -> Self {
+        self.lag_records = count.into();
+        self
+    }
+
+    /// Sets `lag_time`.
+    #[must_use]
+    pub fn lag_time(mut self, age: impl Into<Option<Duration>>) -> Self {
+        self.lag_time = age.into();
+        self
+    }
+}
+
+/// A replayable source, such as [`LineSource`](crate::job::LineSource). Only `seek`, `read` and `position` are required.
+///
+/// * The same position yields the same records in the same order, also after a restart. Otherwise `seek` must fail.
+///   Only `seek(None)` may yield a newer snapshot, since nothing has been committed then.
+/// * A checkpoint commits the position after the last record read.
+/// * An unparsable record is a value, such as an `Err`, so that the transform can route it.
+/// * After a [temporary](Cause::temporary) error, `Job::named` calls `seek` again, which must reconnect. Any other error
+///   stops the job. `Job::new` returns both kinds to its caller.
+///
+/// ```
+/// use async_trait::async_trait;
+/// use ratified::{Cause, job::{Read, Source}};
+///
+/// /// The squares of the numbers below `end`; the position is the next number.
+/// struct Squares {
+///     next: u64,
+///     end: u64,
+/// }
+///
+/// #[async_trait]
+/// impl Source for Squares {
+///     type Record = u64;
+///     type Position = u64;
+///
+///     async fn seek(&mut self, position: Option<&u64>) -> Result<(), Cause> {
+///         self.next = position.copied().unwrap_or(0);
+///         Ok(())
+///     }
+///
+///     async fn read(&mut self, max_records: usize) -> Result<Read<u64>, Cause> {
+///         let end = self.end.min(self.next + max_records as u64);
+///         let squares: Vec<_> = (self.next..end).map(|n| n * n).collect();
+///         self.next = end;
+///         Ok(if squares.is_empty() { Read::End } else { Read::Records(squares) })
+///     }
+///
+///     fn position(&self) -> u64 {
+///         self.next
+///     }
+/// }
+/// ```
+#[async_trait]
+pub trait Source: Send + 'static {
+    /// The record type.
+    type Record: Send + 'static;
+    /// A position between two records. Keep it small, since every commit stores it. It should identify its file or
+    /// table, so that `seek` can reject another one.
+    ///
+    /// The encoding is exact, including infinities, 128-bit integers and any map keys. A position that does not survive
+    /// a round trip, such as NaN or one with a skipped field, fails the first commit.
+    type Position: Serialize + DeserializeOwned + PartialEq + fmt::Debug + Clone + Send + Sync + 'static;
+
+    /// Moves to a position; `None` is the beginning. Called at startup, after an outage, and to reread an
+    /// input that was rejected or has failed.
+    ///
+    /// # Errors
+    /// A [temporary](Cause::temporary) error for an outage. A position in a file or table that was since replaced must
+    /// be a permanent error.
+    async fn seek(&mut self, position: Option<&Self::Position>) -> Result<(), Cause>;
+
+    /// Reads up to `max_records` records. Return [`Read::Idle`] instead of waiting long, so that the job can
+    /// checkpoint.
+    ///
+    /// # Errors
+    /// A [temporary](Cause::temporary) error for an outage. Any other error stops the job.
+    async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause>;
+
+    /// The position after the last record read. It may also advance while the source is idle.
+    fn position(&self) -> Self::Position;
+
+    /// Whether the source ends, rewinds, chooses its own start or has boundaries. The default reads the deprecated
+    /// methods below.
+    #[allow(deprecated, reason = "connectors written for 0.2.0 override these methods")]
+    fn capabilities(&self) -> SourceCapabilities {
+        let capabilities = SourceCapabilities::default().can_rewind(self.can_rewind());
+        capabilities.commits_start(self.commits_start()).has_boundaries(self.has_boundaries())
+    }
+
+    /// Whether the job may checkpoint at the current position. A source of transactions returns `false` inside one, and
+    /// ends a batch at a boundary whenever the batch contains one. A job that is stopped between boundaries discards
+    /// everything since its last checkpoint. Declare [`has_boundaries`](SourceCapabilities::has_boundaries) if you
+    /// implement this. Default: `true`.
+    fn at_boundary(&self) -> bool {
+        true
+    }
+
+    /// Copies a record that was just read. A job needs an input a second time for a dead letter or a retry. By default
+    /// (`None`) it seeks back and reads the input again.
+    ///
+    /// Implement this, together with [`advance`](Self::advance), if a second read can return records in another order,
+    /// as with interleaved partitions. The job then keeps copies until the checkpoint and never seeks during a run.
+    fn copy_record(&self, record: &Self::Record) -> Option<Self::Record> {
+        let _ = record;
+        None
+    }
+
+    /// Returns the position after `record`, given the position before it. It is called only with
+    /// [copied](Self::copy_record) records. With the default (`None`), a job cannot checkpoint inside a batch of them.
+    fn advance(&self, position: &Self::Position, record: &Self::Record) -> Option<Self::Position> {
+        let _ = (position, record);
+        None
+    }
+
+    /// The progress and lag, for metrics and memory limits. It is called around every read, so it must do no I/O.
+    fn progress(&self) -> SourceProgress {
+        SourceProgress::default()
+    }
+
+    /// The size of a record that holds many rows. With the default, `None`, a job counts one row and estimates the memory
+    /// from [`progress`](Self::progress).
+    fn record_size(&self, record: &Self::Record) -> Option<RecordSize> {
+        let _ = record;
+        None
+    }
+
+    /// A position as a short text for operators, such as `orders.csv line 120`. Default: its `Debug` format.
+    fn describe(&self, position: &Self::Position) -> String {
+        format!("{position:?}")
+    }
+
+    /// Reports that all output before this position is visible, so the source may discard those records. Also called
+    /// with the resumed position after the first `seek`. The default does nothing.
+    ///
+    /// # Errors
+    /// A [temporary](Cause::temporary) error for an outage. Any other error stops the job.
+    async fn acknowledge(&mut self, position: &Self::Position) -> Result<(), Cause> {
+        let _ = position;
+        Ok(())
+    }
+
+    /// See [`SourceCapabilities::can_rewind`].
+    #[deprecated(since = "0.3.0", note = "use `capabilities`")]
+    fn can_rewind(&self) -> bool {
+        false
+    }
+
+    /// See [`SourceCapabilities::commits_start`].
+    #[deprecated(since = "0.3.0", note = "use `capabilities`")]
+    fn commits_start(&self) -> bool {
+        false
+    }
+
+    /// See [`SourceCapabilities::has_boundaries`].
+    #[deprecated(since = "0.3.0", note = "use `capabilities`")]
+    fn has_boundaries(&self) -> bool {
+        false
+    }
+}

@@ -1,0 +1,174 @@
+//! Several sinks under one commit decision: a transaction is published in all of them or in none.
+//!
+//! A member is any [`TwoPhaseSink`], with a name and a route that maps each record to any number of the member's
+//! records.
+//!
+//! * Members are published one after another, in the order they were added. After a crash, the retried commit completes
+//!   the rest.
+//! * Each member needs its own [location](crate::Capabilities::places), because all see the same client and transaction
+//!   id. This is checked at build and at open.
+//! * Transactions store member names. Finish pending transactions before removing or renaming a member. Adding one is
+//!   always safe.
+//! * A failing member does not delay the others. A permanent failure after the decision stops the job once the others
+//!   have committed.
+//! * All handles and the source position must fit in [`MAX_HANDLE_BYTES`].
+//! * If one member rejects a job's input, no member writes its outputs.
+//!
+//! ```
+//! # use ratified::sinks::{composite::Composite, file::FileSink};
+//! # #[derive(serde::Serialize, Clone)] struct Order { id: u64, cents: i64 }
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let orders = FileSink::json_lines("out/orders", "orders".parse()?).build()?;
+//! let sums = FileSink::json_lines("out/sums", "sums".parse()?).build()?;
+//! let sink = Composite::builder()
+//!     .member("orders", orders, |order: &Order, rows: &mut Vec<Order>| rows.push(order.clone()))
+//!     .member("sums", sums, |order: &Order, rows: &mut Vec<i64>| rows.push(order.cents))
+//!     .build()?;
+//! # let _ = sink; Ok(()) }
+//! ```
+
+mod committer;
+mod failures;
+mod handle;
+mod member;
+mod names;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
+
+use async_trait::async_trait;
+
+use self::member::{Member, TypedMember};
+use crate::{connector::Capabilities, connector::TwoPhaseSink, error::SinkError};
+
+pub use self::{
+    committer::CompositeCommitter,
+    handle::{CompositeHandle, MAX_HANDLE_BYTES},
+    names::{CompositeError, MAX_MEMBERS, MAX_NAME_CHARS, MemberName},
+    writer::CompositeWriter,
+};
+
+/// Several sinks that commit together. See the [module documentation](self).
+pub struct Composite<R> {
+    members: Arc<[Box<dyn Member<R>>]>,
+}
+
+impl<R: Send + 'static> Composite<R> {
+    /// Returns a builder without members.
+    pub fn builder() -> CompositeBuilder<R> {
+        CompositeBuilder { members: Vec::new(), refused: None }
+    }
+
+    /// The names of the members, in the order in which they commit.
+    pub fn member_names(&self) -> Vec<MemberName> {
+        self.members.iter().map(|member| member.name().clone()).collect()
+    }
+}
+
+impl<R> Clone for Composite<R> {
+    fn clone(&self) -> Self {
+        Self { members: self.members.clone() }
+    }
+}
+
+impl<R> fmt::Debug for Composite<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<_> = self.members.iter().map(|member| member.name()).collect();
+        f.debug_struct("Composite").field("members", &names).finish_non_exhaustive()
+    }
+}
+
+/// Builds a [`Composite`].
+pub struct CompositeBuilder<R> {
+    members: Vec<Box<dyn Member<R>>>,
+    refused: Option<CompositeError>,
+}
+
+impl<R: Send + 'static> CompositeBuilder<R> {
+    /// Adds a member. `route` maps a record to the member's records; it may run more than once per record, and must be
+    /// deterministic. The name has 1 to 32 characters of `A-Z a-z 0-9 _ -` and must stay the same across restarts.
+    #[must_use]
+    pub fn member<S: TwoPhaseSink>(
+        mut self,
+        name: &str,
+        sink: S,
+        route: impl Fn(&R, &mut Vec<S::Record>) + Send + Sync + 'static,
+    ) -> Self {
+        match name.parse() {
+            Ok(name) => self.members.push(Box::new(TypedMember::new(name, sink, route))),
+            Err(error) => self.refused = self.refused.or(Some(error)),
+        }
+        self
+    }
+
+    /// Builds the sink without writing anything.
+    ///
+    /// # Errors
+    /// See [`CompositeError`].
+    pub fn build(self) -> Result<Composite<R>, CompositeError> {
+        if let Some(refused) = self.refused {
+            return Err(refused);
+        }
+        if self.members.is_empty() || self.members.len() > MAX_MEMBERS {
+            return Err(CompositeError::Count { count: self.members.len() });
+        }
+        for (index, member) in self.members.iter().enumerate() {
+            if self.members.iter().skip(index + 1).any(|other| other.name() == member.name()) {
+                return Err(CompositeError::Twice { name: member.name().clone() });
+            }
+        }
+        apart(&self.members)?;
+        Ok(Composite { members: self.members.into() })
+    }
+}
+
+/// Refuses two members in one place.
+fn apart<R>(members: &[Box<dyn Member<R>>]) -> Result<(), CompositeError> {
+    let mut taken = BTreeMap::new();
+    for member in members {
+        for place in member.capabilities().places.into_iter().collect::<BTreeSet<_>>() {
+            if let Some(first) = taken.insert(place.clone(), member.name()) {
+                return Err(CompositeError::SamePlace { first: first.clone(), second: member.name().clone(), place });
+            }
+        }
+    }
+    Ok(())
+}
+
+#[async_trait]
+impl<R: Send + 'static> TwoPhaseSink for Composite<R> {
+    type Record = R;
+    type Handle = CompositeHandle;
+    type Writer = CompositeWriter<R>;
+    type Committer = CompositeCommitter;
+
+    fn capabilities(&self) -> Capabilities {
+        self.members.iter().map(|member| member.capabilities()).fold(Capabilities::default(), Capabilities::merge)
+    }
+
+    crate::deprecated_flags!(sink);
+
+    async fn writer(&self) -> Result<CompositeWriter<R>, SinkError> {
+        let mut writers = Vec::with_capacity(self.members.len());
+        for member in &*self.members {
+            writers.push(failures::named(member.name(), member.writer().await)?);
+        }
+        Ok(CompositeWriter::new(writers))
+    }
+
+    async fn committer(&self) -> Result<CompositeCommitter, SinkError> {
+        // Again: a link may lead elsewhere than when it was built.
+        apart(&self.members).map_err(|error| SinkError::rejected(error.to_string()))?;
+        let mut committers = Vec::with_capacity(self.members.len());
+        for member in &*self.members {
+            committers.push(failures::named(member.name(), member.committer().await)?);
+        }
+        Ok(CompositeCommitter::new(committers))
+    }
+}

@@ -1,0 +1,162 @@
+//! Stages one transaction in every member.
+
+use std::fmt;
+
+use async_trait::async_trait;
+use futures_util::future::join_all;
+
+use super::{
+    failures::{Failures, named},
+    handle::{CompositeHandle, MemberHandle},
+    member::MemberWriter,
+};
+use crate::{
+    connector::{SinkWriter, TxnContext, WriterCapabilities},
+    error::{ErrorScope, SinkError},
+};
+
+/// Writes to and flushes all members concurrently. A retry skips the members that have succeeded.
+pub struct CompositeWriter<R> {
+    members: Vec<Box<dyn MemberWriter<R>>>,
+}
+
+/// A member, and the handle that it may change.
+type Asked<'a, R> = (&'a mut Box<dyn MemberWriter<R>>, &'a mut MemberHandle);
+
+impl<R> CompositeWriter<R> {
+    pub(super) fn new(members: Vec<Box<dyn MemberWriter<R>>>) -> Self {
+        Self { members }
+    }
+
+    /// Each member with its handle.
+    fn with_handles<'a>(&'a mut self, handle: &'a mut CompositeHandle) -> Result<Vec<Asked<'a, R>>, SinkError> {
+        let names = self.members.iter().map(|member| member.name());
+        if !names.eq(handle.members.iter().map(|(name, _)| name)) {
+            return Err(SinkError::unusable("the handle was not created by this writer"));
+        }
+        let handles = handle.members.iter_mut().map(|(_, handle)| handle);
+        Ok(self.members.iter_mut().zip(handles).collect())
+    }
+}
+
+async fn undo<R>(txn: &TxnContext, members: Vec<Asked<'_, R>>) -> Result<(), SinkError> {
+    for (member, handle) in members {
+        let undone = member.undo_write(txn, handle).await;
+        named(member.name(), undone)?;
+    }
+    Ok(())
+}
+
+impl<R> fmt::Debug for CompositeWriter<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<_> = self.members.iter().map(|member| member.name()).collect();
+        f.debug_struct("CompositeWriter").field("members", &names).finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl<R: Send + 'static> SinkWriter for CompositeWriter<R> {
+    type Record = R;
+    type Handle = CompositeHandle;
+
+    async fn begin(&mut self, txn: &TxnContext) -> Result<CompositeHandle, SinkError> {
+        let mut handle = CompositeHandle { members: Vec::with_capacity(self.members.len()) };
+        for member in &mut self.members {
+            let begun = member.begin(txn).await;
+            handle.members.push((member.name().clone(), named(member.name(), begun)?));
+        }
+        handle.check_size()?;
+        Ok(handle)
+    }
+
+    async fn write(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut CompositeHandle,
+        mut records: Vec<R>,
+    ) -> Result<(), SinkError> {
+        self.write_borrowed(txn, handle, &mut records).await
+    }
+
+    async fn write_borrowed(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut CompositeHandle,
+        records: &mut Vec<R>,
+    ) -> Result<(), SinkError> {
+        for member in &mut self.members {
+            member.route(records);
+        }
+        let written = self.with_handles(handle)?.into_iter().map(|(member, handle)| async move {
+            let written = member.write(txn, handle).await;
+            (member.name().clone(), written)
+        });
+        let mut failures = Failures::default();
+        for (name, written) in join_all(written).await {
+            failures.note(&name, written);
+        }
+        failures.before_decision()
+    }
+
+    fn check_record(&mut self, record: &R) -> Result<(), SinkError> {
+        self.members.iter_mut().try_for_each(|member| {
+            let checked = member.check_record(record);
+            named(member.name(), checked)
+        })
+    }
+
+    async fn try_write(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut CompositeHandle,
+        records: &mut Vec<R>,
+    ) -> Result<Result<(), SinkError>, SinkError> {
+        let mut members = self.with_handles(handle)?;
+        // Members that cannot undo a batch receive it only after the others have accepted it.
+        members.sort_by_key(|(member, _)| !member.capabilities().can_undo);
+        let mut written: Vec<Asked<'_, R>> = Vec::new();
+        for (member, handle) in members {
+            member.route(records);
+            let tried = member.try_write(txn, handle).await;
+            let verdict = named(member.name(), named(member.name(), tried)?);
+            match verdict {
+                Ok(()) => written.push((member, handle)),
+                Err(error) if written.iter().any(|(member, _)| !member.capabilities().can_undo) => return Err(error),
+                Err(error) => return undo(txn, written).await.map(|()| Err(error)),
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    fn capabilities(&self) -> WriterCapabilities {
+        let members = self.members.iter().map(|member| member.capabilities());
+        members.reduce(WriterCapabilities::merge).unwrap_or_default()
+    }
+
+    crate::deprecated_flags!(writer);
+
+    async fn undo_write(&mut self, txn: &TxnContext, handle: &mut CompositeHandle) -> Result<(), SinkError> {
+        undo(txn, self.with_handles(handle)?).await
+    }
+
+    fn is_full(&self) -> bool {
+        self.members.iter().any(|member| member.is_full())
+    }
+
+    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut CompositeHandle) -> Result<(), SinkError> {
+        let flushed = self.with_handles(handle)?.into_iter().map(|(member, handle)| async move {
+            let flushed = member.pre_commit(txn, handle).await;
+            (member.name().clone(), flushed)
+        });
+        let mut failures = Failures::default();
+        for (name, flushed) in join_all(flushed).await {
+            failures.note(&name, flushed);
+        }
+        failures.before_decision()?;
+        handle.check_size().map_err(|error| error.or_scope(ErrorScope::Capacity))
+    }
+
+    fn staged_bytes(&self) -> u64 {
+        self.members.iter().map(|member| member.staged_bytes()).sum()
+    }
+}

@@ -1,0 +1,120 @@
+//! Finds the files of a directory or glob.
+
+use std::{
+    fs::{self, Metadata},
+    io,
+    path::{Path, PathBuf},
+};
+
+use glob::{MatchOptions, Pattern};
+
+use crate::connectors::file::source::{FileSourceError, error::failed};
+
+/// Writers rename such files when they are complete, and they would then be read twice.
+const TEMPORARY_SUFFIXES: [&str; 6] = [".tmp", ".part", ".partial", ".filepart", ".crdownload", "._COPYING_"];
+const OPTIONS: MatchOptions =
+    MatchOptions { case_sensitive: true, require_literal_separator: true, require_literal_leading_dot: false };
+
+/// A directory, and the files below it that are read.
+#[derive(Debug)]
+pub(super) struct Selection {
+    pub(super) root: PathBuf,
+    pattern: Pattern,
+    /// The pattern's components.
+    levels: Vec<Pattern>,
+}
+
+impl Selection {
+    /// An existing path is taken literally. In any other, the pattern starts at the first component with a wildcard.
+    pub(super) fn new(path: &Path) -> Result<Self, FileSourceError> {
+        let is_literal =
+            |dir: &&Path| dir.is_dir() || !(dir.exists() || dir.to_string_lossy().contains(['*', '?', '[']));
+        let root = path.ancestors().find(is_literal).unwrap_or(path);
+        let levels: Vec<_> =
+            path.strip_prefix(root).unwrap_or(path).iter().map(|level| level.to_string_lossy()).collect();
+        let text = match levels.join("/") {
+            name if path.is_file() => Pattern::escape(&name),
+            text if text.is_empty() => "**/*".to_owned(),
+            text => text,
+        };
+        let parse = |text| Pattern::new(text).map_err(|error| invalid(path, format!("{error}; correct the glob")));
+        let (pattern, levels) = (parse(&text)?, text.split('/').map(parse).collect::<Result<_, _>>()?);
+        Ok(Self { root: if root.as_os_str().is_empty() { ".".into() } else { root.to_owned() }, pattern, levels })
+    }
+
+    /// Visits each file with its path relative to the root, in no particular order.
+    pub(super) fn list(
+        &self,
+        excluded: Option<&Path>,
+        mut visit: impl FnMut(String, &Metadata),
+    ) -> Result<(), FileSourceError> {
+        let mut dirs = vec![(String::new(), self.root.clone())];
+        while let Some((prefix, dir)) = dirs.pop() {
+            if !prefix.is_empty()
+                && excluded.is_some_and(|excluded| dir.canonicalize().is_ok_and(|dir| dir == excluded))
+            {
+                continue;
+            }
+            let entries = match fs::read_dir(&dir) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound && !prefix.is_empty() => continue,
+                entries => entries.map_err(failed(&dir))?,
+            };
+            for entry in entries {
+                let entry = entry.map_err(failed(&dir))?;
+                let (path, name) = (entry.path(), format!("{prefix}{}", entry.file_name().to_string_lossy()));
+                let (as_dir, as_file) = (self.selects(&name, true), self.selects(&name, false));
+                if !(as_dir || as_file) {
+                    continue;
+                }
+                let metadata = match fs::metadata(&path) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                    metadata => metadata.map_err(failed(&path))?,
+                };
+                let is_wanted = if metadata.is_dir() { as_dir } else { as_file && metadata.is_file() };
+                let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
+                if !is_wanted || (is_link && self.is_alias(&path, metadata.is_dir())) {
+                    continue;
+                }
+                if entry.file_name().to_str().is_none() {
+                    return Err(invalid(&path, "the name is not UTF-8; rename it".to_owned()));
+                }
+                if metadata.is_dir() { dirs.push((name + "/", path)) } else { visit(name, &metadata) }
+            }
+        }
+        Ok(())
+    }
+
+    fn selects(&self, name: &str, is_dir: bool) -> bool {
+        let depth = name.split('/').count();
+        if (1..).zip(name.split('/')).any(|(at, level)| self.is_ignored(level, is_dir || at < depth)) {
+            return false;
+        }
+        if !is_dir {
+            return self.pattern.matches_with(name, OPTIONS);
+        }
+        let fixed = || self.levels.iter().take_while(|level| level.as_str() != "**");
+        (depth < self.levels.len() || fixed().count() < self.levels.len())
+            && fixed().zip(name.split('/')).all(|(level, name)| level.matches(name))
+    }
+
+    /// Hidden and temporary names, and markers such as `_SUCCESS`, are ignored unless the pattern spells that out.
+    fn is_ignored(&self, name: &str, is_dir: bool) -> bool {
+        let spelled = || self.levels.iter().filter(|level| level.matches(name)).map(Pattern::as_str);
+        let starts = |prefix| name.starts_with(prefix) && !spelled().any(|level| level.starts_with(prefix));
+        let ends = |suffix| name.ends_with(suffix) && !spelled().any(|level| level.ends_with(suffix));
+        starts('.')
+            || (starts('_') && !name.contains(if is_dir { '=' } else { '.' }))
+            || TEMPORARY_SUFFIXES.into_iter().any(ends)
+            || (is_dir && name == "lost+found")
+    }
+
+    /// Whether a link, such as `latest.csv`, leads to something that is also read under its own name.
+    fn is_alias(&self, link: &Path, is_dir: bool) -> bool {
+        let (Ok(target), Ok(root)) = (link.canonicalize(), self.root.canonicalize()) else { return false };
+        target.strip_prefix(root).is_ok_and(|name| self.selects(&name.to_string_lossy(), is_dir))
+    }
+}
+
+fn invalid(path: &Path, why: String) -> FileSourceError {
+    failed(path)(io::Error::new(io::ErrorKind::InvalidInput, why))
+}

@@ -1,0 +1,184 @@
+//! A directory or glob as the source of a job.
+
+mod finished;
+mod index;
+mod listing;
+mod position;
+mod reader;
+
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+
+pub use self::position::DirectoryPosition;
+use self::reader::DirectoryReader;
+use super::{
+    FileRecord, FileSource, FileSourceError,
+    input::Tail,
+    record::{describe, file_record_methods},
+    thread::FileThread,
+    typed::{Format, SETTLE_TIME},
+};
+use crate::{
+    error::Cause,
+    job::{JobError, JobSource, Read, Runner, Source, SourceCapabilities, SourceProgress},
+};
+
+/// A job that follows a directory can afford to wait for a stalled upload.
+const FOLLOW_SETTLE_TIME: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Reads every file of a directory tree or glob once, including files that arrive late and lines that are appended.
+///
+/// Each listing is read in the order of names. Finished files may be renamed or removed, but a copy under a new name is
+/// read again. Hidden names, markers such as `_SUCCESS` and temporary names such as `*.tmp` are ignored.
+///
+/// ```
+/// # use ratified::job::{DirectorySource, JsonLinesSource};
+/// # #[derive(serde::Deserialize)] struct Order { id: u64 }
+/// let source = DirectorySource::new(JsonLinesSource::<Order>::new("inbox/**/*.jsonl").follow(true));
+/// ```
+pub struct DirectorySource<T> {
+    settings: Settings,
+    format: Format<T>,
+    position: DirectoryPosition,
+    /// `None` before the first seek, and after a call that failed or was cancelled.
+    reader: Option<Box<DirectoryReader<T>>>,
+    thread: FileThread,
+}
+
+#[derive(Debug, Clone)]
+struct Settings {
+    path: PathBuf,
+    tail: Tail,
+    settle_time: Duration,
+    poll_interval: Duration,
+    index_dir: Option<PathBuf>,
+    /// The canonical path of the job's state directory, which is never read.
+    state_dir: Option<PathBuf>,
+    accepted_loss: Option<String>,
+}
+
+impl<T> DirectorySource<T> {
+    /// Takes a file source whose path is a directory or a glob, and applies its options to each file. With
+    /// `follow(true)`, the job waits for more files.
+    pub fn new(files: impl Into<FileSource<T>>) -> Self {
+        let FileSource { cursor, format } = files.into();
+        let settings = Settings {
+            path: cursor.path,
+            tail: cursor.tail,
+            settle_time: if cursor.tail.follow { FOLLOW_SETTLE_TIME } else { SETTLE_TIME },
+            poll_interval: POLL_INTERVAL,
+            index_dir: None,
+            state_dir: None,
+            accepted_loss: None,
+        };
+        Self { settings, format, position: DirectoryPosition::default(), reader: None, thread: FileThread::default() }
+    }
+
+    /// Sets how long a file must be unchanged before a last line without a line end is a record, and before truncated
+    /// compression is an error. Default: 1 second, or 30 when following.
+    #[must_use]
+    pub fn settle_time(mut self, time: Duration) -> Self {
+        self.settings.settle_time = time;
+        self
+    }
+
+    /// Sets the pause between listings, at most a day. Default: 500 ms.
+    #[must_use]
+    pub fn poll_interval(mut self, interval: Duration) -> Self {
+        self.settings.poll_interval = interval.min(Duration::from_secs(24 * 60 * 60));
+        self
+    }
+
+    /// Sets the persistent directory that lists the finished files once there are more than 128. Jobs may share it.
+    /// Default: `files` in the job's `state_dir` if it has one, otherwise `.ratified` in the input directory.
+    #[must_use]
+    pub fn index_dir(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.settings.index_dir = Some(dir.into());
+        self
+    }
+
+    /// Continues without the rest of one removed file. Pass the position that [`FileSourceError::Removed`] names.
+    #[must_use]
+    pub fn accept_loss(mut self, position: &str) -> Self {
+        self.settings.accepted_loss = Some(position.to_owned());
+        self
+    }
+}
+
+impl<T> fmt::Debug for DirectorySource<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DirectorySource").field("settings", &self.settings).finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl<T: Send + 'static> Source for DirectorySource<T> {
+    type Record = FileRecord<T>;
+    type Position = DirectoryPosition;
+
+    async fn seek(&mut self, position: Option<&DirectoryPosition>) -> Result<(), Cause> {
+        self.position = position.cloned().unwrap_or_default();
+        let (settings, format, to) = (self.settings.clone(), self.format.clone(), self.position.clone());
+        let mut kept = self.reader.take();
+        let open = move || match kept.take_if(|reader| reader.rewind(&to)) {
+            Some(reader) => Ok(reader),
+            None => DirectoryReader::open(settings, format, to).map(Box::new),
+        };
+        self.reader = Some(self.thread.run(open).await?);
+        Ok(())
+    }
+
+    async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
+        let interrupted = || Cause::new(FileSourceError::Interrupted { path: self.settings.path.clone() });
+        let mut reader = self.reader.take().ok_or_else(interrupted)?;
+        let (read, reader) = self.thread.run(move || Ok((reader.read(max_records)?, reader))).await?;
+        self.position = self.reader.insert(reader).position.clone();
+        Ok(read)
+    }
+
+    fn position(&self) -> DirectoryPosition {
+        self.position.clone()
+    }
+
+    fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities::default().bounded(!self.settings.tail.follow).can_rewind(true)
+    }
+
+    crate::deprecated_flags!(source);
+
+    fn progress(&self) -> SourceProgress {
+        self.reader.as_ref().map(|reader| reader.progress()).unwrap_or_default()
+    }
+
+    fn describe(&self, position: &DirectoryPosition) -> String {
+        match &position.current {
+            Some(current) => describe(Path::new(&current.name), current.at.lines),
+            None => format!("{} after {} file reads", self.settings.path.display(), position.visits),
+        }
+    }
+
+    async fn acknowledge(&mut self, position: &DirectoryPosition) -> Result<(), Cause> {
+        self.reader.iter_mut().for_each(|reader| reader.acknowledge(position.visits));
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl<T: Send + 'static> JobSource for DirectorySource<T> {
+    type Source = Self;
+    type Value = T;
+
+    file_record_methods!();
+
+    async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
+        self.settings.index_dir = self.settings.index_dir.or_else(|| Some(job.state_dir()?.join("files")));
+        self.settings.state_dir = job.state_dir().and_then(|dir| dir.canonicalize().ok());
+        job.run(self).await
+    }
+}
