@@ -34,6 +34,16 @@ async fn programs_that_check_their_own_output_succeed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn every_style_of_step_of_6a97d1f_gives_the_same_output() {
+    run(env!("CARGO_BIN_EXE_steps-6a97d1f"), &tempdir().unwrap(), "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_flags_of_custom_connectors_of_6a97d1f_are_obeyed() {
+    run(env!("CARGO_BIN_EXE_custom-6a97d1f"), &tempdir().unwrap(), "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_engine_of_35a2bae_commits_only_the_restored_checkpoint() {
     let dir = tempdir().unwrap();
     run(env!("CARGO_BIN_EXE_engine-35a2bae"), &dir, "").await;
@@ -66,5 +76,39 @@ mod postgres {
         assert!(output.starts_with("4 rows read"), "{output}");
         assert_eq!(server.sql("SELECT * FROM orders ORDER BY id"), "1|a|5\n4|d|6");
         assert_eq!(server.sql("SELECT line FROM rejects ORDER BY line"), "3\n4");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_readme_job_of_6a97d1f_stores_rows_and_dead_letters() {
+        let (dir, server) = (tempdir().unwrap(), Postgres::start());
+        server.sql("CREATE TABLE orders (id bigint, customer text, cents bigint CHECK (cents > 0))");
+        fs::write(dir.path().join("orders.csv"), "id,customer,cents\n1,a,5\n2,b,many\n3,c,-1\n4,d,6\n").unwrap();
+        let output = run(env!("CARGO_BIN_EXE_readme-6a97d1f"), &dir, &server.url()).await;
+        assert!(output.starts_with("orders: 4 records read, 2 written, 2 dead letters"), "{output}");
+        assert_eq!(server.sql("SELECT * FROM orders ORDER BY id"), "1|a|5\n4|d|6");
+        let rejects = files(&dir, "rejects").concat();
+        let letters = serde_json::Deserializer::from_slice(&rejects).into_iter::<serde_json::Value>();
+        let mut contents: Vec<_> = letters.map(|letter| letter.unwrap()["content"].to_string()).collect();
+        contents.sort();
+        assert_eq!(contents, [r#""2,b,many""#, r#""3,c,-1""#]);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_connectors_of_6a97d1f_work_and_report_their_flags_through_a_wrapper() {
+        let (dir, server) = (tempdir().unwrap(), Postgres::start_with(&[("wal_level", "logical"), ("fsync", "off")]));
+        server.sql(
+            "CREATE TABLE orders (id bigint PRIMARY KEY, country text, cents bigint);
+             ALTER TABLE orders REPLICA IDENTITY FULL;
+             CREATE TABLE refunds (id bigint PRIMARY KEY REFERENCES orders, country text, cents bigint);
+             INSERT INTO orders VALUES (1, 'de', 5), (2, 'fr', 0);
+             CREATE PUBLICATION shop FOR TABLE orders;
+             CREATE DATABASE mirror;
+             \\connect mirror
+             CREATE TABLE orders (id bigint PRIMARY KEY, country text, cents bigint, note text)",
+        );
+        run(env!("CARGO_BIN_EXE_connectors-6a97d1f"), &dir, &server.url()).await;
+        assert_eq!(server.sql("SELECT * FROM refunds"), "1|de|5");
+        assert_eq!(server.sql("\\connect mirror\nSELECT * FROM orders ORDER BY id"), "1|de|5|\n2|fr|0|");
+        assert!(matches!(&files(&dir, "lake/orders/country=fr")[..], [file] if file.ends_with(b"PAR1")));
     }
 }
