@@ -27,6 +27,7 @@ need_packages() {
   command -v openssl >/dev/null 2>&1 || missing+=(openssl)
   command -v shellcheck >/dev/null 2>&1 || missing+=(shellcheck)
   PATH="$PATH:/usr/sbin" command -v pgbouncer >/dev/null 2>&1 || missing+=(pgbouncer)
+  command -v xz >/dev/null 2>&1 || missing+=(xz-utils)
   command -v npm >/dev/null 2>&1 || missing+=(npm)
   command -v etcd >/dev/null 2>&1 || missing+=(etcd-server)
   command -v etcdctl >/dev/null 2>&1 || missing+=(etcd-client)

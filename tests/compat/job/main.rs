@@ -1,7 +1,7 @@
 //! A job that copies rows and can kill itself mid-commit. It compiles against every release.
 //!
 //! Usage: `compat-job CASE NAME`. Input is read from the parent of the working directory; state and output stay in the
-//! working directory. `release.rs` holds everything that differs between releases.
+//! working directory. `release.rs` and `named.rs` hold everything that differs between releases.
 //!
 //! | Variable | Meaning |
 //! |---|---|
@@ -9,6 +9,9 @@
 //! | `BATCH` | Rows per transaction |
 //! | `FIRST_START` | Set unless the job resumes |
 //! | `KILL_AT` | `staged`, `decided` or `applied` |
+//! | `KILL_SKIP` | How often a `named-` case passes that point first. Default: 1 |
+//! | `REJECT` | A file of the rows that a `named-` case turns into dead letters |
+//! | `WAREHOUSE` | The directory of the Iceberg tables |
 //! | `ROW_LIMIT` | A file that holds the number of rows the job may read so far |
 #![allow(
     clippy::unwrap_used,
@@ -17,6 +20,7 @@
     reason = "test program: a failure here is a failed test"
 )]
 
+mod named;
 mod release;
 
 use std::{
@@ -48,12 +52,17 @@ async fn main() {
         "files" => copy_lines(files()).await,
         "objects" => copy_lines(local_objects("out")).await,
         "s3" => copy_lines(bucket()).await,
-        "composite" => csv_to_composite().await,
-        "prepared" => table_to_table(Staging::Prepared).await,
-        "ledger" => table_to_table(Staging::Ledger).await,
+        "composite" => {
+            copy(CsvSource::<Vec<String>>::new("../input.csv"), |row| csv_line(&row.unwrap().value), composite()).await
+        }
+        "prepared" => copy(table_source(), TableRow, table_sink(Staging::Prepared)).await,
+        "ledger" => copy(table_source(), TableRow, table_sink(Staging::Ledger)).await,
         "engine" => engine().await,
         "participant" => participant().await,
-        case => release::run(case).await,
+        case => match case.strip_prefix("named-") {
+            Some(case) => named::run(case).await,
+            None => release::run(case).await,
+        },
     }
 }
 
@@ -154,18 +163,14 @@ async fn copy_lines(sink: impl TwoPhaseSink<Record = String>) {
     copy(LineSource::new(INPUT), |line| line.unwrap().text, sink).await;
 }
 
-async fn csv_to_composite() {
-    fn quote(field: String) -> String {
-        if field.contains(',') { format!("\"{field}\"") } else { field }
-    }
+fn csv_line(fields: &[String]) -> String {
+    let quote = |field: &String| if field.contains(',') { format!("\"{field}\"") } else { field.clone() };
+    fields.iter().map(quote).collect::<Vec<_>>().join(",")
+}
+
+fn composite() -> impl TwoPhaseSink<Record = String> {
     let each = |row: &String, rows: &mut Vec<String>| rows.push(row.clone());
-    let sink = Composite::builder().member("files", files(), each).member("objects", local_objects("copy"), each);
-    copy(
-        CsvSource::<Vec<String>>::new("../input.csv"),
-        |row| row.unwrap().value.into_iter().map(quote).collect::<Vec<_>>().join(","),
-        sink.build().unwrap(),
-    )
-    .await;
+    Composite::builder().member("files", files(), each).member("objects", local_objects("copy"), each).build().unwrap()
 }
 
 struct TableRow(String);
@@ -181,13 +186,17 @@ impl PgRecord for TableRow {
     }
 }
 
-async fn table_to_table(staging: Staging) {
+fn table_source() -> PostgresSource<String> {
     let database = Database::new(&variable("SERVER")).unwrap();
-    let source = PostgresSource::new(database.clone(), "SELECT id, line FROM input", "id", |row| {
+    let source = PostgresSource::new(database, "SELECT id, line FROM input", "id", |row| {
         row.try_get::<_, String>("line").map_err(Cause::new)
     });
-    let sink = PostgresSink::builder(database, [Table::new("output", ["job", "line"]).unwrap()]).staging(staging);
-    copy(source.unwrap(), TableRow, sink.build().unwrap()).await;
+    source.unwrap()
+}
+
+fn table_sink(staging: Staging) -> PostgresSink<TableRow> {
+    let database = Database::new(&variable("SERVER")).unwrap();
+    PostgresSink::builder(database, [Table::new("output", ["job", "line"]).unwrap()]).staging(staging).build().unwrap()
 }
 
 /// An engine whose checkpoint file holds the checkpoint id and the sink's snapshot.

@@ -22,14 +22,10 @@ use crate::{INPUT, coordinator, copy, is_first_start, kill_hook, name, rows, var
 
 pub(crate) async fn run(case: &str) {
     match case {
-        "topic" => {
-            let output = local_topic("out").await;
-            if is_first_start() && name().ends_with("decided") {
-                start_second_segment(&output).await;
-            }
-            topic_to_topic(local_topic("in").await, output).await;
+        "topic" | "nats" => {
+            let (input, output) = topics(case).await;
+            copy(input.reader().until_end(), |delivered| delivered.message, output.sink()).await;
         }
-        "nats" => topic_to_topic(nats_topic("in").await, nats_topic("out").await).await,
         "print-topic" => print(local_topic("out").await).await,
         "print-nats" => print(nats_topic("out").await).await,
         "fill-kafka" => {
@@ -59,11 +55,19 @@ async fn nats_topic(suffix: &str) -> Topic {
     Topic::new(NatsLog::builder(variable("SERVER"), topic, Durability::SyncAlways).connect().await.unwrap()).unwrap()
 }
 
-async fn topic_to_topic(input: Topic, output: Topic) {
+/// The input and output of the case `topic` or `nats`. The first start fills the input.
+pub(crate) async fn topics(case: &str) -> (Topic, Topic) {
+    let (input, output) = match case {
+        "topic" => (local_topic("in").await, local_topic("out").await),
+        _ => (nats_topic("in").await, nats_topic("out").await),
+    };
     if is_first_start() {
+        if name() == "topic-decided" {
+            start_second_segment(&output).await;
+        }
         input.publish(&"producer".parse().unwrap(), rows().into_iter().map(Message::new)).await.unwrap();
     }
-    copy(input.reader().until_end(), |delivered| delivered.message, output.sink()).await;
+    (input, output)
 }
 
 async fn print(topic: Topic) {
@@ -82,14 +86,21 @@ async fn print(topic: Topic) {
     }
 }
 
-fn brokers() -> Brokers {
+pub(crate) fn brokers() -> Brokers {
     Brokers::new(&variable("SERVER")).unwrap()
 }
 
+pub(crate) fn kafka_source() -> KafkaSource {
+    KafkaSource::new(brokers(), "input", &name()).unwrap().until_end()
+}
+
+pub(crate) fn kafka_sink(staging: KafkaStaging) -> KafkaSink {
+    KafkaSink::builder(brokers(), ["output"]).staging(staging).build().unwrap()
+}
+
 async fn kafka_to_kafka(staging: KafkaStaging) {
-    let source = KafkaSource::new(brokers(), "input", &name()).unwrap().until_end();
-    let sink = KafkaSink::builder(brokers(), ["output"]).staging(staging).build().unwrap();
-    copy(source, |message: KafkaMessage| KafkaRecord::new("output", message.value.unwrap()).key(name()), sink).await;
+    let convert = |message: KafkaMessage| KafkaRecord::new("output", message.value.unwrap()).key(name());
+    copy(kafka_source(), convert, kafka_sink(staging)).await;
 }
 
 /// Sends all rows as one half message whose outcome is in a PostgreSQL decision row.

@@ -1,4 +1,4 @@
-//! Starts `compat-job`, and reads its input and output.
+//! Starts `compat-job`, and reads its output.
 
 use std::{
     fs,
@@ -6,20 +6,10 @@ use std::{
     process::Command,
 };
 
-use crate::{process::run, server::Server};
+use ratified_servers::table_tool::TableTool;
+use serde_json::{Value, json};
 
-const EARTHQUAKES: &str = include_str!("../../../examples/data/earthquakes.csv");
-
-/// Writes up to `rows` rows of the earthquake data, with and without the header.
-pub(crate) fn write_input(dir: &Path, rows: usize) {
-    let lines: Vec<_> = EARTHQUAKES.split_inclusive('\n').take(rows.saturating_add(1)).collect();
-    fs::write(dir.join("input.csv"), lines.concat()).unwrap();
-    fs::write(dir.join("input.txt"), lines[1..].concat()).unwrap();
-}
-
-pub(crate) fn input(dir: &Path) -> Vec<String> {
-    lines(&fs::read_to_string(dir.join("input.txt")).unwrap())
-}
+use crate::{Api, cdc, iceberg::WAREHOUSE, input::REJECTED, process::run, server::Server};
 
 /// One job of a scenario.
 pub(crate) struct Job {
@@ -36,17 +26,60 @@ impl Job {
         Self { case, name, dir }
     }
 
-    pub(crate) fn command(&self, program: &Path, coordinator: &str, batch: usize) -> Command {
+    /// Whether `Job::named` first ran the job, which then has dead letters.
+    pub(crate) fn is_named(&self) -> bool {
+        self.case.starts_with("named-")
+    }
+
+    /// The case without its API.
+    pub(crate) fn kind(&self) -> &'static str {
+        self.case.trim_start_matches("named-")
+    }
+
+    /// Whether the sink keeps the order of the rows.
+    pub(crate) fn is_ordered(&self) -> bool {
+        !["delta", "iceberg", "partitioned-files", "partitioned-objects"].contains(&self.kind())
+    }
+
+    /// The name of the job's own table.
+    pub(crate) fn identifier(&self) -> String {
+        self.name.replace('-', "_")
+    }
+
+    pub(crate) fn command(&self, program: &Path, api: Api, coordinator: &str, batch: usize) -> Command {
+        let is_converted = api == Api::Named && !["engine", "participant", "half"].contains(&self.case);
+        let case = if is_converted { format!("named-{}", self.kind()) } else { self.case.to_owned() };
         let mut command = Command::new(program);
-        command.args([self.case, &self.name]).current_dir(&self.dir);
-        command.env("COORDINATOR", coordinator).env("BATCH", batch.to_string());
+        command.args([&case, &self.name]).current_dir(&self.dir);
+        command.env("COORDINATOR", coordinator).env("BATCH", batch.to_string()).env("WAREHOUSE", WAREHOUSE);
+        if self.is_named() {
+            command.env("REJECT", Path::new("..").join(REJECTED));
+        }
         command
     }
 
     /// The rows published as files in one of the job's directories.
     pub(crate) fn published(&self, dir: &str) -> Vec<String> {
-        let files = files(&self.dir.join(dir)).into_iter().filter(|path| !is_staged(path));
-        files.flat_map(|path| json_lines(&fs::read_to_string(path).unwrap())).collect()
+        json_lines(&self.published_text(dir))
+    }
+
+    /// The input rows that the published dead letters hold. Each source has its own format for them.
+    pub(crate) fn dead_letters(&self, input: &[String]) -> Vec<String> {
+        let row_of = |line: &str| {
+            let letter: Value = serde_json::from_str(line).unwrap();
+            let holds = |row: &&String| letter["content"].as_str().unwrap().contains(row.split(',').nth(1).unwrap());
+            input.iter().find(holds).unwrap_or_else(|| panic!("no input row matches {line}")).clone()
+        };
+        self.published_text("rejects").lines().map(row_of).collect()
+    }
+
+    pub(crate) fn files(&self, dir: &str) -> Vec<PathBuf> {
+        files(&self.dir.join(dir))
+    }
+
+    fn published_text(&self, dir: &str) -> String {
+        let files = self.files(dir).into_iter().filter(|path| !is_staged(path));
+        files.map(|path| fs::read_to_string(path).unwrap()).collect()
     }
 
     /// The files, markers and transactions that the job's sink still has staged.
@@ -58,9 +91,13 @@ impl Job {
                 "SELECT gid FROM pg_prepared_xacts WHERE gid LIKE '%{name}';
                  SELECT txn_id FROM ratified.staged WHERE client = '{name}'"
             ))),
+            Server::Cdc(server) => {
+                lines(&server.sql(&format!("SELECT gid FROM pg_prepared_xacts WHERE gid LIKE '%{name}'")))
+            }
             _ => Vec::new(),
         };
-        staged.extend(files(&self.dir).iter().filter(|path| is_staged(path)).map(|path| path.display().to_string()));
+        let files = [files(&self.dir), files(&Path::new(WAREHOUSE).join(self.identifier()))].concat();
+        staged.extend(files.iter().filter(|path| is_staged(path)).map(|path| path.display().to_string()));
         staged
     }
 }
@@ -68,10 +105,10 @@ impl Job {
 /// Returns the rows that each job has published, in order. Topics are read by `program`, since only the SDK can read them.
 pub(crate) async fn outputs(jobs: impl Iterator<Item = &Job>, server: &Server, program: &Path) -> Vec<Vec<String>> {
     let records = if let Server::Kafka(kafka) = server { kafka.consume_committed("output") } else { Vec::new() };
-    let mut outputs = Vec::new();
+    let (mut outputs, mut tool) = (Vec::new(), None);
     for job in jobs {
-        let Job { case, name, dir } = job;
-        outputs.push(match (*case, server) {
+        let (case, Job { name, dir, .. }) = (job.kind(), job);
+        outputs.push(match (case, server) {
             ("topic" | "nats", _) => {
                 let mut print = Command::new(program);
                 lines(&run(print
@@ -82,7 +119,15 @@ pub(crate) async fn outputs(jobs: impl Iterator<Item = &Job>, server: &Server, p
             ("prepared" | "ledger", Server::Postgres(server)) => {
                 lines(&server.sql(&format!("SELECT line FROM output WHERE job = '{name}' ORDER BY id")))
             }
-            (_, Server::Kafka(_)) => {
+            ("mirror", Server::Cdc(server)) => {
+                lines(&cdc::in_mirror(server, &format!("SELECT line FROM {} ORDER BY id", job.identifier())))
+            }
+            ("delta", _) => table_rows(&mut tool, case, json!({"uri": dir.join("table")})),
+            (_, Server::Iceberg(server)) => {
+                let table = format!("compat.{}", job.identifier());
+                table_rows(&mut tool, case, json!({"uri": server.catalog.url(), "table": table}))
+            }
+            ("kafka" | "spool", _) => {
                 let own = records.iter().filter(|record| record.key.as_ref() == Some(name));
                 own.map(|record| record.value.clone().unwrap()).collect()
             }
@@ -99,18 +144,27 @@ pub(crate) async fn outputs(jobs: impl Iterator<Item = &Job>, server: &Server, p
     outputs
 }
 
-fn is_staged(path: &Path) -> bool {
-    path.iter().any(|part| part == ".staged" || part == "_ratified" || part == "spool")
+/// Reads a lake table with an independent reader, which is started once.
+fn table_rows(tool: &mut Option<TableTool>, format: &str, table: Value) -> Vec<String> {
+    let tool = tool.get_or_insert_with(|| TableTool::start(format, table.clone()));
+    tool.call("open", json!([table]));
+    serde_json::from_value(tool.call("column", json!(["line"]))).unwrap()
 }
 
-fn files(dir: &Path) -> Vec<PathBuf> {
+fn is_staged(path: &Path) -> bool {
+    let has = |name| path.iter().any(|part| part == name);
+    has(".staged") || has("spool") || (has("_ratified") && !has("receipts"))
+}
+
+/// The files below a directory, in order.
+pub(crate) fn files(dir: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().path());
     let mut found: Vec<_> = paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect();
     found.sort();
     found
 }
 
-fn lines(text: &str) -> Vec<String> {
+pub(crate) fn lines(text: &str) -> Vec<String> {
     text.lines().map(str::to_owned).collect()
 }
 

@@ -7,7 +7,10 @@
     reason = "test harness: a failure here is a failed test"
 )]
 
+mod cdc;
 mod etcd;
+mod iceberg;
+mod input;
 mod job;
 mod postgres;
 mod process;
@@ -28,48 +31,79 @@ pub enum Release {
     First,
     /// Commit 35a2bae.
     Second,
+    /// Commit 6a97d1f, version 0.2.0.
+    Third,
 }
 
 impl Release {
     /// Every earlier release, oldest first.
-    pub const ALL: [Self; 2] = [Self::First, Self::Second];
+    pub const ALL: [Self; 3] = [Self::First, Self::Second, Self::Third];
 
     /// The release's commit.
     pub fn commit(self) -> &'static str {
         match self {
             Self::First => "8c024a7",
             Self::Second => "35a2bae",
+            Self::Third => "6a97d1f",
         }
     }
 
     /// The backends that the release supports.
     pub fn backends(self) -> &'static [Backend] {
-        use Backend::{Etcd, Kafka, Local, Nats, Postgres, S3};
+        use Backend::{Cdc, Delta, Etcd, Iceberg, Kafka, Local, Nats, Postgres, S3};
         match self {
             Self::First => &[Local, Postgres, S3],
             Self::Second => &[Local, Postgres, S3, Kafka, Nats, Etcd],
+            Self::Third => &[Local, Postgres, S3, Kafka, Nats, Etcd, Cdc, Delta, Iceberg],
         }
     }
 
     /// The path of the release's fixture for a backend.
     pub fn fixture(self, backend: Backend) -> PathBuf {
-        let name = format!("fixtures/{}/{backend:?}.tar.gz", self.commit()).to_lowercase();
+        // Only xz removes the repetition between the catalogs of two databases.
+        let compression = if backend == Backend::Cdc { "xz" } else { "gz" };
+        let name = format!("fixtures/{}/{backend:?}.tar.{compression}", self.commit()).to_lowercase();
         Path::new(env!("CARGO_MANIFEST_DIR")).join(name)
     }
 
     /// The cases of `compat-job` that run on a backend.
-    fn cases(self, backend: Backend) -> &'static [&'static str] {
-        match (backend, self) {
-            (Backend::Local, Self::First) => &["files", "objects", "composite", "engine", "participant"],
-            (Backend::Local, _) => &["files", "objects", "composite", "engine", "participant", "topic"],
-            (Backend::Postgres, Self::First) => &["prepared", "ledger"],
-            (Backend::Postgres, _) => &["prepared", "ledger", "half"],
-            (Backend::S3, _) => &["s3"],
-            (Backend::Kafka, _) => &["kafka", "spool"],
-            (Backend::Nats, _) => &["nats"],
-            (Backend::Etcd, _) => &["files", "engine"],
-        }
+    fn cases(self, backend: Backend) -> Vec<&'static str> {
+        let since: [&[&str]; 3] = match backend {
+            Backend::Local => [
+                &["files", "objects", "composite", "engine", "participant"],
+                &["topic"],
+                &[
+                    "named-files",
+                    "named-composite",
+                    "named-embedded",
+                    "named-partitioned-files",
+                    "named-partitioned-objects",
+                    "named-small-state",
+                    "named-large-state",
+                    "named-directory",
+                    "named-topic",
+                ],
+            ],
+            Backend::Postgres => [&["prepared", "ledger"], &["half"], &["named-prepared", "named-ledger"]],
+            Backend::S3 => [&["s3"], &[], &["named-s3"]],
+            Backend::Kafka => [&[], &["kafka", "spool"], &["named-kafka", "named-group"]],
+            Backend::Nats => [&[], &["nats"], &["named-nats"]],
+            Backend::Etcd => [&[], &["files", "engine"], &["named-files"]],
+            Backend::Cdc => [&[], &[], &["named-changes", "named-mirror"]],
+            Backend::Delta => [&[], &[], &["named-delta"]],
+            Backend::Iceberg => [&[], &[], &["named-iceberg"]],
+        };
+        since[..=self as usize].concat()
     }
+}
+
+/// The API through which jobs resume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Api {
+    /// The API that started each job.
+    Original,
+    /// `Job::named` with a dead-letter sink, also for jobs that `Job::new` started.
+    Named,
 }
 
 /// The server that a scenario needs besides the coordinator.
@@ -87,6 +121,12 @@ pub enum Backend {
     Nats,
     /// etcd as the coordinator's store.
     Etcd,
+    /// PostgreSQL as the source of change capture and as its mirror.
+    Cdc,
+    /// No server: Delta tables in local directories.
+    Delta,
+    /// An Iceberg REST catalog as sink.
+    Iceberg,
 }
 
 /// The executables of one run.

@@ -42,6 +42,12 @@ impl Process {
         assert!(self.wait().await.success(), "{} failed", self.command);
     }
 
+    /// Stops the process gracefully.
+    pub(crate) async fn stop(self) {
+        ratified_servers::process::terminate(self.child.id());
+        self.succeeds().await;
+    }
+
     pub(crate) fn assert_running(&mut self) {
         assert_eq!(self.child.try_wait().unwrap(), None, "{} exited", self.command);
     }
@@ -98,8 +104,7 @@ impl Coordinator {
 
     /// Stops the coordinator gracefully.
     pub(crate) async fn stop(self) {
-        ratified_servers::process::terminate(self.process.child.id());
-        self.process.succeeds().await;
+        self.process.stop().await;
     }
 
     /// Sends a request that must succeed, retrying while a partition is unavailable.

@@ -7,8 +7,8 @@ use ratified_tests::poll;
 use tempfile::TempDir;
 
 use crate::{
-    Programs, Release, etcd,
-    job::{self, Job},
+    Api, Programs, Release, etcd, input,
+    job::Job,
     process::{Coordinator, Process},
     records,
 };
@@ -38,13 +38,13 @@ pub async fn rolling_upgrade(release: Release, old: &Programs, new: &Programs) {
     records::create(&nodes[1].1, release, 1).await;
     records::save(&nodes[2].1, &[], &responses).await;
 
-    job::write_input(dir, usize::MAX);
+    input::write(dir, usize::MAX);
     let allow = |rows: usize| fs::write(&limit_file, rows.to_string()).unwrap();
     let mut limit = 2 * BATCH;
     allow(limit);
     let urls = nodes.iter().map(|(_, node)| node.url.as_str()).collect::<Vec<_>>().join(",");
     let run = |job: Job| {
-        let mut command = job.command(&old.job, &urls, BATCH);
+        let mut command = job.command(&old.job, Api::Original, &urls, BATCH);
         (job, Process::start(command.env("FIRST_START", "1").env("ROW_LIMIT", &limit_file)))
     };
     let mut jobs: Vec<_> = (0..JOBS).map(|n| run(Job::new(dir, "files", &n.to_string()))).collect();
@@ -71,7 +71,7 @@ pub async fn rolling_upgrade(release: Release, old: &Programs, new: &Programs) {
     allow(usize::MAX);
     for (job, process) in jobs {
         process.succeeds().await;
-        assert_eq!(job.published("out"), job::input(dir), "{}", job.name);
+        assert_eq!(job.published("out"), input::rows(dir), "{}", job.name);
     }
 }
 

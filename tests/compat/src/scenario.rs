@@ -2,11 +2,12 @@
 
 use std::{fs, os::unix::process::ExitStatusExt as _, path::Path, process::Command};
 
-use serde_json::json;
+use ratified_tests::{poll, process::copy_dir};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
-    Backend, Programs, Release, etcd,
+    Api, Backend, Programs, Release, cdc, etcd, input,
     job::{self, Job},
     postgres,
     process::{Coordinator, Process, ratifyd, run},
@@ -35,7 +36,10 @@ impl Scenario {
     pub async fn interrupt(release: Release, backend: Backend, programs: &Programs, rows: usize) -> Self {
         let scenario = Self::new(release, backend).await;
         let dir = scenario.dir.path();
-        job::write_input(dir, rows);
+        input::write(dir, rows);
+        if release.cases(backend).contains(&"named-directory") {
+            input::write_inbox(dir);
+        }
         // Records from before a restart or a move are in tables or map cells; later ones are in the journal or log.
         let first = Coordinator::start(&programs.ratifyd, &dir.join("data"), &[]).await;
         records::create(&first, release, 0).await;
@@ -60,7 +64,7 @@ impl Scenario {
         fs::create_dir_all(fixture.parent().unwrap()).unwrap();
         // The lock files of pending stores name the host.
         let options =
-            ["--sparse", "--hole-detection=raw", "--sort=name", "--numeric-owner", "--exclude=*.lock", "-czf"];
+            ["--sparse", "--hole-detection=raw", "--sort=name", "--numeric-owner", "--exclude=*.lock", "-acf"];
         run(Command::new("tar").args(options).arg(fixture).arg(".").current_dir(dir));
     }
 
@@ -68,7 +72,7 @@ impl Scenario {
     pub async fn load(release: Release, backend: Backend) -> Self {
         let mut scenario = Self::new(release, backend).await;
         let dir = scenario.dir.path();
-        run(Command::new("tar").args(["--no-same-owner", "-xzf"]).arg(release.fixture(backend)).current_dir(dir));
+        run(Command::new("tar").args(["--no-same-owner", "-xf"]).arg(release.fixture(backend)).current_dir(dir));
         scenario.server.load(&dir.join("server")).await;
         scenario
     }
@@ -76,8 +80,8 @@ impl Scenario {
     /// Upgrades the coordinator and runs every job to the end. Returns the number of jobs.
     ///
     /// # Panics
-    /// If a coordinator record has changed, a row is lost or duplicated, or anything stays staged.
-    pub async fn resume(&self, programs: &Programs) -> usize {
+    /// If a coordinator record has changed, a row or dead letter is lost or duplicated, or anything stays staged.
+    pub async fn resume(&self, programs: &Programs, api: Api) -> usize {
         let (dir, jobs) = (self.dir.path(), self.jobs());
         if self.release == Release::First {
             migrate(&programs.ratifyd, &dir.join("data")).await;
@@ -88,18 +92,13 @@ impl Scenario {
         let coordinator = self.coordinator(programs).await;
         records::compare(&coordinator, &dir.join("responses.json")).await;
         for (job, _) in &jobs {
-            Process::start(&mut self.command(job, programs, &coordinator)).succeeds().await;
+            self.finish(job, Process::start(&mut self.command(job, api, programs, &coordinator))).await;
         }
-        let input = job::input(dir);
         let outputs = job::outputs(jobs.iter().map(|(job, _)| job), &self.server, &programs.job).await;
         for ((job, _), output) in jobs.iter().zip(outputs) {
-            let name = &job.name;
-            assert_eq!(output, input, "{name}");
-            if job.case == "composite" {
-                assert_eq!(job.published("copy"), input, "{name}");
-            }
-            assert_eq!(job.staged(&self.server).await, [""; 0], "{name}");
-            assert_eq!(coordinator.get(&format!("/v1/txns?clientPrefix={name}")).await["items"], json!([]), "{name}");
+            self.check_output(job, output);
+            assert_eq!(job.staged(&self.server).await, [""; 0], "{}", job.name);
+            assert_eq!(unfinished(job, "", programs, &coordinator).await, json!([]), "{}", job.name);
         }
         coordinator.stop().await;
         if self.has_backup() {
@@ -115,21 +114,48 @@ impl Scenario {
         run(Command::new(&programs.ratifyd).arg("check-store").arg(self.dir.path().join("importing")));
     }
 
+    /// Waits for the end of a job's input. A consumer group has no end, so it is stopped after the last row.
+    async fn finish(&self, job: &Job, mut process: Process) {
+        if job.kind() != "group" {
+            return process.succeeds().await;
+        }
+        let last = input::expected(self.dir.path(), job).0.pop();
+        poll::until_some("a group to publish its last row", || {
+            process.assert_running();
+            (job.published("out").pop() == last).then_some(())
+        })
+        .await;
+        process.stop().await;
+    }
+
+    fn check_output(&self, job: &Job, mut output: Vec<String>) {
+        let (name, (mut rows, rejected)) = (&job.name, input::expected(self.dir.path(), job));
+        if !job.is_ordered() {
+            output.sort();
+            rows.sort();
+        }
+        assert_eq!(output, rows, "{name}");
+        assert_eq!(job.dead_letters(&input::rows(self.dir.path())), rejected, "dead letters of {name}");
+        if job.kind() == "composite" {
+            assert_eq!(job.published("copy"), rows, "{name}");
+        }
+    }
+
     fn has_backup(&self) -> bool {
         self.backend == Backend::Local && self.release != Release::First
     }
 
     fn jobs(&self) -> Vec<(Job, &'static str)> {
-        let cases = self.release.cases(self.backend).iter();
+        let cases = self.release.cases(self.backend).into_iter();
         cases.flat_map(|case| KILL_POINTS.map(|point| (Job::new(self.dir.path(), case, point), point))).collect()
     }
 
     fn batch(&self) -> usize {
-        job::input(self.dir.path()).len().div_ceil(TRANSACTIONS)
+        input::rows(self.dir.path()).len().div_ceil(TRANSACTIONS)
     }
 
-    fn command(&self, job: &Job, programs: &Programs, coordinator: &Coordinator) -> Command {
-        let mut command = job.command(&programs.job, &coordinator.url, self.batch());
+    fn command(&self, job: &Job, api: Api, programs: &Programs, coordinator: &Coordinator) -> Command {
+        let mut command = job.command(&programs.job, api, &coordinator.url, self.batch());
         command.env("SERVER", self.server.address());
         command
     }
@@ -141,13 +167,13 @@ impl Scenario {
     async fn set_up_server(&self, programs: &Programs, coordinator: Coordinator) {
         let dir = self.dir.path();
         match &self.server {
-            Server::Postgres(server) => postgres::create_tables(server, &job::input(dir)),
+            Server::Postgres(server) => postgres::create_tables(server, &input::rows(dir)),
             Server::Kafka(server) => {
                 for topic in ["input", "output"] {
                     server.create_topic(topic, 1, &[("retention.ms", "-1")]);
                 }
                 run(self
-                    .command(&Job::new(dir, "fill-kafka", "input"), programs, &coordinator)
+                    .command(&Job::new(dir, "fill-kafka", "input"), Api::Original, programs, &coordinator)
                     .env("FIRST_START", "1"));
             }
             Server::Etcd(server) => {
@@ -155,25 +181,54 @@ impl Scenario {
                 let mut moving = ratifyd(&programs.ratifyd, "move", Path::new("data"), &etcd::settings(server));
                 run(moving.arg("--to-etcd").current_dir(dir));
             }
-            Server::None | Server::S3(_) | Server::Nats(_) => {}
+            // Each job commits its snapshot now, because prepared transactions would block the creation of slots.
+            Server::Cdc(server) => {
+                cdc::set_up(server);
+                let (rows, batch) = (input::rows(dir), self.batch());
+                for (job, _) in self.jobs() {
+                    cdc::create_table(server, &job);
+                    cdc::insert(server, &job, &rows[..batch], batch);
+                    run(&mut self.command(&job, Api::Original, programs, &coordinator));
+                    cdc::insert(server, &job, &rows[batch..], batch);
+                }
+            }
+            Server::None | Server::S3(_) | Server::Nats(_) | Server::Iceberg(_) => {}
         }
     }
 
     async fn kill_jobs(&self, programs: &Programs, coordinator: &Coordinator) {
         let mut jobs = self.jobs();
         for (job, point) in &jobs {
-            let mut command = self.command(job, programs, coordinator);
+            let mut command = self.command(job, Api::Original, programs, coordinator);
+            if self.backend == Backend::Cdc {
+                command.env("KILL_SKIP", "0");
+            }
             let mut process = Process::start(command.env("FIRST_START", "1").env("KILL_AT", point));
             assert_eq!(process.wait().await.signal(), Some(9), "{} was not killed", job.name);
         }
         jobs.retain(|(_, point)| *point == "decided");
         let outputs = job::outputs(jobs.iter().map(|(job, _)| job), &self.server, &programs.job).await;
-        for ((Job { name, .. }, _), output) in jobs.iter().zip(outputs) {
-            let decided = coordinator.get(&format!("/v1/txns?state=COMMITTING&clientPrefix={name}")).await;
-            assert!(decided["items"][0].is_object(), "{name} has no decided commit");
-            assert!(output.len() <= self.batch(), "{name} has applied its decided commit");
+        for ((job, _), output) in jobs.iter().zip(outputs) {
+            let (name, letters) = (&job.name, job.dead_letters(&input::rows(self.dir.path())));
+            let decided = unfinished(job, "&state=COMMITTING", programs, coordinator).await;
+            assert!(decided[0].is_object(), "{name} has no decided commit");
+            assert!(output.len() + letters.len() < 2 * self.batch(), "{name} has applied its decided commit");
+            assert!(!job.is_named() || !job.files("rejects/.staged").is_empty(), "{name} has staged no dead letter");
+            assert!(job.kind() != "large-state" || !job.files("state").is_empty(), "{name} has no state snapshot");
+            assert!(job.kind() != "directory" || !job.files("files").is_empty(), "{name} has no index page");
         }
     }
+}
+
+/// Lists a job's unfinished transactions. An embedded coordinator's store is read from a copy.
+async fn unfinished(job: &Job, filter: &str, programs: &Programs, shared: &Coordinator) -> Value {
+    let path = format!("/v1/txns?clientPrefix={}{filter}", job.name);
+    if job.kind() != "embedded" {
+        return shared.get(&path).await["items"].take();
+    }
+    let copy = TempDir::new().unwrap();
+    copy_dir(&job.dir.join("coordinator"), copy.path());
+    Coordinator::start(&programs.ratifyd, copy.path(), &[]).await.get(&path).await["items"].take()
 }
 
 async fn migrate(program: &Path, data: &Path) {

@@ -5,7 +5,12 @@ use std::{fs, path::Path};
 use ratified_servers::{Etcd, Kafka, Nats, Postgres};
 use ratified_tests::process::copy_dir;
 
-use crate::{Backend, etcd, postgres, s3::S3};
+use crate::{
+    Backend, cdc, etcd,
+    iceberg::{Iceberg, WAREHOUSE},
+    postgres,
+    s3::S3,
+};
 
 pub(crate) enum Server {
     None,
@@ -14,18 +19,22 @@ pub(crate) enum Server {
     Kafka(Kafka),
     Nats(Nats),
     Etcd(Etcd),
+    Cdc(Postgres),
+    Iceberg(Iceberg),
 }
 
 impl Server {
     pub(crate) async fn start(backend: Backend) -> Self {
         match backend {
-            Backend::Local => Self::None,
+            Backend::Local | Backend::Delta => Self::None,
             Backend::Postgres => Self::Postgres(Postgres::start_with(&[("fsync", "off")])),
             Backend::S3 => Self::S3(S3::start().await),
             // Retention must not run: the fixture's records only get older.
             Backend::Kafka => Self::Kafka(Kafka::start_with(1, &["log.initial.task.delay.ms=86400000"])),
             Backend::Nats => Self::Nats(Nats::start(1)),
             Backend::Etcd => Self::Etcd(Etcd::start(1)),
+            Backend::Cdc => Self::Cdc(cdc::start()),
+            Backend::Iceberg => Self::Iceberg(Iceberg::start()),
         }
     }
 
@@ -33,7 +42,8 @@ impl Server {
     pub(crate) fn address(&self) -> String {
         match self {
             Self::None | Self::Etcd(_) => String::new(),
-            Self::Postgres(server) => server.url(),
+            Self::Postgres(server) | Self::Cdc(server) => server.url(),
+            Self::Iceberg(server) => server.catalog.url(),
             Self::S3(server) => server.url.clone(),
             Self::Kafka(server) => server.brokers(),
             Self::Nats(server) => server.urls(),
@@ -59,6 +69,8 @@ impl Server {
                 copy_dir(&server.data(0), path);
             }
             Self::Etcd(server) => drop(fs::copy(server.snapshot(), path).unwrap()),
+            Self::Cdc(server) => cdc::save(server, path),
+            Self::Iceberg(_) => copy_dir(Path::new(WAREHOUSE), path),
         }
     }
 
@@ -82,6 +94,8 @@ impl Server {
                 server.start_again(0);
             }
             Self::Etcd(server) => server.restore(path),
+            Self::Cdc(server) => cdc::load(server, path),
+            Self::Iceberg(server) => server.load(path).await,
         }
     }
 }

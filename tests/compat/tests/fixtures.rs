@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ratified_compat::{Backend, Programs, Release, Scenario};
+use ratified_compat::{Api, Backend, Programs, Release, Scenario};
 
 fn current() -> Programs {
     Programs {
@@ -12,7 +12,11 @@ fn current() -> Programs {
 }
 
 async fn resume(release: Release, backend: Backend) -> usize {
-    Scenario::load(release, backend).await.resume(&current()).await
+    Scenario::load(release, backend).await.resume(&current(), Api::Original).await
+}
+
+async fn resume_named(release: Release, backend: Backend) -> usize {
+    Scenario::load(release, backend).await.resume(&current(), Api::Named).await
 }
 
 mod local {
@@ -26,6 +30,26 @@ mod local {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn killed_jobs_of_35a2bae_finish_exactly_once() {
         assert_eq!(resume(Release::Second, Backend::Local).await, 18);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_6a97d1f_finish_exactly_once() {
+        assert_eq!(resume(Release::Third, Backend::Local).await, 45);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_8c024a7_finish_exactly_once_as_named_jobs() {
+        assert_eq!(resume_named(Release::First, Backend::Local).await, 15);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_35a2bae_finish_exactly_once_as_named_jobs() {
+        assert_eq!(resume_named(Release::Second, Backend::Local).await, 18);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_6a97d1f_finish_exactly_once_as_named_jobs() {
+        assert_eq!(resume_named(Release::Third, Backend::Local).await, 45);
     }
 }
 
@@ -41,6 +65,26 @@ mod postgres {
     async fn killed_jobs_of_35a2bae_finish_exactly_once() {
         assert_eq!(resume(Release::Second, Backend::Postgres).await, 9);
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_6a97d1f_finish_exactly_once() {
+        assert_eq!(resume(Release::Third, Backend::Postgres).await, 15);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_8c024a7_finish_exactly_once_as_named_jobs() {
+        assert_eq!(resume_named(Release::First, Backend::Postgres).await, 6);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_35a2bae_finish_exactly_once_as_named_jobs() {
+        assert_eq!(resume_named(Release::Second, Backend::Postgres).await, 9);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn change_capture_of_6a97d1f_on_postgres15_finishes_exactly_once() {
+        assert_eq!(resume(Release::Third, Backend::Cdc).await, 6);
+    }
 }
 
 mod s3 {
@@ -55,6 +99,16 @@ mod s3 {
     async fn killed_jobs_of_35a2bae_finish_exactly_once() {
         assert_eq!(resume(Release::Second, Backend::S3).await, 3);
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_6a97d1f_finish_exactly_once() {
+        assert_eq!(resume(Release::Third, Backend::S3).await, 6);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_35a2bae_finish_exactly_once_as_named_jobs() {
+        assert_eq!(resume_named(Release::Second, Backend::S3).await, 3);
+    }
 }
 
 mod kafka {
@@ -63,6 +117,16 @@ mod kafka {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn killed_jobs_of_35a2bae_finish_exactly_once() {
         assert_eq!(resume(Release::Second, Backend::Kafka).await, 6);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_6a97d1f_finish_exactly_once() {
+        assert_eq!(resume(Release::Third, Backend::Kafka).await, 12);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_35a2bae_finish_exactly_once_as_named_jobs() {
+        assert_eq!(resume_named(Release::Second, Backend::Kafka).await, 6);
     }
 }
 
@@ -73,6 +137,16 @@ mod nats {
     async fn killed_jobs_of_35a2bae_finish_exactly_once() {
         assert_eq!(resume(Release::Second, Backend::Nats).await, 3);
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_6a97d1f_finish_exactly_once() {
+        assert_eq!(resume(Release::Third, Backend::Nats).await, 6);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_35a2bae_finish_exactly_once_as_named_jobs() {
+        assert_eq!(resume_named(Release::Second, Backend::Nats).await, 3);
+    }
 }
 
 mod etcd {
@@ -81,7 +155,28 @@ mod etcd {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn a_cluster_and_an_interrupted_move_of_35a2bae_resume() {
         let scenario = Scenario::load(Release::Second, Backend::Etcd).await;
-        assert_eq!(scenario.resume(&current()).await, 6);
+        assert_eq!(scenario.resume(&current(), Api::Original).await, 6);
         scenario.finish_move(&current()).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_cluster_and_an_interrupted_move_of_6a97d1f_resume() {
+        let scenario = Scenario::load(Release::Third, Backend::Etcd).await;
+        assert_eq!(scenario.resume(&current(), Api::Original).await, 9);
+        scenario.finish_move(&current()).await;
+    }
+}
+
+mod lake {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_delta_jobs_of_6a97d1f_finish_exactly_once() {
+        assert_eq!(resume(Release::Third, Backend::Delta).await, 3);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_iceberg_jobs_of_6a97d1f_finish_exactly_once() {
+        assert_eq!(resume(Release::Third, Backend::Iceberg).await, 3);
     }
 }

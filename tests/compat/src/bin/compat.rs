@@ -5,7 +5,7 @@
 
 use std::{env, error::Error, path::Path};
 
-use ratified_compat::{Backend, Programs, Release, Scenario, rolling_upgrade};
+use ratified_compat::{Api, Backend, Programs, Release, Scenario, rolling_upgrade};
 
 const FIXTURE_ROWS: usize = 20;
 
@@ -35,12 +35,17 @@ async fn campaign(dir: &Path, new: &Programs) {
     for release in Release::ALL {
         let (commit, old) = (release.commit(), Programs::in_dir(&dir.join(release.commit())));
         for &backend in release.backends() {
-            let jobs = Scenario::interrupt(release, backend, &old, usize::MAX).await.resume(new).await;
-            println!("{commit}, {backend:?}: {jobs} killed jobs finished exactly once after the upgrade");
+            for api in [Api::Original, Api::Named] {
+                let jobs = Scenario::interrupt(release, backend, &old, usize::MAX).await.resume(new, api).await;
+                println!(
+                    "{commit}, {backend:?}, {api:?} API: {jobs} killed jobs finished exactly once after the upgrade"
+                );
+            }
         }
         let mixed = Programs { job: old.job.clone(), ..new.clone() };
         for backend in [Backend::Local, Backend::Postgres] {
-            let jobs = Scenario::interrupt(release, backend, &old, usize::MAX).await.resume(&mixed).await;
+            let jobs =
+                Scenario::interrupt(release, backend, &old, usize::MAX).await.resume(&mixed, Api::Original).await;
             println!("{commit}, {backend:?}: {jobs} old jobs finished exactly once on the new coordinator");
         }
         if release.backends().contains(&Backend::Etcd) {
