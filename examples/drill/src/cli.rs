@@ -10,10 +10,11 @@ use std::{
 };
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use ratified_crash::coordinator::serve;
 use tokio::runtime::Handle;
 use tracing_subscriber::filter::LevelFilter;
 
-use crate::{DrillError, Plan, Sabotage, child::serve, fresh_dir};
+use crate::{DrillError, Plan, Sabotage, fresh_dir};
 
 /// Rows were looked at, and some are lost, doubled or wrong.
 const EXIT_NOT_EXACT: u8 = 1;

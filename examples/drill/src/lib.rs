@@ -5,21 +5,13 @@
 //! killed, and lets the subject compare. What is drilled knows nothing of it: it is decorated from outside, its sink by
 //! [`DrilledSink`], its points by a [`Control`].
 
-mod child;
 pub mod cli;
-mod control;
-mod error;
 #[cfg(feature = "lake")]
 pub mod lake;
-mod message;
 mod near;
 mod pass;
 pub mod places;
-mod plan;
-mod point;
-mod process;
 mod progress;
-mod sabotage;
 mod survived;
 
 use std::{
@@ -29,18 +21,18 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ratified_crash::plan::{Choices, Order, plan};
+pub use ratified_crash::{
+    Control, Draw, DrillError, DrilledCommitter, DrilledSink, DrilledWriter, KillPoint, Sabotage, of_subject,
+    plan::Victim,
+};
+
 pub use self::{
-    control::Control,
-    error::{DrillError, of_subject},
     near::{CoordinatorError, NearCoordinator},
-    plan::{Draw, Victim},
-    point::KillPoint,
-    sabotage::{DrilledCommitter, DrilledSink, DrilledWriter, Sabotage},
     survived::Survived,
 };
 use self::{
     pass::{Home, Pass, Reached},
-    plan::{Choices, Order, plan},
     progress::Progress,
 };
 

@@ -1,23 +1,22 @@
 //! One pass: a fresh output, the job, its coordinator, and kills until the input is through.
 
 use std::{
-    fs,
-    net::{SocketAddr, TcpListener},
+    env, fs,
+    net::SocketAddr,
     path::{Path, PathBuf},
     process,
     time::Instant,
 };
 
 use ratified::Committed;
-
-use super::{
-    DrillError, Sabotage, Subject,
-    cli::CommonArgs,
+use ratified_crash::{
+    coordinator::CoordinatorProcess,
     message::{Command, Event},
     plan::{Moment, Order, Victim},
     process::{Heard, PATIENCE, Process},
-    survived::Replayed,
 };
+
+use super::{DrillError, Sabotage, Subject, cli::CommonArgs, of_subject, survived::Replayed};
 
 /// Where the coordinator lives during a pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +38,7 @@ pub(crate) enum Reached {
 /// A pass under way.
 pub(crate) struct Pass {
     dir: PathBuf,
-    coordinator: Option<(Process, SocketAddr)>,
+    coordinator: Option<CoordinatorProcess>,
     job: Process,
     /// A server was killed while the job ran: it may give up, and is then started again.
     may_give_up: bool,
@@ -57,13 +56,10 @@ impl Pass {
     ) -> Result<Self, DrillError> {
         fs::create_dir_all(dir).map_err(|source| DrillError::Io { path: dir.to_owned(), source })?;
         let coordinator = match home {
-            Home::Own => {
-                let address = free_address()?;
-                Some((serve(dir, address)?, address))
-            }
+            Home::Own => Some(CoordinatorProcess::start(&this_program()?, dir)?),
             Home::Embedded => None,
         };
-        let job = start_job(subject, dir, coordinator.as_ref().map(|(_, address)| *address), sabotage)?;
+        let job = start_job(subject, dir, coordinator.as_ref().map(CoordinatorProcess::address), sabotage)?;
         let (dir, replayed) = (dir.to_owned(), Replayed::default());
         Ok(Self { dir, coordinator, job, may_give_up: false, sabotage, replayed })
     }
@@ -109,18 +105,19 @@ impl Pass {
             return Ok(true);
         }
         if matches!(order.victim, Victim::Coordinator | Victim::Both)
-            && let Some((mut coordinator, address)) = self.coordinator.take()
+            && let Some(mut coordinator) = self.coordinator.take()
         {
             let is_both = order.victim == Victim::Both;
             let killed = coordinator.kill()?;
             let job_too = if is_both { self.kill_job()? } else { true };
-            self.coordinator = Some((serve(&self.dir, address)?, address));
+            coordinator.start_again()?;
+            self.coordinator = Some(coordinator);
             if is_both {
                 self.restart_job(subject)?;
             } else if is_standing {
                 self.job.say(&Command::Go);
             }
-            return Ok(killed.is_some() && job_too);
+            return Ok(killed && job_too);
         }
         let killed = self.kill_job()?;
         self.restart_job(subject)?;
@@ -146,7 +143,7 @@ impl Pass {
         };
         let Self { job, coordinator, replayed, .. } = self;
         job.finish()?;
-        if let Some((mut coordinator, _)) = coordinator {
+        if let Some(mut coordinator) = coordinator {
             coordinator.kill()?;
         }
         Ok((words, replayed))
@@ -172,7 +169,7 @@ impl Pass {
 
     fn restart_job(&mut self, subject: &mut impl Subject) -> Result<(), DrillError> {
         self.may_give_up = false;
-        let coordinator = self.coordinator.as_ref().map(|(_, address)| *address);
+        let coordinator = self.coordinator.as_ref().map(CoordinatorProcess::address);
         self.job = start_job(subject, &self.dir, coordinator, self.sabotage)?;
         Ok(())
     }
@@ -196,26 +193,9 @@ fn start_job(
     for (name, value) in subject.job_args(dir)? {
         args.extend([format!("--{name}"), value]);
     }
-    Process::start("job", &args, &dir.join("job.log"))
+    Process::start("job", process::Command::new(this_program()?).args(args), &dir.join("job.log"))
 }
 
-/// Starts a coordinator and waits until it serves.
-fn serve(dir: &Path, address: SocketAddr) -> Result<Process, DrillError> {
-    let data_dir = dir.join("coordinator").display().to_string();
-    let args = ["serve", "--data-dir", &data_dir, "--listen", &address.to_string()].map(str::to_owned);
-    let mut process = Process::start("coordinator", &args, &dir.join("coordinator.log"))?;
-    match process.hear(PATIENCE)? {
-        Heard::Said(_) => Ok(process),
-        Heard::Nothing => Err(process.silent("to start")),
-        Heard::Ended => Err(process.ended()),
-    }
-}
-
-/// A port that stays free while its coordinator is dead: below the range from which the system takes the ports of
-/// outgoing connections, so that no other connection, not even a job's own to the dead coordinator, can take it.
-fn free_address() -> Result<SocketAddr, DrillError> {
-    let first = 20_000 + u16::try_from(process::id() % 10_000).unwrap_or(0);
-    let candidates = (first..30_000).chain(20_000..first);
-    let mut free = candidates.map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-    free.find(|address| TcpListener::bind(address).is_ok()).ok_or(DrillError::NoPort)
+fn this_program() -> Result<PathBuf, DrillError> {
+    env::current_exe().map_err(of_subject)
 }

@@ -2,11 +2,12 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
-use super::{
-    pass::Home,
+use ratified_crash::{
+    KillPoint,
     plan::{Moment, Order, Victim},
-    point::KillPoint,
 };
+
+use super::pass::Home;
 
 /// Who died, in the columns of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -40,7 +40,7 @@ impl Draw {
 
 /// When to kill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Moment {
+pub enum Moment {
     /// When a point is passed for the `nth` time from now on.
     At {
         /// Which point.
@@ -54,9 +54,10 @@ pub(crate) enum Moment {
 
 /// Whom to kill. In a pass in which the coordinator is no process of its own the job dies instead of it, and the
 /// coordinator with the job.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Victim {
     /// The job.
+    #[default]
     Job,
     /// The coordinator, while the job waits.
     Coordinator,
@@ -68,25 +69,26 @@ pub enum Victim {
 
 /// One kill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Order {
+pub struct Order<V = Victim> {
     /// When.
     pub moment: Moment,
     /// Whom.
-    pub victim: Victim,
+    pub victim: V,
 }
 
 /// What a plan is drawn from.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Choices<'a> {
-    pub(crate) points: &'a [KillPoint],
+pub struct Choices<'a, V = Victim> {
+    /// The points at which to kill.
+    pub points: &'a [KillPoint],
     /// Each as often as it stands there.
-    pub(crate) victims: &'a [Victim],
+    pub victims: &'a [V],
     /// The latest random moment.
-    pub(crate) longest: Duration,
+    pub longest: Duration,
 }
 
 /// The kills of a seed. Every round of them holds each point once and four random moments, in any order.
-pub(crate) fn plan(seed: u64, kills: usize, choices: Choices<'_>) -> Vec<Order> {
+pub fn plan<V: Copy + Default>(seed: u64, kills: usize, choices: Choices<'_, V>) -> Vec<Order<V>> {
     let mut draw = Draw::new(seed);
     let longest_ms = u64::try_from(choices.longest.as_millis()).unwrap_or(u64::MAX);
     let mut orders = Vec::with_capacity(kills.saturating_add(choices.points.len() + 4));
@@ -99,7 +101,7 @@ pub(crate) fn plan(seed: u64, kills: usize, choices: Choices<'_>) -> Vec<Order> 
                 None => Moment::After(Duration::from_millis(draw.below(longest_ms))),
             };
             let drawn = draw.index(choices.victims.len());
-            let victim = choices.victims.get(drawn).copied().unwrap_or(Victim::Job);
+            let victim = choices.victims.get(drawn).copied().unwrap_or_default();
             orders.push(Order { moment, victim });
         }
     }

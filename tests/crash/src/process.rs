@@ -17,14 +17,14 @@ use super::{
 };
 
 /// The longest wait for anything a child must do. Everything it does takes a fraction of it.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
+pub const PATIENCE: Duration = Duration::from_secs(180);
 const SIGKILL: i32 = 9;
 /// How much of a child's log an error shows.
 const LOG_LINES: usize = 12;
 
 /// What was heard of a child.
 #[derive(Debug)]
-pub(crate) enum Heard {
+pub enum Heard {
     /// It said something.
     Said(Event),
     /// Nothing, in the given time.
@@ -33,8 +33,9 @@ pub(crate) enum Heard {
     Ended,
 }
 
-/// A running child of this executable. Dropping it kills it.
-pub(crate) struct Process {
+/// A running child. Dropping it kills it.
+#[derive(Debug)]
+pub struct Process {
     name: &'static str,
     child: Child,
     stdin: ChildStdin,
@@ -43,17 +44,11 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts this executable with these arguments. What it writes to stderr is added to the log.
-    pub(crate) fn start(name: &'static str, args: &[String], log: &Path) -> Result<Self, DrillError> {
+    /// Starts a command, and appends its stderr to the log.
+    pub fn start(name: &'static str, command: &mut Command, log: &Path) -> Result<Self, DrillError> {
         let failed = |source| DrillError::Process { name, source };
         let stderr = OpenOptions::new().create(true).append(true).open(log).map_err(failed)?;
-        let mut child = Command::new(std::env::current_exe().map_err(failed)?)
-            .args(args)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(stderr)
-            .spawn()
-            .map_err(failed)?;
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr).spawn().map_err(failed)?;
         let (Some(stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
             return Err(failed(io::Error::other("it has no stdin or stdout")));
         };
@@ -71,13 +66,28 @@ impl Process {
         Ok(Self { name, child, stdin, events, log: log.to_owned() })
     }
 
+    /// The process id.
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// Whether the child has exited.
+    pub fn is_over(&mut self) -> bool {
+        !matches!(self.child.try_wait(), Ok(None))
+    }
+
+    /// The whole log, including the output of earlier children that shared it.
+    pub fn log(&self) -> String {
+        fs::read_to_string(&self.log).unwrap_or_default()
+    }
+
     /// Says something to the child. A child that has just ended does not hear it, and is noticed by whoever listens.
-    pub(crate) fn say(&mut self, command: &message::Command) {
+    pub fn say(&mut self, command: &message::Command) {
         let _ = writeln!(self.stdin, "{command}").and_then(|()| self.stdin.flush());
     }
 
     /// What the child says next.
-    pub(crate) fn hear(&self, within: Duration) -> Result<Heard, DrillError> {
+    pub fn hear(&self, within: Duration) -> Result<Heard, DrillError> {
         match self.events.recv_timeout(within) {
             Ok(Ok(event)) => Ok(Heard::Said(event)),
             Ok(Err(line)) => Err(DrillError::Garbled { name: self.name, line }),
@@ -87,19 +97,19 @@ impl Process {
     }
 
     /// Kills the child; `None` if it had ended before. Tells what it had said and nobody had heard.
-    pub(crate) fn kill(&mut self) -> Result<Option<Vec<Event>>, DrillError> {
+    pub fn kill(&mut self) -> Result<Option<Vec<Event>>, DrillError> {
         let status = self.end()?;
         let said = self.events.iter().filter_map(Result::ok).collect();
         Ok((status.signal() == Some(SIGKILL)).then_some(said))
     }
 
     /// How a child that has closed its output has ended.
-    pub(crate) fn outcome(&mut self) -> Result<ExitStatus, DrillError> {
+    pub fn outcome(&mut self) -> Result<ExitStatus, DrillError> {
         self.child.wait().map_err(|source| DrillError::Process { name: self.name, source })
     }
 
     /// Waits until a child that has said its last word has ended well.
-    pub(crate) fn finish(mut self) -> Result<(), DrillError> {
+    pub fn finish(mut self) -> Result<(), DrillError> {
         loop {
             match self.hear(PATIENCE)? {
                 Heard::Said(_) => {}
@@ -113,7 +123,7 @@ impl Process {
     }
 
     /// The error of a child that ended too early.
-    pub(crate) fn ended(&mut self) -> DrillError {
+    pub fn ended(&mut self) -> DrillError {
         match self.end() {
             Ok(status) => self.died(status),
             Err(error) => error,
@@ -121,7 +131,7 @@ impl Process {
     }
 
     /// The error of a child that did not do what it had to in time.
-    pub(crate) fn silent(&self, what: &'static str) -> DrillError {
+    pub fn silent(&self, what: &'static str) -> DrillError {
         DrillError::Silent { name: self.name, what, log: self.log_end() }
     }
 
@@ -137,7 +147,7 @@ impl Process {
     }
 
     fn log_end(&self) -> String {
-        let log = fs::read_to_string(&self.log).unwrap_or_default();
+        let log = self.log();
         let lines: Vec<_> = log.lines().collect();
         lines.get(lines.len().saturating_sub(LOG_LINES)..).unwrap_or_default().join("\n")
     }

@@ -6,7 +6,7 @@ use ratified::Committed;
 
 /// What the parent asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Command {
+pub enum Command {
     /// Stand still when the point of this name is passed for the n-th time from now on.
     Arm(String, u32),
     /// Go on.
@@ -15,11 +15,13 @@ pub(crate) enum Command {
 
 /// What a child tells.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Event {
+pub enum Event {
     /// The coordinator listens.
     Listening(SocketAddr),
     /// The job stands still at the point of this name.
     At(String),
+    /// The job has passed the point of this name. Only a traced job reports this.
+    Passed(String),
     /// The job has carried out a commit that an earlier life left behind.
     Replayed(Committed),
     /// The job has reached the end; these are its own words about it.
@@ -28,7 +30,7 @@ pub(crate) enum Event {
 
 /// A line that neither side says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Unheard;
+pub struct Unheard;
 
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -56,6 +58,7 @@ impl fmt::Display for Event {
         match self {
             Self::Listening(address) => write!(f, "listening {address}"),
             Self::At(point) => write!(f, "at {point}"),
+            Self::Passed(point) => write!(f, "passed {point}"),
             Self::Replayed(Committed::Now) => f.write_str("replayed now"),
             Self::Replayed(Committed::Already) => f.write_str("replayed already"),
             Self::Done(words) => write!(f, "done {words}"),
@@ -73,6 +76,7 @@ impl FromStr for Event {
         match *words.as_slice() {
             ["listening", address] => Ok(Self::Listening(address.parse().map_err(|_| Unheard)?)),
             ["at", point] => Ok(Self::At(point.to_owned())),
+            ["passed", point] => Ok(Self::Passed(point.to_owned())),
             ["replayed", "now"] => Ok(Self::Replayed(Committed::Now)),
             ["replayed", "already"] => Ok(Self::Replayed(Committed::Already)),
             _ => Err(Unheard),
@@ -92,6 +96,7 @@ mod tests {
         let events = [
             Event::Listening(SocketAddr::from(([127, 0, 0, 1], 7117))),
             Event::At("begun".to_owned()),
+            Event::Passed("out.Rename.1".to_owned()),
             Event::Replayed(Committed::Now),
             Event::Replayed(Committed::Already),
             Event::Done("10 5 3 2".to_owned()),

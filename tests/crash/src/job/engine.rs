@@ -1,0 +1,78 @@
+//! A small engine: barriers, checkpoints on disk, lost notifications, and attempts that supersede each other.
+
+use std::{
+    fs::{self, File},
+    io,
+    path::Path,
+};
+
+use ratified::{Barrier, BoxError, CheckpointId, EngineSinkBuilder, Lost, LostPolicy, Snapshot, UnnamedPolicy};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::{Row, RowSink, Workload};
+
+/// A completed checkpoint.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Completed {
+    id: u64,
+    position: u64,
+    snapshot: Option<Vec<u8>>,
+}
+
+/// Runs one attempt. Every fifth checkpoint is declined, and every fourth notification is lost.
+pub(super) async fn run<S: RowSink>(job: &Workload, sink: S) -> Result<(), BoxError> {
+    let Workload { spec, control } = job;
+    let mut builder: EngineSinkBuilder<S> = job.builder(sink)?;
+    if spec.accepts_unknown {
+        builder = builder.on_lost(Lost::Expired, LostPolicy::Skip).on_unnamed(UnnamedPolicy::Commit);
+    }
+    let dir = spec.dir.join("engine");
+    fs::create_dir_all(&dir)?;
+    let attempt = load::<u64>(&dir, "attempt")? + 1;
+    store(&dir, "attempt", &attempt)?;
+    let Completed { mut id, mut position, snapshot } = load(&dir, "completed")?;
+    let snapshot = snapshot.as_deref().map(Snapshot::from_bytes).transpose()?;
+    let mut sink = builder.open(spec.name.parse()?, Some(CheckpointId::new(id)), snapshot).await?;
+    let mut is_last = false;
+    while !is_last {
+        let end = spec.records.min(position + spec.per_txn);
+        for n in position..end {
+            sink.write(Row::new(n).into()).await?;
+        }
+        (id, position, is_last) = (id + 1, end, end == spec.records);
+        let checkpoint = CheckpointId::new(id);
+        let barrier = if is_last { Barrier::last(checkpoint) } else { Barrier::checkpoint(checkpoint) };
+        let snapshot = Some(sink.pre_commit(barrier).await?.to_bytes().to_vec());
+        if id.is_multiple_of(5) && !is_last {
+            sink.checkpoint_aborted(checkpoint)?;
+            continue;
+        }
+        let newest: u64 = load(&dir, "attempt")?;
+        if newest != attempt {
+            return Err(format!("attempt {attempt} was superseded by attempt {newest}").into());
+        }
+        store(&dir, "completed", &Completed { id, position, snapshot })?;
+        control.pass_named("stored");
+        if !id.is_multiple_of(4) || is_last {
+            sink.checkpoint_completed(checkpoint)?;
+            control.pass_named("notified");
+        }
+    }
+    sink.flush_commits().await?;
+    Ok(sink.close().await?)
+}
+
+fn load<T: DeserializeOwned + Default>(dir: &Path, name: &str) -> io::Result<T> {
+    match fs::read(dir.join(name)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
+        bytes => Ok(serde_json::from_slice(&bytes?)?),
+    }
+}
+
+fn store(dir: &Path, name: &str, value: &impl Serialize) -> io::Result<()> {
+    let draft = dir.join("draft");
+    fs::write(&draft, serde_json::to_vec(value)?)?;
+    File::open(&draft)?.sync_all()?;
+    fs::rename(&draft, dir.join(name))?;
+    File::open(dir)?.sync_all()
+}

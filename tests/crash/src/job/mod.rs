@@ -1,0 +1,223 @@
+//! A job whose output is known exactly: numbers in, one [`Row`] or dead letter out for each.
+
+mod engine;
+mod half;
+mod input;
+mod spec;
+
+use std::{io, process::ExitCode, sync::Arc, time::Duration};
+
+use ratified::{
+    ApiOptions, BoxError, Cause, CoordinatorApi, RetryDelays, SinkBuilder, TwoPhaseSink, TxnQuery, TxnState,
+    job::{CustomSource, Job, JobBuilder, JobSource, State, StateDirectory},
+    pending::FileStore,
+    sinks::{
+        composite::Composite,
+        file::{FileSink, TargetName},
+    },
+};
+
+use self::input::{Counts, Numbers};
+pub use self::{
+    input::Row,
+    spec::{Api, COPY, Connector, JobSpec, LETTERS, OUT, PostgresMode},
+};
+use crate::{Control, DrilledSink};
+
+/// Small enough that a transaction's rows reach the sink in several pieces.
+pub const BUFFER_BYTES: usize = 64;
+
+/// A sink that takes the job's rows.
+pub trait RowSink: TwoPhaseSink<Record: From<Row>> {}
+
+impl<S: TwoPhaseSink<Record: From<Row>>> RowSink for S {}
+
+/// The child's side of a job.
+#[derive(Debug, Clone)]
+pub struct Workload {
+    /// The job.
+    pub spec: JobSpec,
+    /// Receives the points that the job passes.
+    pub control: Arc<Control>,
+}
+
+/// Runs the job that `json` describes under its parent's control. Exits with 1 if the job fails.
+pub async fn main(json: &str, run: impl AsyncFnOnce(Workload) -> Result<(), BoxError>) -> ExitCode {
+    let start = || {
+        let spec: JobSpec = serde_json::from_str(json)?;
+        io::Result::Ok(Workload { control: Control::start_traced(spec.hold.clone())?, spec })
+    };
+    exit(async { run(start()?).await }.await)
+}
+
+/// Prints an error, and returns the exit code that a [`Life`](crate::Life) expects.
+pub fn exit(result: Result<(), BoxError>) -> ExitCode {
+    result.inspect_err(|error| eprintln!("job: {error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+/// Routes even and odd rows to different targets, so that a commit publishes several files.
+///
+/// # Errors
+/// Never: the names are valid.
+pub fn by_parity() -> Result<(TargetName, impl Fn(&Row) -> TargetName + Send + Sync), BoxError> {
+    let (even, odd): (TargetName, TargetName) = ("even".parse()?, "odd".parse()?);
+    Ok((even.clone(), move |row: &Row| if row.n.is_multiple_of(2) { even.clone() } else { odd.clone() }))
+}
+
+impl JobSpec {
+    /// A client with short timeouts, so that a test does not wait long for retries.
+    pub fn coordinator(&self) -> Result<CoordinatorApi, BoxError> {
+        let delays = RetryDelays { first: Duration::from_millis(2), longest: Duration::from_millis(50) };
+        let options = ApiOptions::default().request_timeout(Duration::from_millis(200)).delays(delays);
+        Ok(CoordinatorApi::with_options(&self.url, options.call_deadline(Duration::from_secs(60)))?)
+    }
+
+    /// The number of the job's unfinished transactions at the coordinator.
+    pub async fn unfinished(&self) -> Result<usize, BoxError> {
+        let query = TxnQuery { client_prefix: Some(self.name.clone()), ..TxnQuery::default() };
+        let mut txns = self.coordinator()?.txns(&query).await?.items;
+        // Nobody takes over a message that was never prepared. It stays open until its timeout.
+        txns.retain(|txn| self.api != Api::HalfTakeover || txn.state.known() != Some(TxnState::Open));
+        Ok(txns.len())
+    }
+}
+
+impl Workload {
+    /// A job that runs in the caller's process.
+    pub fn in_process(spec: JobSpec) -> Self {
+        Self { spec, control: Arc::default() }
+    }
+
+    /// A hook that passes a part's steps as kill points. The dead-letter sink runs the same code as the output, so only
+    /// its calls are points.
+    pub fn steps(&self, part: &'static str) -> impl Fn(&dyn std::fmt::Debug) + Send + Sync + use<> {
+        let control = self.control.clone();
+        move |step| {
+            if part != LETTERS {
+                control.step(part, step);
+            }
+        }
+    }
+
+    /// The file sink of a part.
+    pub fn files(&self, part: &'static str) -> Result<FileSink<Row>, BoxError> {
+        let ((target, route), pass) = (by_parity()?, self.steps(part));
+        let sink = FileSink::json_lines(self.spec.dir.join(part), target).route(route).buffer_bytes(BUFFER_BYTES);
+        let sink = sink.on_step(move |step| {
+            pass(&step);
+            Ok(())
+        });
+        Ok(sink.build()?)
+    }
+
+    /// Runs the job with file sinks.
+    pub async fn run_files(&self) -> Result<(), BoxError> {
+        self.drive(self.files(OUT)?, self.files(LETTERS)?).await
+    }
+
+    /// Runs the job with the sinks that `sink` creates for [`OUT`] and [`LETTERS`].
+    pub async fn run<S: RowSink>(
+        &self,
+        sink: impl AsyncFn(&Self, &'static str) -> Result<S, BoxError>,
+    ) -> Result<(), BoxError> {
+        let (out, letters) = (sink(self, OUT).await?, sink(self, LETTERS).await?);
+        if !self.spec.is_composite {
+            return self.drive(out, letters).await;
+        }
+        // The members take turns to reject a row, so that the other one has to discard a valid row.
+        let every = self.spec.bad_every.unwrap_or(1);
+        let for_member = move |row: &Row, turn| {
+            if row.value.is_nan() && row.n / every % 2 != turn { Row::new(row.n) } else { *row }
+        };
+        let both = Composite::builder()
+            .member(OUT, out, move |row: &Row, emit| emit.push(for_member(row, 0).into()))
+            .member(COPY, self.files(COPY)?, move |row: &Row, emit| emit.push(for_member(row, 1)));
+        self.drive(both.build()?, letters).await
+    }
+
+    async fn drive(&self, out: impl RowSink, letters: impl RowSink) -> Result<(), BoxError> {
+        let out = self.drilled(OUT, out);
+        match self.spec.api {
+            Api::Named | Api::Stateful => self.run_named(out, letters).await,
+            Api::New => self.run_new(out).await,
+            Api::Engine => engine::run(self, out).await,
+            Api::Half | Api::HalfTakeover => half::run(self, out).await,
+        }
+    }
+
+    async fn run_named<S: RowSink>(&self, out: S, letters: impl RowSink) -> Result<(), BoxError> {
+        let (parser, spec) = (self.spec.clone(), self.spec.clone());
+        let source = CustomSource::new(Numbers::of(&spec));
+        let inputs = Job::named(&spec.name).source(source).parse(move |n| Ok(parser.parse(*n)?));
+        let rows = if spec.api == Api::Stateful {
+            inputs.stateful(State::version(1), move |counts: &mut Counts, n, emit| {
+                emit.push(S::Record::from(spec.row(n, counts.add(n))));
+                Ok(())
+            })
+        } else {
+            inputs.map(move |n| S::Record::from(spec.row(n, 1.0)))
+        };
+        self.finish_named(rows.sink(out), letters).await
+    }
+
+    /// Adds the dead-letter sink and the options to a `Job::named`, and runs it.
+    pub async fn finish_named<J: JobSource, S: TwoPhaseSink, L: RowSink>(
+        &self,
+        job: JobBuilder<J, S>,
+        letters: L,
+    ) -> Result<(), BoxError> {
+        let this = self.clone();
+        job.dead_letters_with(self.drilled(LETTERS, letters), |letter| L::Record::from(Row::of_letter(letter)))
+            .coordinator_api(self.spec.coordinator()?)
+            .sink_options(move |options| this.options(options))
+            .state_store(StateDirectory::new(self.spec.dir.join("state")))
+            .checkpoint_records(self.spec.per_txn)
+            .batch_records(self.batch_records())
+            .run()
+            .await?;
+        Ok(())
+    }
+
+    async fn run_new<S: RowSink>(&self, out: S) -> Result<(), BoxError> {
+        let spec = self.spec.clone();
+        let transform = move |n: u64, emit: &mut Vec<S::Record>| {
+            emit.push(spec.parse(n).map_or(Row::unreadable(n), |n| spec.row(n, 1.0)).into());
+            Ok::<_, Cause>(())
+        };
+        let job = Job::new(self.spec.name.parse()?, Numbers::of(&self.spec), transform, self.builder(out)?);
+        let job = job.on_rejected(|n, _, emit| {
+            emit.push(Row::rejected(n).into());
+            Ok(())
+        });
+        job.checkpoint_records(self.spec.per_txn).batch_records(self.batch_records()).run().await?;
+        Ok(())
+    }
+
+    /// Wraps a part's sink, so that its calls are kill points and it can be sabotaged.
+    pub fn drilled<S: TwoPhaseSink>(&self, part: &'static str, sink: S) -> DrilledSink<S> {
+        let sabotage = self.spec.sabotage.as_ref().filter(|(broken, _)| broken == part);
+        DrilledSink::of_part(part, sink, self.control.clone(), sabotage.map(|(_, how)| *how))
+    }
+
+    /// The builder of a `JobSink` or an `EngineSink`.
+    pub fn builder<S: TwoPhaseSink, D: Default>(&self, sink: S) -> Result<SinkBuilder<S, D>, BoxError> {
+        Ok(self.options(SinkBuilder::new(sink, self.spec.coordinator()?)))
+    }
+
+    fn options<S, D>(&self, mut builder: SinkBuilder<S, D>) -> SinkBuilder<S, D> {
+        if let Some(timeout) = self.spec.timeout_ms.and_then(|ms| ms.try_into().ok()) {
+            builder = builder.transaction_timeout(timeout);
+        }
+        let control = self.control.clone();
+        builder
+            .pending(FileStore::new(&self.spec.pending))
+            .first_start(true)
+            .accept_unknown_data(self.spec.accepts_unknown)
+            .on_point(move |point| control.point(point))
+    }
+
+    /// Two writes per transaction.
+    fn batch_records(&self) -> usize {
+        self.spec.per_txn.div_ceil(2) as usize
+    }
+}

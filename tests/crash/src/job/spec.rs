@@ -1,0 +1,164 @@
+//! The description of a job, which the parent passes to the child as JSON.
+
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::Sabotage;
+
+/// The job's output.
+pub const OUT: &str = "out";
+/// The second member of a composite sink. It always writes files.
+pub const COPY: &str = "copy";
+/// The dead-letter sink.
+pub const LETTERS: &str = "letters";
+
+/// The API that drives the sink.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Api {
+    /// `Job::named` with a dead-letter sink. After a rejection, the job reads its input again.
+    Named,
+    /// The same with a stateful step. After a rejection, the job uses its replay buffer.
+    Stateful,
+    /// `Job::new`. Its dead letters go to the output.
+    New,
+    /// `EngineSink` under an engine that declines some checkpoints and loses some notifications.
+    Engine,
+    /// Half messages from an instance that keeps its name.
+    Half,
+    /// Half messages from instances with new names, which take over their predecessors' messages.
+    HalfTakeover,
+}
+
+impl Api {
+    /// Whether the API can turn a bad input into a dead letter.
+    pub fn has_dead_letters(self) -> bool {
+        matches!(self, Self::Named | Self::Stateful | Self::New)
+    }
+}
+
+/// The sink of the output and of the dead letters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Connector {
+    /// The file sink.
+    Files,
+    /// The object store sink in a local directory.
+    LocalObjects,
+    /// The object store sink at an S3 endpoint.
+    S3(String),
+    /// The PostgreSQL sink at a URL.
+    Postgres(String, PostgresMode),
+    /// The mirror sink, fed by change capture. Its dead letters go to the target database.
+    Mirror {
+        /// The source database's URL.
+        source: String,
+        /// The target database's URL.
+        target: String,
+    },
+    /// A local Delta table.
+    Delta,
+    /// An Iceberg table in the REST catalog at a URL.
+    Iceberg(String),
+    /// The Kafka sink.
+    Kafka {
+        /// The bootstrap servers.
+        brokers: String,
+        /// Whether rows are staged in a directory instead of a topic.
+        stages_in_files: bool,
+    },
+    /// A topic in a local log.
+    LocalTopic,
+    /// A topic in NATS at a URL.
+    Nats(String),
+}
+
+/// How the PostgreSQL sink writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PostgresMode {
+    /// Appends, staged in prepared transactions.
+    Prepared,
+    /// Appends, staged in the ledger.
+    Ledger,
+    /// Upserts.
+    Keyed,
+}
+
+/// A job. Any field may change between two of its processes.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct JobSpec {
+    /// A program that passes the argument after `job` to [`main`](super::main).
+    pub program: PathBuf,
+    /// The API.
+    pub api: Api,
+    /// The sink.
+    pub connector: Connector,
+    /// Whether the output is a `Composite` of the connector and a [`COPY`].
+    pub is_composite: bool,
+    /// The coordinator's URL.
+    pub url: String,
+    /// The job's name.
+    pub name: String,
+    /// The directory of the job's state, log and local output.
+    pub dir: PathBuf,
+    /// The pending store. A successor on another host has its own.
+    pub pending: PathBuf,
+    /// The input is the numbers below this.
+    pub records: u64,
+    /// The inputs per transaction.
+    pub per_txn: u64,
+    /// Of each so many inputs, one is unreadable and one is rejected by the sink. At least 8.
+    pub bad_every: Option<u64>,
+    /// The transaction timeout, if not the default.
+    pub timeout_ms: Option<u64>,
+    /// Whether the job accepts data that the coordinator does not know.
+    pub accepts_unknown: bool,
+    /// A part whose sink is broken on purpose.
+    pub sabotage: Option<(String, Sabotage)>,
+    /// See [`held_at`](Self::held_at).
+    pub hold: Option<(String, u32)>,
+}
+
+impl JobSpec {
+    /// A job that writes 60 valid rows to files, 10 per transaction, in its own directory below `parent`.
+    pub fn new(program: &str, api: Api, url: String, parent: &Path, name: &str) -> Self {
+        let dir = parent.join(name);
+        Self {
+            program: program.into(),
+            api,
+            connector: Connector::Files,
+            is_composite: false,
+            url,
+            name: name.to_owned(),
+            pending: dir.join("pending"),
+            dir,
+            records: 60,
+            per_txn: 10,
+            bad_every: None,
+            timeout_ms: None,
+            accepts_unknown: false,
+            sabotage: None,
+            hold: None,
+        }
+    }
+
+    /// The same job on another host, which lacks the pending store.
+    #[must_use]
+    pub fn on_another_host(&self) -> Self {
+        Self { pending: self.pending.join("next"), ..self.clone() }
+    }
+
+    /// The directory of a local output.
+    pub fn out(&self) -> PathBuf {
+        self.dir.join(OUT)
+    }
+
+    /// The name of a part's topic, table or key prefix.
+    pub fn location(&self, part: &str) -> String {
+        format!("{}-{part}", self.name)
+    }
+
+    /// The coordinator's name for a job or an engine's worker.
+    pub fn client(&self) -> String {
+        format!("{}{}", self.name, if self.api == Api::Engine { ".0" } else { "" })
+    }
+}

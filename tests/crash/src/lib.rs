@@ -1,0 +1,33 @@
+//! The crash harness: runs jobs in child processes, kills them at named points and checks their output.
+//!
+//! * [`Control`], [`process`], [`plan`] and [`DrilledSink`] kill any job. The `ratified-drill` programs use them too.
+//! * [`job`] is a job whose output is known exactly. It runs with any sink and any API.
+//! * [`Life`] is one process of that job, and [`check`] compares its output with the input.
+//!
+//! The matrix of connectors, APIs and kill points is in `tests/matrix`. See `docs/internals/testing.md`.
+
+pub mod check;
+mod control;
+pub mod coordinator;
+mod error;
+pub mod job;
+mod life;
+pub mod message;
+pub mod plan;
+mod point;
+pub mod process;
+mod sabotage;
+
+pub use self::{
+    control::{Control, RECOVERY},
+    error::{DrillError, of_subject},
+    life::{Ended, Life},
+    plan::Draw,
+    point::KillPoint,
+    sabotage::{DrilledCommitter, DrilledSink, DrilledWriter, Hooks, Sabotage},
+};
+
+/// A number from the environment, such as `TEST_SEED`, or the default.
+pub fn from_environment(name: &str, default: u64) -> u64 {
+    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
+}

@@ -1,0 +1,156 @@
+//! One process of a [`JobSpec`], as its parent sees it.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "test harness: a failure here is a failed test")]
+
+use std::{fs, thread};
+
+use ratified::Committed;
+use ratified_servers::{
+    around::Around,
+    process::{pause, resume, wait_for},
+    tally,
+};
+
+use crate::{
+    job::JobSpec,
+    message::{Command, Event},
+    process::{Heard, PATIENCE, Process},
+};
+
+/// How a job exited by itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ended {
+    /// It read its whole input, and the output is visible.
+    Finished,
+    /// It returned an error.
+    Failed,
+}
+
+/// A job's process. It is killed when dropped, and its log is printed if the test fails.
+///
+/// The methods block. They panic if the job hangs or panics.
+#[derive(Debug)]
+pub struct Life {
+    process: Process,
+    /// The points that the job has passed, in order.
+    pub trace: Vec<String>,
+    /// The results of the commits that it applied for earlier processes.
+    pub replays: Vec<Committed>,
+}
+
+impl JobSpec {
+    /// Starts the job.
+    pub fn start(&self) -> Life {
+        self.start_inside(&Around::nothing())
+    }
+
+    /// Starts the job under a tracer, a preloaded library or a limit.
+    pub fn start_inside(&self, around: &Around) -> Life {
+        fs::create_dir_all(&self.dir).unwrap();
+        let mut command = around.command(&self.program);
+        command.args(["job", &serde_json::to_string(self).unwrap()]);
+        let process = Process::start("job", &mut command, &self.dir.join("job.log")).unwrap();
+        Life { process, trace: Vec::new(), replays: Vec::new() }
+    }
+
+    /// Runs the job until it exits.
+    pub fn run(&self) -> Ended {
+        self.start().wait()
+    }
+
+    /// The same job, but blocking at the `nth` pass of a point, counted from 1.
+    #[must_use]
+    pub fn held_at(&self, point: &str, nth: u32) -> Self {
+        Self { hold: Some((point.to_owned(), nth)), ..self.clone() }
+    }
+
+    /// Starts the job and waits until it blocks at the `nth` pass of a point.
+    pub fn run_to(&self, point: &str, nth: u32) -> Life {
+        let mut life = self.held_at(point, nth).start();
+        assert_eq!(life.until_held(), Ok(()), "{} exited before pass {nth} of {point}", self.name);
+        life
+    }
+}
+
+impl Life {
+    /// Waits until the job blocks at its [point](JobSpec::held_at).
+    ///
+    /// # Errors
+    /// The job exited first.
+    pub fn until_held(&mut self) -> Result<(), Ended> {
+        loop {
+            match self.process.hear(PATIENCE).unwrap() {
+                Heard::Said(Event::At(_)) => return Ok(()),
+                Heard::Said(event) => self.note(event),
+                Heard::Nothing => panic!("the job hangs after {:?}", self.trace),
+                Heard::Ended => break,
+            }
+        }
+        let status = self.process.outcome().unwrap();
+        match status.code() {
+            Some(0) => Err(Ended::Finished),
+            Some(1) => Err(Ended::Failed),
+            _ => panic!("the job ended with {status}"),
+        }
+    }
+
+    /// Waits until the job exits.
+    pub fn wait(&mut self) -> Ended {
+        self.until_held().err().unwrap_or_else(|| panic!("the job is held after {:?}", self.trace))
+    }
+
+    /// Sends SIGKILL. Returns `false` if the job had already exited.
+    pub fn kill(&mut self) -> bool {
+        let Some(unheard) = self.process.kill().unwrap() else { return false };
+        unheard.into_iter().for_each(|event| self.note(event));
+        tally::fault("SIGKILL job");
+        true
+    }
+
+    /// Sends SIGSTOP, which also stops the keep-alives of a held job.
+    #[must_use]
+    pub fn suspended(self) -> Self {
+        pause(self.id());
+        let stat = format!("/proc/{}/stat", self.id());
+        // The state follows the name in parentheses.
+        wait_for("the job to stop", || fs::read_to_string(&stat).ok()?.contains(") T ").then_some(()));
+        tally::fault("SIGSTOP job");
+        self
+    }
+
+    /// Lets a held or suspended job continue.
+    pub fn resume(&mut self) {
+        self.process.say(&Command::Go);
+        resume(self.id());
+    }
+
+    /// Whether the job has exited.
+    pub fn is_over(&mut self) -> bool {
+        self.process.is_over()
+    }
+
+    /// The process id.
+    pub fn id(&self) -> u32 {
+        self.process.id()
+    }
+
+    /// The stderr of this process and of the job's earlier ones.
+    pub fn log(&self) -> String {
+        self.process.log()
+    }
+
+    fn note(&mut self, event: Event) {
+        match event {
+            Event::Passed(point) => self.trace.push(point),
+            Event::Replayed(how) => self.replays.push(how),
+            _ => {}
+        }
+    }
+}
+
+impl Drop for Life {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            eprintln!("--- stderr of the job ---\n{}", self.log());
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! The wrapper around every sink under test. It can break the sink on purpose, to prove that a test can fail.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use async_trait::async_trait;
+use clap::ValueEnum;
+use ratified::{
+    Capabilities, Committed, RecordSize, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext, TxnId,
+    author::{Wrapped, Wrapper},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{control::Control, job::OUT};
+
+/// How a sink is broken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+pub enum Sabotage {
+    /// Publish data during pre-commit, before the decision.
+    Eager,
+    /// Report every commit replayed after a restart as done, without checking.
+    Forgetful,
+    /// Report every abort as done, without removing anything.
+    #[value(skip)]
+    Untidy,
+    /// Report a repeated commit as a new one.
+    #[value(skip)]
+    Unaware,
+}
+
+/// A sink under a [`Control`]. Its calls are kill points, such as `out.commit`, and it reports replayed commits.
+pub struct DrilledSink<S: TwoPhaseSink>(Wrapped<S, Hooks<S>>);
+
+/// The writer of a [`DrilledSink`].
+pub type DrilledWriter<S> = <DrilledSink<S> as TwoPhaseSink>::Writer;
+
+/// The committer of a [`DrilledSink`].
+pub type DrilledCommitter<S> = <DrilledSink<S> as TwoPhaseSink>::Committer;
+
+impl<S: TwoPhaseSink> DrilledSink<S> {
+    /// Wraps a job's output sink.
+    pub fn new(inner: S, control: Arc<Control>, sabotage: Option<Sabotage>) -> Self {
+        Self::of_part(OUT, inner, control, sabotage)
+    }
+
+    pub(crate) fn of_part(part: &'static str, inner: S, control: Arc<Control>, sabotage: Option<Sabotage>) -> Self {
+        let (begun, committer) = Default::default();
+        Self(Wrapped::new(inner, Hooks { part, control, sabotage, begun, committer }))
+    }
+}
+
+#[async_trait]
+impl<S: TwoPhaseSink> TwoPhaseSink for DrilledSink<S> {
+    type Record = S::Record;
+    type Handle = S::Handle;
+    type Writer = <Wrapped<S, Hooks<S>> as TwoPhaseSink>::Writer;
+    type Committer = <Wrapped<S, Hooks<S>> as TwoPhaseSink>::Committer;
+
+    fn capabilities(&self) -> Capabilities {
+        self.0.capabilities()
+    }
+
+    fn record_size(&self, record: &S::Record) -> Option<RecordSize> {
+        self.0.record_size(record)
+    }
+
+    async fn writer(&self) -> Result<Self::Writer, SinkError> {
+        self.0.writer().await
+    }
+
+    async fn committer(&self) -> Result<Self::Committer, SinkError> {
+        self.0.committer().await
+    }
+}
+
+/// The calls that a [`DrilledSink`] intercepts.
+pub struct Hooks<S: TwoPhaseSink> {
+    part: &'static str,
+    control: Arc<Control>,
+    sabotage: Option<Sabotage>,
+    /// A commit of any other transaction was left behind by an earlier process.
+    begun: Mutex<BTreeSet<TxnId>>,
+    /// Set only in an eager sink.
+    committer: Mutex<Option<S::Committer>>,
+}
+
+impl<S: TwoPhaseSink> Hooks<S> {
+    fn pass(&self, call: &str) {
+        self.control.pass_named(&format!("{}.{call}", self.part));
+    }
+
+    fn is(&self, sabotage: Sabotage) -> bool {
+        self.sabotage == Some(sabotage)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[async_trait]
+impl<S: TwoPhaseSink> Wrapper<S> for Hooks<S> {
+    async fn committer(&self, inner: &S) -> Result<S::Committer, SinkError> {
+        let committer = inner.committer().await?;
+        *lock(&self.committer) = self.is(Sabotage::Eager).then(|| committer.clone());
+        Ok(committer)
+    }
+
+    async fn begin(&self, inner: &mut S::Writer, txn: &TxnContext) -> Result<S::Handle, SinkError> {
+        self.control.end_recovery();
+        lock(&self.begun).insert(txn.txn_id);
+        inner.begin(txn).await
+    }
+
+    async fn pre_commit(
+        &self,
+        inner: &mut S::Writer,
+        txn: &TxnContext,
+        handle: &mut S::Handle,
+    ) -> Result<(), SinkError> {
+        self.pass("pre_commit");
+        inner.pre_commit(txn, handle).await?;
+        let eager = lock(&self.committer).clone();
+        if let Some(committer) = eager {
+            let _ = committer.commit(txn, handle).await?;
+        }
+        Ok(())
+    }
+
+    async fn commit(&self, inner: &S::Committer, txn: &TxnContext, handle: &S::Handle) -> Result<Committed, SinkError> {
+        self.pass("commit");
+        let is_replay = !lock(&self.begun).contains(&txn.txn_id);
+        if is_replay && self.is(Sabotage::Forgetful) {
+            return Ok(Committed::Already);
+        }
+        let how = inner.commit(txn, handle).await?;
+        let how = if self.is(Sabotage::Unaware) { Committed::Now } else { how };
+        if is_replay && self.part == OUT {
+            self.control.replayed(how);
+        }
+        Ok(how)
+    }
+
+    async fn abort(&self, inner: &S::Committer, txn: &TxnContext, handle: Option<&S::Handle>) -> Result<(), SinkError> {
+        self.pass("abort");
+        if self.is(Sabotage::Untidy) { Ok(()) } else { inner.abort(txn, handle).await }
+    }
+
+    async fn verify_committed(
+        &self,
+        inner: &S::Committer,
+        txn: &TxnContext,
+        handle: Option<&S::Handle>,
+    ) -> Result<(), SinkError> {
+        // Sabotage must be detected by comparing the output.
+        if self.sabotage.is_some() { Ok(()) } else { inner.verify_committed(txn, handle).await }
+    }
+}
