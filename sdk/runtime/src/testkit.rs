@@ -1,29 +1,46 @@
 //! Contract tests for sink authors. Each function checks one behaviour that the runtime relies on.
 //!
-//! Implement [`SinkHarness`] for your sink and call [`run_all`] in a test:
+//! Implement [`SinkHarness`] and [`KillHarness`] for your sink, and call [`run_every_mode`] in a test of its own:
 //!
 //! ```no_run
-//! # async fn check<H: ratified::testkit::SinkHarness>(harness: H) {
-//! ratified::testkit::run_all(&harness).await.assert();
+//! # async fn check<H: ratified::testkit::KillHarness>(harness: H) {
+//! ratified::testkit::run_every_mode(&harness).await.assert();
 //! # }
 //! ```
 //!
-//! Checks need a tokio runtime, preferably multi-threaded. They return a [`Failure`] and panic only in
-//! [`Report::assert`]. The storage must stay healthy: any unexpected sink error fails the check, including
-//! [`SinkError::Retry`](crate::SinkError), except between two concurrent commits. No check depends on elapsed time.
+//! | Mode | Finds |
+//! |---|---|
+//! | [`run_all`] | Wrong results of calls that run to their end |
+//! | [`run_optional_methods`] | Wrong results of the methods that isolate rejected records |
+//! | [`run_cancellations`] | Calls that cannot be finished after they are dropped at an await point |
+//! | [`run_kills`] | State kept in memory, and commits that are not atomic |
+//!
+//! A sink that wraps another also runs [`wrapper_keeps_optional_methods`].
+//!
+//! Checks need a tokio runtime with timers, preferably multi-threaded. They return a [`Failure`] and panic only in
+//! [`Report::assert`]. The storage must stay healthy: any unexpected sink error fails the check. Only concurrent commits
+//! and the recovery from an interruption may return [`SinkError::Retry`](crate::SinkError).
 
 mod abort;
+mod cancel;
 mod commit;
+mod kill;
 mod listing;
+mod optional;
+mod probe;
+mod recovery;
 mod report;
 mod scene;
 mod stage;
 #[cfg(test)]
 pub(crate) mod tests;
+mod trial;
+mod wrapper;
 
-use std::error::Error;
+use std::{error::Error, time::Duration};
 
 use async_trait::async_trait;
+use serde::{Serialize, de::DeserializeOwned};
 
 use crate::sink::TwoPhaseSink;
 
@@ -33,21 +50,36 @@ pub use self::{
         abort_removes_staged_data, abort_twice_succeeds, abort_without_a_handle_removes_staged_data,
         open_data_of_a_crash_is_removed,
     },
+    cancel::{
+        cancelled_abort_can_be_completed, cancelled_commit_can_be_repeated, cancelled_commit_publishes_once,
+        cancelled_staging_publishes_nothing,
+    },
     commit::{
         an_older_commit_is_still_already, commit_after_a_crash_makes_the_records_visible,
         commit_after_abort_is_rejected, commit_from_another_instance_makes_the_records_visible,
         commit_makes_exactly_its_records_visible, commit_twice_is_already, commits_at_once_apply_once,
         commits_keep_their_order, handle_survives_its_encoding,
     },
+    kill::{
+        a_new_process_keeps_earlier_output, killed_abort_can_be_completed, killed_commit_publishes_once,
+        killed_staging_publishes_nothing, prepared_data_survives_a_kill, proof_of_a_commit_survives_a_kill,
+        undecided_data_is_removed_after_a_kill,
+    },
     listing::{
         fence_leaves_prepared_data, list_staged_names_staged_data_only, list_staged_tells_clients_apart,
         list_visible_names_what_was_committed, one_id_of_two_clients_is_two_transactions,
     },
+    optional::{
+        check_record_stages_nothing, try_write_stages_all_or_nothing, undo_write_removes_the_last_batch,
+        write_borrowed_leaves_its_records,
+    },
+    probe::Probe,
     report::{Failure, Report, Verdict},
     stage::{
         empty_transaction_commits, large_transaction_is_whole, staged_data_is_invisible,
         two_transactions_are_independent, write_error_surfaces_at_pre_commit, writers_at_once_are_independent,
     },
+    wrapper::wrapper_keeps_optional_methods,
 };
 
 /// An error in the harness itself, reported as a [`Failure`].
@@ -106,23 +138,105 @@ pub trait SinkHarness: Send + Sync {
     fn large_records(&self) -> u64 {
         10_000
     }
+
+    /// A record that the sink rejects for its content. The default, `None`, skips [`try_write_stages_all_or_nothing`].
+    fn invalid_record(&self) -> Option<<Self::Sink as TwoPhaseSink>::Record> {
+        None
+    }
+
+    /// How long recovery retries a temporary error. A child process or a recovery that runs a minute longer than this
+    /// counts as hung. Default: 30 seconds.
+    fn retry_timeout(&self) -> Duration {
+        Duration::from_secs(30)
+    }
 }
 
-macro_rules! behaviours {
-    ($($check:ident),* $(,)?) => {
-        /// The names of all checks, in the order in which [`run_all`] runs them.
-        pub const BEHAVIOURS: &[&str] = &[$(stringify!($check)),*];
+/// Lets a child process open the sink, for [`run_kills`].
+///
+/// A child runs the current test again, from its first line up to the check. It then calls only
+/// [`instance_at`](Self::instance_at) and [`record`](SinkHarness::record). Keep the code before the check cheap, and
+/// start servers on the first call of [`fresh`](SinkHarness::fresh).
+#[async_trait]
+pub trait KillHarness: SinkHarness {
+    /// Identifies a destination across processes, as a path or a URL does.
+    type Address: Serialize + DeserializeOwned + Send;
 
-        /// Runs every check, each at a fresh location, one after the other.
-        pub async fn run_all<H: SinkHarness>(harness: &H) -> Report {
+    /// The address of a destination.
+    fn address(&self, at: &Self::Location) -> Self::Address;
+
+    /// Creates a sink for the destination with this address.
+    ///
+    /// # Errors
+    /// Any error fails the check.
+    async fn instance_at(&self, address: Self::Address) -> Result<Self::Sink, HarnessError>;
+}
+
+/// Runs [`run_kills`], [`run_cancellations`], [`run_optional_methods`] and [`run_all`], in this order.
+pub async fn run_every_mode<H: KillHarness>(harness: &H) -> Report {
+    // Kills come first, because each child repeats the code before its check.
+    let mut report = run_kills(harness).await;
+    report.extend(run_cancellations(harness).await);
+    report.extend(run_optional_methods(harness).await);
+    report.extend(run_all(harness).await);
+    report
+}
+
+macro_rules! mode {
+    ($(#[$doc:meta])* $run:ident, $harness:ident, $names:ident: $($check:ident),* $(,)?) => {
+        #[doc = concat!("The names of the checks of [`", stringify!($run), "`], in the order in which they run.")]
+        pub const $names: &[&str] = &[$(stringify!($check)),*];
+
+        $(#[$doc])*
+        pub async fn $run<H: $harness>(harness: &H) -> Report {
             let mut report = Report::default();
-            $(report.note(stringify!($check), $check(harness).await);)*
+            $(report.note(stringify!($check), Box::pin($check(harness)).await);)*
             report
         }
     };
 }
 
-behaviours![
+mode![
+    /// Runs the sink in child processes, kills them with SIGKILL, and recovers in this process.
+    ///
+    /// A child is the current test, run again: see [`KillHarness`]. Await this function directly in the test function,
+    /// not in a spawned task.
+    ///
+    /// The `killed_` checks kill a child before each system call that changes a file or sends data, so they also
+    /// interrupt blocking code. They need `ptrace` on Linux 5.3 or later, on x86-64 or AArch64, and are skipped elsewhere.
+    /// They do not see writes through a memory map or by a subprocess. No check detects a missing `fsync`.
+    run_kills, KillHarness, KILL_CHECKS:
+    prepared_data_survives_a_kill,
+    proof_of_a_commit_survives_a_kill,
+    undecided_data_is_removed_after_a_kill,
+    a_new_process_keeps_earlier_output,
+    killed_staging_publishes_nothing,
+    killed_commit_publishes_once,
+    killed_abort_can_be_completed,
+];
+
+mode![
+    /// Drops `begin`, `write`, `pre_commit`, `commit` and `abort` at each await point, and recovers as a restarted job
+    /// does. Each await point gets a fresh location. A check is skipped if its calls never await.
+    run_cancellations, SinkHarness, CANCELLATION_CHECKS:
+    cancelled_staging_publishes_nothing,
+    cancelled_commit_publishes_once,
+    cancelled_commit_can_be_repeated,
+    cancelled_abort_can_be_completed,
+];
+
+mode![
+    /// Checks `write_borrowed`, `check_record`, `try_write` and `undo_write`.
+    run_optional_methods, SinkHarness, OPTIONAL_METHOD_CHECKS:
+    write_borrowed_leaves_its_records,
+    check_record_stages_nothing,
+    try_write_stages_all_or_nothing,
+    undo_write_removes_the_last_batch,
+];
+
+mode![
+    /// Runs the checks that interrupt no call and start no process, each at a fresh location. They cannot detect state
+    /// kept in memory or a commit that is not atomic; [`run_every_mode`] can.
+    run_all, SinkHarness, BEHAVIOURS:
     staged_data_is_invisible,
     commit_makes_exactly_its_records_visible,
     empty_transaction_commits,

@@ -15,16 +15,23 @@ pub struct Failure {
     pub seen: String,
 }
 
+impl Failure {
+    /// Names the interruption that led to the failure.
+    pub(super) fn after(self, event: &str) -> Self {
+        Self { seen: format!("{event}; {}", self.seen), ..self }
+    }
+}
+
 /// The result of a check that did not fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// The check passed.
     Held,
-    /// The harness or sink lacks an optional method that the check needs.
+    /// The check does not apply: the harness, the sink or the platform lacks something that it needs.
     Skipped,
 }
 
-/// The results of [`run_all`](super::run_all).
+/// The results of several checks.
 #[must_use = "call `assert` or inspect the failures"]
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -44,6 +51,12 @@ impl Report {
             Ok(Verdict::Skipped) => self.skipped.push(behaviour),
             Err(failure) => self.failures.push(failure),
         }
+    }
+
+    pub(super) fn extend(&mut self, other: Self) {
+        self.held.extend(other.held);
+        self.skipped.extend(other.skipped);
+        self.failures.extend(other.failures);
     }
 
     /// Whether nothing failed.

@@ -1,6 +1,6 @@
 //! What every check needs: a fresh place, processes over it, transactions, and failures that say what was seen.
 
-use std::fmt::Display;
+use std::{fmt::Display, time::Duration};
 
 use ratified_protocol::{CheckpointId, ClientName, Epoch};
 
@@ -55,8 +55,17 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         result.map_err(|error| self.failure(format!("{call}: {error}")))
     }
 
+    /// Longer than the retries, whose last error is the better message.
+    pub(super) fn hang_timeout(&self) -> Duration {
+        self.harness.retry_timeout().saturating_add(Duration::from_secs(60))
+    }
+
+    pub(super) async fn instance(&self) -> Result<Sink<H>, Failure> {
+        self.ok("SinkHarness::instance failed", self.harness.instance(&self.at).await)
+    }
+
     pub(super) async fn process(&self) -> Result<Process<H>, Failure> {
-        let sink = self.ok("SinkHarness::instance failed", self.harness.instance(&self.at).await)?;
+        let sink = self.instance().await?;
         let committer = self.ok("committer", sink.committer().await)?;
         Ok(Process { writer: self.ok("writer", sink.writer().await)?, committer })
     }

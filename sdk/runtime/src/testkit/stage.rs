@@ -4,7 +4,10 @@ use super::{
     Failure, Medium, SinkHarness, Verdict,
     scene::{CLIENT, Scene, Staged},
 };
-use crate::sink::{Committed, SinkCommitter, SinkWriter, TwoPhaseSink};
+use crate::{
+    error::{Certainty, SinkError},
+    sink::{Committed, SinkCommitter, SinkWriter, TwoPhaseSink},
+};
 
 const BATCH_RECORDS: u64 = 500;
 
@@ -103,7 +106,7 @@ pub async fn two_transactions_are_independent<H: SinkHarness>(harness: &H) -> Re
 /// A [`Failure`] with the unexpected result or the failed call.
 pub async fn writers_at_once_are_independent<H: SinkHarness>(harness: &H) -> Result<Verdict, Failure> {
     let mut scene = Scene::new(harness, "writers_at_once_are_independent").await?;
-    let sink = scene.ok("SinkHarness::instance failed", harness.instance(&scene.at).await)?;
+    let sink = scene.instance().await?;
     let committer = scene.ok("committer", sink.committer().await)?;
     let mut one = scene.ok("writer", sink.writer().await)?;
     let mut other = scene.ok("second writer", sink.writer().await)?;
@@ -130,8 +133,8 @@ pub async fn writers_at_once_are_independent<H: SinkHarness>(harness: &H) -> Res
     Ok(Verdict::Held)
 }
 
-/// After a storage failure every `pre_commit` fails, whether or not `write` reported it. Skipped unless the harness
-/// implements [`break_medium`](SinkHarness::break_medium).
+/// A storage failure is reported by `write`, or at the latest by `pre_commit`. A retry of `pre_commit` does not hide it.
+/// Skipped unless the harness implements [`break_medium`](SinkHarness::break_medium).
 ///
 /// # Errors
 /// A [`Failure`] with the unexpected result or the failed call.
@@ -146,14 +149,18 @@ pub async fn write_error_surfaces_at_pre_commit<H: SinkHarness>(harness: &H) -> 
     if scene.ok("the harness cannot break the medium", broken)? == Medium::Unbreakable {
         return Ok(Verdict::Skipped);
     }
-    // Buffered or refused at once: both are right, as long as pre_commit tells.
     let records = scene.records([2]);
-    let _ = process.writer.write(&txn, &mut handle, records).await;
-    for attempt in ["pre_commit", "repeated pre_commit"] {
-        if process.writer.pre_commit(&txn, &mut handle).await.is_ok() {
-            return Err(scene.failure(format!("{attempt} succeeded on a broken medium")));
+    // After an error from write, the runtime never calls pre_commit.
+    if process.writer.write(&txn, &mut handle, records).await.is_ok() {
+        for attempt in ["pre_commit", "repeated pre_commit"] {
+            match process.writer.pre_commit(&txn, &mut handle).await {
+                Ok(()) => return Err(scene.failure(format!("write and {attempt} succeeded on a broken medium"))),
+                Err(SinkError::Retry { certainty: Certainty::Determinate, .. }) => {}
+                // The runtime retries no other error.
+                Err(_) => break,
+            }
         }
     }
-    scene.expect_visible("after a failed pre_commit", &[]).await?;
+    scene.expect_visible("after a storage failure", &[]).await?;
     Ok(Verdict::Held)
 }

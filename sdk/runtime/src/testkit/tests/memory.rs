@@ -51,6 +51,7 @@ pub(crate) enum Fault {
     ShowsNothing,
     FenceRemovesPrepared,
     WriteErrorIsSwallowed,
+    WriteErrorIsReportedOnce,
 }
 
 type Key = (String, TxnId);
@@ -215,6 +216,10 @@ impl SinkWriter for Memory {
 
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut Handle) -> Result<(), SinkError> {
         let mut world = lock(&self.staging);
+        if world.broken && self.has(Fault::WriteErrorIsReportedOnce) {
+            world.broken = false;
+            return Err(SinkError::determinate("a background write failed"));
+        }
         if world.broken && !self.has(Fault::WriteErrorIsSwallowed) {
             return Err(SinkError::indeterminate("the medium is broken"));
         }

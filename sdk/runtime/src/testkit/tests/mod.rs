@@ -44,6 +44,7 @@ const CAUGHT_BY: &[(Fault, &str)] = &[
     (Fault::ShowsNothing, "list_visible_names_what_was_committed"),
     (Fault::FenceRemovesPrepared, "fence_leaves_prepared_data"),
     (Fault::WriteErrorIsSwallowed, "write_error_surfaces_at_pre_commit"),
+    (Fault::WriteErrorIsReportedOnce, "write_error_surfaces_at_pre_commit"),
 ];
 
 async fn report_of(fault: Option<Fault>) -> Report {

@@ -1,0 +1,159 @@
+//! A sink that implements every optional method and records the calls that reach it.
+
+use std::{
+    collections::BTreeSet,
+    fmt,
+    marker::PhantomData,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use async_trait::async_trait;
+use ratified_protocol::{ClientName, Epoch, TxnId};
+
+use crate::{
+    Capabilities, CheckpointHint, Committed, Place, RecordSize, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink,
+    TxnContext, WriterCapabilities,
+};
+
+pub(super) const STAGED_BYTES: u64 = 4096;
+
+/// The inner sink of [`wrapper_keeps_optional_methods`](super::wrapper_keeps_optional_methods). It accepts records of
+/// any type and stores none.
+pub struct Probe<R> {
+    calls: Arc<Mutex<BTreeSet<&'static str>>>,
+    record: PhantomData<fn(R)>,
+}
+
+impl<R> Probe<R> {
+    pub(super) fn new() -> Self {
+        Self { calls: Arc::default(), record: PhantomData }
+    }
+
+    /// Whether this method was called since the last such question.
+    pub(super) fn received(&self, method: &str) -> bool {
+        self.calls.lock().unwrap_or_else(PoisonError::into_inner).remove(method)
+    }
+
+    fn note<T>(&self, method: &'static str, result: T) -> Result<T, SinkError> {
+        self.calls.lock().unwrap_or_else(PoisonError::into_inner).insert(method);
+        Ok(result)
+    }
+}
+
+impl<R> Clone for Probe<R> {
+    fn clone(&self) -> Self {
+        Self { calls: self.calls.clone(), record: PhantomData }
+    }
+}
+
+impl<R> fmt::Debug for Probe<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Probe").field("calls", &self.calls).finish()
+    }
+}
+
+#[async_trait]
+impl<R: Send + 'static> TwoPhaseSink for Probe<R> {
+    type Record = R;
+    type Handle = ();
+    type Writer = Self;
+    type Committer = Self;
+
+    async fn writer(&self) -> Result<Self, SinkError> {
+        Ok(self.clone())
+    }
+
+    async fn committer(&self) -> Result<Self, SinkError> {
+        Ok(self.clone())
+    }
+
+    // The deprecated flag methods keep their defaults, as in any new sink. A wrapper that forwards only those fails.
+    fn capabilities(&self) -> Capabilities {
+        let hint = CheckpointHint::default().records(12_345);
+        Capabilities::default().place(Place::named("testkit probe")).ordered(true).checkpoint_hint(hint)
+    }
+
+    fn record_size(&self, _: &R) -> Option<RecordSize> {
+        Some(RecordSize::new(7, 700))
+    }
+}
+
+#[async_trait]
+impl<R: Send + 'static> SinkWriter for Probe<R> {
+    type Record = R;
+    type Handle = ();
+
+    fn capabilities(&self) -> WriterCapabilities {
+        WriterCapabilities::default().can_undo(true).reads_earlier_commits(true)
+    }
+
+    async fn begin(&mut self, _: &TxnContext) -> Result<(), SinkError> {
+        Ok(())
+    }
+
+    async fn write(&mut self, _: &TxnContext, (): &mut (), _: Vec<R>) -> Result<(), SinkError> {
+        Ok(())
+    }
+
+    async fn write_borrowed(&mut self, _: &TxnContext, (): &mut (), _: &mut Vec<R>) -> Result<(), SinkError> {
+        Ok(())
+    }
+
+    fn check_record(&mut self, _: &R) -> Result<(), SinkError> {
+        self.note("check_record", ())
+    }
+
+    async fn try_write(
+        &mut self,
+        _: &TxnContext,
+        (): &mut (),
+        _: &mut Vec<R>,
+    ) -> Result<Result<(), SinkError>, SinkError> {
+        self.note("try_write", Ok(()))
+    }
+
+    async fn undo_write(&mut self, _: &TxnContext, (): &mut ()) -> Result<(), SinkError> {
+        self.note("undo_write", ())
+    }
+
+    fn is_full(&self) -> bool {
+        true
+    }
+
+    async fn pre_commit(&mut self, _: &TxnContext, (): &mut ()) -> Result<(), SinkError> {
+        Ok(())
+    }
+
+    fn staged_bytes(&self) -> u64 {
+        STAGED_BYTES
+    }
+}
+
+#[async_trait]
+impl<R: Send + 'static> SinkCommitter for Probe<R> {
+    type Handle = ();
+
+    async fn commit(&self, _: &TxnContext, (): &()) -> Result<Committed, SinkError> {
+        Ok(Committed::Now)
+    }
+
+    async fn abort(&self, _: &TxnContext, _: Option<&()>) -> Result<(), SinkError> {
+        Ok(())
+    }
+
+    async fn list_staged(&self, _: &ClientName) -> Result<Vec<TxnId>, SinkError> {
+        Ok(Vec::new())
+    }
+
+    async fn list_visible(&self, _: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
+        self.note("list_visible", Some(Vec::new()))
+    }
+
+    async fn verify_committed(&self, _: &TxnContext, _: Option<&()>) -> Result<(), SinkError> {
+        self.note("verify_committed", ())
+    }
+
+    async fn fence(&self, _: &ClientName, _: Epoch) -> Result<(), SinkError> {
+        self.note("fence", ())
+    }
+}
