@@ -9,7 +9,7 @@ use ratified::{
     sinks::file::{FileSink, FileStep, TargetName, read_target},
     testkit::HarnessError,
 };
-use support::contract::{Place, Room, Setup, passes_the_testkit};
+use support::contract::{Place, Room, Setup, passes_the_testkit, survives_interruptions};
 
 #[derive(Clone, Copy)]
 enum Files {
@@ -65,4 +65,9 @@ async fn the_file_sink_without_a_buffer_passes_the_testkit() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_file_sink_with_several_files_per_transaction_passes_the_testkit() {
     passes_the_testkit(Files::TwoTargets).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_file_sink_survives_kills_and_cancellations() {
+    survives_interruptions(Files::TwoTargets).await;
 }

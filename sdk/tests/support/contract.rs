@@ -2,6 +2,8 @@
 
 use std::{
     io,
+    net::SocketAddr,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -11,15 +13,34 @@ use std::{
 use async_trait::async_trait;
 use ratified::{
     TwoPhaseSink,
-    testkit::{BEHAVIOURS, HarnessError, Medium, SinkHarness, run_all},
+    testkit::{
+        BEHAVIOURS, CANCELLATION_CHECKS, HarnessError, KILL_CHECKS, KillHarness, Medium, SinkHarness, run_all,
+        run_cancellations, run_kills, run_optional_methods,
+    },
 };
 use tempfile::TempDir;
 
 /// A place of its own: a directory, or a number to name one by.
 pub(crate) struct Place {
-    pub(crate) dir: TempDir,
+    pub(crate) dir: Directory,
     pub(crate) number: u64,
+    pub(crate) server: Option<SocketAddr>,
     broken: Arc<AtomicBool>,
+}
+
+/// A directory that the test's process owns and its children borrow.
+pub(crate) enum Directory {
+    Owned(TempDir),
+    Borrowed(PathBuf),
+}
+
+impl Directory {
+    pub(crate) fn path(&self) -> &Path {
+        match self {
+            Self::Owned(dir) => dir.path(),
+            Self::Borrowed(path) => path,
+        }
+    }
 }
 
 /// Asked before something is written.
@@ -42,6 +63,11 @@ pub(crate) trait Setup: Send + Sync {
     /// What a reader sees, a number per line.
     async fn visible(&self, at: &Place) -> Result<String, HarnessError>;
 
+    /// The address of the sink's server. Child processes never call this, so it may start the server.
+    fn server(&self) -> Option<SocketAddr> {
+        None
+    }
+
     /// More than fit the sink's buffers.
     fn large_records(&self) -> u64 {
         2000
@@ -57,7 +83,8 @@ impl<S: Setup> SinkHarness for Numbers<S> {
 
     async fn fresh(&self) -> Result<Place, HarnessError> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
-        Ok(Place { dir: TempDir::new()?, number: NEXT.fetch_add(1, Ordering::SeqCst), broken: Arc::default() })
+        let (dir, number) = (Directory::Owned(TempDir::new()?), NEXT.fetch_add(1, Ordering::SeqCst));
+        Ok(Place { dir, number, server: self.0.server(), broken: Arc::default() })
     }
 
     async fn instance(&self, at: &Place) -> Result<S::Sink, HarnessError> {
@@ -80,6 +107,29 @@ impl<S: Setup> SinkHarness for Numbers<S> {
     fn large_records(&self) -> u64 {
         self.0.large_records()
     }
+}
+
+#[async_trait]
+impl<S: Setup> KillHarness for Numbers<S> {
+    type Address = (PathBuf, u64, Option<SocketAddr>);
+
+    fn address(&self, at: &Place) -> Self::Address {
+        (at.dir.path().to_owned(), at.number, at.server)
+    }
+
+    async fn instance_at(&self, (path, number, server): Self::Address) -> Result<S::Sink, HarnessError> {
+        self.instance(&Place { dir: Directory::Borrowed(path), number, server, broken: Arc::default() }).await
+    }
+}
+
+/// The sink survives every kill and cancellation, and its optional methods are correct.
+pub(crate) async fn survives_interruptions(setup: impl Setup) {
+    let harness = Numbers(setup);
+    let kills = run_kills(&harness).await;
+    assert_eq!(kills.held, KILL_CHECKS, "{kills}");
+    let cancellations = run_cancellations(&harness).await;
+    assert_eq!(cancellations.held, CANCELLATION_CHECKS, "{cancellations}");
+    run_optional_methods(&harness).await.assert();
 }
 
 /// Every behaviour is there, and checked.

@@ -10,7 +10,7 @@ use ratified_object_store::{
     JsonLines, ObjectStep, ObjectStoreSink, committed_objects,
     store::{ObjectStore, ObjectStoreExt, local::LocalFileSystem, memory::InMemory},
 };
-use support::contract::{Place, Room, Setup, passes_the_testkit};
+use support::contract::{Place, Room, Setup, passes_the_testkit, survives_interruptions};
 
 enum Objects {
     /// One store; each place is a prefix of its own.
@@ -85,4 +85,9 @@ async fn several_files_per_transaction_pass_the_testkit() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn several_files_of_several_targets_pass_the_testkit() {
     passes_the_testkit(Objects::MemoryTwoTargets(InMemory::new())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_local_directory_survives_kills_and_cancellations() {
+    survives_interruptions(Objects::Local).await;
 }

@@ -7,7 +7,7 @@ use crate::support;
 use std::{
     net::SocketAddr,
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
@@ -29,7 +29,7 @@ use ratified_object_store::{
 };
 use ratified_servers::{Cutter, Moto, SeaweedFs, cutter::Side, process::PATIENCE, tally};
 use support::{
-    contract::{Place, Room, Setup, passes_the_testkit},
+    contract::{Place, Room, Setup, passes_the_testkit, survives_interruptions},
     crash::{client, txn},
 };
 
@@ -114,6 +114,37 @@ async fn moto_passes_the_testkit() {
     let server = Moto::start();
     server.make_bucket(BUCKET);
     passes_the_testkit(Server(server.address())).await;
+}
+
+/// Starts SeaweedFS on first use, so that the testkit's child processes do not.
+#[derive(Default)]
+struct LazyServer(OnceLock<SeaweedFs>);
+
+#[async_trait]
+impl Setup for LazyServer {
+    type Sink = ObjectStoreSink<u64>;
+
+    fn sink(&self, at: &Place, room: Room) -> ObjectStoreSink<u64> {
+        Server(at.server.unwrap()).sink(at, room)
+    }
+
+    async fn visible(&self, at: &Place) -> Result<String, HarnessError> {
+        Server(at.server.unwrap()).visible(at).await
+    }
+
+    fn server(&self) -> Option<SocketAddr> {
+        let start = || {
+            let server = SeaweedFs::start();
+            server.make_bucket(BUCKET);
+            server
+        };
+        Some(self.0.get_or_init(start).address())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn seaweedfs_survives_kills_and_cancellations() {
+    survives_interruptions(LazyServer::default()).await;
 }
 
 /// What a store answers to completions that have nothing to complete.

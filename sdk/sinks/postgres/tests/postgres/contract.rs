@@ -1,16 +1,24 @@
 //! The sink keeps the contract of a two-phase sink, however it stages.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use async_trait::async_trait;
-use ratified::testkit::{BEHAVIOURS, HarnessError, Medium, SinkHarness, run_all};
-use ratified_postgres::{PostgresSink, Staging};
+use ratified::testkit::{
+    BEHAVIOURS, CANCELLATION_CHECKS, HarnessError, KILL_CHECKS, KillHarness, Medium, OPTIONAL_METHOD_CHECKS,
+    SinkHarness, run_all, run_cancellations, run_kills, run_optional_methods,
+};
+use ratified_postgres::{Database, PostgresSink, Staging, Table};
 use ratified_servers::Postgres;
+use tokio::sync::OnceCell;
+use tokio_postgres::{Client, NoTls};
 
 use crate::site::{Number, Place};
 
 struct Setup {
-    server: Arc<Postgres>,
+    /// Started on first use, so that the testkit's child processes start none.
+    server: LazyLock<Arc<Postgres>>,
+    /// One connection for all reads: starting psql for each would take most of the time.
+    reader: OnceCell<Client>,
     staging: Staging,
     /// Send each row at once, every second number to another table.
     scattered: bool,
@@ -22,20 +30,36 @@ impl SinkHarness for Setup {
     type Location = Place;
 
     async fn fresh(&self) -> Result<Place, HarnessError> {
-        Ok(Place::in_server(self.server.clone()))
+        Ok(Place::in_server(Arc::clone(&self.server)))
     }
 
     async fn instance(&self, at: &Place) -> Result<PostgresSink<Number>, HarnessError> {
-        let builder = at.builder(self.staging);
-        Ok(if self.scattered { builder.buffer_bytes(1) } else { builder }.build()?)
+        self.instance_at(self.address(at)).await
     }
 
     fn record(&self, number: u64) -> Number {
         Number { n: number, table: usize::from(self.scattered && number >= 1000) }
     }
 
+    fn invalid_record(&self) -> Option<Number> {
+        // Out of range for a bigint.
+        Some(Number { n: u64::MAX, table: 0 })
+    }
+
     async fn visible(&self, at: &Place) -> Result<Vec<u64>, HarnessError> {
-        Ok(at.visible())
+        let connect = || async {
+            let (client, connection) = tokio_postgres::connect(&at.server.url(), NoTls).await?;
+            tokio::spawn(connection);
+            Ok::<_, HarnessError>(client)
+        };
+        let reader = self.reader.get_or_try_init(connect).await?;
+        let mut numbers = Vec::new();
+        for table in ["low", "high"] {
+            for row in reader.query(&format!("SELECT n FROM {}.{table} ORDER BY seq", at.name), &[]).await? {
+                numbers.push(row.try_get::<_, i64>(0)?.try_into()?);
+            }
+        }
+        Ok(numbers)
     }
 
     async fn break_medium(&self, at: &Place) -> Result<Medium, HarnessError> {
@@ -49,8 +73,47 @@ impl SinkHarness for Setup {
     }
 }
 
+#[async_trait]
+impl KillHarness for Setup {
+    /// The URL and the schema.
+    type Address = (String, String);
+
+    fn address(&self, at: &Place) -> (String, String) {
+        (at.server.url(), at.name.clone())
+    }
+
+    async fn instance_at(&self, (url, name): (String, String)) -> Result<PostgresSink<Number>, HarnessError> {
+        let tables = [Table::new("low", ["n"])?.in_schema(&name)?, Table::new("high", ["n"])?.in_schema(&name)?];
+        let builder = PostgresSink::builder(Database::new(&url)?, tables).name(&name).schema("own");
+        let builder = builder.staging(self.staging);
+        Ok(if self.scattered { builder.buffer_bytes(1) } else { builder }.build()?)
+    }
+}
+
+async fn interrupt(staging: Staging) {
+    let start = || Arc::new(Postgres::start_with(&[("fsync", "off")]));
+    let setup = Setup { server: LazyLock::new(start), reader: OnceCell::new(), staging, scattered: false };
+    let kills = run_kills(&setup).await;
+    assert_eq!(kills.held, KILL_CHECKS, "{kills}");
+    let cancellations = run_cancellations(&setup).await;
+    assert_eq!(cancellations.held, CANCELLATION_CHECKS, "{cancellations}");
+    let optional = run_optional_methods(&setup).await;
+    assert_eq!(optional.held, OPTIONAL_METHOD_CHECKS, "{optional}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_sink_that_prepares_survives_kills_and_cancellations() {
+    interrupt(Staging::Prepared).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_sink_with_a_ledger_survives_kills_and_cancellations() {
+    interrupt(Staging::Ledger).await;
+}
+
 async fn check(staging: Staging, scattered: bool) {
-    let setup = Setup { server: Arc::new(Postgres::start()), staging, scattered };
+    let setup =
+        Setup { server: LazyLock::new(|| Arc::new(Postgres::start())), reader: OnceCell::new(), staging, scattered };
     println!("{}", setup.server.version());
     let report = run_all(&setup).await;
     report.assert();

@@ -18,7 +18,10 @@ use crate::{
         composite::Composite,
         file::{FileSink, FileStep, read_target},
     },
-    testkit::{BEHAVIOURS, HarnessError, Medium, SinkHarness, run_all, tests::memory},
+    testkit::{
+        BEHAVIOURS, CANCELLATION_CHECKS, HarnessError, KILL_CHECKS, KillHarness, Medium, SinkHarness, run_all,
+        run_cancellations, run_kills, run_optional_methods, tests::memory,
+    },
 };
 
 /// Which members.
@@ -32,7 +35,9 @@ enum Made {
 }
 
 struct Place {
-    dir: TempDir,
+    dir: PathBuf,
+    /// Absent in a child process.
+    _owner: Option<TempDir>,
     /// The second directory's disk is full.
     full: Arc<AtomicBool>,
     memory: <memory::Harness as SinkHarness>::Location,
@@ -40,7 +45,7 @@ struct Place {
 
 impl Place {
     fn root(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
+        self.dir.join(name)
     }
 
     fn file(&self, name: &str) -> Result<FileSink<u64>, HarnessError> {
@@ -72,7 +77,8 @@ impl SinkHarness for Made {
     type Location = Place;
 
     async fn fresh(&self) -> Result<Place, HarnessError> {
-        Ok(Place { dir: TempDir::new()?, full: Arc::default(), memory: MEMORY.fresh().await? })
+        let dir = TempDir::new()?;
+        Ok(Place { dir: dir.path().to_owned(), _owner: Some(dir), full: Arc::default(), memory: MEMORY.fresh().await? })
     }
 
     async fn instance(&self, at: &Place) -> Result<Composite<u64>, HarnessError> {
@@ -118,6 +124,28 @@ impl SinkHarness for Made {
     fn large_records(&self) -> u64 {
         2000
     }
+}
+
+#[async_trait]
+impl KillHarness for Made {
+    type Address = PathBuf;
+
+    fn address(&self, at: &Place) -> PathBuf {
+        at.dir.clone()
+    }
+
+    async fn instance_at(&self, dir: PathBuf) -> Result<Composite<u64>, HarnessError> {
+        self.instance(&Place { dir, _owner: None, full: Arc::default(), memory: MEMORY.fresh().await? }).await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_composite_survives_kills_and_cancellations() {
+    let kills = run_kills(&Made::TwoFiles).await;
+    assert_eq!(kills.held, KILL_CHECKS, "{kills}");
+    let cancellations = run_cancellations(&Made::TwoFiles).await;
+    assert_eq!(cancellations.held, CANCELLATION_CHECKS, "{cancellations}");
+    run_optional_methods(&Made::TwoFiles).await.assert();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
