@@ -1,0 +1,127 @@
+//! The object store sink, in a local directory and in SeaweedFS. The S3 reader sends plain HTTP requests.
+
+use ratified_crash::{
+    check::{files_below, parse_rows, read_files},
+    job::{Api, Connector, JobSpec, LETTERS, OUT, Row},
+};
+
+use crate::case::{Checked, Destination, Fault, Harness, block_on};
+
+struct Directory;
+
+impl Destination for Directory {
+    fn connector(&self) -> Connector {
+        Connector::LocalObjects
+    }
+
+    fn steps(&self) -> &[&str] {
+        &["out.Create", "out.PutPart", "out.Seal", "out.Settle", "out.Reveal.1"]
+    }
+
+    fn read(&self, job: &JobSpec, part: &str) -> Vec<Row> {
+        read_files(&job.dir.join(part))
+    }
+
+    fn leftovers(&self, job: &JobSpec) -> Vec<String> {
+        let files = [OUT, LETTERS].map(|part| files_below(&job.dir.join(part).join("_ratified"))).concat();
+        files.iter().map(|file| file.display().to_string()).collect()
+    }
+}
+
+#[test]
+fn a_local_directory_survives_kills_everywhere() -> Checked {
+    let mut harness = Harness::new(Directory);
+    harness.catches_broken_sinks();
+    harness.kill_everywhere(Api::Named)?;
+    harness.kill_at_each_pass()
+}
+
+mod s3 {
+    use ratified_servers::{SeaweedFs, tally};
+
+    use super::*;
+
+    struct Bucket(SeaweedFs);
+
+    impl Bucket {
+        fn start() -> Harness<Self> {
+            let server = SeaweedFs::start();
+            server.make_bucket("lake");
+            Harness::new(Self(server))
+        }
+
+        fn get(&self, path: &str) -> String {
+            let url = format!("http://{}/lake{path}", self.0.address());
+            block_on(async { reqwest::get(url).await?.error_for_status()?.text().await }).unwrap()
+        }
+
+        /// The keys in ascending order.
+        fn list(&self, prefix: &str) -> Vec<String> {
+            let listing = self.get(&format!("?list-type=2&max-keys=10000&prefix={prefix}"));
+            assert_eq!(elements(&listing, "IsTruncated"), ["false"]);
+            elements(&listing, "Key").into_iter().filter(|key| !key.ends_with('/')).collect()
+        }
+    }
+
+    fn elements(xml: &str, name: &str) -> Vec<String> {
+        xml.split(&format!("<{name}>")).skip(1).map(|rest| rest.split_once('<').unwrap().0.to_owned()).collect()
+    }
+
+    impl Destination for Bucket {
+        fn connector(&self) -> Connector {
+            Connector::S3(format!("http://{}", self.0.address()))
+        }
+
+        fn steps(&self) -> &[&str] {
+            &["out.Create", "out.PutMarker", "out.PutPart", "out.Settle", "out.Reveal.1"]
+        }
+
+        fn read(&self, job: &JobSpec, part: &str) -> Vec<Row> {
+            let keys = ["even", "odd"].map(|target| self.list(&format!("{}/{target}/", job.location(part)))).concat();
+            keys.iter().flat_map(|key| parse_rows(self.get(&format!("/{key}")).as_bytes())).collect()
+        }
+
+        /// A kill between an upload and its marker leaves an upload that only a lifecycle rule removes. It must be empty.
+        fn leftovers(&self, job: &JobSpec) -> Vec<String> {
+            let mut left = Vec::new();
+            for prefix in [OUT, LETTERS].map(|part| job.location(part)) {
+                left.extend(self.list(&format!("{prefix}/_ratified/")));
+                let listing = self.get(&format!("?uploads&prefix={prefix}/"));
+                let uploads = elements(&listing, "Key").into_iter().zip(elements(&listing, "UploadId"));
+                let uploads = uploads.map(|(key, id)| format!("/{key}?uploadId={id}"));
+                left.extend(uploads.filter(|upload| self.get(upload).contains("<Part>")));
+            }
+            left
+        }
+
+        fn crash(&mut self, meanwhile: &mut dyn FnMut()) {
+            self.0.kill();
+            tally::fault("SIGKILL SeaweedFS");
+            meanwhile();
+            self.0.start_again();
+        }
+    }
+
+    #[test]
+    fn every_api_survives_kills() -> Checked {
+        let mut harness = Bucket::start();
+        harness.catches_broken_sinks();
+        harness.kill_everywhere(Api::Named)?;
+        harness.kill_everywhere(Api::Engine)?;
+        harness.kill_each(&[Api::New, Api::Half])?;
+        harness.kill_composite()
+    }
+
+    #[test]
+    fn jobs_survive_kills_of_the_store() -> Checked {
+        let mut harness = Bucket::start();
+        for api in [Api::Named, Api::Engine] {
+            let mut case = harness.case(api);
+            for point in ["out.PutPart", "decided", "out.Reveal.1"] {
+                case.strike(point, 2, None, Fault::KillServer)?;
+            }
+            case.verify()?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,214 @@
+//! The PostgreSQL sink and the mirror, read with psql.
+
+use ratified_crash::{
+    Sabotage,
+    job::{Api, Connector, JobSpec, LETTERS, OUT, PostgresMode, Row},
+};
+use ratified_servers::{Postgres, tally};
+
+use crate::case::{Checked, Destination, Fault, Harness};
+
+/// SIGKILL loses nothing that the kernel has, so syncing would only cost time.
+const NO_FSYNC: (&str, &str) = ("fsync", "off");
+
+/// Makes the output tables keyed. A trigger logs every upsert, since a repeated one leaves no trace in the table.
+const KEYED: &str = "
+    CREATE TABLE upserts (n bigint, value float8);
+    CREATE FUNCTION log_upsert() RETURNS trigger LANGUAGE plpgsql SET search_path FROM CURRENT
+        AS 'BEGIN INSERT INTO upserts VALUES (NEW.n, NEW.value); RETURN NULL; END';
+    ALTER TABLE out_even ADD PRIMARY KEY (key);
+    ALTER TABLE out_odd ADD PRIMARY KEY (key);
+    CREATE TRIGGER log AFTER INSERT OR UPDATE ON out_even FOR EACH ROW EXECUTE FUNCTION log_upsert();
+    CREATE TRIGGER log AFTER INSERT OR UPDATE ON out_odd FOR EACH ROW EXECUTE FUNCTION log_upsert();";
+
+struct Tables {
+    server: Postgres,
+    mode: PostgresMode,
+}
+
+impl Tables {
+    fn start(mode: PostgresMode) -> Self {
+        Self { server: Postgres::start_with(&[NO_FSYNC]), mode }
+    }
+
+    fn rows(&self, job: &JobSpec, query: &str) -> Vec<Row> {
+        let text = in_schema(&self.server, job, query);
+        let columns = text.lines().map(|line| line.split_once('|').unwrap());
+        columns.map(|(n, value)| Row { n: n.parse().unwrap(), value: value.parse().unwrap() }).collect()
+    }
+}
+
+fn in_schema(server: &Postgres, job: &JobSpec, statements: &str) -> String {
+    server.sql(&format!("SET search_path = {}; {statements}", job.name))
+}
+
+impl Destination for Tables {
+    fn connector(&self) -> Connector {
+        Connector::Postgres(self.server.url(), self.mode)
+    }
+
+    fn steps(&self) -> &[&str] {
+        match self.mode {
+            PostgresMode::Ledger => {
+                &["out.Begin", "out.Copy", "out.Prepare", "out.Prepared", "out.Commit", "out.Moved"]
+            }
+            _ => &["out.Begin", "out.Copy", "out.Prepare", "out.Prepared", "out.Commit", "out.Committed"],
+        }
+    }
+
+    fn create(&self, job: &JobSpec) {
+        let columns =
+            "seq bigint GENERATED ALWAYS AS IDENTITY, key bigint, n bigint, value float8 CHECK (value <> 'NaN')";
+        let tables = ["out_even", "out_odd", "letters_even", "letters_odd"];
+        let tables = tables.map(|table| format!("CREATE TABLE {table} ({columns});")).concat();
+        let keyed = if self.mode == PostgresMode::Keyed { KEYED } else { "" };
+        in_schema(&self.server, job, &format!("CREATE SCHEMA {}; {tables} {keyed}", job.name));
+    }
+
+    fn read(&self, job: &JobSpec, part: &str) -> Vec<Row> {
+        let both = format!("SELECT n, value FROM (TABLE {part}_even UNION ALL TABLE {part}_odd) AS rows");
+        if self.mode != PostgresMode::Keyed || part != OUT {
+            return self.rows(job, &format!("{both} ORDER BY seq"));
+        }
+        let newest = "SELECT * FROM upserts WHERE n IN (SELECT max(n) FROM upserts GROUP BY n % 20) ORDER BY n";
+        assert_eq!(self.rows(job, &format!("{both} ORDER BY n")), self.rows(job, newest), "a key has an old row");
+        self.rows(job, "TABLE upserts ORDER BY n")
+    }
+
+    fn leftovers(&self, job: &JobSpec) -> Vec<String> {
+        let all = self.server.sql("SELECT gid FROM pg_prepared_xacts; SELECT client, txn_id FROM ratified.staged");
+        all.lines().filter(|line| line.contains(&job.name)).map(str::to_owned).collect()
+    }
+
+    fn fences_writers(&self) -> bool {
+        true
+    }
+
+    fn crash(&mut self, meanwhile: &mut dyn FnMut()) {
+        self.server.kill();
+        tally::fault("SIGKILL PostgreSQL");
+        meanwhile();
+        self.server.start_again();
+    }
+}
+
+/// One test of each kind per staging.
+macro_rules! appends {
+    ($($module:ident: $mode:ident),*) => {$(
+        mod $module {
+            #[test]
+            fn every_api_survives_kills() -> super::Checked {
+                super::kill_jobs(super::PostgresMode::$mode)
+            }
+
+            #[test]
+            fn jobs_survive_kills_of_the_server() -> super::Checked {
+                super::kill_the_server(super::PostgresMode::$mode)
+            }
+
+            #[test]
+            fn a_job_that_wakes_up_after_its_successor_stages_nothing() -> super::Checked {
+                super::wake_zombies(super::PostgresMode::$mode)
+            }
+        }
+    )*};
+}
+
+appends!(prepared: Prepared, ledger: Ledger);
+
+fn kill_jobs(mode: PostgresMode) -> Checked {
+    let mut harness = Harness::new(Tables::start(mode));
+    harness.kill_everywhere(Api::Named)?;
+    harness.kill_everywhere(Api::Engine)?;
+    harness.kill_each(&[Api::New, Api::Half])?;
+    harness.kill_composite()?;
+    harness.catches_broken_sinks();
+    Ok(())
+}
+
+fn kill_the_server(mode: PostgresMode) -> Checked {
+    let mut harness = Harness::new(Tables::start(mode));
+    let faults = [Fault::KillJob, Fault::KillServer, Fault::KillJobAndServer];
+    for (api, seed) in [(Api::Named, 500), (Api::Engine, 600)] {
+        let mut case = harness.case(api);
+        case.strike("recovery:out.Fence", 1, None, Fault::KillServer)?;
+        case.strike_at_steps(Fault::KillServer)?.verify()?;
+        harness.case(api).strike_at_random(&faults, 5, seed)?.verify()?;
+    }
+    harness.case(Api::Named).strike_at_steps(Fault::KillJobAndServer)?.verify()
+}
+
+fn wake_zombies(mode: PostgresMode) -> Checked {
+    let mut harness = Harness::new(Tables::start(mode));
+    harness.case(Api::Named).strike_at_steps(Fault::Zombie)?.verify()?;
+    harness.case(Api::Engine).strike_at_steps(Fault::Zombie)?.verify()
+}
+
+#[test]
+fn keyed_writes_survive_kills() -> Checked {
+    let mut harness = Harness::new(Tables::start(PostgresMode::Keyed));
+    harness.kill_everywhere(Api::Named)?;
+    harness.kill_each(&[Api::New])?;
+    harness.catches(OUT, Sabotage::Forgetful);
+    Ok(())
+}
+
+/// Each source transaction appends to a table without a key, where a duplicate would stay, and updates a keyed total.
+struct Mirror {
+    source: Postgres,
+    target: Tables,
+}
+
+impl Destination for Mirror {
+    fn connector(&self) -> Connector {
+        Connector::Mirror { source: self.source.url(), target: self.target.server.url() }
+    }
+
+    fn steps(&self) -> &[&str] {
+        &[]
+    }
+
+    fn create(&self, job: &JobSpec) {
+        let tables = "CREATE TABLE numbers (n bigint); CREATE TABLE total (id int PRIMARY KEY, inputs bigint)";
+        let publish =
+            format!("INSERT INTO total VALUES (1, 0); CREATE PUBLICATION {} FOR TABLE numbers, total", job.name);
+        in_schema(&self.source, job, &format!("CREATE SCHEMA {}; {tables}; {publish}", job.name));
+        self.target.create(job);
+        in_schema(&self.target.server, job, tables);
+    }
+
+    fn supply(&self, job: &JobSpec, first: u64) {
+        let insert = |start| {
+            let end = start + job.per_txn;
+            format!(
+                "BEGIN; INSERT INTO numbers SELECT generate_series({start}, {end} - 1); UPDATE total SET inputs = {end}; END;"
+            )
+        };
+        in_schema(
+            &self.source,
+            job,
+            &(first..job.records).step_by(job.per_txn as usize).map(insert).collect::<String>(),
+        );
+    }
+
+    fn read(&self, job: &JobSpec, part: &str) -> Vec<Row> {
+        if part == LETTERS {
+            return self.target.read(job, part);
+        }
+        assert_eq!(in_schema(&self.target.server, job, "SELECT inputs FROM total"), job.records.to_string());
+        self.target.rows(job, "SELECT n, 1 FROM numbers ORDER BY n")
+    }
+
+    fn leftovers(&self, job: &JobSpec) -> Vec<String> {
+        self.target.leftovers(job)
+    }
+}
+
+#[test]
+fn a_mirror_survives_kills_in_its_snapshot_and_its_stream() -> Checked {
+    let source = Postgres::start_with(&[NO_FSYNC, ("wal_level", "logical")]);
+    let mut harness = Harness::new(Mirror { source, target: Tables::start(PostgresMode::Prepared) });
+    harness.kill_everywhere(Api::Named)?;
+    harness.catches(LETTERS, Sabotage::Forgetful);
+    Ok(())
+}

@@ -1,0 +1,80 @@
+//! Transactional topics, in a local log and in NATS. Their format has no other reader than the SDK's.
+
+use ratified::{
+    job::{Read, Source as _},
+    topic::{
+        LocalLog, Topic,
+        nats::{Durability, NatsLog},
+    },
+};
+use ratified_crash::{
+    check::parse_rows,
+    job::{Api, Connector, JobSpec, Row},
+};
+use ratified_servers::Nats;
+
+use crate::case::{Checked, Destination, Harness, block_on};
+
+/// Without a server, the logs are local.
+struct Logs(Option<Nats>);
+
+impl Logs {
+    async fn open(&self, job: &JobSpec, part: &str) -> Topic {
+        let Some(server) = &self.0 else {
+            return Topic::new(LocalLog::open(job.dir.join(part)).await.unwrap()).unwrap();
+        };
+        let log = NatsLog::builder(&server.urls(), job.location(part).parse().unwrap(), Durability::SyncAlways);
+        Topic::new(log.connect().await.unwrap()).unwrap()
+    }
+}
+
+impl Destination for Logs {
+    fn connector(&self) -> Connector {
+        self.0.as_ref().map_or(Connector::LocalTopic, |server| Connector::Nats(server.urls()))
+    }
+
+    fn steps(&self) -> &[&str] {
+        &[]
+    }
+
+    fn hides_staging(&self) -> bool {
+        true
+    }
+
+    fn read(&self, job: &JobSpec, part: &str) -> Vec<Row> {
+        block_on(async {
+            let (mut reader, mut rows) = (self.open(job, part).await.reader().until_end(), Vec::new());
+            reader.seek(None).await.unwrap();
+            loop {
+                match reader.read(1000).await.unwrap() {
+                    Read::Records(records) => {
+                        rows.extend(records.iter().flat_map(|one| parse_rows(&one.message.payload)))
+                    }
+                    Read::Idle => {}
+                    Read::End => return rows,
+                }
+            }
+        })
+    }
+}
+
+fn kill_jobs(server: Option<Nats>) -> Checked {
+    let mut harness = Harness::new(Logs(server));
+    harness.kill_everywhere(Api::Named)?;
+    harness.kill_each(&[Api::New, Api::Engine, Api::Half])?;
+    harness.kill_composite()?;
+    harness.catches_broken_sinks();
+    Ok(())
+}
+
+#[test]
+fn every_api_survives_kills_with_a_local_log() -> Checked {
+    kill_jobs(None)
+}
+
+mod nats {
+    #[test]
+    fn every_api_survives_kills() -> super::Checked {
+        super::kill_jobs(Some(super::Nats::start(1)))
+    }
+}
