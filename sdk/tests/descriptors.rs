@@ -7,10 +7,7 @@ use ratified::{
     pending::{FileStore, PendingStore},
     sinks::file::{FileSink, read_target},
 };
-use support::{
-    crash::client,
-    descriptors::{dir_of_child, outcomes_with_few_files, run_with_few_files, take_all_but},
-};
+use support::descriptors::{client, dir_of_child, outcomes_with_few_files, run_with_few_files, take_all_but};
 use tempfile::TempDir;
 
 #[tokio::test]

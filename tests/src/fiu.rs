@@ -5,6 +5,8 @@ use std::{
     process::Command,
 };
 
+use ratified_crash::{Life, job::JobSpec};
+
 use crate::around::{Around, needed};
 
 /// What a failing call says. The numbers are those of Linux.
@@ -83,13 +85,23 @@ impl Fiu {
         format!("{} {} {times:?}", errno.name(), call.rsplit('/').next().unwrap_or(call))
     }
 
+    /// Starts a job inside libfiu, and lets calls fail from the `nth` pass of a point on.
+    ///
+    /// # Panics
+    /// If the job exits before that.
+    pub fn fail_job(&self, job: &JobSpec, (point, nth): (&str, u32), call: &str, errno: Errno, times: Times) -> Life {
+        let mut life = job.held_at(point, nth).start_inside(&self.around());
+        assert_eq!(life.until_held(), Ok(()), "{} exited before pass {nth} of {point}", job.name);
+        let _ = self.fail(life.id(), call, errno, times);
+        life.resume();
+        life
+    }
+
     fn control(&self, process: u32, command: &str) {
-        // In the process under test this is called from inside: what controls must not be controlled itself.
         let output = Command::new(needed("fiu-utils", &["/usr/bin/fiu-ctrl"]))
             .arg("-f")
             .arg(&self.pipes)
             .args(["-c", command, &process.to_string()])
-            .env_remove("LD_PRELOAD")
             .output()
             .unwrap();
         let said = [output.stdout, output.stderr].concat();

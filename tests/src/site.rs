@@ -1,10 +1,12 @@
 //! A coordinator, a stable address in front of it, and a directory for jobs.
 
+use ratified_crash::{
+    check::check_exactly_once,
+    job::{Api, JobSpec},
+};
 use tempfile::TempDir;
 
 use crate::{
-    jobs::JobSpec,
-    pipeline::check_exactly_once,
     process::Ratifyd,
     proxy::{Proxy, pass},
 };
@@ -31,16 +33,21 @@ impl Site {
     }
 
     /// A job of this name.
-    pub fn job(&self, driver: &'static str, name: &str) -> JobSpec {
-        JobSpec::new(self.program, driver, self.proxy.url(), self.dir.path(), name)
+    pub fn job(&self, api: Api, name: &str) -> JobSpec {
+        JobSpec::new(self.program, api, self.proxy.url(), self.dir.path(), name)
     }
+}
 
-    /// Every record is visible once, nothing is staged, and the coordinator has nothing unfinished.
-    ///
-    /// # Panics
-    /// When that is not so.
-    pub async fn check(&self, job: &JobSpec, what: &str) {
-        check_exactly_once(&job.out(), job.records).unwrap_or_else(|why| panic!("{what}: {why}"));
-        job.check_finished(&self.ratifyd.raw(), what).await;
-    }
+/// Checks that every row is visible once, nothing is staged, and the coordinator has nothing unfinished.
+///
+/// # Panics
+/// If the output is wrong, or a transaction is unfinished.
+pub async fn check_job(job: &JobSpec, what: &str) {
+    check_exactly_once(&job.out(), job.records).unwrap_or_else(|why| panic!("{what}: {why}"));
+    assert_eq!(job.unfinished().await.unwrap(), 0, "{what}: unfinished transactions");
+}
+
+/// The number of entries in a job's output directory, as a measure of its progress.
+pub fn visible_files(job: &JobSpec) -> usize {
+    std::fs::read_dir(job.out()).map_or(0, Iterator::count)
 }

@@ -34,7 +34,6 @@ mod restored;
 mod rights;
 mod split;
 mod state;
-mod state_kills;
 mod supervision;
 mod topic;
 mod urls;

@@ -7,14 +7,18 @@ use std::{
     process::Command,
 };
 
-use ratified::{Certainty, Committed, Epoch, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext};
-
-use super::crash::client;
+use ratified::{
+    Certainty, ClientName, Committed, Epoch, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext,
+};
 
 const DIR: &str = "SINK_SCARCE_DIR";
 
+pub(crate) fn client() -> ClientName {
+    "shop.sink.0".parse().unwrap()
+}
+
 /// The n-th transaction of the client.
-fn txn(n: usize) -> TxnContext {
+pub(crate) fn txn(n: usize) -> TxnContext {
     TxnContext::new(client(), format!("0190f2c4-7a61-7c3e-9d0a-0d0f{n:08x}").parse().unwrap(), Epoch::FIRST)
 }
 

@@ -3,7 +3,6 @@
 
 #[cfg(feature = "testkit")]
 pub(crate) mod contract;
-pub(crate) mod crash;
 pub(crate) mod descriptors;
 pub(crate) mod numbers;
 pub(crate) mod proxy;

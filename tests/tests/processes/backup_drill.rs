@@ -6,16 +6,19 @@
 use std::{fs, path::Path, process::Command};
 
 use ratified::{ClientName, CoordinatorApi, TxnId, protocol::AcceptRequest};
+use ratified_crash::{
+    Ended, Life,
+    check::txn_of,
+    job::{Api, JobSpec},
+};
 use ratified_servers::Etcd;
 use ratified_tests::{
     binary,
     config::Config,
-    jobs::{Ended, JobSpec},
     load::{Load, Mix},
     process::{Ratifyd, run_to_end},
-    site::Site,
+    site::{Site, check_job},
 };
-use rustix::process::Signal;
 
 /// Runs `ratifyd` with these arguments to its end: the exit code, and what it said.
 fn ratifyd(arguments: &[&str]) -> (Option<i32>, String) {
@@ -38,24 +41,18 @@ fn restore(ratifyd_: &Ratifyd, backup: &Path) {
 
 /// The files of transactions behind this one, and how many of those there are.
 fn behind(job: &JobSpec, newest: TxnId) -> (Vec<std::path::PathBuf>, usize) {
-    let id_of = |path: &Path| -> Option<TxnId> {
-        // <target>-<part>-<id>-<checksum>.jsonl
-        let name = path.file_name()?.to_str()?;
-        let (_, rest) = name.split_once('-')?.1.split_once('-')?;
-        rest.get(..36)?.parse().ok()
-    };
     let paths = fs::read_dir(job.out()).unwrap().map(|entry| entry.unwrap().path());
-    let paths: Vec<_> = paths.filter(|path| id_of(path).is_some_and(|id| id > newest)).collect();
-    let mut ids: Vec<_> = paths.iter().filter_map(|path| id_of(path)).collect();
+    let paths: Vec<_> = paths.filter(|path| txn_of(path).is_some_and(|id| id > newest)).collect();
+    let mut ids: Vec<_> = paths.iter().filter_map(|path| txn_of(path)).collect();
     ids.sort();
     ids.dedup();
     (paths, ids.len())
 }
 
 /// Runs the job to its end, which must be an error; gives what it said.
-async fn stops(job: &JobSpec) -> String {
+fn stops(job: &JobSpec) -> String {
     let before = fs::read_to_string(job.dir.join("job.log")).unwrap_or_default().len();
-    assert_eq!(job.run(&[]).await, Ended::Failed);
+    assert_eq!(job.run(), Ended::Failed);
     fs::read_to_string(job.dir.join("job.log")).unwrap().split_off(before)
 }
 
@@ -63,20 +60,15 @@ async fn stops(job: &JobSpec) -> String {
 async fn after_a_restore_each_job_stops_with_the_reason_and_goes_on_once_it_is_accepted() {
     let mut site = Site::new(Ratifyd::start(Config::new()).await, env!("CARGO_BIN_EXE_job")).await;
     let mut load = Load::start(site.ratifyd.raw(), Mix { seed: 1, clients: 3, contested: 1, keep: None });
-    let jobs = [(site.job("split", "split"), "split"), (site.job("engine", "engine"), "engine.0")];
-    let mut halfway = Vec::new();
-    for (job, _) in &jobs {
-        let mut running = job.start(&[("stop", "applied:2")]);
-        running.until_suspended().await;
-        halfway.push(running);
-    }
+    let jobs = [(site.job(Api::Named, "split"), "split"), (site.job(Api::Engine, "engine"), "engine.0")];
+    let halfway = jobs.each_ref().map(|(job, _)| job.run_to("applied", 3).suspended());
     load.until_answered(200).await;
     let backup = site.dir.path().join("store.rbk");
     let summary = CoordinatorApi::new(&site.ratifyd.url()).unwrap().backup_to(&backup).await.unwrap();
     assert_eq!(summary.bytes, fs::metadata(&backup).unwrap().len());
     for mut running in halfway {
-        running.signal(Signal::CONT);
-        assert_eq!(running.wait().await, Ended::Finished, "{}", running.log());
+        running.resume();
+        assert_eq!(running.wait(), Ended::Finished, "{}", running.log());
     }
     load.until_answered(200).await;
     load.stop().await;
@@ -87,7 +79,7 @@ async fn after_a_restore_each_job_stops_with_the_reason_and_goes_on_once_it_is_a
     let api = CoordinatorApi::new(&site.ratifyd.url()).unwrap();
     for (job, client) in &jobs {
         let job = JobSpec { records: 90, ..job.clone() };
-        let told = stops(&job).await;
+        let told = stops(&job);
         let reason = format!("this store was restored from a backup and lacks later transactions of {client}");
         assert!(told.contains(&reason), "{told}");
 
@@ -99,22 +91,22 @@ async fn after_a_restore_each_job_stops_with_the_reason_and_goes_on_once_it_is_a
         let known = known["lastCommitted"]["txnId"].as_str().unwrap().parse().unwrap();
         let (files, unknown) = behind(&job, known);
         assert!(unknown >= 2, "{unknown}");
-        let told = stops(&job).await;
-        if job.driver == "split" {
+        let told = stops(&job);
+        if job.api == Api::Named {
             let reason = format!("the sink has unknown transactions of {client} ({unknown} visible");
             assert!(told.contains(&reason), "{told}");
             // Its position was lost with the store: it writes those records again, once the first ones are gone.
             files.iter().for_each(|file| fs::remove_file(file).unwrap());
-            assert_eq!(job.run(&[]).await, Ended::Finished);
+            assert_eq!(job.run(), Ended::Finished);
         } else {
             // The engine has its own position: nothing is written again, and nothing is missing.
             // What is named was committed after the backup; what was prepared when it was made is named no longer.
             let reasons = [" of engine.0 is no longer kept", "no snapshot names "];
             assert!(reasons.iter().any(|reason| told.contains(reason)), "{told}");
-            let mut accepting = job.start(&[("accept", "unknown")]);
-            assert_eq!(accepting.wait().await, Ended::Finished, "{}", accepting.log());
+            let mut accepting = JobSpec { accepts_unknown: true, ..job.clone() }.start();
+            assert_eq!(accepting.wait(), Ended::Finished, "{}", accepting.log());
         }
-        site.check(&job, job.driver).await;
+        check_job(&job, &job.name).await;
     }
 }
 
@@ -127,28 +119,23 @@ async fn jobs_go_on_without_being_told_when_the_state_is_moved_to_etcd_and_back(
     let shared = shared.with("etcd_endpoints", format!("{:?}", etcd.endpoints()));
     let data = site.ratifyd.data_dir();
     for (direction, config, records) in [("--to-etcd", shared, 60), ("--to-dir", Config::new(), 120)] {
-        let jobs = ["split", "engine"].map(|driver| JobSpec { records, ..site.job(driver, driver) });
-        let mut running = Vec::new();
-        for job in &jobs {
-            let mut job = job.start(&[("stop", "applied:2")]);
-            job.until_suspended().await;
-            running.push(job);
-        }
+        let jobs = [Api::Named, Api::Engine].map(|api| JobSpec { records, ..site.job(api, &format!("{api:?}")) });
+        let mut running = jobs.each_ref().map(|job| job.run_to("applied", 3).suspended());
         assert_eq!(site.ratifyd.terminate().await.code(), Some(0));
         if direction == "--to-dir" {
             fs::rename(&data, site.ratifyd.side_dir().join("moved-away")).unwrap();
         }
         // They ask in vain for a while.
-        running.iter().for_each(|job| job.signal(Signal::CONT));
+        running.iter_mut().for_each(Life::resume);
         let (code, told) = ratifyd(&["move", direction, "--data-dir", data.to_str().unwrap(), "--set", &endpoints]);
         assert_eq!(code, Some(0), "{told}");
         site.ratifyd.configure(&config);
         site.ratifyd.start_again().await;
         for mut job in running {
-            assert_eq!(job.wait().await, Ended::Finished, "{}", job.log());
+            assert_eq!(job.wait(), Ended::Finished, "{}", job.log());
         }
         for job in &jobs {
-            site.check(job, direction).await;
+            check_job(job, direction).await;
         }
     }
 }

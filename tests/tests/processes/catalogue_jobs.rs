@@ -4,13 +4,12 @@
 
 use std::{fs, path::Path};
 
-use ratified_tests::{
-    config::Config,
-    jobs::{Ended, JobSpec},
-    pipeline::{check_exactly_once, visible},
-    process::Ratifyd,
+use ratified_crash::{
+    Ended,
+    check::{check_exactly_once, read_files},
+    job::{Api, JobSpec},
 };
-use rustix::process::Signal;
+use ratified_tests::{config::Config, process::Ratifyd};
 use tempfile::TempDir;
 
 /// A coordinator, and a directory for a job.
@@ -19,7 +18,7 @@ async fn scene() -> (Ratifyd, TempDir) {
 }
 
 fn job(ratifyd: &Ratifyd, dir: &Path) -> JobSpec {
-    JobSpec { dir: dir.to_owned(), ..JobSpec::new(env!("CARGO_BIN_EXE_job"), "split", ratifyd.url(), dir, "job") }
+    JobSpec::new(env!("CARGO_BIN_EXE_job"), Api::Named, ratifyd.url(), dir, "job")
 }
 
 /// Decided, then host and disk lost: the next one finds what it needs at the coordinator.
@@ -27,9 +26,9 @@ fn job(ratifyd: &Ratifyd, dir: &Path) -> JobSpec {
 async fn what_a_lost_host_had_decided_is_finished_by_the_next_one() {
     let (ratifyd, dir) = scene().await;
     let job = job(&ratifyd, dir.path());
-    assert_eq!(job.run(&[("die", "decided:2")]).await, Ended::Killed);
-    fs::remove_dir_all(dir.path().join("pending")).unwrap();
-    assert_eq!(job.run(&[]).await, Ended::Finished);
+    assert!(job.run_to("decided", 3).kill());
+    fs::remove_dir_all(&job.pending).unwrap();
+    assert_eq!(job.run(), Ended::Finished);
     check_exactly_once(&job.out(), job.records).unwrap();
 }
 
@@ -37,18 +36,18 @@ async fn what_a_lost_host_had_decided_is_finished_by_the_next_one() {
 async fn a_torn_pending_file_is_cut_and_a_damaged_one_is_refused() {
     let (ratifyd, dir) = scene().await;
     let job = job(&ratifyd, dir.path());
-    assert_eq!(job.run(&[("die", "begun:2")]).await, Ended::Killed);
-    let file = dir.path().join("pending/job.pending");
+    assert!(job.run_to("begun", 3).kill());
+    let file = job.pending.join("job.pending");
     let whole = fs::read(&file).unwrap();
     let used = whole.iter().rposition(|byte| *byte != 0).unwrap();
     let mut damaged = whole.clone();
     damaged[used / 2] ^= 1;
     fs::write(&file, &damaged).unwrap();
-    assert_eq!(job.run(&[]).await, Ended::Failed);
-    let log = fs::read_to_string(dir.path().join("job.log")).unwrap();
+    assert_eq!(job.run(), Ended::Failed);
+    let log = fs::read_to_string(job.dir.join("job.log")).unwrap();
     assert!(log.contains("damaged"), "{log}");
     fs::write(&file, &whole[..used - 3]).unwrap();
-    assert_eq!(job.run(&[]).await, Ended::Finished);
+    assert_eq!(job.run(), Ended::Finished);
     check_exactly_once(&job.out(), job.records).unwrap();
 }
 
@@ -57,18 +56,15 @@ async fn a_torn_pending_file_is_cut_and_a_damaged_one_is_refused() {
 async fn of_two_jobs_with_one_name_the_loser_stops_and_names_both() {
     let (ratifyd, dir) = scene().await;
     let job = job(&ratifyd, dir.path());
-    let mut loser = job.start(&[("stop", "begun:2")]);
-    loser.until_suspended().await;
-    let elsewhere = dir.path().join("elsewhere").display().to_string();
-    let mut winner = job.start(&[("pending", &elsewhere), ("stop", "begun:0")]);
-    winner.until_suspended().await;
-    loser.signal(Signal::CONT);
-    assert_eq!(loser.wait().await, Ended::Failed);
+    let mut loser = job.run_to("begun", 3).suspended();
+    let mut winner = job.on_another_host().run_to("begun", 1).suspended();
+    loser.resume();
+    assert_eq!(loser.wait(), Ended::Failed);
     let log = loser.log();
     for pid in [loser.id(), winner.id()] {
         assert!(log.contains(&format!(":{pid}")), "{pid} is not named: {log}");
     }
-    winner.signal(Signal::CONT);
-    assert_eq!(winner.wait().await, Ended::Finished);
-    assert_eq!(visible(&job.out()).unwrap().iter().flatten().count(), 60);
+    winner.resume();
+    assert_eq!(winner.wait(), Ended::Finished);
+    assert_eq!(read_files(&job.out()).len(), 60);
 }

@@ -11,9 +11,13 @@ use ratified::{
     Barrier, CheckpointId, EngineSink, EngineSinkBuilder, Lost, LostPolicy, RuntimeError, Snapshot,
     sinks::file::FileSink,
 };
+use ratified_crash::{
+    Control,
+    check::{check_exactly_once, read_files},
+    job::{Api, JobSpec, OUT, Row, Workload},
+};
 use ratified_tests::{
     config::Config,
-    pipeline::{Plan, Row, check_exactly_once, run_split, visible},
     poll,
     process::{Ratifyd, copy_dir},
     raw::Raw,
@@ -25,25 +29,26 @@ use tempfile::TempDir;
 type Runtime = EngineSink<FileSink<Row>>;
 
 /// A coordinator and a pipeline that nobody has run yet.
-async fn scene(config: Config) -> (Ratifyd, TempDir, Plan) {
+async fn scene(config: Config) -> (Ratifyd, TempDir, JobSpec) {
     let ratifyd = Ratifyd::start(config).await;
     let dir = tempfile::tempdir().unwrap();
-    let plan = Plan::new(ratifyd.url(), dir.path());
+    let plan = JobSpec { records: 40, ..JobSpec::new("", Api::Named, ratifyd.url(), dir.path(), "pipeline") };
     (ratifyd, dir, plan)
 }
 
-fn engine(plan: &Plan) -> EngineSinkBuilder<FileSink<Row>> {
-    plan.builder()
+fn engine(plan: &JobSpec) -> EngineSinkBuilder<FileSink<Row>> {
+    let job = Workload::in_process(plan.clone());
+    job.builder(job.files(OUT).unwrap()).unwrap()
 }
 
-async fn open(plan: &Plan, restored: u64, snapshots: &[&Snapshot]) -> Result<Runtime, RuntimeError> {
+async fn open(plan: &JobSpec, restored: u64, snapshots: &[&Snapshot]) -> Result<Runtime, RuntimeError> {
     let snapshots = snapshots.iter().map(|snapshot| (*snapshot).clone());
-    engine(plan).open(plan.sink_name(), Some(CheckpointId::new(restored)), snapshots).await
+    engine(plan).open(plan.name.parse().unwrap(), Some(CheckpointId::new(restored)), snapshots).await
 }
 
 async fn write(runtime: &mut Runtime, numbers: std::ops::Range<u64>) {
     for n in numbers {
-        runtime.write(Row { n }).await.unwrap();
+        runtime.write(Row::new(n)).await.unwrap();
     }
 }
 
@@ -52,7 +57,7 @@ async fn barrier(runtime: &mut Runtime, checkpoint: u64) -> Snapshot {
 }
 
 /// One prepared transaction, in a snapshot of checkpoint 1, and nothing running.
-async fn prepared(plan: &Plan) -> Snapshot {
+async fn prepared(plan: &JobSpec) -> Snapshot {
     let mut runtime = open(plan, 0, &[]).await.unwrap();
     write(&mut runtime, 0..4).await;
     let snapshot = barrier(&mut runtime, 1).await;
@@ -110,7 +115,7 @@ async fn records_after_the_last_barrier_are_given_up_with_an_error_that_counts_t
     let mut runtime = open(&plan, 0, &[]).await.unwrap();
     write(&mut runtime, 0..3).await;
     assert!(matches!(runtime.close().await, Err(RuntimeError::Unflushed { records: 3 })));
-    assert_eq!(visible(&plan.out()).unwrap(), [const { Vec::<u64>::new() }; 2]);
+    assert_eq!(read_files(&plan.out()), []);
     open(&plan, 0, &[]).await.unwrap().close().await.unwrap();
     assert!(states(&ratifyd.raw()).await.is_empty());
     check_exactly_once(&plan.out(), 0).unwrap();
@@ -190,7 +195,7 @@ async fn a_loss_is_given_up_only_by_the_policy_for_it_and_then_named() {
     resolve_the_only_one(&ratifyd.raw(), "ABORT").await;
     let with = |lost| {
         let builder = engine(&plan).on_lost(lost, LostPolicy::Skip);
-        builder.open(plan.sink_name(), Some(CheckpointId::new(1)), [snapshot.clone()])
+        builder.open(plan.name.parse().unwrap(), Some(CheckpointId::new(1)), [snapshot.clone()])
     };
     assert!(matches!(error_of(with(Lost::Expired).await), RuntimeError::TxnAborted { .. }));
     let runtime = with(Lost::Aborted).await.unwrap();
@@ -209,7 +214,7 @@ async fn a_coordinator_that_was_put_back_is_noticed_before_anything_is_lost() {
     copy_dir(&ratifyd.data_dir(), &backup);
     ratifyd.start_again().await;
     ratifyd.crash().await;
-    let mut plan = Plan { url: ratifyd.url(), ..plan };
+    let mut plan = JobSpec { url: ratifyd.url(), ..plan };
     let snapshot = prepared(&plan).await;
     ratifyd.kill();
     ratifyd.restore(&backup);
@@ -233,9 +238,9 @@ async fn a_coordinator_with_an_empty_store_is_an_error_for_a_job_that_has_run_be
     ratifyd.kill();
     fs::remove_dir_all(ratifyd.data_dir()).unwrap();
     ratifyd.start_again().await;
-    let plan = Plan { url: ratifyd.url(), ..plan };
+    let plan = JobSpec { url: ratifyd.url(), ..plan };
     let builder = engine(&plan).first_start(false);
-    let opened = builder.open(plan.sink_name(), Some(CheckpointId::new(1)), [snapshot]).await;
+    let opened = builder.open(plan.name.parse().unwrap(), Some(CheckpointId::new(1)), [snapshot]).await;
     let error = error_of(opened);
     assert!(error.to_string().contains("it is another store"), "{error}");
 }
@@ -255,7 +260,8 @@ async fn a_checkpoint_older_than_the_last_commit_is_refused_naming_both() {
     let text = error_of(open(&plan, 1, &[&snapshots[0]]).await).to_string();
     assert!(text.contains("checkpoint 1") && text.contains("checkpoint 3"), "{text}");
     let builder = engine(&plan).accept_rewind(true);
-    let rewound = builder.open(plan.sink_name(), Some(CheckpointId::new(1)), [snapshots[0].clone()]).await.unwrap();
+    let rewound =
+        builder.open(plan.name.parse().unwrap(), Some(CheckpointId::new(1)), [snapshots[0].clone()]).await.unwrap();
     rewound.close().await.unwrap();
 }
 
@@ -275,7 +281,7 @@ async fn a_failed_write_surfaces_at_the_barrier_and_stays() {
         let failed = runtime.pre_commit(Barrier::checkpoint(CheckpointId::new(checkpoint))).await;
         errors.push(failed.unwrap_err().to_string());
     }
-    errors.push(runtime.write(Row { n: 2 }).await.unwrap_err().to_string());
+    errors.push(runtime.write(Row::new(2)).await.unwrap_err().to_string());
     assert!(errors.iter().all(|error| *error == errors[0]), "{errors:?}");
     drop(runtime);
     assert!(!states(&ratifyd.raw()).await.contains(&"PREPARED".to_owned()), "nothing was prepared past the hole");
@@ -290,7 +296,7 @@ async fn ids_are_drawn_above_the_newest_although_the_clock_is_behind() {
     let path = format!("/v1/clients/pipeline/txns/{future}");
     c.raw.put(&path, json!({"epoch": 1})).await.ok(201);
     c.raw.post(&format!("{path}/abort"), json!({"epoch": 1})).await.ok(200);
-    run_split(&plan).await.unwrap();
+    Workload::in_process(plan.clone()).run_files().await.unwrap();
     check_exactly_once(&plan.out(), plan.records).unwrap();
     let committed = c.raw.get("/v1/txns?state=COMMITTED").await.ok(200);
     let ids: Vec<_> = committed["items"].as_array().unwrap().iter().map(|t| t["txnId"].as_str().unwrap()).collect();
@@ -309,12 +315,12 @@ async fn workers_may_be_fewer_and_more_again_and_every_pending_transaction_has_o
         }
         let mut runtimes = Vec::new();
         for (index, share) in (0..).zip(shares) {
-            let plan = Plan { pending: plan.dir.join(format!("pending-{index}")), ..plan.clone() };
+            let plan = JobSpec { pending: plan.dir.join(format!("pending-{index}")), ..plan.clone() };
             let worker = ratified::Worker::new(index, parallelism).unwrap();
             let builder = engine(&plan).worker(worker);
             let snapshot = Snapshot::from_elements(share);
             let restored = Some(CheckpointId::new(checkpoint));
-            runtimes.push(builder.open(plan.sink_name(), restored, [snapshot]).await.unwrap());
+            runtimes.push(builder.open(plan.name.parse().unwrap(), restored, [snapshot]).await.unwrap());
         }
         checkpoint += 1;
         for runtime in &mut runtimes {
@@ -326,7 +332,7 @@ async fn workers_may_be_fewer_and_more_again_and_every_pending_transaction_has_o
     let snapshot = Snapshot::from_elements(elements);
     open(&plan, checkpoint, &[&snapshot]).await.unwrap().close().await.unwrap();
     assert!(states(&ratifyd.raw()).await.is_empty());
-    let mut numbers: Vec<_> = visible(&plan.out()).unwrap().into_iter().flatten().collect();
+    let mut numbers: Vec<_> = read_files(&plan.out()).iter().map(|row| row.n).collect();
     numbers.sort_unstable();
     assert_eq!(numbers, (0..next).collect::<Vec<_>>());
 }
@@ -337,13 +343,22 @@ async fn nothing_is_applied_before_it_is_decided_and_nothing_acknowledged_before
     let (_ratifyd, _dir, mut plan) = scene(Config::new()).await;
     let passed = Arc::new(Mutex::new(Vec::new()));
     let log = passed.clone();
-    plan.places = Arc::new(move |place| log.lock().unwrap().push(place.to_owned()));
+    let control = Arc::new(Control::observed(move |place| log.lock().unwrap().push(place.to_owned())));
     plan.records = plan.per_txn;
-    run_split(&plan).await.unwrap();
+    Workload { spec: plan, control }.run_files().await.unwrap();
     let passed = passed.lock().unwrap();
     let at = |place: &str| passed.iter().position(|p| p == place).unwrap_or_else(|| panic!("{place}: {passed:?}"));
-    let places =
-        ["begun", "write", "sync_file", "pre_committed", "decided", "rename_0", "rename_1", "applied", "acked"];
+    let places = [
+        "begun",
+        "out.Write",
+        "out.SyncFile",
+        "pre-committed",
+        "decided",
+        "out.Rename.0",
+        "out.Rename.1",
+        "applied",
+        "acked",
+    ];
     let order: Vec<_> = places.iter().map(|place| at(place)).collect();
     assert!(order.is_sorted(), "{passed:?}");
 }

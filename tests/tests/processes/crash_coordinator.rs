@@ -9,10 +9,10 @@ use std::{
     time::Duration,
 };
 
-use rand::{RngExt, SeedableRng, rngs::StdRng};
+use ratified_crash::Draw;
 use ratified_tests::{
     config::Config,
-    environment::from_environment,
+    from_environment,
     load::{Load, Mix},
     poll,
     process::{Ratifyd, run_to_end},
@@ -26,20 +26,20 @@ use serde_json::json;
 async fn survive(what: &str, config: Config, keep: Option<usize>, default_seed: u64) {
     let (kills, seed) = (from_environment("TEST_KILLS", 60), from_environment("TEST_SEED", default_seed));
     tally::seed(&format!("kills of the coordinator, {what}"), seed);
-    let mut rng = StdRng::seed_from_u64(seed);
+    let mut draw = Draw::new(seed);
     // Small segments, so that kills meet their beginning, their end, and the rounds of rewriting.
     let mut ratifyd = Ratifyd::start(config.with("log_segment_bytes", 65_536)).await;
     let mix = Mix { seed, clients: 4, contested: 1, keep };
     let mut load = Load::start(ratifyd.raw(), mix);
     let (mut killed, mut in_recovery) = (0, 0);
     while killed < kills {
-        load.until_answered(rng.random_range(1..120)).await;
-        tokio::time::sleep(Duration::from_micros(rng.random_range(0..3000))).await;
+        load.until_answered(1 + draw.below(119)).await;
+        tokio::time::sleep(Duration::from_micros(draw.below(3000))).await;
         ratifyd.kill();
         killed += 1;
         if killed < kills && killed % 4 == 0 {
             ratifyd.spawn();
-            tokio::time::sleep(Duration::from_micros(rng.random_range(0..40_000))).await;
+            tokio::time::sleep(Duration::from_micros(draw.below(40_000))).await;
             ratifyd.kill();
             killed += 1;
             in_recovery += 1;

@@ -9,11 +9,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rand::{RngExt, SeedableRng, rngs::StdRng};
+use ratified_crash::Draw;
 use ratified_tests::{
     answers::{ask, fill},
     config::Config,
-    environment::from_environment,
+    from_environment,
     load::{Load, Mix},
     process::{Ratifyd, copy_dir},
     tally,
@@ -34,14 +34,14 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Flips one bit of one file; which, for people.
-fn flip(dir: &Path, rng: &mut StdRng) -> String {
+fn flip(dir: &Path, draw: &mut Draw) -> String {
     let files = files(dir);
-    let path = &files[rng.random_range(0..files.len())];
+    let path = &files[draw.index(files.len())];
     let mut bytes = fs::read(path).unwrap();
     // A file may be large and mostly reserved: its beginning is where the data is.
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) + 1;
-    let at = rng.random_range(0..used);
-    let bit = rng.random_range(0..8);
+    let at = draw.index(used);
+    let bit = draw.index(8);
     bytes[at] ^= 1 << bit;
     fs::write(path, bytes).unwrap();
     format!("bit {bit} of byte {at} of {used} of {}", path.display())
@@ -58,11 +58,11 @@ async fn a_damaged_store_is_refused_or_answers_as_before_and_never_panics() {
     copy_dir(&ratifyd.data_dir(), backup.path());
     let seed = from_environment("TEST_SEED", 7);
     tally::seed("flipped bits", seed);
-    let (mut rng, mut refused, mut served) = (StdRng::seed_from_u64(seed), 0, 0);
+    let (mut draw, mut refused, mut served) = (Draw::new(seed), 0, 0);
     let mut wrong = Vec::new();
     for _ in 0..from_environment("TEST_FLIPS", 60) {
         ratifyd.restore(backup.path());
-        let what = flip(&ratifyd.data_dir(), &mut rng);
+        let what = flip(&ratifyd.data_dir(), &mut draw);
         let logged = ratifyd.log().len();
         ratifyd.spawn();
         match ratifyd.until_ready_or_ended().await {

@@ -4,15 +4,18 @@
 
 use std::time::{Duration, SystemTime};
 
+use ratified_crash::{
+    Ended,
+    job::{Api, JobSpec},
+};
 use ratified_tests::{
     clock::FakeClock,
     config::Config,
-    jobs::{Ended, JobSpec},
-    pipeline::check_exactly_once,
     poll,
     process::Ratifyd,
     raw::Reply,
     session::Session,
+    site::{check_job, visible_files},
 };
 use serde_json::json;
 
@@ -98,14 +101,15 @@ async fn a_pipeline_whose_clocks_jump_all_the_time_writes_every_record_once() {
     let (theirs, ours) = (FakeClock::new(&dir.path().join("theirs")), FakeClock::new(&dir.path().join("ours")));
     ratifyd.run_inside(theirs.around());
     ratifyd.start_again().await;
-    for driver in ["split", "engine"] {
+    for api in [Api::Named, Api::Engine] {
         let program = env!("CARGO_BIN_EXE_job");
-        let job = JobSpec { records: 400, ..JobSpec::new(program, driver, ratifyd.url(), dir.path(), driver) };
-        let mut running = job.start_inside(&ours.around(), &[]);
+        let job =
+            JobSpec { records: 400, ..JobSpec::new(program, api, ratifyd.url(), dir.path(), &format!("{api:?}")) };
+        let mut running = job.start_inside(&ours.around());
         let mut jumps = 0;
         for offset in [HOUR, -HOUR, 30 * DAY, -30 * DAY, 0].into_iter().cycle() {
-            let seen = job.visible_files();
-            poll::until_some("the job to go on", || (running.is_over() || job.visible_files() > seen).then_some(()))
+            let seen = visible_files(&job);
+            poll::until_some("the job to go on", || (running.is_over() || visible_files(&job) > seen).then_some(()))
                 .await;
             if running.is_over() {
                 break;
@@ -114,10 +118,9 @@ async fn a_pipeline_whose_clocks_jump_all_the_time_writes_every_record_once() {
             ours.set(-offset);
             jumps += 1;
         }
-        assert_eq!(running.wait().await, Ended::Finished, "{driver}: {}", running.log());
-        println!("{driver}: {jumps} jumps");
-        assert!(jumps >= 5, "{driver}: {jumps} jumps");
-        check_exactly_once(&job.out(), job.records).unwrap();
-        job.check_finished(&ratifyd.raw(), driver).await;
+        assert_eq!(running.wait(), Ended::Finished, "{api:?}: {}", running.log());
+        println!("{api:?}: {jumps} jumps");
+        assert!(jumps >= 5, "{api:?}: {jumps} jumps");
+        check_job(&job, &job.name).await;
     }
 }

@@ -5,27 +5,24 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
-use std::collections::BTreeMap;
-
-use rand::{RngExt, SeedableRng, rngs::StdRng};
-use ratified::sinks::file::read_target;
+use ratified_crash::{
+    Draw, Ended,
+    job::{Api, JobSpec},
+};
 use ratified_tests::{
     config::Config,
-    environment::from_environment,
     fiu::{Errno, Fiu, Times},
-    jobs::{Ended, JobSpec},
-    poll,
+    from_environment, poll,
     process::{Ratifyd, one_line_of},
     session::incarnation,
-    site::Site,
+    site::{Site, check_job, visible_files},
     tally,
 };
-use rustix::process::Signal;
 use serde_json::json;
 
-const PLACES: [&str; 6] = ["begun", "write", "sync_file", "pre_committed", "decided", "rename_1"];
+const PLACES: [&str; 6] = ["begun", "out.Write", "out.SyncFile", "pre-committed", "decided", "out.Rename.1"];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mishap {
     KillJob,
     KillCoordinator,
@@ -53,10 +50,6 @@ impl Drill {
         Self { site: Site::new(ratifyd, env!("CARGO_BIN_EXE_job")).await, fiu, opens: 0 }
     }
 
-    fn job(&self, driver: &'static str, name: &str) -> JobSpec {
-        JobSpec { records: 300, ..self.site.job(driver, name) }
-    }
-
     /// Lets the next sync of the coordinator fail, and starts it again on what is on disk.
     async fn fail_disk(&mut self, errno: Errno, times: Times) {
         self.opens += 1;
@@ -74,92 +67,60 @@ impl Drill {
         self.site.ratifyd.start_again().await;
     }
 
-    /// One run of the job, with one mishap; whether the job has finished nevertheless.
-    async fn meet(&mut self, job: &JobSpec, mishap: Mishap, rng: &mut StdRng) -> bool {
-        let errno = Errno::ALL[rng.random_range(0..2)];
-        let place = format!("{}:{}", PLACES[rng.random_range(0..PLACES.len())], rng.random_range(0..6));
-        let pipes = self.site.ratifyd.side_dir().display().to_string();
-        let fail = [
-            ("fail", place.as_str()),
-            ("call", "posix/io/sync/fsync"),
-            ("errno", errno.name()),
-            ("times", "Once"),
-            ("pipes", pipes.as_str()),
-        ];
+    /// One run of the job, with one mishap.
+    async fn meet(&mut self, job: &mut JobSpec, mishap: Mishap, draw: &mut Draw) {
+        let errno = Errno::ALL[draw.index(2)];
         let fails_itself = mishap == Mishap::JobsDisk;
-        let goal = job.visible_files() + rng.random_range(0..12);
-        let mut running = job.start_inside(&self.fiu.around(), if fails_itself { &fail } else { &[] });
-        if !fails_itself {
+        // More input, so that the job reaches its point whatever its predecessors have done.
+        job.records += 60;
+        let mut running = if fails_itself {
+            let point = (PLACES[draw.index(PLACES.len())], 1 + draw.below(5) as u32);
+            self.fiu.fail_job(job, point, "posix/io/sync/fsync", errno, Times::Once)
+        } else {
+            let (goal, mut running) = (visible_files(job) + draw.index(12), job.start());
             poll::until_some("the job to come so far", || {
-                (job.visible_files() >= goal || running.is_over()).then_some(())
+                (visible_files(job) >= goal || running.is_over()).then_some(())
             })
             .await;
-        }
-        if matches!(mishap, Mishap::KillJob | Mishap::KillBoth) && !running.is_over() {
-            running.signal(Signal::KILL);
-        }
+            running
+        };
+        let is_killed = matches!(mishap, Mishap::KillJob | Mishap::KillBoth) && running.kill();
         match mishap {
             Mishap::KillCoordinator | Mishap::KillBoth => self.site.ratifyd.crash().await,
             Mishap::CoordinatorsDisk => {
-                let times = Times::ALL[rng.random_range(0..2)];
+                let times = Times::ALL[draw.index(2)];
                 self.fail_disk(errno, times).await;
             }
             Mishap::KillJob | Mishap::JobsDisk => {}
         }
-        match running.wait().await {
-            Ended::Finished => true,
-            Ended::Killed => false,
-            Ended::Failed => {
-                assert!(fails_itself && running.log().contains("os error"), "{mishap:?}: {}", running.log());
-                tally::fault(&format!("{} fsync in a job", errno.name()));
-                false
-            }
+        if !is_killed && running.wait() == Ended::Failed {
+            assert!(fails_itself && running.log().contains("os error"), "{mishap:?}: {}", running.log());
+            tally::fault(&format!("{} fsync in a job", errno.name()));
         }
     }
 }
 
-fn output(job: &JobSpec) -> [Vec<u8>; 2] {
-    ["even", "odd"].map(|target| read_target(&job.out(), &target.parse().unwrap()).unwrap())
-}
-
-async fn disturb(driver: &'static str, default_seed: u64) {
+async fn disturb(api: Api, default_seed: u64) {
     let (runs, first) = (from_environment("TEST_SEEDS", 5), from_environment("TEST_SEED", default_seed));
-    tally::seed(&format!("mixed faults under {driver} pipelines, {runs} runs"), first);
+    tally::seed(&format!("mixed faults under {api:?} pipelines, {runs} runs"), first);
     let mut drill = Drill::new().await;
-    let undisturbed = drill.job(driver, &format!("{driver}-undisturbed"));
-    assert_eq!(undisturbed.run(&[]).await, Ended::Finished);
-    let expected = output(&undisturbed);
-    assert_eq!(expected.iter().map(|bytes| bytes.iter().filter(|byte| **byte == b'\n').count()).sum::<usize>(), 300);
-    let mut met = BTreeMap::<Mishap, u64>::new();
     for seed in first..first + runs {
-        let mut rng = StdRng::seed_from_u64(seed);
-        let job = drill.job(driver, &format!("{driver}-{seed}"));
-        let mut has_finished = false;
-        for at in 0..MISHAPS.len() {
-            // Each kind once, in an order that differs from run to run.
-            let mishap = MISHAPS[(at * 2 + usize::try_from(seed).unwrap()) % MISHAPS.len()];
-            has_finished = drill.meet(&job, mishap, &mut rng).await;
-            *met.entry(mishap).or_default() += 1;
-            if has_finished && job.visible_files() >= 60 {
-                break;
-            }
+        let mut draw = Draw::new(seed);
+        let mut job = drill.site.job(api, &format!("{api:?}-{seed}"));
+        for mishap in draw.shuffled(MISHAPS.to_vec()) {
+            drill.meet(&mut job, mishap, &mut draw).await;
         }
-        if !has_finished {
-            assert_eq!(job.run(&[]).await, Ended::Finished, "{driver}, seed {seed}");
-        }
-        drill.site.check(&job, &format!("{driver}, seed {seed}")).await;
-        assert!(output(&job) == expected, "{driver}, seed {seed}: another output than that of an undisturbed run");
+        assert_eq!(job.run(), Ended::Finished, "{}", job.name);
+        check_job(&job, &job.name).await;
     }
-    println!("{driver}: {met:?}");
-    assert!(MISHAPS.iter().all(|mishap| met.contains_key(mishap)), "too little happened: {met:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_self_checkpointing_pipeline_under_mixed_faults_writes_what_an_undisturbed_one_writes() {
-    disturb("split", 300).await;
+    disturb(Api::Named, 300).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pipeline_under_an_engine_and_mixed_faults_writes_what_an_undisturbed_one_writes() {
-    disturb("engine", 400).await;
+    disturb(Api::Engine, 400).await;
 }

@@ -3,18 +3,21 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
+use ratified_crash::{
+    Ended, Life,
+    job::{Api, JobSpec},
+};
 use ratified_tests::{
     config::Config,
-    jobs::{Ended, JobProcess, JobSpec},
     poll,
     process::Ratifyd,
-    site::Site,
+    site::{Site, check_job},
 };
 use rustix::process::Signal;
 use serde_json::Value;
 
 /// How long a transaction of these jobs may stay open; a call of theirs is given up after 200 ms.
-const TIMEOUT_MS: &str = "1000";
+const TIMEOUT_MS: u64 = 1000;
 
 async fn site() -> Site {
     let ratifyd = Ratifyd::start(Config::new().with("timeout_sweep_interval_seconds", 1)).await;
@@ -43,35 +46,37 @@ async fn until_timed_out(site: &Site, job: &JobSpec) {
     .await;
 }
 
-async fn finish(job: &JobSpec) {
-    assert_eq!(job.run(&[("timeout-ms", TIMEOUT_MS)]).await, Ended::Finished, "{}", job.name);
+fn impatient(job: &JobSpec) -> JobSpec {
+    JobSpec { timeout_ms: Some(TIMEOUT_MS), ..job.clone() }
 }
 
-async fn suspended(job: &JobSpec, place: &str) -> JobProcess {
-    let mut running = job.start(&[("stop", place), ("timeout-ms", TIMEOUT_MS)]);
-    running.until_suspended().await;
-    running
+fn finish(job: &JobSpec) {
+    assert_eq!(impatient(job).run(), Ended::Finished, "{}", job.name);
+}
+
+fn suspended(job: &JobSpec, (point, nth): (&str, u32)) -> Life {
+    impatient(job).run_to(point, nth).suspended()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_coordinator_suspended_longer_than_every_timeout_is_waited_for() {
     let site = site().await;
-    for driver in ["split", "engine"] {
-        for place in ["begun:1", "pre_committed:2", "decided:0"] {
-            let job = site.job(driver, &format!("{driver}-{}", place.replace(':', "-")));
+    for api in [Api::Named, Api::Engine] {
+        for place in [("begun", 2), ("pre-committed", 3), ("decided", 1)] {
+            let job = site.job(api, &format!("{api:?}-{}", place.0));
             // The job stands still at the place for as long as it takes to suspend the coordinator.
-            let mut running = suspended(&job, place).await;
+            let mut running = suspended(&job, place);
             site.ratifyd.signal(Signal::STOP);
-            running.signal(Signal::CONT);
+            running.resume();
             until_asked_again(&site).await;
             site.ratifyd.signal(Signal::CONT);
-            let ended = running.wait().await;
+            let ended = running.wait();
             println!("{}: {ended:?}", job.name);
             if ended == Ended::Failed {
                 assert!(running.log().contains("TIMEOUT") || running.log().contains("timed out"), "{}", running.log());
-                finish(&job).await;
+                finish(&job);
             }
-            site.check(&job, &job.name).await;
+            check_job(&job, &job.name).await;
         }
     }
 }
@@ -79,16 +84,16 @@ async fn a_coordinator_suspended_longer_than_every_timeout_is_waited_for() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_suspended_until_its_transaction_has_timed_out_shows_none_of_it_and_writes_every_record_once() {
     let site = site().await;
-    for driver in ["split", "engine"] {
-        for place in ["begun:1", "write:2", "sync_file:3"] {
-            let job = site.job(driver, &format!("{driver}-{}", place.replace(':', "-")));
-            let mut running = suspended(&job, place).await;
+    for api in [Api::Named, Api::Engine] {
+        for place in [("begun", 2), ("out.Write", 3), ("out.SyncFile", 4)] {
+            let job = site.job(api, &format!("{api:?}-{}", place.0));
+            let mut running = suspended(&job, place);
             until_timed_out(&site, &job).await;
-            running.signal(Signal::CONT);
-            let ended = running.wait().await;
+            running.resume();
+            let ended = running.wait();
             println!("{}: {ended:?}", job.name);
-            finish(&job).await;
-            site.check(&job, &job.name).await;
+            finish(&job);
+            check_job(&job, &job.name).await;
         }
     }
 }
@@ -96,48 +101,45 @@ async fn a_job_suspended_until_its_transaction_has_timed_out_shows_none_of_it_an
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_prepared_transaction_outlives_a_suspended_job_and_is_finished_by_its_successor() {
     let site = site().await;
-    let job = site.job("engine", "prepared");
-    let mut zombie = suspended(&job, "prepared:1").await;
+    let job = site.job(Api::Engine, "prepared");
+    let mut zombie = suspended(&job, ("prepared", 2));
     // A transaction that is begun now times out while the other one is held.
-    let timer = site.job("split", "timer");
-    let mut timed = suspended(&timer, "begun:1").await;
+    let timer = site.job(Api::Named, "timer");
+    let mut timed = suspended(&timer, ("begun", 2));
     until_timed_out(&site, &timer).await;
     assert!(!txns(&site, &job, "PREPARED").await.is_empty(), "it is held");
-    let elsewhere = site.dir.path().join("elsewhere").display().to_string();
-    assert_eq!(job.run(&[("pending", &elsewhere)]).await, Ended::Finished);
-    site.check(&job, &job.name).await;
-    zombie.signal(Signal::CONT);
-    assert_eq!(zombie.wait().await, Ended::Failed);
+    assert_eq!(job.on_another_host().run(), Ended::Finished);
+    check_job(&job, &job.name).await;
+    zombie.resume();
+    assert_eq!(zombie.wait(), Ended::Failed);
     let log = zombie.log();
     assert!(log.contains("was opened by a newer owner") || log.contains("was superseded by attempt"), "{log}");
-    finish(&job).await;
-    site.check(&job, &job.name).await;
-    timed.signal(Signal::KILL);
-    timed.wait().await;
+    finish(&job);
+    check_job(&job, &job.name).await;
+    assert!(timed.kill());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_and_its_coordinator_both_suspended_leave_the_work_to_a_successor_and_the_zombie_is_fenced() {
     let site = site().await;
-    for driver in ["split", "engine"] {
-        for place in ["begun:1", "decided:1", "pre_committed:1"] {
-            let job = site.job(driver, &format!("both-{driver}-{}", place.replace(':', "-")));
-            let mut zombie = suspended(&job, place).await;
+    for api in [Api::Named, Api::Engine] {
+        for place in [("begun", 2), ("decided", 2), ("pre-committed", 2)] {
+            let job = site.job(api, &format!("both-{api:?}-{}", place.0));
+            let mut zombie = suspended(&job, place);
             site.ratifyd.signal(Signal::STOP);
-            let elsewhere = site.dir.path().join(format!("{}-elsewhere", job.name)).display().to_string();
-            let mut successor = job.start(&[("pending", &elsewhere), ("timeout-ms", TIMEOUT_MS)]);
+            let mut successor = impatient(&job).on_another_host().start();
             until_asked_again(&site).await;
             site.ratifyd.signal(Signal::CONT);
-            assert_eq!(successor.wait().await, Ended::Finished, "{}", job.name);
-            site.check(&job, &job.name).await;
-            zombie.signal(Signal::CONT);
-            assert_eq!(zombie.wait().await, Ended::Failed, "{}", job.name);
+            assert_eq!(successor.wait(), Ended::Finished, "{}", job.name);
+            check_job(&job, &job.name).await;
+            zombie.resume();
+            assert_eq!(zombie.wait(), Ended::Failed, "{}", job.name);
             let log = zombie.log();
             // What had timed out before the successor came is told so: that is the truth.
             let says_why = ["was opened by a newer owner", "was superseded by attempt", "was aborted (TIMEOUT)"];
             assert!(says_why.iter().any(|why| log.contains(why)), "{}: {log}", job.name);
-            finish(&job).await;
-            site.check(&job, &job.name).await;
+            finish(&job);
+            check_job(&job, &job.name).await;
         }
     }
 }

@@ -16,8 +16,8 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 use ratified_tests::{
     around::Around,
     config::Config,
-    environment::from_environment,
     fiu::{Errno, Fiu, Times},
+    from_environment,
     load::{Load, Mix},
     poll,
     process::{Ratifyd, one_line_of},

@@ -3,15 +3,18 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failure here is a failed test")]
 
-use std::{fs::File, path::Path, process::Stdio, time::Duration};
+use std::{fs::File, process::Stdio, time::Duration};
 
 use ratified::{
     ApiOptions, ClientName, CoordinatorApi, Epoch, Outcome, RetryDelays, TxnId, TxnState,
     protocol::{BeginRequest, CommitRequest, EpochRequest, Incarnation, OpenRequest, ParticipantName, RetireRequest},
 };
+use ratified_crash::{
+    check::check_exactly_once,
+    job::{Api, JobSpec},
+};
 use ratified_tests::{
     config::Config,
-    pipeline::check_exactly_once,
     poll,
     process::Ratifyd,
     proxy::{Proxy, pass},
@@ -85,9 +88,10 @@ impl Site {
         self.owner.get(&self.client, id, wait).await.unwrap().state.known().unwrap()
     }
 
-    async fn start(&self, scene: &str, name: &str, options: &[&str]) -> Member {
-        let dir = self.dir.path().join(scene).join(name);
-        Member::start(&self.proxy.url(), &dir, &format!("{scene}.{name}"), options).await
+    fn start(&self, scene: &str, name: &str, dies_at: Option<&str>) -> Member {
+        let (program, name) = (env!("CARGO_BIN_EXE_job"), format!("{scene}.{name}"));
+        let spec = JobSpec::new(program, Api::New, self.proxy.url(), self.dir.path(), &name);
+        Member::start(&JobSpec { hold: dies_at.map(|point| (point.to_owned(), 1)), ..spec })
     }
 }
 
@@ -99,11 +103,12 @@ struct Member {
 }
 
 impl Member {
-    async fn start(url: &str, dir: &Path, name: &str, options: &[&str]) -> Self {
+    fn start(spec: &JobSpec) -> Self {
+        let dir = &spec.dir;
         std::fs::create_dir_all(dir).unwrap();
         let log = File::options().create(true).append(true).open(dir.join("log")).unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_job"));
-        command.args(["participant", url]).arg(dir).args([name, "0", "0"]).args(options);
+        let mut command = Command::new(&spec.program);
+        command.args(["participant", &serde_json::to_string(spec).unwrap()]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log).kill_on_drop(true);
         let mut child = command.spawn().unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -154,9 +159,9 @@ enum Meanwhile {
 /// The first participant dies at a place; the owner decides as it must; the participant comes back.
 async fn die_at(site: &mut Site, place: &str, wanted: Outcome, meanwhile: Meanwhile) {
     let scene = format!("{place}-{wanted:?}-{meanwhile:?}");
-    let mut second = site.start(&scene, "second", &[]).await;
+    let mut second = site.start(&scene, "second", None);
     second.expect("open 0 0").await;
-    let mut first = site.start(&scene, "first", &["--die", &format!("{place}:0")]).await;
+    let mut first = site.start(&scene, "first", Some(place));
     first.expect("open 0 0").await;
     let id = site.begin().await;
     first.join(site, id).await;
@@ -173,7 +178,7 @@ async fn die_at(site: &mut Site, place: &str, wanted: Outcome, meanwhile: Meanwh
     if meanwhile == Meanwhile::CoordinatorCrashes {
         site.ratifyd.crash().await;
     }
-    let mut first = site.start(&scene, "first", &[]).await;
+    let mut first = site.start(&scene, "first", None);
     assert!(first.hear().await.is_some_and(|line| line.starts_with("open ")), "{scene}: {}", first.log());
     let expected = if outcome == Outcome::Committed { TxnState::Committed } else { TxnState::Aborted };
     assert_eq!(site.until_ended(id).await, expected, "{scene}: {}", first.log());
@@ -184,7 +189,7 @@ async fn die_at(site: &mut Site, place: &str, wanted: Outcome, meanwhile: Meanwh
     }
 }
 
-const BEFORE: [&str; 5] = ["noted", "joined", "write", "sync_file", "flushed"];
+const BEFORE: [&str; 5] = ["noted", "joined", "out.Write", "out.SyncFile", "flushed"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_participant_killed_before_it_has_flushed_makes_everybody_abort() {
@@ -200,7 +205,7 @@ async fn a_participant_killed_before_it_has_flushed_makes_everybody_abort() {
 async fn a_participant_killed_while_it_applies_a_commit_applies_it_once_when_it_is_back() {
     let mut site = Site::new().await;
     for meanwhile in [Meanwhile::Nothing, Meanwhile::CoordinatorCrashes] {
-        for place in ["decided", "rename_0", "rename_1", "applied", "acknowledged"] {
+        for place in ["decided", "out.Rename.0", "out.Rename.1", "applied", "acknowledged"] {
             die_at(&mut site, place, Outcome::Committed, meanwhile).await;
         }
     }
@@ -210,7 +215,7 @@ async fn a_participant_killed_while_it_applies_a_commit_applies_it_once_when_it_
 async fn a_participant_killed_while_it_applies_an_abort_leaves_nothing_when_it_is_back() {
     let mut site = Site::new().await;
     for meanwhile in [Meanwhile::Nothing, Meanwhile::CoordinatorCrashes] {
-        for place in ["decided", "remove", "applied", "acknowledged"] {
+        for place in ["decided", "out.Remove", "applied", "acknowledged"] {
             die_at(&mut site, place, Outcome::Aborted, meanwhile).await;
         }
     }
@@ -219,7 +224,7 @@ async fn a_participant_killed_while_it_applies_an_abort_leaves_nothing_when_it_i
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_participant_lives_through_restarts_of_the_coordinator() {
     let mut site = Site::new().await;
-    let mut member = site.start("waits", "p", &[]).await;
+    let mut member = site.start("waits", "p", None);
     member.expect("open 0 0").await;
     let id = site.begin().await;
     member.join(&site, id).await;
@@ -237,7 +242,7 @@ async fn a_waiting_participant_lives_through_restarts_of_the_coordinator() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_successor_of_the_owner_ends_what_it_left_and_the_old_epoch_cannot_join() {
     let mut site = Site::new().await;
-    let mut member = site.start("successor", "p", &[]).await;
+    let mut member = site.start("successor", "p", None);
     member.expect("open 0 0").await;
     let id = site.begin().await;
     member.join(&site, id).await;
@@ -260,7 +265,7 @@ async fn a_successor_of_the_owner_ends_what_it_left_and_the_old_epoch_cannot_joi
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_can_be_joined_after_the_decision() {
     let site = Site::new().await;
-    let mut member = site.start("late", "p", &[]).await;
+    let mut member = site.start("late", "p", None);
     member.expect("open 0 0").await;
     let id = site.begin().await;
     site.decide(id, Outcome::Committed).await;
@@ -274,7 +279,7 @@ async fn nothing_can_be_joined_after_the_decision() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retired_participant_stops_loudly_and_may_join_nothing() {
     let site = Site::new().await;
-    let mut member = site.start("retired", "p", &[]).await;
+    let mut member = site.start("retired", "p", None);
     member.expect("open 0 0").await;
     let id = site.begin().await;
     member.join(&site, id).await;
@@ -286,7 +291,7 @@ async fn a_retired_participant_stops_loudly_and_may_join_nothing() {
     assert!(member.log().contains(why), "{}", member.log());
     // What was decided without it holds for it, too, once it is back.
     site.decide(id, Outcome::Committed).await;
-    let mut member = site.start("retired", "p", &[]).await;
+    let mut member = site.start("retired", "p", None);
     member.expect("open 1 0").await;
     member.check(Outcome::Committed, "decided without it");
     let next = site.begin().await;
@@ -299,7 +304,7 @@ async fn a_retired_participant_stops_loudly_and_may_join_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_of_what_a_participant_has_lost_stops_it_with_the_name_of_the_transaction() {
     let site = Site::new().await;
-    let mut member = site.start("lost", "p", &[]).await;
+    let mut member = site.start("lost", "p", None);
     member.expect("open 0 0").await;
     let id = site.begin().await;
     member.join(&site, id).await;
@@ -307,7 +312,7 @@ async fn a_commit_of_what_a_participant_has_lost_stops_it_with_the_name_of_the_t
     member.child.kill().await.unwrap();
     std::fs::remove_dir_all(member.dir.join("pending")).unwrap();
     site.decide(id, Outcome::Committed).await;
-    let mut member = site.start("lost", "p", &[]).await;
+    let mut member = site.start("lost", "p", None);
     member.expect("open 0 0").await;
     member.expect_end(false).await;
     let why = format!("{id} of owner is committed, but lost.p has no flushed data for it");

@@ -2,32 +2,26 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
+use ratified_crash::{
+    check::check_exactly_once,
+    job::{Api, JobSpec, Workload},
+};
 use ratified_tests::{
     config::Config,
-    pipeline::{Plan, check_exactly_once, run_engine, run_split},
     process::Ratifyd,
     proxy::{Fault, Policy, Proxy, only, seeded},
     tally,
 };
 use serde_json::json;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Driver {
-    Split,
-    Engine,
-}
-
 /// Runs a pipeline through a proxy with this policy and checks what came out.
-async fn run(driver: Driver, policy: Policy) -> Proxy {
+async fn run(api: Api, policy: Policy) -> Proxy {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let proxy = Proxy::start(ratifyd.address(), policy).await;
     let dir = tempfile::tempdir().unwrap();
-    let plan = Plan::new(proxy.url(), dir.path());
-    match driver {
-        Driver::Split => drop(run_split(&plan).await.unwrap()),
-        Driver::Engine => run_engine(&plan).await.unwrap(),
-    }
-    check_exactly_once(&plan.out(), plan.records).unwrap();
+    let job = JobSpec { records: 40, ..JobSpec::new("", api, proxy.url(), dir.path(), "pipeline") };
+    Workload::in_process(job.clone()).run_files().await.unwrap();
+    check_exactly_once(&job.out(), job.records).unwrap();
     // A late duplicate may still be on its way; whatever it is, it changes nothing that was decided.
     let raw = ratifyd.raw();
     let live = raw.get("/v1/txns").await.ok(200);
@@ -39,12 +33,12 @@ async fn run(driver: Driver, policy: Policy) -> Proxy {
 }
 
 async fn survives(fault: Fault) {
-    for driver in [Driver::Split, Driver::Engine] {
-        let proxy = run(driver, only(fault)).await;
+    for api in [Api::Named, Api::Engine] {
+        let proxy = run(api, only(fault)).await;
         let injected = proxy.injected();
-        assert!(injected[&fault] >= 6, "{driver:?}: {injected:?}");
+        assert!(injected[&fault] >= 6, "{api:?}: {injected:?}");
         for call in ["open", "begin", "commit", "ack"] {
-            assert!(proxy.seen(call) >= 1, "{driver:?}: no {call} met {fault:?}");
+            assert!(proxy.seen(call) >= 1, "{api:?}: no {call} met {fault:?}");
         }
     }
 }
@@ -77,9 +71,9 @@ survives! {
 async fn any_mixture_of_faults_is_survived() {
     let mut injected = std::collections::BTreeMap::<Fault, u64>::new();
     for seed in 1..=12 {
-        let driver = if seed % 2 == 0 { Driver::Split } else { Driver::Engine };
-        tally::seed(&format!("mixed network faults, {driver:?}"), seed);
-        let proxy = run(driver, seeded(seed, 35)).await;
+        let api = if seed % 2 == 0 { Api::Named } else { Api::Engine };
+        tally::seed(&format!("mixed network faults, {api:?}"), seed);
+        let proxy = run(api, seeded(seed, 35)).await;
         for (fault, count) in proxy.injected() {
             *injected.entry(fault).or_default() += count;
         }

@@ -7,15 +7,11 @@ use std::{
 
 use ratified::sinks::{composite::Composite, file::FileSink};
 
-use ratified_object_store::{Format, JsonLines, ObjectStoreSink};
+use ratified_object_store::{Format, JsonLines, ObjectStoreSink, store::aws::AmazonS3Builder};
 
 use ratified_postgres::{Database, PostgresSink, Staging, Table};
 use ratified_servers::{Postgres, SeaweedFs};
-use ratified_tests::{
-    config::Config,
-    pipeline::{BUCKET, bucket},
-    process::Ratifyd,
-};
+use ratified_tests::{config::Config, process::Ratifyd};
 use tempfile::TempDir;
 
 use crate::row::{Row, parquet};
@@ -32,7 +28,7 @@ pub(crate) struct Site {
 impl Site {
     pub(crate) async fn start() -> Self {
         let store = SeaweedFs::start();
-        store.make_bucket(BUCKET);
+        store.make_bucket("lake");
         let ratifyd = Ratifyd::start(Config::new()).await;
         let dir = tempfile::tempdir().unwrap();
         let site = Self { ratifyd, postgres: Postgres::start(), store, dir, names: AtomicU64::new(0) };
@@ -93,7 +89,10 @@ impl Site {
     }
 
     fn files(&self, prefix: &str, format: impl Format<Row>) -> ObjectStoreSink<Row> {
-        let store = bucket(&format!("http://{}", self.store.address()));
+        let store =
+            AmazonS3Builder::new().with_endpoint(format!("http://{}", self.store.address())).with_allow_http(true);
+        let store = store.with_bucket_name("lake").with_region("us-east-1");
+        let store = store.with_access_key_id("tester").with_secret_access_key("secret").build().unwrap();
         ObjectStoreSink::multipart(store, "rows".parse().unwrap(), format).prefix(prefix).build().unwrap()
     }
 }

@@ -2,13 +2,11 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
 mod contract;
-mod crash;
 mod damage;
 mod faults;
 mod group;
 mod hosted;
 mod job;
-mod kills;
 mod login;
 mod meeting;
 mod moving;

@@ -30,11 +30,15 @@ use ratified_object_store::{
 use ratified_servers::{Cutter, Moto, SeaweedFs, cutter::Side, process::PATIENCE, tally};
 use support::{
     contract::{Place, Room, Setup, passes_the_testkit, survives_interruptions},
-    crash::{client, txn},
+    descriptors::client,
 };
 
 const BUCKET: &str = "lake";
 const ID: &str = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f";
+
+fn txn() -> ratified::TxnContext {
+    ratified::TxnContext::new(client(), ID.parse().unwrap(), ratified::Epoch::FIRST)
+}
 
 /// A bucket with little patience, so that a test meets its faults soon.
 fn bucket(address: SocketAddr) -> AmazonS3 {

@@ -3,7 +3,5 @@
 
 #[path = "../../../../tests/support/contract.rs"]
 pub(crate) mod contract;
-#[path = "../../../../tests/support/crash.rs"]
-pub(crate) mod crash;
 #[path = "../../../../tests/support/descriptors.rs"]
 pub(crate) mod descriptors;

@@ -1,5 +1,4 @@
-//! A process dies before the n-th step that changes a local directory, for every n; the next process ends the transaction
-//! as it was decided, and finds no more and no less than its records.
+//! A local directory on a disk that is full, foreign or short of descriptors.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
 mod support;
@@ -11,66 +10,32 @@ use std::{
     process::Command,
 };
 
-use ratified::{
-    Committed, Epoch, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext, sinks::file::TargetName,
-};
+use ratified::{Committed, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, sinks::file::TargetName};
 
 use ratified_object_store::{
     JsonLines, ObjectHandle, ObjectStoreSink, committed_objects,
     store::{ObjectStoreExt, local::LocalFileSystem},
 };
 use ratified_servers::SmallDisk;
-use support::{
-    crash::{Site, client, die_before_every_step, live, txn},
-    descriptors::{dir_of_child, outcomes_with_few_files, run_around, run_with_few_files},
-};
+use support::descriptors::{client, dir_of_child, outcomes_with_few_files, run_around, run_with_few_files, txn};
 use tempfile::TempDir;
 
-struct Objects;
+fn sink(dir: &Path) -> ObjectStoreSink<u64> {
+    let (odd, even): (TargetName, TargetName) = ("odd".parse().unwrap(), "even".parse().unwrap());
+    let sink = ObjectStoreSink::local(dir, odd.clone(), JsonLines::new()).prefix("out").file_bytes(4);
+    sink.route(move |number| if number % 2 == 0 { even.clone() } else { odd.clone() }).build().unwrap()
+}
 
-impl Site for Objects {
-    type Sink = ObjectStoreSink<u64>;
-
-    fn sink(dir: &Path, step: impl Fn() + Send + Sync + 'static) -> ObjectStoreSink<u64> {
-        let (odd, even): (TargetName, TargetName) = ("odd".parse().unwrap(), "even".parse().unwrap());
-        ObjectStoreSink::local(dir, odd.clone(), JsonLines::new())
-            .prefix("out")
-            .file_bytes(4)
-            .route(move |number| if number % 2 == 0 { even.clone() } else { odd.clone() })
-            .on_step(move |_| {
-                step();
-                Ok(())
-            })
-            .build()
-            .unwrap()
-    }
-
-    async fn visible(dir: &Path) -> String {
-        let store = LocalFileSystem::new_with_prefix(dir).unwrap();
-        let mut content = Vec::new();
-        for name in ["odd", "even"] {
-            for object in committed_objects(&store, "out", &name.parse().unwrap()).await.unwrap() {
-                content.extend(store.get(&object.location).await.unwrap().bytes().await.unwrap());
-            }
+/// The published lines, odd numbers first.
+async fn visible(dir: &Path) -> String {
+    let store = LocalFileSystem::new_with_prefix(dir).unwrap();
+    let mut content = Vec::new();
+    for name in ["odd", "even"] {
+        for object in committed_objects(&store, "out", &name.parse().unwrap()).await.unwrap() {
+            content.extend(store.get(&object.location).await.unwrap().bytes().await.unwrap());
         }
-        String::from_utf8(content).unwrap()
     }
-
-    fn check_aborted(dir: &Path) {
-        assert!(!dir.join("out/_ratified/shop.sink.0").join(txn().txn_id.to_string()).exists());
-    }
-}
-
-#[tokio::test]
-#[ignore = "run as a process of its own by the other test"]
-async fn child() {
-    live::<Objects>().await;
-}
-
-#[tokio::test]
-async fn a_crash_before_any_step_is_recovered_from() {
-    // Four files are made, filled and sealed; each is renamed; the rest is removed; and the end.
-    assert_eq!(die_before_every_step::<Objects>().await, [12, 4, 2]);
+    String::from_utf8(content).unwrap()
 }
 
 const FULL_DIR: &str = "OBJECT_SINK_FULL_DIR";
@@ -83,10 +48,10 @@ async fn child_with_little_room() {
     let sink = ObjectStoreSink::local(&dir, "texts".parse().unwrap(), JsonLines::new().max_record_bytes(9 << 20));
     let sink = sink.prefix("out").build().unwrap();
     let mut writer = sink.writer().await.unwrap();
-    let mut handle = writer.begin(&txn()).await.unwrap();
-    let _ = writer.write(&txn(), &mut handle, vec!["x".repeat(8 << 20)]).await;
+    let mut handle = writer.begin(&txn(0)).await.unwrap();
+    let _ = writer.write(&txn(0), &mut handle, vec!["x".repeat(8 << 20)]).await;
     for _ in 0..2 {
-        let error = writer.pre_commit(&txn(), &mut handle).await.unwrap_err().to_string();
+        let error = writer.pre_commit(&txn(0), &mut handle).await.unwrap_err().to_string();
         assert!(error.contains("cannot write out/_ratified/shop.sink.0/"), "{error}");
         assert!(error.contains("File too large"), "{error}");
     }
@@ -104,11 +69,11 @@ async fn a_disk_that_takes_no_more_is_told_at_pre_commit_and_what_it_took_is_rem
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
-    let committer = Objects::sink(dir.path(), || {}).committer().await.unwrap();
-    assert_eq!(committer.list_staged(&client()).await.unwrap(), [txn().txn_id]);
-    committer.abort(&txn(), None).await.unwrap();
+    let committer = sink(dir.path()).committer().await.unwrap();
+    assert_eq!(committer.list_staged(&client()).await.unwrap(), [txn(0).txn_id]);
+    committer.abort(&txn(0), None).await.unwrap();
     assert_eq!(committer.list_staged(&client()).await.unwrap(), []);
-    assert_eq!(Objects::visible(dir.path()).await, "");
+    assert_eq!(visible(dir.path()).await, "");
 }
 
 #[tokio::test]
@@ -117,22 +82,22 @@ async fn a_full_disk_is_told_at_pre_commit_and_takes_the_next_transaction_once_t
     let sink = ObjectStoreSink::local(disk.path(), "odd".parse().unwrap(), JsonLines::new().max_record_bytes(9 << 20));
     let sink = sink.prefix("out").build().unwrap();
     let (committer, mut writer) = (sink.committer().await.unwrap(), sink.writer().await.unwrap());
-    let mut handle = writer.begin(&txn()).await.unwrap();
-    let _ = writer.write(&txn(), &mut handle, vec!["x".repeat(8 << 20)]).await;
+    let mut handle = writer.begin(&txn(0)).await.unwrap();
+    let _ = writer.write(&txn(0), &mut handle, vec!["x".repeat(8 << 20)]).await;
     for _ in 0..2 {
-        let error = writer.pre_commit(&txn(), &mut handle).await.unwrap_err().to_string();
+        let error = writer.pre_commit(&txn(0), &mut handle).await.unwrap_err().to_string();
         assert!(error.contains("cannot write out/_ratified/shop.sink.0/"), "{error}");
         assert!(error.contains("No space left on device"), "{error}");
     }
-    assert_eq!(committer.list_staged(&client()).await.unwrap(), [txn().txn_id]);
-    committer.abort(&txn(), None).await.unwrap();
+    assert_eq!(committer.list_staged(&client()).await.unwrap(), [txn(0).txn_id]);
+    committer.abort(&txn(0), None).await.unwrap();
     assert_eq!(committer.list_staged(&client()).await.unwrap(), []);
-    let next = TxnContext::new(client(), "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e40".parse().unwrap(), Epoch::FIRST);
+    let next = txn(1);
     let mut handle = writer.begin(&next).await.unwrap();
     writer.write(&next, &mut handle, vec!["y".repeat(3 << 20)]).await.unwrap();
     writer.pre_commit(&next, &mut handle).await.unwrap();
     assert_eq!(committer.commit(&next, &handle).await.unwrap(), Committed::Now);
-    assert!(Objects::visible(&disk.path()).await == format!("\"{}\"\n", "y".repeat(3 << 20)));
+    assert!(visible(&disk.path()).await == format!("\"{}\"\n", "y".repeat(3 << 20)));
 }
 
 #[tokio::test]
@@ -140,11 +105,11 @@ async fn a_target_on_another_file_system_is_told_before_anything_is_staged() {
     let (dir, disk) = (TempDir::new().unwrap(), SmallDisk::mount(1 << 20));
     fs::create_dir(dir.path().join("out")).unwrap();
     symlink(disk.path(), dir.path().join("out/odd")).unwrap();
-    let sink = Objects::sink(dir.path(), || {});
+    let sink = sink(dir.path());
     let mut writer = sink.writer().await.unwrap();
-    let mut handle = writer.begin(&txn()).await.unwrap();
-    let told = match writer.write(&txn(), &mut handle, vec![1]).await {
-        Ok(()) => writer.pre_commit(&txn(), &mut handle).await.unwrap_err().to_string(),
+    let mut handle = writer.begin(&txn(0)).await.unwrap();
+    let told = match writer.write(&txn(0), &mut handle, vec![1]).await {
+        Ok(()) => writer.pre_commit(&txn(0), &mut handle).await.unwrap_err().to_string(),
         Err(error) => error.to_string(),
     };
     let place = dir.path().canonicalize().unwrap().join("out/odd/_ratified-probe-shop.sink.0");
@@ -161,11 +126,11 @@ async fn a_target_on_another_file_system_is_told_before_anything_is_staged() {
 #[tokio::test]
 async fn a_client_whose_directory_is_another_ones_is_refused_at_open_naming_both() {
     let dir = TempDir::new().unwrap();
-    let sink = Objects::sink(dir.path(), || {});
+    let sink = sink(dir.path());
     let mut writer = sink.writer().await.unwrap();
-    let mut handle = writer.begin(&txn()).await.unwrap();
-    writer.write(&txn(), &mut handle, vec![1]).await.unwrap();
-    writer.pre_commit(&txn(), &mut handle).await.unwrap();
+    let mut handle = writer.begin(&txn(0)).await.unwrap();
+    writer.write(&txn(0), &mut handle, vec![1]).await.unwrap();
+    writer.pre_commit(&txn(0), &mut handle).await.unwrap();
     let staging = dir.path().canonicalize().unwrap().join("out/_ratified");
     symlink(staging.join("shop.sink.0"), staging.join("SHOP.sink.0")).unwrap();
     let committer = sink.committer().await.unwrap();
@@ -178,14 +143,14 @@ async fn a_client_whose_directory_is_another_ones_is_refused_at_open_naming_both
 #[tokio::test]
 #[ignore = "run as a process of its own, with few files, by the other test"]
 async fn child_with_few_files() {
-    let sink = Objects::sink(&dir_of_child(), || {});
+    let sink = sink(&dir_of_child());
     assert!(outcomes_with_few_files(&sink).await > 0, "none was too few");
     let dir = TempDir::new().unwrap();
     let sink = ObjectStoreSink::local(dir.path(), "t".parse().unwrap(), JsonLines::new());
     let mut writer = sink.route(|n: &u64| n.to_string().parse().unwrap()).build().unwrap().writer().await.unwrap();
-    let mut handle = writer.begin(&txn()).await.unwrap();
-    writer.write(&txn(), &mut handle, (0..100).collect()).await.unwrap();
-    writer.pre_commit(&txn(), &mut handle).await.unwrap();
+    let mut handle = writer.begin(&txn(0)).await.unwrap();
+    writer.write(&txn(0), &mut handle, (0..100).collect()).await.unwrap();
+    writer.pre_commit(&txn(0), &mut handle).await.unwrap();
     assert_eq!(handle.keys().len(), 100, "more partitions than descriptors");
 }
 
@@ -193,20 +158,20 @@ async fn child_with_few_files() {
 async fn an_outcome_that_lacks_descriptors_is_tried_again_and_no_failed_sync() {
     let dir = TempDir::new().unwrap();
     run_with_few_files("child_with_few_files", dir.path());
-    assert_eq!(Objects::visible(dir.path()).await.lines().next(), Some("1"), "an odd one was committed");
+    assert_eq!(visible(dir.path()).await.lines().next(), Some("1"), "an odd one was committed");
 }
 
 #[tokio::test]
 #[ignore = "run as a process of its own, under strace, by the other test"]
 async fn child_that_commits_until_it_is_done() {
-    let sink = Objects::sink(&dir_of_child(), || {});
+    let sink = sink(&dir_of_child());
     let mut writer = sink.writer().await.unwrap();
-    let mut handle = writer.begin(&txn()).await.unwrap();
-    writer.write(&txn(), &mut handle, vec![1]).await.unwrap();
-    writer.pre_commit(&txn(), &mut handle).await.unwrap();
+    let mut handle = writer.begin(&txn(0)).await.unwrap();
+    writer.write(&txn(0), &mut handle, vec![1]).await.unwrap();
+    writer.pre_commit(&txn(0), &mut handle).await.unwrap();
     let committer = sink.committer().await.unwrap();
     let mut attempts = 1;
-    while let Err(error) = committer.commit(&txn(), &handle).await {
+    while let Err(error) = committer.commit(&txn(0), &handle).await {
         assert!(matches!(error, SinkError::Retry { .. }), "{error}");
         attempts += 1;
     }
@@ -223,7 +188,7 @@ async fn a_descriptor_that_is_missing_only_where_a_commit_syncs_is_no_failed_syn
         let mut strace = Command::new("strace");
         strace.args(["-f", "-qq", "-o", "/dev/null", "-e", "trace=openat", "-e", &inject, "-P"]).arg(synced);
         run_around(strace, "child_that_commits_until_it_is_done", dir.path());
-        assert_eq!(Objects::visible(dir.path()).await, "1\n");
+        assert_eq!(visible(dir.path()).await, "1\n");
         let attempts: u32 = fs::read_to_string(dir.path().join("attempts")).unwrap().parse().unwrap();
         assert!(nth > 1 || attempts > 1, "nothing failed");
     }

@@ -7,32 +7,48 @@
 
 use std::{
     io::{self, BufRead, Write},
+    sync::Arc,
     thread,
 };
 
 use ratified::{
-    ClientName, Epoch, TxnId,
-    participant::{Participant, ParticipantError, ParticipantPoint},
+    BoxError, ClientName, Epoch, TxnId,
+    participant::{Participant, ParticipantError},
     pending::FileStore,
     sinks::file::FileSink,
 };
+use ratified_crash::{
+    Control,
+    job::{JobSpec, OUT, Row, Workload},
+};
+use rustix::process::{Signal, getpid, kill_process};
 use tokio::sync::mpsc;
 
-use super::{Plan, Row};
-
-/// Runs a participant until the end of its input, or until it fails.
+/// Runs the participant that a [`JobSpec`] in JSON describes, until its stdin ends. Its stdin carries commands, so it kills
+/// itself at the first pass of its point instead of waiting for the parent.
 ///
 /// # Errors
-/// What the participant says.
+/// The participant failed.
 ///
 /// # Panics
-/// When it is told nonsense.
-pub async fn run_participant(plan: &Plan) -> Result<(), ParticipantError> {
-    let places = plan.places.clone();
-    let participant = Participant::builder(plan.name.parse().unwrap(), plan.files(&plan.out(), ""), plan.api())
-        .pending(FileStore::new(&plan.pending))
+/// If a command is invalid.
+pub async fn run(json: &str) -> Result<(), BoxError> {
+    let spec: JobSpec = serde_json::from_str(json)?;
+    let fatal = spec.hold.clone();
+    let control = Arc::new(Control::observed(move |point| {
+        if fatal.as_ref().is_some_and(|(fatal, _)| fatal == point) {
+            kill_process(getpid(), Signal::KILL).unwrap();
+            // The signal may take a moment to arrive.
+            loop {
+                thread::park();
+            }
+        }
+    }));
+    let job = Workload { spec, control: control.clone() };
+    let participant = Participant::builder(job.spec.name.parse()?, job.files(OUT)?, job.spec.coordinator()?)
+        .pending(FileStore::new(&job.spec.pending))
         .poll_wait(std::time::Duration::from_secs(2))
-        .on_point(move |point| places(name_of_point(point)))
+        .on_point(move |point| control.pass_named(&format!("{point:?}").to_lowercase()))
         .open()
         .await?;
     let report = participant.report();
@@ -46,7 +62,7 @@ pub async fn run_participant(plan: &Plan) -> Result<(), ParticipantError> {
                 Some(line) => obey(&participant, &line).await?,
                 None => return Ok(()),
             },
-            error = participant.failed() => return Err(error),
+            error = participant.failed() => return Err(error.into()),
         }
     }
 }
@@ -64,7 +80,7 @@ async fn obey(participant: &Participant<FileSink<Row>>, line: &str) -> Result<()
                 }
             };
             let numbers = from.parse().unwrap()..to.parse().unwrap();
-            branch.write(numbers.map(|n: u64| Row { n }).collect()).await?;
+            branch.write(numbers.map(Row::new).collect()).await?;
             branch.flush().await?;
             say(&format!("flushed {txn_id}"));
         }
@@ -75,18 +91,6 @@ async fn obey(participant: &Participant<FileSink<Row>>, line: &str) -> Result<()
         _ => panic!("{line:?}"),
     }
     Ok(())
-}
-
-fn name_of_point(point: ParticipantPoint) -> &'static str {
-    match point {
-        ParticipantPoint::Noted => "noted",
-        ParticipantPoint::Joined => "joined",
-        ParticipantPoint::Flushed => "flushed",
-        ParticipantPoint::Decided => "decided",
-        ParticipantPoint::Applied => "applied",
-        ParticipantPoint::Acknowledged => "acknowledged",
-        _ => "another point",
-    }
 }
 
 fn say(line: &str) {
