@@ -12,7 +12,7 @@ use std::{
 use ring::digest::{Context, SHA256};
 use rustls::{
     RootCertStore, ServerConfig, SupportedProtocolVersion,
-    crypto::ring::default_provider,
+    crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
     server::WebPkiClientVerifier,
     version::{TLS12, TLS13},
@@ -29,6 +29,13 @@ use crate::{
 
 /// How long a caller may take to say hello.
 const HANDSHAKE: Duration = Duration::from_secs(10);
+
+/// rustls 0.23.48 deprecates its ring provider. Enabling aws-lc-rs beside it would make `ClientConfig::builder()` panic in
+/// programs that embed the coordinator and rely on ring being the only provider.
+#[allow(deprecated, reason = "rustls offers no other constructor for ring")]
+pub(crate) fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
 
 /// What the configuration says about TLS.
 #[derive(Debug)]
@@ -186,7 +193,7 @@ impl Files {
         key: PrivateKeyDer<'static>,
         roots: Option<RootCertStore>,
     ) -> Result<ServerConfig, Problem> {
-        let provider = Arc::new(default_provider());
+        let provider = provider();
         let versions: &[&SupportedProtocolVersion] = match self.oldest {
             TlsVersion::V1_2 => &[&TLS13, &TLS12],
             TlsVersion::V1_3 => &[&TLS13],

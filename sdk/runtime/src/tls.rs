@@ -20,6 +20,13 @@ use rustls_platform_verifier::Verifier;
 
 use crate::error::Cause;
 
+/// rustls 0.23.48 deprecates its ring provider for lacking post-quantum key exchange. The replacement, aws-lc-rs, is not a
+/// drop-in: with both features enabled, `ClientConfig::builder()` panics in programs that rely on ring being the only one.
+#[allow(deprecated, reason = "rustls offers no other constructor for ring")]
+pub(crate) fn provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 /// TLS settings for coordinator connections. The default trusts the system's certificate authorities. All files are PEM
 /// and are reloaded while the job runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -83,7 +90,7 @@ impl Files {
     /// # Errors
     /// What a file says cannot be used.
     pub(crate) fn configure(&self) -> Result<ClientConfig, Cause> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(provider());
         let builder = ClientConfig::builder_with_provider(provider.clone());
         let builder = builder.with_safe_default_protocol_versions().map_err(Cause::new)?;
         let builder = self.trusting(builder, provider)?;
@@ -184,7 +191,7 @@ mod tests {
 
     #[test]
     fn whom_the_system_trusts_is_read_when_tls_is_first_spoken() {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(provider());
         let trusted = TrustedBySystem { added: Vec::new(), provider, verifier: OnceLock::new() };
         assert!(!trusted.supported_verify_schemes().is_empty());
         assert!(trusted.verifier.get().is_none(), "a call without TLS needs nobody's trust");

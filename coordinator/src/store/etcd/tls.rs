@@ -1,9 +1,6 @@
 //! Certificates between us and etcd.
 
-use std::{
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::path::{Path, PathBuf};
 
 use rustls::{
     ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier,
@@ -36,7 +33,7 @@ pub struct TlsError {
 /// See [`TlsError`].
 pub(crate) fn client_config(files: &TlsFiles, speaks_tls: bool) -> Result<ClientConfig, TlsError> {
     let refuse = |path: &Path, problem: String| TlsError { path: path.to_owned(), problem };
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crate::tls::provider();
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|e| refuse(Path::new("TLS"), e.to_string()))?;
     let builder = match &files.ca {

@@ -31,6 +31,7 @@ pub(crate) struct TlsFiles {
 impl TlsFiles {
     /// Reads the files. Each connection does so, to pick up rotated certificates.
     pub(crate) fn load(&self) -> Result<ClientConfig, String> {
+        #[allow(deprecated, reason = "enabling aws-lc-rs beside ring would make `ClientConfig::builder()` panic")]
         let provider = Arc::new(ring::default_provider());
         let algorithms = provider.signature_verification_algorithms;
         let newest = [&rustls::version::TLS13];
