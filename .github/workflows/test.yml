@@ -15,6 +15,10 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-24.04
+    # scripts/test installs Debian packages, and one fixture needs this release's PostgreSQL 15.
+    container:
+      image: rust:1-bookworm
+      options: --init --shm-size 1g --cap-add SYS_PTRACE
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
