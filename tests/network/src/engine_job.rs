@@ -125,7 +125,7 @@ fn name() -> SinkName {
 }
 
 fn builder(world: &World, host: Host, is_first: bool, worker: Worker) -> EngineSinkBuilder<SimSink> {
-    EngineSinkBuilder::new(SimSink(world.clone()), client(world, host))
+    EngineSinkBuilder::new(SimSink::output(world), client(world, host))
         .pending(PendingDisk { world: world.clone(), host })
         .owner(owner(host))
         .worker(worker)

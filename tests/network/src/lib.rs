@@ -6,6 +6,8 @@
 //! all the time: every record of a source is visible once, no participant hears both outcomes, all answers about one
 //! transaction agree. Same seed, same trace.
 //!
+//! Most seeds run the self-checkpointing job under `Job::named`, with unreadable and rejected records: see [`letters`].
+//!
 //! `cargo run -p ratified-network -- --seeds 300`; one seed again with its trace: `--trace 17`.
 #![allow(
     clippy::unwrap_used,
@@ -22,6 +24,7 @@ pub mod disk;
 pub mod engine_job;
 pub mod entropy;
 pub mod ledger;
+pub mod letters;
 pub mod mistake;
 pub mod net;
 pub mod participant;

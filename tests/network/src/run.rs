@@ -10,6 +10,7 @@ use crate::{
     coordinator, engine_job,
     entropy::{Dice, align_task_ids, seed_thread},
     ledger,
+    letters::{self, Variant},
     mistake::Mistake,
     participant, split_job,
     world::{COORDINATOR, OTHERS, RECORDS, Shared, World},
@@ -54,7 +55,7 @@ pub fn run(seed: u64, mistake: Mistake, verbose: bool) -> Outcomes {
 
 fn run_here(seed: u64, mistake: Mistake, verbose: bool) -> Outcomes {
     let mut dice = Dice::new(seed);
-    let world = Shared::new(Dice::new(dice.draw()), mistake, verbose);
+    let world = Shared::new(Dice::new(dice.draw()), mistake, Variant::draw(&mut dice), verbose);
     let mut sim = Builder::new()
         .rng_seed(dice.draw())
         .tick_duration(Duration::from_millis(TICK_MS))
@@ -121,12 +122,10 @@ fn has_converged(world: &World) -> bool {
 
 /// Everything read is visible once, everything begun is ended, and every participant did what everybody was told.
 fn check_finale(world: &World) {
-    let all: Vec<_> = (0..RECORDS).collect();
-    for job in [split_job::JOB, engine_job::JOB] {
-        let visible = world.sink().visible(job);
-        if visible != all {
-            world.violate(format!("of {job} are visible {visible:?}"));
-        }
+    letters::check_finale(world);
+    let visible = world.sink().visible(engine_job::JOB);
+    if !visible.iter().copied().eq(0..RECORDS) {
+        world.violate(format!("of {} are visible {visible:?}", engine_job::JOB));
     }
     if !has_converged(world) {
         let jobs = (world.split().is_done, world.engine().is_done, world.ledger().is_done);

@@ -1,6 +1,9 @@
 //! A sink in memory whose staged and visible data outlives every host, and which notices whatever must not happen.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::MutexGuard,
+};
 
 use async_trait::async_trait;
 use ratified::{ClientName, Committed, Outcome, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext, TxnId};
@@ -8,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     answers::Key,
+    letters::{self, Report},
     mistake::Mistake,
     world::{RECORDS, World},
 };
@@ -49,11 +53,30 @@ impl SinkState {
 
 /// The sink; clones share everything durable.
 #[derive(Clone)]
-pub struct SimSink(pub World);
+pub struct SimSink {
+    world: World,
+    is_dead_letters: bool,
+}
+
+impl SimSink {
+    /// The sink of all jobs' output.
+    pub fn output(world: &World) -> Self {
+        Self { world: world.clone(), is_dead_letters: false }
+    }
+
+    /// A separate sink for dead letters, which fails independently.
+    pub fn dead_letters(world: &World) -> Self {
+        Self { world: world.clone(), is_dead_letters: true }
+    }
+
+    fn state(&self) -> MutexGuard<'_, SinkState> {
+        if self.is_dead_letters { self.world.dead_letters() } else { self.world.sink() }
+    }
+}
 
 /// What of a transaction is not flushed yet: it dies with its host.
 pub struct SimWriter {
-    world: World,
+    sink: SimSink,
     unflushed: BTreeMap<TxnId, Vec<Record>>,
 }
 
@@ -95,7 +118,7 @@ impl TwoPhaseSink for SimSink {
     type Committer = SimSink;
 
     async fn writer(&self) -> Result<SimWriter, SinkError> {
-        Ok(SimWriter { world: self.0.clone(), unflushed: BTreeMap::new() })
+        Ok(SimWriter { sink: self.clone(), unflushed: BTreeMap::new() })
     }
 
     async fn committer(&self) -> Result<SimSink, SinkError> {
@@ -110,7 +133,7 @@ impl SinkWriter for SimWriter {
 
     async fn begin(&mut self, txn: &TxnContext) -> Result<Handle, SinkError> {
         let unflushed = &mut self.unflushed;
-        call(&self.world, || {
+        call(&self.sink.world, || {
             unflushed.insert(txn.txn_id, Vec::new());
             Ok(Handle { records: 0 })
         })
@@ -118,8 +141,9 @@ impl SinkWriter for SimWriter {
     }
 
     async fn write(&mut self, txn: &TxnContext, handle: &mut Handle, records: Vec<Record>) -> Result<(), SinkError> {
-        let unflushed = &mut self.unflushed;
-        call(&self.world, || {
+        let (world, unflushed) = (&self.sink.world, &mut self.unflushed);
+        call(world, || {
+            letters::check(world, Report::AtWrite, &records)?;
             handle.records += records.len() as u64;
             unflushed.entry(txn.txn_id).or_default().extend(records);
             Ok(())
@@ -128,16 +152,17 @@ impl SinkWriter for SimWriter {
     }
 
     async fn pre_commit(&mut self, txn: &TxnContext, _handle: &mut Handle) -> Result<(), SinkError> {
-        let (world, unflushed) = (&self.world, &self.unflushed);
+        let (sink, world, unflushed) = (&self.sink, &self.sink.world, &self.unflushed);
         call(world, || {
             let records = unflushed.get(&txn.txn_id).cloned().unwrap_or_default();
+            letters::check(world, Report::AtPreCommit, &records)?;
             world.note(format!("sink stages {} records of {}", records.len(), world.name(txn.txn_id)));
             if world.mistake == Mistake::ShowsStaged
-                && let Err(violation) = world.sink().show(&key(txn), records.clone())
+                && let Err(violation) = sink.state().show(&key(txn), records.clone())
             {
                 world.violate(violation);
             }
-            world.sink().staged.insert(key(txn), records);
+            sink.state().staged.insert(key(txn), records);
             Ok(())
         })
         .await
@@ -149,11 +174,11 @@ impl SinkCommitter for SimSink {
     type Handle = Handle;
 
     async fn commit(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed, SinkError> {
-        call(&self.0, || self.apply_commit(&key(txn), handle)).await
+        call(&self.world, || self.apply_commit(&key(txn), handle)).await
     }
 
     async fn abort(&self, txn: &TxnContext, _handle: Option<&Handle>) -> Result<(), SinkError> {
-        call(&self.0, || {
+        call(&self.world, || {
             self.apply_abort(&key(txn));
             Ok(())
         })
@@ -161,18 +186,18 @@ impl SinkCommitter for SimSink {
     }
 
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
-        let staged = || self.0.sink().staged.keys().filter(|(owner, _)| owner == client).map(|(_, id)| *id).collect();
-        call(&self.0, || Ok(staged())).await
+        let staged = || self.state().staged.keys().filter(|(owner, _)| owner == client).map(|(_, id)| *id).collect();
+        call(&self.world, || Ok(staged())).await
     }
 }
 
 impl SimSink {
     fn apply_commit(&self, key: &Key, handle: &Handle) -> Result<Committed, SinkError> {
-        let world = &self.0;
+        let world = &self.world;
         if world.answers().outcome(key) != Some(Outcome::Committed) {
             world.violate(format!("sink.commit of {}, of which nobody was told that it is committed", key.1));
         }
-        let mut sink = world.sink();
+        let mut sink = self.state();
         if sink.aborted.contains(key) {
             drop(sink);
             world.violate(format!("the sink heard both outcomes of {}", key.1));
@@ -200,11 +225,11 @@ impl SimSink {
     }
 
     fn apply_abort(&self, key: &Key) {
-        let world = &self.0;
+        let world = &self.world;
         if world.answers().outcome(key) != Some(Outcome::Aborted) {
             world.violate(format!("sink.abort of {}, of which nobody was told that it is aborted", key.1));
         }
-        let mut sink = world.sink();
+        let mut sink = self.state();
         let is_visible = sink.visible.contains_key(key);
         sink.staged.remove(key);
         sink.aborted.insert(key.clone());

@@ -5,12 +5,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use ratified::{
     Cause, JobSinkBuilder, RuntimeError,
-    job::{Job, JobError, Read, Source},
+    job::{CustomSource, Job, JobError, Read, Source, SourceCapabilities},
     protocol::{ShortText, TimeoutMs},
 };
 
 use crate::{
-    chaos,
+    chaos, letters,
     pending::PendingDisk,
     sink::{Record, SimSink},
     world::{Host, RECORDS, World, client},
@@ -18,6 +18,9 @@ use crate::{
 
 /// The name of the job in the sink, and its client.
 pub const JOB: &str = "split";
+const CHECKPOINT_RECORDS: u64 = 3;
+const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(250);
+const BATCH_RECORDS: usize = 3;
 
 /// What is known of the job outside of it.
 #[derive(Debug, Default)]
@@ -48,7 +51,48 @@ pub async fn run(world: World, host: Host) {
 
 async fn attempt(world: &World, host: Host, is_first: bool) -> Result<u64, JobError> {
     world.count("split job starts");
-    let sink = JobSinkBuilder::new(SimSink(world.clone()), client(world, host))
+    let source = SimSource { world: world.clone(), next: 0 };
+    if world.variant.is_named() {
+        run_named(world, host, is_first, source).await
+    } else {
+        run_unsupervised(world, host, is_first, source).await
+    }
+}
+
+async fn run_named(world: &World, host: Host, is_first: bool, source: SimSource) -> Result<u64, JobError> {
+    let shared = world.clone();
+    let job = Job::named(JOB)
+        .source(CustomSource::new(source))
+        .parse(|place| letters::parse(*place))
+        .sink(SimSink::output(world))
+        .dead_letters_with(SimSink::dead_letters(world), letters::to_record)
+        .coordinator_api(client(world, host))
+        .sink_options(move |options| configure(options, &shared, host, is_first))
+        .checkpoint_records(CHECKPOINT_RECORDS)
+        .checkpoint_interval(CHECKPOINT_INTERVAL)
+        .batch_records(BATCH_RECORDS)
+        .stop_on_signals(false);
+    let summary = job.run().await.map_err(|error| error.job_error().expect("a valid configuration").clone())?;
+    (0..summary.restarts).for_each(|_| world.count("named job reopens"));
+    Ok(summary.last_attempt::<u64>().expect("a report").position)
+}
+
+async fn run_unsupervised(world: &World, host: Host, is_first: bool, source: SimSource) -> Result<u64, JobError> {
+    let sink = configure(JobSinkBuilder::new(SimSink::output(world), client(world, host)), world, host, is_first);
+    let transform = |place: u64, emit: &mut Vec<Record>| {
+        emit.push((JOB, place));
+        Ok::<_, Cause>(())
+    };
+    let job = Job::new(JOB.parse().expect("a name"), source, transform, sink)
+        .checkpoint_records(CHECKPOINT_RECORDS)
+        .checkpoint_interval(CHECKPOINT_INTERVAL)
+        .batch_records(BATCH_RECORDS)
+        .idle_pause(Duration::from_millis(20));
+    Ok(job.run().await?.position)
+}
+
+fn configure<S>(options: JobSinkBuilder<S>, world: &World, host: Host, is_first: bool) -> JobSinkBuilder<S> {
+    options
         .pending(PendingDisk { world: world.clone(), host })
         .owner(owner(host))
         .transaction_timeout(timeout())
@@ -57,18 +101,7 @@ async fn attempt(world: &World, host: Host, is_first: bool) -> Result<u64, JobEr
         .batch_records(2)
         .max_pending(2)
         .first_start(is_first)
-        .on_point(chaos::kill_at_points(world, host));
-    let source = SimSource { world: world.clone(), next: 0 };
-    let transform = |record: Record, emit: &mut Vec<Record>| {
-        emit.push(record);
-        Ok::<_, Cause>(())
-    };
-    let job = Job::new(JOB.parse().expect("a name"), source, transform, sink)
-        .checkpoint_records(3)
-        .checkpoint_interval(Duration::from_millis(250))
-        .batch_records(3)
-        .idle_pause(Duration::from_millis(20));
-    Ok(job.run().await?.position)
+        .on_point(chaos::kill_at_points(world, host))
 }
 
 /// Who a host is.
@@ -127,7 +160,7 @@ struct SimSource {
 
 #[async_trait]
 impl Source for SimSource {
-    type Record = Record;
+    type Record = u64;
     type Position = u64;
 
     async fn seek(&mut self, position: Option<&u64>) -> Result<(), Cause> {
@@ -137,8 +170,12 @@ impl Source for SimSource {
         Ok(())
     }
 
-    async fn read(&mut self, max_records: usize) -> Result<Read<Record>, Cause> {
+    async fn read(&mut self, max_records: usize) -> Result<Read<u64>, Cause> {
         self.world.linger(150).await;
+        if self.world.variant.is_named() && self.world.mischief(30) {
+            self.world.count("source outages");
+            return Err(Cause::temporary("the source is down"));
+        }
         if self.next == RECORDS {
             return Ok(Read::End);
         }
@@ -148,15 +185,19 @@ impl Source for SimSource {
         }
         let places = self.next..self.next + count;
         self.next += count;
-        Ok(Read::Records(places.map(|place| (JOB, place)).collect()))
+        Ok(Read::Records(places.collect()))
     }
 
     fn position(&self) -> u64 {
         self.next
     }
 
+    fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities::default().can_rewind(self.world.variant.can_rewind())
+    }
+
     async fn acknowledge(&mut self, position: &u64) -> Result<(), Cause> {
-        let visible = self.world.sink().visible(JOB);
+        let visible = letters::visible_places(&self.world);
         if !(0..*position).all(|place| visible.contains(&place)) {
             self.world.violate(format!("the source is acknowledged to {position}, visible are {visible:?}"));
         }

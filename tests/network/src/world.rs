@@ -9,8 +9,8 @@ use std::{
 use ratified::{ApiOptions, CoordinatorApi, RetryDelays, TxnId};
 
 use crate::{
-    answers::Answers, disk::Platter, engine_job::EngineState, entropy::Dice, ledger::LedgerState, mistake::Mistake,
-    net::SimTransport, pending::PendingDisks, sink::SinkState, split_job::SplitState,
+    answers::Answers, disk::Platter, engine_job::EngineState, entropy::Dice, ledger::LedgerState, letters::Variant,
+    mistake::Mistake, net::SimTransport, pending::PendingDisks, sink::SinkState, split_job::SplitState,
 };
 
 /// A host by its name.
@@ -44,10 +44,13 @@ struct Core {
 pub struct Shared {
     /// What is done wrong on purpose.
     pub mistake: Mistake,
+    /// The API of the split job.
+    pub variant: Variant,
     core: Mutex<Core>,
     platter: Mutex<Platter>,
     answers: Mutex<Answers>,
     sink: Mutex<SinkState>,
+    dead_letters: Mutex<SinkState>,
     pending: Mutex<PendingDisks>,
     split: Mutex<SplitState>,
     engine: Mutex<EngineState>,
@@ -59,10 +62,11 @@ pub type World = Arc<Shared>;
 
 impl Shared {
     /// A world before its first moment.
-    pub fn new(dice: Dice, mistake: Mistake, verbose: bool) -> World {
+    pub fn new(dice: Dice, mistake: Mistake, variant: Variant, verbose: bool) -> World {
         let placement = BTreeMap::from([("split", "split-a"), ("engine", "engine-a")]);
         Arc::new(Self {
             mistake,
+            variant,
             core: Mutex::new(Core {
                 dice,
                 now_ms: 0,
@@ -79,6 +83,7 @@ impl Shared {
             platter: Mutex::default(),
             answers: Mutex::default(),
             sink: Mutex::default(),
+            dead_letters: Mutex::default(),
             pending: Mutex::default(),
             split: Mutex::default(),
             engine: Mutex::default(),
@@ -103,6 +108,11 @@ impl Shared {
     /// The sink.
     pub fn sink(&self) -> MutexGuard<'_, SinkState> {
         self.sink.lock().expect("no panic")
+    }
+
+    /// The split job's dead-letter sink.
+    pub fn dead_letters(&self) -> MutexGuard<'_, SinkState> {
+        self.dead_letters.lock().expect("no panic")
     }
 
     /// The jobs' own disks.

@@ -12,7 +12,7 @@ const SEEDS: u64 = 100;
 const AGAIN: u64 = 5;
 
 /// What must have happened at least once in every hundred seeds: a fault that never strikes proves nothing.
-const MUST_HAPPEN: [&str; 24] = [
+const MUST_HAPPEN: [&str; 30] = [
     "answers replaced",
     "answers silenced",
     "applies failed",
@@ -29,12 +29,18 @@ const MUST_HAPPEN: [&str; 24] = [
     "killed at decided",
     "latency spikes",
     "links held",
+    "named job reopens",
     "notifications lost",
     "partitions",
     "power losses",
     "races",
+    "records rejected at pre_commit",
+    "records rejected at write",
     "requests duplicated",
     "requests silenced",
+    "runs of Job::named",
+    "runs of Job::new",
+    "source outages",
     "unsynced batches lost",
     "zombie workers",
 ];
