@@ -28,6 +28,8 @@ fn survives(seed: u64, faults: u64, kinds: &str, security: &[&str]) {
     assert_eq!(output.status.code(), Some(0), "{told}");
     assert_eq!(numbers(&told, "faults survived"), [faults], "{told}");
     assert_eq!((numbers(&told, "lost"), numbers(&told, "duplicated")), (vec![0], vec![0]), "{told}");
+    assert!(numbers(&told, "dead letters").iter().any(|count| *count > 0), "{told}");
+    assert_eq!(numbers(&told, "reopens of the jobs"), [0], "a failover must not interrupt a job: {told}");
     assert!(told.contains("exactly once; "), "{told}");
     let failover = told.lines().find(|line| line.starts_with("failover p50 ")).unwrap();
     assert_eq!(failover.contains("with authentication and TLS"), !security.is_empty(), "{told}");

@@ -23,6 +23,7 @@ fn drill(program: &str, kills: usize, options: &str, code: i32) -> String {
 fn is_exact(program: &str) {
     let report = drill(program, 11, "--rows 480", 0);
     assert!(matches!(numbers(&report, "Python")[..], [rows, 0, 0, 0] if rows > 960), "{report}");
+    assert!(matches!(numbers(&report, "dead letters")[..], [letters, 0, 0, 0] if letters >= 16), "{report}");
     for event in
         ["lost responses", "late requests", "raced commits", "foreign appends", "maintenance runs", "filtered reads"]
     {

@@ -11,7 +11,8 @@ const DRILL: &str = env!("CARGO_BIN_EXE_drill-relay");
 fn check(args: &[&str]) {
     let told = drill(&[&["--kills", "12", "--seed", "7"], args].concat(), 0);
     assert!(told.contains("exactly once in both places; seed 7"), "{told}");
-    assert_eq!(numbers(&told, "in 2 passes"), [4000, 4000, 4000], "{told}");
+    // Each pass has 50 dead letters, which are in PostgreSQL only.
+    assert_eq!(numbers(&told, "in 2 passes"), [4100, 4000, 4100], "{told}");
     for name in ["lost", "duplicated", "never decided", "passes out of order"] {
         assert_eq!(numbers(&told, name), [0, 0], "{name}: {told}");
     }

@@ -9,12 +9,13 @@ use std::{
 };
 
 use async_trait::async_trait;
-use ratified::{ClientName, Committed, SinkCommitter, SinkError, TwoPhaseSink, TxnContext, TxnId};
+use ratified::{Committed, SinkCommitter, SinkError, TwoPhaseSink, TxnContext, author::Wrapper};
 use ratified_lake::{
     LakeSink,
     format::{Attempt, TableFormat},
     hooks::{Request, Step},
 };
+use tokio::sync::OnceCell;
 
 use crate::{Control, Draw, KillPoint};
 
@@ -72,61 +73,29 @@ impl Faults {
     }
 }
 
-/// A sink or committer, and an independent instance that sometimes commits the same transaction at the same time.
-#[derive(Clone)]
-pub(super) struct Raced<T> {
-    pub(super) own: T,
-    pub(super) rival: T,
-    pub(super) faults: Faults,
+/// Sometimes lets an independent instance of the sink commit the same transaction at the same time.
+pub(super) struct Raced<S: TwoPhaseSink> {
+    rival: S,
+    committer: OnceCell<S::Committer>,
+    faults: Faults,
 }
 
-#[async_trait]
-impl<S: TwoPhaseSink> TwoPhaseSink for Raced<S> {
-    type Record = S::Record;
-    type Handle = S::Handle;
-    type Writer = S::Writer;
-    type Committer = Raced<S::Committer>;
-
-    async fn writer(&self) -> Result<S::Writer, SinkError> {
-        self.own.writer().await
-    }
-
-    async fn committer(&self) -> Result<Self::Committer, SinkError> {
-        Ok(Raced {
-            own: self.own.committer().await?,
-            rival: self.rival.committer().await?,
-            faults: self.faults.clone(),
-        })
+impl<S: TwoPhaseSink> Raced<S> {
+    pub(super) fn new(rival: S, faults: Faults) -> Self {
+        Self { rival, committer: OnceCell::new(), faults }
     }
 }
 
 #[async_trait]
-impl<C: SinkCommitter> SinkCommitter for Raced<C> {
-    type Handle = C::Handle;
-
-    async fn commit(&self, txn: &TxnContext, handle: &C::Handle) -> Result<Committed, SinkError> {
+impl<S: TwoPhaseSink> Wrapper<S> for Raced<S> {
+    async fn commit(&self, own: &S::Committer, txn: &TxnContext, handle: &S::Handle) -> Result<Committed, SinkError> {
+        let rival = self.committer.get_or_try_init(|| self.rival.committer()).await?;
         if !self.faults.occurs("raced commits")? {
-            return self.own.commit(txn, handle).await;
+            return own.commit(txn, handle).await;
         }
-        match tokio::join!(self.own.commit(txn, handle), self.rival.commit(txn, handle)) {
+        match tokio::join!(own.commit(txn, handle), rival.commit(txn, handle)) {
             (_, rejected @ Err(SinkError::Rejected(_))) => rejected,
             (own, _) => own,
         }
-    }
-
-    async fn abort(&self, txn: &TxnContext, handle: Option<&C::Handle>) -> Result<(), SinkError> {
-        self.own.abort(txn, handle).await
-    }
-
-    async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
-        self.own.list_staged(client).await
-    }
-
-    async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
-        self.own.list_visible(client).await
-    }
-
-    async fn verify_committed(&self, txn: &TxnContext, handle: Option<&C::Handle>) -> Result<(), SinkError> {
-        self.own.verify_committed(txn, handle).await
     }
 }

@@ -9,9 +9,10 @@ use std::{
 
 use clap::Args;
 use ratified::{
-    Cause, JobSinkBuilder,
+    author::Wrapped,
     job::{Job, MemorySource},
     pending::FileStore,
+    sinks::file::{FileSink, read_target},
 };
 use ratified_lake::{
     LakeSink,
@@ -24,6 +25,10 @@ use super::{
     faults::{Faults, Raced},
 };
 use crate::{Control, DrillError, DrilledSink, NearCoordinator, cli, of_subject};
+
+/// One purchase that the table rejects follows every so many valid ones.
+const REJECT_EVERY: usize = 60;
+pub(super) const DEAD_LETTERS: &str = "dead-letters";
 
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Purchase {
@@ -44,6 +49,11 @@ impl Purchase {
         Some(Self { id, household, week, sales_value: sales_value.to_owned(), sold_at: sold_at.to_owned() })
     }
 
+    /// For some purchases, a copy whose amount overflows its column.
+    pub(super) fn invalid_copy(&self) -> Option<Self> {
+        self.id.is_multiple_of(REJECT_EVERY).then(|| Self { sales_value: "1000000000.00".to_owned(), ..self.clone() })
+    }
+
     /// The row as the readers print it.
     pub(super) fn line(&self) -> String {
         let Self { id, household, week, sales_value, sold_at } = self;
@@ -61,6 +71,13 @@ pub(super) fn purchases(path: &Path, limit: usize) -> Result<Vec<Purchase>, Dril
         .take(limit)
         .map(|(id, line)| Purchase::parse(id, line).ok_or_else(|| invalid(id)))
         .collect()
+}
+
+/// The content of each visible dead letter under `root`.
+pub(super) fn dead_letters(root: &Path) -> Result<Vec<String>, DrillError> {
+    let (path, target) = (root.to_owned(), DEAD_LETTERS.parse().map_err(of_subject)?);
+    let bytes = read_target(&path, &target).map_err(|source| DrillError::Io { path, source })?;
+    Ok(String::from_utf8_lossy(&bytes).lines().map(str::to_owned).collect())
 }
 
 pub(super) fn sink<L: Lakehouse>(address: &Address) -> LakeSink<L::Format, Purchase> {
@@ -90,6 +107,8 @@ pub(super) struct JobArgs {
     fault_seed: u64,
     #[arg(long)]
     fault_log: PathBuf,
+    #[arg(long, default_value = DEAD_LETTERS)]
+    dead_letters: PathBuf,
     #[command(flatten)]
     common: cli::CommonArgs,
 }
@@ -100,20 +119,23 @@ impl JobArgs {
         let cli::CommonArgs { data_dir, coordinator, sabotage } = self.common;
         let coordinator = NearCoordinator::start(coordinator.as_deref(), &data_dir.join("coordinator")).await?;
         let (address, faults) = (serde_json::from_str(&self.address)?, Faults::new(self.fault_seed, &self.fault_log)?);
-        let sink =
-            Raced { own: faults.inject(sink::<L>(&address), control.clone()), rival: sink::<L>(&address), faults };
-        let points = control.clone();
-        let sink = JobSinkBuilder::new(DrilledSink::new(sink, control.clone(), sabotage), coordinator.api()?)
-            .pending(FileStore::new(data_dir.join("pending")))
-            .first_start(true)
-            // Otherwise the writer runs far ahead, and few transactions are left to kill.
-            .max_pending(2)
-            .on_point(move |point| points.point(point));
-        let copy = |purchase: Purchase, emit: &mut Vec<Purchase>| {
-            emit.push(purchase);
-            Ok::<_, Cause>(())
-        };
-        Job::new("purchases".parse()?, MemorySource::new(purchases(&self.input, self.rows)?), copy, sink)
+        let own = faults.inject(sink::<L>(&address), control.clone());
+        let sink = Wrapped::new(own, Raced::new(sink::<L>(&address), faults));
+        let (points, pending) = (control.clone(), FileStore::new(data_dir.join("pending")));
+        let inputs = purchases(&self.input, self.rows)?.into_iter().flat_map(|purchase| {
+            let invalid = purchase.invalid_copy();
+            [purchase].into_iter().chain(invalid)
+        });
+        let letters = FileSink::raw(&self.dead_letters, DEAD_LETTERS.parse()?);
+        Job::named("purchases")
+            .source(MemorySource::new(inputs))
+            .sink(DrilledSink::new(sink, control.clone(), sabotage))
+            .dead_letters_with(letters, |letter| format!("{}\n", letter.content))
+            .coordinator_api(coordinator.api()?)
+            // With more pending commits, the writer runs far ahead, and few transactions are left to kill.
+            .sink_options(move |options| {
+                options.pending(pending).max_pending(2).on_point(move |point| points.point(point))
+            })
             .checkpoint_records(self.checkpoint_records.into())
             .batch_records(self.checkpoint_records.into())
             .run()

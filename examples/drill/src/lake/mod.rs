@@ -2,6 +2,7 @@
 //!
 //! Besides being killed, the job loses commit responses, sends requests late and races a second committer. A foreign
 //! writer appends throughout, and the table is compacted, expired and vacuumed between a crash and the restart.
+//! Some purchases do not fit the table, and must become dead letters.
 
 mod faults;
 mod foreign;
@@ -94,9 +95,12 @@ pub async fn main<L: Lakehouse>() -> ExitCode {
 }
 
 fn run<L: Lakehouse>(cli: Cli, plan: Plan, runtime: Handle) -> Result<report::LakeReport, DrillError> {
-    let expected = job::purchases(&cli.input, cli.rows)?.iter().map(job::Purchase::line).collect();
+    let purchases = job::purchases(&cli.input, cli.rows)?;
+    let expected = purchases.iter().map(job::Purchase::line).collect();
+    let rejected = purchases.iter().filter_map(job::Purchase::invalid_copy).map(|copy| format!("{copy:?}")).collect();
     let (servers, findings) = (L::start(cli.s3), Findings::default());
-    let mut drill = Drill { cli, runtime, expected, seed: plan.seed, starts: 0, pass: None, servers, findings };
+    let mut drill =
+        Drill { cli, runtime, expected, rejected, seed: plan.seed, starts: 0, pass: None, servers, findings };
     let survived = plan.run(&mut drill)?;
     Ok(report::LakeReport { plan, survived, findings: drill.findings })
 }
@@ -105,6 +109,8 @@ struct Drill<L> {
     cli: Cli,
     runtime: Handle,
     expected: Vec<String>,
+    /// The content of the expected dead letters.
+    rejected: Vec<String>,
     seed: u64,
     starts: u64,
     pass: Option<(Address, ForeignWriter)>,
@@ -151,6 +157,7 @@ impl<L: Lakehouse> Subject for Drill<L> {
             ("address", json!(address).to_string()),
             ("fault-seed", self.seed.wrapping_add(self.starts).to_string()),
             ("fault-log", dir.join(FAULT_LOG).display().to_string()),
+            ("dead-letters", dir.join(job::DEAD_LETTERS).display().to_string()),
         ])
     }
 
@@ -164,6 +171,7 @@ impl<L: Lakehouse> Subject for Drill<L> {
         if self.cli.spark {
             findings.compare("Spark", &expected, spark_lines(L::NAME, &json!(address)));
         }
+        findings.compare("dead letters", &self.rejected, job::dead_letters(&dir.join(job::DEAD_LETTERS))?);
         let (filters, wrong) = table.tool.check_filters(1);
         findings.filters += filters;
         findings.wrong_filters.extend(wrong);

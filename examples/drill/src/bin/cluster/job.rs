@@ -1,14 +1,15 @@
-//! A job that counts: its output must be every number once, and in order.
+//! A job that counts: every number must be in its output or its dead letters, once.
 
 use std::{
+    collections::HashSet,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use async_trait::async_trait;
 use ratified::{
-    Cause, ClientName, CoordinatorApi, JobSinkBuilder,
-    job::{Job, JobError, JobReport, Read, Source, StopHandle},
+    Cause, CoordinatorApi,
+    job::{CustomSource, Job, Read, RunError, Source, StopHandle, Summary},
     pending::FileStore,
     sinks::file::{FileSink, TargetName, read_target},
 };
@@ -18,13 +19,20 @@ use tokio::{runtime::Handle, task::JoinHandle};
 /// Numbers of a read, and the pause before it: some hundred in a second.
 const NUMBERS: u64 = 20;
 const PAUSE: Duration = Duration::from_millis(50);
+const OUTPUT: &str = "output";
+const DEAD_LETTERS: &str = "dead-letters";
+
+/// Whether the job makes this number a dead letter.
+fn is_unlucky(number: u64) -> bool {
+    number % 100 == 13
+}
 
 /// Counts for ever.
 struct Numbers(u64);
 
 #[async_trait]
 impl Source for Numbers {
-    type Record = String;
+    type Record = u64;
     type Position = u64;
 
     async fn seek(&mut self, position: Option<&u64>) -> Result<(), Cause> {
@@ -32,11 +40,11 @@ impl Source for Numbers {
         Ok(())
     }
 
-    async fn read(&mut self, _max_records: usize) -> Result<Read<String>, Cause> {
+    async fn read(&mut self, _max_records: usize) -> Result<Read<u64>, Cause> {
         tokio::time::sleep(PAUSE).await;
         let numbers = self.0..self.0 + NUMBERS;
         self.0 = numbers.end;
-        Ok(Read::Records(numbers.map(|number| format!("{number}\n")).collect()))
+        Ok(Read::Records(numbers.collect()))
     }
 
     fn position(&self) -> u64 {
@@ -49,15 +57,31 @@ pub(crate) struct Counting {
     root: PathBuf,
     target: TargetName,
     stop: StopHandle,
-    run: JoinHandle<Result<JobReport<u64>, JobError>>,
+    run: JoinHandle<Result<Summary, RunError>>,
 }
 
 /// What a job has left.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Written {
+    /// Including dead letters.
     pub(crate) records: u64,
+    pub(crate) dead_letters: u64,
     pub(crate) lost: u64,
     pub(crate) doubled: u64,
+    /// Temporary failures after which a job reopened.
+    pub(crate) restarts: u64,
+}
+
+impl Written {
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self {
+            records: self.records + other.records,
+            dead_letters: self.dead_letters + other.dead_letters,
+            lost: self.lost + other.lost,
+            doubled: self.doubled + other.doubled,
+            restarts: self.restarts + other.restarts,
+        }
+    }
 }
 
 impl Counting {
@@ -70,15 +94,19 @@ impl Counting {
         interval: Duration,
     ) -> Result<Self, DrillError> {
         let root = dir.join(format!("job-{number}"));
-        let client: ClientName = format!("drill-{number}").parse().map_err(of_subject)?;
         let target: TargetName = "numbers".parse().map_err(of_subject)?;
-        let sink = FileSink::raw(&root, target.clone()).build().map_err(of_subject)?;
-        let sink = JobSinkBuilder::new(sink, api).pending(FileStore::new(dir.join("pending"))).first_start(true);
-        let pass = |record: String, out: &mut Vec<String>| {
-            out.push(record);
-            Ok(())
-        };
-        let job = Job::new(client, Numbers(0), pass, sink).checkpoint_interval(interval);
+        let pending = FileStore::new(dir.join("pending"));
+        let job = Job::named(format!("drill-{number}"))
+            .source(CustomSource::new(Numbers(0)))
+            .parse(|&number| if is_unlucky(number) { Err("unlucky".into()) } else { Ok(format!("{number}\n")) })
+            .sink(FileSink::raw(root.join(OUTPUT), target.clone()))
+            .dead_letters_with(FileSink::raw(root.join(DEAD_LETTERS), target.clone()), |letter| {
+                format!("{}\n", letter.content)
+            })
+            .coordinator_api(api)
+            .sink_options(move |options| options.pending(pending))
+            .checkpoint_interval(interval)
+            .stop_on_signals(false);
         let stop = job.stop_handle();
         Ok(Self { root, target, stop, run: runtime.spawn(job.run()) })
     }
@@ -88,21 +116,26 @@ impl Counting {
         self.stop.stop();
         let ended = runtime.block_on(async { tokio::time::timeout(within, self.run).await });
         let late = |_| of_subject(format!("a job did not end within {} s", within.as_secs()));
-        let report = ended.map_err(late)?.map_err(of_subject)?.map_err(of_subject)?;
-        let visible = read_target(&self.root, &self.target);
-        let visible = visible.map_err(|source| DrillError::Io { path: self.root.clone(), source })?;
-        Ok(compare(report.position, &String::from_utf8_lossy(&visible)))
+        let summary = ended.map_err(late)?.map_err(of_subject)?.map_err(of_subject)?;
+        let end =
+            summary.last_attempt::<u64>().ok_or_else(|| of_subject("a job was stopped while it opened"))?.position;
+        let read = |name| {
+            let path = self.root.join(name);
+            let bytes = read_target(&path, &self.target).map_err(|source| DrillError::Io { path, source })?;
+            Ok::<_, DrillError>(String::from_utf8_lossy(&bytes).into_owned())
+        };
+        let output = compare((0..end).filter(|number| !is_unlucky(*number)), &read(OUTPUT)?);
+        let letters = compare((0..end).filter(|number| is_unlucky(*number)), &read(DEAD_LETTERS)?);
+        Ok(Written { dead_letters: letters.records, restarts: summary.restarts, ..output.plus(letters) })
     }
 }
 
-/// Every number below `end` has to be there once.
-fn compare(end: u64, visible: &str) -> Written {
-    let mut numbers: Vec<u64> = visible.lines().filter_map(|line| line.parse().ok()).collect();
-    let records = numbers.len() as u64;
-    numbers.sort_unstable();
-    numbers.dedup();
-    let once = numbers.iter().filter(|number| **number < end).count() as u64;
-    Written { records, lost: end - once, doubled: records - once }
+/// Every expected number has to be there once. Any other line counts as a duplicate.
+fn compare(expected: impl Iterator<Item = u64>, visible: &str) -> Written {
+    let records = visible.lines().count() as u64;
+    let numbers: HashSet<u64> = visible.lines().filter_map(|line| line.parse().ok()).collect();
+    let (found, lost): (Vec<_>, Vec<_>) = expected.partition(|number| numbers.contains(number));
+    Written { records, lost: lost.len() as u64, doubled: records - found.len() as u64, ..Written::default() }
 }
 
 #[cfg(test)]
@@ -112,7 +145,7 @@ mod tests {
     #[test]
     fn a_number_that_is_missing_is_lost_and_one_that_comes_again_is_doubled() {
         let found = |end, visible| {
-            let Written { records, lost, doubled } = compare(end, visible);
+            let Written { records, lost, doubled, .. } = compare(0..end, visible);
             (records, lost, doubled)
         };
         assert_eq!(found(3, "0\n1\n2\n"), (3, 0, 0));

@@ -166,10 +166,5 @@ impl Cli {
 
 /// What all jobs have left.
 fn stop_all(runtime: &Handle, jobs: Vec<Counting>) -> Result<Written, DrillError> {
-    let mut all = Written::default();
-    for job in jobs {
-        let Written { records, lost, doubled } = job.stop(runtime, ENDS_WITHIN)?;
-        all = Written { records: all.records + records, lost: all.lost + lost, doubled: all.doubled + doubled };
-    }
-    Ok(all)
+    jobs.into_iter().try_fold(Written::default(), |all, job| Ok(all.plus(job.stop(runtime, ENDS_WITHIN)?)))
 }

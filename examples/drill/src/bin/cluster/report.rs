@@ -76,8 +76,10 @@ impl fmt::Display for ClusterReport {
         write!(f, "{}", self.survived)?;
         let mut line = |what: &str, count: u64| writeln!(f, "{what:<48}{count:>8}");
         line("records of the jobs", self.written.records)?;
+        line("  dead letters", self.written.dead_letters)?;
         line("  lost", self.written.lost)?;
         line("  duplicated", self.written.doubled)?;
+        line("reopens of the jobs", self.written.restarts)?;
         line("commits of the callers", self.calls.commits)?;
         line("  contradicted by another coordinator", self.calls.stale)?;
         line("coordinators that exited unexpectedly", self.restarted)?;

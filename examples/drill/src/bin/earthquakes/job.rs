@@ -1,18 +1,27 @@
 //! The job as a process of a drill: decorated from outside, it knows nothing of it.
 
-use std::{error::Error, path::PathBuf};
+use std::{
+    error::Error,
+    path::{Path, PathBuf},
+};
 
 use clap::Args;
-use earthquakes::{Tally, job};
-use ratified::{JobSinkBuilder, job::Job, pending::FileStore, sinks::file::FileStep};
+use earthquakes::{Position, Tally, job};
+use ratified::{
+    job::Job,
+    pending::FileStore,
+    sinks::file::{FileSink, FileStep},
+};
 use ratified_drill::{Control, DrilledSink, KillPoint, NearCoordinator, cli};
+
+use crate::letters::{self, Events};
 
 /// The job's name at the coordinator.
 const CLIENT: &str = "earthquakes";
 /// Lines that are read and written at a time.
 const BATCH_RECORDS: usize = 256;
 
-/// One file of a transaction is visible, the next one is not.
+/// A transaction's events are visible, and its dead letters are not.
 pub(crate) const BETWEEN_RENAMES: KillPoint = KillPoint::new("between-renames", "between two renames of one commit");
 
 /// How the job is run.
@@ -37,28 +46,28 @@ impl JobArgs {
         let cli::CommonArgs { data_dir, coordinator, sabotage } = self.common;
         let coordinator = NearCoordinator::start(coordinator.as_deref(), &data_dir.join("coordinator")).await?;
         let (points, renames) = (control.clone(), control.clone());
-        let sink = job::sink(&self.output)?.on_step(move |step| {
-            if is_between_renames(step) {
+        let rejects = FileSink::raw(letters_dir(&self.output), job::REJECTS.parse()?).on_step(move |step| {
+            if matches!(step, FileStep::Rename { .. }) {
                 renames.pass(BETWEEN_RENAMES);
             }
             Ok(())
         });
-        let sink = JobSinkBuilder::new(DrilledSink::new(sink.build()?, control.clone(), sabotage), coordinator.api()?)
-            .pending(FileStore::new(data_dir.join("pending")))
-            // The drill keeps what the coordinator knows, but may kill the job before it is known.
-            .first_start(true)
-            .on_point(move |point| points.point(point));
+        let pending = FileStore::new(data_dir.join("pending"));
         let batch =
             usize::try_from(self.checkpoint_records).map_or(BATCH_RECORDS, |records| records.min(BATCH_RECORDS));
-        let transform = |input, emit: &mut Vec<_>| {
-            emit.extend(job::transform(input));
-            Ok(())
-        };
-        let job = Job::new(CLIENT.parse()?, job::CatalogueSource::new(&self.input), transform, sink)
+        let summary = Job::named(CLIENT)
+            .source(Events(job::CatalogueSource::new(&self.input)))
+            .flat_map(job::transform)
+            .sink(DrilledSink::new(job::sink(&self.output)?.build()?, control.clone(), sabotage))
+            .dead_letters_with(rejects, letters::to_line)
+            .coordinator_api(coordinator.api()?)
+            .sink_options(move |options| options.pending(pending).on_point(move |point| points.point(point)))
             .checkpoint_records(self.checkpoint_records)
-            .batch_records(batch);
-        let report = job.run().await?;
+            .batch_records(batch)
+            .run()
+            .await?;
         coordinator.stop().await?;
+        let report = summary.last_attempt::<Position>().ok_or("the job was stopped before it opened")?;
         let Tally { lines, kept, filtered, rejected } = report.position.tally;
         control.done(&format!("{lines} {kept} {filtered} {rejected}"));
         Ok(())
@@ -74,19 +83,14 @@ pub(crate) fn parse_tally(words: &str) -> Option<Tally> {
     }
 }
 
-fn is_between_renames(step: &FileStep<'_>) -> bool {
-    matches!(step, FileStep::Rename { index: 1.., .. })
+/// The directory of the dead letters, beside that of the output.
+pub(crate) fn letters_dir(output: &Path) -> PathBuf {
+    output.with_file_name("dead-letters")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_the_second_rename_of_a_commit_lies_between_two() {
-        let at = |index| is_between_renames(&FileStep::Rename { file: "f", index });
-        assert_eq!([at(0), at(1), at(2)], [false, true, true]);
-    }
 
     #[test]
     fn four_numbers_are_a_tally() {

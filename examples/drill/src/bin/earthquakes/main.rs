@@ -2,6 +2,7 @@
 
 mod damage;
 mod job;
+mod letters;
 mod report;
 mod verdict;
 
@@ -62,7 +63,8 @@ impl Cli {
         let input = plan.dir.join(INPUT);
         let catalogue = fs::read(&self.input).map_err(failed(&self.input))?;
         fs::write(&input, damage(&catalogue, plan.seed)).map_err(failed(&input))?;
-        let (expected, of_one_pass) = Written::without_sink(&input).map_err(of_subject)?;
+        let (mut expected, of_one_pass) = Written::without_sink(&input).map_err(of_subject)?;
+        expected.rejects = letters::expected(&input).map_err(of_subject)?;
         let mut quakes = Quakes { cli: self, input, expected, tally: Tally::default(), verdict: Verdict::default() };
 
         let uninterrupted = plan.dir.join("uninterrupted");
@@ -119,8 +121,12 @@ impl Subject for Quakes {
     }
 }
 
+/// Everything visible in the output and dead-letter directories.
 fn written(pass: &Path) -> Result<Written, DrillError> {
-    Written::read(&output_dir(pass)).map_err(of_subject)
+    let output = output_dir(pass);
+    let mut written = Written::read(&output).map_err(of_subject)?;
+    written.rejects.extend(Written::read(&job::letters_dir(&output)).map_err(of_subject)?.rejects);
+    Ok(written)
 }
 
 /// Where the visible files of a pass are.

@@ -4,12 +4,12 @@ use std::error::Error;
 
 use clap::Args;
 use kafka_relay::{Output, sink};
-use ratified::{JobSinkBuilder, job::Job, pending::FileStore};
+use ratified::{job::Job, pending::FileStore};
 use ratified_drill::{
     Control, DrilledSink, NearCoordinator, cli,
     places::{HALF_STAGED, HALF_VISIBLE},
 };
-use ratified_kafka::{Brokers, KafkaMessage, KafkaSink, KafkaSource};
+use ratified_kafka::{Brokers, KafkaSink, KafkaSource};
 use ratified_postgres::{Database, PostgresSink, PostgresStep, Table};
 
 /// How the job is run.
@@ -49,15 +49,13 @@ impl JobArgs {
         database
             .run(&format!(
                 "DO $$ BEGIN IF to_regclass('{schema}.sale') IS NULL THEN CREATE SCHEMA IF NOT EXISTS {schema}; \
-                 CREATE TABLE {schema}.sale ({seq}, basket bigint, product bigint, cents bigint); \
-                 CREATE TABLE {schema}.refused (message text, why text); END IF; END $$"
+                 CREATE TABLE {schema}.sale ({seq}, basket bigint, product bigint, cents bigint CHECK (cents >= 0)); \
+                 CREATE TABLE {schema}.refused (position text, content text, reason text); END IF; END $$"
             ))
             .await
             .map_err(|error| format!("PostgreSQL: {error}"))?;
-        let tables = [
-            Table::new("sale", ["basket", "product", "cents"])?.in_schema(&schema)?,
-            Table::new("refused", ["message", "why"])?.in_schema(&schema)?,
-        ];
+        let tables = [Table::new("sale", ["basket", "product", "cents"])?.in_schema(&schema)?];
+        let refused = PostgresSink::table(&database, &format!("{schema}.refused")).name(&format!("{schema}_letters"));
         let coordinator = NearCoordinator::start(coordinator.as_deref(), &data_dir.join("coordinator")).await?;
         let (points, steps) = (control.clone(), control.clone());
         let tables = PostgresSink::builder(database, tables).name(&schema).on_step(move |step| match step {
@@ -66,23 +64,20 @@ impl JobArgs {
             _ => {}
         });
         let both = sink(tables.build()?, KafkaSink::builder(brokers.clone(), [&self.sales]).build()?, &self.sales)?;
-        let both = JobSinkBuilder::new(DrilledSink::new(both, control.clone(), sabotage), coordinator.api()?)
-            .pending(FileStore::new(data_dir.join("pending")))
-            // The drill keeps what the coordinator knows, but may kill the job before it is known.
-            .first_start(true)
-            .on_point(move |point| points.point(point));
-        let purchases = KafkaSource::new(brokers, &self.purchases, &self.sales)?.until_end();
-        let batch = usize::try_from(self.checkpoint_records.min(256))?;
-        let transform = |message: KafkaMessage, emit: &mut Vec<Output>| {
-            emit.push(message.into());
-            Ok(())
-        };
-        let job = Job::new(self.sales.parse()?, purchases, transform, both)
+        let pending = FileStore::new(data_dir.join("pending"));
+        let summary = Job::named(&self.sales)
+            .source(KafkaSource::new(brokers, &self.purchases, &self.sales)?.until_end().json())
+            .map(Output::Sale)
+            .sink(DrilledSink::new(both, control.clone(), sabotage))
+            .dead_letters(refused)
+            .coordinator_api(coordinator.api()?)
+            .sink_options(move |options| options.pending(pending).on_point(move |point| points.point(point)))
             .checkpoint_records(self.checkpoint_records)
-            .batch_records(batch);
-        let report = job.run().await?;
+            .batch_records(usize::try_from(self.checkpoint_records.min(256))?)
+            .run()
+            .await?;
         coordinator.stop().await?;
-        control.done(&report.records_in.to_string());
+        control.done(&summary.records_in.to_string());
         Ok(())
     }
 }

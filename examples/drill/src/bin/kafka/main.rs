@@ -41,7 +41,7 @@ const VICTIMS_OF_THREE: [Victim; 8] = [
     Victim::Server(1),
     Victim::Server(1),
 ];
-/// One message of so many is no purchase.
+/// One message of so many becomes a dead letter.
 const REFUSED: u64 = 10;
 
 /// Crash test: runs `kafka-relay` while killing the job, coordinator, PostgreSQL and Kafka, then verifies both outputs.
@@ -139,9 +139,9 @@ struct Expected {
     row: Pair,
 }
 
-/// How a message that is no purchase is counted in the tables.
-fn refused() -> Pair {
-    (String::new(), "refused".to_owned())
+/// How a dead letter is compared: its content takes the place of a basket, so that dead letters are sorted.
+fn refused(content: &str) -> Pair {
+    (content.to_owned(), "refused".to_owned())
 }
 
 /// Messages with their keys, and what they must become. No two purchases are alike.
@@ -150,7 +150,13 @@ fn purchases(count: u64, seed: u64) -> (Vec<Pair>, Vec<Expected>) {
     let mut buy = |product: u64| {
         let (basket, cents) = (draw.below(count / 4 + 1).to_string(), draw.below(10_000));
         if draw.below(REFUSED) == 0 {
-            return ((basket, format!("no purchase of {product}")), Expected { sale: None, row: refused() });
+            // A negative amount parses, and only PostgreSQL rejects it.
+            let message = match product % 3 {
+                0 => format!(r#"{{"basket":{basket},"product":{product},"cents":-1}}"#),
+                _ => format!("no purchase of {product}"),
+            };
+            let row = refused(&message);
+            return ((basket, message), Expected { sale: None, row });
         }
         let purchase = format!(r#"{{"basket":{basket},"product":{product},"cents":{cents}}}"#);
         let sale = format!(r#"{{"cents":{cents},"product":{product}}}"#);
@@ -273,8 +279,8 @@ impl Subject for Drilled {
             self.postgres.sql(&format!("SELECT basket, product || ' ' || cents FROM {schema}.sale ORDER BY seq"));
         let row = |row: &str| row.split_once('|').map(|(basket, sale)| (basket.to_owned(), sale.to_owned()));
         let found = found.lines().filter_map(row);
-        let refusals = self.postgres.sql(&format!("SELECT message FROM {schema}.refused"));
-        self.tables.compare(rows, &in_order(found.chain(refusals.lines().map(|_| refused()))));
+        let refusals = self.postgres.sql(&format!("SELECT content FROM {schema}.refused"));
+        self.tables.compare(rows, &in_order(found.chain(refusals.lines().map(refused))));
         Ok(())
     }
 }

@@ -8,6 +8,8 @@ use ratified_drill::Draw;
 const EVERY: u64 = 20;
 /// In how many ways a row is damaged.
 const WAYS: u64 = 9;
+/// One basket that PostgreSQL rejects precedes every so many baskets.
+const EVERY_BASKETS: u64 = 15;
 
 /// A file with damaged rows in it.
 pub(crate) struct Damaged {
@@ -21,7 +23,17 @@ pub(crate) fn damage(file: &[u8], seed: u64) -> Damaged {
     let mut draw = Draw::new(seed);
     let mut damaged = Damaged { bytes: Vec::with_capacity(file.len() + file.len() / 8), lines: BTreeSet::new() };
     let (mut number, mut until_next) = (0, 1 + draw.below(EVERY));
+    let (mut basket, mut baskets) = (None, 0);
     for row in file.split_inclusive(|byte| *byte == b'\n') {
+        let id = row.split(|byte| *byte == b',').nth(2);
+        if basket.replace(id) != Some(id) {
+            baskets += 1;
+            if baskets % EVERY_BASKETS == 0 {
+                damaged.bytes.extend(impossible_basket(row));
+                number += 1;
+                damaged.lines.insert(number);
+            }
+        }
         damaged.bytes.extend_from_slice(row);
         number += 1;
         until_next -= 1;
@@ -35,6 +47,19 @@ pub(crate) fn damage(file: &[u8], seed: u64) -> Damaged {
         }
     }
     damaged
+}
+
+/// A well-formed basket of one row, in week 99.
+fn impossible_basket(row: &[u8]) -> Vec<u8> {
+    let fields = row.trim_ascii_end().split(|byte| *byte == b',').enumerate();
+    let fields = fields.map(|(index, field)| match index {
+        2 => b"-1",
+        9 => b"99",
+        _ => field,
+    });
+    let mut basket = fields.collect::<Vec<_>>().join(&b',');
+    basket.push(b'\n');
+    basket
 }
 
 /// A row made from the one before it, spoiled in one of the ways in which real files are.

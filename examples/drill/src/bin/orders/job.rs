@@ -3,10 +3,12 @@
 use std::{error::Error, path::PathBuf, sync::Arc};
 
 use clap::Args;
-use orders::{Lake, Place, SchemaName, Tables, job};
-use ratified::{JobSinkBuilder, job::Job, pending::FileStore};
+use orders::{Lake, OrderPosition, OrderSource, Place, SchemaName, Tables, job};
+use ratified::{job::Job, pending::FileStore};
 use ratified_drill::{Control, DrilledSink, KillPoint, NearCoordinator, cli};
 use ratified_postgres::{Database, PostgresStep};
+
+use crate::letters::{self, Baskets};
 
 /// The job's name at the coordinator.
 const CLIENT: &str = "orders";
@@ -44,9 +46,11 @@ impl JobArgs {
     pub(crate) async fn run(self) -> Result<(), Box<dyn Error>> {
         let control = Control::start()?;
         let cli::CommonArgs { data_dir, coordinator, sabotage } = self.common;
-        let tables = Tables::new(Database::new(&self.postgres)?, self.schema);
+        let database = Database::new(&self.postgres)?;
+        let tables = Tables::new(database.clone(), self.schema.clone());
         let lake = Lake::new(self.store)?;
         tables.make().await.map_err(|error| format!("PostgreSQL: {error}"))?;
+        database.run(&letters::limit_weeks(&self.schema)).await.map_err(|error| format!("PostgreSQL: {error}"))?;
         let coordinator = NearCoordinator::start(coordinator.as_deref(), &data_dir.join("coordinator")).await?;
         let (points, steps) = (control.clone(), control.clone());
         let of_tables = tables.sink()?.on_step(move |step| match step {
@@ -55,21 +59,20 @@ impl JobArgs {
             _ => {}
         });
         let sink = job::sink(of_tables.build()?, lake.sink()?.build()?)?;
-        let sink = JobSinkBuilder::new(DrilledSink::new(sink, control.clone(), sabotage), coordinator.api()?)
-            .pending(FileStore::new(data_dir.join("pending")))
-            // The drill keeps what the coordinator knows, but may kill the job before it is known.
-            .first_start(true)
-            .on_point(move |point| points.point(point));
-        let batch = usize::try_from(self.checkpoint_baskets.min(BATCH_BASKETS))?;
-        let transform = |input, emit: &mut Vec<_>| {
-            emit.extend(job::transform(input));
-            Ok(())
-        };
-        let job = Job::new(CLIENT.parse()?, orders::OrderSource::new(&self.input, Arc::new(|_| {})), transform, sink)
+        let pending = FileStore::new(data_dir.join("pending"));
+        let summary = Job::named(CLIENT)
+            .source(Baskets(OrderSource::new(&self.input, Arc::new(|_| {}))))
+            .flat_map(job::transform)
+            .sink(DrilledSink::new(sink, control.clone(), sabotage))
+            .dead_letters_with(tables.sink()?.name(&format!("{}_letters", self.schema)), letters::to_row)
+            .coordinator_api(coordinator.api()?)
+            .sink_options(move |options| options.pending(pending).on_point(move |point| points.point(point)))
             .checkpoint_records(self.checkpoint_baskets)
-            .batch_records(batch);
-        let report = job.run().await?;
+            .batch_records(usize::try_from(self.checkpoint_baskets.min(BATCH_BASKETS))?)
+            .run()
+            .await?;
         coordinator.stop().await?;
+        let report = summary.last_attempt::<OrderPosition>().ok_or("the job was stopped before it opened")?;
         control.done(&report.position.tally.rows.to_string());
         Ok(())
     }

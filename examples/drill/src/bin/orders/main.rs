@@ -3,6 +3,7 @@
 mod damage;
 mod expected;
 mod job;
+mod letters;
 mod report;
 mod verdict;
 

@@ -7,12 +7,11 @@ use std::{
 
 use clap::Args;
 use ratified::{
-    Cause, JobSinkBuilder,
-    job::Job,
-    job::{Read, Source as _},
+    BoxError, Cause,
+    job::{Job, Read, Source as _},
     pending::FileStore,
     topic::{
-        LocalLog, Topic,
+        Delivered, LocalLog, Topic,
         nats::{Durability, NatsLog},
     },
 };
@@ -21,7 +20,7 @@ use ratified_drill::{
     places::{HALF_STAGED, HALF_VISIBLE},
 };
 use ratified_postgres::{Database, PostgresSink, PostgresStep, Table};
-use relay::sink;
+use relay::{Output, sink};
 
 use crate::PURCHASES;
 
@@ -73,6 +72,13 @@ pub(crate) async fn read_all(sales: &Topic) -> Result<Vec<String>, Cause> {
     }
 }
 
+fn parse(purchase: &Delivered) -> Result<Output, BoxError> {
+    match relay::read(&String::from_utf8_lossy(&purchase.message.payload)) {
+        Output::Refused { .. } => Err("the row is not a purchase".into()),
+        sale => Ok(sale),
+    }
+}
+
 impl JobArgs {
     pub(crate) async fn run(self) -> Result<(), Box<dyn Error + Send + Sync>> {
         let control = Control::start()?;
@@ -85,15 +91,13 @@ impl JobArgs {
         database
             .run(&format!(
                 "DO $$ BEGIN IF to_regclass('{schema}.sale') IS NULL THEN CREATE SCHEMA IF NOT EXISTS {schema}; \
-                 CREATE TABLE {schema}.sale ({seq}, basket bigint, product bigint, cents bigint); \
-                 CREATE TABLE {schema}.refused (row text); END IF; END $$"
+                 CREATE TABLE {schema}.sale ({seq}, basket bigint, product bigint, cents bigint CHECK (cents >= 0)); \
+                 CREATE TABLE {schema}.refused (position text, content text, reason text); END IF; END $$"
             ))
             .await
             .map_err(|error| format!("PostgreSQL: {error}"))?;
-        let tables = [
-            Table::new("sale", ["basket", "product", "cents"])?.in_schema(&schema)?,
-            Table::new("refused", ["row"])?.in_schema(&schema)?,
-        ];
+        let tables = [Table::new("sale", ["basket", "product", "cents"])?.in_schema(&schema)?];
+        let refused = PostgresSink::table(&database, &format!("{schema}.refused")).name(&format!("{schema}_letters"));
         let coordinator = NearCoordinator::start(coordinator.as_deref(), &data_dir.join("coordinator")).await?;
         let (points, steps) = (control.clone(), control.clone());
         let tables = PostgresSink::builder(database, tables).name(&schema).on_step(move |step| match step {
@@ -102,22 +106,22 @@ impl JobArgs {
             _ => {}
         });
         let both = sink(tables.build()?, &sales)?;
-        let both = JobSinkBuilder::new(DrilledSink::new(both, control.clone(), sabotage), coordinator.api()?)
-            .pending(FileStore::new(data_dir.join("pending")))
-            // The drill keeps what the coordinator knows, but may kill the job before it is known.
+        let pending = FileStore::new(data_dir.join("pending"));
+        let summary = Job::named("relay")
+            .source(purchases.reader().until_end())
+            .parse(parse)
+            .sink(DrilledSink::new(both, control.clone(), sabotage))
+            .dead_letters(refused)
+            .coordinator_api(coordinator.api()?)
+            .sink_options(move |options| options.pending(pending).on_point(move |point| points.point(point)))
+            // A topic cannot list its commits, so the job cannot prove a first start.
             .first_start(true)
-            .on_point(move |point| points.point(point));
-        let batch = usize::try_from(self.checkpoint_records.min(256))?;
-        let transform = |input, emit: &mut Vec<_>| {
-            emit.push(relay::transform(input));
-            Ok(())
-        };
-        let job = Job::new("relay".parse()?, purchases.reader().until_end(), transform, both)
             .checkpoint_records(self.checkpoint_records)
-            .batch_records(batch);
-        let report = job.run().await?;
+            .batch_records(usize::try_from(self.checkpoint_records.min(256))?)
+            .run()
+            .await?;
         coordinator.stop().await?;
-        control.done(&report.records_in.to_string());
+        control.done(&summary.records_in.to_string());
         Ok(())
     }
 }
