@@ -36,8 +36,8 @@ use support::{
 const BUCKET: &str = "lake";
 const ID: &str = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f";
 
-fn txn() -> ratified::TxnContext {
-    ratified::TxnContext::new(client(), ID.parse().unwrap(), ratified::Epoch::FIRST)
+fn txn() -> TxnContext {
+    TxnContext::new(client(), ID.parse().unwrap(), ratified::Epoch::FIRST)
 }
 
 /// A bucket with little patience, so that a test meets its faults soon.
