@@ -98,10 +98,26 @@ class Api:
             for block in (one["inner"]["impl"] for one in self.items(crate, inner.get("impls", []))):
                 if block["trait"] is None:
                     members += self.items(crate, block["items"])
+                    yield from self.methods_with_default(path, crate, item, block)
                 elif not (block["blanket_impl"] or block["is_negative"] or text.path(block["trait"]) in IGNORED_TRAITS):
                     yield f"{path} impl {text.path(block['trait'])}"
         for member in members:
             yield from self.describe(f"{path}::{member['name']}", crate, member)
+
+    def methods_with_default(self, path: str, crate: str, item: Json, block: Json) -> Iterator[str]:
+        """A type may gain a last parameter with a default. Its methods must then be unchanged under that default."""
+        parameters = kind_of(item)[1]["generics"]["params"]
+        default = parameters[-1]["kind"].get("type", {}).get("default") if parameters else None
+        if default is None:
+            return
+        arguments = (block["for"]["resolved_path"]["args"] or {}).get("angle_bracketed", {}).get("args", [])
+        name = arguments[-1].get("type", {}).get("generic") if len(arguments) == len(parameters) else None
+        if name is None:
+            return
+        text = Signatures(self.crates[crate]["paths"], item["id"], {name: default})
+        for member in self.items(crate, block["items"]):
+            if "function" in member["inner"]:
+                yield f"{path}::{member['name']} {text.function(member['inner']['function'])}"
 
 
 def fields(inner: Json) -> tuple[list[int | None], bool]:

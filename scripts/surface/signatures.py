@@ -6,8 +6,11 @@ Json = dict[str, Any]
 
 
 class Signatures:
-    def __init__(self, paths: Json) -> None:
+    def __init__(self, paths: Json, owner: int | None = None, defaults: Json | None = None) -> None:
+        """Type parameters in `defaults` are rendered as a program sees them that does not name them on the type `owner`."""
         self.paths = paths
+        self.owner = owner
+        self.defaults = defaults or {}
 
     def function(self, function: Json) -> str:
         generics, signature = function["generics"], function["sig"]
@@ -38,7 +41,10 @@ class Signatures:
         if call := arguments.get("parenthesized"):
             return name + self.call(call["inputs"], call["output"])
         angled = arguments.get("angle_bracketed", {"args": [], "constraints": []})
-        parts = [self.type(one["type"]) for one in angled["args"] if "type" in one] + [
+        types = [one["type"] for one in angled["args"] if "type" in one]
+        if path["id"] == self.owner and types and types[-1].get("generic") in self.defaults:
+            types.pop()
+        parts = [self.type(one) for one in types] + [
             f"{one['name']} = {self.type(one['binding']['equality']['type'])}"
             for one in angled["constraints"]
             if "equality" in one["binding"]
@@ -48,6 +54,8 @@ class Signatures:
     def type(self, value: Json) -> str:
         kind, inner = next(iter(value.items()))
         match kind:
+            case "generic" if inner in self.defaults:
+                return self.type(self.defaults[inner])
             case "generic" | "primitive":
                 return str(inner)
             case "resolved_path":

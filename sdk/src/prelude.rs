@@ -17,11 +17,11 @@ pub use crate::postgres::{Database, PostgresSink, PostgresSource};
 #[cfg(feature = "cdc")]
 pub use crate::postgres::{MirrorSink, cdc::CdcSource};
 pub use crate::{
-    BoxError,
+    BoxError, Cause,
     author::Partition,
     job::{
         CustomSource, DeadLetter, DeadLetterBudget, DirectorySource, Job, JsonLinesSource, LineSource, MemorySource,
-        RunError, State,
+        RetryPolicy, RunError, State,
     },
     job_ext::JobExt,
     sinks::file::FileSink,

@@ -106,6 +106,13 @@ pub(crate) fn explain(error: &anyhow::Error) -> String {
          several files into one, pass their directory as INPUT";
     let cause = match error.downcast_ref().and_then(RunError::job_error) {
         Some(JobError::Position(_)) => return OTHER_INPUT.to_owned(),
+        Some(JobError::TooManyRejected { rejected, records, cause, .. }) => {
+            let problem = if rejected == records { "no record was readable" } else { "too few records were readable" };
+            return format!(
+                "{problem}: {rejected} of {records} were rejected, most often with: {cause}\nFix the input and run the same \
+                 command again, or set them aside with --no-reject-limit"
+            );
+        }
         Some(JobError::Source(cause)) => cause.as_error().downcast_ref(),
         _ => None,
     };

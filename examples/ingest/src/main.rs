@@ -7,7 +7,7 @@ mod record;
 
 use std::{fs, path::PathBuf, process::ExitCode, time::Duration};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 use ratified::{
@@ -32,6 +32,9 @@ struct Args {
     /// Write Parquet instead of JSON Lines; needs `--features parquet`
     #[arg(long)]
     parquet: bool,
+    /// Continue even if almost all records are unreadable
+    #[arg(long)]
+    no_reject_limit: bool,
 }
 
 #[tokio::main]
@@ -68,7 +71,7 @@ where
             return run(args, Job::named("ingest-parquet").source(source()).try_map(parquet::as_text).sink(sink)).await;
         }
         #[cfg(not(feature = "parquet"))]
-        bail!("--parquet needs a build with `--features parquet`");
+        anyhow::bail!("--parquet needs a build with `--features parquet`");
     }
     let sink = FileSink::json(&args.output_dir).max_record_bytes(MAX_RECORD_BYTES);
     run(args, Job::named("ingest").source(source()).sink(sink)).await
@@ -81,6 +84,11 @@ async fn run(args: &Args, job: JobBuilder<impl JobSource, impl TwoPhaseSink>) ->
     let summary = job
         // Not .jsonl, so that a reader of OUTPUT_DIR/**/*.jsonl finds only data.
         .dead_letters(FileSink::json(&rejected).extension("txt"))
+        .dead_letter_budget(if args.no_reject_limit {
+            DeadLetterBudget::unlimited()
+        } else {
+            DeadLetterBudget::default()
+        })
         .state_dir(args.output_dir.join("_state"))
         .checkpoint_interval(Duration::from_secs(if args.parquet { 10 } else { 1 }))
         .on_progress(move |progress| {
@@ -98,9 +106,6 @@ async fn run(args: &Args, job: JobBuilder<impl JobSource, impl TwoPhaseSink>) ->
     println!("{summary}\noutput: {}", args.output_dir.display());
     if summary.dead_letters > 0 {
         println!("unreadable records, with line numbers and reasons: {}", rejected.display());
-        if summary.records_out == 0 && !summary.resumed {
-            bail!("no record was readable; fix the input and load it into a new OUTPUT_DIR");
-        }
     }
     Ok(())
 }

@@ -20,7 +20,13 @@ pub fn describe_position(payload: &[u8]) -> Option<String> {
     match envelope.counted()?.split_first()? {
         (1, json) => push_text(&mut text, json),
         (2, value) => Reader(value).value(&mut text)?,
-        (3, described) => push_text(&mut text, Reader(described).counted()?),
+        (3 | 4, parts) => {
+            let mut parts = Reader(parts);
+            match parts.counted()? {
+                [] => Reader(parts.counted()?.strip_prefix(&[2])?).value(&mut text)?,
+                description => push_text(&mut text, description),
+            }
+        }
         _ => return None,
     }
     if text.len() > MAX_TEXT_BYTES {
@@ -120,17 +126,18 @@ mod tests {
 
     #[test]
     fn every_position_version_is_rendered_and_other_payloads_are_not() {
-        let positions: [(&[u8], _); 3] = [
+        let positions: [(&[u8], _); 4] = [
             (b"\x01[7]", "[7]"),
             (b"\x02\x0f\x0a\x02at\x0e\x03\xac\x02\x0d\x04\x03\x10\x10", "{at: [300, -2]}"),
             (b"\x03\x06\0\0\0line 7\x03\0\0\0\x02\x03\x07", "line 7"),
+            (b"\x04\0\0\0\0\x03\0\0\0\x02\x03\x07", "7"),
         ];
         for (position, text) in positions {
             let payload = payload(position);
             assert_eq!(describe_position(&payload).as_deref(), Some(text));
             assert!((0..payload.len()).all(|length| describe_position(&payload[..length]).is_none()));
         }
-        assert_eq!(describe_position(&payload(b"\x04new")), None);
+        assert_eq!(describe_position(&payload(b"\x05new")), None);
     }
 
     #[test]

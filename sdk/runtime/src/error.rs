@@ -21,6 +21,7 @@ struct Details {
     scope: ErrorScope,
     record_index: Option<usize>,
     is_temporary: bool,
+    position: Option<String>,
 }
 
 /// A [`Cause`] inside a [`BoxError`].
@@ -40,6 +41,19 @@ impl From<Cause> for BoxError {
     }
 }
 
+/// Keeps the kind of the error, so that `?` works on a `Cause` in a function that returns `anyhow::Result`.
+impl From<Cause> for anyhow::Error {
+    fn from(cause: Cause) -> Self {
+        // Only the sources of an `anyhow::Error` can be downcast once it is boxed.
+        let kind = if cause.is_temporary() {
+            Some("temporary failure")
+        } else {
+            cause.is_invalid_record().then_some("invalid record")
+        };
+        kind.into_iter().fold(Self::new(Boxed(cause)), Self::context)
+    }
+}
+
 impl Cause {
     /// Wraps an error or a message.
     pub fn new(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
@@ -53,16 +67,46 @@ impl Cause {
             matches!(error.downcast_ref(), Some(SinkError::Retry { .. }))
                 || error.downcast_ref::<Boxed>().is_some_and(|boxed| boxed.0.is_temporary())
         });
-        let scope = chain.find_map(|error| error.downcast_ref()).map_or(ErrorScope::Unknown, SinkError::scope);
-        Self(Arc::new(Details { error, scope, record_index: None, is_temporary }))
+        let scope = chain.find_map(|error| match error.downcast_ref::<Boxed>() {
+            Some(boxed) => Some(boxed.0.0.scope),
+            None => error.downcast_ref().map(SinkError::scope),
+        });
+        let scope = scope.unwrap_or(ErrorScope::Unknown);
+        Self(Arc::new(Details { error, scope, record_index: None, is_temporary, position: None }))
     }
 
-    /// Wraps an error that a later attempt may not meet, such as a lost connection. A supervised job then reopens from
-    /// its last commit.
+    /// Wraps an error that a later attempt may not meet, such as a lost connection. A job retries the call of a
+    /// transform. For a source, a supervised job reopens from its last commit.
     pub fn temporary(error: impl Into<BoxError>) -> Self {
         let mut cause = Self::new(error);
         Arc::make_mut(&mut cause.0).is_temporary = true;
         cause
+    }
+
+    /// Wraps an error that is caused by the content of one input. Returned from a transform, it makes that input a dead
+    /// letter.
+    pub fn invalid_record(error: impl Into<BoxError>) -> Self {
+        let mut cause = Self::new(error);
+        Arc::make_mut(&mut cause.0).scope = ErrorScope::Record;
+        cause
+    }
+
+    /// Whether the error is an [invalid record](Self::invalid_record), and not temporary.
+    pub fn is_invalid_record(&self) -> bool {
+        self.0.scope == ErrorScope::Record && !self.is_temporary()
+    }
+
+    /// Where the input is on which a transform failed.
+    pub fn position(&self) -> Option<&str> {
+        self.0.position.as_deref()
+    }
+
+    /// Sets the position, unless there is one or the text is empty.
+    pub(crate) fn or_position(mut self, position: String) -> Self {
+        if !position.is_empty() {
+            Arc::make_mut(&mut self.0).position.get_or_insert(position);
+        }
+        self
     }
 
     /// Whether the error, or one of its sources, is [temporary](Self::temporary) or a [`SinkError::Retry`].
@@ -127,7 +171,8 @@ pub enum ErrorScope {
 
 /// The error of a sink call.
 ///
-/// `?` converts an [`std::io::Error`] to an indeterminate [`SinkError::Retry`].
+/// `?` converts an [`std::io::Error`] by its kind. A wrong permission, path or argument is [`SinkError::unusable`], and any
+/// other kind is an indeterminate [`SinkError::Retry`].
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
 pub enum SinkError {
@@ -223,8 +268,25 @@ impl SinkError {
 
 impl From<std::io::Error> for SinkError {
     fn from(error: std::io::Error) -> Self {
-        Self::indeterminate(error)
+        if is_permanent(error.kind()) { Self::unusable(error) } else { Self::indeterminate(error) }
     }
+}
+
+/// Whether only a change to the configuration, the program or the stored data can fix an I/O error.
+pub(crate) fn is_permanent(kind: std::io::ErrorKind) -> bool {
+    use std::io::ErrorKind as Kind;
+    matches!(
+        kind,
+        Kind::PermissionDenied
+            | Kind::ReadOnlyFilesystem
+            | Kind::CrossesDevices
+            | Kind::NotADirectory
+            | Kind::IsADirectory
+            | Kind::InvalidFilename
+            | Kind::InvalidInput
+            | Kind::InvalidData
+            | Kind::Unsupported
+    )
 }
 
 /// The error of a coordinator request, after temporary failures have been retried.

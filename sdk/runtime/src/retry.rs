@@ -27,6 +27,12 @@ impl Default for RetryDelays {
 }
 
 impl RetryDelays {
+    /// The jittered delay after this many earlier retries.
+    pub(crate) fn after(self, retries: u32) -> Duration {
+        let mut backoff = self.start();
+        jittered(std::iter::from_fn(|| backoff.next_backoff()).nth(retries.min(64) as usize).unwrap_or(self.longest))
+    }
+
     fn start(self) -> ExponentialBackoff {
         ExponentialBackoffBuilder::new()
             .with_initial_interval(self.first)
@@ -41,7 +47,7 @@ impl RetryDelays {
 
 /// From half to one and a half times the delay. Drawn as ids are, so that a simulation can set the seed; `backoff` brings a
 /// generator that asks the kernel itself.
-fn jittered(delay: Duration) -> Duration {
+pub(crate) fn jittered(delay: Duration) -> Duration {
     delay.mul_f64(0.5 + f64::from(random_u32()) / f64::from(u32::MAX))
 }
 

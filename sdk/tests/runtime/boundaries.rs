@@ -121,3 +121,17 @@ async fn an_ordered_sink_has_one_transaction_at_a_time_and_no_engine() {
     world.sink.open_gate();
     assert_eq!(running.await.unwrap().unwrap().commits, 2);
 }
+
+#[tokio::test]
+async fn commits_of_only_a_position_wait_at_max_pending() {
+    let world = World::start().await;
+    world.sink.close_gate();
+    let mut sink = world.job_builder().first_start(true).max_pending(2).open("changes".parse().unwrap()).await.unwrap();
+    sink.write("a".to_owned()).await.unwrap();
+    sink.commit(b"1").await.unwrap();
+    sink.commit(b"2").await.unwrap();
+    let mut third = std::pin::pin!(sink.commit(b"3"));
+    assert!(tokio::time::timeout(Duration::from_millis(300), &mut third).await.is_err());
+    world.sink.open_gate();
+    assert!(third.await.unwrap().is_some());
+}

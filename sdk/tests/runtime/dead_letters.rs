@@ -1,34 +1,24 @@
-//! Rejected records with sinks and sources that offer a job more or less help.
+//! Rejected records, through both APIs, with sinks and sources that offer a job more or less help.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicUsize, Ordering::SeqCst},
+    },
+};
 
 use async_trait::async_trait;
 use ratified::{
-    Cause, JobSinkBuilder, RuntimeError, SinkError, TwoPhaseSink,
-    job::{DeadLetterBudget, Job, JobError, MemorySource, Read, Source, Transform},
+    Cause, RuntimeError, SinkError,
+    job::{Job, JobError, MemorySource, Read, Source},
     sinks::composite::Composite,
 };
 
-use crate::support::World;
-
-fn text(number: u32, emit: &mut Vec<String>) -> Result<(), Cause> {
-    emit.push(number.to_string());
-    Ok(())
-}
-
-fn job<Src: Source<Record = u32>, T: Transform<u32, String>, S: TwoPhaseSink<Record = String>>(
-    world: &World,
-    source: Src,
-    transform: T,
-    sink: S,
-) -> Job<Src, T, S> {
-    let sink = JobSinkBuilder::new(sink, world.api()).first_start(true).batch_records(16);
-    let job = Job::new("numbers".parse().unwrap(), source, transform, sink).batch_records(25);
-    job.checkpoint_interval(std::time::Duration::MAX).on_rejected(|number, _, emit| {
-        emit.push(format!("dead {number}"));
-        Ok(())
-    })
-}
+use crate::support::{
+    World,
+    apis::{APIS, Counts, Plan, reject},
+};
 
 fn hundred() -> MemorySource<u32> {
     MemorySource::new(0..100)
@@ -42,102 +32,152 @@ fn borrowing(world: &World) -> Composite<String> {
 
 async fn rejecting(call: &'static str, is_bad: fn(u32) -> bool) -> World {
     let world = World::start().await;
-    world.sink.validate(call, move |records| {
-        records.iter().any(|record| record.parse().is_ok_and(is_bad)).then(|| SinkError::rejected("unlucky"))
-    });
+    reject(&world, call, SinkError::rejected("unlucky"), is_bad);
     world
 }
 
-fn expected(is_bad: fn(u32) -> bool) -> Vec<String> {
-    (0..100).map(|number| if is_bad(number) { format!("dead {number}") } else { number.to_string() }).collect()
-}
-
 #[tokio::test]
-async fn bisection_finds_every_bad_record_in_few_commits_and_calls_the_handler_once_for_each() {
+async fn bisection_finds_every_bad_record_in_few_commits() {
     let edges: fn(u32) -> bool = |number| [0, 1, 24, 25, 99].contains(&number);
-    for (call, is_bad, commits) in [("write", edges, 1), ("pre_commit", edges, 1), ("write", |n| n % 5 == 1, 2)] {
-        let (world, mut handled) = (rejecting(call, is_bad).await, BTreeSet::new());
-        let job = job(&world, hundred(), text, world.sink.clone()).on_rejected(move |number, why, emit| {
-            assert!(handled.insert(number));
-            assert_eq!(why.behind, (number + 1).to_string());
-            emit.push(format!("dead {number}"));
-            Ok(())
-        });
-        let report = job.run().await.unwrap();
-        assert_eq!(world.sink.visible(), expected(is_bad), "{call}");
-        assert_eq!((report.records_in, report.records_out, report.commits), (100, 100, commits), "{call}");
-        assert_eq!((world.sink.staged(), world.unfinished().await), (0, vec![]));
+    for plan in APIS {
+        for (call, is_bad, rejected, commits) in
+            [("write", edges, 5, 1), ("pre_commit", edges, 5, 1), ("write", |n| n % 5 == 1, 20, 2)]
+        {
+            let (world, plan) = (rejecting(call, is_bad).await, Plan::new(plan));
+            let counts = plan.run(&world, hundred(), world.sink.clone()).await.unwrap();
+            plan.assert_visible(&world, 100, is_bad);
+            assert_eq!((counts, world.unfinished().await), (Counts { read: 100, rejected, commits }, vec![]), "{call}");
+        }
     }
 }
 
 #[tokio::test]
-async fn a_stateful_transform_runs_once_per_input_or_the_job_stops() {
-    let world = rejecting("write", |number| number == 50).await;
-    let mut seen = BTreeSet::new();
-    let distinct = move |number, emit: &mut Vec<String>| if seen.insert(number) { text(number, emit) } else { Ok(()) };
-    let error = job(&world, hundred(), distinct.clone(), world.sink.clone()).run().await.unwrap_err();
-    assert!(matches!(error, JobError::ReplayDiverged { first: 1, second: 0, .. }), "{error}");
-    assert!(world.sink.visible().is_empty());
-    // A full buffer ends the checkpoint instead of dropping outputs.
-    let report = job(&world, hundred(), distinct, borrowing(&world)).replay_buffer_bytes(1).run().await.unwrap();
-    assert_eq!((world.sink.visible(), report.commits), (expected(|number| number == 50), 4));
+async fn the_handler_runs_once_for_each_rejected_input_and_receives_its_position() {
+    let (world, mut handled) = (rejecting("write", |number| number % 20 == 1).await, BTreeSet::new());
+    let text = |number: u32, emit: &mut Vec<String>| match number {
+        50 => Err(Cause::invalid_record("fifty")),
+        _ => {
+            emit.push(number.to_string());
+            Ok(())
+        }
+    };
+    let job = Job::new("numbers".parse().unwrap(), hundred(), text, world.job_builder().first_start(true));
+    let job = job.on_rejected(move |number, why, _| {
+        assert_eq!(matches!(why.error, RuntimeError::InvalidRecord(_)), number == 50);
+        // This sink consumes its records, so the search repeats the transform.
+        assert!(handled.insert(number) || number == 50);
+        assert_eq!(why.behind, (number + 1).to_string());
+        Ok(())
+    });
+    assert_eq!((job.run().await.unwrap().rejected, world.sink.visible().len()), (6, 94));
+}
+
+#[tokio::test]
+async fn a_sink_with_only_the_required_methods_receives_each_record_at_most_30_times() {
+    let regular: fn(u32) -> bool = |number| number % 100 == 50;
+    let scattered: fn(u32) -> bool = |number| crc32fast::hash(&number.to_le_bytes()).is_multiple_of(100);
+    let late: fn(u32) -> bool = |number| number >= 3500 && number % 12 == 0;
+    for api in APIS {
+        for (call, is_bad) in [("write", regular), ("pre_commit", scattered), ("write", late)] {
+            let (world, sent) = (World::start().await, Arc::new(AtomicUsize::new(0)));
+            let counter = sent.clone();
+            world.sink.validate(call, move |records| {
+                counter.fetch_add(records.len(), SeqCst);
+                records.iter().any(|record| record.parse().is_ok_and(is_bad)).then(|| SinkError::rejected("unlucky"))
+            });
+            let plan = Plan::new(api).with(|plan| plan.batch_records = 512);
+            plan.run(&world, MemorySource::new(0..4000), world.sink.clone()).await.unwrap();
+            plan.assert_visible(&world, 4000, is_bad);
+            assert!(sent.load(SeqCst) <= 30 * 4000, "{api:?} {call}: {sent:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_record_is_checked_after_all_records_before_it() {
+    for api in APIS {
+        let (world, plan) = (World::start().await, Plan::new(api));
+        // 60 conflicts with 10, and 70 refers to 20.
+        world.sink.validate("pre_commit", |records| {
+            let has = |number: &str| records.iter().any(|record| record == number);
+            (has("5") || (has("10") && has("60")) || (has("70") && !has("20")))
+                .then(|| SinkError::invalid_record("conflict"))
+        });
+        plan.run(&world, hundred(), world.sink.clone()).await.unwrap();
+        plan.assert_visible(&world, 100, |number| [5, 60].contains(&number));
+    }
+}
+
+#[tokio::test]
+async fn a_transform_with_hidden_state_runs_once_per_input_or_the_job_stops() {
+    for api in APIS {
+        let world = rejecting("write", |number| number == 50).await;
+        let distinct = |plan: &Plan| {
+            let seen = Mutex::new(BTreeSet::new());
+            plan.transform(move |number| {
+                Ok(seen.lock().unwrap().insert(number).then(|| number.to_string()).into_iter().collect())
+            })
+        };
+        let plan = Plan::new(api);
+        let error = distinct(&plan).run(&world, hundred(), world.sink.clone()).await.unwrap_err();
+        assert!(matches!(error, JobError::ReplayDiverged { first: 1, second: 0, .. }), "{error}");
+        assert!(world.sink.visible().is_empty());
+        // A full buffer ends the checkpoint instead of dropping outputs.
+        let small = distinct(&plan).with(|plan| plan.replay_buffer_bytes = 1);
+        assert!(small.run(&world, hundred(), borrowing(&world)).await.unwrap().commits >= 4);
+        plan.assert_visible(&world, 100, |number| number == 50);
+    }
 }
 
 #[tokio::test]
 async fn a_full_transaction_is_split_and_no_record_is_blamed() {
-    for error in [SinkError::capacity("full"), SinkError::rejected("full")] {
-        let world = World::start().await;
-        world.sink.validate("pre_commit", move |records| (records.len() > 30).then(|| error.clone()));
-        let report = job(&world, hundred(), text, world.sink.clone()).run().await.unwrap();
-        assert_eq!(world.sink.visible(), expected(|_| false));
-        assert!(report.commits <= 5, "{report:?}");
+    for api in APIS {
+        for error in [SinkError::capacity("full"), SinkError::rejected("full")] {
+            let (world, plan) = (World::start().await, Plan::new(api));
+            world.sink.validate("pre_commit", move |records| (records.len() > 30).then(|| error.clone()));
+            let counts = plan.run(&world, hundred(), world.sink.clone()).await.unwrap();
+            plan.assert_visible(&world, 100, |_| false);
+            assert!(counts.commits <= 5, "{counts:?}");
+        }
     }
 }
 
 #[tokio::test]
 async fn a_wrong_index_or_a_failure_that_does_not_recur_blames_no_record() {
-    let world = World::start().await;
-    let error = SinkError::invalid_record("unlucky").at_record(0);
-    (0..2).for_each(|_| world.sink.fail("write", error.clone()));
-    world.sink.validate("write", move |records| records.contains(&"40".to_owned()).then(|| error.clone()));
-    job(&world, hundred(), text, world.sink.clone()).run().await.unwrap();
-    assert_eq!(world.sink.visible(), expected(|number| number == 40));
-}
-
-#[tokio::test]
-async fn a_broken_sink_stops_a_job_that_would_drop_its_dead_letters() {
-    let world = World::start().await;
-    for (error, fails_from, inputs) in [
-        (SinkError::unusable("broken"), 1, 3),
-        (SinkError::rejected(SinkError::unusable("broken")), 1, 3),
-        (SinkError::capacity("broken"), 1, 3),
-        (SinkError::rejected("broken"), 0, 3),
-        (SinkError::rejected("broken"), 1, 20),
-    ] {
-        world.sink.validate("write", move |records| (records.len() >= fails_from).then(|| error.clone()));
-        let job = job(&world, MemorySource::new(0..inputs), text, borrowing(&world)).on_rejected(|_, _, _| Ok(()));
-        let error = job.run().await.unwrap_err();
-        assert!(error.to_string().contains("broken"), "{error}");
+    for api in APIS {
+        let (world, plan, error) =
+            (World::start().await, Plan::new(api), SinkError::invalid_record("unlucky").at_record(0));
+        (0..2).for_each(|_| world.sink.fail("write", error.clone()));
+        reject(&world, "write", error, |number| number == 40);
+        plan.run(&world, hundred(), world.sink.clone()).await.unwrap();
+        plan.assert_visible(&world, 100, |number| number == 40);
     }
-    world.sink.validate("write", |_| None);
-    job(&world, hundred(), text, borrowing(&world)).run().await.unwrap();
-    assert_eq!(world.sink.visible(), expected(|_| false));
 }
 
 #[tokio::test]
-async fn a_checkpoint_over_the_budget_is_not_committed() {
-    let world = rejecting("write", |number| number > 96).await;
-    let run = |percent| {
-        job(&world, hundred(), text, world.sink.clone())
-            .dead_letter_budget(DeadLetterBudget::default().max_percent(percent))
-            .run()
-    };
-    let error = run(2).await.unwrap_err();
-    assert!(
-        matches!(&error, JobError::TooManyRejected { rejected: 3, records: 100, cause, .. } if cause.contains("unlucky"))
-    );
-    let report = run(3).await.unwrap();
-    assert_eq!((report.resumed_from, report.rejected), (None, 3));
+async fn a_broken_sink_stops_the_job_however_small_the_input() {
+    for api in APIS {
+        let (world, plan) = (World::start().await, Plan::new(api));
+        for (error, inputs) in [
+            (SinkError::unusable("broken"), 3),
+            (SinkError::rejected(SinkError::unusable("broken")), 3),
+            (SinkError::capacity("broken"), 3),
+            (SinkError::rejected("broken"), 1),
+            (SinkError::rejected("broken"), 60),
+            (SinkError::invalid_record("broken"), 3),
+            (std::io::Error::new(std::io::ErrorKind::PermissionDenied, "broken").into(), 3),
+        ] {
+            reject(&world, "write", error, |_| true);
+            let error = plan.run(&world, MemorySource::new(0..inputs), borrowing(&world)).await.unwrap_err();
+            assert!(error.to_string().contains("broken"), "{error}");
+        }
+        world.sink.validate("write", |_| None);
+        plan.run(&world, hundred(), borrowing(&world)).await.unwrap();
+        // After the first load, a sink that also rejects an empty batch is still recognized.
+        world.sink.validate("write", |_| Some(SinkError::rejected("broken")));
+        plan.run(&world, MemorySource::new(0..103), borrowing(&world)).await.unwrap_err();
+        plan.assert_visible(&world, 100, |_| false);
+    }
 }
 
 /// Ignores `seek`, like a source that reads a pipe.
@@ -170,28 +210,34 @@ impl Source for Pipe {
 
 #[tokio::test]
 async fn a_source_that_cannot_rewind_must_copy_its_records_or_the_job_stops() {
-    let world = rejecting("write", |number| number == 7).await;
-    let run =
-        |copies| job(&world, Pipe { numbers: hundred(), copies }, text, borrowing(&world)).checkpoint_records(25).run();
-    let error = run(false).await.unwrap_err().to_string();
-    assert!(error.contains("unlucky") && error.contains("different records"), "{error}");
-    run(true).await.unwrap();
-    assert_eq!(world.sink.visible(), expected(|number| number == 7));
+    for (api, by_sink) in APIS.into_iter().flat_map(|api| [(api, true), (api, false)]) {
+        let world = rejecting("write", |number| number == 7).await;
+        let plan = Plan::new(api).with(|plan| plan.checkpoint_records = 25).transform(move |number| match number {
+            7 if !by_sink => Err(Cause::invalid_record("unlucky").into()),
+            _ => Ok(vec![number.to_string()]),
+        });
+        let run = |copies| plan.run(&world, Pipe { numbers: hundred(), copies }, borrowing(&world));
+        let error = run(false).await.unwrap_err().to_string();
+        assert!(error.contains("unlucky") && error.contains("different records"), "{error}");
+        run(true).await.unwrap();
+        plan.assert_visible(&world, 100, |number| number == 7);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_that_is_fenced_during_a_search_does_not_take_its_client_back() {
-    let (world, mut calls) = (rejecting("write", |number| number == 7).await, 0);
-    let (rival, (opened, successor)) = (world.job_builder(), std::sync::mpsc::channel());
-    let transform = move |number, emit: &mut Vec<String>| {
-        calls += 1;
-        if calls == 101 {
-            let open = rival.clone().open("numbers".parse().unwrap());
-            opened.send(tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(open))).unwrap();
-        }
-        text(number, emit)
-    };
-    let error = job(&world, hundred(), transform, world.sink.clone()).run().await.unwrap_err();
-    assert!(matches!(error, JobError::Runtime(RuntimeError::Fenced { .. })), "{error}");
-    assert!(successor.recv().unwrap().unwrap().commit(b"position").await.unwrap().is_some());
+    for api in APIS {
+        let (world, calls) = (rejecting("write", |number| number == 7).await, AtomicUsize::new(0));
+        let (rival, (opened, successor)) = (world.job_builder(), std::sync::mpsc::channel());
+        let plan = Plan::new(api).transform(move |number| {
+            if calls.fetch_add(1, SeqCst) == 100 {
+                let open = rival.clone().open("numbers".parse().unwrap());
+                opened.send(tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(open))).unwrap();
+            }
+            Ok(vec![number.to_string()])
+        });
+        let error = plan.run(&world, hundred(), world.sink.clone()).await.unwrap_err();
+        assert!(matches!(error, JobError::Runtime(RuntimeError::Fenced { .. })), "{error}");
+        assert!(successor.recv().unwrap().unwrap().commit(b"position").await.unwrap().is_some());
+    }
 }

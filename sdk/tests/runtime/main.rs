@@ -11,6 +11,7 @@
 mod support;
 
 mod boundaries;
+mod budget;
 mod builder;
 mod channel;
 mod chaos;
@@ -32,8 +33,10 @@ mod refusals;
 mod rescaling;
 mod restored;
 mod rights;
+mod signals;
 mod split;
 mod state;
+mod steps;
 mod supervision;
 mod topic;
 mod urls;

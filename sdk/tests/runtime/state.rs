@@ -3,7 +3,10 @@
 use std::{
     collections::{HashMap, HashSet},
     fs,
-    sync::Mutex,
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
     time::Duration,
 };
 
@@ -13,6 +16,7 @@ use ratified::{
     job::{CustomSource, Job, JobError, Pipeline, State, StateDirectory, Step},
     sinks::composite::Composite,
 };
+use serde::{Deserialize, Serialize};
 
 use crate::support::{
     World,
@@ -178,6 +182,77 @@ async fn state_is_never_dropped_invented_or_misread_silently() {
     job(&world, 5, total(migrated)).run().await.unwrap();
     job(&world, 6, total(State::version(2))).run().await.unwrap();
     assert_eq!(world.sink.visible(), ["2", "3"]);
+}
+
+#[tokio::test]
+async fn a_stored_field_that_the_type_lacks_stops_the_job() {
+    macro_rules! summing {
+        ($(#[$attribute:meta])* $field:ident) => {{
+            #[derive(Default, Serialize, Deserialize)]
+            struct Totals {
+                $(#[$attribute])*
+                $field: Option<u64>,
+            }
+            #[derive(Default, Serialize, Deserialize)]
+            struct Outer {
+                #[serde(flatten)]
+                totals: Totals,
+                seen: HashSet<u64>,
+            }
+            Step::stateful(State::version(1), |state: &mut Outer, number, emit| {
+                state.seen.insert(number);
+                *state.totals.$field.get_or_insert(0) += number;
+                emit.extend(state.totals.$field.map(|sum| sum.to_string()));
+                Ok(())
+            })
+        }};
+    }
+    let world = World::start().await;
+    job(&world, 3, summing!(total)).run().await.unwrap();
+    job(&world, 4, summing!(total)).run().await.unwrap();
+    assert_state_error(job(&world, 5, summing!(sum)), "has no field \"total\"").await;
+    job(
+        &world,
+        5,
+        summing!(
+            #[serde(alias = "total")]
+            sum
+        ),
+    )
+    .run()
+    .await
+    .unwrap();
+    assert_eq!(world.sink.visible(), ["0", "1", "3", "6", "10"]);
+}
+
+#[tokio::test]
+async fn other_tasks_run_while_a_state_is_encoded() {
+    static TICKS: AtomicU64 = AtomicU64::new(0);
+    #[derive(Default, Deserialize)]
+    struct Slow;
+    impl Serialize for Slow {
+        fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            let before = TICKS.load(SeqCst);
+            let has_ticked = (0..6000).any(|_| {
+                std::thread::sleep(Duration::from_millis(5));
+                TICKS.load(SeqCst) > before
+            });
+            if has_ticked {
+                serializer.serialize_unit()
+            } else {
+                Err(serde::ser::Error::custom("the runtime is blocked"))
+            }
+        }
+    }
+    // Stands for the keep-alive task, on this runtime's only thread.
+    tokio::spawn(async {
+        loop {
+            TICKS.fetch_add(1, SeqCst);
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    });
+    let step = Step::stateful(State::version(1), |_: &mut Slow, _, _| Ok(()));
+    assert_eq!(job(&World::start().await, 3, step).run().await.unwrap().position, 3);
 }
 
 #[tokio::test]

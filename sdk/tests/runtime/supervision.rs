@@ -36,6 +36,8 @@ struct Feed {
     limit: Arc<AtomicU64>,
     fails_once: Arc<AtomicBool>,
     is_gone: Arc<AtomicBool>,
+    hangs: Arc<AtomicBool>,
+    acknowledged: Arc<AtomicU64>,
 }
 
 #[async_trait]
@@ -52,6 +54,9 @@ impl Source for Feed {
         if self.fails_once.swap(false, SeqCst) {
             return Err(Cause::temporary("connection reset"));
         }
+        if self.hangs.swap(false, SeqCst) {
+            std::future::pending::<()>().await;
+        }
         if self.is_gone.load(SeqCst) {
             return Err(Cause::new("the feed was deleted"));
         }
@@ -64,6 +69,11 @@ impl Source for Feed {
 
     fn position(&self) -> u64 {
         self.next
+    }
+
+    async fn acknowledge(&mut self, position: &u64) -> Result<(), Cause> {
+        self.acknowledged.store(*position, SeqCst);
+        Ok(())
     }
 }
 
@@ -135,6 +145,34 @@ async fn a_job_rides_out_outages_of_its_source_sink_and_coordinator() {
     assert_eq!(world.sink.visible().concat(), "123456");
     assert_eq!((summary.records_in, summary.ended, summary.resumed), (6, Ended::Stopped, false));
     assert!(summary.restarts >= 3, "{summary}");
+}
+
+#[tokio::test]
+async fn restarts_are_limited_only_while_the_job_makes_no_progress() {
+    let world = World::start().await;
+    let job = Instance::start(&world, |job| job.retry_policy(RetryPolicy::default().max_restarts_without_progress(1)));
+    for count in 1..=3 {
+        world.sink.fail("write", SinkError::indeterminate("connection reset"));
+        job.publish_up_to(count).await;
+    }
+    (0..2).for_each(|_| world.sink.fail("write", SinkError::indeterminate("connection reset")));
+    job.publish_up_to(4).await;
+    let error = job.stop().await.unwrap_err();
+    assert!(matches!(error.job_error(), Some(JobError::RestartsExhausted { restarts: 1, .. })), "{error}");
+    assert!(error.to_string().ends_with("connection reset") && world.sink.visible().concat() == "123", "{error}");
+}
+
+#[tokio::test]
+async fn an_overdue_stop_does_not_report_an_outage_that_is_over() {
+    let world = World::start().await;
+    let job =
+        Instance::start(&world, |job| job.sink_options(|options| options.close_deadline(Duration::from_millis(50))));
+    world.sink.fail("write", SinkError::indeterminate("connection reset"));
+    job.publish_up_to(1).await;
+    until(|| job.feed.acknowledged.load(SeqCst) == 1).await;
+    job.feed.hangs.store(true, SeqCst);
+    until(|| !job.feed.hangs.load(SeqCst)).await;
+    assert_eq!(job.stop().await.unwrap().restarts, 1);
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! A coordinator, a sink in memory, and a proxy that loses and garbles answers.
 #![allow(dead_code, reason = "each test file uses its part")]
 
+pub(crate) mod apis;
 #[cfg(feature = "testkit")]
 pub(crate) mod contract;
 pub(crate) mod descriptors;

@@ -3,7 +3,13 @@
 
 mod partitions;
 
-use std::{fs, path::Path, process::Command, thread, time::Duration};
+use std::{
+    fs,
+    path::Path,
+    process::{Command, Stdio},
+    thread,
+    time::Duration,
+};
 
 use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
@@ -95,6 +101,33 @@ fn a_killed_run_resumes() {
     child.wait().unwrap();
     assert!(ingest(&dir, "in.csv out").unwrap().contains("resumed"));
     assert!(output(&dir).lines().eq(rows.map(|n| format!("{{\"n\":\"{n}\"}}"))));
+}
+
+#[test]
+fn a_signal_before_the_end_of_the_input_is_a_failure_and_the_next_run_finishes() {
+    let rows = 0..400_000;
+    let dir = input("in.csv", format!("n\n{}", rows.clone().map(|n| format!("{n}\n")).collect::<String>()));
+    let mut child = command(&dir, "in.csv out").stderr(Stdio::piped()).spawn().unwrap();
+    // The job handles signals before it creates its state.
+    while !dir.path().join("out/_state").exists() && child.try_wait().unwrap().is_none() {
+        thread::sleep(Duration::from_millis(5));
+    }
+    run(Command::new("sh").args(["-c", &format!("kill -TERM {}", child.id())])).unwrap();
+    let ended = child.wait_with_output().unwrap();
+    let error = String::from_utf8(ended.stderr).unwrap();
+    assert!(ended.status.code() == Some(1) && error.contains("a signal interrupted the job"), "{error}");
+    ingest(&dir, "in.csv out").unwrap();
+    assert!(output(&dir).lines().eq(rows.map(|n| format!("{{\"n\":\"{n}\"}}"))));
+}
+
+#[test]
+fn a_file_without_a_readable_record_can_be_corrected_or_set_aside() {
+    let dir = input("in.csv", "a,b\n1\n");
+    assert!(ingest(&dir, "in.csv out").unwrap_err().contains("--no-reject-limit"));
+    assert!(ingest(&dir, "in.csv other --no-reject-limit").unwrap().contains("1 dead letter"));
+    fs::write(dir.path().join("in.csv"), "a,b\n1,2\n").unwrap();
+    ingest(&dir, "in.csv out").unwrap();
+    assert_eq!(output(&dir), "{\"a\":\"1\",\"b\":\"2\"}\n");
 }
 
 #[test]

@@ -10,12 +10,12 @@ use std::{
 
 use thiserror::Error;
 
-use crate::error::{Cause, SinkError};
+use crate::error::{Cause, SinkError, is_permanent};
 
 const READ_BYTES: usize = 64 * 1024;
 const SYNC: &str = "sync";
 
-/// A failed file operation and its path. Converts into an indeterminate, retryable [`SinkError`].
+/// A failed file operation and its path. It converts into a [`SinkError`] as its [`io::Error`] does.
 #[derive(Debug, Error)]
 #[error("cannot {action} {}{}", path.display(), remedy(source))]
 pub struct FileError {
@@ -38,15 +38,10 @@ impl FileError {
     /// Converts an error before the commit decision. A wrong path, permission or mount is permanent; anything else is
     /// passed to `retry`.
     pub fn permanent_or(self, retry: impl FnOnce(Self) -> SinkError) -> SinkError {
-        use io::ErrorKind as Kind;
-        match self.kind() {
-            Kind::PermissionDenied
-            | Kind::ReadOnlyFilesystem
-            | Kind::CrossesDevices
-            | Kind::NotADirectory
-            | Kind::InvalidFilename
-            | Kind::AlreadyExists => SinkError::unusable(self),
-            _ => retry(self),
+        if is_permanent(self.kind()) || self.kind() == io::ErrorKind::AlreadyExists {
+            SinkError::unusable(self)
+        } else {
+            retry(self)
         }
     }
 
@@ -158,7 +153,7 @@ fn identity(_: &fs::Metadata) -> (u64, u64) {
 
 impl From<FileError> for SinkError {
     fn from(error: FileError) -> Self {
-        Self::indeterminate(error)
+        if is_permanent(error.kind()) { Self::unusable(error) } else { Self::indeterminate(error) }
     }
 }
 

@@ -1,11 +1,14 @@
-//! Reports a job's progress to its metrics and to the user's hook.
+//! Reports a job's progress to its metrics, to the user's hook and to its caller.
 
 use std::{ops::Add, time::Duration};
 
 use tokio::time::Instant;
 
 use super::SourceProgress;
-use crate::runtime::metrics::{self, JobGauges};
+use crate::runtime::{
+    OpenReport,
+    metrics::{self, JobGauges},
+};
 
 const REPORT_PERIOD: Duration = Duration::from_millis(100);
 
@@ -39,6 +42,40 @@ impl Progress {
         let (lag, total) = self.source.lag_bytes.zip(self.source.total_bytes).or_else(by_records)?;
         Some(1.0 - lag.min(total) as f64 / total.max(1) as f64)
     }
+}
+
+/// Why a job ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Ended {
+    /// The source is exhausted.
+    EndOfInput,
+    /// [`StopHandle::stop`](super::StopHandle::stop) was called.
+    Stopped,
+}
+
+/// The summary of a run.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct JobReport<P> {
+    /// The position that the run resumed from; `None` if nothing was committed before.
+    pub resumed_from: Option<P>,
+    /// The final position. All earlier output is visible in the sink.
+    pub position: P,
+    /// Records read by this run.
+    pub records_in: u64,
+    /// Records written to the sink by this run.
+    pub records_out: u64,
+    /// Inputs that became dead letters.
+    pub rejected: u64,
+    /// Transactions committed by this run that wrote something, not counting those of earlier runs it finished.
+    pub commits: u64,
+    /// Commits that were already published, including those of earlier runs.
+    pub replays: u64,
+    /// The recovery performed at startup.
+    pub opened: OpenReport,
+    /// Why it ended.
+    pub ended: Ended,
 }
 
 /// The counts of a checkpoint, or of many.
@@ -76,6 +113,10 @@ type Hook = Box<dyn FnMut(&Progress) + Send>;
 pub(super) struct Reporter {
     pub(super) hook: Option<Hook>,
     pub(super) committed: Totals,
+    /// Commits that covered an input, whether or not they wrote something.
+    pub(super) checkpoints: u64,
+    /// When the source was last idle while everything read was committed.
+    pub(super) caught_up_at: Option<Instant>,
     gauges: JobGauges,
     started_at: Option<Instant>,
     reported_at: Option<Instant>,

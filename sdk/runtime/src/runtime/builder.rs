@@ -8,7 +8,7 @@ use super::{
     engine::EngineSink,
     error::RuntimeError,
     job_sink::JobSink,
-    ownership::Ownership,
+    opener::ClientOpener,
     policy::{Lost, LostPolicy, Mode, Observer, SinkName, UnnamedPolicy, Worker},
     snapshot::Snapshot,
 };
@@ -34,7 +34,7 @@ pub(crate) struct Settings {
     pub(crate) accepted_through: Option<TxnId>,
     pub(crate) accepted_losses: Vec<TxnId>,
     /// Set for a supervised job.
-    pub(crate) ownership: Option<Arc<Ownership>>,
+    pub(crate) opener: Option<Arc<dyn ClientOpener>>,
     pub(crate) observer: Observer,
 }
 
@@ -61,7 +61,7 @@ impl Default for Settings {
             accept_unknown_data: false,
             accepted_through: None,
             accepted_losses: Vec::new(),
-            ownership: None,
+            opener: None,
             observer: Observer::default(),
         }
     }

@@ -4,7 +4,7 @@ use ratified_protocol::{CheckpointId, ClientName, Code, EndReason, Epoch, Escape
 use thiserror::Error;
 
 use crate::{
-    error::{ApiError, ErrorScope, SinkError},
+    error::{ApiError, Cause, ErrorScope, SinkError},
     pending::PendingError,
 };
 
@@ -256,6 +256,9 @@ pub enum RuntimeError {
         /// The client.
         client: ClientName,
     },
+    /// A job's transform returned [`Cause::invalid_record`]. This appears only in a [`Rejection`](crate::job::Rejection).
+    #[error("the transform rejected the record: {0}")]
+    InvalidRecord(Cause),
 }
 
 fn show<T: ToString>(value: &Option<T>) -> String {

@@ -123,6 +123,7 @@ impl<S: TwoPhaseSink> JobSink<S> {
         let with_reference = |reference| self.progress.payload(slot, Some(reference), position).ok().flatten();
         let payload =
             self.last_write.iter().flat_map(LastWrite::references).find_map(with_reference).unwrap_or(payload);
+        self.intervals.env.status.until_fewer_than(self.intervals.settings.max_pending).await?;
         let txn = self.intervals.draw()?.with_checkpoint(Some(checkpoint));
         let epoch = Some(txn.epoch);
         let begin = BeginRequest { epoch, ..BeginRequest::default() };
@@ -189,6 +190,15 @@ impl<S: TwoPhaseSink> JobSink<S> {
 impl<S: TwoPhaseSink> JobSink<S> {
     pub(crate) fn check(&self) -> Result<(), RuntimeError> {
         self.intervals.env.status.check()
+    }
+
+    pub(crate) fn sink(&self) -> &S {
+        &self.intervals.sink
+    }
+
+    /// Whether any commit of the client has written to the sink.
+    pub(crate) fn has_written(&self) -> bool {
+        self.last_write.is_some()
     }
 
     pub(crate) fn batch_records(&self) -> usize {

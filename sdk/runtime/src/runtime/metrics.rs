@@ -1,4 +1,5 @@
-//! Runtime metrics, reported through the `metrics` facade. No label carries a client's name: there may be thousands.
+//! Runtime metrics, reported through the `metrics` facade. These carry no client name, since there may be thousands.
+//! Only `ratified_job_restarts_total` and `ratified_job_fenced`, which `Job::named` adds, have a `client` label.
 //!
 //! | name | kind | what |
 //! |---|---|---|
@@ -15,7 +16,7 @@
 //! | `ratified_sdk_failed_total` | counter | errors that stopped a runtime |
 //! | `ratified_sdk_dropped_total` | counter | pending ids dropped because they never began or are no longer known |
 //! | `ratified_sdk_skipped_total` | counter | lost transactions skipped by policy |
-//! | `ratified_sdk_rejected_total` | counter | inputs that became dead letters |
+//! | `ratified_sdk_rejected_total` | counter | committed inputs that were unreadable, or rejected by a transform or the sink |
 //! | `ratified_sdk_half_contradicted_total` | counter | half messages whose outcome contradicts their local transaction |
 //! | `ratified_sdk_commit_seconds` | histogram | from prepared or decided to finished |
 //! | `ratified_sdk_job_records_in_total` | counter | input rows covered by a job's commits |

@@ -20,15 +20,16 @@ mod last_write;
 mod leftovers;
 pub mod metrics;
 mod open;
-mod ownership;
+mod opener;
 mod payload;
 mod policy;
 mod snapshot;
 mod unnamed;
 
 pub(crate) use committer::OwnedTask;
+pub(crate) use decide::of_client;
 pub(crate) use env::until_sink_settles;
-pub(crate) use ownership::Ownership;
+pub(crate) use opener::{ClientOpener, FirstStartProof};
 pub(crate) use payload::{Envelope, decode_handle, encode_handle};
 pub(crate) use policy::Observer;
 

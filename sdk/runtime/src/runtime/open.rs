@@ -141,8 +141,10 @@ impl<S: TwoPhaseSink> Opening<S> {
             observer,
             owner: settings.owner.clone(),
         });
-        let incarnation =
-            settings.ownership.as_ref().map_or_else(|| Incarnation::new(Uuid::new_v4()), |own| own.next_incarnation());
+        let incarnation = settings
+            .opener
+            .as_ref()
+            .map_or_else(|| Incarnation::new(Uuid::new_v4()), |opener| opener.next_incarnation());
         let (report, left, left_alone, lost) = Default::default();
         Ok(Self { env, settings, rules, lost, limit, report, left, left_alone, sink, pending, incarnation })
     }
@@ -194,8 +196,14 @@ impl<S: TwoPhaseSink> Opening<S> {
         let generation = self.settings.generation;
         let request = OpenRequest { incarnation: self.incarnation, owner, create: may_create, generation };
         let coordinator = self.env.limited(self.limit);
-        let opened = match &self.settings.ownership {
-            Some(ownership) => Box::pin(self.open_supervised(ownership, &client, request, &pending)).await?,
+        let opened = match &self.settings.opener {
+            Some(opener) => {
+                let proof = Box::pin(self.prove_first_start(&client, &pending));
+                match opener.open(&coordinator, &client, request, proof).await {
+                    Ok(opened) => opened,
+                    Err(error) => return Err(self.env.name_owners(error).await),
+                }
+            }
             None => of_client(&client, coordinator.open(&client, &request).await)?,
         };
         if let Some(met) = coordinator.known_store() {

@@ -2,41 +2,60 @@
 //!
 //! ```text
 //! checkpoint  version u8 = 3  length u32  description (UTF-8)  length u32  position (version 2)  state (the rest)
+//!             version u8 = 4  as version 3, with three u64 before the state: recent inputs, rejections and sink streak
 //! ```
 
 use super::PositionError;
-use crate::beginning::beginning;
+use crate::{beginning::beginning, job::rejects::RecentRejections};
 
 const VERSION: u8 = 3;
+/// Written only while the dead-letter budget has something to remember.
+const VERSION_WITH_REJECTIONS: u8 = 4;
 const MAX_DESCRIPTION_BYTES: usize = 256;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::job) struct Checkpoint<'a> {
     pub(in crate::job) position: &'a [u8],
+    pub(in crate::job) recent: RecentRejections,
     /// Empty for a job without state.
     pub(in crate::job) state: &'a [u8],
 }
 
 impl<'a> Checkpoint<'a> {
-    /// Without a description or state, this is the bare position, which earlier releases can read.
+    /// Uses the oldest version that can hold the checkpoint.
     pub(in crate::job) fn encode(&self, description: &str) -> Vec<u8> {
-        if description.is_empty() && self.state.is_empty() {
+        let has_rejections = self.recent != RecentRejections::default();
+        if description.is_empty() && self.state.is_empty() && !has_rejections {
             return self.position.to_vec();
         }
-        let mut bytes = vec![VERSION];
+        let mut bytes = vec![if has_rejections { VERSION_WITH_REJECTIONS } else { VERSION }];
         put_counted(&mut bytes, beginning(description, MAX_DESCRIPTION_BYTES).as_bytes());
         put_counted(&mut bytes, self.position);
+        if has_rejections {
+            let RecentRejections { inputs, rejected, sink_streak } = self.recent;
+            bytes.extend([inputs, rejected, sink_streak].map(u64::to_le_bytes).as_flattened());
+        }
         bytes.extend(self.state);
         bytes
     }
 
     pub(in crate::job) fn decode(bytes: &'a [u8]) -> Result<Self, PositionError> {
-        let Some(mut rest) = bytes.strip_prefix(&[VERSION]) else { return Ok(Self { position: bytes, state: &[] }) };
-        let position = take_counted(&mut rest).and_then(|_description| take_counted(&mut rest));
-        Ok(Self {
-            position: position.ok_or_else(|| PositionError::Stored { why: "it is truncated".into() })?,
-            state: rest,
-        })
+        match bytes.split_first() {
+            Some((&version @ (VERSION | VERSION_WITH_REJECTIONS), rest)) => {
+                Self::decode_parts(version, rest).ok_or_else(|| PositionError::Stored { why: "it is truncated".into() })
+            }
+            _ => Ok(Self { position: bytes, recent: RecentRejections::default(), state: &[] }),
+        }
+    }
+
+    fn decode_parts(version: u8, mut rest: &'a [u8]) -> Option<Self> {
+        let (_description, position) = (take_counted(&mut rest)?, take_counted(&mut rest)?);
+        let mut number = || rest.split_off(..8)?.try_into().ok().map(u64::from_le_bytes);
+        let recent = match version {
+            VERSION => RecentRejections::default(),
+            _ => RecentRejections { inputs: number()?, rejected: number()?, sink_streak: number()? },
+        };
+        Some(Self { position, recent, state: rest })
     }
 }
 
@@ -59,8 +78,10 @@ mod tests {
 
     #[test]
     fn a_checkpoint_is_these_bytes() {
-        let (stateful, bytes) =
-            (Checkpoint { position: b"\x02\x03\x07", state: b"S" }, b"\x03\x05\0\0\0row 7\x03\0\0\0\x02\x03\x07S");
+        let (stateful, bytes) = (
+            Checkpoint { position: b"\x02\x03\x07", recent: RecentRejections::default(), state: b"S" },
+            b"\x03\x05\0\0\0row 7\x03\0\0\0\x02\x03\x07S",
+        );
         assert_eq!(stateful.encode("row 7"), bytes);
         assert_eq!(Checkpoint::decode(bytes).unwrap(), stateful);
         assert!(decode_position::<u64>(bytes).unwrap_err().to_string().contains("state"));
@@ -68,5 +89,11 @@ mod tests {
         let stateless = Checkpoint { state: &[], ..stateful };
         assert_eq!(stateless.encode(""), stateless.position);
         assert_eq!(decode_position(&stateless.encode(&"€".repeat(100))), Ok(7));
+
+        let rejecting = Checkpoint { recent: RecentRejections { inputs: 9, rejected: 8, sink_streak: 1 }, ..stateful };
+        let bytes = b"\x04\0\0\0\0\x03\0\0\0\x02\x03\x07\x09\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0S";
+        assert_eq!(rejecting.encode(""), bytes);
+        assert_eq!(Checkpoint::decode(bytes).unwrap(), rejecting);
+        assert!((1..bytes.len() - 1).all(|length| Checkpoint::decode(&bytes[..length]).is_err()));
     }
 }

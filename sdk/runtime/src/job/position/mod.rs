@@ -9,6 +9,7 @@
 //! written: floating-point numbers are kept as their bits, `Some(None)` is not `None`, and a key of a map is any value.
 
 mod checkpoint;
+mod contents;
 mod read;
 mod tag;
 mod write;
@@ -21,7 +22,10 @@ use std::fmt;
 use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
-pub(super) use self::checkpoint::{Checkpoint, put_counted, take_counted};
+pub(super) use self::{
+    checkpoint::{Checkpoint, put_counted, take_counted},
+    contents::Contents,
+};
 use crate::beginning::beginning;
 
 /// The version byte in front of a stored position.
@@ -95,7 +99,7 @@ where
 /// # Errors
 /// [`PositionError::Stored`], also for the position of a stateful job, which is valid only with its state.
 pub fn decode_position<P: DeserializeOwned>(bytes: &[u8]) -> Result<P, PositionError> {
-    let Checkpoint { position, state } = Checkpoint::decode(bytes)?;
+    let Checkpoint { position, state, .. } = Checkpoint::decode(bytes)?;
     let decoded = if state.is_empty() { decode(position) } else { Err("it includes a transform's state".to_owned()) };
     decoded.map_err(|why| PositionError::Stored { why })
 }

@@ -83,7 +83,7 @@ impl CommittedState {
         states: Vec<&mut dyn Checkpointed>,
         next: Sequence,
     ) -> Result<Saved, Cause> {
-        let snapshot = format::snapshot(states).map_err(Cause::new)?;
+        let snapshot = format::snapshot(states).await.map_err(Cause::new)?;
         let reference = match &self.last {
             Some(last) if last.snapshot == snapshot => last.reference,
             _ if snapshot.len() <= MAX_INLINE_BYTES => None,

@@ -8,7 +8,7 @@
 //! ```
 
 use super::Checkpointed;
-use crate::job::position::{put_counted, take_counted};
+use crate::job::position::{Contents, decode_value, put_counted, take_counted};
 
 const SNAPSHOT: u8 = 1;
 const REFERENCE: u8 = 2;
@@ -17,10 +17,10 @@ const TRUNCATED: &str = "the stored state is truncated; restore the coordinator'
 /// An epoch and a checkpoint number. They order all snapshots of a client.
 pub(super) type Sequence = (u64, u64);
 
-pub(super) fn snapshot(states: Vec<&mut dyn Checkpointed>) -> Result<Vec<u8>, String> {
+pub(in crate::job) async fn snapshot(states: Vec<&mut dyn Checkpointed>) -> Result<Vec<u8>, String> {
     let mut bytes = vec![SNAPSHOT];
     for state in states {
-        let (version, value) = state.save()?;
+        let (version, value) = state.save().await?;
         bytes.extend(version.to_le_bytes());
         put_counted(&mut bytes, &value);
     }
@@ -28,7 +28,7 @@ pub(super) fn snapshot(states: Vec<&mut dyn Checkpointed>) -> Result<Vec<u8>, St
 }
 
 /// Restores the states from a snapshot, which is empty for a commit without state.
-pub(super) fn restore(states: Vec<&mut dyn Checkpointed>, snapshot: &[u8]) -> Result<(), String> {
+pub(in crate::job) fn restore(states: Vec<&mut dyn Checkpointed>, snapshot: &[u8]) -> Result<(), String> {
     let mut rest = match snapshot {
         [] => snapshot,
         [SNAPSHOT, rest @ ..] => rest,
@@ -52,6 +52,18 @@ pub(super) fn restore(states: Vec<&mut dyn Checkpointed>, snapshot: &[u8]) -> Re
     Err("the last commit has the state of a transform that this job lacks; keep the stateful transform, and migrate \
          its state to () if it is no longer needed"
         .into())
+}
+
+/// Whether two snapshots hold equal states.
+pub(in crate::job) fn is_same(first: &[u8], second: &[u8]) -> bool {
+    let contents = |snapshot: &[u8]| {
+        let (mut rest, mut states) = (snapshot.get(1..)?, Vec::<Contents>::new());
+        while take::<4>(&mut rest).is_ok() {
+            states.push(decode_value(take_counted(&mut rest)?).ok()?);
+        }
+        Some(states)
+    };
+    first == second || contents(first).is_some_and(|first| Some(first) == contents(second))
 }
 
 fn take<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], &'static str> {
@@ -116,12 +128,12 @@ mod tests {
 
     const GOLDEN: &[u8] = b"\x01\x07\0\0\0\x02\0\0\0\x03\x2a";
 
-    #[test]
-    fn snapshots_and_references_are_these_bytes() {
+    #[tokio::test]
+    async fn snapshots_and_references_are_these_bytes() {
         let mut cell = StateCell::<u8>::new(State::version(7));
         restore(vec![&mut cell], GOLDEN).unwrap();
         assert_eq!(cell.value, 42);
-        assert_eq!(snapshot(vec![&mut cell]).unwrap(), GOLDEN);
+        assert_eq!(snapshot(vec![&mut cell]).await.unwrap(), GOLDEN);
 
         let reference = Reference::new((3, 4), b"123456789");
         let bytes = b"\x02\x03\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\x26\x39\xf4\xcb";

@@ -7,11 +7,15 @@ mod store;
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
+use async_trait::async_trait;
 use serde::{Serialize, de::DeserializeOwned};
 
-pub(super) use self::committed::CommittedState;
+pub(super) use self::{
+    committed::CommittedState,
+    format::{is_same, restore, snapshot},
+};
 pub use self::{directory::StateDirectory, store::StateStore};
-use super::position::{decode_value, encode_value};
+use super::position::{Contents, decode_value, encode_value};
 
 const DEFAULT_MAX_BYTES: usize = 64 << 20;
 const LARGEST_MAX_BYTES: usize = 1 << 30;
@@ -79,9 +83,10 @@ impl<St> State<St> {
 }
 
 /// A state without its type.
+#[async_trait]
 pub(super) trait Checkpointed: Send {
     /// Returns the version and the encoded value.
-    fn save(&self) -> Result<(u32, Vec<u8>), String>;
+    async fn save(&mut self) -> Result<(u32, Vec<u8>), String>;
     fn restore(&mut self, version: u32, bytes: &[u8]) -> Result<(), String>;
     fn reset(&mut self);
     fn may_be_missing(&self) -> bool;
@@ -90,35 +95,56 @@ pub(super) trait Checkpointed: Send {
 pub(super) struct StateCell<St> {
     pub(super) value: St,
     options: State<St>,
+    /// Whether a stored state was found to fit the type. Later ones were written by this program.
+    is_verified: bool,
 }
 
 impl<St: Default> StateCell<St> {
     pub(super) fn new(options: State<St>) -> Self {
-        Self { value: St::default(), options }
+        Self { value: St::default(), options, is_verified: false }
     }
 }
 
-impl<St: Serialize + DeserializeOwned + Default + Send> Checkpointed for StateCell<St> {
-    fn save(&self) -> Result<(u32, Vec<u8>), String> {
-        let bytes = encode_value(&self.value)
-            .map_err(|why| format!("the state cannot be serialized: {why}; fix its Serialize implementation"))?;
-        let (size, limit) = (bytes.len(), self.options.max_bytes);
-        if size > limit {
-            return Err(format!(
-                "the state has {size} bytes, over its limit of {limit}; remove old entries in the transform, or raise \
-                 State::max_bytes"
-            ));
-        }
-        decode_value::<St>(&bytes).map_err(|why| {
-            format!("the state would not deserialize after a restart: {why}; fix its serde implementations")
-        })?;
-        Ok((self.options.version, bytes))
+fn encode<St: Serialize + DeserializeOwned>(value: &St, limit: usize) -> Result<Vec<u8>, String> {
+    let bytes = encode_value(value)
+        .map_err(|why| format!("the state cannot be serialized: {why}; fix its Serialize implementation"))?;
+    let size = bytes.len();
+    if size > limit {
+        return Err(format!(
+            "the state has {size} bytes, over its limit of {limit}; remove old entries in the transform, or raise \
+             State::max_bytes"
+        ));
+    }
+    decode_value::<St>(&bytes).map_err(|why| {
+        format!("the state would not deserialize after a restart: {why}; fix its serde implementations")
+    })?;
+    Ok(bytes)
+}
+
+/// Serde ignores unknown fields, which would reset a renamed one. So this checks that the value kept all stored data.
+fn decode_whole<St: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<St, String> {
+    let value = decode_value(bytes)?;
+    let (stored, kept): (Contents, Contents) = (decode_value(bytes)?, decode_value(&encode_value(&value)?)?);
+    stored.lost_field(&kept).map_or(Ok(value), |field| Err(format!("the job's type has no field {field:?}")))
+}
+
+#[async_trait]
+impl<St: Serialize + DeserializeOwned + Default + Send + 'static> Checkpointed for StateCell<St> {
+    /// Encodes on the blocking pool, because a large state would delay the keep-alives of the open transaction. If this is
+    /// cancelled, the value is lost until the next `restore`.
+    async fn save(&mut self) -> Result<(u32, Vec<u8>), String> {
+        let (value, limit) = (std::mem::take(&mut self.value), self.options.max_bytes);
+        let encoded = tokio::task::spawn_blocking(move || (encode(&value, limit), value)).await;
+        let (bytes, value) = encoded.map_err(|error| format!("the state cannot be serialized: {error}"))?;
+        self.value = value;
+        Ok((self.options.version, bytes?))
     }
 
     fn restore(&mut self, version: u32, bytes: &[u8]) -> Result<(), String> {
         let current = self.options.version;
         let decoded = match self.options.migrations.get(&version) {
-            _ if version == current => decode_value(bytes),
+            _ if version == current && self.is_verified => decode_value(bytes),
+            _ if version == current => decode_whole(bytes),
             Some(migrate) => migrate(bytes),
             None => {
                 return Err(format!(
@@ -133,6 +159,7 @@ impl<St: Serialize + DeserializeOwned + Default + Send> Checkpointed for StateCe
                  read the old type with State::migrate"
             )
         })?;
+        self.is_verified = true;
         Ok(())
     }
 

@@ -27,6 +27,15 @@ impl Counts {
         self.0.iter().map(|(_, inputs)| inputs).sum()
     }
 
+    /// For each input, where its outputs end.
+    pub(super) fn ends(&self) -> Vec<usize> {
+        let add = |end: &mut usize, count| {
+            *end += count;
+            Some(*end)
+        };
+        self.iter().scan(0, add).collect()
+    }
+
     /// The counts of two steps in a row. `next` has one count for each output of `self`.
     pub(super) fn then(self, next: Self) -> Self {
         match (self.0.as_slice(), next.0.as_slice()) {

@@ -1,38 +1,52 @@
 //! The steps that call a user's function.
 
 use async_trait::async_trait;
-use futures_util::{TryFutureExt, TryStreamExt, stream::FuturesUnordered};
+use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Apply, Counts, Emitted};
+use super::{
+    Apply, Emitted, Failure, Refetch, Transform,
+    retry::{Backoff, Breaker},
+};
 use crate::{
     error::{BoxError, Cause},
-    job::{
-        Transform,
-        state::{Checkpointed, StateCell},
-    },
+    job::state::{Checkpointed, StateCell},
 };
 
-/// Each call gets an empty vector, so that it cannot change another input's outputs.
+/// Each call gets an empty vector, so that it cannot change another input's outputs. A rejection, or a temporary error
+/// that will be retried, affects only its own input.
 fn for_each<I, O>(
-    inputs: Vec<I>,
+    inputs: impl ExactSizeIterator<Item = I>,
+    is_retried: bool,
     mut call: impl FnMut(I, &mut Vec<O>) -> Result<(), Cause>,
-) -> Result<Emitted<O>, Cause> {
-    let (mut records, mut counts, mut emit) = (Vec::with_capacity(inputs.len()), Counts::default(), Vec::new());
-    for input in inputs {
-        call(input, &mut emit)?;
-        counts.push(emit.len(), 1);
-        if emit.len() == 1 { records.extend(emit.pop()) } else { records.append(&mut emit) }
+) -> Result<Emitted<O>, Failure> {
+    let (mut emitted, mut emit) = (Emitted::with_capacity(inputs.len()), Vec::new());
+    for (index, input) in inputs.enumerate() {
+        if let Err(cause) = call(input, &mut emit) {
+            if !(cause.is_invalid_record() || (is_retried && cause.is_temporary())) {
+                return Err(Failure { input: index, cause });
+            }
+            emitted.failures.insert(index, cause);
+            emit.clear();
+        }
+        emitted.push(&mut emit);
     }
-    Ok(Emitted { records, counts })
+    Ok(emitted)
 }
 
-pub(super) struct Each<T>(pub(super) T);
+pub(super) struct Each<T> {
+    pub(super) transform: T,
+    pub(super) is_retried: bool,
+}
 
 #[async_trait]
 impl<I: Send + 'static, O, T: Transform<I, O>> Apply<I, O> for Each<T> {
-    async fn apply(&mut self, inputs: Vec<I>) -> Result<Emitted<O>, Cause> {
-        for_each(inputs, |input, emit| self.0.apply(input, emit))
+    async fn apply(&mut self, inputs: Vec<I>, _: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
+        let mut breaker = Breaker::default();
+        for_each(inputs.into_iter(), self.is_retried, |input, emit| {
+            breaker.check()?;
+            breaker.note(self.transform.apply(input, emit))
+        })
     }
 }
 
@@ -40,10 +54,38 @@ pub(super) struct Pure<F>(pub(super) F);
 
 #[async_trait]
 impl<I: Send + 'static, O, F: Fn(I) -> O + Send> Apply<I, O> for Pure<F> {
-    async fn apply(&mut self, inputs: Vec<I>) -> Result<Emitted<O>, Cause> {
-        let mut counts = Counts::default();
-        counts.push(1, inputs.len());
-        Ok(Emitted { records: inputs.into_iter().map(&self.0).collect(), counts })
+    async fn apply(&mut self, inputs: Vec<I>, _: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
+        let mut emitted = Emitted::with_capacity(0);
+        emitted.counts.push(1, inputs.len());
+        emitted.records = inputs.into_iter().map(&self.0).collect();
+        Ok(emitted)
+    }
+}
+
+pub(super) struct Borrowing<F> {
+    pub(super) map: F,
+    pub(super) backoff: Backoff,
+}
+
+#[async_trait]
+impl<I: Send + 'static, O: Send, F: Fn(I) -> Result<O, (I, Cause)> + Send> Apply<I, O> for Borrowing<F> {
+    async fn apply(&mut self, inputs: Vec<I>, _: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
+        let mut emitted = Emitted::with_capacity(inputs.len());
+        emitted.counts.push(1, inputs.len());
+        for (index, mut input) in inputs.into_iter().enumerate() {
+            for retries in 0.. {
+                let cause;
+                (input, cause) = match (self.map)(input) {
+                    Ok(output) => {
+                        emitted.records.push(output);
+                        break;
+                    }
+                    Err(failed) => failed,
+                };
+                self.backoff.wait(retries, Failure { input: index, cause }).await?;
+            }
+        }
+        Ok(emitted)
     }
 }
 
@@ -58,8 +100,10 @@ where
     St: Serialize + DeserializeOwned + Default + Send + 'static,
     F: Fn(&mut St, I, &mut Vec<O>) -> Result<(), BoxError> + Send,
 {
-    async fn apply(&mut self, inputs: Vec<I>) -> Result<Emitted<O>, Cause> {
-        for_each(inputs, |input, emit| (self.transform)(&mut self.cell.value, input, emit).map_err(Cause::new))
+    async fn apply(&mut self, inputs: Vec<I>, _: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
+        for_each(inputs.into_iter(), false, |input, emit| {
+            (self.transform)(&mut self.cell.value, input, emit).map_err(Cause::new)
+        })
     }
 
     fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
@@ -80,28 +124,34 @@ where
     Outputs: IntoIterator<Item = O> + Send + 'static,
 {
     /// Sorts the results afterwards, so that one slow call does not keep later ones from starting.
-    async fn apply(&mut self, inputs: Vec<I>) -> Result<Emitted<O>, Cause> {
+    async fn apply(&mut self, inputs: Vec<I>, _: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
         let (mut running, mut finished) = (FuturesUnordered::new(), Vec::with_capacity(inputs.len()));
-        for (index, input) in inputs.into_iter().enumerate() {
-            if running.len() == self.limit {
-                finished.extend(running.try_next().await?);
+        let (mut inputs, mut breaker) = (inputs.into_iter().enumerate(), Breaker::default());
+        loop {
+            while running.len() < self.limit
+                && let Some((index, input)) = inputs.next()
+            {
+                match breaker.check() {
+                    Ok(()) => running.push(numbered(index, (self.call)(input))),
+                    Err(cause) => finished.push((index, Err(cause))),
+                }
             }
-            running.push(numbered(index, (self.call)(input)));
-        }
-        while let Some(result) = running.try_next().await? {
-            finished.push(result);
+            let Some((index, result)) = running.next().await else { break };
+            match breaker.note(result) {
+                Err(cause) if !cause.is_temporary() && !cause.is_invalid_record() => {
+                    return Err(Failure { input: index, cause });
+                }
+                result => finished.push((index, result)),
+            }
         }
         finished.sort_unstable_by_key(|(index, _)| *index);
-        for_each(finished, |(_, outputs), emit| {
-            emit.extend(outputs);
-            Ok(())
-        })
+        for_each(finished.into_iter(), true, |(_, result), emit| result.map(|outputs| emit.extend(outputs)))
     }
 }
 
 fn numbered<T>(
     index: usize,
     call: impl Future<Output = Result<T, BoxError>> + Send,
-) -> impl Future<Output = Result<(usize, T), Cause>> + Send {
-    call.map_ok(move |outputs| (index, outputs)).map_err(Cause::new)
+) -> impl Future<Output = (usize, Result<T, Cause>)> + Send {
+    call.map(move |result| (index, result.map_err(Cause::new)))
 }

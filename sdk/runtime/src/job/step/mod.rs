@@ -2,33 +2,60 @@
 
 mod chain;
 mod counts;
+mod emitted;
 mod kinds;
+mod retry;
 
 use std::fmt;
 
 use async_trait::async_trait;
 use serde::{Serialize, de::DeserializeOwned};
 
-pub(super) use self::counts::Counts;
 use self::{
     chain::{PassErrors, Then},
-    kinds::{Concurrent, Each, Pure, Stateful},
+    kinds::{Borrowing, Concurrent, Each, Pure, Stateful},
+    retry::Retried,
+};
+pub(super) use self::{
+    counts::Counts,
+    emitted::Emitted,
+    retry::{Refetch, Refetched},
 };
 use super::{
-    State, Transform,
+    State,
     state::{Checkpointed, StateCell},
 };
 use crate::error::{BoxError, Cause};
 
-/// The outputs of a batch, and how many of them belong to each input.
-pub(super) struct Emitted<O> {
-    pub(super) records: Vec<O>,
-    pub(super) counts: Counts,
+/// Maps one input to any number of sink records. Its fields are not checkpointed; use [`Step::stateful`] for state.
+pub trait Transform<I, O>: Send + 'static {
+    /// Appends the outputs of one input to `emit`.
+    ///
+    /// # Errors
+    /// [`Cause::invalid_record`] passes the input to the dead-letter handler. Any other error ends the run.
+    fn apply(&mut self, record: I, emit: &mut Vec<O>) -> Result<(), Cause>;
+}
+
+impl<I, O, F> Transform<I, O> for F
+where
+    F: FnMut(I, &mut Vec<O>) -> Result<(), Cause> + Send + 'static,
+{
+    fn apply(&mut self, record: I, emit: &mut Vec<O>) -> Result<(), Cause> {
+        self(record, emit)
+    }
+}
+
+/// An error that ends the attempt, and the index of its input in the batch.
+#[derive(Debug)]
+pub(super) struct Failure {
+    pub(super) input: usize,
+    pub(super) cause: Cause,
 }
 
 #[async_trait]
 trait Apply<I, O>: Send {
-    async fn apply(&mut self, inputs: Vec<I>) -> Result<Emitted<O>, Cause>;
+    /// `source` supplies inputs a second time, for retries.
+    async fn apply(&mut self, inputs: Vec<I>, source: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure>;
 
     fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
         Vec::new()
@@ -41,12 +68,24 @@ pub(super) struct Properties {
     /// A second run from the same checkpointed state has the same result and no side effects.
     pub(super) is_repeatable: bool,
     pub(super) is_stateful: bool,
+    /// It can fail on an input that it has consumed, so the job may need that input again.
+    pub(super) is_fallible: bool,
     /// `None` for a synchronous step.
     pub(super) concurrency: Option<usize>,
 }
 
+impl Properties {
+    /// Whether a second run must emit as many records as the first, and nothing guarantees it. An async call may get
+    /// another response.
+    pub(super) fn may_hide_state(self) -> bool {
+        !self.is_repeatable && self.concurrency.is_none()
+    }
+}
+
 /// A transform that may be asynchronous, stateful, or a chain of other steps. Run it with
-/// [`Job::from_step`](super::Job::from_step). An error from any of its functions ends the run.
+/// [`Job::from_step`](super::Job::from_step). A function that returns
+/// [`Cause::invalid_record`] passes its input to the dead-letter handler. Any other error ends the run, except that
+/// [`concurrent`](Self::concurrent) retries temporary ones.
 pub struct Step<I, O> {
     inner: Box<dyn Apply<I, O>>,
     pub(super) properties: Properties,
@@ -64,8 +103,8 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
         Self::from_transform(move |input, emit: &mut Vec<O>| transform(input, emit).map_err(Cause::new))
     }
 
-    /// Runs up to `limit` calls at once (at least 1), and emits their outputs in input order. Calls for uncommitted inputs
-    /// are repeated after a restart.
+    /// Runs up to `limit` calls at once (at least 1), and emits their outputs in input order. A call that fails
+    /// [temporarily](Cause::temporary) is retried. Calls for uncommitted inputs are repeated after a restart.
     pub fn concurrent<F, Fut, Outputs>(limit: usize, call: F) -> Self
     where
         F: Fn(I) -> Fut + Send + 'static,
@@ -73,21 +112,21 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
         Outputs: IntoIterator<Item = O> + Send + 'static,
     {
         let limit = limit.max(1);
-        let properties = Properties { concurrency: Some(limit), ..Properties::default() };
-        Self { inner: Box::new(Concurrent { limit, call }), properties }
+        let properties = Properties { is_fallible: true, concurrency: Some(limit), ..Properties::default() };
+        Self { inner: Box::new(Retried::new(Concurrent { limit, call })), properties }
     }
 
     /// Calls `transform` with a state that commits atomically with the output and the source position. The state starts
     /// as `St::default()`.
     ///
     /// The result must depend only on the state and the input: the job may restore the state and repeat calls. An input
-    /// changes the state even if the sink then rejects its outputs.
+    /// changes the state even if it is then rejected.
     pub fn stateful<St, F>(state: State<St>, transform: F) -> Self
     where
         St: Serialize + DeserializeOwned + Default + Send + 'static,
         F: Fn(&mut St, I, &mut Vec<O>) -> Result<(), BoxError> + Send + 'static,
     {
-        let properties = Properties { is_repeatable: true, is_stateful: true, concurrency: None };
+        let properties = Properties { is_repeatable: true, is_stateful: true, is_fallible: true, concurrency: None };
         Self { inner: Box::new(Stateful { cell: StateCell::new(state), transform }), properties }
     }
 
@@ -98,9 +137,10 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
         let properties = Properties {
             is_repeatable: first.is_repeatable && second.is_repeatable,
             is_stateful: first.is_stateful || second.is_stateful,
+            is_fallible: first.is_fallible || second.is_fallible,
             concurrency: first.concurrency.max(second.concurrency),
         };
-        Step { inner: Box::new(Then(self, next)), properties }
+        Step { inner: Box::new(Then::new(self, next)), properties }
     }
 
     /// Applies this step to the `Ok` inputs, and emits each `Err` unchanged in its place.
@@ -116,11 +156,31 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
     }
 
     pub(super) fn from_transform(transform: impl Transform<I, O>) -> Self {
-        Self { inner: Box::new(Each(transform)), properties: Properties::default() }
+        let properties = Properties { is_fallible: true, ..Properties::default() };
+        Self { inner: Box::new(Each { transform, is_retried: false }), properties }
     }
 
-    pub(super) async fn apply(&mut self, inputs: Vec<I>) -> Result<Emitted<O>, Cause> {
-        self.inner.apply(inputs).await
+    /// Like `new`, for a function that may be called again after a temporary error.
+    pub(super) fn retried(call: impl Fn(I, &mut Vec<O>) -> Result<(), BoxError> + Send + 'static) -> Self {
+        let transform = move |input, emit: &mut Vec<O>| call(input, emit).map_err(Cause::new);
+        let properties = Properties { is_fallible: true, ..Properties::default() };
+        Self { inner: Box::new(Retried::new(Each { transform, is_retried: true })), properties }
+    }
+
+    /// Like `pure`, for a function that returns its input with each temporary error.
+    pub(super) fn borrowing(map: impl Fn(I) -> Result<O, (I, Cause)> + Send + 'static) -> Self {
+        let properties = Properties { is_repeatable: true, ..Properties::default() };
+        Self { inner: Box::new(Borrowing { map, backoff: Default::default() }), properties }
+    }
+
+    /// Declares that the step returns no errors.
+    pub(super) fn infallible(mut self) -> Self {
+        self.properties.is_fallible = false;
+        self
+    }
+
+    pub(super) async fn apply(&mut self, inputs: Vec<I>, source: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
+        self.inner.apply(inputs, source).await
     }
 
     /// The states of the chain, in order.

@@ -61,7 +61,7 @@ pub(crate) struct Intervals<S: TwoPhaseSink> {
     pub(crate) settings: Settings,
     drive: Drive,
     pub(crate) committer: Committer<S::Handle>,
-    sink: Arc<S>,
+    pub(crate) sink: Arc<S>,
     writer: Option<S::Writer>,
     keep_alive: KeepAlive,
     ids: IdSource,

@@ -8,15 +8,14 @@ use std::{
 };
 
 use ratified::{
-    ClientName, ClientQuery, RuntimeError,
     job::{JobError, Runner, Source, Split, StopHandle},
-    protocol::{ClientItem, ShortText},
+    protocol::ShortText,
 };
 use tokio::task::JoinSet;
 use tracing::instrument::WithSubscriber as _;
 
 use super::{
-    invalid, jittered,
+    invalid,
     member::{Event, GroupOffsets, Member, Partition},
     parse_client,
     plan::{Plans, client_name},
@@ -25,7 +24,6 @@ use crate::{KafkaSource, source::Settings};
 
 /// Long enough for a stale worker to learn that it has lost the partition.
 const RECLAIM_DELAY: Duration = Duration::from_secs(2);
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Worker<S: Source> {
     job: Runner<S>,
@@ -128,31 +126,9 @@ impl<S: Source> Worker<S> {
         let client = parse_client(&client_name(&self.settings.group, topic, number))?;
         let plan =
             self.plans.get(topic).ok_or_else(|| invalid(format!("the group assigned the unknown topic {topic}")))?;
-        loop {
-            let epoch = self.look_up(&client).await.map(|item| item.epoch);
-            if stop.is_stopped() {
-                return Ok(());
-            }
-            let source = KafkaSource::partition(&self.settings, topic.clone(), *number, plan.start_of(*number));
-            let split = Split::new(client.clone(), stop.clone()).owner(self.owner.clone());
-            let Err(error) = self.job.run_split((self.wrap)(source), split).await else { return Ok(()) };
-            // A takeover in the middle of `open` shows as other errors, such as unknown data in the sink.
-            let is_taken =
-                |now: ClientItem| Some(now.epoch) != epoch && now.owner.as_deref() != Some(self.owner.as_str());
-            let is_fenced =
-                matches!(error, JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. }));
-            if !is_fenced && !self.look_up(&client).await.is_some_and(is_taken) {
-                return Err(error);
-            }
-            tracing::warn!(%client, %error, "another worker opened this partition; reopening it unless it is revoked");
-            let _ = tokio::time::timeout(jittered(RECLAIM_DELAY), stop.stopped()).await;
-        }
-    }
-
-    async fn look_up(&self, client: &ClientName) -> Option<ClientItem> {
-        let query = ClientQuery { prefix: Some(client.to_string()), ..ClientQuery::default() };
-        let page = tokio::time::timeout(LOOKUP_TIMEOUT, self.job.coordinator().clients(&query)).await.ok()?.ok()?;
-        page.items.into_iter().find(|item| item.client_name == *client)
+        let source = KafkaSource::partition(&self.settings, topic.clone(), *number, plan.start_of(*number));
+        let split = Split::new(client, stop.clone()).owner(self.owner.clone()).reclaim_after(RECLAIM_DELAY);
+        self.job.run_split((self.wrap)(source), split).await
     }
 }
 

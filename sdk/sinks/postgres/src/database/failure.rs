@@ -87,6 +87,12 @@ impl Failure {
             Why::Timeout(_) => Some(Certainty::Indeterminate),
             Why::Permanent(_) => None,
             // Without an SQLSTATE it is the connection that failed, or a bad configuration of it.
+            // Two sessions that change one catalog row at once get an internal error.
+            Why::Server(error)
+                if error.as_db_error().is_some_and(|said| said.message().starts_with("tuple concurrently")) =>
+            {
+                Some(Certainty::Determinate)
+            }
             Why::Server(error) => error.code().map_or_else(|| of_driver(error), of_state),
         }
     }
@@ -150,8 +156,8 @@ pub(crate) fn of_state(state: &SqlState) -> Option<Certainty> {
         return Some(Certainty::Indeterminate);
     }
     match state.code().get(..2).unwrap_or_default() {
-        // Connection, operator intervention, system error, internal error.
-        "08" | "57" | "58" | "XX" => Some(Certainty::Indeterminate),
+        // Connection, operator intervention, system error. An internal error or corrupt data (XX) recurs.
+        "08" | "57" | "58" => Some(Certainty::Indeterminate),
         // Rolled back, resources, not now: told by a server that has undone the statement.
         "40" | "53" | "55" => Some(Certainty::Determinate),
         // A standby, or a primary that has become one.
@@ -200,6 +206,8 @@ mod tests {
             (SqlState::READ_ONLY_SQL_TRANSACTION, Some(Certainty::Determinate)),
             (SqlState::IN_FAILED_SQL_TRANSACTION, None),
             (SqlState::DATABASE_DROPPED, None),
+            (SqlState::INTERNAL_ERROR, None),
+            (SqlState::DATA_CORRUPTED, None),
             (SqlState::INVALID_TEXT_REPRESENTATION, None),
             (SqlState::UNIQUE_VIOLATION, None),
             (SqlState::INSUFFICIENT_PRIVILEGE, None),

@@ -50,10 +50,8 @@ fn server_error(body: &[u8]) -> Cause {
     };
     let state = SqlState::from_code(&field(b'C').unwrap_or_default());
     let text = b"MDHW".iter().filter_map(|code| field(*code)).collect::<Vec<_>>().join("; ");
-    // Decoding the same WAL again repeats an internal error, and an invalidated slot stays invalid.
-    let is_permanent = of_state(&state).is_none()
-        || state.code().starts_with("XX")
-        || state == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
+    // An invalidated slot stays invalid.
+    let is_permanent = of_state(&state).is_none() || state == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
     let error = ServerError { state, text };
     if is_permanent { Cause::new(error) } else { Cause::temporary(error) }
 }

@@ -46,3 +46,17 @@ async fn only_an_outage_is_a_temporary_error_of_the_source() {
     source.read(1).await.unwrap();
     assert_eq!(source.describe(&source.position()), "id = 2");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_internal_error_of_the_server_stops_the_job_and_blames_no_record() {
+    let mut shop = Shop::start().await;
+    let failing = trigger("t", "IF NEW.id = 2 THEN RAISE 'cache lookup failed' USING ERRCODE = 'XX000'; END IF");
+    shop.create(&format!("CREATE TABLE t (id int); {failing}"));
+    let job = Job::named("copy").source(MemorySource::new([1, 2, 3].map(|id| json!({"id": id})))).sink(shop.table());
+    let job = job.dead_letters(ratified::sinks::file::FileSink::json(shop.dir.path().join("rejects")));
+    let job = job.retry_policy(ratified::job::RetryPolicy::default().max_restarts_without_progress(0));
+    let error =
+        job.coordinator(shop.coordinator.base_url()).stop_on_signals(false).run().await.unwrap_err().to_string();
+    assert!(error.starts_with("the sink failed") && error.contains("XX000"), "{error}");
+    assert_eq!(shop.server.sql("SELECT count(*) FROM t"), "0");
+}

@@ -1,0 +1,120 @@
+//! The process around a job: its coordinator, signals, warnings and metrics server.
+
+use std::{env, path::PathBuf, sync::Arc};
+
+use futures_util::future::{BoxFuture, OptionFuture};
+use tracing::instrument::WithSubscriber;
+
+use super::{
+    outcome::{RunError, Summary},
+    signals, warnings,
+};
+use crate::{
+    ApiOptions, CoordinatorApi, Credential,
+    error::Cause,
+    job::StopHandle,
+    pending::{FileStore, MemoryStore},
+    runtime::JobSinkBuilder,
+};
+
+/// Runs beside a job. Its error ends the job.
+pub type Service = BoxFuture<'static, Result<(), Cause>>;
+
+/// Starts a coordinator in a state directory. The returned service shuts it down once the handle is stopped.
+pub type EmbeddedLauncher = fn(PathBuf, StopHandle) -> BoxFuture<'static, Result<(CoordinatorApi, Service), Cause>>;
+
+type SinkOption = Box<dyn FnOnce(JobSinkBuilder<()>) -> JobSinkBuilder<()> + Send>;
+type StartJob = Box<dyn FnOnce(Context) -> BoxFuture<'static, Result<Summary, RunError>> + Send>;
+
+#[derive(Default)]
+pub(super) struct Process {
+    pub(super) coordinator: Option<Result<CoordinatorApi, RunError>>,
+    pub(super) state_dir: Option<PathBuf>,
+    pub(super) launcher: Option<EmbeddedLauncher>,
+    pub(super) service: Option<Service>,
+    pub(super) sink_options: Vec<SinkOption>,
+    pub(super) ignores_signals: bool,
+    pub(super) idles_when_fenced: bool,
+    pub(super) stop: StopHandle,
+}
+
+pub(super) struct Context {
+    pub(super) options: JobSinkBuilder<()>,
+    pub(super) is_embedded: bool,
+    pub(super) state_dir: Option<PathBuf>,
+    pub(super) stop: StopHandle,
+}
+
+impl Process {
+    pub(super) async fn run(mut self, job: StartJob) -> Result<Summary, RunError> {
+        let signals = (!self.ignores_signals).then(|| signals::register(self.stop.clone())).transpose();
+        let registration = signals.map_err(|error| RunError::setup(format!("cannot handle signals: {error}")))?;
+        let service = OptionFuture::from(self.service.take());
+        let summary = tokio::select! {
+            // The metrics recorder must be installed before the job registers its metrics.
+            biased;
+            Some(Err(cause)) = service => Err(RunError::setup(cause)),
+            result = self.with_coordinator(job).with_subscriber(warnings::subscriber()) => result,
+        }?;
+        // A script that removes the input after an exit code of 0 would lose the rest of it.
+        if summary.has_unread_input && registration.is_some_and(|registration| registration.was_signalled()) {
+            return Err(RunError::interruption(summary));
+        }
+        Ok(summary)
+    }
+
+    async fn with_coordinator(mut self, job: StartJob) -> Result<Summary, RunError> {
+        if let Some(shared) = self.coordinator.take() {
+            return self.run_job(job, shared?, false).await;
+        }
+        let Some((launch, dir)) = self.launcher.zip(self.state_dir.clone()) else {
+            return Err(RunError::setup(
+                "the job has no coordinator; call .coordinator(url), or enable the feature `embedded` of ratified and \
+                 call .state_dir(path)",
+            ));
+        };
+        let done = StopHandle::default();
+        let (coordinator, mut service) = launch(dir, done.clone()).await.map_err(RunError::setup)?;
+        let result = tokio::select! {
+            result = self.run_job(job, coordinator, true) => result,
+            ended = &mut service => {
+                return Err(RunError::setup(ended.err().unwrap_or_else(|| Cause::new("the embedded coordinator stopped"))));
+            }
+        };
+        done.stop();
+        let closed = service.await.map_err(RunError::setup);
+        result.and_then(|summary| closed.map(|()| summary))
+    }
+
+    async fn run_job(self, job: StartJob, coordinator: CoordinatorApi, is_embedded: bool) -> Result<Summary, RunError> {
+        let (sink, settings, driver) = Default::default();
+        let mut options = JobSinkBuilder { sink, coordinator, pending: Arc::new(MemoryStore::new()), settings, driver };
+        if let Some(dir) = &self.state_dir {
+            options = options.pending(FileStore::new(dir.join("pending")));
+        }
+        let options = self.sink_options.into_iter().fold(options, |options, change| change(options));
+        let result = job(Context { options, is_embedded, state_dir: self.state_dir, stop: self.stop.clone() }).await;
+        if let Some(error) = result.as_ref().err().filter(|error| self.idles_when_fenced && error.is_fenced()) {
+            tracing::warn!(%error, "this instance is fenced and stays idle until it is stopped");
+            self.stop.stopped().await;
+        }
+        result
+    }
+}
+
+/// A client with the credentials that `ratify` would use.
+pub(super) fn connect(urls: &str) -> Result<CoordinatorApi, RunError> {
+    let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
+    let token = variable("RATIFY_TOKEN").map(|_| Credential::token_env("RATIFY_TOKEN"));
+    let credential = variable("RATIFY_TOKEN_FILE").map(Credential::token_file).or(token);
+    let mut options = ApiOptions { credential, ..ApiOptions::default() };
+    if let Some(ca) = variable("RATIFY_CA") {
+        options.tls = options.tls.add_ca(ca);
+    }
+    match (variable("RATIFY_CERT"), variable("RATIFY_KEY")) {
+        (Some(certificate), Some(key)) => options.tls = options.tls.identity(certificate, key),
+        (None, None) => {}
+        _ => return Err(RunError::setup("RATIFY_CERT and RATIFY_KEY must be set together")),
+    }
+    CoordinatorApi::with_options(urls, options).map_err(RunError::setup)
+}

@@ -1,0 +1,34 @@
+//! The two ways to build a job. [`Job::named`] adds a supervisor and a dead-letter sink to the driver that [`Job::new`]
+//! runs once.
+
+mod builder;
+mod connectors;
+mod job;
+mod launch;
+mod outcome;
+mod pipeline;
+mod runner;
+mod signals;
+mod splits;
+mod warnings;
+
+pub use builder::JobBuilder;
+pub use connectors::{CustomSource, IntoSink, JobSource, RecordOf, SinkContext};
+pub use job::Job;
+#[doc(hidden)]
+pub use launch::{EmbeddedLauncher, Service};
+pub use outcome::{RunError, Summary};
+pub use pipeline::{NamedJob, Pipeline};
+pub use runner::{Runner, Split};
+
+use super::MemorySource;
+use crate::sinks::composite::Composite;
+
+// The type arguments are placeholders, so that `Job::named` needs no annotation.
+impl Job<MemorySource<()>, (), Composite<()>> {
+    /// Starts building a job that registers itself, recovers from outages and stops gracefully on SIGTERM. The name
+    /// identifies its position at the coordinator, and must belong to this job permanently.
+    pub fn named(name: impl std::fmt::Display) -> NamedJob {
+        NamedJob(name.to_string())
+    }
+}

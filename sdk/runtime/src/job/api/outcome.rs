@@ -1,0 +1,176 @@
+//! The result of a run, in a form that `main` can print.
+
+use std::{any::Any, fmt, sync::Arc, time::Duration};
+
+use ratified_protocol::ClientName;
+
+use crate::{
+    error::SinkError,
+    job::{Ended, JobError, JobReport, Rejection, rejects::Unreadable},
+    runtime::RuntimeError,
+};
+
+/// The work that one run committed. `Display` prints it as one line.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Summary {
+    /// The job's name.
+    pub name: ClientName,
+    /// Inputs read. A batch counts as its rows.
+    pub records_in: u64,
+    /// Records written, excluding dead letters.
+    pub records_out: u64,
+    /// Inputs that were unreadable or rejected.
+    pub dead_letters: u64,
+    /// Transactions that wrote something.
+    pub commits: u64,
+    /// Temporary failures after which the job reopened.
+    pub restarts: u64,
+    /// Whether the run started from an earlier run's commit.
+    pub resumed: bool,
+    /// Why the run ended.
+    pub ended: Ended,
+    /// The duration of the run.
+    pub elapsed: Duration,
+    /// A bounded source was stopped before its end.
+    pub(super) has_unread_input: bool,
+    pub(super) report: Option<Arc<dyn Any + Send + Sync>>,
+}
+
+impl Summary {
+    pub(super) fn new(name: ClientName) -> Self {
+        let (records_in, records_out, dead_letters, commits, restarts, resumed, elapsed) = Default::default();
+        let ended = Ended::EndOfInput;
+        Self {
+            name,
+            records_in,
+            records_out,
+            dead_letters,
+            commits,
+            restarts,
+            resumed,
+            ended,
+            elapsed,
+            has_unread_input: false,
+            report: None,
+        }
+    }
+
+    /// The driver's report since the job last opened, with the final position. `None` if `P` is not the source's
+    /// position type, the source is partitioned, or the job was stopped while it opened.
+    pub fn last_attempt<P: 'static>(&self) -> Option<&JobReport<P>> {
+        self.report.as_ref()?.downcast_ref()
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let count = |count: u64, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+        write!(f, "{}: {} read, {} written, ", self.name, count(self.records_in, "record"), self.records_out)?;
+        write!(f, "{}, {}", count(self.dead_letters, "dead letter"), count(self.commits, "commit"))?;
+        write!(f, " in {:.1} s", self.elapsed.as_secs_f64())?;
+        if self.resumed {
+            f.write_str("; resumed from an earlier run")?;
+        }
+        if self.restarts > 0 {
+            write!(f, "; recovered from {}", count(self.restarts, "temporary failure"))?;
+        }
+        if self.ended == Ended::Stopped {
+            f.write_str("; stopped on request, run it again to continue")?;
+        }
+        Ok(())
+    }
+}
+
+/// Why [`JobBuilder::run`](super::JobBuilder::run) failed. `Debug` prints the message too, so `main` can return it.
+#[derive(Clone)]
+pub struct RunError {
+    message: String,
+    job_error: Option<Box<JobError>>,
+    summary: Option<Box<Summary>>,
+}
+
+impl RunError {
+    pub(super) fn setup(message: impl fmt::Display) -> Self {
+        Self { message: message.to_string(), job_error: None, summary: None }
+    }
+
+    pub(super) fn interruption(summary: Summary) -> Self {
+        let message = format!("a signal interrupted the job before the end of its input. {summary}");
+        Self { message, job_error: None, summary: Some(Box::new(summary)) }
+    }
+
+    /// The work that was committed, if a signal stopped the job before the end of a
+    /// [bounded](crate::job::SourceCapabilities::is_bounded) input. Nothing has failed, and the next run continues.
+    pub fn interrupted(&self) -> Option<&Summary> {
+        self.summary.as_deref()
+    }
+
+    /// The driver's error. `None` for an invalid configuration, an interruption, or a failed embedded coordinator or
+    /// metrics server.
+    pub fn job_error(&self) -> Option<&JobError> {
+        self.job_error.as_deref()
+    }
+
+    /// Whether another instance has taken the job over. This one must not be restarted.
+    pub fn is_fenced(&self) -> bool {
+        matches!(self.job_error(), Some(JobError::Runtime(RuntimeError::Fenced { .. })))
+    }
+}
+
+impl From<JobError> for RunError {
+    fn from(error: JobError) -> Self {
+        const REMEDY: &str = "fix the record, or divert such records with .dead_letters(sink)";
+        let message = match &error {
+            JobError::Rejected(Rejection { error, position, .. })
+                if unreadable(error).is_some_and(Unreadable::lacks_position) =>
+            {
+                format!("{} (the record ends at {position}); {REMEDY}", reason(error))
+            }
+            JobError::Rejected(Rejection { error, .. }) | JobError::Runtime(error) if unreadable(error).is_some() => {
+                format!("{}; {REMEDY}", reason(error))
+            }
+            JobError::Transform(cause) if cause.is_invalid_record() => format!("{error}; {REMEDY}"),
+            JobError::Rejected(Rejection { error, position, .. }) => {
+                format!("the sink rejected the record that ends at {position}: {}; {REMEDY}", reason(error))
+            }
+            JobError::Runtime(error @ RuntimeError::Sink { error: SinkError::Rejected(_), .. }) => {
+                format!("the sink failed: {}", reason(error))
+            }
+            JobError::Runtime(RuntimeError::Sink { error: SinkError::Retry { cause, .. }, .. }) => {
+                format!("the sink is unavailable: {cause}; run the job again once it is reachable")
+            }
+            other => other.to_string(),
+        };
+        Self { message, job_error: Some(Box::new(error)), summary: None }
+    }
+}
+
+fn unreadable(error: &RuntimeError) -> Option<&Unreadable> {
+    let RuntimeError::Sink { error: SinkError::Rejected(cause), .. } = error else { return None };
+    cause.as_error().downcast_ref()
+}
+
+/// The sink's or the transform's own message, without the name of the call.
+pub(super) fn reason(error: &RuntimeError) -> String {
+    match error {
+        RuntimeError::Sink { error: SinkError::Rejected(cause), .. } | RuntimeError::InvalidRecord(cause) => {
+            cause.to_string()
+        }
+        other => other.to_string(),
+    }
+}
+
+impl fmt::Display for RunError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl fmt::Debug for RunError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl std::error::Error for RunError {}

@@ -1,0 +1,190 @@
+//! The builder's first half: the source and the transforms.
+
+use std::{marker::PhantomData, sync::Arc};
+
+use futures_util::TryFutureExt;
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{
+    builder::JobBuilder,
+    connectors::{IntoSink, JobSource, RecordOf},
+};
+use crate::{
+    connector::TwoPhaseSink,
+    error::{BoxError, Cause},
+    job::{State, Step, rejects::Item},
+};
+
+/// Creates the transform, once per split.
+pub(super) type Steps<J, V> = Box<dyn Fn() -> Step<RecordOf<J>, Item<V>> + Send + Sync>;
+
+/// A job without a source yet.
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct NamedJob(pub(super) String);
+
+impl NamedJob {
+    /// Sets the source.
+    pub fn source<J: JobSource>(self, source: J) -> Pipeline<J, J::Value, true> {
+        let steps = Box::new(|| Step::pure(|record| J::value(record).map_err(Box::new)));
+        Pipeline { name: self.0, source, steps, error: PhantomData }
+    }
+}
+
+/// A source and its transforms, which yield values of type `V`. `IS_SOURCE` holds until the first transform, and `E` is
+/// the [error type](Self::errors) of the next.
+///
+/// A transform runs again for uncommitted inputs after an outage or a restart. The kind of its error decides what happens:
+///
+/// | Error | The job |
+/// |---|---|
+/// | [`Cause::invalid_record`] | Makes the input a dead letter |
+/// | [`Cause::temporary`] | Retries the call, and restarts from the last commit if it keeps failing |
+/// | Any other | Stops and names the input. In [`parse`](Self::parse), it makes the input a dead letter |
+#[must_use]
+pub struct Pipeline<J: JobSource, V, const IS_SOURCE: bool = false, E = BoxError> {
+    name: String,
+    source: J,
+    steps: Steps<J, V>,
+    error: PhantomData<fn() -> E>,
+}
+
+impl<J: JobSource, E: Into<BoxError> + 'static> Pipeline<J, J::Value, true, E> {
+    /// Decodes or validates each input. It must be the first transform; later ones can return [`Cause::invalid_record`].
+    /// An error that is not [temporary](Cause::temporary) makes the input a dead letter, so the result must depend on the
+    /// input alone.
+    pub fn parse<U: Send + 'static>(
+        self,
+        parse: impl Fn(&J::Value) -> Result<U, E> + Send + Sync + 'static,
+    ) -> Pipeline<J, U, false, E> {
+        let parse = Arc::new(parse);
+        let step = move |record: RecordOf<J>| match J::value_ref(&record).map(|value| parse(value).map_err(Cause::new))
+        {
+            Some(Ok(value)) => Ok(Ok(value)),
+            Some(Err(cause)) if cause.is_temporary() => {
+                let position = J::dead_letter(&record, String::new()).position;
+                Err((record, cause.or_position(position)))
+            }
+            Some(Err(cause)) => Ok(Err(Box::new(J::dead_letter(&record, cause.to_string())))),
+            None => {
+                let fallback = J::dead_letter(&record, "the record is unreadable".to_owned());
+                Ok(Err(Box::new(J::value(record).err().unwrap_or(fallback))))
+            }
+        };
+        let steps = Box::new(move || Step::borrowing(step.clone()));
+        Pipeline { name: self.name, source: self.source, steps, error: PhantomData }
+    }
+}
+
+impl<J: JobSource, V: Send + 'static, const IS_SOURCE: bool, E: Into<BoxError> + 'static> Pipeline<J, V, IS_SOURCE, E> {
+    /// Sets the error type of the transforms that follow, such as `.errors::<anyhow::Error>()`. Default: [`BoxError`].
+    pub fn errors<F: Into<BoxError> + 'static>(self) -> Pipeline<J, V, IS_SOURCE, F> {
+        Pipeline { name: self.name, source: self.source, steps: self.steps, error: PhantomData }
+    }
+
+    /// Replaces each value.
+    pub fn map<U: Send + 'static>(self, map: impl Fn(V) -> U + Send + Sync + 'static) -> Pipeline<J, U, false, E> {
+        self.flat_map(move |value| Some(map(value)))
+    }
+
+    /// Like [`map`](Self::map), with `?` for any error.
+    pub fn try_map<U: Send + 'static>(
+        self,
+        map: impl Fn(V) -> Result<U, E> + Send + Sync + 'static,
+    ) -> Pipeline<J, U, false, E> {
+        self.try_flat_map(move |value| map(value).map(Some))
+    }
+
+    /// Keeps the values for which `keep` returns `true`.
+    pub fn filter(self, keep: impl Fn(&V) -> bool + Send + Sync + 'static) -> Pipeline<J, V, false, E> {
+        self.flat_map(move |value| keep(&value).then_some(value))
+    }
+
+    /// Like [`filter`](Self::filter), with `?` for any error.
+    pub fn try_filter(self, keep: impl Fn(&V) -> Result<bool, E> + Send + Sync + 'static) -> Pipeline<J, V, false, E> {
+        self.try_flat_map(move |value| Ok(keep(&value)?.then_some(value)))
+    }
+
+    /// Replaces each value with any number of values. If one of them is rejected, none is written.
+    pub fn flat_map<I>(self, map: impl Fn(V) -> I + Send + Sync + 'static) -> Pipeline<J, I::Item, false, E>
+    where
+        I: IntoIterator<Item: Send + 'static>,
+    {
+        let step = each(move |value| Ok::<_, BoxError>(map(value)));
+        self.then(move || Step::new(step.clone()).infallible())
+    }
+
+    /// Like [`flat_map`](Self::flat_map), with `?` for any error.
+    pub fn try_flat_map<I>(
+        self,
+        map: impl Fn(V) -> Result<I, E> + Send + Sync + 'static,
+    ) -> Pipeline<J, I::Item, false, E>
+    where
+        I: IntoIterator<Item: Send + 'static>,
+    {
+        let step = each(map);
+        self.then(move || Step::retried(step.clone()))
+    }
+
+    /// Replaces each value asynchronously, with up to `concurrency` calls in flight. The order is preserved. A call that
+    /// returns [`Cause::temporary`] is retried.
+    pub fn map_async<U, F>(
+        self,
+        concurrency: usize,
+        map: impl Fn(V) -> F + Send + Sync + 'static,
+    ) -> Pipeline<J, U, false, E>
+    where
+        U: Send + 'static,
+        F: Future<Output = Result<U, E>> + Send + 'static,
+    {
+        let map = Arc::new(map);
+        let step = move |value| map(value).map_ok(Some).map_err(Into::into);
+        self.then(move || Step::concurrent(concurrency, step.clone()).pass_errors())
+    }
+
+    /// Transforms each value with a state that commits atomically with the output and the source position. Changes to
+    /// the state remain if the input is then rejected, and a temporary error restarts the job from its last commit.
+    pub fn stateful<St, U>(
+        self,
+        state: State<St>,
+        apply: impl Fn(&mut St, V, &mut Vec<U>) -> Result<(), E> + Send + Sync + 'static,
+    ) -> Pipeline<J, U, false, E>
+    where
+        St: Serialize + DeserializeOwned + Default + Send + 'static,
+        U: Send + 'static,
+    {
+        let apply = Arc::new(apply);
+        let step = move |state: &mut St, value, emit: &mut Vec<U>| apply(state, value, emit).map_err(Into::into);
+        self.then(move || Step::stateful(state.clone(), step.clone()).pass_errors())
+    }
+
+    /// Sets the sink. [`JobBuilder::run`] reports an invalid configuration.
+    pub fn sink<K>(self, sink: K) -> JobBuilder<J, K::Sink>
+    where
+        K: IntoSink<Sink: TwoPhaseSink<Record = V>>,
+    {
+        JobBuilder::new(&self.name, self.source, self.steps, sink)
+    }
+
+    fn then<U: Send + 'static>(
+        self,
+        next: impl Fn() -> Step<Item<V>, Item<U>> + Send + Sync + 'static,
+    ) -> Pipeline<J, U, false, E> {
+        let Self { name, source, steps, error } = self;
+        Pipeline { name, source, steps: Box::new(move || steps().then(next())), error }
+    }
+}
+
+/// Applies `map` to values, and lets dead letters pass.
+fn each<V, I: IntoIterator, E: Into<BoxError>>(
+    map: impl Fn(V) -> Result<I, E> + Send + Sync + 'static,
+) -> impl Fn(Item<V>, &mut Vec<Item<I::Item>>) -> Result<(), BoxError> + Clone + Send + Sync + 'static {
+    let map = Arc::new(map);
+    move |item, emit| {
+        match item {
+            Ok(value) => emit.extend(map(value).map_err(Into::into)?.into_iter().map(Ok)),
+            Err(letter) => emit.push(Err(letter)),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,158 @@
+//! Creates a supervised driver for each split of a named job, and sums their results.
+
+use std::sync::{Arc, Mutex, PoisonError, atomic::AtomicBool};
+
+use ratified_protocol::ClientName;
+use tokio::time::Instant;
+
+use super::{
+    connectors::{JobSource, RecordOf},
+    launch::Context,
+    outcome::{RunError, Summary, reason},
+    pipeline::Steps,
+    runner::{Runner, Split},
+};
+use crate::{
+    connector::TwoPhaseSink,
+    job::{
+        Ended, JobError, Progress, RetryPolicy, Source,
+        config::JobConfig,
+        driver::Driver,
+        progress::Reporter,
+        rejects::{Item, JobSinks, Transformation},
+        supervisor::Supervisor,
+    },
+    pending::MemoryStore,
+    runtime::JobSinkBuilder,
+};
+
+type ProgressObserver = Arc<Mutex<dyn FnMut(&Progress) + Send>>;
+
+pub(super) struct Settings {
+    pub(super) config: JobConfig,
+    pub(super) retry: RetryPolicy,
+    pub(super) on_progress: Option<ProgressObserver>,
+}
+
+pub(super) struct Splits<J: JobSource, S: TwoPhaseSink> {
+    name: ClientName,
+    steps: Steps<J, S::Record>,
+    sinks: Arc<JobSinks<S>>,
+    settings: Settings,
+    context: Context,
+    summary: Mutex<Summary>,
+    has_opened: Arc<AtomicBool>,
+}
+
+impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
+    pub(super) fn new(
+        name: ClientName,
+        steps: Steps<J, S::Record>,
+        sinks: JobSinks<S>,
+        settings: Settings,
+        context: Context,
+    ) -> Self {
+        let summary = Mutex::new(Summary::new(name.clone()));
+        Self { name, steps, sinks: Arc::new(sinks), settings, context, summary, has_opened: Arc::default() }
+    }
+
+    pub(super) async fn run(self, source: J) -> Result<Summary, RunError> {
+        let (this, started) = (Arc::new(self), Instant::now());
+        let fenced = metrics::gauge!(description: "1 if another instance took the job over.", "ratified_job_fenced", "client" => this.name.to_string());
+        fenced.set(0);
+        let shared = this.clone();
+        let runner = Runner {
+            name: this.name.clone(),
+            coordinator: this.context.options.coordinator.clone(),
+            is_embedded: this.context.is_embedded,
+            state_dir: this.context.state_dir.clone(),
+            stop: this.context.stop.clone(),
+            start: Arc::new(move |source, split| Box::pin(shared.clone().run_split(source, split))),
+        };
+        source
+            .run(runner)
+            .await
+            .map_err(RunError::from)
+            .inspect_err(|error| fenced.set(u8::from(error.is_fenced())))?;
+        let summary = this.update(|summary| summary.clone());
+        let ended = match summary.last_attempt::<<J::Source as Source>::Position>() {
+            Some(report) => report.ended,
+            None if this.context.stop.is_stopped() => Ended::Stopped,
+            None => Ended::EndOfInput,
+        };
+        Ok(Summary { ended, elapsed: started.elapsed(), ..summary })
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut Summary) -> T) -> T {
+        change(&mut self.summary.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    async fn run_split(self: Arc<Self>, source: J::Source, split: Option<Split>) -> Result<(), JobError> {
+        let (is_bounded, is_whole_job) = (source.capabilities().is_bounded, split.is_none());
+        let mut counted = Counted { supervisor: self.supervisor(source, split), splits: &self };
+        let report = counted.supervisor.run().await?;
+        self.update(|summary| {
+            summary.has_unread_input |=
+                is_bounded && report.as_ref().is_none_or(|report| report.ended == Ended::Stopped);
+            if let Some(report) = report.filter(|_| is_whole_job) {
+                summary.report = Some(Arc::new(report));
+            }
+        });
+        Ok(())
+    }
+
+    fn supervisor(&self, source: J::Source, split: Option<Split>) -> Supervisor<J::Source, JobSinks<S>> {
+        let JobSinkBuilder { coordinator, mut pending, mut settings, driver, .. } = self.context.options.clone();
+        if split.is_some() {
+            // A partition moves between processes, so it must hold no file lock.
+            pending = Arc::new(MemoryStore::new());
+        }
+        let split = split.unwrap_or_else(|| Split::new(self.name.clone(), self.context.stop.clone()));
+        settings.first_start |= split.first_start;
+        settings.generation = split.generation.or(settings.generation);
+        settings.owner = split.owner.unwrap_or(settings.owner);
+        let sink = JobSinkBuilder { sink: self.sinks.clone(), coordinator, pending, settings, driver };
+        let mut reporter = Reporter::default();
+        if let Some(observer) = self.settings.on_progress.clone() {
+            reporter.hook =
+                Some(Box::new(move |progress| observer.lock().unwrap_or_else(PoisonError::into_inner)(progress)));
+        }
+        let config = self.settings.config.clone();
+        let driver = Driver::new(split.client, source, self.transformation(), sink, config, reporter, split.stop);
+        Supervisor::new(driver, self.settings.retry, split.reclaim_after, self.has_opened.clone())
+    }
+
+    fn transformation(&self) -> Transformation<RecordOf<J>, Item<S::Record>> {
+        let mut transformation = Transformation::new((self.steps)());
+        transformation.locate = |record| J::dead_letter(record, String::new()).position;
+        if self.sinks.has_letters() {
+            transformation.reason = |item| item.as_ref().err().map(|letter| letter.reason.as_str());
+            transformation.handler = Some(Box::new(|record, rejection, emit| {
+                let letter = J::dead_letter(&record, reason(&rejection.error)).or_position(&rejection.position);
+                emit.push(Err(Box::new(letter)));
+                Ok(())
+            }));
+        }
+        transformation
+    }
+}
+
+/// Adds a split's totals to the summary, also when its future is dropped.
+struct Counted<'a, J: JobSource, S: TwoPhaseSink> {
+    supervisor: Supervisor<J::Source, JobSinks<S>>,
+    splits: &'a Splits<J, S>,
+}
+
+impl<J: JobSource, S: TwoPhaseSink> Drop for Counted<'_, J, S> {
+    fn drop(&mut self) {
+        let totals = self.supervisor.totals();
+        self.splits.update(|summary| {
+            summary.records_in += totals.rows_in;
+            summary.records_out += totals.rows_out;
+            summary.dead_letters += totals.rejected;
+            summary.commits += totals.commits;
+            summary.restarts += self.supervisor.restarts;
+            summary.resumed |= self.supervisor.has_resumed();
+        });
+    }
+}

@@ -1,0 +1,43 @@
+//! Describes a batch on its way from the source to the sink.
+
+use std::sync::Arc;
+
+use tokio::sync::Mutex;
+
+use super::{Source, SourceProgress};
+
+/// A stage locks its source or transform for one batch. The search for rejected records locks them to pause the stage.
+pub(super) type Shared<T> = Arc<Mutex<T>>;
+
+/// A point in the source.
+#[derive(Clone)]
+pub(super) struct Mark<P> {
+    pub(super) position: P,
+    /// Empty unless the job stores descriptions.
+    pub(super) description: String,
+    pub(super) is_boundary: bool,
+    /// The read that ended here found no records.
+    pub(super) is_idle: bool,
+    pub(super) progress: SourceProgress,
+}
+
+impl<P> Mark<P> {
+    pub(super) fn of(source: &impl Source<Position = P>, is_described: bool) -> Self {
+        let position = source.position();
+        let description = if is_described { source.describe(&position) } else { String::new() };
+        Self { position, description, is_boundary: source.at_boundary(), is_idle: false, progress: source.progress() }
+    }
+}
+
+/// A batch without its records.
+pub(super) struct ReadInfo<Src: Source> {
+    pub(super) requested: usize,
+    pub(super) count: usize,
+    pub(super) rows: u64,
+    /// 0 if the source reports no sizes.
+    pub(super) bytes: usize,
+    pub(super) copies: Vec<Src::Record>,
+    pub(super) end: Mark<Src::Position>,
+    /// The source is exhausted.
+    pub(super) is_last: bool,
+}

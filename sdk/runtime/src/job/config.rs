@@ -1,0 +1,95 @@
+//! The settings of a job. `Job::new` and `Job::named` are two presets of them.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{DeadLetterBudget, StateStore};
+use crate::connector::CheckpointHint;
+
+const MIB: u64 = 1 << 20;
+/// The sink idles during each checkpoint, but a large one takes long to repeat after a rejection. So automatic
+/// checkpoints grow by this factor once as many in a row had no rejection.
+const GROWTH: u32 = 5;
+
+#[derive(Clone)]
+pub(super) struct JobConfig {
+    pub(super) checkpoint_records: u64,
+    pub(super) checkpoint_bytes: u64,
+    pub(super) checkpoint_interval: Duration,
+    /// Neither the sink nor the user chose a size. Checkpoints then start under twice the replay buffer, so that
+    /// rejections at most double the number of commits.
+    pub(super) sizes_checkpoints: bool,
+    pub(super) batch_records: usize,
+    pub(super) idle_pause: Duration,
+    /// Reads and transforms ahead of the sink, in batches of adaptive size.
+    pub(super) reads_ahead: bool,
+    pub(super) replay_buffer_bytes: usize,
+    pub(super) budget: DeadLetterBudget,
+    /// Stores a text for operators with each position.
+    pub(super) describes_positions: bool,
+    pub(super) state_store: Option<Arc<dyn StateStore>>,
+}
+
+impl JobConfig {
+    /// The preset of `Job::new`.
+    pub(super) fn basic() -> Self {
+        Self {
+            checkpoint_records: 10_000,
+            checkpoint_bytes: u64::MAX,
+            checkpoint_interval: Duration::from_secs(10),
+            sizes_checkpoints: false,
+            batch_records: 512,
+            idle_pause: Duration::from_millis(50),
+            reads_ahead: false,
+            replay_buffer_bytes: 64 << 20,
+            budget: DeadLetterBudget::default(),
+            describes_positions: false,
+            state_store: None,
+        }
+    }
+
+    /// The preset of `Job::named`.
+    pub(super) fn for_sink(hint: CheckpointHint) -> Self {
+        let basic = Self::basic();
+        Self {
+            checkpoint_records: hint.records.unwrap_or(if hint.bytes.is_some() { u64::MAX } else { 100_000 }).max(1),
+            checkpoint_bytes: hint.bytes.unwrap_or(128 * MIB).max(1),
+            checkpoint_interval: hint.interval.unwrap_or(basic.checkpoint_interval),
+            sizes_checkpoints: hint.bytes.is_none(),
+            batch_records: 2048,
+            reads_ahead: true,
+            replay_buffer_bytes: hint.bytes.unwrap_or(0).clamp(20 * MIB, 64 * MIB) as usize,
+            describes_positions: true,
+            ..basic
+        }
+    }
+
+    pub(super) fn set_checkpoint_records(&mut self, count: u64) {
+        (self.checkpoint_records, self.sizes_checkpoints) = (count.max(1), false);
+    }
+
+    pub(super) fn set_checkpoint_bytes(&mut self, bytes: u64) {
+        (self.checkpoint_bytes, self.sizes_checkpoints) = (bytes.max(1), false);
+    }
+
+    /// Whether a checkpoint is large enough. `replay_bytes` is 0 for a job without dead letters.
+    pub(super) fn is_reached(&self, rows: u64, replay_bytes: usize, clean_checkpoints: u32) -> bool {
+        let scale = if self.sizes_checkpoints && clean_checkpoints >= GROWTH { GROWTH } else { 1 };
+        rows / u64::from(scale) >= self.checkpoint_records
+            || (self.sizes_checkpoints && replay_bytes / scale as usize / 5 * 3 > self.replay_buffer_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_automatic_checkpoints_follow_the_buffer_and_grow_while_nothing_is_rejected() {
+        let cases = [(99_999, 33, 0), (100_000, 0, 4), (1, 34, 4), (499_999, 166, 5), (500_000, 0, 9), (1, 167, 9)];
+        let reached = |config: &JobConfig| cases.map(|(rows, mib, clean)| config.is_reached(rows, mib << 20, clean));
+        let mut config = JobConfig::for_sink(CheckpointHint::default());
+        assert_eq!(reached(&config), [false, true, true, false, true, true]);
+        config.set_checkpoint_records(100_000);
+        assert_eq!(reached(&config), [false, true, false, true, true, false]);
+    }
+}

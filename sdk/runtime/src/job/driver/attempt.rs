@@ -1,0 +1,184 @@
+//! One run of a job, from the last commit until the input ends, the job is stopped or something fails.
+
+use tokio::time::Instant;
+
+use super::{Driver, checkpoint::Checkpointer, feed::Feed, history::History};
+use crate::{
+    connector::TwoPhaseSink,
+    error::Cause,
+    job::{
+        Ended, JobError, JobReport, Source, StopHandle,
+        batch::Mark,
+        config::JobConfig,
+        decode_position,
+        position::Checkpoint,
+        progress::Totals,
+        rejects::{Checkpoints, Inputs, RecentRejections, Rejects},
+        state::CommittedState,
+    },
+    runtime::JobSink,
+};
+
+pub(in crate::job) struct Attempt<'d, Src: Source, S: TwoPhaseSink> {
+    pub(super) config: &'d JobConfig,
+    pub(super) checkpoints: Checkpointer<'d, Src, S>,
+    pub(super) rejects: Rejects<'d, Src, S::Record>,
+    pub(super) feed: Option<Feed<Src, S::Record>>,
+    /// The end of the last batch received.
+    pub(super) mark: Mark<Src::Position>,
+    /// The outputs that the sink has not seen yet.
+    pub(super) unsent: Vec<S::Record>,
+    pub(super) checkpointed_at: Instant,
+    stop: StopHandle,
+    close_deadline: std::time::Duration,
+    resumed_from: Option<Src::Position>,
+}
+
+impl<'d, Src: Source, S: TwoPhaseSink> Attempt<'d, Src, S> {
+    pub(super) async fn resume(driver: &'d mut Driver<Src, S>, runtime: JobSink<S>) -> Result<Self, JobError> {
+        let Driver { client, sink, reporter, stop, config, source: shared, transformation, history } = driver;
+        let stored = runtime.position().map(Checkpoint::decode).transpose()?;
+        let resumed_from = stored.as_ref().map(|stored| decode_position(stored.position)).transpose()?;
+        let recent = stored.as_ref().map_or_else(RecentRejections::default, |stored| stored.recent);
+        let state =
+            CommittedState::load(client.to_string(), config.state_store.clone(), stored.map(|stored| stored.state));
+        let (state, mut transform) = (state.await.map_err(JobError::State)?, transformation.lock().await);
+        state.restore(transform.step.states()).map_err(JobError::State)?;
+        let traits = transform.traits();
+        if traits.step.is_stateful {
+            state.clean_up(runtime.next_sequence()).await;
+        }
+        let mut source = shared.lock().await;
+        source.seek(resumed_from.as_ref()).await.map_err(JobError::Source)?;
+        if let Some(position) = &resumed_from {
+            // Opening has applied every commit, and the previous run may have ended before it acknowledged the last.
+            source.acknowledge(position).await.map_err(JobError::Source)?;
+        }
+        let (capabilities, mut known) = (source.capabilities(), history.lock().await);
+        if (resumed_from.is_none() || capabilities.commits_start) && !capabilities.can_rewind {
+            // The source may have started from a newer snapshot.
+            *known = History::default();
+        }
+        known.resume(runtime.next_sequence().1);
+        let inputs = Inputs::new(shared.clone(), source.position(), resumed_from.is_none());
+        let is_first_load = !runtime.has_written();
+        Ok(Self {
+            rejects: Rejects::new(config, inputs, capabilities, transformation.clone(), traits, recent, is_first_load),
+            checkpoints: Checkpointer::new(
+                runtime,
+                state,
+                transformation.clone(),
+                traits.step,
+                history.clone(),
+                reporter,
+            ),
+            feed: None,
+            mark: Mark::of(&*source, config.describes_positions),
+            unsent: Vec::new(),
+            checkpointed_at: Instant::now(),
+            stop: stop.clone(),
+            close_deadline: sink.settings.close_deadline,
+            resumed_from,
+            config,
+        })
+    }
+
+    /// Runs until the input ends or the job is stopped. On success, everything committed is visible.
+    pub(in crate::job) async fn run(mut self) -> Result<JobReport<Src::Position>, JobError> {
+        let (stop, close_deadline) = (self.stop.clone(), self.close_deadline);
+        let ended = tokio::select! {
+            biased;
+            ended = Box::pin(self.run_to_end()) => Some(ended),
+            () = stop.overdue(close_deadline) => None,
+        };
+        match ended {
+            Some(Ok(ended)) => {
+                let position = self.rejects.inputs.start().clone();
+                self.checkpoints.finish(self.resumed_from, position, self.mark.progress, ended).await
+            }
+            Some(Err(error)) => Err(self.checkpoints.abandon(error).await),
+            None => Err(self.checkpoints.break_off().await),
+        }
+    }
+
+    async fn run_to_end(&mut self) -> Result<Ended, JobError> {
+        let result = self.write_all().await;
+        self.close_feed().await;
+        let ended = result?;
+        self.checkpoints.sink().drain().await?;
+        self.acknowledge().await?;
+        Ok(ended)
+    }
+
+    async fn write_all(&mut self) -> Result<Ended, JobError> {
+        if self.rejects.source.commits_start {
+            self.commit(Totals::default(), self.rejects.recent()).await?;
+            self.rejects.restart(self.mark.position.clone()).await?;
+        }
+        loop {
+            let ended = match self.feed()?.next().await? {
+                Some((read, emitted)) => {
+                    let ended = read.is_last.then_some(Ended::EndOfInput);
+                    self.write(read, emitted).await?;
+                    ended
+                }
+                None => Some(Ended::Stopped),
+            };
+            self.checkpoints.sink().check()?;
+            match (self.mark.is_boundary, ended) {
+                (true, _) if ended.is_some() || self.is_checkpoint_due() => self.checkpoint(ended).await?,
+                (false, Some(Ended::EndOfInput)) => {
+                    let why =
+                        "the input ended between two boundaries; records after the last checkpoint were not committed";
+                    return Err(JobError::Source(Cause::new(why)));
+                }
+                _ => {}
+            }
+            if self.rejects.must_rewind() {
+                self.rewind().await?;
+            } else if let Some(ended) = ended {
+                // A stop may leave records that cannot be committed yet. The next run reads them again.
+                self.checkpoints.sink().discard().await?;
+                return Ok(ended);
+            }
+            self.acknowledge().await?;
+            self.checkpoints.report(&self.mark);
+        }
+    }
+
+    pub(super) fn feed(&mut self) -> Result<&mut Feed<Src, S::Record>, JobError> {
+        match &mut self.feed {
+            Some(feed) => Ok(feed),
+            closed => {
+                let history = self.checkpoints.history.clone();
+                Ok(closed.insert(Feed::start(&self.rejects, history, self.config, self.stop.clone())?))
+            }
+        }
+    }
+
+    async fn close_feed(&mut self) {
+        // A failed search leaves the source at the wrong position, so the reader must not see it again.
+        if self.rejects.inputs.is_paused() {
+            self.feed = None;
+        }
+        if let Some(mut feed) = self.feed.take() {
+            feed.close().await;
+        }
+    }
+
+    /// Returns to the last commit, to read a rejected checkpoint whose outputs were not kept.
+    async fn rewind(&mut self) -> Result<(), JobError> {
+        self.close_feed().await;
+        self.rejects.rewind(self.checkpoints.open.records_in).await?;
+        self.checkpoints.rewind().await?;
+        self.mark = Mark::of(&*self.rejects.inputs.source.lock().await, self.config.describes_positions);
+        (self.unsent, self.checkpointed_at) = (Vec::new(), Instant::now());
+        Ok(())
+    }
+
+    /// Reports to the source what is visible in the sink, never earlier.
+    async fn acknowledge(&mut self) -> Result<(), JobError> {
+        let Some(position) = self.checkpoints.take_visible() else { return Ok(()) };
+        self.rejects.inputs.source.lock().await.acknowledge(&position).await.map_err(JobError::Source)
+    }
+}

@@ -1,0 +1,148 @@
+//! Commits the output, the position and the state together, or returns all three to the last commit.
+
+use std::collections::VecDeque;
+
+use ratified_protocol::TxnId;
+use tokio::time::Instant;
+
+use super::history::History;
+use crate::{
+    connector::TwoPhaseSink,
+    job::{
+        Ended, JobError, JobReport, Source, SourceProgress,
+        batch::{Mark, Shared},
+        encode_position,
+        position::Checkpoint,
+        progress::{Reporter, Totals},
+        rejects::{Checkpoints, Commit, Transformation},
+        state::CommittedState,
+        step::Properties,
+    },
+    runtime::JobSink,
+};
+
+pub(super) struct Checkpointer<'d, Src: Source, S: TwoPhaseSink> {
+    runtime: JobSink<S>,
+    state: CommittedState,
+    /// `None` for a transform without state, which may be busy with a later batch.
+    stateful: Option<Shared<Transformation<Src::Record, S::Record>>>,
+    pub(super) history: Shared<History>,
+    reporter: &'d mut Reporter,
+    /// The counts since the last commit.
+    pub(super) open: Totals,
+    committed: Totals,
+    unacknowledged: VecDeque<(TxnId, Src::Position)>,
+}
+
+impl<Src: Source, S: TwoPhaseSink> Checkpoints<Src::Position> for Checkpointer<'_, Src, S> {
+    type Sink = S;
+
+    fn sink(&mut self) -> &mut JobSink<S> {
+        &mut self.runtime
+    }
+
+    async fn commit(&mut self, commit: Commit<Src::Position>) -> Result<(), JobError> {
+        let Commit { position, description, mut totals, recent } = commit;
+        let (encoded, next, mut saved) = (encode_position(&position)?, self.runtime.next_sequence(), None);
+        if let Some(transformation) = &self.stateful {
+            let mut transformation = transformation.lock().await;
+            saved = Some(self.state.save(transformation.step.states(), next).await.map_err(JobError::State)?);
+        }
+        let state = saved.as_ref().map(|saved| saved.encode()).unwrap_or_default();
+        totals.commits = u64::from(self.runtime.has_staged());
+        self.history.lock().await.committing(next.1, totals.records_in as usize);
+        let committed =
+            self.runtime.commit(&Checkpoint { position: &encoded, recent, state: &state }.encode(&description)).await?;
+        self.history.lock().await.committed();
+        self.unacknowledged.extend(committed.map(|txn_id| (txn_id, position)));
+        self.open.records_in -= totals.records_in;
+        self.committed = self.committed + totals;
+        self.reporter.commit(totals);
+        self.reporter.checkpoints += u64::from(totals.records_in > 0);
+        if let Some(saved) = saved {
+            self.state.committed(saved, self.runtime.next_sequence()).await;
+        }
+        Ok(())
+    }
+
+    async fn restore_state(&mut self) -> Result<(), JobError> {
+        let Some(transformation) = &self.stateful else { return Ok(()) };
+        self.state.restore(transformation.lock().await.step.states()).map_err(JobError::State)
+    }
+}
+
+impl<'d, Src: Source, S: TwoPhaseSink> Checkpointer<'d, Src, S> {
+    pub(super) fn new(
+        runtime: JobSink<S>,
+        state: CommittedState,
+        transformation: Shared<Transformation<Src::Record, S::Record>>,
+        step: Properties,
+        history: Shared<History>,
+        reporter: &'d mut Reporter,
+    ) -> Self {
+        let (stateful, (open, committed, unacknowledged)) =
+            (step.is_stateful.then_some(transformation), Default::default());
+        Self { runtime, state, stateful, history, reporter, open, committed, unacknowledged }
+    }
+
+    pub(super) async fn rewind(&mut self) -> Result<(), JobError> {
+        let next = self.runtime.next_sequence().1;
+        self.history.lock().await.resume(next);
+        self.open = Totals::default();
+        self.restore_state().await
+    }
+
+    /// The newest position whose output has become visible since the last call.
+    pub(super) fn take_visible(&mut self) -> Option<Src::Position> {
+        let finished = self.runtime.finished();
+        let visible = self.unacknowledged.partition_point(|(txn_id, _)| Some(*txn_id) <= finished);
+        self.unacknowledged.drain(..visible).next_back().map(|(_, position)| position)
+    }
+
+    pub(super) fn report(&mut self, mark: &Mark<Src::Position>) {
+        if mark.is_idle && self.open.records_in == 0 {
+            self.reporter.caught_up_at = Some(Instant::now());
+        }
+        self.reporter.report(self.open, mark.progress, self.state.bytes(), false);
+    }
+
+    /// Aborts the open checkpoint after an error.
+    pub(super) async fn abandon(mut self, error: JobError) -> JobError {
+        let error = match error {
+            JobError::Runtime(error) => self.runtime.fail(error).await.into(),
+            JobError::Rejected(rejection) => {
+                self.runtime.fail(rejection.error.clone()).await;
+                JobError::Rejected(rejection)
+            }
+            other => other,
+        };
+        if let Err(unflushed) = self.runtime.close().await {
+            tracing::warn!(%unflushed, "uncommitted records were discarded; the next run reads them again");
+        }
+        error
+    }
+
+    /// Ends an overdue stop. The next run finishes the decided commits and reads the rest again.
+    pub(super) async fn break_off(self) -> JobError {
+        let (unfinished, records) = (self.runtime.unfinished(), self.open.records_in);
+        if let Err(error) = self.runtime.close_at_once().await {
+            tracing::warn!(%error, "stopped before all records were committed");
+        }
+        JobError::StopIncomplete { unfinished, records }
+    }
+
+    pub(super) async fn finish(
+        self,
+        resumed_from: Option<Src::Position>,
+        position: Src::Position,
+        progress: SourceProgress,
+        ended: Ended,
+    ) -> Result<JobReport<Src::Position>, JobError> {
+        let opened = self.runtime.report().clone();
+        let replays = opened.already_committed + self.runtime.already_committed();
+        self.runtime.close().await?;
+        self.reporter.report(Totals::default(), progress, self.state.bytes(), true);
+        let Totals { records_in, records_out, rejected, commits, .. } = self.committed;
+        Ok(JobReport { resumed_from, position, records_in, records_out, rejected, commits, replays, opened, ended })
+    }
+}

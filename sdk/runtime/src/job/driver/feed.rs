@@ -1,0 +1,129 @@
+//! The read and transform stages. They run in the writer's task, or ahead of it on workers joined by short queues.
+//!
+//! Each batch carries the position after it, so the writer can checkpoint after any batch. A stateful transform never
+//! runs ahead: its state must belong to that same position.
+
+use std::{mem, sync::Arc, time::Duration};
+
+use tokio::{sync::OwnedMutexGuard, time::Instant};
+
+use super::{
+    history::History,
+    pace::Pace,
+    read::Reader,
+    worker::{Producer, Stage, Worker},
+};
+use crate::job::{
+    JobError, Source, StopHandle,
+    batch::{ReadInfo, Shared},
+    config::JobConfig,
+    rejects::{Inputs, Rejects, Transformation},
+    step::Emitted,
+};
+
+/// How long a stopping job keeps transforming batches that were read ahead. The next run reads the rest again.
+const DRAIN_TIME: Duration = Duration::from_secs(1);
+/// How long a read may take to return before it is cancelled. Sources need not expect cancellation.
+const READ_GRACE: Duration = Duration::from_secs(5);
+
+struct Transformer<Src: Source, O> {
+    reader: Stage<Reader<Src>>,
+    transformation: Shared<Transformation<Src::Record, O>>,
+    /// The current batch, for steps that need an input again.
+    inputs: Inputs<Src>,
+    has_boundaries: bool,
+    history: Option<Shared<History>>,
+    gate: Shared<()>,
+    pace: Arc<Pace>,
+    stop: StopHandle,
+    /// The last batch start that preceded the stop.
+    unstopped_at: Instant,
+}
+
+impl<Src: Source, O: Send + 'static> Producer for Transformer<Src, O> {
+    type Item = (ReadInfo<Src>, Emitted<O>);
+
+    async fn next(&mut self) -> Result<Option<Self::Item>, JobError> {
+        if self.stop.is_stopped() && self.unstopped_at.elapsed() > DRAIN_TIME {
+            return Ok(None);
+        }
+        let Some((mut read, records)) = self.reader.next().await? else { return Ok(None) };
+        let _gate = self.gate.lock().await;
+        let started = Instant::now();
+        if !self.stop.is_stopped() {
+            self.unstopped_at = started;
+        }
+        self.has_boundaries |= read.count > 0 && !read.end.is_boundary;
+        self.inputs.may_seek = !self.has_boundaries;
+        self.inputs.push(&mut read, true);
+        let emitted = self.transformation.lock().await.apply(records, &mut self.inputs, 0).await?;
+        self.pace.transformed(read.count, started.elapsed());
+        read.copies = self.inputs.take_copies();
+        self.inputs.restart(read.end.position.clone()).await.map_err(JobError::Source)?;
+        // Without boundaries, a source that copies its records may return them in another order.
+        if let Some(history) = self.history.as_ref().filter(|_| read.copies.is_empty() || self.has_boundaries) {
+            history.lock().await.check(&emitted.counts)?;
+        }
+        Ok(Some((read, emitted)))
+    }
+}
+
+pub(super) struct Feed<Src: Source, O: Send + 'static> {
+    transformer: Stage<Transformer<Src, O>>,
+    workers: [Option<Worker>; 2],
+    gate: Shared<()>,
+    pub(super) pace: Arc<Pace>,
+}
+
+impl<Src: Source, O: Send + 'static> Feed<Src, O> {
+    /// Starts where the open checkpoint does.
+    pub(super) fn start(
+        rejects: &Rejects<'_, Src, O>,
+        history: Shared<History>,
+        config: &JobConfig,
+        stop: StopHandle,
+    ) -> Result<Self, JobError> {
+        let (step, inputs, gate) = (rejects.traits.step, rejects.inputs.fork(), Shared::default());
+        let pace = Arc::new(Pace::new(config, step.concurrency));
+        pace.set_needs_copies(rejects.needs_copies());
+        let reader = Reader::new(inputs.source.clone(), config.clone(), pace.clone(), stop.clone());
+        let (reader, reading) = Stage::start("ratified-read", reader, config.reads_ahead)?;
+        let transformer = Transformer {
+            reader,
+            transformation: rejects.transformation.clone(),
+            inputs,
+            has_boundaries: rejects.source.has_boundaries,
+            history: step.may_hide_state().then_some(history),
+            gate: gate.clone(),
+            pace: pace.clone(),
+            stop,
+            unstopped_at: Instant::now(),
+        };
+        let (transformer, transforming) =
+            Stage::start("ratified-step", transformer, config.reads_ahead && !step.is_stateful)?;
+        Ok(Self { transformer, workers: [transforming, reading], gate, pace })
+    }
+
+    /// Waits for the transform's current batch, and holds back the next. A search needs this, because it locks the source
+    /// before the transform, and a retry locks them in the other order.
+    pub(super) fn pause(&self) -> impl Future<Output = OwnedMutexGuard<()>> + use<Src, O> {
+        self.gate.clone().lock_owned()
+    }
+
+    /// The next batch; `None` after a stop.
+    pub(super) async fn next(&mut self) -> Result<Option<(ReadInfo<Src>, Emitted<O>)>, JobError> {
+        self.transformer.next().await
+    }
+
+    /// Ends the workers and drops the batches that they have prepared.
+    pub(super) async fn close(&mut self) {
+        self.transformer = Stage::Closed;
+        let [transforming, reading] = mem::take(&mut self.workers);
+        if let Some(worker) = transforming {
+            worker.cancel().await;
+        }
+        if let Some(worker) = reading {
+            worker.finish_within(READ_GRACE).await;
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Moves batches from the source through the transform to the sink, and takes checkpoints.
+//!
+//! A [`Driver`] holds what outlives a failure. Each [`Attempt`] starts from the last commit.
+
+mod attempt;
+mod checkpoint;
+mod feed;
+mod history;
+mod pace;
+mod read;
+mod worker;
+mod write;
+
+use std::sync::Arc;
+
+use ratified_protocol::ClientName;
+use tokio::sync::Mutex;
+
+pub(super) use self::attempt::Attempt;
+use self::history::History;
+use super::{
+    JobError, Source, StopHandle, batch::Shared, config::JobConfig, progress::Reporter, rejects::Transformation,
+};
+use crate::{connector::TwoPhaseSink, runtime::JobSinkBuilder};
+
+pub(super) struct Driver<Src: Source, S: TwoPhaseSink> {
+    pub(super) client: ClientName,
+    pub(super) sink: JobSinkBuilder<S>,
+    pub(super) reporter: Reporter,
+    pub(super) stop: StopHandle,
+    config: JobConfig,
+    source: Shared<Src>,
+    transformation: Shared<Transformation<Src::Record, S::Record>>,
+    history: Shared<History>,
+}
+
+impl<Src: Source, S: TwoPhaseSink> Driver<Src, S> {
+    pub(super) fn new(
+        client: ClientName,
+        source: Src,
+        transformation: Transformation<Src::Record, S::Record>,
+        sink: JobSinkBuilder<S>,
+        config: JobConfig,
+        reporter: Reporter,
+        stop: StopHandle,
+    ) -> Self {
+        let (source, transformation) = (Arc::new(Mutex::new(source)), Arc::new(Mutex::new(transformation)));
+        Self { client, sink, reporter, stop, config, source, transformation, history: Arc::default() }
+    }
+
+    /// Opens the sink, and returns the source and the state to the last commit. It can be called again after an error.
+    pub(super) async fn open(&mut self) -> Result<Attempt<'_, Src, S>, JobError> {
+        self.reporter.start();
+        let runtime = self.sink.clone().open(self.client.clone()).await?;
+        Attempt::resume(self, runtime).await
+    }
+
+    /// Another process may commit the inputs that this driver has transformed.
+    pub(super) fn forget_history(&mut self) {
+        self.history = Arc::default();
+    }
+}

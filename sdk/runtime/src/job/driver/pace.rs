@@ -1,0 +1,115 @@
+//! Chooses the size of each read, so that batches are bounded in bytes and in processing time.
+
+use std::{
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    time::Duration,
+};
+
+use crate::job::config::JobConfig;
+
+const BATCH_BYTES: usize = 1 << 20;
+/// Checkpoints and stops wait for the current batch.
+const BATCH_TIME: Duration = Duration::from_secs(1);
+/// Concurrency drops at the end of each batch, so a batch has at least this many calls per slot.
+const CALLS_PER_SLOT: usize = 4;
+
+/// The batch size while the sink rejects records. The batch of each rejected input is read twice.
+const REJECTING_RECORDS: usize = 256;
+
+/// Each stage stores how many inputs would have filled its last batch.
+#[derive(Debug)]
+pub(super) struct Pace {
+    is_adaptive: bool,
+    max_records: usize,
+    /// The inputs that keep an async transform busy; 1 for any other.
+    min_records: usize,
+    by_input_bytes: AtomicUsize,
+    by_output_bytes: AtomicUsize,
+    by_time: AtomicUsize,
+    is_rejecting: AtomicBool,
+    /// Whether the transform or the replay buffer needs copies of the inputs.
+    needs_copies: AtomicBool,
+}
+
+impl Pace {
+    pub(super) fn new(config: &JobConfig, concurrency: Option<usize>) -> Self {
+        let is_adaptive = config.reads_ahead || concurrency.is_some();
+        let per_checkpoint = usize::try_from(config.checkpoint_records).unwrap_or(usize::MAX);
+        let max_records = if is_adaptive { config.batch_records.min(per_checkpoint) } else { config.batch_records };
+        let min_records = concurrency.map_or(1, |limit| limit.saturating_mul(CALLS_PER_SLOT).min(per_checkpoint));
+        let [by_input_bytes, by_output_bytes, by_time] = [usize::MAX; 3].map(AtomicUsize::new);
+        Self {
+            is_adaptive,
+            max_records,
+            min_records,
+            by_input_bytes,
+            by_output_bytes,
+            by_time,
+            is_rejecting: false.into(),
+            needs_copies: true.into(),
+        }
+    }
+
+    pub(super) fn set_rejecting(&self, is_rejecting: bool) {
+        self.is_rejecting.store(is_rejecting, Relaxed);
+    }
+
+    pub(super) fn needs_copies(&self) -> bool {
+        self.needs_copies.load(Relaxed)
+    }
+
+    pub(super) fn set_needs_copies(&self, is_needed: bool) {
+        self.needs_copies.store(is_needed, Relaxed);
+    }
+
+    /// The size of the read that follows `read` records. Reads double at first, because no size is known yet.
+    pub(super) fn next_read(&self, read: usize) -> usize {
+        if !self.is_adaptive {
+            return self.max_records;
+        }
+        let by_bytes = self.by_input_bytes.load(Relaxed).min(self.by_output_bytes.load(Relaxed));
+        let by_rejections = if self.is_rejecting.load(Relaxed) { REJECTING_RECORDS } else { usize::MAX };
+        let wanted = read.min(by_rejections).min(self.by_time.load(Relaxed)).min(by_bytes).max(self.min_records);
+        // The first reads add up to one full batch, which keeps checkpoints at round numbers.
+        wanted.min(if read < self.max_records { self.max_records - read } else { self.max_records })
+    }
+
+    pub(super) fn min_records(&self) -> usize {
+        self.min_records
+    }
+
+    pub(super) fn read(&self, inputs: usize, bytes: usize) {
+        scale(&self.by_input_bytes, inputs, BATCH_BYTES as u128, bytes as u128);
+    }
+
+    pub(super) fn transformed(&self, inputs: usize, time: Duration) {
+        scale(&self.by_time, inputs, BATCH_TIME.as_micros(), time.as_micros());
+    }
+
+    pub(super) fn emitted(&self, inputs: usize, bytes: usize) {
+        scale(&self.by_output_bytes, inputs, BATCH_BYTES as u128, bytes as u128);
+    }
+}
+
+fn scale(limit: &AtomicUsize, inputs: usize, target: u128, actual: u128) {
+    if inputs > 0 {
+        limit.store(usize::try_from(inputs as u128 * target / actual.max(1)).unwrap_or(usize::MAX), Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_grow_to_a_full_batch_and_shrink_for_slow_or_large_records() {
+        let pace = Pace::new(&JobConfig { reads_ahead: true, batch_records: 100, ..JobConfig::basic() }, None);
+        assert_eq!([0, 1, 32, 64, 100].map(|read| pace.next_read(read)), [1, 1, 32, 36, 100]);
+        pace.transformed(100, 2 * BATCH_TIME);
+        assert_eq!(pace.next_read(1000), 50);
+        pace.emitted(100, 10 * BATCH_BYTES);
+        assert_eq!(pace.next_read(1000), 10);
+        pace.read(1, 10 * BATCH_BYTES);
+        assert_eq!(pace.next_read(1000), 1);
+    }
+}

@@ -1,0 +1,92 @@
+//! Reads batches, and records everything that the writer needs to know about the source at the end of each.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::Instant;
+
+use super::{pace::Pace, worker::Producer};
+use crate::job::{
+    JobError, Read, Source, StopHandle,
+    batch::{Mark, ReadInfo, Shared},
+    config::JobConfig,
+};
+
+/// How long short reads are combined into one batch for an async transform.
+const COMBINE_TIME: Duration = Duration::from_millis(50);
+
+type Batch<Src> = (ReadInfo<Src>, Vec<<Src as Source>::Record>);
+
+pub(super) struct Reader<Src: Source> {
+    source: Shared<Src>,
+    config: JobConfig,
+    pace: Arc<Pace>,
+    stop: StopHandle,
+    records_read: usize,
+    has_ended: bool,
+    /// The result that ended a combined batch.
+    deferred: Option<Result<Batch<Src>, JobError>>,
+}
+
+impl<Src: Source> Reader<Src> {
+    pub(super) fn new(source: Shared<Src>, config: JobConfig, pace: Arc<Pace>, stop: StopHandle) -> Self {
+        Self { source, config, pace, stop, records_read: 0, has_ended: false, deferred: None }
+    }
+
+    async fn read(&mut self) -> Result<Batch<Src>, JobError> {
+        let requested = self.pace.next_read(self.records_read);
+        let mut source = self.source.lock().await;
+        let bytes_before = source.progress().bytes_read.unwrap_or(0);
+        let (records, is_idle, is_last) = match source.read(requested).await.map_err(JobError::Source)? {
+            Read::Records(records) => (records, false, false),
+            Read::Idle => (Vec::new(), true, false),
+            Read::End => (Vec::new(), false, true),
+        };
+        let (count, end) = (records.len(), Mark { is_idle, ..Mark::of(&*source, self.config.describes_positions) });
+        let (mut rows, mut memory, mut copies) = (0, 0, Vec::new());
+        for size in records.iter().map(|record| source.record_size(record)) {
+            rows += size.map_or(1, |size| size.rows);
+            memory += size.map_or(0, |size| size.bytes);
+        }
+        if self.pace.needs_copies() {
+            copies.extend(records.iter().map_while(|record| source.copy_record(record)));
+        }
+        drop(source);
+        let counted =
+            end.progress.bytes_read.and_then(|after| usize::try_from(after.saturating_sub(bytes_before)).ok());
+        let bytes = counted.unwrap_or(memory);
+        self.pace.read(count, bytes.max(memory) + size_of_val(records.as_slice()));
+        (self.records_read, self.has_ended) = (self.records_read.saturating_add(count), is_last);
+        if is_idle {
+            let _ = tokio::time::timeout(self.config.idle_pause, self.stop.stopped()).await;
+        }
+        Ok((ReadInfo { requested, count, rows, bytes, copies, end, is_last }, records))
+    }
+}
+
+impl<Src: Source> Producer for Reader<Src> {
+    type Item = Batch<Src>;
+
+    async fn next(&mut self) -> Result<Option<Batch<Src>>, JobError> {
+        let (mut info, mut records) = match self.deferred.take() {
+            Some(result) => result?,
+            None if self.has_ended || self.stop.is_stopped() => return Ok(None),
+            None => self.read().await?,
+        };
+        let deadline = Instant::now() + COMBINE_TIME;
+        while (1..self.pace.min_records()).contains(&info.count) && self.deferred.is_none() && Instant::now() < deadline
+        {
+            match self.read().await {
+                // A batch that contains a boundary must end at one.
+                Ok((more, more_records)) if more.count > 0 && more.end.is_boundary == info.end.is_boundary => {
+                    records.extend(more_records);
+                    info.copies.extend(more.copies);
+                    (info.count, info.rows, info.bytes) =
+                        (records.len(), info.rows + more.rows, info.bytes + more.bytes);
+                    info.end = more.end;
+                }
+                result => self.deferred = Some(result),
+            }
+        }
+        Ok(Some((info, records)))
+    }
+}

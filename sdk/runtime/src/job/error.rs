@@ -1,0 +1,90 @@
+//! The errors of a job.
+
+use ratified_protocol::Escaped;
+use thiserror::Error;
+
+use super::{PositionError, Rejection};
+use crate::{error::Cause, runtime::RuntimeError};
+
+/// Why a job failed. The next run resumes from the last commit.
+#[derive(Debug, Clone, Error)]
+#[non_exhaustive]
+pub enum JobError {
+    /// The source failed.
+    #[error("the source failed: {0}")]
+    Source(Cause),
+    /// The transform or the dead-letter handler returned an error. [`Cause::position`] names the input.
+    #[error("the transform failed: {0}{at}", at = at(.0))]
+    Transform(Cause),
+    /// The source position cannot be encoded or decoded.
+    #[error(transparent)]
+    Position(#[from] PositionError),
+    /// The sink rejected a record and the job has no [dead-letter handler](super::Job::on_rejected), or it rejected the
+    /// handler's output too.
+    #[error("the sink rejected the record before position {}: {}; fix the record, or emit a valid replacement in \
+         on_rejected", .0.position, .0.error)]
+    Rejected(Rejection),
+    /// A stop did not complete within the sink's `close_deadline`. The next run finishes the decided commits and
+    /// rereads the rest, so nothing is lost or duplicated.
+    #[error(
+        "stopped with {unfinished} commits not yet visible and {records} records not committed; run the job \
+         again to finish them"
+    )]
+    StopIncomplete {
+        /// Commits that are decided and not visible or not acknowledged.
+        unfinished: usize,
+        /// Records read and not committed.
+        records: u64,
+    },
+    /// The sink's runtime stopped.
+    #[error(transparent)]
+    Runtime(#[from] RuntimeError),
+    /// The [dead-letter budget](super::DeadLetterBudget) was exceeded, and the open checkpoint was not committed.
+    #[error(
+        "{rejected} of {records} records were rejected; fix the input or the sink and run the job again, or allow \
+         this with dead_letter_budget(DeadLetterBudget::unlimited()). Most common cause: {cause}"
+    )]
+    #[non_exhaustive]
+    TooManyRejected {
+        /// Inputs rejected.
+        rejected: u64,
+        /// Inputs checked.
+        records: u64,
+        /// An example of the most common error.
+        cause: String,
+    },
+    /// The transform or the dead-letter handler had to run twice for one input, and emitted a different number of records.
+    #[error(
+        "a stateful transform or dead-letter handler cannot be replayed: it emitted {first} records for an input, then \
+         {second}. Move its state into a `stateful` step. A rejection needs no replay if the sink implements \
+         write_borrowed and the checkpoint fits replay_buffer_bytes. The replay followed this error: {cause}"
+    )]
+    #[non_exhaustive]
+    ReplayDiverged {
+        /// Records emitted the first time.
+        first: usize,
+        /// Records emitted the second time.
+        second: usize,
+        /// The sink's error.
+        cause: String,
+    },
+    /// [`Job::on_rejected`](super::Job::on_rejected) was combined with a source that [has boundaries](super::SourceCapabilities::has_boundaries).
+    #[error("on_rejected would split the transactions of a source with boundaries; remove it from this job")]
+    HandlerWithBoundaries,
+    /// The state of a [stateful transform](super::Step::stateful) cannot be saved or restored.
+    #[error("cannot save or restore the transform's state: {0}")]
+    State(Cause),
+    /// Temporary failures exceeded the limit of the [`RetryPolicy`](super::RetryPolicy).
+    #[error("no progress after {restarts} restarts; fix the cause and run the job again. Last error: {last}")]
+    #[non_exhaustive]
+    RestartsExhausted {
+        /// The restarts since the job last made progress.
+        restarts: u32,
+        /// The failure of the last attempt.
+        last: Box<JobError>,
+    },
+}
+
+fn at(cause: &Cause) -> String {
+    cause.position().map(|position| format!(" (at {})", Escaped(position))).unwrap_or_default()
+}

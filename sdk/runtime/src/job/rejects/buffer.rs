@@ -1,0 +1,76 @@
+//! Keeps a checkpoint's outputs in case the sink rejects one, unless reading the checkpoint again is cheaper.
+
+use std::{collections::VecDeque, mem};
+
+use super::outputs::{Group, Outputs};
+
+/// How the outputs of a rejected checkpoint are obtained again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Retention {
+    /// They are kept in memory.
+    Keep,
+    /// They are not kept. The job returns to the last commit and continues with `KeepFor`.
+    Rewind,
+    /// They are kept until this many inputs have passed without a rejection.
+    KeepFor(u64),
+}
+
+impl Retention {
+    /// The retention after a checkpoint. Keeping outputs for twice as many inputs as were rejected with it limits the
+    /// work that rewinds waste. A transform that is not repeatable rewinds only while its buffer overflows.
+    pub(super) fn after(self, inputs: u64, was_rejected: bool, is_repeatable: bool) -> Self {
+        let next = match self {
+            Self::KeepFor(left) if was_rejected => Self::KeepFor(left.max(inputs.saturating_mul(2))),
+            Self::KeepFor(left) => left.checked_sub(inputs).map_or(Self::Rewind, Self::KeepFor),
+            other => other,
+        };
+        if next == Self::Rewind && !is_repeatable { Self::Keep } else { next }
+    }
+}
+
+pub(super) struct ReplayBuffer<O> {
+    pub(super) retention: Retention,
+    pub(super) outputs: Outputs<O>,
+    /// The estimated memory of the checkpoint's outputs, whether or not they are kept.
+    pub(super) output_bytes: usize,
+    /// The checkpoints since the sink last rejected one.
+    pub(super) clean_checkpoints: u32,
+    inputs: usize,
+    /// Batches of the previous checkpoint. They are freed one by one, so that no checkpoint waits for all of them.
+    retired: VecDeque<Vec<O>>,
+}
+
+impl<O> ReplayBuffer<O> {
+    pub(super) fn new(retention: Retention) -> Self {
+        let (outputs, output_bytes, clean_checkpoints, inputs, retired) = Default::default();
+        Self { retention, outputs, output_bytes, clean_checkpoints, inputs, retired }
+    }
+
+    pub(super) fn keep(&mut self, batch: &mut Vec<O>, sent: usize) {
+        self.outputs.keep_batch(batch, sent);
+        self.retired.pop_front();
+    }
+
+    pub(super) fn account(&mut self, inputs: usize, bytes: usize) {
+        (self.inputs, self.output_bytes) = (self.inputs + inputs, self.output_bytes.saturating_add(bytes));
+        if inputs == 0 {
+            self.retired.pop_front();
+        }
+    }
+
+    /// The estimated memory that a search needs. Inputs without outputs count too.
+    pub(super) fn bytes(&self) -> usize {
+        self.output_bytes.saturating_add(self.inputs * size_of::<Group<O>>())
+    }
+
+    pub(super) fn take_groups(&mut self) -> Vec<Group<O>> {
+        self.retired.clear();
+        mem::take(&mut self.outputs).into_groups()
+    }
+
+    /// Starts the next checkpoint.
+    pub(super) fn clear(&mut self) {
+        self.retired = mem::take(&mut self.outputs).into_batches().into();
+        (self.inputs, self.output_bytes) = (0, 0);
+    }
+}

@@ -1,0 +1,271 @@
+//! The inputs of a checkpoint or a batch, numbered from 0. The transform consumes them, so they are obtained again from
+//! copies or by seeking back.
+
+use std::{ops::Range, time::Duration};
+
+use tokio::{sync::OwnedMutexGuard, time::Instant};
+
+use super::Rejection;
+use crate::{
+    error::Cause,
+    job::{
+        Read, Source,
+        batch::{ReadInfo, Shared},
+    },
+    runtime::RuntimeError,
+};
+
+/// How long a source may stay idle when asked for records that it has returned before.
+const REREAD_TIMEOUT: Duration = Duration::from_secs(60);
+const REREAD_PAUSE: Duration = Duration::from_millis(10);
+
+/// Records, and the position after the last of them if the source can report it.
+type Fetched<Src> = (Vec<<Src as Source>::Record>, Option<<Src as Source>::Position>);
+
+#[derive(Clone)]
+struct Batch<P> {
+    inputs: Range<usize>,
+    /// The `max_records` of the first read.
+    requested: usize,
+    end: P,
+    /// A second read has ended at the same position.
+    is_verified: bool,
+}
+
+pub(in crate::job) struct Inputs<Src: Source> {
+    pub(in crate::job) source: Shared<Src>,
+    /// False for a source with boundaries.
+    pub(in crate::job) may_seek: bool,
+    /// The reader's position, which may be ahead of the checkpoint, and its source.
+    paused: Option<(Src::Position, OwnedMutexGuard<Src>)>,
+    /// The position before input 0.
+    start: Src::Position,
+    /// `start` is reached by `seek(None)`.
+    is_at_beginning: bool,
+    batches: Vec<Batch<Src::Position>>,
+    /// `Some` for a source that copies its records, and so must not be read twice.
+    copies: Option<Vec<Src::Record>>,
+    copied_bytes: usize,
+    /// Where the last reread ended, so that many rejections in one batch do not each read all of it.
+    cursor: Option<(usize, Src::Position)>,
+    has_rewound: bool,
+}
+
+impl<Src: Source> Inputs<Src> {
+    pub(in crate::job) fn new(source: Shared<Src>, start: Src::Position, is_at_beginning: bool) -> Self {
+        let (paused, batches, copies, copied_bytes, cursor, has_rewound) = Default::default();
+        Self {
+            source,
+            may_seek: true,
+            paused,
+            start,
+            is_at_beginning,
+            batches,
+            copies,
+            copied_bytes,
+            cursor,
+            has_rewound,
+        }
+    }
+
+    /// An empty set of inputs with the same start.
+    pub(in crate::job) fn fork(&self) -> Self {
+        Self::new(self.source.clone(), self.start.clone(), self.is_at_beginning)
+    }
+
+    /// Takes the source from the reader until the next checkpoint starts.
+    async fn pause(&mut self) -> &mut Src {
+        let paused = match self.paused.take() {
+            Some(paused) => paused,
+            None => {
+                let source = self.source.clone().lock_owned().await;
+                (source.position(), source)
+            }
+        };
+        &mut self.paused.insert(paused).1
+    }
+
+    pub(in crate::job) fn is_paused(&self) -> bool {
+        self.paused.is_some()
+    }
+
+    pub(super) async fn describe(&mut self, position: &Src::Position) -> String {
+        self.pause().await.describe(position)
+    }
+
+    pub(in crate::job) fn start(&self) -> &Src::Position {
+        &self.start
+    }
+
+    pub(super) fn has_rewound(&self) -> bool {
+        self.has_rewound
+    }
+
+    pub(in crate::job) fn take_copies(&mut self) -> Vec<Src::Record> {
+        self.copies.take().unwrap_or_default()
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.batches.last().map_or(0, |batch| batch.inputs.end)
+    }
+
+    pub(super) fn copied_bytes(&self) -> usize {
+        self.copied_bytes
+    }
+
+    /// Registers the next batch, and takes its copies.
+    pub(in crate::job) fn push(&mut self, read: &mut ReadInfo<Src>, keeps_copies: bool) {
+        let first = self.count();
+        let (inputs, end) = (first..first + read.count, read.end.position.clone());
+        self.batches.push(Batch { inputs, requested: read.requested, end, is_verified: false });
+        if keeps_copies && !read.copies.is_empty() {
+            self.copied_bytes += size_of_val(read.copies.as_slice()) + read.bytes;
+            match &mut self.copies {
+                Some(copies) => copies.append(&mut read.copies),
+                none => *none = Some(std::mem::take(&mut read.copies)),
+            }
+        }
+    }
+
+    /// Returns the source to the start of the checkpoint. The reader must have ended.
+    pub(super) async fn rewind(&mut self) -> Result<(), Cause> {
+        let mut source = self.source.lock().await;
+        source.seek((!self.is_at_beginning).then_some(&self.start)).await?;
+        self.start = source.position();
+        self.batches.clear();
+        Ok(())
+    }
+
+    /// Lets the reader continue where it was paused.
+    pub(super) async fn release(&mut self) -> Result<(), Cause> {
+        if let Some((head, source)) = self.paused.as_mut().filter(|_| self.has_rewound) {
+            source.seek(Some(head)).await?;
+        }
+        (self.paused, self.has_rewound, self.cursor) = (None, false, None);
+        Ok(())
+    }
+
+    /// Releases the source, and starts a new set of inputs at this position.
+    pub(in crate::job) async fn restart(&mut self, position: Src::Position) -> Result<(), Cause> {
+        self.release().await?;
+        (self.start, self.is_at_beginning, self.copies, self.copied_bytes) = (position, false, None, 0);
+        self.batches.clear();
+        Ok(())
+    }
+
+    /// The last batch end at or before `end`, with its position.
+    pub(super) fn batch_end_before(&self, end: usize) -> Option<(usize, Src::Position)> {
+        let batch = self.batches.get(self.batch_of(end).checked_sub(1)?)?;
+        Some((batch.inputs.end, batch.end.clone()))
+    }
+
+    fn batch_of(&self, input: usize) -> usize {
+        self.batches.partition_point(|batch| batch.inputs.end <= input)
+    }
+
+    /// One input, and the position after it (or else after its batch).
+    pub(super) async fn fetch_one(&mut self, input: usize) -> Result<(Src::Record, Src::Position), Cause> {
+        let (mut records, position) = self.fetch(input..input + 1).await?;
+        let position = position.or_else(|| Some(self.batches.get(self.batch_of(input))?.end.clone()));
+        records.pop().zip(position).ok_or_else(differs)
+    }
+
+    /// A rejected input, and its rejection with the position filled in.
+    pub(super) async fn rejection(
+        &mut self,
+        input: usize,
+        error: RuntimeError,
+    ) -> Result<(Src::Record, Rejection), Cause> {
+        let (record, after) = self.fetch_one(input).await?;
+        let position = self.describe(&after).await;
+        Ok((record, Rejection { behind: format!("{after:?}"), position, error }))
+    }
+
+    /// Where an input is that cannot be fetched.
+    pub(super) async fn approximate_position(&mut self, input: usize) -> String {
+        let Some(batch) = self.batches.get(self.batch_of(input)).cloned() else { return String::new() };
+        let (number, count) = (input - batch.inputs.start + 1, batch.inputs.len());
+        format!("input {number} of the {count} that end at {}", self.describe(&batch.end).await)
+    }
+
+    /// The wanted inputs, up to the end of the batch that holds the first.
+    pub(super) async fn fetch(&mut self, wanted: Range<usize>) -> Result<Fetched<Src>, Cause> {
+        self.pause().await;
+        let index = self.batch_of(wanted.start);
+        let batch = self.batches.get(index).cloned().ok_or_else(differs)?;
+        let wanted = wanted.start..wanted.end.min(batch.inputs.end);
+        let cursor = self.cursor.take().filter(|(at, _)| (batch.inputs.start..=wanted.start).contains(at));
+        let (first, from) = cursor.or_else(|| self.batch_end_before(wanted.start)).unwrap_or((0, self.start.clone()));
+        let (records, position) = match self.copies {
+            Some(_) => self.copy(first..wanted.end, from)?,
+            None => self.reread(&batch, first..wanted.end, &from).await?,
+        };
+        if let Some(batch) = self.batches.get_mut(index) {
+            batch.is_verified = true;
+        }
+        self.cursor = position.clone().map(|position| (wanted.end, position));
+        Ok((records.into_iter().skip(wanted.start - first).take(wanted.len()).collect(), position))
+    }
+
+    fn copy(&self, inputs: Range<usize>, from: Src::Position) -> Result<Fetched<Src>, Cause> {
+        let (_, source) = self.paused.as_ref().ok_or_else(differs)?;
+        let dropped = || Cause::new("the checkpoint exceeds replay_buffer_bytes; raise it or lower checkpoint_records");
+        let kept = self.copies.as_ref().and_then(|copies| copies.get(inputs)).ok_or_else(dropped)?;
+        let position = kept.iter().try_fold(from, |position, record| source.advance(&position, record));
+        let records: Option<_> = kept.iter().map(|record| source.copy_record(record)).collect();
+        Ok((records.ok_or_else(differs)?, position))
+    }
+
+    async fn reread(
+        &mut self,
+        batch: &Batch<Src::Position>,
+        inputs: Range<usize>,
+        from: &Src::Position,
+    ) -> Result<Fetched<Src>, Cause> {
+        if !self.may_seek {
+            return Err(Cause::new("it has boundaries, and does not implement copy_record"));
+        } else if *from == batch.end {
+            return Err(Cause::new("its position does not change as records are read"));
+        }
+        let from = (inputs.start > 0 || !self.is_at_beginning).then_some(from);
+        self.pause().await.seek(from).await?;
+        self.has_rewound = true;
+        let mut records = Vec::new();
+        self.read_until(&mut records, inputs.len(), 1).await?;
+        let position = Some(self.pause().await.position()).filter(|_| records.len() == inputs.len());
+        if !batch.is_verified && !self.ends_as_before(batch, &mut records, 1).await? {
+            // A source that skips entries may end elsewhere when it is read in smaller steps.
+            self.pause().await.seek(from).await?;
+            if !self.ends_as_before(batch, &mut Vec::new(), batch.requested).await? {
+                return Err(differs());
+            }
+        }
+        Ok((records, position))
+    }
+
+    async fn ends_as_before(
+        &mut self,
+        batch: &Batch<Src::Position>,
+        records: &mut Vec<Src::Record>,
+        min_read: usize,
+    ) -> Result<bool, Cause> {
+        self.read_until(records, batch.inputs.len(), min_read).await?;
+        Ok(records.len() == batch.inputs.len() && self.pause().await.position() == batch.end)
+    }
+
+    async fn read_until(&mut self, records: &mut Vec<Src::Record>, count: usize, min_read: usize) -> Result<(), Cause> {
+        let deadline = Instant::now() + REREAD_TIMEOUT;
+        while records.len() < count {
+            match self.pause().await.read(min_read.max(count - records.len())).await? {
+                Read::Records(more) if !more.is_empty() || Instant::now() < deadline => records.extend(more),
+                Read::Idle if Instant::now() < deadline => tokio::time::sleep(REREAD_PAUSE).await,
+                _ => return Err(differs()),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn differs() -> Cause {
+    Cause::new("it returned different records from the same position")
+}

@@ -1,0 +1,391 @@
+//! Everything that happens to rejected inputs: the replay buffer, the search, the budget and the dead-letter sink.
+//!
+//! An unreadable input, or one that a step rejects, is replaced before it reaches the sink. A rejection by the sink ends
+//! the transaction. The rest of the checkpoint is then only collected, and a [`Search`] stages it again.
+
+mod budget;
+mod buffer;
+mod causes;
+mod inputs;
+mod letter;
+mod outputs;
+mod search;
+mod sink;
+mod transformation;
+
+use std::{collections::BTreeSet, mem};
+
+pub use self::{budget::DeadLetterBudget, letter::DeadLetter, transformation::Rejection};
+pub(super) use self::{
+    budget::RecentRejections,
+    inputs::Inputs,
+    letter::Item,
+    sink::{JobSinks, Unreadable},
+    transformation::Transformation,
+};
+use self::{
+    budget::{Load, Tally, Verdict},
+    buffer::{ReplayBuffer, Retention},
+    causes::{Causes, DeadLetterLog},
+    search::Search,
+    transformation::{LetterReason, Traits},
+};
+use super::{
+    Ended, JobError, Source, SourceCapabilities,
+    batch::{Mark, ReadInfo, Shared},
+    config::JobConfig,
+    progress::Totals,
+    step::Emitted,
+};
+use crate::{
+    connector::TwoPhaseSink,
+    error::ErrorScope,
+    runtime::{JobSink, RuntimeError},
+};
+
+/// What a search needs of the driver.
+pub(super) trait Checkpoints<P>: Send {
+    type Sink: TwoPhaseSink;
+
+    /// Stages and discards.
+    fn sink(&mut self) -> &mut JobSink<Self::Sink>;
+
+    /// Commits what is staged. The transform's state must be that at the commit's position.
+    fn commit(&mut self, commit: Commit<P>) -> impl Future<Output = Result<(), JobError>> + Send;
+
+    /// Returns the transform's state to the last commit.
+    fn restore_state(&mut self) -> impl Future<Output = Result<(), JobError>> + Send;
+}
+
+pub(super) struct Commit<P> {
+    pub(super) position: P,
+    pub(super) description: String,
+    pub(super) totals: Totals,
+    pub(super) recent: RecentRejections,
+}
+
+/// The circumstances of a checkpoint, which decide whether it can wait for more input.
+#[derive(Clone, Copy)]
+pub(super) struct Timing {
+    pub(super) ended: Option<Ended>,
+    pub(super) is_idle: bool,
+    pub(super) is_full: bool,
+}
+
+pub(super) struct Rejects<'d, Src: Source, O> {
+    pub(super) inputs: Inputs<Src>,
+    pub(super) source: SourceCapabilities,
+    pub(super) transformation: Shared<Transformation<Src::Record, O>>,
+    pub(super) traits: Traits<O>,
+    config: &'d JobConfig,
+    buffer: ReplayBuffer<O>,
+    /// While set, outputs are only collected, and a search stages them at the checkpoint. It stays set after a checkpoint
+    /// with dead letters, because the next one is likely to have some too.
+    error: Option<RuntimeError>,
+    /// The checkpoint's inputs that were replaced before they reached the sink, and why.
+    diverted: (BTreeSet<usize>, Causes),
+    recent: RecentRejections,
+    /// Set until the job accepts an input: the size of the checkpoint from which a search is worth repeating.
+    first_load: Option<u64>,
+    log: DeadLetterLog,
+    has_replayed: bool,
+}
+
+impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
+    pub(super) fn new(
+        config: &'d JobConfig,
+        inputs: Inputs<Src>,
+        source: SourceCapabilities,
+        transformation: Shared<Transformation<Src::Record, O>>,
+        traits: Traits<O>,
+        recent: RecentRejections,
+        is_first_load: bool,
+    ) -> Self {
+        let rewinds = traits.step.is_repeatable && source.can_rewind;
+        let buffer = ReplayBuffer::new(if rewinds { Retention::Rewind } else { Retention::Keep });
+        let ((error, diverted, log, has_replayed), first_load) = (Default::default(), is_first_load.then_some(0));
+        Self {
+            inputs,
+            source,
+            transformation,
+            traits,
+            config,
+            buffer,
+            error,
+            diverted,
+            recent,
+            first_load,
+            log,
+            has_replayed,
+        }
+    }
+
+    pub(super) fn recent(&self) -> RecentRejections {
+        self.recent
+    }
+
+    pub(super) fn is_rejecting(&self) -> bool {
+        self.error.is_some()
+    }
+
+    pub(super) fn output_bytes(&self) -> u64 {
+        self.buffer.output_bytes as u64
+    }
+
+    /// Whether the reader must copy records, if the source can.
+    pub(super) fn needs_copies(&self) -> bool {
+        self.is_buffering() || self.traits.step.is_fallible
+    }
+
+    /// Whether the sink has rejected a checkpoint whose outputs were not kept.
+    pub(super) fn must_rewind(&self) -> bool {
+        self.buffer.retention == Retention::Rewind && self.error.is_some()
+    }
+
+    fn is_buffering(&self) -> bool {
+        !self.source.has_boundaries && self.buffer.retention != Retention::Rewind
+    }
+
+    /// Whether a rejection by the sink becomes a dead letter.
+    fn can_divert(&self) -> bool {
+        self.traits.has_handler && !self.source.has_boundaries
+    }
+
+    fn replay_bytes(&self) -> usize {
+        self.buffer.bytes().saturating_add(self.inputs.copied_bytes())
+    }
+
+    fn is_buffer_exceeded(&self) -> bool {
+        self.replay_bytes() > self.config.replay_buffer_bytes
+    }
+
+    /// Whether a full buffer ends the checkpoint, instead of being dropped.
+    fn needs_outputs(&self) -> bool {
+        match self.buffer.retention {
+            Retention::Keep => self.can_divert(),
+            Retention::Rewind => false,
+            Retention::KeepFor(_) => true,
+        }
+    }
+
+    fn is_error_urgent(&self) -> bool {
+        self.error.as_ref().is_some_and(|error| {
+            !self.can_divert() || matches!(error.staging_scope(), Some(ErrorScope::Sink | ErrorScope::Capacity))
+        })
+    }
+
+    pub(super) fn is_checkpoint_due(&self, rows: u64) -> bool {
+        // A checkpoint that keeps its outputs would need more memory to grow.
+        let clean = if self.buffer.retention == Retention::Rewind { self.buffer.clean_checkpoints } else { 0 };
+        self.config.is_reached(rows, if self.can_divert() { self.replay_bytes() } else { 0 }, clean)
+            || self.is_error_urgent()
+            || (self.is_buffer_exceeded() && self.needs_outputs())
+    }
+
+    /// Registers a batch that starts at input `first` and has `written` outputs that are not dead letters. Returns the
+    /// number of its inputs that were replaced.
+    pub(super) fn receive(
+        &mut self,
+        read: &mut ReadInfo<Src>,
+        emitted: &Emitted<O>,
+        first: u64,
+        written: u64,
+    ) -> Result<u64, JobError> {
+        if read.count > 0 && !read.end.is_boundary {
+            if self.can_divert() {
+                return Err(JobError::HandlerWithBoundaries);
+            }
+            self.source.has_boundaries = true;
+        }
+        if self.is_buffering() && read.count > 0 {
+            self.inputs.push(read, !self.is_buffer_exceeded());
+            self.buffer.outputs.counts.append(&emitted.counts);
+        }
+        if written == emitted.records.len() as u64 && emitted.failures.is_empty() {
+            return Ok(0);
+        }
+        let (inputs, causes) = &mut self.diverted;
+        let (before, mut records) = (inputs.len(), emitted.records.iter());
+        for (index, count) in emitted.counts.iter().enumerate() {
+            let letter = records.by_ref().take(count).filter_map(self.traits.reason).last().map(str::to_owned);
+            if let Some(reason) = letter.or_else(|| emitted.failures.get(&index).map(ToString::to_string)) {
+                inputs.insert(first as usize + index);
+                causes.note(&reason);
+            }
+        }
+        Ok((inputs.len() - before) as u64)
+    }
+
+    /// Accounts for the memory of a batch that was sent, and drops the outputs if they no longer fit.
+    pub(super) fn account(&mut self, inputs: usize, bytes: usize) {
+        self.buffer.account(inputs, bytes);
+        if !self.is_buffering() || (self.is_buffer_exceeded() && !self.needs_outputs() && self.error.is_none()) {
+            self.buffer.outputs.release();
+            // The checkpoint now needs a replay in any case, and a rewind does that in bounded memory.
+            if self.traits.step.may_hide_state() && self.source.can_rewind && self.inputs.copied_bytes() == 0 {
+                self.buffer.retention = Retention::Rewind;
+            }
+        }
+    }
+
+    /// Sends a batch to the sink, unless the sink has already rejected the checkpoint. Leaves `batch` empty.
+    pub(super) async fn stage<S: TwoPhaseSink<Record = O>>(
+        &mut self,
+        sink: &mut JobSink<S>,
+        batch: &mut Vec<O>,
+    ) -> Result<(), JobError> {
+        let sent = batch.len();
+        if sent == 0 {
+            return Ok(());
+        }
+        let staged = if self.error.is_none() { sink.stage(batch).await } else { Ok(()) };
+        self.buffer.keep(batch, sent);
+        self.note(sink, staged).await
+    }
+
+    /// Flushes a checkpoint of this many inputs, unless the sink has already rejected it.
+    pub(super) async fn seal<S: TwoPhaseSink>(&mut self, sink: &mut JobSink<S>, inputs: u64) -> Result<(), JobError> {
+        if self.error.is_some() && inputs > 0 {
+            return Ok(());
+        }
+        self.error = None;
+        let sealed = sink.seal().await;
+        self.note(sink, sealed).await
+    }
+
+    async fn note<S: TwoPhaseSink>(
+        &mut self,
+        sink: &mut JobSink<S>,
+        staged: Result<(), RuntimeError>,
+    ) -> Result<(), JobError> {
+        let Err(error) = staged else { return Ok(()) };
+        // Even an error of the sink gets one more attempt if that is safe for the transform: a new writer sees a changed
+        // schema, and `try_write` can distinguish a broken trigger from one that validates rows.
+        let can_repeat = self.buffer.outputs.is_complete()
+            || (self.buffer.retention == Retention::Rewind && self.traits.step.is_repeatable);
+        if self.source.has_boundaries
+            || !error.staging_scope().is_some_and(|scope| scope != ErrorScope::Sink || can_repeat)
+        {
+            return Err(error.into());
+        }
+        self.error = Some(error);
+        Ok(sink.discard().await?)
+    }
+
+    fn load(&self, timing: Timing) -> Load {
+        let can_wait = (self.source.is_bounded || !timing.is_idle) && !timing.is_full && !self.is_buffer_exceeded();
+        match self.first_load {
+            Some(_) if timing.ended == Some(Ended::EndOfInput) => Load::FirstAndComplete,
+            Some(_) if can_wait => Load::First,
+            _ => Load::Established,
+        }
+    }
+
+    /// Applies the budget to the inputs that never reached the sink. `None` postpones the checkpoint.
+    pub(super) fn check_budget(&self, open: Totals, timing: Timing) -> Result<Option<RecentRejections>, JobError> {
+        let load = self.load(timing);
+        if load == Load::First && timing.ended.is_none() && self.first_load > Some(open.records_in) {
+            return Ok(None);
+        }
+        let tally = Tally {
+            inputs: open.records_in,
+            rejected: open.rejected,
+            has_accepted_output: open.records_out > 0,
+            ..Tally::default()
+        };
+        enforce(self.config.budget.judge(self.recent, tally, load), || self.diverted.1.clone())
+    }
+
+    /// Commits a checkpoint that the sink has rejected. Returns `false` if the budget postpones it.
+    pub(super) async fn search<C>(
+        &mut self,
+        checkpoints: &mut C,
+        end: &Mark<Src::Position>,
+        open: Totals,
+        timing: Timing,
+    ) -> Result<bool, JobError>
+    where
+        C: Checkpoints<Src::Position, Sink: TwoPhaseSink<Record = O>>,
+    {
+        let Some(error) = self.error.clone() else { return Ok(true) };
+        self.buffer.retention = self.buffer.retention.after(open.records_in, true, self.traits.step.is_repeatable);
+        self.buffer.clean_checkpoints = 0;
+        let (groups, load) = (self.buffer.take_groups(), self.load(timing));
+        let Some(groups) = Search::new(self, checkpoints, groups, end, open, error).run(load).await? else {
+            return Ok(true);
+        };
+        (self.buffer.outputs.grouped, self.first_load) = (groups, Some(open.records_in * 2));
+        self.inputs.release().await.map_err(JobError::Source)?;
+        Ok(false)
+    }
+
+    /// Records the commit of a checkpoint that the sink accepted whole.
+    pub(super) fn committed_clean(&mut self, totals: Totals, recent: RecentRejections) {
+        self.buffer.retention = self.buffer.retention.after(totals.records_in, false, self.traits.step.is_repeatable);
+        self.buffer.clean_checkpoints = self.buffer.clean_checkpoints.saturating_add(1);
+        let causes = mem::take(&mut self.diverted.1);
+        self.committed(totals, recent, &causes);
+    }
+
+    fn committed(&mut self, totals: Totals, recent: RecentRejections, causes: &Causes) {
+        self.recent = recent;
+        self.first_load = self.first_load.filter(|_| totals.rejected == totals.records_in).map(|_| 0);
+        self.log.committed(totals.rejected, causes);
+    }
+
+    /// Starts the next checkpoint at this position.
+    pub(super) async fn restart(&mut self, position: Src::Position) -> Result<(), JobError> {
+        self.buffer.clear();
+        self.diverted = Default::default();
+        self.inputs.restart(position).await.map_err(JobError::Source)
+    }
+
+    /// Returns the source to the last commit, and keeps outputs from now on. The reader must have ended.
+    pub(super) async fn rewind(&mut self, inputs: u64) -> Result<(), JobError> {
+        if let Some(error) = self.error.clone() {
+            self.warn_of_replay(&error);
+        }
+        self.inputs.rewind().await.map_err(JobError::Source)?;
+        if self.is_error_urgent() {
+            // It would end the checkpoint at the first batch. The sink reports it again at the right one.
+            self.error = None;
+        }
+        self.buffer = ReplayBuffer::new(Retention::KeepFor(inputs.saturating_mul(2)));
+        self.diverted = Default::default();
+        Ok(())
+    }
+
+    fn warn_of_replay(&mut self, error: &RuntimeError) {
+        if !self.traits.step.is_repeatable && !mem::replace(&mut self.has_replayed, true) {
+            tracing::warn!(%error, "running the transform again on uncommitted records; its output must not depend on earlier calls");
+        }
+    }
+}
+
+fn enforce(verdict: Verdict, causes: impl FnOnce() -> Causes) -> Result<Option<RecentRejections>, JobError> {
+    match verdict {
+        Verdict::Commit(recent) => Ok(Some(recent)),
+        Verdict::Postpone => Ok(None),
+        Verdict::Stop { rejected, records } => {
+            Err(JobError::TooManyRejected { rejected, records, cause: causes().most_common() })
+        }
+    }
+}
+
+/// Counts the outputs that are not dead letters. Also returns their memory, if the sink reports it.
+pub(super) fn measure<S: TwoPhaseSink>(
+    sink: &S,
+    reason: LetterReason<S::Record>,
+    records: &[S::Record],
+) -> (Totals, Option<usize>) {
+    let (mut totals, mut bytes) = (Totals::default(), None);
+    for record in records.iter().filter(|record| reason(record).is_none()) {
+        let size = sink.record_size(record);
+        totals.records_out += 1;
+        totals.rows_out += size.map_or(1, |size| size.rows);
+        if let Some(size) = size {
+            *bytes.get_or_insert(0) += size.bytes;
+        }
+    }
+    (totals, bytes)
+}

@@ -1,0 +1,423 @@
+//! Commits a checkpoint in which the sink rejects something.
+//!
+//! A pass stages a range of inputs in a new transaction, and replaces the inputs that the sink can reject without
+//! losing the transaction. For the built-in sinks one pass is usually enough. An error that does end the transaction is
+//! located here, by passes over shorter ranges that are then aborted. Each of those stages all uncommitted inputs before
+//! it, so the search commits them when that becomes costly. Its work is therefore proportional to the input.
+//!
+//! Either way, an input is rejected only if all inputs before it were staged and it then failed. Indexes from the sink
+//! only choose what to try next.
+
+mod pass;
+mod replay;
+mod stride;
+
+use std::{collections::BTreeMap, ops::Range, time::Duration};
+
+use tokio::time::Instant;
+
+use super::{
+    Checkpoints, Commit, RecentRejections, Rejects,
+    budget::{Load, Tally},
+    causes::Causes,
+    enforce,
+    outputs::Group,
+};
+use crate::{
+    connector::TwoPhaseSink,
+    error::ErrorScope,
+    job::{JobError, Source, batch::Mark, progress::Totals},
+    runtime::RuntimeError,
+};
+
+/// The inputs that are known to pass are committed after this many bisections...
+const MAX_BISECTIONS_PER_COMMIT: usize = 16;
+/// ...or once they were sent this often on average, not counting the first `FREE_SENDS`...
+const MAX_SENDS_PER_INPUT: usize = 8;
+const FREE_SENDS: usize = 4096;
+/// ...or after this many bisections, even if few inputs have passed.
+const MAX_BISECTED: usize = 1000;
+/// How often a failure may vanish during its bisection before the job stops.
+const MAX_INCONCLUSIVE: u32 = 3;
+/// While the sink accepts nothing and blames no record, the budget is checked after each this many bisections.
+const UNEXPLAINED_PER_BUDGET_CHECK: usize = 100;
+const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
+
+/// Why a pass ended early.
+enum Interrupt {
+    /// The sink gave up the transaction.
+    Failed(Failure),
+    /// This input is rejected, and the job has no handler.
+    Unhandled(usize, RuntimeError),
+    Fatal(JobError),
+}
+
+impl From<JobError> for Interrupt {
+    fn from(error: JobError) -> Self {
+        Self::Fatal(error)
+    }
+}
+
+struct Failure {
+    error: RuntimeError,
+    /// No input from here on was involved.
+    end: usize,
+    /// The input that the sink named.
+    suspect: Option<usize>,
+}
+
+/// The inputs that the next commit is to cover.
+struct Piece<P> {
+    inputs: Range<usize>,
+    position: P,
+    /// The inputs before this one are known to pass.
+    passing: usize,
+    /// Inputs that bisection has found.
+    bisected: BTreeMap<usize, RuntimeError>,
+    /// Whether passes stage the dead letters of `bisected`. They do not until the search is over, because a sink that
+    /// consumes its records would need the handler to run again for every probe.
+    is_final: bool,
+    inconclusive: u32,
+    /// The inputs sent since the piece first failed.
+    sent: Option<usize>,
+    /// Ends the job once the piece is committed.
+    stop: Option<JobError>,
+}
+
+impl<P> Piece<P> {
+    fn new(inputs: Range<usize>, position: P) -> Self {
+        let (passing, bisected) = (inputs.start, BTreeMap::new());
+        Self { inputs, position, passing, bisected, is_final: false, inconclusive: 0, sent: None, stop: None }
+    }
+}
+
+pub(super) struct Search<'a, 'd, Src: Source, O, C> {
+    rejects: &'a mut Rejects<'d, Src, O>,
+    checkpoints: &'a mut C,
+    /// The end of the checkpoint.
+    end: &'a Mark<Src::Position>,
+    /// The counts of the inputs that are not committed yet.
+    open: Totals,
+    /// The transform's outputs, by input.
+    groups: Vec<Group<O>>,
+    /// The handler's outputs, by input.
+    letters: BTreeMap<usize, Group<O>>,
+    piece: Piece<Src::Position>,
+    /// The inputs that the current pass has rejected.
+    rejected: BTreeMap<usize, RuntimeError>,
+    /// The end of the inputs that the current pass has sent.
+    reached: usize,
+    written: Totals,
+    /// The transform's state is that before this input. The outputs of later inputs do not follow from that state.
+    transformed: usize,
+    /// Dead letters of earlier pieces.
+    committed_letters: u64,
+    /// The budget's memory before the checkpoint.
+    recent: RecentRejections,
+    /// How many inputs after the passing ones to try next, after a bisection. `None` tries all.
+    window: Option<usize>,
+    last_error: RuntimeError,
+    reported_at: Instant,
+}
+
+impl<'a, 'd, Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink: TwoPhaseSink<Record = O>>>
+    Search<'a, 'd, Src, O, C>
+{
+    pub(super) fn new(
+        rejects: &'a mut Rejects<'d, Src, O>,
+        checkpoints: &'a mut C,
+        groups: Vec<Group<O>>,
+        end: &'a Mark<Src::Position>,
+        open: Totals,
+        last_error: RuntimeError,
+    ) -> Self {
+        Self {
+            piece: Piece::new(0..groups.len(), end.position.clone()),
+            transformed: groups.len(),
+            recent: rejects.recent,
+            letters: BTreeMap::new(),
+            rejected: BTreeMap::new(),
+            reached: 0,
+            written: Totals::default(),
+            committed_letters: 0,
+            window: None,
+            reported_at: Instant::now(),
+            rejects,
+            checkpoints,
+            end,
+            open,
+            groups,
+            last_error,
+        }
+    }
+
+    /// Commits every input. If the budget postpones the checkpoint, it commits nothing and returns the outputs.
+    pub(super) async fn run(mut self, load: Load) -> Result<Option<Vec<Group<O>>>, JobError> {
+        loop {
+            // No record may be blamed for a commit that is not visible yet.
+            self.checkpoints.sink().drain().await?;
+            self.stage_piece().await?;
+            let load = if self.piece.inputs.len() == self.groups.len() { load } else { Load::Established };
+            let Some(recent) = self.check_budget(self.piece.inputs.end, load)? else {
+                self.checkpoints.sink().discard().await?;
+                return Ok(Some(self.groups));
+            };
+            self.commit_piece(recent).await?;
+            if let Some(error) = self.piece.stop.take() {
+                self.checkpoints.sink().drain().await?;
+                return Err(error);
+            }
+            if self.piece.inputs.end == self.groups.len() {
+                self.rejects.error = self.rejected.into_values().next();
+                return Ok(None);
+            }
+            self.piece = Piece::new(self.piece.inputs.end..self.groups.len(), self.end.position.clone());
+        }
+    }
+
+    /// Rejects inputs of the piece, or shortens it, until it is staged.
+    async fn stage_piece(&mut self) -> Result<(), JobError> {
+        loop {
+            let Range { start, end: last } = self.piece.inputs;
+            let window = self.window.filter(|_| !self.piece.is_final);
+            let end = window.map_or(last, |window| last.min(self.piece.passing + window));
+            let narrowed = match self.probe(start..end).await {
+                Ok(None) if end < last => {
+                    (self.piece.passing, self.window) = (end, window.map(|window| window * 2));
+                    Ok(())
+                }
+                Ok(None) if self.piece.is_final || self.piece.bisected.is_empty() => return Ok(()),
+                Ok(None) => {
+                    (self.piece.is_final, self.piece.passing) = (true, start);
+                    self.check_sink_works(last).await
+                }
+                // The missing record may come after the window.
+                Ok(Some(failure)) if end < last && failure.error.staging_scope() == Some(ErrorScope::Reference) => {
+                    self.window = None;
+                    Ok(())
+                }
+                Ok(Some(failure)) => self.narrow(failure).await,
+                Err(interrupt) => Err(interrupt),
+            };
+            match narrowed {
+                Ok(()) => {}
+                Err(Interrupt::Unhandled(input, error)) => self.stop_before(input, error).await?,
+                Err(Interrupt::Failed(failure)) => return Err(failure.error.into()),
+                Err(Interrupt::Fatal(error)) => return Err(error),
+            }
+        }
+    }
+
+    async fn probe(&mut self, inputs: Range<usize>) -> Result<Option<Failure>, Interrupt> {
+        match self.pass(inputs).await {
+            Err(Interrupt::Failed(failure)) => Ok(Some(failure)),
+            passed => passed.map(|()| None),
+        }
+    }
+
+    async fn narrow(&mut self, failure: Failure) -> Result<(), Interrupt> {
+        let start = self.piece.inputs.start;
+        self.piece.sent.get_or_insert(0);
+        if failure.error.staging_scope() == Some(ErrorScope::Capacity) {
+            let end = failure.suspect.filter(|input| *input > start).unwrap_or(start.midpoint(failure.end));
+            return Ok(self.shorten(end).await?);
+        }
+        let Some((input, error)) = self.bisect(failure).await? else {
+            self.piece.inconclusive += 1;
+            self.piece.passing = start;
+            let is_hopeless = self.piece.inconclusive >= MAX_INCONCLUSIVE;
+            return if is_hopeless { Err(JobError::from(self.last_error.clone()).into()) } else { Ok(()) };
+        };
+        let may_pass_later = match error.staging_scope() {
+            Some(ErrorScope::Capacity) => true,
+            // The handler may repair the record that this one refers to.
+            Some(ErrorScope::Reference) => !self.piece.is_final && self.piece.bisected.range(..input).next().is_some(),
+            // An input that passes alone has only overfilled the transaction, or conflicts and will fail again.
+            Some(ErrorScope::Unknown) if input > start => self.passes_alone(input).await?,
+            _ => false,
+        };
+        if may_pass_later { Ok(self.shorten(input).await?) } else { self.reject_bisected(input, error).await }
+    }
+
+    async fn passes_alone(&mut self, input: usize) -> Result<bool, Interrupt> {
+        match self.pass(input..input + 1).await {
+            Ok(()) | Err(Interrupt::Unhandled(..)) => Ok(true),
+            Err(Interrupt::Failed(_)) => Ok(false),
+            Err(fatal) => Err(fatal),
+        }
+    }
+
+    /// Finds the first input that makes the piece fail. `None`: the failure did not recur.
+    async fn bisect(&mut self, mut failure: Failure) -> Result<Option<(usize, RuntimeError)>, Interrupt> {
+        // Bad records often come in runs, so the very next input is the first guess. Later guesses expect the last gap.
+        let mut guess =
+            failure.suspect.or(Some(self.window.map_or(self.piece.passing, |_| failure.end.saturating_sub(1))));
+        while self.piece.passing < failure.end {
+            let passing = self.piece.passing;
+            guess = guess.filter(|input| (passing..failure.end).contains(input));
+            let end = guess.unwrap_or(passing.midpoint(failure.end)).max(passing + 1);
+            match self.probe(self.piece.inputs.start..end).await? {
+                None => self.piece.passing = end,
+                Some(found) if found.end == end && end == passing + 1 => return Ok(Some((passing, found.error))),
+                Some(earlier) => failure = earlier,
+            }
+        }
+        Ok(None)
+    }
+
+    async fn reject_bisected(&mut self, input: usize, error: RuntimeError) -> Result<(), Interrupt> {
+        if !self.rejects.traits.has_handler {
+            return Err(Interrupt::Unhandled(input, error));
+        }
+        let previous = self.piece.bisected.range(..input).next_back().map(|(previous, _)| previous + 1);
+        if self.piece.bisected.insert(input, error.clone()).is_some() {
+            return Err(JobError::Rejected(self.rejection(input, error).await?.1).into());
+        }
+        let (found, end) = (self.piece.bisected.len(), input + 1);
+        self.rejected.clone_from(&self.piece.bisected);
+        if !self.piece.is_final {
+            self.piece.passing = end;
+            let gap = end - previous.unwrap_or(self.piece.inputs.start);
+            self.window = Some(gap).filter(|_| error.staging_scope() != Some(ErrorScope::Reference));
+        }
+        if found == 1 {
+            self.check_sink_works(end).await?;
+        }
+        let tally = self.tally(end);
+        if found.is_multiple_of(UNEXPLAINED_PER_BUDGET_CHECK) && !tally.is_explained && !tally.has_accepted_output {
+            self.check_budget(end, Load::Established)?;
+        }
+        if self.should_commit_before(end, tally)
+            && let Some(cut) = self.find_cut(end).await?
+        {
+            self.cut(cut);
+        }
+        Ok(())
+    }
+
+    fn should_commit_before(&self, end: usize, tally: Tally) -> bool {
+        let (found, accepted) = (self.piece.bisected.len(), self.accepted_before(end));
+        let is_costly = self.piece.sent > Some(FREE_SENDS.max(MAX_SENDS_PER_INPUT * (end - self.piece.inputs.start)));
+        if self.rejects.config.budget.is_over_share(tally.rejected, tally.inputs) {
+            // Later inputs may bring the checkpoint within the budget. A commit now would probably stop the job.
+            return found >= MAX_BISECTED || (is_costly && accepted >= MAX_BISECTED);
+        }
+        found >= MAX_BISECTED
+            || (is_costly && accepted > 0)
+            || (found >= MAX_BISECTIONS_PER_COMMIT && accepted >= found)
+    }
+
+    /// The inputs of the piece before `end` whose outputs the sink has accepted.
+    fn accepted_before(&self, end: usize) -> usize {
+        let groups = self.groups.iter().enumerate().take(end).skip(self.piece.inputs.start);
+        let is_rejected = |input| self.rejected.contains_key(&input) || self.rejects.diverted.0.contains(&input);
+        groups.filter(|(input, group)| group.count > 0 && !is_rejected(*input)).count()
+    }
+
+    /// Stops the job if a sink that has accepted nothing and blamed no record also rejects an empty transaction.
+    async fn check_sink_works(&mut self, end: usize) -> Result<(), Interrupt> {
+        let tally = self.tally(end);
+        if tally.is_explained || tally.has_accepted_output {
+            return Ok(());
+        }
+        let sink = self.checkpoints.sink();
+        let staged = async {
+            sink.discard().await?;
+            sink.stage(&mut Vec::new()).await?;
+            sink.seal().await
+        };
+        staged.await.map_err(|error| Interrupt::Fatal(error.into()))
+    }
+
+    async fn stop_before(&mut self, input: usize, error: RuntimeError) -> Result<(), JobError> {
+        let stop = JobError::Rejected(self.rejection(input, error).await?.1);
+        if self.shorten(input).await.is_err() {
+            return Err(stop);
+        }
+        self.piece.stop = Some(stop);
+        Ok(())
+    }
+
+    async fn shorten(&mut self, end: usize) -> Result<(), JobError> {
+        if end != self.piece.inputs.end {
+            let cut = self.find_cut(end).await?.ok_or_else(|| self.last_error.clone())?;
+            self.cut(cut);
+        }
+        Ok(())
+    }
+
+    /// `end` and its position, or the batch end before it if the source has no position for `end`.
+    async fn find_cut(&mut self, end: usize) -> Result<Option<(usize, Src::Position)>, JobError> {
+        let (start, inputs) = (self.piece.inputs.start, &mut self.rejects.inputs);
+        let cut = inputs.batch_end_before(end).filter(|(at, _)| *at > start);
+        if end == self.piece.inputs.end {
+            return Ok(None);
+        } else if end <= start || cut.as_ref().is_some_and(|(at, _)| *at == end) {
+            return Ok(cut);
+        }
+        match inputs.fetch(end - 1..end).await {
+            Ok((_, position)) => Ok(position.map(|position| (end, position)).or(cut)),
+            Err(_) if cut.is_some() && !inputs.has_rewound() => Ok(cut),
+            Err(cause) => Err(self.cannot_reread(&cause)),
+        }
+    }
+
+    fn cut(&mut self, (end, position): (usize, Src::Position)) {
+        (self.piece.inputs.end, self.piece.position, self.piece.stop) = (end, position, None);
+        self.piece.bisected.retain(|input, _| *input < end);
+    }
+
+    /// The dead letters of the piece before `end`: those of the current pass, and those that never reached the sink.
+    fn letters_before(&self, end: usize) -> u64 {
+        let diverted = self.rejects.diverted.0.range(self.piece.inputs.start..end);
+        (self.rejected.len() + diverted.filter(|input| !self.rejected.contains_key(input)).count()) as u64
+    }
+
+    fn causes(&self) -> Causes {
+        self.rejects.diverted.1.clone().with(self.rejected.values())
+    }
+
+    /// The share covers the checkpoint so far, since its pieces are arbitrary. The sink is judged by this piece.
+    fn tally(&self, end: usize) -> Tally {
+        Tally {
+            inputs: end as u64,
+            rejected: self.committed_letters + self.letters_before(end),
+            rejected_by_sink: self.rejected.len() as u64,
+            is_explained: self.rejected.values().any(|error| error.staging_scope() != Some(ErrorScope::Unknown)),
+            has_accepted_output: self.accepted_before(end) > 0,
+        }
+    }
+
+    fn check_budget(&self, end: usize, load: Load) -> Result<Option<RecentRejections>, JobError> {
+        let recent = RecentRejections { sink_streak: self.rejects.recent.sink_streak, ..self.recent };
+        enforce(self.rejects.config.budget.judge(recent, self.tally(end), load), || self.causes())
+    }
+
+    async fn commit_piece(&mut self, recent: RecentRejections) -> Result<(), JobError> {
+        let (end, records_in) = (self.piece.inputs.end, self.piece.inputs.len() as u64);
+        let (rejected, position) = (self.letters_before(end), self.piece.position.clone());
+        // Rows and bytes are known only for the whole checkpoint, so its last piece reports the remainder.
+        let (rows_in, bytes_in, description) = match end == self.groups.len() {
+            true => (self.open.rows_in, self.open.bytes_in, self.end.description.clone()),
+            false if self.rejects.config.describes_positions => {
+                (records_in, 0, self.rejects.inputs.describe(&position).await)
+            }
+            false => (records_in, 0, String::new()),
+        };
+        let totals = Totals { records_in, rows_in, bytes_in, rejected, ..self.written };
+        self.checkpoints.commit(Commit { position, description, totals, recent }).await?;
+        (self.committed_letters, self.open.rows_in) =
+            (self.committed_letters + rejected, self.open.rows_in.saturating_sub(rows_in));
+        let causes = self.causes();
+        self.rejects.committed(totals, recent, &causes);
+        Ok(())
+    }
+
+    fn report_progress(&mut self) {
+        if self.reported_at.elapsed() >= PROGRESS_PERIOD {
+            self.reported_at = Instant::now();
+            let (checked, records) = (self.reached.max(self.piece.passing), self.groups.len());
+            tracing::info!(checked, records, error = %self.last_error, "searching a checkpoint for rejected records");
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! One attempt to stage a range of inputs in a new transaction.
+
+use std::ops::Range;
+
+use super::{Failure, Interrupt, Search, stride::Stride};
+use crate::{
+    connector::TwoPhaseSink,
+    error::ErrorScope,
+    job::{
+        JobError, Source,
+        progress::Totals,
+        rejects::{
+            Checkpoints,
+            budget::Load,
+            measure,
+            outputs::{Group, Records},
+        },
+    },
+    runtime::RuntimeError,
+};
+
+/// Rejections are slow, so a large checkpoint is checked against the budget before its end.
+const LETTERS_PER_BUDGET_CHECK: usize = 10_000;
+
+/// A chunk of inputs that was not staged, although the transaction is intact.
+struct Declined {
+    error: RuntimeError,
+    /// The offset in the chunk of the input that the sink named.
+    suspect: Option<usize>,
+}
+
+impl<Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink: TwoPhaseSink<Record = O>>>
+    Search<'_, '_, Src, O, C>
+{
+    /// Aborts the previous pass, then stages and flushes these inputs.
+    pub(super) async fn pass(&mut self, inputs: Range<usize>) -> Result<(), Interrupt> {
+        self.checkpoints.sink().discard().await.map_err(JobError::from)?;
+        (self.rejected, self.reached, self.written) = (self.piece.bisected.clone(), inputs.start, Totals::default());
+        self.rewind_state().await?;
+        let queue: Vec<_> = inputs.filter(|input| self.piece.is_final || !self.rejected.contains_key(input)).collect();
+        // In an ordered sink, a postponed update would overwrite a later one.
+        let may_postpone = !self.checkpoints.sink().sink().capabilities().is_ordered;
+        let postponed = self.stage_in_order(&queue, may_postpone).await?;
+        self.stage_postponed(postponed).await?;
+        let sealed = self.checkpoints.sink().seal().await;
+        sealed.map_err(|error| self.interrupt(error, None))
+    }
+
+    /// A reference to a later input of the checkpoint passes when no record is bad, so it must pass here too.
+    async fn stage_postponed(&mut self, mut postponed: Vec<usize>) -> Result<(), Interrupt> {
+        while postponed.len() > 1 {
+            let before = postponed.len();
+            // Alternating directions resolves a chain in at most two rounds.
+            postponed = self.stage_in_order(&postponed, true).await?;
+            postponed.reverse();
+            if postponed.len() == before {
+                break;
+            }
+        }
+        postponed.sort_unstable();
+        self.stage_in_order(&postponed, false).await.map(drop)
+    }
+
+    /// Stages each input or its dead letter. Returns the inputs that were postponed for a missing reference.
+    async fn stage_in_order(&mut self, mut queue: &[usize], may_postpone: bool) -> Result<Vec<usize>, Interrupt> {
+        let (mut stride, mut postponed) = (Stride::new(), Vec::new());
+        while !queue.is_empty() {
+            self.report_progress();
+            let (chunk, rest) = queue.split_at(self.chunk_len(queue, stride.limit()));
+            let Some(Declined { error, suspect }) = self.try_chunk(chunk).await? else {
+                stride.accepted(chunk.len());
+                queue = rest;
+                continue;
+            };
+            stride.rejected(chunk.len(), suspect);
+            let &[input] = chunk else { continue };
+            if may_postpone && error.staging_scope() == Some(ErrorScope::Reference) {
+                postponed.push(input);
+                queue = rest;
+            } else if !self.rejects.traits.has_handler {
+                return Err(Interrupt::Unhandled(input, error));
+            } else if self.rejected.insert(input, error.clone()).is_some() {
+                return Err(JobError::Rejected(self.rejection(input, error).await?.1).into());
+            } else if self.rejected.len().is_multiple_of(LETTERS_PER_BUDGET_CHECK) {
+                self.check_budget(self.reached, Load::Established)?;
+            }
+        }
+        Ok(postponed)
+    }
+
+    /// As many inputs as fill one batch of the sink, and at least one.
+    fn chunk_len(&mut self, queue: &[usize], limit: usize) -> usize {
+        let (mut records, batch_records) = (0, self.checkpoints.sink().batch_records());
+        let fits = |input: &&usize| {
+            records += self.groups.get(**input).map_or(0, |group| group.count);
+            records <= batch_records
+        };
+        queue.iter().take(limit).take_while(fits).count().max(1)
+    }
+
+    /// The outputs that stand for an input in this pass.
+    pub(super) fn group(&mut self, input: usize) -> Option<&mut Group<O>> {
+        // Most inputs come after the last rejection, and need no search.
+        let is_rejected = self.rejected.last_key_value().is_some_and(|(last, _)| input <= *last)
+            && self.rejected.contains_key(&input);
+        if is_rejected { self.letters.get_mut(&input) } else { self.groups.get_mut(input) }
+    }
+
+    async fn try_chunk(&mut self, chunk: &[usize]) -> Result<Option<Declined>, Interrupt> {
+        self.produce_outputs(chunk).await?;
+        self.reached = chunk.iter().fold(self.reached, |reached, input| reached.max(input + 1));
+        let (mut records, mut ends, mut checked) =
+            (Vec::with_capacity(chunk.len()), Vec::with_capacity(chunk.len()), 0);
+        for &input in chunk {
+            if let Some(group) = self.group(input).filter(|group| group.count > 0)
+                && let Some(own) = group.records.take()
+            {
+                checked += if group.is_checked && checked == records.len() { group.count } else { 0 };
+                own.move_to(&mut records);
+            }
+            ends.push(records.len());
+        }
+        let sent = records.len();
+        if sent == 0 {
+            return Ok(None);
+        }
+        let (written, _) = measure(self.checkpoints.sink().sink(), self.rejects.traits.reason, &records);
+        self.piece.sent = self.piece.sent.map(|sent| sent + chunk.len());
+        let staged = self.checkpoints.sink().try_stage(&mut records, &mut checked).await;
+        let (is_kept, mut records) = (records.len() == sent, records.into_iter());
+        for (&input, &end) in chunk.iter().zip(&ends) {
+            let Some(group) = self.group(input).filter(|group| group.count > 0) else { continue };
+            group.is_checked |= end <= checked;
+            group.records = is_kept.then(|| Records::take(&mut records, group.count));
+        }
+        match staged {
+            Ok(Ok(())) => {
+                self.written = self.written + written;
+                Ok(None)
+            }
+            Ok(Err(error)) if matches!(error.staging_scope(), Some(ErrorScope::Record | ErrorScope::Reference)) => {
+                Ok(Some(Declined { suspect: named_offset(&error, &ends), error }))
+            }
+            Ok(Err(error)) | Err(error) => {
+                let suspect = named_offset(&error, &ends).and_then(|offset| chunk.get(offset).copied());
+                Err(self.interrupt(error, suspect))
+            }
+        }
+    }
+
+    fn interrupt(&mut self, error: RuntimeError, suspect: Option<usize>) -> Interrupt {
+        if matches!(error.staging_scope(), None | Some(ErrorScope::Sink)) {
+            return Interrupt::Fatal(error.into());
+        }
+        self.last_error = error.clone();
+        Interrupt::Failed(Failure { error, end: self.reached, suspect })
+    }
+}
+
+/// The input that holds the record which the error names, given where each input's records end.
+fn named_offset(error: &RuntimeError, ends: &[usize]) -> Option<usize> {
+    let RuntimeError::Sink { error, .. } = error else { return None };
+    let index = error.record_index()?;
+    ends.iter().position(|end| index < *end)
+}

@@ -1,0 +1,114 @@
+//! Produces outputs that are not in memory: dead letters, and outputs that the sink has consumed.
+
+use std::ops::Range;
+
+use super::Search;
+use crate::{
+    connector::TwoPhaseSink,
+    error::{Cause, SinkError},
+    job::{
+        JobError, Rejection, Source,
+        rejects::{Checkpoints, outputs::Group},
+    },
+    runtime::RuntimeError,
+};
+
+impl<Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink: TwoPhaseSink<Record = O>>>
+    Search<'_, '_, Src, O, C>
+{
+    pub(super) async fn produce_outputs(&mut self, chunk: &[usize]) -> Result<(), JobError> {
+        let end = chunk.iter().max().map_or(0, |last| last + 1);
+        for &input in chunk {
+            while self.transformed <= input {
+                self.transformed += self.replay(self.transformed..self.piece.inputs.end).await?;
+            }
+            if self.group(input).is_some_and(|group| group.records.is_some()) {
+                continue;
+            }
+            match self.rejected.get(&input).cloned() {
+                Some(error) => self.call_handler(input, error).await?,
+                None if self.rejects.traits.step.is_stateful => {
+                    let why = "try_write consumed a batch that it rejected; it must leave the records unchanged";
+                    return Err(RuntimeError::Sink { call: "sink.write", error: SinkError::unusable(why) }.into());
+                }
+                None => _ = self.replay(input..end).await?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn call_handler(&mut self, input: usize, error: RuntimeError) -> Result<(), JobError> {
+        let (record, rejection) = self.rejection(input, error).await?;
+        let emitted = self.rejects.transformation.lock().await.handle(record, &rejection)?;
+        let count = emitted.len();
+        match self.letters.insert(input, Group::new(&mut emitted.into_iter(), count)).zip(self.letters.get(&input)) {
+            Some((first, second)) => self.check_repeated(first.count, second.count),
+            None => Ok(()),
+        }
+    }
+
+    /// Restores the last commit's state if the piece ends before the current state, or has lost outputs. The pass then
+    /// transforms the whole piece again, so that the committed outputs and state come from the same calls.
+    pub(super) async fn rewind_state(&mut self) -> Result<(), JobError> {
+        let Range { start, end } = self.piece.inputs;
+        let is_stale = self.rejects.traits.step.is_stateful
+            && (self.transformed > end
+                || self.groups.iter().take(self.transformed).skip(start).any(|group| group.records.is_none()));
+        if is_stale {
+            self.checkpoints.restore_state().await?;
+            self.transformed = start;
+        }
+        Ok(())
+    }
+
+    /// Runs the transform again, up to the end of one source batch. Returns the number of inputs.
+    async fn replay(&mut self, inputs: Range<usize>) -> Result<usize, JobError> {
+        self.rejects.warn_of_replay(&self.last_error);
+        let fetched = self.rejects.inputs.fetch(inputs.clone()).await;
+        let (records, _) = fetched.map_err(|cause| self.cannot_reread(&cause))?;
+        let emitted =
+            self.rejects.transformation.lock().await.apply(records, &mut self.rejects.inputs, inputs.start).await?;
+        let mut records = emitted.records.into_iter();
+        for (input, second) in inputs.zip(emitted.counts.iter()) {
+            let Some(group) = self.groups.get_mut(input) else { break };
+            let (first, repeated) = (group.count, Group::new(&mut records, second));
+            if group.records.is_none() || self.rejects.traits.step.is_stateful {
+                *group = repeated;
+            }
+            self.check_repeated(first, second)?;
+        }
+        Ok(emitted.counts.inputs())
+    }
+
+    fn check_repeated(&self, first: usize, second: usize) -> Result<(), JobError> {
+        if first == second {
+            return Ok(());
+        }
+        Err(JobError::ReplayDiverged { first, second, cause: self.last_error.to_string() })
+    }
+
+    pub(super) async fn rejection(
+        &mut self,
+        input: usize,
+        error: RuntimeError,
+    ) -> Result<(Src::Record, Rejection), JobError> {
+        self.last_error = error.clone();
+        let fetched = self.rejects.inputs.rejection(input, error).await;
+        fetched.map_err(|cause| self.cannot_reread(&cause))
+    }
+
+    /// The sink's error, extended by why the job cannot recover from it.
+    pub(super) fn cannot_reread(&self, why: &Cause) -> JobError {
+        if why.is_temporary() {
+            return JobError::Source(why.clone());
+        }
+        let RuntimeError::Sink { call, error: error @ SinkError::Rejected(cause) } = &self.last_error else {
+            return JobError::Source(why.clone());
+        };
+        let text = format!(
+            "{cause}; the job cannot recover because the source cannot repeat the checkpoint's records ({why}). Fix the \
+             cause, or filter such records in the transform, and restart the job"
+        );
+        RuntimeError::Sink { call, error: SinkError::rejected(text).with_scope(error.scope()) }.into()
+    }
+}

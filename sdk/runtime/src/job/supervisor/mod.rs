@@ -1,0 +1,120 @@
+//! Runs a driver, and reopens it after temporary failures.
+
+mod ownership;
+mod policy;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use tokio::time::{Instant, timeout};
+
+pub use self::policy::RetryPolicy;
+use self::{ownership::Ownership, policy::is_temporary};
+use super::{JobError, JobReport, Source, driver::Driver, progress::Totals};
+use crate::{connector::TwoPhaseSink, retry::jittered, runtime::RuntimeError};
+
+/// An attempt that has caught up after this time has made progress, even if it committed nothing.
+const STABLE_AFTER: Duration = Duration::from_secs(60);
+
+pub(super) struct Supervisor<Src: Source, S: TwoPhaseSink> {
+    driver: Driver<Src, S>,
+    policy: RetryPolicy,
+    /// `None` if fencing ends the job.
+    reclaim_after: Option<Duration>,
+    ownership: Arc<Ownership>,
+    /// Shared by all splits. Until one has opened, an unreachable server is more likely a wrong address than an outage.
+    has_opened: Arc<AtomicBool>,
+    pub(super) restarts: u64,
+}
+
+impl<Src: Source, S: TwoPhaseSink> Supervisor<Src, S> {
+    pub(super) fn new(
+        mut driver: Driver<Src, S>,
+        policy: RetryPolicy,
+        reclaim_after: Option<Duration>,
+        has_opened: Arc<AtomicBool>,
+    ) -> Self {
+        let ownership = Arc::new(Ownership::new(driver.sink.settings.owner.clone(), has_opened.clone()));
+        driver.sink.settings.opener = Some(ownership.clone());
+        Self { driver, policy, reclaim_after, ownership, has_opened, restarts: 0 }
+    }
+
+    /// The committed counts of all attempts.
+    pub(super) fn totals(&self) -> Totals {
+        self.driver.reporter.committed
+    }
+
+    pub(super) fn has_resumed(&self) -> bool {
+        self.ownership.has_resumed()
+    }
+
+    /// Returns the report of the last attempt, or `None` if a stop left it nothing to report.
+    pub(super) async fn run(&mut self) -> Result<Option<JobReport<Src::Position>>, JobError> {
+        let (client, stop) = (self.driver.client.clone(), self.driver.stop.clone());
+        let counter = metrics::counter!(description: "Temporary failures after which the job reopened.", "ratified_job_restarts_total", "client" => client.to_string());
+        // `outage` is the failure that the next `open` recovers from. Commits may be unpublished until it has.
+        let (mut restarts, mut outage) = (0, None);
+        loop {
+            let (started, commits) = (Instant::now(), self.driver.reporter.checkpoints);
+            let result = tokio::select! {
+                biased;
+                () = stop.stopped() => return outage.map_or(Ok(None), Err),
+                opened = Box::pin(self.driver.open()) => opened,
+            };
+            let error = match async { result?.run().await }.await {
+                Ok(report) => return Ok(Some(report)),
+                Err(JobError::StopIncomplete { unfinished: 0, records: 0 }) => return Ok(None),
+                Err(error) => error,
+            };
+            let delay = if is_temporary(&error) && self.has_opened.load(Relaxed) && !stop.is_stopped() {
+                let reporter = &self.driver.reporter;
+                if reporter.checkpoints > commits || reporter.caught_up_at >= Some(started + STABLE_AFTER) {
+                    restarts = 0;
+                }
+                let Some(delay) = self.policy.delay(restarts) else {
+                    return Err(JobError::RestartsExhausted { restarts, last: Box::new(error) });
+                };
+                tracing::warn!(%client, cause = %describe(&error), "temporary failure; resuming from the last commit in {delay:.1?}");
+                counter.increment(1);
+                (restarts, self.restarts, outage) = (restarts + 1, self.restarts + 1, Some(error));
+                delay
+            } else {
+                outage = None;
+                self.reclaim(error).await?
+            };
+            let _ = timeout(delay, stop.stopped()).await;
+        }
+    }
+
+    /// Returns the delay before a fenced split takes its client back, or the error that ends the job.
+    async fn reclaim(&mut self, error: JobError) -> Result<Duration, JobError> {
+        // A successor can cause other errors, for example by deleting state. As fencing, they keep a process manager from
+        // restarting this process.
+        let may_hide_fencing = self.reclaim_after.is_some()
+            || matches!(error, JobError::Source(_) | JobError::State(_) | JobError::Runtime(RuntimeError::Sink { .. }));
+        let (coordinator, client) = (&self.driver.sink.coordinator, &self.driver.client);
+        let fenced = if may_hide_fencing { self.ownership.find_successor(coordinator, client).await } else { None };
+        let error = fenced.map_or(error, JobError::Runtime);
+        match (&error, self.reclaim_after) {
+            (JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. }), Some(delay)) => {
+                tracing::warn!(%client, %error, "another worker opened this partition; reopening it unless it is revoked");
+                self.ownership.release();
+                self.driver.forget_history();
+                Ok(jittered(delay / 2) / 2 + delay / 2)
+            }
+            _ => Err(error),
+        }
+    }
+}
+
+fn describe(error: &JobError) -> String {
+    match error {
+        JobError::Runtime(RuntimeError::TxnAborted { txn_id, .. }) => format!("transaction {txn_id} timed out"),
+        other => other.to_string(),
+    }
+}

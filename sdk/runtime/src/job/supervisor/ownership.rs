@@ -1,0 +1,141 @@
+//! How a supervised job opens its client: it creates the client only on proof of a first start, and reopens it only
+//! while it still holds the epoch.
+
+use std::{
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenAnswer, OpenRequest, ShortText};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::{
+    api::{ClientQuery, CoordinatorApi},
+    error::ApiError,
+    runtime::{ClientOpener, FirstStartProof, RuntimeError, of_client},
+};
+
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Shared by all attempts of one job.
+#[derive(Debug)]
+pub(super) struct Ownership {
+    this: ShortText,
+    has_opened: Arc<AtomicBool>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    epoch: Option<Epoch>,
+    /// Whether the first `open` found a commit.
+    resumed: Option<bool>,
+    /// An `open` that may have taken effect. Only its own retry can tell it from another owner's.
+    unanswered: Option<Incarnation>,
+}
+
+impl Ownership {
+    pub(super) fn new(this: ShortText, has_opened: Arc<AtomicBool>) -> Self {
+        Self { this, has_opened, state: Mutex::default() }
+    }
+
+    pub(super) fn has_resumed(&self) -> bool {
+        self.lock().resumed == Some(true)
+    }
+
+    /// Makes the next `open` unconditional.
+    pub(super) fn release(&self) {
+        let mut state = self.lock();
+        (state.epoch, state.unanswered) = (None, None);
+    }
+
+    /// The fencing error, if the coordinator confirms that the client has a newer owner.
+    pub(super) async fn find_successor(
+        &self,
+        coordinator: &CoordinatorApi,
+        client: &ClientName,
+    ) -> Option<RuntimeError> {
+        let epoch = match *self.lock() {
+            State { epoch, unanswered: None, .. } => epoch?,
+            _ => return None,
+        };
+        self.fenced_since(&coordinator.until(Instant::now() + LOOKUP_TIMEOUT), client, epoch).await.ok()?
+    }
+
+    async fn fenced_since(
+        &self,
+        coordinator: &CoordinatorApi,
+        client: &ClientName,
+        epoch: Epoch,
+    ) -> Result<Option<RuntimeError>, ApiError> {
+        let query = ClientQuery { prefix: Some(client.to_string()), page_size: Some(1), ..ClientQuery::default() };
+        let mut items = coordinator.clients(&query).await?.items.into_iter();
+        Ok(items.find(|item| item.client_name == *client && item.epoch > epoch).map(|item| RuntimeError::Fenced {
+            client: item.client_name,
+            this: self.this.to_string(),
+            current_epoch: Some(item.epoch),
+            owner: item.owner,
+        }))
+    }
+
+    async fn send(
+        &self,
+        coordinator: &CoordinatorApi,
+        client: &ClientName,
+        request: &OpenRequest,
+    ) -> Result<OpenAnswer, RuntimeError> {
+        let opened = of_client(client, coordinator.open(client, request).await);
+        let is_unsupported = matches!(&opened, Err(RuntimeError::Coordinator(rejected @ ApiError::Refused(_)))
+            if rejected.code() == Some(Code::InvalidArgument));
+        let Some(epoch) = request.incarnation.required_epoch().filter(|_| is_unsupported) else { return opened };
+        // An unconditional open could fence a successor, so the listing only chooses the error.
+        let fenced = self.fenced_since(coordinator, client, epoch).await?;
+        Err(fenced.unwrap_or_else(|| RuntimeError::ReopenUnsupported { client: client.clone() }))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[async_trait]
+impl ClientOpener for Ownership {
+    fn next_incarnation(&self) -> Incarnation {
+        let mut state = self.lock();
+        let fresh = Incarnation::new(Uuid::new_v4()).if_epoch(state.epoch);
+        *state.unanswered.get_or_insert(fresh)
+    }
+
+    async fn open(
+        &self,
+        coordinator: &CoordinatorApi,
+        client: &ClientName,
+        mut request: OpenRequest,
+        proof: FirstStartProof<'_>,
+    ) -> Result<OpenAnswer, RuntimeError> {
+        let may_create = self.lock().resumed.is_none();
+        request.create &= may_create;
+        let opened = match self.send(coordinator, client, &request).await {
+            Err(RuntimeError::ClientUnknown { .. }) => {
+                let proof = proof.await;
+                // Also sent without proof: the data in the sink may belong to a copy that has just created the client.
+                request.create = proof.is_ok() && may_create;
+                match self.send(coordinator, client, &request).await {
+                    Err(unknown @ RuntimeError::ClientUnknown { .. }) => Err(proof.err().unwrap_or(unknown)),
+                    opened => opened,
+                }
+            }
+            opened => opened,
+        }?;
+        let mut state = self.lock();
+        (state.epoch, state.unanswered) = (Some(opened.epoch), None);
+        state.resumed.get_or_insert(opened.last_committed.is_some());
+        self.has_opened.store(true, Relaxed);
+        Ok(opened)
+    }
+}

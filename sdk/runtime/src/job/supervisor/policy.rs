@@ -1,0 +1,66 @@
+//! Which failures restart a job, how soon and how often.
+
+use std::time::Duration;
+
+use ratified_protocol::EndReason;
+
+use crate::{
+    error::{ApiError, SinkError},
+    job::JobError,
+    retry::RetryDelays,
+    runtime::RuntimeError,
+};
+
+/// How a job restarts after a temporary failure. By default it restarts without limit, after 0.1 to 10 seconds.
+///
+/// A commit that is already decided is not a restart: it is retried until it succeeds or fails permanently.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RetryPolicy {
+    delays: RetryDelays,
+    max_restarts: u32,
+}
+
+impl Default for RetryPolicy {
+    fn default() -> Self {
+        let delays = RetryDelays { first: Duration::from_millis(100), longest: Duration::from_secs(10) };
+        Self { delays, max_restarts: u32::MAX }
+    }
+}
+
+impl RetryPolicy {
+    /// Stops the job with [`JobError::RestartsExhausted`] if it fails again after this many restarts without progress.
+    /// Progress is a committed input, or a minute of running that ends with nothing left to read.
+    #[must_use]
+    pub const fn max_restarts_without_progress(mut self, count: u32) -> Self {
+        self.max_restarts = count;
+        self
+    }
+
+    /// Sets the delays before restarts. Progress resets them.
+    #[must_use]
+    pub const fn delays(mut self, delays: RetryDelays) -> Self {
+        self.delays = delays;
+        self
+    }
+
+    /// The delay before the next restart, given those since the last progress. `None`: the job must stop.
+    pub(super) fn delay(self, restarts: u32) -> Option<Duration> {
+        (restarts < self.max_restarts).then(|| self.delays.after(restarts))
+    }
+}
+
+pub(super) fn is_temporary(error: &JobError) -> bool {
+    match error {
+        JobError::Source(cause) | JobError::Transform(cause) | JobError::State(cause) => cause.is_temporary(),
+        JobError::Runtime(RuntimeError::TxnAborted { end_reason, .. }) => {
+            *end_reason == Some(EndReason::Timeout.into())
+        }
+        JobError::Runtime(error) => matches!(
+            error,
+            RuntimeError::Coordinator(ApiError::Unanswered { .. })
+                | RuntimeError::Sink { error: SinkError::Retry { .. }, .. }
+                | RuntimeError::OpenIncomplete { .. }
+        ),
+        _ => false,
+    }
+}

@@ -1,0 +1,55 @@
+//! Lets a caller decide how its client is opened, given proof of a first start.
+
+use std::fmt::Debug;
+
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+use ratified_protocol::{ClientName, Incarnation, OpenAnswer, OpenRequest};
+
+use super::{error::RuntimeError, open::Opening};
+use crate::{
+    api::CoordinatorApi,
+    connector::{SinkCommitter, TwoPhaseSink},
+    pending::PendingContents,
+};
+
+/// Succeeds if neither the pending store nor the sink shows an earlier run. It does nothing unless it is awaited.
+pub(crate) type FirstStartProof<'a> = BoxFuture<'a, Result<(), RuntimeError>>;
+
+/// Replaces the single unconditional `open` request.
+#[async_trait]
+pub(crate) trait ClientOpener: Debug + Send + Sync {
+    fn next_incarnation(&self) -> Incarnation;
+
+    async fn open(
+        &self,
+        coordinator: &CoordinatorApi,
+        client: &ClientName,
+        request: OpenRequest,
+        proof: FirstStartProof<'_>,
+    ) -> Result<OpenAnswer, RuntimeError>;
+}
+
+impl<S: TwoPhaseSink> Opening<S> {
+    pub(super) async fn prove_first_start(
+        &self,
+        client: &ClientName,
+        pending: &PendingContents,
+    ) -> Result<(), RuntimeError> {
+        let unproven = |reason| RuntimeError::NotRegistered { client: client.clone(), reason };
+        if *pending != PendingContents::default() {
+            return Err(unproven("its pending store shows an earlier run"));
+        }
+        let committer = &self.env.committer;
+        // In this order, a transaction that is published between the two calls is still seen.
+        let mut staged = self.env.sink_call("sink.list_staged", self.limit, || committer.list_staged(client)).await?;
+        let listed = self.env.sink_call("sink.list_visible", self.limit, || committer.list_visible(client)).await?;
+        let mut visible = listed.ok_or_else(|| unproven("the sink cannot list its commits"))?;
+        self.settings.drop_accepted([&mut visible, &mut staged]);
+        if visible.is_empty() && staged.is_empty() {
+            return Ok(());
+        }
+        let (place, this) = (self.place(), self.settings.owner.to_string());
+        Err(RuntimeError::SinkAhead { client: client.clone(), place, this, visible, staged })
+    }
+}
