@@ -3,7 +3,14 @@
 //! The job's processes share one output, and the input grows whenever the job runs out of it. A kill therefore costs one
 //! process start, and slow readers run once per case.
 
-use std::{fmt, path::Path, process, thread, time::Duration};
+use std::{
+    fmt,
+    path::Path,
+    process,
+    sync::atomic::{AtomicU32, Ordering},
+    thread,
+    time::Duration,
+};
 
 use ratified::Committed;
 use ratified_crash::{
@@ -96,21 +103,20 @@ pub(crate) struct Harness<D> {
     pub(crate) destination: D,
     coordinator: CoordinatorProcess,
     dir: TempDir,
-    cases: u32,
 }
 
 impl<D: Destination> Harness<D> {
     pub(crate) fn new(destination: D) -> Self {
         let dir = TempDir::new().unwrap();
         let coordinator = CoordinatorProcess::start(Path::new(PROGRAM), dir.path()).unwrap();
-        Self { destination, coordinator, dir, cases: 0 }
+        Self { destination, coordinator, dir }
     }
 
     /// A new job without input. If the API has dead letters, each transaction has both kinds.
     pub(crate) fn case(&mut self, api: Api) -> Case<'_, D> {
-        self.cases += 1;
-        // Tests share the Kafka broker.
-        let name = format!("job{}n{:03}", process::id(), self.cases);
+        // Tests share the Kafka broker, both across processes and within one.
+        static CASES: AtomicU32 = AtomicU32::new(0);
+        let name = format!("job{}n{:04}", process::id(), CASES.fetch_add(1, Ordering::Relaxed));
         let job = JobSpec::new(PROGRAM, api, format!("http://{}", self.coordinator.address()), self.dir.path(), &name);
         let (connector, bad_every) = (self.destination.connector(), api.has_dead_letters().then_some(10));
         let job = JobSpec { connector, bad_every, records: 0, ..job };

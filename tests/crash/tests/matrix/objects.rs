@@ -37,7 +37,7 @@ fn a_local_directory_survives_kills_everywhere() -> Checked {
 }
 
 mod s3 {
-    use ratified_servers::{SeaweedFs, tally};
+    use ratified_servers::{SeaweedFs, process::wait_for, tally};
 
     use super::*;
 
@@ -52,7 +52,8 @@ mod s3 {
 
         fn get(&self, path: &str) -> String {
             let url = format!("http://{}/lake{path}", self.0.address());
-            block_on(async { reqwest::get(url).await?.error_for_status()?.text().await }).unwrap()
+            // After a restart, reads fail until the volume server has registered again.
+            wait_for(&url, || block_on(async { reqwest::get(&url).await?.error_for_status()?.text().await }).ok())
         }
 
         /// The keys in ascending order.
