@@ -5,7 +5,7 @@ use std::{env, path::PathBuf, time::Duration};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use humantime::parse_duration;
-use ratified::{
+use ratified_runtime::{
     ClientName, ParticipantName, TxnId, TxnState,
     protocol::{Resolution, ShortText},
 };

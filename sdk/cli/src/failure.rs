@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use ratified::{ApiError, BackupError};
+use ratified_runtime::{ApiError, BackupError};
 
 /// The exit codes, as `ratify --help` tells them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,7 +95,7 @@ const fn exit_of(status: u16) -> Option<Exit> {
 
 #[cfg(test)]
 mod tests {
-    use ratified::{Code, Problem};
+    use ratified_runtime::{Code, Problem};
 
     use super::*;
 

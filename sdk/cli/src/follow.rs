@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use ratified::{
+use ratified_runtime::{
     ApiError, AuditStart, CoordinatorApi, EventQuery,
     protocol::{AuditItem, EventItem},
 };
@@ -103,7 +103,7 @@ fn act_text(act: &AuditItem) -> String {
     let (number, subject, who) = (look::act_number(act), look::subject(&act.subject), look::who(&act.by));
     let line = format!("{number}  {}  {} {subject}  {before} -> {after}", instant(act.time), act.act);
     let why = or_dash(act.reason.as_ref());
-    ratified::protocol::Escaped(&format!("{line}  {who}: {why}")).to_string()
+    ratified_runtime::protocol::Escaped(&format!("{line}  {who}: {why}")).to_string()
 }
 
 pub(crate) async fn top(api: &CoordinatorApi, out: &Out, url: &str, every: Duration) -> Result<(), Failure> {

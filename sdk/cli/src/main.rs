@@ -11,7 +11,7 @@ mod text;
 use std::{env, process::ExitCode};
 
 use clap::{CommandFactory, Parser};
-use ratified::{ApiOptions, CoordinatorApi, Credential, Tls};
+use ratified_runtime::{ApiOptions, CoordinatorApi, Credential, Tls};
 
 use self::{
     args::{Cli, Command, Global},

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Write as _};
 
-use ratified::protocol::{Escaped, WallTime};
+use ratified_runtime::protocol::{Escaped, WallTime};
 
 /// A duration in its two greatest units.
 pub(crate) fn age(ms: u64) -> String {

@@ -37,10 +37,6 @@ pub mod sinks {
     pub use crate::connectors::{composite, file::sink as file};
 }
 
-// TEMPORARY alias
-#[allow(unused_imports)]
-use connector as sink;
-
 pub use ratified_protocol as protocol;
 pub use ratified_protocol::{
     CheckpointId, ClientName, Code, EndReason, Epoch, Generation, Outcome, ParticipantName, Problem, StoreId, Told,

@@ -42,7 +42,7 @@ use std::{error::Error, time::Duration};
 use async_trait::async_trait;
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::sink::TwoPhaseSink;
+use crate::connector::TwoPhaseSink;
 
 pub use self::{
     abort::{

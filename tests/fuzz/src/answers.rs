@@ -3,11 +3,11 @@
 use std::{cell::RefCell, fmt::Debug, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use ratified::{ApiError, ApiOptions, Cause, ClientName, CoordinatorApi, TxnId, transport::HttpTransport};
 use ratified_protocol::{
     ClientItem, Code, DecisionsAnswer, LOAD_HEADER, List, ManyAnswer, OpenAnswer, ParticipantAnswer, PreservedOutcome,
     PreserverAnswer, Problem, STORE_HEADER, Txn,
 };
+use ratified_runtime::{ApiError, ApiOptions, Cause, ClientName, CoordinatorApi, TxnId, transport::HttpTransport};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::runtime::{Builder, Runtime};
 

@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, fs, path::Path};
 
-use ratified::job::{BadRow, CsvSource, FilePosition, LineReader, Read, Row, Source};
+use ratified_runtime::job::{BadRow, CsvSource, FilePosition, LineReader, Read, Row, Source};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 

@@ -1,6 +1,6 @@
 //! The file of a client's pending transactions.
 
-use ratified::{
+use ratified_runtime::{
     ClientName, TxnId,
     pending::{PendingContents, inspect},
 };

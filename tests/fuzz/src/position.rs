@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ratified::job::{decode_position, encode_position};
+use ratified_runtime::job::{decode_position, encode_position};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]

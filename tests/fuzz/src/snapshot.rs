@@ -1,6 +1,6 @@
 //! What an engine keeps in its checkpoint.
 
-use ratified::runtime::{Snapshot, SnapshotElement};
+use ratified_runtime::runtime::{Snapshot, SnapshotElement};
 
 /// A snapshot, and one element of it without its checksum, so that changes get past that.
 pub fn snapshot(data: &[u8]) {

@@ -42,6 +42,6 @@ fn the_valid_inputs_are_taken() {
     assert!(refused.to_string().contains("unknown version 6"), "{refused}");
     for file in ratified_fuzz_targets::pending_seeds() {
         let client = "job.0".parse().expect("a name");
-        assert!(ratified::pending::inspect::read(&file, &client).is_ok());
+        assert!(ratified_runtime::pending::inspect::read(&file, &client).is_ok());
     }
 }

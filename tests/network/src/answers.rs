@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ratified::{ClientName, Outcome, TxnId, TxnState};
+use ratified_runtime::{ClientName, Outcome, TxnId, TxnState};
 use serde_json::Value;
 
 use crate::{

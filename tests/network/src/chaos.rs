@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ratified::Point;
+use ratified_runtime::Point;
 use turmoil::Sim;
 
 use crate::{

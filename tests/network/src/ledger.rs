@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use ratified::{
+use ratified_runtime::{
     ApiError, ClientName, Code, CoordinatorApi, Epoch, Outcome, ParticipantName, TxnId, TxnState,
     protocol::{
         BatchItem, BatchOp, BatchRequest, BeginRequest, CommitRequest, EpochRequest, Incarnation, OpenRequest,

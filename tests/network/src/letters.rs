@@ -1,6 +1,6 @@
 //! The split job's bad records: which they are, how the sink rejects them, and where they must end.
 
-use ratified::{BoxError, SinkError, job::DeadLetter};
+use ratified_runtime::{BoxError, SinkError, job::DeadLetter};
 
 use crate::{
     entropy::Dice,

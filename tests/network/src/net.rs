@@ -24,7 +24,7 @@ use hyper_util::{
     },
     rt::{TokioExecutor, TokioIo},
 };
-use ratified::{Cause, transport::HttpTransport};
+use ratified_runtime::{Cause, transport::HttpTransport};
 use turmoil::net::TcpStream;
 
 use crate::{

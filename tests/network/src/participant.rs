@@ -2,14 +2,14 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ratified::{ParticipantName, protocol::Decision};
+use ratified_runtime::{ParticipantName, protocol::Decision};
 
 use crate::{
     answers::Key,
     mistake::Mistake,
     world::{Host, World, client},
 };
-use ratified::Outcome;
+use ratified_runtime::Outcome;
 
 /// What participants have applied, by participant and transaction.
 pub type Applied = BTreeMap<(Host, Key), Outcome>;

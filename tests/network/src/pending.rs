@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
-use ratified::{
+use ratified_runtime::{
     ClientName, MetStore, TxnId,
     pending::{PendingContents, PendingError, PendingLog, PendingStore},
 };

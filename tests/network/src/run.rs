@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ratified::Outcome;
+use ratified_runtime::Outcome;
 use turmoil::{Builder, Sim};
 
 use crate::{

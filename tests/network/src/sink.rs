@@ -6,7 +6,9 @@ use std::{
 };
 
 use async_trait::async_trait;
-use ratified::{ClientName, Committed, Outcome, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext, TxnId};
+use ratified_runtime::{
+    ClientName, Committed, Outcome, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext, TxnId,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{

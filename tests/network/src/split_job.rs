@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ratified::{
+use ratified_runtime::{
     Cause, JobSinkBuilder, RuntimeError,
     job::{CustomSource, Job, JobError, Read, Source, SourceCapabilities},
     protocol::{ShortText, TimeoutMs},
@@ -132,7 +132,7 @@ pub fn is_never(error: &RuntimeError) -> bool {
     match error {
         E::OpenIncomplete { cause, .. } => is_never(cause),
         E::Coordinator(error) => {
-            matches!(error, ratified::ApiError::StoreChanged { .. } | ratified::ApiError::Setup(_))
+            matches!(error, ratified_runtime::ApiError::StoreChanged { .. } | ratified_runtime::ApiError::Setup(_))
         }
         E::Fenced { .. } | E::TxnAborted { .. } | E::Sink { .. } | E::Unflushed { .. } | E::Interrupted => false,
         _ => true,

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use ratified::{ApiOptions, CoordinatorApi, RetryDelays, TxnId};
+use ratified_runtime::{ApiOptions, CoordinatorApi, RetryDelays, TxnId};
 
 use crate::{
     answers::Answers, disk::Platter, engine_job::EngineState, entropy::Dice, ledger::LedgerState, letters::Variant,

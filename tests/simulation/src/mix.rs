@@ -2,9 +2,9 @@
 //!
 //! Each seed has its own mix ("swarm"): a run with every fault at once seldom gets far enough to be wrong.
 
-use ratified::UnnamedPolicy;
 use ratified_coordinator::{Periods, writer::Room};
 use ratified_core::Limits;
+use ratified_runtime::UnnamedPolicy;
 
 use crate::{fault::Faults, rng::Rng};
 

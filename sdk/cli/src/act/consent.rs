@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal};
 
-use ratified::protocol::Preview;
+use ratified_runtime::protocol::Preview;
 use serde::Serialize;
 
 use crate::{

@@ -3,7 +3,7 @@
 mod consent;
 mod resolve;
 
-use ratified::{
+use ratified_runtime::{
     ClientName, CoordinatorApi, ParticipantName,
     protocol::{AcceptRequest, ForgetRequest, ReinstateRequest, RetireRequest},
 };

@@ -1,6 +1,6 @@
 //! `ratify resolve`: one transaction, or as many as are expected.
 
-use ratified::{
+use ratified_runtime::{
     ClientName, CoordinatorApi, TxnId, TxnState,
     protocol::{Escaped, ResolveRequest, StuckItem, Txn},
 };

@@ -1,6 +1,6 @@
 //! `ratify audit`.
 
-use ratified::{
+use ratified_runtime::{
     AuditStart, CoordinatorApi,
     protocol::{AuditItem, By, Subject},
 };

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ratified::CoordinatorApi;
+use ratified_runtime::CoordinatorApi;
 use serde_json::json;
 
 use crate::{failure::Failure, output::Out};

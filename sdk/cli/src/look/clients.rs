@@ -1,6 +1,6 @@
 //! `ratify clients`.
 
-use ratified::{
+use ratified_runtime::{
     ClientQuery, CoordinatorApi, TxnState,
     protocol::{ClientItem, List},
 };

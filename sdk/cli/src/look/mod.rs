@@ -8,7 +8,7 @@ mod status;
 mod stuck;
 mod txns;
 
-use ratified::{
+use ratified_runtime::{
     ApiError,
     protocol::{Escaped, List},
 };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ratified::{
+use ratified_runtime::{
     CoordinatorApi, ParticipantName, ParticipantQuery,
     protocol::{List, ParticipantItem, StuckItem},
 };

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use ratified::{
+use ratified_runtime::{
     CoordinatorApi, TxnState,
     protocol::{ConfigAnswer, Escaped, OverviewAnswer, Point},
 };

@@ -2,7 +2,7 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use ratified::{
+use ratified_runtime::{
     ClientName, CoordinatorApi, StuckQuery, TxnId,
     protocol::{Choice, ChoiceKind, Escaped, List, StuckItem, WaitsForKind},
 };

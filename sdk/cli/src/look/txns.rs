@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use ratified::{
+use ratified_runtime::{
     ClientName, ClientQuery, CoordinatorApi, TxnId, TxnQuery,
     protocol::{CheckBackState, ClientItem, List, PreserverAnswer, Txn},
 };

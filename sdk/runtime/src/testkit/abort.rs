@@ -4,7 +4,7 @@ use super::{
     Failure, SinkHarness, Verdict,
     scene::{CLIENT, Scene, by_next_owner},
 };
-use crate::sink::{SinkCommitter, SinkWriter};
+use crate::connector::{SinkCommitter, SinkWriter};
 
 /// Aborting an open or a prepared transaction leaves nothing staged or visible.
 ///

@@ -5,8 +5,8 @@ use super::{
     scene::{Handle, Process, Scene, Staged, by_next_owner},
 };
 use crate::{
+    connector::{Committed, SinkCommitter},
     error::SinkError,
-    sink::{Committed, SinkCommitter},
 };
 
 const RACES: u64 = 16;

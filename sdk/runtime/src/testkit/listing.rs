@@ -4,7 +4,7 @@ use super::{
     Failure, SinkHarness, Verdict,
     scene::{CLIENT, Scene, by_next_owner},
 };
-use crate::sink::SinkCommitter;
+use crate::connector::SinkCommitter;
 
 /// Names that a prefix, a pattern or a comparison without case would take for each other.
 const CLIENTS: [&str; 7] = ["a.1", "a.10", "a_1", "A.1", "a.1-x", "a.1~@:", "a"];

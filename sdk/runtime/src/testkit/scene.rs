@@ -6,9 +6,9 @@ use ratified_protocol::{CheckpointId, ClientName, Epoch};
 
 use super::{Failure, SinkHarness};
 use crate::{
+    connector::{Committed, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext},
     error::SinkError,
     ids::IdSource,
-    sink::{Committed, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext},
 };
 
 type Sink<H> = <H as SinkHarness>::Sink;

@@ -5,8 +5,8 @@ use super::{
     scene::{CLIENT, Scene, Staged},
 };
 use crate::{
+    connector::{Committed, SinkCommitter, SinkWriter, TwoPhaseSink},
     error::{Certainty, SinkError},
-    sink::{Committed, SinkCommitter, SinkWriter, TwoPhaseSink},
 };
 
 const BATCH_RECORDS: u64 = 500;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
-use ratified::Place;
+use ratified_runtime::Place;
 use rdkafka::{
     ClientContext,
     client::Client,

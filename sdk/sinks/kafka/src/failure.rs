@@ -1,6 +1,6 @@
 //! What a failure of librdkafka means.
 
-use ratified::{Certainty, SinkError};
+use ratified_runtime::{Certainty, SinkError};
 use rdkafka::error::{KafkaError as DriverError, RDKafkaErrorCode as Code};
 
 /// What may be done about a failure.
@@ -166,7 +166,7 @@ mod tests {
         ] {
             let error = passing("write to orders", &DriverError::MessageProduction(code));
             assert!(matches!(error, SinkError::Rejected(_)) && error.to_string().contains(remedy), "{error}");
-            assert_eq!(error.scope(), ratified::ErrorScope::Sink);
+            assert_eq!(error.scope(), ratified_runtime::ErrorScope::Sink);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::{io, sync::Arc};
 use async_trait::async_trait;
 use bytes::Bytes;
 use object_store::ObjectStore;
-use ratified::{ClientName, SinkError, TxnContext, TxnId, author::Found};
+use ratified_runtime::{ClientName, SinkError, TxnContext, TxnId, author::Found};
 use tokio::sync::OnceCell;
 
 use super::{
@@ -96,7 +96,7 @@ pub(super) struct Place {
 #[async_trait]
 pub(super) trait Backend: Send + Sync + 'static {
     /// Where everything of the sink is.
-    fn place(&self) -> ratified::Place;
+    fn place(&self) -> ratified_runtime::Place;
 
     /// How many parts of a transaction may be on their way at once, at most. With one they arrive in order.
     fn max_parallel_parts(&self) -> usize;

@@ -19,7 +19,7 @@ use super::{
     arrow::{conform, schema_of, to_record_batch},
     format::{Encoder, Format, misconfigured, scoped},
 };
-use ratified::{Cause, CheckpointHint, ErrorScope, RecordSize, SinkError};
+use ratified_runtime::{Cause, CheckpointHint, ErrorScope, RecordSize, SinkError};
 use serde::{Serialize, de::DeserializeOwned};
 
 /// The default number of records per Arrow batch.

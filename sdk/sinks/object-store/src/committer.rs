@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use async_trait::async_trait;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use ratified::{
+use ratified_runtime::{
     ClientName, Committed, SinkCommitter, SinkError, TxnContext, TxnId,
     author::{Found, Newest, not_as_staged},
 };

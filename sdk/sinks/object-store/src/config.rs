@@ -14,7 +14,7 @@ use super::{
     names::Layout,
     route::Route,
 };
-use ratified::{
+use ratified_runtime::{
     Cause,
     author::{Extension, NameError, Partition, TargetName},
     job::{IntoSink, SinkContext},

@@ -3,7 +3,7 @@
 use std::{error::Error, io, iter};
 
 use object_store::Error as StoreError;
-use ratified::SinkError;
+use ratified_runtime::SinkError;
 
 const PERMISSIONS: &str =
     "check the credentials, and grant read, write, list, delete and abort permissions on the prefix";

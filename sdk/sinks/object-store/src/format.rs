@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 
 use serde::Serialize;
 
-use ratified::{Cause, CheckpointHint, ErrorScope, RecordSize, SinkError, author::json_line};
+use ratified_runtime::{Cause, CheckpointHint, ErrorScope, RecordSize, SinkError, author::json_line};
 
 /// The default size limit of a [`JsonLines`] record: 1 MiB.
 pub const DEFAULT_MAX_RECORD_BYTES: usize = 1024 * 1024;
@@ -187,7 +187,7 @@ impl<R: Serialize> Encoder<R> for JsonEncoder {
 
 #[cfg(test)]
 mod tests {
-    use ratified::job::MAX_BAD_BYTES;
+    use ratified_runtime::job::MAX_BAD_BYTES;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use ratified::SinkError;
+use ratified_runtime::SinkError;
 
 use super::{
     names::Folder,

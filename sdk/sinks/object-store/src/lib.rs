@@ -60,12 +60,12 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 
 use self::{backend::Backend, config::Settings};
-use ratified::{Capabilities, RecordSize, SinkError, TwoPhaseSink};
+use ratified_runtime::{Capabilities, RecordSize, SinkError, TwoPhaseSink};
 
 /// The version of the `object_store` crate that this sink uses.
 pub use ::object_store as store;
 
-pub use ratified::author::Partition;
+pub use ratified_runtime::author::Partition;
 
 pub use self::backend::ObjectStep;
 #[cfg(feature = "parquet")]
@@ -116,7 +116,7 @@ impl<R: Send + 'static> TwoPhaseSink for ObjectStoreSink<R> {
         Capabilities::default().place(self.backend.place()).checkpoint_hint(self.settings.format.checkpoint_hint())
     }
 
-    ratified::deprecated_flags!(sink);
+    ratified_runtime::deprecated_flags!(sink);
 
     fn record_size(&self, record: &R) -> Option<RecordSize> {
         self.settings.format.record_size(record)

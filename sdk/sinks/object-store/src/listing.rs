@@ -14,7 +14,7 @@ use object_store::{
     list::{PaginatedListOptions, PaginatedListStore},
     path::{Error as PathError, Path},
 };
-use ratified::{TxnId, author::Partition};
+use ratified_runtime::{TxnId, author::Partition};
 
 use super::names::ObjectKey;
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use object_store::{
     Error as StoreError, MultipartUpload, ObjectStore, PutMultipartOptions, local::LocalFileSystem, path::Path,
 };
-use ratified::{
+use ratified_runtime::{
     ClientName, SinkError, TxnContext, TxnId,
     author::{
         FailedSync, FileError, Found, at, blocking, compare_file, lost, not_as_staged, other_name, sync_dir,
@@ -101,8 +101,8 @@ impl Local {
 
 #[async_trait]
 impl Backend for Local {
-    fn place(&self) -> ratified::Place {
-        ratified::Place::directory(&self.disk.root.join(self.layout.root().as_ref()))
+    fn place(&self) -> ratified_runtime::Place {
+        ratified_runtime::Place::directory(&self.disk.root.join(self.layout.root().as_ref()))
     }
 
     fn max_parallel_parts(&self) -> usize {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use object_store::{Error as StoreError, ObjectStoreExt as _};
-use ratified::{
+use ratified_runtime::{
     SinkError, TxnContext,
     author::{lost, not_as_staged},
 };

@@ -15,7 +15,7 @@ use object_store::{
     multipart::{MultipartStore, PartId},
     path::Path,
 };
-use ratified::{
+use ratified_runtime::{
     ClientName, SinkError, TxnContext, TxnId,
     author::{Found, Version, lost, not_as_staged},
 };
@@ -121,8 +121,8 @@ impl<S: ObjectStore + MultipartStore> Multipart<S> {
 
 #[async_trait]
 impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
-    fn place(&self) -> ratified::Place {
-        ratified::Place::named(format!("{} under {:?}", self.store, self.layout.root().as_ref()))
+    fn place(&self) -> ratified_runtime::Place {
+        ratified_runtime::Place::named(format!("{} under {:?}", self.store, self.layout.root().as_ref()))
     }
 
     fn max_parallel_parts(&self) -> usize {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ratified::{
+use ratified_runtime::{
     SinkError,
     author::{Partition, TargetName},
 };

@@ -16,7 +16,7 @@ use super::{
     manifest::Manifest,
     names::{FileNumber, Folder, ObjectKey},
 };
-use ratified::{Cause, ErrorScope, SinkError, TxnContext};
+use ratified_runtime::{Cause, ErrorScope, SinkError, TxnContext};
 
 /// Most parts of one file: what S3 allows.
 const MAX_PARTS: usize = 10_000;

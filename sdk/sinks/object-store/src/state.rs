@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use object_store::{Error as StoreError, ObjectStore, ObjectStoreExt as _, path::Path};
-use ratified::{Cause, job::StateStore};
+use ratified_runtime::{Cause, job::StateStore};
 
 use super::errors::failed;
 

@@ -8,7 +8,7 @@ use super::{
     backend::Backend, config::Settings, format::Encoder, grouped::Grouped, handle::ObjectHandle, route::Routed,
     staging::Staging,
 };
-use ratified::{
+use ratified_runtime::{
     Cause, ErrorScope, SinkError, SinkWriter, TxnContext,
     author::{Current, Stage},
 };

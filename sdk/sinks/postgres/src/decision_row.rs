@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use ratified::{
+use ratified_runtime::{
     Code, SinkError, TwoPhaseSink, TxnId,
     half::{HalfError, HalfId, HalfMessages, HalfState},
     protocol::{Check, Verdict},
@@ -27,7 +27,7 @@ const AT_ONCE: usize = 64;
 /// new version.
 const FORMAT_TAG: &str = "ratified-format=";
 
-/// Resolves [half message](ratified::half) checks from one row per message in the application's database.
+/// Resolves [half message](ratified_runtime::half) checks from one row per message in the application's database.
 ///
 /// The local transaction inserts a COMMIT row with [`commit_in`](Self::commit_in). A check inserts ABORT unless a row exists, and
 /// returns the stored outcome. If the local transaction is still running, either the check waits for it, or the transaction

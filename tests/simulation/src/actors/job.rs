@@ -6,8 +6,8 @@ use std::{
     rc::Rc,
 };
 
-use ratified::{RuntimeError, Worker as Place};
 use ratified_protocol::{ClientName, TxnId};
+use ratified_runtime::{RuntimeError, Worker as Place};
 
 use super::{
     message::{Checkpoint, Command, Element, Failure, Report},

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
-use ratified::RuntimeError;
 use ratified_protocol::{ClientName, TxnId};
+use ratified_runtime::RuntimeError;
 
 use crate::oracle::TxnKey;
 

@@ -13,12 +13,12 @@ pub mod worker;
 
 use std::rc::Rc;
 
-use ratified::{ApiError, Cause};
 use ratified_core::{Answer, Request, TxnCall};
 use ratified_protocol::{
     AckRequest, BeginRequest, ClientName, Code, CommitRequest, Epoch, EpochRequest, Incarnation, Outcome,
     ParticipantName, Payload, PrepareRequest, Problem, Txn, TxnId,
 };
+use ratified_runtime::{ApiError, Cause};
 use uuid::Uuid;
 
 use crate::world::World;

@@ -3,17 +3,17 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
-use ratified::{
+use ratified_core::{Answer, ClientNames, Page, Request, TxnCall, TxnFilter};
+use ratified_protocol::{
+    ClientItem, ClientName, Epoch, Generation, NameSet, OpenAnswer, OpenRequest, Outcome, ShortText, TxnState,
+};
+use ratified_runtime::{
     Lost, LostPolicy, RuntimeError, Slot,
     runtime::decide::{
         Command, Course, Findings, Found, Labelled, MAX_LOOKS, OwnedClient, Rules, Staged, ToRaise, check_restore,
         check_sink, given_up, newest_of, of_abort, of_client, of_look_up, of_sink, plan, staged, to_raise,
         unfinished_of,
     },
-};
-use ratified_core::{Answer, ClientNames, Page, Request, TxnCall, TxnFilter};
-use ratified_protocol::{
-    ClientItem, ClientName, Epoch, Generation, NameSet, OpenAnswer, OpenRequest, Outcome, ShortText, TxnState,
 };
 
 use super::{

@@ -6,15 +6,15 @@ use std::{
     rc::Rc,
 };
 
-use ratified::{
+use ratified_core::{Answer, Request, TxnCall};
+use ratified_protocol::{ClientName, CommitRequest, Epoch, OpenAnswer, OpenRequest, Outcome, TxnId, TxnState};
+use ratified_runtime::{
     RuntimeError, Slot,
     runtime::decide::{
         Acked, Command, Course, Findings, OwnedClient, Progress, Rules, check_sink, newest_of, of_ack, of_client,
         of_txn, plan, unfinished_of,
     },
 };
-use ratified_core::{Answer, Request, TxnCall};
-use ratified_protocol::{ClientName, CommitRequest, Epoch, OpenAnswer, OpenRequest, Outcome, TxnId, TxnState};
 
 use super::{Refused, ack_own, begin, call, client, worker::LIMIT_MS};
 use crate::{

@@ -7,15 +7,15 @@ use std::{
     rc::Rc,
 };
 
-use ratified::{
+use ratified_core::TxnCall;
+use ratified_protocol::{BeginRequest, CheckpointId, ClientName, Epoch, EpochRequest, Incarnation, Outcome, TxnId};
+use ratified_runtime::{
     Barrier, RuntimeError, SinkName, UnnamedPolicy, Worker as Place,
     runtime::decide::{
         Barriers, Course, Endings, KeptAlive, RUN_LABEL, Rules, Share, Unclaimed, of_ack, of_keep_alive, of_txn,
         unclaimed,
     },
 };
-use ratified_core::TxnCall;
-use ratified_protocol::{BeginRequest, CheckpointId, ClientName, Epoch, EpochRequest, Incarnation, Outcome, TxnId};
 
 use super::{
     ack_own, begin, client, commit, handle,

@@ -10,8 +10,8 @@ use ratified_protocol::{ClientName, Epoch, TxnId};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    connector::{Committed, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext},
     error::SinkError,
-    sink::{Committed, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext},
     testkit::{HarnessError, Medium, SinkHarness},
 };
 

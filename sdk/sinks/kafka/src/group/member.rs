@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified::Cause;
+use ratified_runtime::Cause;
 use rdkafka::{
     ClientContext, Offset, TopicPartitionList,
     config::RDKafkaLogLevel,

@@ -12,7 +12,7 @@ mod worker;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ratified::{
+use ratified_runtime::{
     Cause, ClientName,
     job::{DeadLetter, JobError, JobSource, Runner, Source},
 };

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use ratified::{
+use ratified_runtime::{
     ClientName, ClientQuery, CoordinatorApi, RuntimeError,
     job::{JobError, decode_position, encode_position},
 };

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use ratified::author::Version;
+use ratified_runtime::author::Version;
 use serde::{Deserialize, Serialize};
 
 use crate::{KafkaPosition, source::position::Look};
@@ -75,7 +75,7 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
-    use ratified::job::{decode_position, encode_position};
+    use ratified_runtime::job::{decode_position, encode_position};
 
     use super::*;
     use crate::source::position::Split;

@@ -1,7 +1,7 @@
 //! Reads and commits a client's position without its sink.
 
 use async_trait::async_trait;
-use ratified::{
+use ratified_runtime::{
     ClientName, Committed, CoordinatorApi, JobSink, JobSinkBuilder, RuntimeError, SinkCommitter, SinkError, SinkWriter,
     TwoPhaseSink, TxnContext, TxnId,
 };

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use ratified::{
+use ratified_runtime::{
     job::{JobError, Runner, Source, Split, StopHandle},
     protocol::ShortText,
 };

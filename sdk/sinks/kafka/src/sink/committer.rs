@@ -8,7 +8,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use ratified::{
+use ratified_runtime::{
     ClientName, Committed, Epoch, SinkCommitter, SinkError, TxnContext, TxnId,
     author::{blocking, lost},
 };

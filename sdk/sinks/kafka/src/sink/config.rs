@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use ratified::{
+use ratified_runtime::{
     Cause, ClientName,
     job::{IntoSink, SinkContext},
 };
@@ -307,7 +307,7 @@ impl KafkaSinkBuilder {
 
 #[cfg(test)]
 mod tests {
-    use ratified::TwoPhaseSink as _;
+    use ratified_runtime::TwoPhaseSink as _;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ratified::author::Version;
+use ratified_runtime::author::Version;
 use serde::{Deserialize, Serialize};
 
 /// The location and checksum of a transaction's staged rows. Complete after `pre_commit`.

@@ -4,8 +4,8 @@ use std::{fmt, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use ratified::{
-    Capabilities, Cause, SinkError, SinkWriter, TwoPhaseSink, TxnContext,
+use ratified_runtime::{
+    Capabilities, Cause, SinkError, SinkWriter, TwoPhaseSink, TxnContext, WriterCapabilities,
     author::json_line,
     job::{IntoSink, SinkContext},
 };
@@ -92,7 +92,7 @@ impl<T: Serialize + Send + 'static> TwoPhaseSink for KafkaJsonSink<T> {
         self.sink.capabilities()
     }
 
-    ratified::deprecated_flags!(sink);
+    ratified_runtime::deprecated_flags!(sink);
 
     async fn writer(&self) -> Result<Self::Writer, SinkError> {
         Ok(KafkaJsonWriter { writer: self.sink.writer().await?, topic: self.topic.clone(), key: self.key.clone() })
@@ -148,6 +148,10 @@ impl<T: Serialize + Send + 'static> SinkWriter for KafkaJsonWriter<T> {
 
     fn check_record(&mut self, value: &T) -> Result<(), SinkError> {
         self.encode(std::slice::from_ref(value))?.iter().try_for_each(|record| self.writer.check_record(record))
+    }
+
+    fn capabilities(&self) -> WriterCapabilities {
+        self.writer.capabilities()
     }
 
     fn is_full(&self) -> bool {

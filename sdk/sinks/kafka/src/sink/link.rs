@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use ratified::{SinkError, TxnContext};
+use ratified_runtime::{SinkError, TxnContext};
 
 use super::{
     config::{KafkaStep, Settings},

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified::{SinkError, TxnId};
+use ratified_runtime::{SinkError, TxnId};
 use rdkafka::message::{BorrowedMessage, Message as _};
 
 use super::{

@@ -16,7 +16,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use ratified::{ClientName, TxnId};
+use ratified_runtime::{ClientName, TxnId};
 
 use super::proof::{Marker, read_note};
 

@@ -27,7 +27,7 @@ mod writer;
 use std::{fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use ratified::{Capabilities, CheckpointHint, SinkError, TwoPhaseSink};
+use ratified_runtime::{Capabilities, CheckpointHint, SinkError, TwoPhaseSink};
 
 use self::{cluster::Layout, config::Settings, plain::SharedPlain, sweep::Sweeper};
 
@@ -72,7 +72,7 @@ impl KafkaSink {
 
     /// For tests: returns the client's partition in the marker and staging topics.
     #[cfg(feature = "drill")]
-    pub fn partition_of(&self, client: &ratified::ClientName) -> i32 {
+    pub fn partition_of(&self, client: &ratified_runtime::ClientName) -> i32 {
         self.settings.owner(client).partition()
     }
 
@@ -96,7 +96,7 @@ impl TwoPhaseSink for KafkaSink {
         Capabilities::default().place(place).checkpoint_hint(hint)
     }
 
-    ratified::deprecated_flags!(sink);
+    ratified_runtime::deprecated_flags!(sink);
 
     /// # Errors
     /// [`SinkError::Rejected`] names the topic that is missing, or whose settings would lose rows.

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use ratified::SinkError;
+use ratified_runtime::SinkError;
 use rdkafka::{
     ClientContext, Statistics,
     config::RDKafkaLogLevel,

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use ratified::{TxnId, author::Version};
+use ratified_runtime::{TxnId, author::Version};
 use serde::{Deserialize, Serialize};
 
 /// The number of recent commits that a client's marker lists by id. Older commits are proved by an id range.

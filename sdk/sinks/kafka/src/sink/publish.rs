@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, mem, ops::ControlFlow, thread, time::Instant};
 
-use ratified::{SinkError, TxnContext};
+use ratified_runtime::{SinkError, TxnContext};
 use rdkafka::{
     error::{KafkaError as DriverError, RDKafkaErrorCode as Code},
     message::Message as _,

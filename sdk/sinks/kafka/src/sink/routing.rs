@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified::{SinkError, author::blocking};
+use ratified_runtime::{SinkError, author::blocking};
 
 use super::{cluster, plain::SharedPlain, record::KafkaRecord, topics::Target};
 use crate::connection::Brokers;

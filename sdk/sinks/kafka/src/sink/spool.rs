@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use ratified::{
+use ratified_runtime::{
     SinkError, TxnId,
     author::{at, blocking, sync_dir},
 };

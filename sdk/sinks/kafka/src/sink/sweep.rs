@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified::SinkError;
+use ratified_runtime::SinkError;
 use rdkafka::message::Message as _;
 
 use super::{

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified::SinkError;
+use ratified_runtime::SinkError;
 use rdkafka::{
     ClientContext, Statistics,
     config::RDKafkaLogLevel,

@@ -7,7 +7,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use ratified::{
+use ratified_runtime::{
     ErrorScope, SinkError, SinkWriter, TxnContext,
     author::{Current, Stage, blocking},
 };

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified::Cause;
+use ratified_runtime::Cause;
 use rdkafka::{
     ClientConfig, ClientContext, Offset, Statistics, TopicPartitionList,
     config::RDKafkaLogLevel,

@@ -3,7 +3,7 @@
 use std::{marker::PhantomData, sync::OnceLock};
 
 use async_trait::async_trait;
-use ratified::{
+use ratified_runtime::{
     Cause,
     job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceCapabilities, SourceProgress},
 };
@@ -85,7 +85,7 @@ impl<T: DeserializeOwned + Send + 'static> Source for KafkaJson<T> {
         self.source.capabilities()
     }
 
-    ratified::deprecated_flags!(source);
+    ratified_runtime::deprecated_flags!(source);
 
     fn progress(&self) -> SourceProgress {
         self.source.progress()

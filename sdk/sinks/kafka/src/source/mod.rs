@@ -21,7 +21,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use ratified::{
+use ratified_runtime::{
     Cause,
     job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceCapabilities, SourceProgress},
 };
@@ -202,7 +202,8 @@ impl KafkaSource {
     /// Sets where a new job starts. The job commits the chosen offsets before it reads, so a restart skips nothing.
     /// Partitions that are added later are read from their beginning. Default: [`StartAt::Earliest`].
     ///
-    /// Without a [`Job`](ratified::job::Job), store the position yourself when [`Source::commits_start`] is true.
+    /// Without a [`Job`](ratified_runtime::job::Job), store the position yourself when the source
+    /// [commits its start](SourceCapabilities::commits_start).
     #[must_use]
     pub fn start_at(mut self, start: StartAt) -> Self {
         self.settings.start = start.into();
@@ -324,7 +325,7 @@ impl Source for KafkaSource {
         capabilities.commits_start(self.readers.iter().any(|reader| reader.commits_start))
     }
 
-    ratified::deprecated_flags!(source);
+    ratified_runtime::deprecated_flags!(source);
 
     fn progress(&self) -> SourceProgress {
         let age =

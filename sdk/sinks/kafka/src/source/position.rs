@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ratified::author::Version;
+use ratified_runtime::author::Version;
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_SPLIT_PARTITIONS, anchor::Anchor};
@@ -267,7 +267,7 @@ pub(super) fn told_losses(losses: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use ratified::job::{decode_position, encode_position};
+    use ratified_runtime::job::{decode_position, encode_position};
 
     use super::*;
 

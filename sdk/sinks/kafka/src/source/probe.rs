@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified::Cause;
+use ratified_runtime::Cause;
 use rdkafka::{
     Offset, TopicPartitionList,
     consumer::{BaseConsumer, Consumer as _},

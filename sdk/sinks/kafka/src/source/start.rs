@@ -5,7 +5,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use ratified::Cause;
+use ratified_runtime::Cause;
 
 use super::{cluster::Cluster, position::Look};
 

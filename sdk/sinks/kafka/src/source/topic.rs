@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified::Cause;
+use ratified_runtime::Cause;
 use rdkafka::{Message as _, error::KafkaError as DriverError};
 use tokio::task::JoinHandle;
 

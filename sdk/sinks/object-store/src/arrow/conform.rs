@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow_array::{Array, ArrayRef, RecordBatch, StructArray, cast::AsArray as _, make_array};
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema};
-use ratified::Cause;
+use ratified_runtime::Cause;
 
 use crate::format::{invalid_record, misconfigured};
 

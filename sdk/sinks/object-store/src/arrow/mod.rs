@@ -13,7 +13,7 @@ use std::{cell::Cell, sync::Arc};
 
 use arrow_array::RecordBatch;
 use arrow_schema::{DataType, Field, FieldRef, Schema, SchemaRef};
-use ratified::Cause;
+use ratified_runtime::Cause;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_arrow::{
     ArrayBuilder,
@@ -36,7 +36,7 @@ const MAX_TRACING_PASSES: usize = 10_000;
 /// integer date or time counts its column's unit.
 ///
 /// # Errors
-/// The cause has a [scope](ratified::ErrorScope). A struct whose field names or kinds differ from the schema is an error
+/// The cause has a [scope](ratified_runtime::ErrorScope). A struct whose field names or kinds differ from the schema is an error
 /// of the sink. A value that its column cannot hold exactly, or a map that differs from the schema, is an error of the
 /// record.
 pub fn to_record_batch<T: Serialize>(schema: &SchemaRef, records: &[T]) -> Result<RecordBatch, Cause> {

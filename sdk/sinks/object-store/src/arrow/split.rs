@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use arrow_array::{RecordBatch, UInt64Array};
 use arrow_cast::display::{ArrayFormatter, FormatOptions};
 use arrow_select::take::take_record_batch;
-use ratified::{SinkError, author::Partition};
+use ratified_runtime::{SinkError, author::Partition};
 
 /// Returns each partition's path and rows. The rows keep their order.
 pub(crate) fn by_columns(batch: &RecordBatch, names: &[String]) -> Result<Vec<(String, RecordBatch)>, SinkError> {

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use arrow_cast::display::array_value_to_string;
 use arrow_schema::{DataType::*, TimeUnit};
-use ratified::{ErrorScope, SinkError};
+use ratified_runtime::{ErrorScope, SinkError};
 use serde::Deserialize;
 use serde_json::json;
 

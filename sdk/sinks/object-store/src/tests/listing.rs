@@ -7,7 +7,7 @@ use std::{
 };
 
 use object_store::{Error, ObjectMeta};
-use ratified::author::Newest;
+use ratified_runtime::author::Newest;
 
 use super::*;
 use crate::{

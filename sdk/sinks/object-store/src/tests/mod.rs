@@ -15,13 +15,13 @@ use std::{
 
 use futures_util::TryStreamExt;
 use object_store::{ObjectStore, ObjectStoreExt, memory::InMemory, path::Path};
-use ratified::{
+use ratified_runtime::{
     Cause, CheckpointId, ClientName, Epoch, ErrorScope, SinkError, Slot, TxnContext, TxnId, author::TargetName,
 };
 use tempfile::TempDir;
 
 use super::*;
-pub(super) use ratified::{Committed, SinkCommitter, SinkWriter};
+pub(super) use ratified_runtime::{Committed, SinkCommitter, SinkWriter};
 
 pub(super) const CLIENT: &str = "shop.sink.3";
 /// The crc32 of the client's name.
@@ -204,6 +204,6 @@ fn sinks_of_one_place_say_so() {
         |builder: ObjectStoreSinkBuilder<String>, prefix| builder.prefix(prefix).build().unwrap().capabilities().places;
     assert_eq!(place(memory(), "p"), place(memory(), "p"));
     assert_ne!(place(memory(), "p"), place(memory(), "q"));
-    assert_eq!(place(local(), "p"), [ratified::Place::directory(&dir.path().join("p"))]);
+    assert_eq!(place(local(), "p"), [ratified_runtime::Place::directory(&dir.path().join("p"))]);
     assert_ne!(place(local(), "p"), place(memory(), "p"));
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::{Buf as _, Bytes};
 use pg_walstream::{LogicalReplicationMessage as Message, LogicalReplicationParser, TupleData};
-use ratified::Cause;
+use ratified_runtime::Cause;
 
 use super::{
     Change, Lsn, Operation, TableSchema,

@@ -1,7 +1,7 @@
 //! Changes in Debezium's envelope, without the schema part.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use ratified::Cause;
+use ratified_runtime::Cause;
 use serde::{Serialize, Serializer, ser::Error as _};
 
 use super::{

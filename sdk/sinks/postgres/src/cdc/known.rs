@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ratified::Cause;
+use ratified_runtime::Cause;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -216,7 +216,7 @@ impl Known {
 
 #[cfg(test)]
 mod tests {
-    use ratified::job::{decode_position, encode_position};
+    use ratified_runtime::job::{decode_position, encode_position};
 
     use super::*;
     use crate::cdc::{CdcPosition, Lsn, catalog::Attribute};

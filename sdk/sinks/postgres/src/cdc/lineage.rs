@@ -1,6 +1,6 @@
 //! Checks that the server's WAL is the one that a position refers to. The server itself accepts any start position.
 
-use ratified::Cause;
+use ratified_runtime::Cause;
 
 use super::{CdcPosition, Lsn, START_OVER, record::Commit, wire::Connection};
 

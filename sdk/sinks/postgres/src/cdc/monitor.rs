@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use ratified::Cause;
+use ratified_runtime::Cause;
 use tokio::{sync::Notify, task::JoinHandle, time::sleep};
 use tokio_postgres::error::SqlState;
 

@@ -3,7 +3,7 @@
 use std::{fmt, str::FromStr};
 
 use bytes::Bytes;
-use ratified::{Cause, author::Version};
+use ratified_runtime::{Cause, author::Version};
 use serde::{Deserialize, Serialize};
 
 /// A position in the write-ahead log. It displays and parses as in PostgreSQL: `16/B374D848`.

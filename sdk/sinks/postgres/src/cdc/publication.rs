@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use ratified::Cause;
+use ratified_runtime::Cause;
 use serde::de::DeserializeOwned;
 use tokio_postgres::{
     Statement,

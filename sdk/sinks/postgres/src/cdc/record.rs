@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, fmt, sync::Arc};
 
-use ratified::Cause;
+use ratified_runtime::Cause;
 use serde::de::DeserializeOwned;
 
 use super::{Lsn, copy_text, typed, types::Encoding};

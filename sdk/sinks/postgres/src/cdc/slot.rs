@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ratified::Cause;
+use ratified_runtime::Cause;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 use tokio_postgres::{error::SqlState, types::Type};

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use ratified::Cause;
+use ratified_runtime::Cause;
 use tokio::time::Instant;
 
 use super::{

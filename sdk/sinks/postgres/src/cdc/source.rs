@@ -10,7 +10,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use ratified::{
+use ratified_runtime::{
     Cause,
     job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceCapabilities, SourceProgress},
 };
@@ -281,7 +281,7 @@ impl Source for CdcSource {
         capabilities.commits_start(matches!(self.phase, Phase::Claiming))
     }
 
-    ratified::deprecated_flags!(source);
+    ratified_runtime::deprecated_flags!(source);
 
     fn copy_record(&self, record: &Change) -> Option<Change> {
         Some(record.clone())

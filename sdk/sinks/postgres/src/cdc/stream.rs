@@ -3,7 +3,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ratified::{Cause, job::Read};
+use ratified_runtime::{Cause, job::Read};
 use tokio::{sync::Notify, time::Instant};
 
 use super::{

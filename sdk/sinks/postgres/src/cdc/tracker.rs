@@ -7,7 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ratified::Cause;
+use ratified_runtime::Cause;
 use tokio::time::Instant;
 
 use super::{

@@ -8,8 +8,8 @@ use tokio_postgres::{
 };
 
 #[cfg(feature = "cdc")]
-use ratified::Cause;
-use ratified::{Certainty, SinkError};
+use ratified_runtime::Cause;
+use ratified_runtime::{Certainty, SinkError};
 
 const CREDENTIALS: &str = "check the user and the password in the URL or in PGPASSWORD";
 /// Permanent connection errors and their remedies. They are matched by text because the driver hides its error kinds, and

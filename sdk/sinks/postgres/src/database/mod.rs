@@ -16,7 +16,7 @@ use thiserror::Error;
 use tokio_postgres::{Config, config::SslMode};
 
 use crate::tls::TlsFiles;
-use ratified::{Cause, Place};
+use ratified_runtime::{Cause, Place};
 
 pub use {rustls, tokio_postgres};
 

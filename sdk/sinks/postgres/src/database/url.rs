@@ -1,7 +1,7 @@
 //! Translates connection strings as libpq and hosted providers write them into the subset that the driver parses.
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use ratified::Cause;
+use ratified_runtime::Cause;
 use tokio_postgres::Config;
 
 use crate::tls::TlsFiles;

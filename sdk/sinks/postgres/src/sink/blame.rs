@@ -1,6 +1,6 @@
 //! Whether a row or its table is to blame for an error.
 
-use ratified::{ErrorScope, SinkError};
+use ratified_runtime::{ErrorScope, SinkError};
 use tokio_postgres::error::DbError;
 
 use super::{config::Settings, targets::Target};

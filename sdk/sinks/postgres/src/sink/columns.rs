@@ -1,6 +1,6 @@
 //! The columns of a target table, according to the catalog.
 
-use ratified::SinkError;
+use ratified_runtime::SinkError;
 use tokio_postgres::{Error, Row};
 
 use super::table::Table;

@@ -1,6 +1,6 @@
 //! Outcomes of prepared transactions.
 
-use ratified::{ClientName, Committed, SinkError, TxnContext, TxnId};
+use ratified_runtime::{ClientName, Committed, SinkError, TxnContext, TxnId};
 use tokio_postgres::{error::SqlState, types::Type};
 
 use super::{

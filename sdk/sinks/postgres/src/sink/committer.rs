@@ -10,7 +10,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use ratified::{ClientName, Committed, Epoch, SinkCommitter, SinkError, TxnContext, TxnId};
+use ratified_runtime::{ClientName, Committed, Epoch, SinkCommitter, SinkError, TxnContext, TxnId};
 use tokio::sync::Mutex;
 
 use super::{

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use ratified::{
+use ratified_runtime::{
     Cause,
     job::{IntoSink, SinkContext},
 };
@@ -317,7 +317,7 @@ impl<R> PostgresSinkBuilder<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ratified::TwoPhaseSink as _;
+    use ratified_runtime::TwoPhaseSink as _;
 
     use crate::CopyRow;
 

@@ -4,7 +4,7 @@ use tokio_postgres::types::Oid;
 
 use super::{config::Settings, handle::Staging};
 use crate::database::{Failure, Session};
-use ratified::SinkError;
+use ratified_runtime::SinkError;
 
 /// What committers are called in `pg_stat_activity`, except while they move rows; no newer owner ends them.
 pub(super) const COMMITTER: &str = "ratified-committer";

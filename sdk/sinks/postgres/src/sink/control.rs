@@ -6,7 +6,7 @@
 
 use super::config::Settings;
 use crate::database::{Failure, Session, identifier};
-use ratified::SinkError;
+use ratified_runtime::SinkError;
 use tokio_postgres::error::SqlState;
 
 const TABLES: [&str; 4] = ["marker", "owner", "staged", "staged_id"];

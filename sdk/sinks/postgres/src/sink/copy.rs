@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, pin::Pin, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{SinkExt as _, StreamExt as _, future::join, stream::FuturesOrdered};
-use ratified::{SinkError, TxnContext, TxnId};
+use ratified_runtime::{SinkError, TxnContext, TxnId};
 use tokio::time::{Instant, sleep};
 use tokio_postgres::{CopyInSink, Statement};
 

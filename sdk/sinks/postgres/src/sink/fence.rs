@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ratified::{ClientName, Epoch, SinkError, TxnContext};
+use ratified_runtime::{ClientName, Epoch, SinkError, TxnContext};
 use tokio::time::{Instant, sleep};
 
 use super::{config::Settings, names::session_prefix};

@@ -1,7 +1,7 @@
 //! Whether a table can take the rows, as far as the catalogue tells: what the first row, or the move of staged rows behind the
 //! decision, would meet every time is found out at open.
 
-use ratified::SinkError;
+use ratified_runtime::SinkError;
 use tokio_postgres::{Error, Row};
 
 use super::{

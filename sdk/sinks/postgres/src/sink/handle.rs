@@ -1,6 +1,6 @@
 //! What another process needs to finish a transaction of rows.
 
-use ratified::author::Version;
+use ratified_runtime::author::Version;
 use serde::{Deserialize, Serialize};
 
 /// How rows are kept invisible until the commit.

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, ops::Range};
 
-use ratified::{Cause, ClientName, Committed, SinkError, TxnContext, TxnId, author::Version};
+use ratified_runtime::{Cause, ClientName, Committed, SinkError, TxnContext, TxnId, author::Version};
 use serde::{Deserialize, Serialize};
 
 use super::{

@@ -1,6 +1,6 @@
 //! Markers: the rows that prove a commit. See the [crate](crate).
 
-use ratified::{ClientName, CommitOrder, MAX_VISIBLE, SinkError, TxnContext, TxnId};
+use ratified_runtime::{ClientName, CommitOrder, MAX_VISIBLE, SinkError, TxnContext, TxnId};
 use tokio_postgres::Row;
 use uuid::Uuid;
 

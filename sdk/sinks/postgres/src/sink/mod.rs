@@ -32,7 +32,7 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 
 use self::{config::Settings, encode::Mapping};
-use ratified::{Capabilities, CheckpointHint, SinkError, TwoPhaseSink};
+use ratified_runtime::{Capabilities, CheckpointHint, SinkError, TwoPhaseSink};
 
 pub use self::config::PostgresStep;
 pub(crate) use self::control::DDL_LOCK;
@@ -87,7 +87,7 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
             .checkpoint_hint(CheckpointHint::default().records(CHECKPOINT_ROWS))
     }
 
-    ratified::deprecated_flags!(sink);
+    ratified_runtime::deprecated_flags!(sink);
 
     /// # Errors
     /// [`SinkError::Rejected`] names the table that is missing, may not be written or lacks a column.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ratified::{ClientName, Epoch, TxnId};
+use ratified_runtime::{ClientName, Epoch, TxnId};
 use sha2::{Digest as _, Sha256};
 
 use crate::database::PostgresError;

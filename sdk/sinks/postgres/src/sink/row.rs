@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write as _};
 
-use ratified::Cause;
+use ratified_runtime::Cause;
 
 use super::text::{self, NulError};
 
@@ -112,7 +112,7 @@ impl fmt::Write for Escaped<'_, '_> {
 
 #[cfg(test)]
 mod tests {
-    use ratified::job::{DEFAULT_MAX_LINE_BYTES, MAX_BAD_BYTES};
+    use ratified_runtime::job::{DEFAULT_MAX_LINE_BYTES, MAX_BAD_BYTES};
 
     use super::*;
     use crate::DEFAULT_MAX_ROW_BYTES;

@@ -14,7 +14,7 @@ use super::{
     table::Table,
 };
 use crate::database::{Failure, Session, identifier, literal, qualified};
-use ratified::SinkError;
+use ratified_runtime::SinkError;
 use tokio_postgres::error::SqlState;
 
 /// How many digits of a hash name a table for staged rows.

@@ -1,7 +1,7 @@
 //! The text format of COPY, in which the sink holds all rows.
 
 use bytes::BytesMut;
-use ratified::BoxError;
+use ratified_runtime::BoxError;
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
 pub(super) const NULL: &[u8] = b"\\N";

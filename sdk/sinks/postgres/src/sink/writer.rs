@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use async_trait::async_trait;
-use ratified::{
+use ratified_runtime::{
     Certainty, CommitOrder, ErrorScope, SinkError, SinkWriter, TxnContext, TxnId, WriterCapabilities,
     author::{Current, Stage},
 };
@@ -124,7 +124,7 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
         WriterCapabilities::default().can_undo(true).reads_earlier_commits(reads)
     }
 
-    ratified::deprecated_flags!(writer);
+    ratified_runtime::deprecated_flags!(writer);
 
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut PostgresHandle) -> Result<(), SinkError> {
         handle.rows = match self.current.take(txn)? {

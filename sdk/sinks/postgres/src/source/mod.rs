@@ -20,7 +20,7 @@ use self::{
     query::Query,
 };
 use crate::database::{Database, Failure, PostgresError, checked_name};
-use ratified::{
+use ratified_runtime::{
     Cause,
     job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceCapabilities},
 };

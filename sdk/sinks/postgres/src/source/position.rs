@@ -1,6 +1,6 @@
 //! The stored position. New fields need a default; an incompatible change needs a new version.
 
-use ratified::author::Version;
+use ratified_runtime::author::Version;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 

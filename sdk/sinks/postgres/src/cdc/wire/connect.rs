@@ -8,7 +8,7 @@ use std::{
 
 use bytes::BytesMut;
 use postgres_protocol::message::frontend;
-use ratified::Cause;
+use ratified_runtime::Cause;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},

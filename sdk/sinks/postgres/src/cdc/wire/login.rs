@@ -8,7 +8,7 @@ use postgres_protocol::{
     },
     message::{backend, frontend},
 };
-use ratified::Cause;
+use ratified_runtime::Cause;
 use sha2::{Digest as _, Sha256, Sha384, Sha512};
 use tokio_postgres::{Config, config::ChannelBinding};
 use x509_cert::{Certificate, der::Decode as _};

@@ -16,7 +16,7 @@ use std::{
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use postgres_protocol::message::{backend, frontend};
-use ratified::Cause;
+use ratified_runtime::Cause;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf},
     time::{Instant, timeout},

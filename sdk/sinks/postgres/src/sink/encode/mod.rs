@@ -6,7 +6,7 @@ mod value;
 
 use std::{any::Any, sync::Arc};
 
-use ratified::{Cause, ErrorScope, SinkError, job::DeadLetter};
+use ratified_runtime::{Cause, ErrorScope, SinkError, job::DeadLetter};
 use serde::Serialize;
 
 use self::{fields::Fields, layouts::Layouts, value::Problem};

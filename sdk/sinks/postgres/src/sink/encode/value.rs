@@ -8,7 +8,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use ratified::author::json_line;
+use ratified_runtime::author::json_line;
 use serde::{
     Serialize, Serializer,
     de::DeserializeOwned,

@@ -1,6 +1,6 @@
 //! The unique index that identifies a row by its key.
 
-use ratified::SinkError;
+use ratified_runtime::SinkError;
 use tokio_postgres::{Error, Row};
 
 use crate::{

@@ -1,6 +1,6 @@
 //! Other transactions that write to the same or to related tables.
 
-use ratified::{SinkError, TxnContext};
+use ratified_runtime::{SinkError, TxnContext};
 use tokio_postgres::{error::SqlState, types::Oid};
 
 use crate::{

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ratified::SinkError;
+use ratified_runtime::SinkError;
 
 pub(super) use self::index::Index;
 use super::{

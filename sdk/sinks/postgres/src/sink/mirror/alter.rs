@@ -1,6 +1,6 @@
 //! The effects of a schema change on rows that the source does not send again.
 
-use ratified::SinkError;
+use ratified_runtime::SinkError;
 
 use super::mapping::counterpart;
 use crate::{

@@ -10,7 +10,7 @@ mod writer;
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use ratified::{Capabilities, Cause, CheckpointHint, SinkError, TwoPhaseSink};
+use ratified_runtime::{Capabilities, Cause, CheckpointHint, SinkError, TwoPhaseSink};
 
 pub use self::writer::MirrorWriter;
 use super::{DEFAULT_SCHEMA, PostgresCommitter, PostgresHandle, config::Settings, names::SinkId};
@@ -94,7 +94,7 @@ impl TwoPhaseSink for MirrorSink {
         Capabilities::default().place(self.target.place(&self.name)).ordered(true).checkpoint_hint(hint)
     }
 
-    ratified::deprecated_flags!(sink);
+    ratified_runtime::deprecated_flags!(sink);
 
     async fn writer(&self) -> Result<MirrorWriter, SinkError> {
         let (publication, policy) = (self.publication.clone(), self.policy.clone());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ratified::SinkError;
+use ratified_runtime::SinkError;
 
 use super::{
     alter,

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, fmt, sync::Arc};
 
 use async_trait::async_trait;
-use ratified::{
+use ratified_runtime::{
     SinkError, SinkWriter, TxnContext, TxnId,
     author::{Current, Stage},
 };

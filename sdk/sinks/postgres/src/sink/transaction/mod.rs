@@ -6,7 +6,7 @@ mod trial;
 use std::{io::Write as _, sync::Arc};
 
 use bytes::Bytes;
-use ratified::{ClientName, CommitOrder, SinkError, TxnContext};
+use ratified_runtime::{ClientName, CommitOrder, SinkError, TxnContext};
 use tokio_postgres::error::SqlState;
 
 use self::trial::Trial;

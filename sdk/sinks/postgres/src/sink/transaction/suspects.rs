@@ -7,7 +7,7 @@ use std::{
     sync::PoisonError,
 };
 
-use ratified::{ClientName, SinkError};
+use ratified_runtime::{ClientName, SinkError};
 
 use crate::{
     database::{Failure, Session, identifier},

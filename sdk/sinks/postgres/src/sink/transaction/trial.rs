@@ -9,7 +9,7 @@
 use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
-use ratified::{ErrorScope, SinkError};
+use ratified_runtime::{ErrorScope, SinkError};
 
 use super::{Transaction, numbered, suspects::Suspects};
 use crate::{
