@@ -102,7 +102,8 @@ async fn one_command_line_with_a_token_survives_a_database_crash_and_sigterm() {
     server.sql("DELETE FROM hold");
     let output = running.wait_with_output().unwrap();
     let log = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && log.contains("warning: temporary") && log.contains("stopped on"), "{log}");
+    // The signal came after the last row was read, so the load is complete.
+    assert!(output.status.success() && log.contains("warning: temporary") && log.contains("5000 written"), "{log}");
 
     assert!(job.output().unwrap().status.success());
     assert_eq!(server.sql("SELECT count(*), count(DISTINCT id) FROM orders"), "5000|5000");

@@ -29,7 +29,15 @@ pub(super) async fn run<S: RowSink>(job: &Workload, sink: S) -> Result<(), BoxEr
     let dir = spec.dir.join("engine");
     fs::create_dir_all(&dir)?;
     let attempt = load::<u64>(&dir, "attempt")? + 1;
-    store(&dir, "attempt", &attempt)?;
+    // Removing the predecessor's drafts fences it, even if it was suspended in the middle of storing a checkpoint.
+    let drafts = dir.join(format!("drafts-{attempt}"));
+    fs::create_dir_all(&drafts)?;
+    if let Err(error) = fs::remove_dir_all(dir.join(format!("drafts-{}", attempt - 1)))
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        return Err(error.into());
+    }
+    store(&drafts, &dir, "attempt", &attempt)?;
     let Completed { mut id, mut position, snapshot } = load(&dir, "completed")?;
     let snapshot = snapshot.as_deref().map(Snapshot::from_bytes).transpose()?;
     let mut sink = builder.open(spec.name.parse()?, Some(CheckpointId::new(id)), snapshot).await?;
@@ -47,11 +55,12 @@ pub(super) async fn run<S: RowSink>(job: &Workload, sink: S) -> Result<(), BoxEr
             sink.checkpoint_aborted(checkpoint)?;
             continue;
         }
+        let stored = store(&drafts, &dir, "completed", &Completed { id, position, snapshot });
         let newest: u64 = load(&dir, "attempt")?;
         if newest != attempt {
             return Err(format!("attempt {attempt} was superseded by attempt {newest}").into());
         }
-        store(&dir, "completed", &Completed { id, position, snapshot })?;
+        stored?;
         control.pass_named("stored");
         if !id.is_multiple_of(4) || is_last {
             sink.checkpoint_completed(checkpoint)?;
@@ -69,8 +78,8 @@ fn load<T: DeserializeOwned + Default>(dir: &Path, name: &str) -> io::Result<T> 
     }
 }
 
-fn store(dir: &Path, name: &str, value: &impl Serialize) -> io::Result<()> {
-    let draft = dir.join("draft");
+fn store(drafts: &Path, dir: &Path, name: &str, value: &impl Serialize) -> io::Result<()> {
+    let draft = drafts.join("draft");
     fs::write(&draft, serde_json::to_vec(value)?)?;
     File::open(&draft)?.sync_all()?;
     fs::rename(&draft, dir.join(name))?;
