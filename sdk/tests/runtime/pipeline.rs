@@ -59,7 +59,10 @@ async fn an_error_or_a_panic_in_a_worker_reaches_the_caller_after_the_batches_be
         tokio::spawn(job(&world, Numbers::below(100, Kind::Seeks), step).batch_records(1).checkpoint_records(10).run())
     };
     let error = run(|| Ok("x".parse::<u8>().map(drop)?)).await.unwrap().unwrap_err();
-    assert_eq!(error.to_string(), "the transform failed: invalid digit found in string (at 26)");
+    assert_eq!(
+        error.to_string(),
+        "the transform failed: invalid digit found in string (input: the record that ends at 26)"
+    );
     let error = run(|| Err(Cause::temporary("busy"))?).await.unwrap().unwrap_err();
     assert!(matches!(error, JobError::Transform(cause) if cause.is_temporary()));
     assert!(run(|| panic!("a bug in the transform")).await.unwrap_err().is_panic());

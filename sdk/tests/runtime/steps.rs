@@ -111,6 +111,19 @@ async fn retries_before_and_after_a_stateful_step_keep_its_order_and_state() {
 }
 
 #[tokio::test]
+async fn a_stateful_step_that_often_fails_temporarily_still_makes_progress() {
+    let (world, calls) = (World::start().await, AtomicU64::new(0));
+    let steps = numbers(100, Kind::Rewinds).stateful(State::version(1), move |seen: &mut u64, _, emit| {
+        *seen += 1;
+        emit.push(seen.to_string());
+        if calls.fetch_add(1, SeqCst) % 30 == 29 { Err(Cause::temporary("503").into()) } else { Ok(()) }
+    });
+    let job = steps.sink(world.sink.clone()).coordinator_api(world.api());
+    job.retry_policy(RetryPolicy::default().max_restarts_without_progress(2)).run().await.unwrap();
+    assert_eq!(world.sink.visible(), texts(1..101));
+}
+
+#[tokio::test]
 async fn the_outputs_of_one_input_come_from_one_run_of_the_earlier_steps() {
     let (runs, flaky) = (AtomicU64::new(0), Flaky::default());
     let steps = numbers(20, Kind::Seeks)
@@ -141,7 +154,10 @@ async fn a_lasting_outage_costs_few_calls_and_ends_at_the_restart_limit() {
     });
     let error = run(steps).await.unwrap_err();
     assert!(matches!(error.job_error(), Some(JobError::RestartsExhausted { restarts: 1, .. })), "{error}");
-    assert!(error.to_string().ends_with("503 (at 1101)") && calls.load(SeqCst) < 300, "{error} after {calls:?}");
+    assert!(
+        error.to_string().ends_with("503 (input: the record that ends at 1101)") && calls.load(SeqCst) < 300,
+        "{error} after {calls:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -193,12 +209,12 @@ async fn an_error_names_its_input() {
         .flat_map(|line| [line.clone(), line]);
     let fail = |line: String| async move { if line == "2500" { Err("404".into()) } else { Ok(line) } };
     let error = run(lines.map_async(32, fail)).await.unwrap_err().to_string();
-    assert!(error.starts_with("the transform failed: 404 (at ") && error.ends_with("in.txt line 2500)"), "{error}");
+    assert!(error.starts_with("the transform failed: 404 (input: ") && error.ends_with("in.txt line 2500)"), "{error}");
 
     let (mut sender, source) = channel::<u64, u64>(10);
     let job = run(Job::named("channel").source(source).try_map(|number| Ok(u8::try_from(number)?)));
     let (result, _) = tokio::join!(job, sender.send(41, 300));
-    assert!(result.unwrap_err().to_string().ends_with("(at input 1 of the 1 that end at Some(41))"));
+    assert!(result.unwrap_err().to_string().ends_with("(input: record 1 of the 1 that end at Some(41))"));
 }
 
 #[tokio::test]

@@ -148,6 +148,11 @@ fn unusable_input_names_its_remedy() {
         ("[\n{\"a\": 1}\n]\n", "in out", "jq -c"),
         ("a,b\n\"1,2\n3,4\n", "in out", "--max-record-lines 1"),
         ("a,b\n1\n", "in out", "no record was readable"),
+        (
+            "Account,Main\nCurrency,EUR\n\nDate,Text,Sum,Left\n03-01,Rent,-9,1\n03-02,Pay,20,21\n",
+            "in out",
+            "skip_lines(3)",
+        ),
         ("a,b\n1,2\n", ". out", "outside INPUT"),
         ("", "missing.csv out", "missing.csv: No such file"),
         ("", "*.tsv out", "check the glob"),

@@ -14,7 +14,7 @@ pub enum JobError {
     #[error("the source failed: {0}")]
     Source(Cause),
     /// The transform or the dead-letter handler returned an error. [`Cause::position`] names the input.
-    #[error("the transform failed: {0}{at}", at = at(.0))]
+    #[error("the transform failed: {0}{input}", input = input(.0))]
     Transform(Cause),
     /// The source position cannot be encoded or decoded.
     #[error(transparent)]
@@ -85,6 +85,6 @@ pub enum JobError {
     },
 }
 
-fn at(cause: &Cause) -> String {
-    cause.position().map(|position| format!(" (at {})", Escaped(position))).unwrap_or_default()
+fn input(cause: &Cause) -> String {
+    cause.position().map(|position| format!(" (input: {})", Escaped(position))).unwrap_or_default()
 }

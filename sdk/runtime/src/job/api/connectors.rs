@@ -31,7 +31,7 @@ impl SinkContext {
 
 /// A sink, or the builder of one.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is not a sink for these records",
+    message = "`{Self}` is not a sink",
     note = "pass a sink such as `FileSink::json(path)`; the built-in sinks need records that derive `serde::Serialize`"
 )]
 pub trait IntoSink {
@@ -45,6 +45,7 @@ pub trait IntoSink {
     fn into_sink(self, context: &SinkContext) -> Result<Self::Sink, Cause>;
 }
 
+#[diagnostic::do_not_recommend]
 impl<S: TwoPhaseSink> IntoSink for S {
     type Sink = S;
 

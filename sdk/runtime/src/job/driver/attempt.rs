@@ -1,5 +1,7 @@
 //! One run of a job, from the last commit until the input ends, the job is stopped or something fails.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use super::{Driver, checkpoint::Checkpointer, feed::Feed, history::History};
@@ -29,14 +31,17 @@ pub(in crate::job) struct Attempt<'d, Src: Source, S: TwoPhaseSink> {
     /// The outputs that the sink has not seen yet.
     pub(super) unsent: Vec<S::Record>,
     pub(super) checkpointed_at: Instant,
+    /// Limits the inputs of the open checkpoint after a slow start.
+    pub(super) max_inputs: u64,
     stop: StopHandle,
-    close_deadline: std::time::Duration,
+    close_deadline: Duration,
     resumed_from: Option<Src::Position>,
 }
 
 impl<'d, Src: Source, S: TwoPhaseSink> Attempt<'d, Src, S> {
     pub(super) async fn resume(driver: &'d mut Driver<Src, S>, runtime: JobSink<S>) -> Result<Self, JobError> {
-        let Driver { client, sink, reporter, stop, config, source: shared, transformation, history } = driver;
+        let Driver { client, sink, reporter, stop, starts_slowly, config, source: shared, transformation, history } =
+            driver;
         let stored = runtime.position().map(Checkpoint::decode).transpose()?;
         let resumed_from = stored.as_ref().map(|stored| decode_position(stored.position)).transpose()?;
         let recent = stored.as_ref().map_or_else(RecentRejections::default, |stored| stored.recent);
@@ -76,6 +81,7 @@ impl<'d, Src: Source, S: TwoPhaseSink> Attempt<'d, Src, S> {
             mark: Mark::of(&*source, config.describes_positions),
             unsent: Vec::new(),
             checkpointed_at: Instant::now(),
+            max_inputs: if *starts_slowly { 1 } else { u64::MAX },
             stop: stop.clone(),
             close_deadline: sink.settings.close_deadline,
             resumed_from,

@@ -28,6 +28,8 @@ pub(super) struct Driver<Src: Source, S: TwoPhaseSink> {
     pub(super) sink: JobSinkBuilder<S>,
     pub(super) reporter: Reporter,
     pub(super) stop: StopHandle,
+    /// The next attempt starts with a checkpoint of one input, and doubles their size.
+    pub(super) starts_slowly: bool,
     config: JobConfig,
     source: Shared<Src>,
     transformation: Shared<Transformation<Src::Record, S::Record>>,
@@ -45,7 +47,17 @@ impl<Src: Source, S: TwoPhaseSink> Driver<Src, S> {
         stop: StopHandle,
     ) -> Self {
         let (source, transformation) = (Arc::new(Mutex::new(source)), Arc::new(Mutex::new(transformation)));
-        Self { client, sink, reporter, stop, config, source, transformation, history: Arc::default() }
+        Self {
+            client,
+            sink,
+            reporter,
+            stop,
+            starts_slowly: false,
+            config,
+            source,
+            transformation,
+            history: Arc::default(),
+        }
     }
 
     /// Opens the sink, and returns the source and the state to the last commit. It can be called again after an error.

@@ -60,10 +60,11 @@ impl<Src: Source, S: TwoPhaseSink> Attempt<'_, Src, S> {
     }
 
     pub(super) fn is_checkpoint_due(&mut self) -> bool {
-        let (rows, sink) = (self.checkpoints.open.rows_in, self.checkpoints.sink());
+        let (open, sink) = (self.checkpoints.open, self.checkpoints.sink());
         // The estimate stands in for a sink that reports no bytes.
         let bytes = Some(sink.staged_bytes()).filter(|bytes| *bytes > 0).unwrap_or(self.rejects.output_bytes());
-        self.rejects.is_checkpoint_due(rows)
+        self.rejects.is_checkpoint_due(open.rows_in)
+            || open.records_in >= self.max_inputs
             || bytes >= self.config.checkpoint_bytes
             || self.checkpointed_at.elapsed() >= self.config.checkpoint_interval
             || sink.is_full()
@@ -97,7 +98,7 @@ impl<Src: Source, S: TwoPhaseSink> Attempt<'_, Src, S> {
             self.checkpointed_at = started;
         }
         metrics::checkpoint(started.elapsed());
-        self.checkpoints.open = Totals::default();
+        (self.checkpoints.open, self.max_inputs) = (Totals::default(), self.max_inputs.saturating_mul(2));
         self.rejects.restart(self.mark.position.clone()).await
     }
 

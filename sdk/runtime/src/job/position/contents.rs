@@ -3,68 +3,99 @@
 use std::{
     collections::HashMap,
     fmt,
-    hash::{DefaultHasher, Hash, Hasher},
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
 };
 
-use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use ratified_protocol::Escaped;
+use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
-/// The field names and the data of a value.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(in crate::job) struct Contents {
-    /// How often each text occurs as a key.
-    keys: HashMap<String, usize>,
-    /// The sum of the hashes of all other scalars.
-    digest: u64,
+use super::read;
+use crate::beginning::beginning;
+
+const MAX_QUOTED_BYTES: usize = 100;
+
+/// A number has one form, whatever its type.
+#[derive(Clone, Copy, Hash)]
+enum Scalar<'a> {
+    Key(&'a str),
+    Bool(bool),
+    Integer(i128),
+    Fraction(u64),
+    Text(&'a str),
+    Bytes(&'a [u8]),
 }
 
-impl Contents {
-    /// The first field of `self` that `other` lacks, unless all data is still there, as with `#[serde(alias)]`.
-    pub(in crate::job) fn lost_field(&self, other: &Self) -> Option<&str> {
-        let lost = self.keys.iter().filter(|(key, count)| other.keys.get(*key) < Some(count));
-        lost.map(|(key, _)| key.as_str()).min().filter(|_| self.digest != other.digest)
+impl Scalar<'_> {
+    fn fingerprint(self) -> u64 {
+        BuildHasherDefault::<DefaultHasher>::default().hash_one(self)
     }
 }
 
-impl<'de> Deserialize<'de> for Contents {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut contents = Self::default();
-        deserializer.deserialize_any(Walk { contents: &mut contents, is_key: false })?;
-        Ok(contents)
+impl fmt::Display for Scalar<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Key(text) | Self::Text(text) => write!(f, "\"{}\"", Escaped(beginning(text, MAX_QUOTED_BYTES))),
+            Self::Bool(value) => value.fmt(f),
+            Self::Integer(value) => value.fmt(f),
+            Self::Fraction(bits) => write!(f, "{:?}", f64::from_bits(bits)),
+            Self::Bytes(bytes) => write!(f, "of {} bytes", bytes.len()),
+        }
     }
+}
+
+fn walk(bytes: &[u8], mut visit: impl FnMut(Scalar<'_>)) -> Result<(), String> {
+    read::whole_with(bytes, Walk { visit: &mut visit, is_key: false }).map_err(|error| error.to_string())
+}
+
+/// Equal for values that hold the same keys and data.
+pub(in crate::job) fn digest(bytes: &[u8]) -> Result<u64, String> {
+    let mut sum = 0_u64;
+    walk(bytes, |scalar| sum = sum.wrapping_add(scalar.fingerprint())).map(|()| sum)
+}
+
+/// Describes data of `stored` that `kept` lacks. A key may change if its data stays, as with `#[serde(alias)]`.
+pub(in crate::job) fn find_loss(stored: &[u8], kept: &[u8]) -> Result<Option<String>, String> {
+    if digest(stored)? == digest(kept)? {
+        return Ok(None);
+    }
+    let (mut unmatched, mut lost_key, mut lost_value) = (HashMap::<u64, i64>::new(), None, None);
+    walk(kept, |scalar| *unmatched.entry(scalar.fingerprint()).or_default() += 1)?;
+    walk(stored, |scalar| {
+        let count = unmatched.entry(scalar.fingerprint()).or_default();
+        *count -= 1;
+        if *count < 0 {
+            let lost = if matches!(scalar, Scalar::Key(_)) { &mut lost_key } else { &mut lost_value };
+            lost.get_or_insert_with(|| scalar.to_string());
+        }
+    })?;
+    Ok(lost_value.map(|value| match lost_key {
+        Some(key) => format!("the job's type has no field {key}"),
+        None => format!("the job's type does not keep the value {value}"),
+    }))
 }
 
 struct Walk<'a> {
-    contents: &'a mut Contents,
+    visit: &'a mut dyn FnMut(Scalar<'_>),
     is_key: bool,
 }
 
 impl Walk<'_> {
-    fn add<E>(self, scalar: impl Hash) -> Result<(), E> {
-        let mut hasher = DefaultHasher::new();
-        scalar.hash(&mut hasher);
-        self.contents.digest = self.contents.digest.wrapping_add(hasher.finish());
+    fn add<E>(self, scalar: Scalar<'_>) -> Result<(), E> {
+        (self.visit)(scalar);
         Ok(())
     }
 
     fn inner(&mut self, is_key: bool) -> Walk<'_> {
-        Walk { contents: self.contents, is_key }
+        Walk { visit: self.visit, is_key }
     }
 }
 
-impl<'de> serde::de::DeserializeSeed<'de> for Walk<'_> {
+impl<'de> DeserializeSeed<'de> for Walk<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
         deserializer.deserialize_any(self)
     }
-}
-
-macro_rules! scalars {
-    ($($method:ident: $type:ty => $convert:expr),*) => {
-        $(fn $method<E>(self, value: $type) -> Result<(), E> {
-            self.add($convert(value))
-        })*
-    };
 }
 
 impl<'de> Visitor<'de> for Walk<'_> {
@@ -74,16 +105,38 @@ impl<'de> Visitor<'de> for Walk<'_> {
         f.write_str("any value")
     }
 
-    scalars!(visit_bool: bool => u8::from, visit_u64: u64 => i128::from, visit_i64: i64 => i128::from,
-        visit_u128: u128 => u128::cast_signed, visit_i128: i128 => i128::from, visit_f64: f64 => f64::to_bits,
-        visit_bytes: &[u8] => <&[u8]>::from);
+    fn visit_bool<E>(self, value: bool) -> Result<(), E> {
+        self.add(Scalar::Bool(value))
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<(), E> {
+        self.add(Scalar::Integer(value.into()))
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<(), E> {
+        self.add(Scalar::Integer(value.into()))
+    }
+
+    fn visit_u128<E>(self, value: u128) -> Result<(), E> {
+        self.add(Scalar::Integer(value.cast_signed()))
+    }
+
+    fn visit_i128<E>(self, value: i128) -> Result<(), E> {
+        self.add(Scalar::Integer(value))
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<(), E> {
+        let is_integer = value.fract() == 0.0 && value.abs() < i128::MAX as f64;
+        self.add(if is_integer { Scalar::Integer(value as i128) } else { Scalar::Fraction(value.to_bits()) })
+    }
+
+    fn visit_bytes<E>(self, bytes: &[u8]) -> Result<(), E> {
+        self.add(Scalar::Bytes(bytes))
+    }
 
     fn visit_str<E>(self, text: &str) -> Result<(), E> {
-        if !self.is_key {
-            return self.add(text);
-        }
-        *self.contents.keys.entry(text.to_owned()).or_default() += 1;
-        Ok(())
+        let scalar = if self.is_key { Scalar::Key(text) } else { Scalar::Text(text) };
+        self.add(scalar)
     }
 
     fn visit_unit<E>(self) -> Result<(), E> {
@@ -108,5 +161,29 @@ impl<'de> Visitor<'de> for Walk<'_> {
             entries.next_value_seed(self.inner(false))?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use serde::{Serialize, de::DeserializeOwned};
+
+    use super::*;
+    use crate::job::position::{decode_value, encode_value};
+
+    fn loss<New: Serialize + DeserializeOwned>(old: impl Serialize) -> Option<String> {
+        let stored = encode_value(&old).unwrap();
+        find_loss(&stored, &encode_value(&decode_value::<New>(&stored).unwrap()).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn a_conversion_may_widen_and_reorder_but_not_round_or_drop() {
+        assert_eq!([loss::<f64>(7_i8), loss::<f64>(0.1_f32), loss::<BTreeSet<u64>>([2_u8, 1])], [None, None, None]);
+        let losses = [loss::<f32>(1e300), loss::<f64>(9_007_199_254_740_993_i64), loss::<BTreeSet<u8>>([1, 1, 2])];
+        for (loss, value) in losses.into_iter().zip(["1e300", "9007199254740993", "1"]) {
+            assert_eq!(loss.unwrap(), format!("the job's type does not keep the value {value}"));
+        }
     }
 }

@@ -24,7 +24,7 @@ use thiserror::Error;
 
 pub(super) use self::{
     checkpoint::{Checkpoint, put_counted, take_counted},
-    contents::Contents,
+    contents::{digest, find_loss},
 };
 use crate::beginning::beginning;
 

@@ -15,8 +15,12 @@ const MAX_DEPTH: u32 = 100;
 
 /// The value that all of the bytes are.
 pub(super) fn whole<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    whole_with(bytes, std::marker::PhantomData)
+}
+
+pub(super) fn whole_with<'de, S: DeserializeSeed<'de>>(bytes: &'de [u8], seed: S) -> Result<S::Value, CodecError> {
     let mut reader = Reader { bytes, depth: 0 };
-    let value = T::deserialize(&mut reader)?;
+    let value = seed.deserialize(&mut reader)?;
     if reader.bytes.is_empty() { Ok(value) } else { Err(error("more bytes follow")) }
 }
 

@@ -185,7 +185,7 @@ impl<Src: Source> Inputs<Src> {
     pub(super) async fn approximate_position(&mut self, input: usize) -> String {
         let Some(batch) = self.batches.get(self.batch_of(input)).cloned() else { return String::new() };
         let (number, count) = (input - batch.inputs.start + 1, batch.inputs.len());
-        format!("input {number} of the {count} that end at {}", self.describe(&batch.end).await)
+        format!("record {number} of the {count} that end at {}", self.describe(&batch.end).await)
     }
 
     /// The wanted inputs, up to the end of the batch that holds the first.

@@ -101,7 +101,9 @@ impl<I: Send + 'static, O: Send + 'static> Transformation<I, O> {
         let (handler, mut outputs) =
             (self.handler.as_mut().ok_or_else(|| JobError::Rejected(rejection.clone()))?, Vec::new());
         let handled = handler(record, rejection, &mut outputs);
-        handled.map(|()| outputs).map_err(|cause| JobError::Transform(cause.or_position(rejection.position.clone())))
+        handled
+            .map(|()| outputs)
+            .map_err(|cause| JobError::Transform(cause.or_position(ending_at(&rejection.position))))
     }
 
     async fn failed<Src: Source<Record = I>>(
@@ -116,11 +118,15 @@ impl<I: Send + 'static, O: Send + 'static> Transformation<I, O> {
         JobError::Transform(match inputs.fetch_one(input).await {
             Ok((record, after)) => {
                 let cause = cause.or_position((self.locate)(&record));
-                cause.or_position(inputs.describe(&after).await)
+                cause.or_position(ending_at(&inputs.describe(&after).await))
             }
             Err(_) => cause.or_position(inputs.approximate_position(input).await),
         })
     }
+}
+
+fn ending_at(position: &str) -> String {
+    format!("the record that ends at {position}")
 }
 
 /// The source's side of a retry.

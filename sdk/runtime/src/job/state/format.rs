@@ -8,7 +8,7 @@
 //! ```
 
 use super::Checkpointed;
-use crate::job::position::{Contents, decode_value, put_counted, take_counted};
+use crate::job::position::{digest, put_counted, take_counted};
 
 const SNAPSHOT: u8 = 1;
 const REFERENCE: u8 = 2;
@@ -57,9 +57,9 @@ pub(in crate::job) fn restore(states: Vec<&mut dyn Checkpointed>, snapshot: &[u8
 /// Whether two snapshots hold equal states.
 pub(in crate::job) fn is_same(first: &[u8], second: &[u8]) -> bool {
     let contents = |snapshot: &[u8]| {
-        let (mut rest, mut states) = (snapshot.get(1..)?, Vec::<Contents>::new());
+        let (mut rest, mut states) = (snapshot.get(1..)?, Vec::new());
         while take::<4>(&mut rest).is_ok() {
-            states.push(decode_value(take_counted(&mut rest)?).ok()?);
+            states.push(digest(take_counted(&mut rest)?).ok()?);
         }
         Some(states)
     };

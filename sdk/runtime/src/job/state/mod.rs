@@ -15,7 +15,7 @@ pub(super) use self::{
     format::{is_same, restore, snapshot},
 };
 pub use self::{directory::StateDirectory, store::StateStore};
-use super::position::{Contents, decode_value, encode_value};
+use super::position::{decode_value, encode_value, find_loss};
 
 const DEFAULT_MAX_BYTES: usize = 64 << 20;
 const LARGEST_MAX_BYTES: usize = 1 << 30;
@@ -121,11 +121,14 @@ fn encode<St: Serialize + DeserializeOwned>(value: &St, limit: usize) -> Result<
     Ok(bytes)
 }
 
-/// Serde ignores unknown fields, which would reset a renamed one. So this checks that the value kept all stored data.
+/// Serde ignores unknown fields and rounds numbers, so this checks that the value kept all stored data.
 fn decode_whole<St: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<St, String> {
     let value = decode_value(bytes)?;
-    let (stored, kept): (Contents, Contents) = (decode_value(bytes)?, decode_value(&encode_value(&value)?)?);
-    stored.lost_field(&kept).map_or(Ok(value), |field| Err(format!("the job's type has no field {field:?}")))
+    let kept = encode_value(&value)?;
+    let Some(loss) = find_loss(bytes, &kept)? else { return Ok(value) };
+    // A type that changes with every round trip, such as one that stores an elapsed time, cannot be compared.
+    let is_stable = find_loss(&kept, &encode_value(&decode_value::<St>(&kept)?)?)?.is_none();
+    if is_stable { Err(loss) } else { Ok(value) }
 }
 
 #[async_trait]

@@ -81,6 +81,9 @@ impl<Src: Source, S: TwoPhaseSink> Supervisor<Src, S> {
                 };
                 tracing::warn!(%client, cause = %describe(&error), "temporary failure; resuming from the last commit in {delay:.1?}");
                 counter.increment(1);
+                // A step that cannot be retried by itself may fail too often for a whole checkpoint ever to commit.
+                self.driver.starts_slowly =
+                    matches!(error, JobError::Transform(_)) && (restarts > 0 || self.driver.starts_slowly);
                 (restarts, self.restarts, outage) = (restarts + 1, self.restarts + 1, Some(error));
                 delay
             } else {

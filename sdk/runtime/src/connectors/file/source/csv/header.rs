@@ -115,7 +115,8 @@ impl Search<'_> {
     }
 
     fn check_title(&self, rows: &[Candidate]) -> Result<(), FileSourceError> {
-        let (None, Some(first), Some(line)) = (self.settings.skip_lines, rows.first(), line_below_title(rows)) else {
+        let line = line_below_title(rows).or_else(|| infer::line_below_preamble(rows));
+        let (None, Some(first), Some(line)) = (self.settings.skip_lines, rows.first(), line) else {
             return Ok(());
         };
         let why = format!(

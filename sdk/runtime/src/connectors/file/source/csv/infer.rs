@@ -24,6 +24,16 @@ pub(super) fn header_index(rows: &[Candidate]) -> usize {
     rows.iter().enumerate().find(is_below_title).map_or_else(first, |(index, _)| index)
 }
 
+/// The line of a wider table that follows the first rows after a blank line, as in a bank statement.
+pub(super) fn line_below_preamble(rows: &[Candidate]) -> Option<u64> {
+    let width = rows.first()?.cells.len();
+    let (above, table) = rows.split_at(rows.iter().position(|row| row.filled() > width)?);
+    let (last, header) = (above.last()?, table.first()?);
+    let is_apart = last.filled() == 0 || last.line + 1 < header.line;
+    let is_table = 2 * matching(table) > table.len().max(2) && !header.cells.iter().any(|cell| is_number(cell));
+    (is_apart && is_table).then_some(header.line)
+}
+
 /// Ranks the rows as one delimiter splits them; greater is better.
 pub(super) fn rank(rows: &[Candidate]) -> Option<(usize, Reverse<usize>, usize)> {
     let (titles, table) = rows.split_at(header_index(rows));
