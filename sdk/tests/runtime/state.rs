@@ -226,6 +226,39 @@ async fn a_stored_field_that_the_type_lacks_stops_the_job() {
 }
 
 #[tokio::test]
+async fn a_migration_may_leave_out_a_stored_field_but_not_misname_one() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Stored {
+        seen: u64,
+        total: u64,
+    }
+    #[derive(Deserialize)]
+    struct Misnamed {
+        sum: Option<u64>,
+    }
+    #[derive(Deserialize)]
+    struct Part {
+        total: u64,
+    }
+    let (world, new) = (World::start().await, State::<u64>::version(2));
+    let old = Step::stateful(State::version(1), |state: &mut Stored, number, _| {
+        (state.seen, state.total) = (state.seen + 1, state.total + number);
+        Ok(())
+    });
+    let printing = |state| {
+        Step::stateful(state, |total: &mut u64, _, emit| {
+            emit.push(total.to_string());
+            Ok(())
+        })
+    };
+    job(&world, 5, old).run().await.unwrap();
+    let misnamed = new.clone().migrate(1, |old: Misnamed| old.sum.unwrap_or(0));
+    assert_state_error(job(&world, 6, printing(misnamed)), "no field \"sum\"").await;
+    job(&world, 6, printing(new.migrate(1, |old: Part| old.total))).run().await.unwrap();
+    assert_eq!(world.sink.visible(), ["10"]);
+}
+
+#[tokio::test]
 async fn other_tasks_run_while_a_state_is_encoded() {
     static TICKS: AtomicU64 = AtomicU64::new(0);
     #[derive(Default, Deserialize)]

@@ -13,6 +13,7 @@ use super::read;
 use crate::beginning::beginning;
 
 const MAX_QUOTED_BYTES: usize = 100;
+const MAX_LISTED: usize = 5;
 
 /// A number has one form, whatever its type.
 #[derive(Clone, Copy, Hash)]
@@ -58,19 +59,19 @@ pub(in crate::job) fn find_loss(stored: &[u8], kept: &[u8]) -> Result<Option<Str
     if digest(stored)? == digest(kept)? {
         return Ok(None);
     }
-    let (mut unmatched, mut lost_key, mut lost_value) = (HashMap::<u64, i64>::new(), None, None);
+    let (mut unmatched, mut lost_keys, mut lost_values) = (HashMap::<u64, i64>::new(), Vec::new(), Vec::new());
     walk(kept, |scalar| *unmatched.entry(scalar.fingerprint()).or_default() += 1)?;
     walk(stored, |scalar| {
         let count = unmatched.entry(scalar.fingerprint()).or_default();
         *count -= 1;
         if *count < 0 {
-            let lost = if matches!(scalar, Scalar::Key(_)) { &mut lost_key } else { &mut lost_value };
-            lost.get_or_insert_with(|| scalar.to_string());
+            let lost = if matches!(scalar, Scalar::Key(_)) { &mut lost_keys } else { &mut lost_values };
+            lost.extend((lost.len() < MAX_LISTED).then(|| scalar.to_string()));
         }
     })?;
-    Ok(lost_value.map(|value| match lost_key {
-        Some(key) => format!("the job's type has no field {key}"),
-        None => format!("the job's type does not keep the value {value}"),
+    Ok(lost_values.first().map(|value| match lost_keys.join(", ") {
+        keys if keys.is_empty() => format!("the job's type does not keep the value {value}"),
+        keys => format!("the job's type does not keep the value {value}, and has no field {keys}"),
     }))
 }
 

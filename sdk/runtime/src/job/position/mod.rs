@@ -114,6 +114,11 @@ pub(super) fn decode_value<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Strin
     read::whole(bytes).map_err(|error| error.to_string())
 }
 
+/// Decodes a value as a type that may leave fields out, but must not have other fields in their place.
+pub(super) fn decode_part<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    read::whole_without_renames(bytes).map_err(|error| error.to_string())
+}
+
 fn decode<P: DeserializeOwned>(bytes: &[u8]) -> Result<P, String> {
     match bytes.split_first() {
         Some((&VERSION, value)) => decode_value(value),

@@ -1,9 +1,11 @@
 //! Reads a value from the bytes of a stored position.
 
+use std::{collections::BTreeMap, marker::PhantomData};
+
 use serde::{
     de::{
-        self, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, MapAccess, SeqAccess,
-        VariantAccess, Visitor, value::BorrowedStrDeserializer,
+        self, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, IgnoredAny, MapAccess,
+        SeqAccess, VariantAccess, Visitor, value::BorrowedStrDeserializer,
     },
     forward_to_deserialize_any,
 };
@@ -15,13 +17,16 @@ const MAX_DEPTH: u32 = 100;
 
 /// The value that all of the bytes are.
 pub(super) fn whole<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    whole_with(bytes, std::marker::PhantomData)
+    whole_with(bytes, PhantomData)
 }
 
 pub(super) fn whole_with<'de, S: DeserializeSeed<'de>>(bytes: &'de [u8], seed: S) -> Result<S::Value, CodecError> {
-    let mut reader = Reader { bytes, depth: 0 };
-    let value = seed.deserialize(&mut reader)?;
-    if reader.bytes.is_empty() { Ok(value) } else { Err(error("more bytes follow")) }
+    Reader { bytes, depth: 0, rejects_renames: false }.finish(seed)
+}
+
+/// Like [`whole`], but fails if a struct both ignores a stored field and expects one that is not stored.
+pub(super) fn whole_without_renames<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    Reader { bytes, depth: 0, rejects_renames: true }.finish(PhantomData)
 }
 
 fn error(what: impl Into<String>) -> CodecError {
@@ -31,9 +36,26 @@ fn error(what: impl Into<String>) -> CodecError {
 struct Reader<'de> {
     bytes: &'de [u8],
     depth: u32,
+    rejects_renames: bool,
 }
 
 impl<'de> Reader<'de> {
+    fn finish<S: DeserializeSeed<'de>>(mut self, seed: S) -> Result<S::Value, CodecError> {
+        let value = seed.deserialize(&mut self)?;
+        if self.bytes.is_empty() { Ok(value) } else { Err(error("more bytes follow")) }
+    }
+
+    /// Compares the keys of the next value with a struct's fields.
+    fn check_fields(&self, fields: &[&str]) -> Result<(), CodecError> {
+        let read_keys = || PhantomData::<BTreeMap<&str, IgnoredAny>>.deserialize(&mut Self { ..*self }).ok();
+        let Some(stored) = self.rejects_renames.then(read_keys).flatten() else { return Ok(()) };
+        let unknown = stored.keys().find(|key| !fields.contains(key));
+        match unknown.zip(fields.iter().find(|field| !stored.contains_key(*field))) {
+            Some((unknown, missing)) => Err(error(format!("it has the field {unknown:?}, but no field {missing:?}"))),
+            None => Ok(()),
+        }
+    }
+
     fn peek(&self) -> Result<u8, CodecError> {
         self.bytes.first().copied().ok_or_else(|| error("it is truncated"))
     }
@@ -157,9 +179,19 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         }
     }
 
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, CodecError> {
+        self.check_fields(fields)?;
+        self.deserialize_any(visitor)
+    }
+
     forward_to_deserialize_any! {
         bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple
-        tuple_struct map struct identifier ignored_any
+        tuple_struct map identifier ignored_any
     }
 }
 
@@ -224,7 +256,11 @@ impl<'de> VariantAccess<'de> for Variant<'_, 'de> {
         self.reader.deserialize_any(visitor)
     }
 
-    fn struct_variant<V: Visitor<'de>>(self, _: &'static [&'static str], visitor: V) -> Result<V::Value, CodecError> {
-        self.reader.deserialize_any(visitor)
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, CodecError> {
+        self.reader.deserialize_struct("", fields, visitor)
     }
 }

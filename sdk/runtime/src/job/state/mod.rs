@@ -15,7 +15,7 @@ pub(super) use self::{
     format::{is_same, restore, snapshot},
 };
 pub use self::{directory::StateDirectory, store::StateStore};
-use super::position::{decode_value, encode_value, find_loss};
+use super::position::{decode_part, decode_value, encode_value, find_loss};
 
 const DEFAULT_MAX_BYTES: usize = 64 << 20;
 const LARGEST_MAX_BYTES: usize = 1 << 30;
@@ -62,14 +62,15 @@ impl<St> State<St> {
         self
     }
 
-    /// Converts a stored state of version `from` to the current version at startup.
+    /// Converts a stored state of version `from` to the current version at startup. `Old` may leave out stored fields,
+    /// but must use the stored names for the others.
     #[must_use]
     pub fn migrate<Old: DeserializeOwned>(
         mut self,
         from: u32,
         convert: impl Fn(Old) -> St + Send + Sync + 'static,
     ) -> Self {
-        self.migrations.insert(from, Arc::new(move |bytes| decode_value(bytes).map(&convert)));
+        self.migrations.insert(from, Arc::new(move |bytes| decode_part(bytes).map(&convert)));
         self
     }
 

@@ -137,7 +137,7 @@ fn supervise(mut command: Command, point: Option<usize>, limit: Duration) -> io:
 fn wait(child: &mut Child, point: Option<usize>) -> io::Result<Death> {
     #[cfg(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64")))]
     if let Some(point) = point {
-        return Ok(super::trace::kill_at(Pid::from_raw(child.id().cast_signed()), point)?);
+        return super::trace::kill_at(Pid::from_raw(child.id().cast_signed()), point);
     }
     child.wait()?;
     Ok(if point.is_some() { Death::Untraced } else { Death::AfterCall })

@@ -13,11 +13,11 @@ mod error;
 mod format;
 mod input;
 mod json;
+mod line_source;
 mod lines;
 mod position;
 mod record;
 mod run;
-mod source;
 #[cfg(test)]
 mod tests;
 mod thread;
@@ -28,10 +28,10 @@ pub use self::{
     directory::{DirectoryPosition, DirectorySource},
     error::FileSourceError,
     json::JsonLinesSource,
+    line_source::{BadLine, Line, LineFault, LineSource},
     lines::{DEFAULT_MAX_LINE_BYTES, LineReader, RawLine},
     position::FilePosition,
     record::FileRecord,
-    source::{BadLine, Line, LineFault, LineSource},
     typed::FileSource,
 };
 

@@ -165,7 +165,7 @@ async fn a_table_that_takes_no_record_stops_the_job_instead_of_making_dead_lette
     assert_eq!(shop.load(shop.table().allow_skipped_rows(true), &records, 1).await, Ok(0));
     assert_eq!(shop.server.sql("TABLE u"), "1|x|");
     shop.create(&format!("{table}; {}", trigger("t", "IF NEW.id = 1 THEN RETURN NULL; END IF")));
-    assert_eq!(shop.load(shop.table(), &records, 1).await, Ok(1));
+    assert_eq!(shop.load(shop.table(), &[records[0].clone(), json!({"id": 2})], 1).await, Ok(1));
 
     // Earlier commits say nothing about a column that was altered since.
     shop.create(table);
