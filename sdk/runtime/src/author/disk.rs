@@ -15,7 +15,8 @@ use crate::error::{Cause, SinkError, is_permanent};
 const READ_BYTES: usize = 64 * 1024;
 const SYNC: &str = "sync";
 
-/// A failed file operation and its path. It converts into a [`SinkError`] as its [`io::Error`] does.
+/// A failed file operation and its path. Converts into an indeterminate, retryable [`SinkError`], so a decided commit
+/// waits for the disk. From a writer, a wrong permission or path stops the job instead.
 #[derive(Debug, Error)]
 #[error("cannot {action} {}{}", path.display(), remedy(source))]
 pub struct FileError {
@@ -153,7 +154,7 @@ fn identity(_: &fs::Metadata) -> (u64, u64) {
 
 impl From<FileError> for SinkError {
     fn from(error: FileError) -> Self {
-        if is_permanent(error.kind()) { Self::unusable(error) } else { Self::indeterminate(error) }
+        Self::indeterminate(error)
     }
 }
 

@@ -229,7 +229,7 @@ fn a_version_1_position_is_read_as_json() {
 #[test]
 fn what_was_stored_by_another_version_is_refused() {
     for (bytes, why) in [
-        (&b"\x04[3]"[..], "version 4 is unknown"),
+        (&b"\x05[3]"[..], "version 5 is unknown"),
         (b"", "it is empty"),
         (b"\x02", "it is truncated"),
         (b"\x02\x11", "tag 17 is unknown"),

@@ -169,7 +169,7 @@ impl Commit {
         let failed = |error| {
             let error = at("rename", &staged)(error);
             // With files moved before it the commit has happened in part.
-            if index == 0 { error.of_one_change() } else { SinkError::indeterminate(error) }
+            if index == 0 { error.of_one_change() } else { error.into() }
         };
         self.disk.step(FileStep::Rename { file: &part.file.to_string(), index }).map_err(failed)?;
         // A rename replaces what is there. Only this transaction's committers make this name, and all from one staged
