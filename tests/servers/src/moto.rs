@@ -9,7 +9,7 @@ use std::{
 use tempfile::TempDir;
 
 use crate::{
-    process::{free_port, http_status, wait_for},
+    process::{http_status, lasting_port, wait_for},
     s3,
 };
 
@@ -31,7 +31,7 @@ impl Moto {
     pub fn start() -> Self {
         let dir = tempfile::Builder::new().prefix("ratified-moto-").tempdir().unwrap();
         for _ in 0..PORT_ATTEMPTS {
-            let port = free_port();
+            let port = lasting_port();
             if let Ok(child) = try_start(&dir, port) {
                 return Self { dir, port, child };
             }
