@@ -187,7 +187,7 @@ impl<D: Destination> Harness<D> {
         }
         case.extend(3);
         case.kill_at(point, 2).unwrap();
-        let failure = case.verify().expect_err("the harness passed a broken sink");
+        let Err(failure) = case.verify() else { panic!("the harness passed a broken sink") };
         assert!(failure.0.contains(&symptom), "{failure:?}");
     }
 

@@ -23,7 +23,7 @@ impl Logs {
         let Some(server) = &self.0 else {
             return Topic::new(LocalLog::open(job.dir.join(part)).await.unwrap()).unwrap();
         };
-        let log = NatsLog::builder(&server.urls(), job.location(part).parse().unwrap(), Durability::SyncAlways);
+        let log = NatsLog::builder(server.urls(), job.location(part).parse().unwrap(), Durability::SyncAlways);
         Topic::new(log.connect().await.unwrap()).unwrap()
     }
 }
