@@ -296,7 +296,7 @@ impl<'a, 'd, Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink:
     }
 
     fn should_commit_before(&self, end: usize, tally: Tally) -> bool {
-        let (found, accepted) = (self.piece.bisected.len(), self.accepted_before(end));
+        let (found, accepted) = (self.piece.bisected.len(), self.accepted_before(end).take(MAX_BISECTED).count());
         let is_costly = self.piece.sent > Some(FREE_SENDS.max(MAX_SENDS_PER_INPUT * (end - self.piece.inputs.start)));
         if self.rejects.config.budget.is_over_share(tally.rejected, tally.inputs) {
             // Later inputs may bring the checkpoint within the budget. A commit now would probably stop the job.
@@ -308,10 +308,10 @@ impl<'a, 'd, Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink:
     }
 
     /// The inputs of the piece before `end` whose outputs the sink has accepted.
-    fn accepted_before(&self, end: usize) -> usize {
+    fn accepted_before(&self, end: usize) -> impl Iterator<Item = usize> {
         let groups = self.groups.iter().enumerate().take(end).skip(self.piece.inputs.start);
         let is_rejected = |input| self.rejected.contains_key(&input) || self.rejects.diverted.0.contains(&input);
-        groups.filter(|(input, group)| group.count > 0 && !is_rejected(*input)).count()
+        groups.filter(move |(input, group)| group.count > 0 && !is_rejected(*input)).map(|(input, _)| input)
     }
 
     /// Stops the job if a sink that has accepted nothing and blamed no record also rejects an empty transaction.
@@ -384,7 +384,7 @@ impl<'a, 'd, Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink:
             rejected: self.committed_letters + self.letters_before(end),
             rejected_by_sink: self.rejected.len() as u64,
             is_explained: self.rejected.values().any(|error| error.staging_scope() != Some(ErrorScope::Unknown)),
-            has_accepted_output: self.accepted_before(end) > 0,
+            has_accepted_output: self.accepted_before(end).next().is_some(),
         }
     }
 
