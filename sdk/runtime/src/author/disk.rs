@@ -10,7 +10,7 @@ use std::{
 
 use thiserror::Error;
 
-use crate::error::{Cause, SinkError, is_permanent};
+use crate::error::{Cause, ErrorScope, SinkError, is_permanent};
 
 const READ_BYTES: usize = 64 * 1024;
 const SYNC: &str = "sync";
@@ -155,6 +155,18 @@ fn identity(_: &fs::Metadata) -> (u64, u64) {
 impl From<FileError> for SinkError {
     fn from(error: FileError) -> Self {
         Self::indeterminate(error)
+    }
+}
+
+/// Makes a [`FileError`] permanent if it comes from a writer, and its kind is a wrong permission or path.
+pub(crate) fn of_writer(error: SinkError) -> SinkError {
+    let is_misconfigured =
+        |cause: &Cause| cause.as_error().downcast_ref::<FileError>().is_some_and(|error| is_permanent(error.kind()));
+    match error {
+        SinkError::Retry { cause, .. } if is_misconfigured(&cause) => {
+            SinkError::Rejected(cause).with_scope(ErrorScope::Sink)
+        }
+        error => error,
     }
 }
 

@@ -63,7 +63,7 @@ pub use self::{
 
 pub use crate::connector::{Wrapped, WrappedCommitter, WrappedWriter, Wrapper};
 
-pub(crate) use self::disk::{checksum, remedy};
+pub(crate) use self::disk::{checksum, of_writer, remedy};
 use crate::error::SinkError;
 
 /// The permanent error of a commit whose data is neither staged nor published.

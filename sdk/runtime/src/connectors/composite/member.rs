@@ -7,6 +7,7 @@ use ratified_protocol::{ClientName, Epoch, TxnId};
 
 use super::{handle::MemberHandle, names::MemberName};
 use crate::{
+    author::of_writer,
     connector::{Capabilities, Committed, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext, WriterCapabilities},
     error::SinkError,
 };
@@ -119,6 +120,7 @@ struct TypedWriter<R, S: TwoPhaseSink> {
 impl<R, S: TwoPhaseSink> TypedWriter<R, S> {
     /// Turns the index of a routed record into that of the composite's record.
     fn locate(&self, error: SinkError) -> SinkError {
+        let error = of_writer(error);
         match error.record_index() {
             Some(index) => error.at_record(self.ends.partition_point(|end| *end <= index)),
             None => error,
@@ -137,7 +139,7 @@ impl<R: Send + 'static, S: TwoPhaseSink> MemberWriter<R> for TypedWriter<R, S> {
             return Ok(MemberHandle::new(handle.clone()));
         }
         self.routed.clear();
-        let handle = self.writer.begin(txn).await?;
+        let handle = self.writer.begin(txn).await.map_err(of_writer)?;
         self.begun = Some((txn.txn_id, handle.clone()));
         Ok(MemberHandle::new(handle))
     }
@@ -199,7 +201,7 @@ impl<R: Send + 'static, S: TwoPhaseSink> MemberWriter<R> for TypedWriter<R, S> {
         if self.flushed == Some(txn.txn_id) {
             return Ok(());
         }
-        self.writer.pre_commit(txn, handle.typed_mut::<S::Handle>()?).await?;
+        self.writer.pre_commit(txn, handle.typed_mut::<S::Handle>()?).await.map_err(of_writer)?;
         self.flushed = Some(txn.txn_id);
         Ok(())
     }

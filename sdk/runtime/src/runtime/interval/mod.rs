@@ -15,9 +15,9 @@ use super::{
 };
 use crate::{
     api::MetStore,
-    author::FileError,
+    author::of_writer,
     connector::{CommitOrder, SinkWriter, Slot, TwoPhaseSink, TxnContext},
-    error::{Cause, Certainty, ErrorScope, SinkError, is_permanent},
+    error::{Certainty, SinkError},
     ids::IdSource,
     pending::PendingLog,
     retry::{Limit, Retrier},
@@ -365,13 +365,5 @@ async fn pause_if_determinate(call: &'static str, retrier: &mut Retrier, error: 
 
 fn failed_send(call: &'static str, error: SinkError) -> RuntimeError {
     metrics::send_error();
-    let is_misconfigured =
-        |cause: &Cause| cause.as_error().downcast_ref::<FileError>().is_some_and(|error| is_permanent(error.kind()));
-    let error = match error {
-        SinkError::Retry { cause, .. } if is_misconfigured(&cause) => {
-            SinkError::Rejected(cause).with_scope(ErrorScope::Sink)
-        }
-        error => error,
-    };
-    RuntimeError::Sink { call, error }
+    RuntimeError::Sink { call, error: of_writer(error) }
 }
