@@ -65,7 +65,7 @@ async fn fail_everywhere(api: Api) {
             check(&job).await;
         }
     }
-    println!("{api:?}: {told} faults told, {mended} repeated with success or never met");
+    println!("{api:?}: {told} faults reported, {mended} retried successfully or never reached");
     assert!(told >= PLACES.len(), "{told} faults told");
 }
 
