@@ -21,6 +21,7 @@ struct Details {
     scope: ErrorScope,
     record_index: Option<usize>,
     is_temporary: bool,
+    is_lost: bool,
     position: Option<String>,
 }
 
@@ -67,12 +68,16 @@ impl Cause {
             matches!(error.downcast_ref(), Some(SinkError::Retry { .. }))
                 || error.downcast_ref::<Boxed>().is_some_and(|boxed| boxed.0.is_temporary())
         });
+        let is_lost = chain.clone().any(|error| {
+            error.downcast_ref().is_some_and(SinkError::is_lost)
+                || error.downcast_ref::<Boxed>().is_some_and(|boxed| boxed.0.is_lost())
+        });
         let scope = chain.find_map(|error| match error.downcast_ref::<Boxed>() {
             Some(boxed) => Some(boxed.0.0.scope),
             None => error.downcast_ref().map(SinkError::scope),
         });
         let scope = scope.unwrap_or(ErrorScope::Unknown);
-        Self(Arc::new(Details { error, scope, record_index: None, is_temporary, position: None }))
+        Self(Arc::new(Details { error, scope, record_index: None, is_temporary, is_lost, position: None }))
     }
 
     /// Wraps an error that a later attempt may not meet, such as a lost connection. A job retries the call of a
@@ -89,6 +94,19 @@ impl Cause {
         let mut cause = Self::new(error);
         Arc::make_mut(&mut cause.0).scope = ErrorScope::Record;
         cause
+    }
+
+    /// Wraps the error of a source whose unread input is gone, as when messages expire. The job stops, and its `accept`
+    /// command calls [`Source::relocate`](crate::job::Source::relocate).
+    pub fn lost(error: impl Into<BoxError>) -> Self {
+        let mut cause = Self::new(error);
+        Arc::make_mut(&mut cause.0).is_lost = true;
+        cause
+    }
+
+    /// Whether the error, or one of its sources, reports [lost](Self::lost) input or output.
+    pub fn is_lost(&self) -> bool {
+        self.0.is_lost
     }
 
     /// Whether the error is an [invalid record](Self::invalid_record), and not temporary.
@@ -222,6 +240,17 @@ impl SinkError {
     /// A permanent error of the sink, for which no record is to blame: [`ErrorScope::Sink`].
     pub fn unusable(reason: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Self::rejected(reason).with_scope(ErrorScope::Sink)
+    }
+
+    /// A permanent error of a committer: the destination lacks data that was staged or committed there. The job stops,
+    /// and its `seek` and `accept` commands can resolve this.
+    pub fn lost(reason: impl Into<BoxError>) -> Self {
+        Self::Rejected(Cause::lost(reason))
+    }
+
+    /// Whether the error is a [loss](Self::lost).
+    pub fn is_lost(&self) -> bool {
+        matches!(self, Self::Rejected(cause) if cause.is_lost())
     }
 
     /// Sets the scope of a permanent error. A temporary error is returned unchanged.

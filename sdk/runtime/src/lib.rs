@@ -48,8 +48,8 @@ pub use api::{
     ParticipantQuery, StuckQuery, TxnQuery,
 };
 pub use connector::{
-    Capabilities, CheckpointHint, CommitOrder, Committed, MAX_VISIBLE, Place, RecordSize, SinkCommitter, SinkWriter,
-    Slot, TwoPhaseSink, TxnContext, WriterCapabilities,
+    Capabilities, CheckpointHint, ClaimStore, Claims, CommitOrder, Committed, MAX_VISIBLE, Place, RecordSize,
+    SinkCommitter, SinkWriter, Slot, TwoPhaseSink, TxnContext, WriterCapabilities,
 };
 pub use credential::Credential;
 pub use deprecated::*;

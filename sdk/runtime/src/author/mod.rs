@@ -7,6 +7,7 @@
 //! * [`TargetName`], [`Partition`], [`Extension`] and [`client_checksum`] name files and objects.
 //! * [`json_line`] encodes a record as JSON and rejects values that JSON would change.
 //! * [`Newest`] collects the result of [`list_visible`](crate::SinkCommitter::list_visible).
+//! * [`claims_in_directory`] keeps a client's [claims](crate::SinkCommitter::claims) in files.
 //! * [`Wrapped`] adds behaviour to another sink, and forwards everything else.
 //! * [`FileError`], [`compare_file`] and [`blocking`] help with local disks.
 //!
@@ -41,6 +42,7 @@
 //! }
 //! ```
 
+mod claim_directory;
 mod current;
 mod disk;
 mod json;
@@ -52,6 +54,7 @@ mod version;
 use std::fmt::Display;
 
 pub use self::{
+    claim_directory::claims_in_directory,
     current::{Current, Stage},
     disk::{FailedSync, FileError, Found, at, blocking, compare_file, other_name, sync_dir, try_to_move},
     json::json_line,
@@ -68,7 +71,7 @@ use crate::error::SinkError;
 
 /// The permanent error of a commit whose data is neither staged nor published.
 pub fn lost(what: &impl Display) -> SinkError {
-    SinkError::rejected(format!(
+    SinkError::lost(format!(
         "{what} is lost: it is neither staged nor visible. Check the sink's location and restore the data, or \
          write its records again and acknowledge the transaction"
     ))
@@ -76,7 +79,7 @@ pub fn lost(what: &impl Display) -> SinkError {
 
 /// The permanent error of a commit that finds different content. `kind` is a noun such as "file" or "object".
 pub fn not_as_staged(what: &impl Display, kind: &str, why: &str) -> SinkError {
-    SinkError::rejected(format!(
+    SinkError::lost(format!(
         "{what} is not the {kind} that was staged: {why}. Restore it, or move the foreign {kind} away"
     ))
 }

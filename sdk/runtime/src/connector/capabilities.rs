@@ -14,6 +14,9 @@ pub struct Capabilities {
     pub is_ordered: bool,
     /// The default checkpoint limits of a job built with `Job::named`.
     pub checkpoint_hint: CheckpointHint,
+    /// Where the output goes, as operators name it: "table public.orders in db.internal/shop". It must not contain
+    /// credentials. A job reports a change between runs. If this is empty, it uses `places`.
+    pub destinations: Vec<String>,
 }
 
 impl Capabilities {
@@ -22,6 +25,19 @@ impl Capabilities {
     pub fn place(mut self, place: Place) -> Self {
         self.places.push(place);
         self
+    }
+
+    /// Adds a destination.
+    #[must_use]
+    pub fn destination(mut self, description: impl Into<String>) -> Self {
+        self.destinations.push(description.into());
+        self
+    }
+
+    /// The destinations, or else the places.
+    pub(crate) fn described(&self) -> Vec<String> {
+        let places = || self.places.iter().map(ToString::to_string).collect();
+        if self.destinations.is_empty() { places() } else { self.destinations.clone() }
     }
 
     /// Sets `is_ordered`.
@@ -40,8 +56,10 @@ impl Capabilities {
 
     /// The capabilities of two sinks that commit together.
     pub(crate) fn merge(mut self, other: Self) -> Self {
+        let destinations = [self.described(), other.described()].concat();
         self.places.extend(other.places);
         Self {
+            destinations,
             places: self.places,
             is_ordered: self.is_ordered || other.is_ordered,
             checkpoint_hint: self.checkpoint_hint.merge(other.checkpoint_hint),

@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use ratified_protocol::{CheckpointId, ClientName, Epoch, TxnId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{Capabilities, CheckpointHint, RecordSize, WriterCapabilities};
+use super::{Capabilities, CheckpointHint, Claims, RecordSize, WriterCapabilities};
 use crate::error::SinkError;
 
 /// The maximum number of ids that [`SinkCommitter::list_visible`] returns.
@@ -170,7 +170,8 @@ pub trait TwoPhaseSink: Send + Sync + 'static {
     /// [`SinkError::Retry`] is retried until the deadline of `open`.
     async fn writer(&self) -> Result<Self::Writer, SinkError>;
 
-    /// Creates a committer. This is the first call of each `open`.
+    /// Creates a committer. This is the first call of each `open`. It and the committer's listings should create nothing
+    /// in the destination, so that a job that is pointed at the wrong one leaves no trace.
     ///
     /// # Errors
     /// [`SinkError::Retry`] is retried until the deadline of `open`.
@@ -179,7 +180,8 @@ pub trait TwoPhaseSink: Send + Sync + 'static {
     /// The sink's locations, ordering and preferred checkpoint size. The default reads the deprecated methods below.
     #[allow(deprecated, reason = "connectors written for 0.2.0 override these methods")]
     fn capabilities(&self) -> Capabilities {
-        Capabilities { places: self.places(), is_ordered: self.is_ordered(), checkpoint_hint: self.checkpoint_hint() }
+        let capabilities = Capabilities { places: self.places(), ..Capabilities::default() };
+        capabilities.ordered(self.is_ordered()).checkpoint_hint(self.checkpoint_hint())
     }
 
     /// The size of a record that holds many rows, or whose memory differs much from its staged size. With the default,
@@ -338,7 +340,7 @@ pub trait SinkCommitter: Clone + Send + Sync + 'static {
     /// Publishes the staged data after the commit is decided. Must be idempotent, including under concurrent calls.
     ///
     /// Return [`Committed::Already`] only with proof from the sink. Data that is neither staged nor published is lost:
-    /// return [`SinkError::Rejected`].
+    /// return [`SinkError::lost`].
     ///
     /// # Errors
     /// [`SinkError::Retry`] is retried indefinitely. [`SinkError::Rejected`] stops the job and leaves the transaction
@@ -368,13 +370,15 @@ pub trait SinkCommitter: Clone + Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Checks at `open` that the sink still has the client's last applied commit, to detect a sink that was restored
-    /// from an older backup. The handle is absent if later commits stored only a position.
+    /// Checks that the sink still has the client's last applied commit, to detect a destination that was restored, has
+    /// failed over or was recreated. The runtime calls this at `open`. A job also calls it before each `commit`, and while
+    /// it is idle. The handle is absent if it did not fit beside the position.
     ///
-    /// Use only evidence that consumers and retention never remove, such as a commit marker. The default checks nothing.
+    /// Use only evidence that consumers and retention never remove, such as a commit marker. Succeed if the program now
+    /// names another table than the handle. The default checks nothing.
     ///
     /// # Errors
-    /// [`SinkError::Rejected`], naming the missing commit. [`SinkError::Retry`] is retried until the deadline of `open`.
+    /// [`SinkError::lost`], naming the missing commit. [`SinkError::Retry`] is retried.
     async fn verify_committed(&self, txn: &TxnContext, handle: Option<&Self::Handle>) -> Result<(), SinkError> {
         let _ = (txn, handle);
         Ok(())
@@ -388,5 +392,13 @@ pub trait SinkCommitter: Clone + Send + Sync + 'static {
     async fn fence(&self, client: &ClientName, epoch: Epoch) -> Result<(), SinkError> {
         let _ = (client, epoch);
         Ok(())
+    }
+
+    /// The client's records in the destination; one store, unless the sink combines several. With them, a job stops a
+    /// second copy that has another coordinator, notices a restored destination, and can recover a lost position.
+    /// The default is none.
+    fn claims(&self, client: &ClientName) -> Vec<Claims> {
+        let _ = client;
+        Vec::new()
     }
 }

@@ -1,12 +1,12 @@
 //! Where records come from.
 
-use std::{fmt, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{RecordSize, SourceCapabilities};
-use crate::error::Cause;
+use super::{LagProbe, RecordSize, Relocate, Relocation, SourceCapabilities};
+use crate::{error::Cause, job::DeadLetter};
 
 /// The result of [`Source::read`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -129,7 +129,7 @@ pub trait Source: Send + 'static {
     ///
     /// # Errors
     /// A [temporary](Cause::temporary) error for an outage. A position in a file or table that was since replaced must
-    /// be a permanent error.
+    /// be a permanent error, and input that has expired unread is [lost](Cause::lost).
     async fn seek(&mut self, position: Option<&Self::Position>) -> Result<(), Cause>;
 
     /// Reads up to `max_records` records. Return [`Read::Idle`] instead of waiting long, so that the job can
@@ -199,6 +199,53 @@ pub trait Source: Send + 'static {
     /// A [temporary](Cause::temporary) error for an outage. Any other error stops the job.
     async fn acknowledge(&mut self, position: &Self::Position) -> Result<(), Cause> {
         let _ = position;
+        Ok(())
+    }
+
+    /// Measures the lag from the last commit, also while the sink blocks the job. It is called once, before the first
+    /// `seek`. With the default, `None`, the lag metrics come from [`progress`](Self::progress).
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<Self::Position>>> {
+        None
+    }
+
+    /// Computes the position for the commands `seek`, `accept` and `skip`, given the committed one. It is called without
+    /// a `seek`, and must change nothing outside the process. `None` leaves the position as it is.
+    ///
+    /// The default can only return to the start.
+    ///
+    /// # Errors
+    /// The source cannot move there. Say why, and what is possible instead.
+    async fn relocate(
+        &mut self,
+        request: &Relocate,
+        committed: Option<&Self::Position>,
+    ) -> Result<Option<Relocation<Self::Position>>, Cause> {
+        match request {
+            Relocate::Start => Ok(committed.map(|_| Relocation::back(None, "repeats all input"))),
+            Relocate::PastLoss | Relocate::PastFailure => Ok(None),
+            _ => {
+                Err(Cause::new("this source can only seek to the start; implement Source::relocate for other targets"))
+            }
+        }
+    }
+
+    /// Turns a dead letter, which a user may have edited, back into a record for the `redrive` command. It is called
+    /// without a `seek`. Content that is still unreadable is a record like any other, or an
+    /// [invalid record](Cause::invalid_record).
+    ///
+    /// # Errors
+    /// Any other error ends the command. The default always fails.
+    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<Self::Record, Cause> {
+        let _ = letter;
+        Err(Cause::new("this source cannot read its dead letters back; implement Source::parse_letter"))
+    }
+
+    /// Removes what the source keeps for this job, such as a replication slot, for the `reset` command. It must succeed
+    /// if there is nothing to remove. The default does nothing.
+    ///
+    /// # Errors
+    /// The command fails, and can be repeated.
+    async fn release(&mut self) -> Result<(), Cause> {
         Ok(())
     }
 

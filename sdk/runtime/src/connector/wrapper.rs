@@ -6,7 +6,8 @@ use async_trait::async_trait;
 use ratified_protocol::{ClientName, Epoch, TxnId};
 
 use super::{
-    Capabilities, Committed, RecordSize, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext, WriterCapabilities,
+    Capabilities, Claims, Committed, RecordSize, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext,
+    WriterCapabilities,
 };
 use crate::error::SinkError;
 
@@ -250,5 +251,9 @@ impl<S: TwoPhaseSink, W: Wrapper<S>> SinkCommitter for WrappedCommitter<S, W> {
 
     async fn fence(&self, client: &ClientName, epoch: Epoch) -> Result<(), SinkError> {
         self.inner.fence(client, epoch).await
+    }
+
+    fn claims(&self, client: &ClientName) -> Vec<Claims> {
+        self.inner.claims(client)
     }
 }

@@ -8,7 +8,7 @@ use ratified_protocol::{ClientName, Epoch, TxnId};
 use super::{failures::Failures, handle::CompositeHandle, member::MemberCommitter};
 use crate::{
     author::Newest,
-    connector::{Committed, SinkCommitter, TxnContext},
+    connector::{Claims, Committed, SinkCommitter, TxnContext},
     error::SinkError,
 };
 
@@ -115,5 +115,9 @@ impl SinkCommitter for CompositeCommitter {
             failures.note(member.name(), member.fence(client, epoch).await);
         }
         failures.before_decision()
+    }
+
+    fn claims(&self, client: &ClientName) -> Vec<Claims> {
+        self.members.iter().flat_map(|member| member.claims(client)).collect()
     }
 }

@@ -53,7 +53,8 @@ impl Failures {
 
     fn cause(&self) -> Cause {
         let told: Vec<_> = self.0.iter().map(|(member, error)| describe(member, error)).collect();
-        Cause::new(told.join("; "))
+        let is_lost = self.0.iter().all(|(_, error)| error.is_lost());
+        if is_lost { Cause::lost(told.join("; ")) } else { Cause::new(told.join("; ")) }
     }
 }
 

@@ -8,7 +8,9 @@ use ratified_protocol::{ClientName, Epoch, TxnId};
 use super::{handle::MemberHandle, names::MemberName};
 use crate::{
     author::of_writer,
-    connector::{Capabilities, Committed, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext, WriterCapabilities},
+    connector::{
+        Capabilities, Claims, Committed, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext, WriterCapabilities,
+    },
     error::SinkError,
 };
 
@@ -58,6 +60,7 @@ pub(super) trait MemberCommitter: Send + Sync {
     async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError>;
     async fn verify_committed(&self, txn: &TxnContext, handle: &MemberHandle) -> Result<(), SinkError>;
     async fn fence(&self, client: &ClientName, epoch: Epoch) -> Result<(), SinkError>;
+    fn claims(&self, client: &ClientName) -> Vec<Claims>;
 }
 
 pub(super) struct TypedMember<R, S: TwoPhaseSink> {
@@ -247,5 +250,9 @@ impl<S: TwoPhaseSink> MemberCommitter for TypedCommitter<S> {
 
     async fn fence(&self, client: &ClientName, epoch: Epoch) -> Result<(), SinkError> {
         self.committer.fence(client, epoch).await
+    }
+
+    fn claims(&self, client: &ClientName) -> Vec<Claims> {
+        self.committer.claims(client)
     }
 }

@@ -3,6 +3,8 @@
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
 
+use crate::error::Cause;
+
 const BASE64_PREFIX: &str = "base64:";
 
 /// A value on its way to the sink, or the dead letter that replaces it.
@@ -32,6 +34,15 @@ impl DeadLetter {
             _ => format!("{BASE64_PREFIX}{}", STANDARD.encode(content)),
         };
         Self { position: escape_nul(&position.into()), content, reason: escape_nul(&reason.into()), line: None }
+    }
+
+    /// The original input, decoded if necessary.
+    ///
+    /// # Errors
+    /// An [invalid record](Cause::invalid_record) if the text after `base64:` is not valid.
+    pub fn bytes(&self) -> Result<Vec<u8>, Cause> {
+        let Some(encoded) = self.content.strip_prefix(BASE64_PREFIX) else { return Ok(self.content.clone().into()) };
+        STANDARD.decode(encoded).map_err(|error| Cause::invalid_record(format!("invalid base64 content: {error}")))
     }
 
     /// Sets the line number.

@@ -16,8 +16,8 @@ use super::{
     names::{PartName, txn_dir},
 };
 use crate::{
-    author::{FileError, Found, at, blocking, checksum, compare_file, lost, not_as_staged},
-    connector::{Committed, SinkCommitter, TxnContext},
+    author::{FileError, Found, at, blocking, checksum, claims_in_directory, compare_file, lost, not_as_staged},
+    connector::{Claims, Committed, SinkCommitter, TxnContext},
     error::SinkError,
 };
 
@@ -65,6 +65,10 @@ impl SinkCommitter for FileCommitter {
             disk.visible_ids(&client).map(Some).map_err(|error| error.permanent_or(SinkError::determinate))
         })
         .await
+    }
+
+    fn claims(&self, client: &ClientName) -> Vec<Claims> {
+        vec![claims_in_directory(self.disk.root(), client)]
     }
 }
 

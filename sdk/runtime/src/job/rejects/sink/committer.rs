@@ -4,7 +4,9 @@ use async_trait::async_trait;
 use ratified_protocol::{ClientName, Epoch, TxnId};
 
 use super::handle::Handle;
-use crate::{Committed, SinkCommitter, SinkError, TxnContext, author::Newest, sinks::composite::CompositeCommitter};
+use crate::{
+    Claims, Committed, SinkCommitter, SinkError, TxnContext, author::Newest, sinks::composite::CompositeCommitter,
+};
 
 #[derive(Clone)]
 pub(crate) struct Committer<C> {
@@ -60,5 +62,11 @@ impl<C: SinkCommitter> SinkCommitter for Committer<C> {
         self.output.fence(client, epoch).await?;
         let Some(letters) = &self.letters else { return Ok(()) };
         letters.fence(client, epoch).await
+    }
+
+    fn claims(&self, client: &ClientName) -> Vec<Claims> {
+        let letters = self.letters.iter().flat_map(|letters| letters.claims(client));
+        let letters = letters.map(|claims| Claims { is_guarded: false, ..claims });
+        self.output.claims(client).into_iter().chain(letters).collect()
     }
 }

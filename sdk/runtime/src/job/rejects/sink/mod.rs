@@ -52,8 +52,9 @@ impl<S: TwoPhaseSink> TwoPhaseSink for JobSinks<S> {
     fn capabilities(&self) -> Capabilities {
         let output = self.output.capabilities();
         // Dead letters are rare, so their sink does not choose the checkpoint size.
-        let hint = output.checkpoint_hint;
-        self.letters.iter().map(Composite::capabilities).fold(output, Capabilities::merge).checkpoint_hint(hint)
+        let (checkpoint_hint, destinations) = (output.checkpoint_hint, output.described());
+        let both = self.letters.iter().map(Composite::capabilities).fold(output, Capabilities::merge);
+        Capabilities { checkpoint_hint, destinations, ..both }
     }
 
     fn record_size(&self, record: &Self::Record) -> Option<RecordSize> {

@@ -1,0 +1,88 @@
+//! Claims as files.
+
+use std::{
+    fs::{self, File},
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+};
+
+use async_trait::async_trait;
+use ratified_protocol::ClientName;
+
+use super::{FileError, at, blocking, sync_dir};
+use crate::{
+    connector::{ClaimStore, Claims, Place},
+    error::SinkError,
+};
+
+/// Readers of data sets skip names that start with a dot or an underscore.
+const DIRECTORY: &str = ".claims";
+const PREFIX: char = '_';
+
+/// The [`Claims`] of a sink that writes below a directory. They are the files `<root>/.claims/<client>/_<key>`.
+pub fn claims_in_directory(root: &Path, client: &ClientName) -> Claims {
+    Claims::new(Place::directory(root), ClaimDirectory(root.join(DIRECTORY).join(client.as_str())))
+}
+
+struct ClaimDirectory(PathBuf);
+
+impl ClaimDirectory {
+    fn file(&self, key: &str) -> PathBuf {
+        self.0.join(format!("{PREFIX}{key}"))
+    }
+}
+
+#[async_trait]
+impl ClaimStore for ClaimDirectory {
+    async fn list(&self) -> Result<Vec<String>, SinkError> {
+        let dir = self.0.clone();
+        on_disk(move || {
+            let mut keys = Vec::new();
+            for entry in if_found(fs::read_dir(&dir)).map_err(at("list", &dir))?.into_iter().flatten() {
+                let name = entry.map_err(at("list", &dir))?.file_name();
+                keys.extend(name.to_str().and_then(|name| name.strip_prefix(PREFIX)).map(str::to_owned));
+            }
+            Ok(keys)
+        })
+        .await
+    }
+
+    async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
+        let path = self.file(key);
+        on_disk(move || if_found(fs::read(&path)).map_err(at("read", &path))).await
+    }
+
+    // The runtime tolerates a value that a crash cut short, so the file needs no temporary name.
+    async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
+        let (dir, path, value) = (self.0.clone(), self.file(key), value.to_vec());
+        on_disk(move || {
+            let dir = std::path::absolute(&dir).map_err(at("resolve", &dir))?;
+            let created = dir.ancestors().take_while(|dir| !dir.exists()).count();
+            fs::create_dir_all(&dir).map_err(at("create", &dir))?;
+            let mut file = File::create(&path).map_err(at("create", &path))?;
+            if !value.is_empty() {
+                file.write_all(&value).and_then(|()| file.sync_data()).map_err(at("write", &path))?;
+            }
+            dir.ancestors().take(created + 1).try_for_each(sync_dir)
+        })
+        .await
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), SinkError> {
+        let path = self.file(key);
+        on_disk(move || if_found(fs::remove_file(&path)).map(drop).map_err(at("remove", &path))).await
+    }
+}
+
+fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+async fn on_disk<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, FileError> + Send + 'static,
+) -> Result<T, SinkError> {
+    blocking(move || work().map_err(|error| error.permanent_or(SinkError::indeterminate))).await
+}

@@ -1,0 +1,72 @@
+//! The records by which a job notices a second copy of itself, and a destination that has lost commits.
+
+use std::{fmt, sync::Arc};
+
+use async_trait::async_trait;
+
+use super::Place;
+use crate::error::SinkError;
+
+/// A few small records of one client, kept in the destination apart from its output. The runtime defines the records
+/// and the protocol; see [`SinkCommitter::claims`](super::SinkCommitter::claims).
+///
+/// * Keys have up to 100 characters of `a-z 0-9 _ -`. Values have up to 100 KiB and may be empty.
+/// * The store must be strongly consistent: a call sees every call that returned before it, also of other processes.
+/// * It must share the fate of the data. A backup, replica or deletion of the destination includes these records.
+/// * Only [`put`](Self::put) may create anything. Before that, the store is empty.
+/// * A `put` must be durable no later than the sink's next `pre_commit` or `commit`.
+///
+/// Every call is idempotent. [`SinkError::Retry`] is retried, and any other error stops the job.
+#[async_trait]
+#[allow(clippy::missing_errors_doc, reason = "the trait documents the errors of all methods")]
+pub trait ClaimStore: Send + Sync + 'static {
+    /// Lists the keys, in any order. A job calls this three times per checkpoint.
+    async fn list(&self) -> Result<Vec<String>, SinkError>;
+
+    /// Reads a record; `None` if it does not exist.
+    async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError>;
+
+    /// Writes a record, replacing any of that key.
+    async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError>;
+
+    /// Removes a record, if it exists.
+    async fn delete(&self, key: &str) -> Result<(), SinkError>;
+
+    /// Removes the epoch that [`fence`](super::SinkCommitter::fence) stored, because it came from another coordinator.
+    /// The default does nothing.
+    async fn forget_epoch(&self) -> Result<(), SinkError> {
+        Ok(())
+    }
+
+    /// Removes the client's commit markers for the `reset` command, and none of its output. The default does nothing.
+    async fn forget_commits(&self) -> Result<(), SinkError> {
+        Ok(())
+    }
+}
+
+/// A [`ClaimStore`] and its location.
+#[derive(Clone)]
+pub struct Claims {
+    pub(crate) place: Place,
+    pub(crate) store: Arc<dyn ClaimStore>,
+    /// `false` for a dead-letter sink, whose output users delete freely. Such a store only takes part in cleanups.
+    pub(crate) is_guarded: bool,
+}
+
+impl Claims {
+    /// `place` identifies the store. Missing records are a loss in the place of the last commit, and a move anywhere else.
+    pub fn new(place: Place, store: impl ClaimStore) -> Self {
+        Self { place, store: Arc::new(store), is_guarded: true }
+    }
+
+    /// The records.
+    pub fn store(&self) -> &dyn ClaimStore {
+        &*self.store
+    }
+}
+
+impl fmt::Debug for Claims {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Claims").field("place", &self.place).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,62 @@
+//! How a source moves a stopped job's position for an operator, and measures the lag of a running one.
+
+use std::time::SystemTime;
+
+use async_trait::async_trait;
+
+use super::SourceProgress;
+use crate::error::Cause;
+
+/// The move that an operator asks of [`Source::relocate`](super::Source::relocate).
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Relocate {
+    /// To the oldest input that still exists.
+    Start,
+    /// Past all present input.
+    End,
+    /// To the first input at or after this time.
+    Time(SystemTime),
+    /// To a position in the source's own notation, such as a line number or `orders:0=120,orders:1=98`.
+    At(String),
+    /// Past input that is [lost](Cause::lost), and no further. A source that has lost nothing returns `None`.
+    PastLoss,
+    /// Past a file or message on which `seek` or `read` fails permanently. A source that can read returns `None`.
+    PastFailure,
+}
+
+/// A new position, and what moving there means.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Relocation<P> {
+    /// `None` makes the job start as if it had never committed.
+    pub position: Option<P>,
+    /// What is skipped or repeated, for the preview: "skips 50 expired messages of orders-1".
+    pub effect: String,
+    /// Whether committed input is read again.
+    pub repeats: bool,
+}
+
+impl<P> Relocation<P> {
+    /// A move that repeats no input.
+    pub fn forward(position: P, effect: impl Into<String>) -> Self {
+        Self { position: Some(position), effect: effect.into(), repeats: false }
+    }
+
+    /// A move after which committed input is read again.
+    pub fn back(position: impl Into<Option<P>>, effect: impl Into<String>) -> Self {
+        Self { position: position.into(), effect: effect.into(), repeats: true }
+    }
+}
+
+/// Measures how far a position is from the end of the input. It runs on its own task, also while the job is blocked, so
+/// it must not wait for the source's reader.
+#[async_trait]
+pub trait LagProbe<P>: Send + Sync + 'static {
+    /// Returns the lag fields of the progress. `committed` is `None` if the job has no commit, or has not learned it yet.
+    /// A job calls this every few seconds, so share requests between partitions.
+    ///
+    /// # Errors
+    /// Errors are logged, and the metrics keep their values.
+    async fn lag(&self, committed: Option<&P>) -> Result<SourceProgress, Cause>;
+}
