@@ -4,7 +4,7 @@
 use std::{
     fs,
     io::{Read, Write},
-    net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream},
+    net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     os::unix::{fs::chown, process::CommandExt},
     path::Path,
     process::Command,
@@ -44,8 +44,8 @@ pub fn free_port() -> u16 {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port()
 }
 
-/// A port that nothing listens on and that the system gives to no outgoing connection: for servers that must come back on
-/// it.
+/// A free port for a server that restarts on it. Until this process exits, neither an outgoing connection nor another
+/// caller of this function in any process gets the port.
 ///
 /// # Panics
 /// When there is none.
@@ -59,7 +59,14 @@ pub fn lasting_port() -> u16 {
     let candidates =
         (0..end - FIRST).map(|_| FIRST + begin.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % (end - FIRST));
     let mut ports = candidates.filter_map(|port| u16::try_from(port).ok());
-    ports.find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok()).expect("a port is free")
+    ports.find(|port| reserve(*port)).expect("a port is free")
+}
+
+/// The UDP port of the same number is the lock. Unlike a file, it needs no shared directory and no cleanup.
+fn reserve(port: u16) -> bool {
+    let address = (Ipv4Addr::LOCALHOST, port);
+    let lock = UdpSocket::bind(address).ok().filter(|_| TcpListener::bind(address).is_ok());
+    lock.map(std::mem::forget).is_some()
 }
 
 /// Asks for this path by this method; the status, or `None` if there was no answer.
@@ -158,5 +165,16 @@ pub fn terminate(id: u32) {
 pub(crate) fn signal(id: u32, signal: Signal) {
     if let Some(pid) = i32::try_from(id).ok().and_then(Pid::from_raw) {
         let _ = kill_process(pid, signal);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lasting_port_stays_reserved_while_its_server_is_down() {
+        let port = lasting_port();
+        assert!(!reserve(port));
     }
 }

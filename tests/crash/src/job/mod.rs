@@ -26,6 +26,9 @@ use crate::{Control, DrilledSink};
 
 /// Small enough that a transaction's rows reach the sink in several pieces.
 pub const BUFFER_BYTES: usize = 64;
+/// Only the number of records ends a transaction. A timer would end one early on a busy machine, before its first dead
+/// letter, and the job would then skip points that it passes otherwise.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// A sink that takes the job's rows.
 pub trait RowSink: TwoPhaseSink<Record: From<Row>> {}
@@ -172,6 +175,7 @@ impl Workload {
             .sink_options(move |options| this.options(options))
             .state_store(StateDirectory::new(self.spec.dir.join("state")))
             .checkpoint_records(self.spec.per_txn)
+            .checkpoint_interval(CHECKPOINT_INTERVAL)
             .batch_records(self.batch_records())
             .run()
             .await?;
@@ -189,7 +193,8 @@ impl Workload {
             emit.push(Row::rejected(n).into());
             Ok(())
         });
-        job.checkpoint_records(self.spec.per_txn).batch_records(self.batch_records()).run().await?;
+        let job = job.checkpoint_records(self.spec.per_txn).checkpoint_interval(CHECKPOINT_INTERVAL);
+        job.batch_records(self.batch_records()).run().await?;
         Ok(())
     }
 
