@@ -86,7 +86,7 @@ impl Job {
     pub(crate) async fn staged(&self, server: &Server) -> Vec<String> {
         let name = &self.name;
         let mut staged = match server {
-            Server::S3(server) => server.keys(&format!("{name}/_ratified/")).await,
+            Server::S3(server) => server.keys(&format!("{name}/_ratified/{name}")).await,
             Server::Postgres(server) => lines(&server.sql(&format!(
                 "SELECT gid FROM pg_prepared_xacts WHERE gid LIKE '%{name}';
                  SELECT txn_id FROM ratified.staged WHERE client = '{name}'"
@@ -153,7 +153,7 @@ fn table_rows(tool: &mut Option<TableTool>, format: &str, table: Value) -> Vec<S
 
 fn is_staged(path: &Path) -> bool {
     let has = |name| path.iter().any(|part| part == name);
-    has(".staged") || has("spool") || (has("_ratified") && !has("receipts"))
+    has(".staged") || has("spool") || (has("_ratified") && !["receipts", "claims", ".claims"].into_iter().any(has))
 }
 
 /// The files below a directory, in order.

@@ -142,7 +142,7 @@ impl<L: Lakehouse> Subject for Drill<L> {
             empty => {
                 let dir = std::path::absolute(dir).map_err(of_subject)?;
                 let address = self.servers.address(&dir, &format!("purchases{}", self.starts));
-                self.runtime.block_on(job::sink::<L>(&address).committer()).map_err(of_subject)?;
+                self.runtime.block_on(job::sink::<L>(&address).writer()).map_err(of_subject)?;
                 empty.insert((address.clone(), ForeignWriter::start(L::NAME, &address)))
             }
         };

@@ -8,17 +8,19 @@ use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    ClientName, Committed, ErrorScope, SinkCommitter, SinkError, TxnContext, TxnId,
-    author::{Newest, Version, lost},
+    Claims, ClientName, Committed, ErrorScope, SinkCommitter, SinkError, TxnContext, TxnId,
+    author::{Newest, lost},
 };
 use tokio::sync::Mutex;
 
 use crate::{
-    format::{Append, Attempt, Table},
+    claims::LakeClaims,
+    format::{Append, Attempt},
     hooks::Step,
-    settings::Target,
+    settings::{Target, loss},
     staging::{Proof, Staging},
     stored::{Content, LakeHandle, Receipt},
+    view::{Inspected, View},
 };
 
 const MAX_ROUNDS: u32 = 16;
@@ -35,14 +37,9 @@ pub struct LakeCommitter {
 struct ClientState {
     /// The last state whose head this committer settled.
     settled: Option<Receipt>,
+    /// The last state that `verify_committed` accepted. It saves listing the receipts again.
+    verified: Option<Receipt>,
     commits: u64,
-}
-
-/// A loaded table, as one client sees it.
-struct View {
-    table: Arc<dyn Table>,
-    staging: Staging,
-    state: Receipt,
 }
 
 enum Round {
@@ -63,14 +60,6 @@ impl LakeCommitter {
         Self { target: Arc::new(target), clients: Arc::default() }
     }
 
-    async fn view(&self, client: &ClientName) -> Result<View, SinkError> {
-        let table = self.target.load().await?;
-        let staging = Staging::new(table.storage(), &self.target.settings, client)?;
-        let head = table.head(&staging.key).await?;
-        let state = Receipt { version: Version, table: table.id(), table_version: table.version(), head };
-        Ok(View { table, staging, state })
-    }
-
     async fn round(
         &self,
         view: &View,
@@ -80,11 +69,7 @@ impl LakeCommitter {
     ) -> Result<Round, SinkError> {
         let View { table, staging, state } = view;
         if let Err(error) = self.check_handle(view, handle) {
-            return if matches!(staging.proof(txn).await?, Some(Proof::Waived)) {
-                Ok(Round::Proven)
-            } else {
-                Err(error)
-            };
+            return if is_waived(view, txn).await? { Ok(Round::Proven) } else { Err(error) };
         }
         self.settle(view, client).await?;
         if state.head == Some(txn) {
@@ -104,6 +89,7 @@ impl LakeCommitter {
         }
         let note = note.ok_or_else(|| lost(&staging.storage.display(&staging.note_path(txn))))?;
         table.check(&note.layout)?;
+        self.target.prepare().await?;
         staging.publish(txn, &note.files).await?;
 
         let (table, hooks) = (table.clone(), &self.target.settings.hooks);
@@ -126,7 +112,7 @@ impl LakeCommitter {
             && client.settled.as_ref().is_none_or(|settled| settled.head != state.head)
         {
             if staging.proof(head).await?.is_none() {
-                staging.write_receipt(head, state).await?;
+                staging.write_receipt(head, &Receipt { claims: staging.copy_claims().await?, ..state.clone() }).await?;
                 self.target.settings.hooks.step(Step::ReceiptWritten);
             }
             staging.remove(head).await?;
@@ -136,6 +122,9 @@ impl LakeCommitter {
     }
 
     fn check_handle(&self, view: &View, handle: &LakeHandle) -> Result<(), SinkError> {
+        if let Some(earlier) = self.other_table(Some(view), handle) {
+            return Err(self.staged_elsewhere(earlier));
+        }
         self.target.check_id(&*view.table, &handle.table)?;
         if handle.staging == view.staging.location {
             return Ok(());
@@ -146,22 +135,26 @@ impl LakeCommitter {
         )))
     }
 
+    /// The handle's table, if the program now names another one.
+    fn other_table<'a>(&self, view: Option<&View>, handle: &'a LakeHandle) -> Option<&'a str> {
+        let is_other = view.is_none_or(|view| view.state.table != handle.table);
+        handle.place.as_deref().filter(|place| is_other && *place != self.target.format.place().to_string())
+    }
+
+    fn staged_elsewhere(&self, earlier: &str) -> SinkError {
+        loss(format!(
+            "an unfinished transaction was staged for {earlier}, but the sink now writes to {}; a run with the earlier \
+             table finishes it",
+            self.target.format.place()
+        ))
+    }
+
     async fn check_history(&self, view: &View, known: Option<Receipt>) -> Result<(), SinkError> {
-        let Some(known) = known else { return Ok(()) };
-        let of_head = match view.state.head {
-            Some(head) if known.head != Some(head) => view.staging.proof(head).await?.and_then(Proof::into_receipt),
-            _ => None,
-        };
-        match known.contradiction(&view.state, of_head.as_ref()) {
-            Some(why) => Err(SinkError::unusable(format!(
-                "{} has lost history: {why}. Restore its latest state. To continue without \
-                 the lost rows, delete {} and restart the job; if it then reports a missing commit, create the empty \
-                 file that it names",
-                self.target.format.place(),
-                view.staging.storage.display(&view.staging.receipts_path())
-            ))),
-            None => Ok(()),
-        }
+        view.contradiction(known).await?.map_or(Ok(()), |why| Err(self.lost_history(&why)))
+    }
+
+    fn lost_history(&self, why: &str) -> SinkError {
+        loss(format!("{} has lost history: {why}", self.target.format.place()))
     }
 
     /// The commit is complete, so failures here are only logged.
@@ -190,7 +183,10 @@ impl SinkCommitter for LakeCommitter {
         let mut outcome = Committed::Already;
         let mut failure: Option<(String, SinkError)> = None;
         for round in 0..MAX_ROUNDS {
-            let view = self.view(&txn.client).await?;
+            let Some(view) = View::find(&self.target, &txn.client).await? else {
+                let earlier = self.other_table(None, handle);
+                return Err(earlier.map_or_else(|| self.target.missing(), |earlier| self.staged_elsewhere(earlier)));
+            };
             let revision = view.table.revision();
             // A failure stands only if the table is unchanged: otherwise the commit may just have been completed.
             if let Some((_, error)) = failure.take_if(|(failed_at, _)| *failed_at == revision) {
@@ -216,12 +212,12 @@ impl SinkCommitter for LakeCommitter {
     }
 
     async fn abort(&self, txn: &TxnContext, _: Option<&LakeHandle>) -> Result<(), SinkError> {
-        let table = self.target.load().await?;
+        let Some(table) = self.target.find().await? else { return Ok(()) };
         Staging::new(table.storage(), &self.target.settings, &txn.client)?.remove(txn.txn_id).await
     }
 
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
-        let View { staging, state, .. } = self.view(client).await?;
+        let Some(View { staging, state, .. }) = View::find(&self.target, client).await? else { return Ok(Vec::new()) };
         let mut unpublished = Vec::new();
         for txn in staging.staged().await? {
             if state.head != Some(txn) && staging.proof(txn).await?.is_none() {
@@ -232,33 +228,48 @@ impl SinkCommitter for LakeCommitter {
     }
 
     async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
-        let View { staging, state, .. } = self.view(client).await?;
         let mut newest = Newest::default();
-        newest.extend(staging.receipts().await?.into_iter().map(|(txn, _)| txn).chain(state.head));
+        if let Some(Inspected { view, contradiction }) = View::inspect(&self.target, client, None).await? {
+            let ids = view.staging.receipts().await?.into_iter().map(|(txn, _)| txn).chain(view.state.head);
+            newest.extend(ids.filter(|txn| contradiction.is_none() || !view.is_after_head(*txn)));
+        }
         Ok(Some(newest.into_ids()))
     }
 
+    /// After the first call, this usually only loads the table.
     async fn verify_committed(&self, txn: &TxnContext, handle: Option<&LakeHandle>) -> Result<(), SinkError> {
-        let (staging, txn_id) = (self.view(&txn.client).await?.staging, txn.txn_id);
-        let (proof, latest) = (staging.proof(txn_id).await?, staging.latest_receipt().await?);
-        // Loaded after the receipts, which a concurrent commit could otherwise make look newer than the table.
-        let view = self.view(&txn.client).await?;
-        if let Some(handle) = handle.filter(|_| !matches!(proof, Some(Proof::Waived))) {
-            self.check_handle(&view, handle)?;
-        }
-        self.check_history(&view, latest).await?;
-        // Only a newer commit allows a receipt to be pruned.
-        if proof.is_some()
-            || view.state.head >= Some(txn_id)
-            || staging.receipts().await?.iter().any(|(newer, _)| *newer >= txn_id)
-        {
+        let mut clients = self.clients.lock().await;
+        let client = clients.entry(txn.client.clone()).or_default();
+        let known = client.settled.clone().or_else(|| client.verified.clone());
+        let found = View::inspect(&self.target, &txn.client, known).await?;
+        if handle.is_some_and(|handle| self.other_table(found.as_ref().map(|found| &found.view), handle).is_some()) {
             return Ok(());
         }
-        Err(SinkError::unusable(format!(
-            "commit {txn_id} is missing from {}, so resuming would leave a gap. Restore the table's latest state. To \
-             continue without the lost rows, create the empty file {}/{txn_id}.json",
-            self.target.format.place(),
-            staging.storage.display(&staging.receipts_path())
-        )))
+        let (Inspected { view, contradiction }, txn_id) = (found.ok_or_else(|| self.target.missing())?, txn.txn_id);
+        if let Some(Err(error)) = handle.map(|handle| self.check_handle(&view, handle))
+            && !is_waived(&view, txn_id).await?
+        {
+            return Err(error);
+        }
+        if let Some(why) = contradiction {
+            return Err(self.lost_history(&why));
+        }
+        // Only a newer commit allows a receipt to be pruned.
+        if view.is_after_head(txn_id)
+            && view.staging.proof(txn_id).await?.is_none()
+            && view.staging.receipts().await?.iter().all(|(other, _)| *other < txn_id)
+        {
+            return Err(loss(format!("commit {txn_id} is missing from {}", self.target.format.place())));
+        }
+        client.verified = Some(view.state);
+        Ok(())
     }
+
+    fn claims(&self, client: &ClientName) -> Vec<Claims> {
+        vec![Claims::new(self.target.place(), LakeClaims::new(self.target.clone(), client.clone()))]
+    }
+}
+
+async fn is_waived(view: &View, txn: TxnId) -> Result<bool, SinkError> {
+    Ok(matches!(view.staging.proof(txn).await?, Some(Proof::Waived)))
 }

@@ -32,7 +32,7 @@ pub trait TableFormat: Send + Sync + 'static {
     /// A type or partition expression is unsupported, or the request failed.
     async fn create(&self, schema: &Schema, partition_by: &[String]) -> Result<(), SinkError>;
 
-    /// Runs checks that are too expensive for every commit. Called at open, before anything is written.
+    /// Runs checks that are too expensive for every commit. Called once, before the sink first writes.
     ///
     /// # Errors
     /// The table cannot be written safely.

@@ -5,6 +5,7 @@
 //! committed. This proof survives compaction, snapshot expiry and vacuum.
 
 mod cast;
+mod claims;
 mod columns;
 mod committer;
 mod encoder;
@@ -22,6 +23,7 @@ mod staging;
 mod statistics;
 mod storage;
 mod stored;
+mod view;
 mod worker;
 mod writer;
 

@@ -2,26 +2,28 @@
 
 use std::{
     sync::{Arc, OnceLock},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use arrow_array::RecordBatch;
 use arrow_schema::SchemaRef;
 use object_store::path::Path;
 use parquet::basic::Compression;
-use ratified_runtime::SinkError;
-use tokio::sync::Mutex;
+use ratified_runtime::{ErrorScope, Place, SinkError};
+use tokio::sync::{Mutex, OnceCell};
 
 use crate::{
     format::{Table, TableFormat},
     hooks::Hooks,
 };
 
-pub(crate) const DEFAULT_NAME: &str = "default";
+const DEFAULT_NAME: &str = "default";
 pub(crate) const DEFAULT_FILE_BYTES: u64 = 128 << 20;
 /// S3 uploads and copies at most 5 GiB in one request.
 pub(crate) const MAX_FILE_BYTES: u64 = 2 << 30;
 pub(crate) const MIN_MEMORY_BYTES: usize = 4 << 20;
+/// After an idle period, the schema and the credentials from a catalog may be out of date.
+pub(crate) const MAX_TABLE_AGE: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 pub(crate) struct Settings {
@@ -85,45 +87,64 @@ impl Settings {
     }
 }
 
+type Loaded = (Instant, Arc<dyn Table>);
+
 /// The table of one sink.
 #[derive(Clone)]
 pub(crate) struct Target {
     pub(crate) format: Arc<dyn TableFormat>,
     pub(crate) settings: Settings,
-    /// Set at the first open, so that a job that reopens neither recreates its table nor switches to another.
+    /// Set when the table is first found, so that a job that reopens neither recreates its table nor switches to another.
     opened_id: Arc<OnceLock<String>>,
+    prepared: Arc<OnceCell<()>>,
+    last_load: Arc<Mutex<Option<Loaded>>>,
     /// Commits of one sink take turns, because all but one of them would conflict.
     pub(crate) commit_lock: Arc<Mutex<()>>,
 }
 
 impl Target {
     pub(crate) fn new(format: Arc<dyn TableFormat>) -> Self {
-        Self { format, settings: Settings::default(), opened_id: Arc::default(), commit_lock: Arc::default() }
+        let (settings, opened_id, prepared, last_load, commit_lock) = Default::default();
+        Self { format, settings, opened_id, prepared, last_load, commit_lock }
     }
 
-    /// Loads the table. The first call validates the settings and creates the table if requested.
-    pub(crate) async fn open(&self) -> Result<Arc<dyn Table>, SinkError> {
-        if self.opened_id.get().is_some() {
-            return self.load().await;
-        }
+    /// Sinks with different names can share a table.
+    pub(crate) fn place(&self) -> Place {
+        let (place, name) = (self.format.place(), &self.settings.name);
+        if name == DEFAULT_NAME { place } else { Place::named(format!("{place}, sink {name}")) }
+    }
+
+    /// Validates the settings and the table without writing. Returns the schema to create, if the table is missing.
+    pub(crate) async fn check(&self) -> Result<Option<SchemaRef>, SinkError> {
         let settings = &self.settings;
         settings.validate().map_err(SinkError::unusable)?;
-        match (self.format.load().await?, &settings.create) {
-            (Some(_), _) => self.format.probe().await?,
-            (None, Some(schema)) if settings.table_id.is_none() => {
-                let schema = schema.clone()?;
-                self.format.probe().await?;
-                self.format.create(&schema, &settings.partition_by).await?;
-            }
-            (None, _) => return Err(self.missing()),
+        match (self.find().await?, &settings.create) {
+            (Some(table), _) => self.check_table(&*table).map(|()| None),
+            (None, Some(schema)) => schema.clone().map(Some),
+            (None, None) => Err(self.missing()),
         }
-        let table = self.load().await?;
-        if let Some(prefix) = &settings.staging_prefix {
+    }
+
+    fn check_table(&self, table: &dyn Table) -> Result<(), SinkError> {
+        if let Some(prefix) = &self.settings.staging_prefix {
             table.storage().check_same_file_system(prefix)?;
         }
-        self.check_id(&*table, self.opened_id.get_or_init(|| table.id()))?;
-        self.warn_of_ignored_partitioning(&*table)?;
-        Ok(table)
+        table.layout().map(drop)
+    }
+
+    /// Precedes the first write. It probes the store, and creates the table if requested.
+    pub(crate) async fn prepare(&self) -> Result<(), SinkError> {
+        let prepare = || async {
+            let missing = self.check().await?;
+            self.format.probe().await?;
+            if let Some(schema) = missing {
+                self.format.create(&schema, &self.settings.partition_by).await?;
+            }
+            let table = self.load().await?;
+            self.check_table(&*table)?;
+            self.warn_of_ignored_partitioning(&*table)
+        };
+        self.prepared.get_or_try_init(prepare).await.copied()
     }
 
     fn warn_of_ignored_partitioning(&self, table: &dyn Table) -> Result<(), SinkError> {
@@ -137,11 +158,34 @@ impl Target {
     }
 
     pub(crate) async fn load(&self) -> Result<Arc<dyn Table>, SinkError> {
-        let table = self.format.load().await?.ok_or_else(|| self.missing())?;
-        if let Some(expected) = self.expected_id() {
-            self.check_id(&*table, expected)?;
+        self.find().await?.ok_or_else(|| self.missing())
+    }
+
+    /// Loads the table. `None` if it does not exist, and no particular table is expected.
+    pub(crate) async fn find(&self) -> Result<Option<Arc<dyn Table>>, SinkError> {
+        let (started, was_expected) = (Instant::now(), self.expected_id().is_some());
+        let Some(table) = self.format.load().await? else {
+            return if was_expected { Err(self.missing()) } else { Ok(None) };
+        };
+        let found = table.id();
+        if let Some(id) = self.settings.table_id.as_ref().filter(|id| **id != found) {
+            return Err(SinkError::unusable(format!(
+                "{} has table id {found}, but table_id is {id}; correct the location or table_id",
+                self.format.place()
+            )));
         }
-        Ok(table)
+        self.check_id(&*table, self.opened_id.get_or_init(|| found))?;
+        *self.last_load.lock().await = Some((started, table.clone()));
+        Ok(Some(table))
+    }
+
+    /// Like [`find`](Self::find), for callers that need only the table's storage. It may skip the load.
+    pub(crate) async fn recent(&self) -> Result<Option<Arc<dyn Table>>, SinkError> {
+        let last = self.last_load.lock().await.clone();
+        match last.filter(|(loaded_at, _)| loaded_at.elapsed() < MAX_TABLE_AGE) {
+            Some((_, table)) => Ok(Some(table)),
+            None => self.find().await,
+        }
     }
 
     pub(crate) fn check_id(&self, table: &dyn Table, expected: &str) -> Result<(), SinkError> {
@@ -149,22 +193,29 @@ impl Target {
         if found == expected {
             return Ok(());
         }
-        Err(SinkError::unusable(format!(
-            "{} has table id {found}, but this job writes to table id {expected}: the table was recreated, or the \
-             location is wrong. Restore the original table, or fill the new one under a new job name",
-            self.format.place()
-        )))
+        Err(loss(format!("{} was recreated: its table id is {found} instead of {expected}", self.format.place())))
     }
 
     fn expected_id(&self) -> Option<&String> {
         self.settings.table_id.as_ref().or(self.opened_id.get())
     }
 
-    fn missing(&self) -> SinkError {
+    pub(crate) fn missing(&self) -> SinkError {
         let place = self.format.place();
-        SinkError::unusable(match self.expected_id() {
-            Some(id) => format!("table {id} no longer exists ({place}); restore it or correct the location"),
-            None => format!("the table does not exist ({place}); correct the location, or set create_table"),
-        })
+        match (&self.settings.table_id, self.opened_id.get(), &self.settings.create) {
+            (Some(id), ..) => {
+                SinkError::unusable(format!("table {id} no longer exists ({place}); correct the location or table_id"))
+            }
+            (None, Some(id), _) => loss(format!("table {id} no longer exists ({place})")),
+            (None, None, Some(_)) => loss(format!("the table no longer exists ({place})")),
+            (None, None, None) => SinkError::unusable(format!(
+                "the table does not exist ({place}); correct the location, or set create_table"
+            )),
+        }
     }
+}
+
+/// The table lacks data that was staged or committed.
+pub(crate) fn loss(fact: String) -> SinkError {
+    SinkError::lost(fact).with_scope(ErrorScope::Sink)
 }

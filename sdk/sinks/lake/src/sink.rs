@@ -7,19 +7,14 @@ use arrow_schema::{Schema, SchemaRef};
 use async_trait::async_trait;
 use parquet::basic::Compression;
 use ratified_object_store::arrow::{schema_of, to_record_batch};
-use ratified_runtime::{Capabilities, CheckpointHint, Place, RecordSize, SinkError, TwoPhaseSink};
+use ratified_runtime::{Capabilities, CheckpointHint, RecordSize, SinkError, TwoPhaseSink};
 use serde::{Serialize, de::DeserializeOwned};
 
 #[cfg(feature = "drill")]
 use crate::hooks::{Request, Step};
 use crate::{
-    LakeCommitter, LakeHandle, LakeWriter,
-    cast::cast_batch,
-    columns::as_declared,
-    format::TableFormat,
-    partitions::memory_size,
-    settings::{DEFAULT_NAME, Target},
-    writer::Convert,
+    LakeCommitter, LakeHandle, LakeWriter, cast::cast_batch, columns::as_declared, format::TableFormat,
+    partitions::memory_size, settings::Target, writer::Convert,
 };
 
 /// Uncompressed, which typically fills a few files.
@@ -175,10 +170,9 @@ impl<F: TableFormat, R: Send + 'static> TwoPhaseSink for LakeSink<F, R> {
     type Committer = LakeCommitter;
 
     fn capabilities(&self) -> Capabilities {
-        let (place, name) = (self.target.format.place(), &self.target.settings.name);
-        let place = if name == DEFAULT_NAME { place } else { Place::named(format!("{place}, sink {name}")) };
         let hint = CheckpointHint::default().bytes(CHECKPOINT_BYTES).interval(self.target.settings.commit_interval);
-        Capabilities::default().place(place).checkpoint_hint(hint)
+        let table = self.target.format.place().to_string();
+        Capabilities::default().place(self.target.place()).destination(table).checkpoint_hint(hint)
     }
 
     ratified_runtime::deprecated_flags!(sink);
@@ -189,12 +183,13 @@ impl<F: TableFormat, R: Send + 'static> TwoPhaseSink for LakeSink<F, R> {
     }
 
     async fn writer(&self) -> Result<LakeWriter<R>, SinkError> {
-        let table = self.target.open().await?;
+        self.target.prepare().await?;
+        let table = self.target.load().await?;
         LakeWriter::new(self.target.clone(), table, self.convert, self.writers.clone())
     }
 
     async fn committer(&self) -> Result<LakeCommitter, SinkError> {
-        self.target.open().await?.layout()?;
+        self.target.check().await?;
         Ok(LakeCommitter::new(self.target.clone()))
     }
 }

@@ -1,8 +1,9 @@
-//! One client's staging directory: `staged/<txn>/` holds files and their note, and `receipts/` the proof of commits.
+//! One client's staging directory: `staged/<txn>/` holds files and their note, `receipts/` the proof of commits, and
+//! `claims/` a job's claim records.
 
 use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, future, stream};
 use object_store::{ObjectMeta, PutPayload, path::Path};
 use ratified_runtime::{ClientName, SinkError, TxnId, author::not_as_staged};
 use serde::de::DeserializeOwned;
@@ -12,7 +13,7 @@ use crate::{
     format::DataFile,
     settings::Settings,
     storage::{Storage, age},
-    stored::{Note, Receipt},
+    stored::{Base64, ClaimCopies, Note, Receipt},
 };
 
 const CONCURRENT_REQUESTS: usize = 16;
@@ -69,12 +70,16 @@ impl Staging {
         self.directory(txn).join("note.json")
     }
 
-    pub(crate) fn receipts_path(&self) -> Path {
+    fn receipts_path(&self) -> Path {
         self.root.clone().join("receipts")
     }
 
     fn receipt_path(&self, txn: TxnId) -> Path {
         self.receipts_path().join(format!("{txn}.json"))
+    }
+
+    fn claims_path(&self) -> Path {
+        self.root.clone().join("claims")
     }
 
     fn directory(&self, txn: TxnId) -> Path {
@@ -177,6 +182,39 @@ impl Staging {
             }
         }
         self.storage.delete(expired).await
+    }
+
+    /// Deletes the chosen receipts. The newest of them goes last.
+    pub(crate) async fn delete_receipts(&self, is_chosen: impl Fn(TxnId) -> bool) -> Result<(), SinkError> {
+        let ids = self.receipts().await?.into_iter().map(|(txn, _)| txn);
+        let mut chosen: BTreeSet<TxnId> = ids.filter(|txn| is_chosen(*txn)).collect();
+        let newest = chosen.pop_last().map(|txn| self.receipt_path(txn));
+        self.storage.delete(chosen.into_iter().map(|txn| self.receipt_path(txn)).collect()).await?;
+        self.storage.delete(Vec::from_iter(newest)).await
+    }
+
+    pub(crate) async fn claim_keys(&self) -> Result<Vec<String>, SinkError> {
+        let directory = self.claims_path();
+        let key = |object: &ObjectMeta| Some(object.location.prefix_match(&directory)?.next()?.as_ref().to_owned());
+        Ok(self.storage.list(&directory).await?.iter().filter_map(key).collect())
+    }
+
+    pub(crate) async fn claim(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
+        Ok(self.storage.read(&self.claims_path().join(key)).await?.map(Vec::from))
+    }
+
+    pub(crate) async fn write_claim(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
+        self.storage.write(&self.claims_path().join(key), value.to_vec().into()).await
+    }
+
+    pub(crate) async fn delete_claim(&self, key: &str) -> Result<(), SinkError> {
+        self.storage.delete(vec![self.claims_path().join(key)]).await
+    }
+
+    pub(crate) async fn copy_claims(&self) -> Result<ClaimCopies, SinkError> {
+        let keys = self.claim_keys().await?;
+        let values = future::try_join_all(keys.iter().map(|key| self.claim(key))).await?;
+        Ok(keys.into_iter().zip(values).filter_map(|(key, value)| Some((key, Base64(value?)))).collect())
     }
 }
 

@@ -1,7 +1,8 @@
 //! The stored formats: handles, notes and receipts.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
+use base64::{Engine as _, prelude::BASE64_STANDARD};
 use ratified_runtime::{TxnId, author::Version};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -16,6 +17,9 @@ pub struct LakeHandle {
     /// The client's staging directory.
     pub(crate) staging: String,
     pub(crate) content: Content,
+    /// Tells a recreated table from another one that the program now names. Earlier releases did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) place: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +46,29 @@ pub(crate) struct Receipt {
     pub(crate) table_version: u64,
     /// The transaction itself, unless it was empty.
     pub(crate) head: Option<TxnId>,
+    /// The client's claim records while the transaction was the head.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) claims: ClaimCopies,
+}
+
+pub(crate) type ClaimCopies = BTreeMap<String, Base64>;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub(crate) struct Base64(pub(crate) Vec<u8>);
+
+impl TryFrom<String> for Base64 {
+    type Error = base64::DecodeError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        BASE64_STANDARD.decode(text).map(Self)
+    }
+}
+
+impl From<Base64> for String {
+    fn from(bytes: Base64) -> Self {
+        BASE64_STANDARD.encode(bytes.0)
+    }
 }
 
 impl Receipt {
@@ -77,6 +104,8 @@ mod tests {
         for content in [r#""open""#, r#""empty""#, r#"{"note":{"crc32":7}}"#] {
             check_golden::<LakeHandle>(&format!(r#"{{"version":1,"table":"t","staging":"s","content":{content}}}"#));
         }
+        check_golden::<LakeHandle>(r#"{"version":1,"table":"t","staging":"s","content":"open","place":"p"}"#);
+        check_golden::<Receipt>(r#"{"version":1,"table":"t","table_version":3,"head":null,"claims":{"a":"/w=="}}"#);
         check_golden::<Note>(
             r#"{"version":1,"layout":{},"files":[{"path":"p","bytes":9,"rows":2,"partition":["a"],"statistics":{}}]}"#,
         );
@@ -92,6 +121,7 @@ mod tests {
             table: "t".to_owned(),
             table_version,
             head: head.map(TxnId::last_of),
+            claims: ClaimCopies::new(),
         };
         let known = state(5, Some(2));
         for (now, of_head, is_lost) in [

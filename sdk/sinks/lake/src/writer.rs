@@ -1,10 +1,6 @@
 //! Validates records, and stages them while another thread encodes the previous ones.
 
-use std::{
-    fmt, mem, slice,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{fmt, mem, slice, sync::Arc, time::Instant};
 
 use arrow_array::RecordBatch;
 use arrow_schema::SchemaRef;
@@ -20,7 +16,7 @@ use crate::{
     encoder::Encoder,
     format::{Layout, Table},
     partitions::{Partitions, Rows},
-    settings::{MIN_MEMORY_BYTES, Target},
+    settings::{MAX_TABLE_AGE, MIN_MEMORY_BYTES, Target},
     staging::Staging,
     stored::{Content, LakeHandle, Note},
     worker::Worker,
@@ -31,8 +27,6 @@ const PENDING_BYTES_PER_PARTITION: usize = 1 << 20;
 /// The estimated memory for committing one file.
 const COMMIT_BYTES_PER_FILE: usize = 16 << 10;
 const MAX_PARTITIONS: usize = 100_000;
-/// After an idle period, the schema and the credentials from a catalog may be out of date.
-const MAX_TABLE_AGE: Duration = Duration::from_secs(5);
 
 /// Takes the table's schema, and the one that the sink would create it with.
 pub(crate) type Convert<R> = fn(&SchemaRef, Option<&SchemaRef>, &[R]) -> Result<Vec<RecordBatch>, SinkError>;
@@ -233,7 +227,8 @@ impl<R: Send + 'static> SinkWriter for LakeWriter<R> {
             closed_files: 0,
         };
         self.current.begin(txn, open);
-        Ok(LakeHandle { version: Version, table: self.table.id(), staging: location, content: Content::Open })
+        let place = Some(self.target.format.place().to_string());
+        Ok(LakeHandle { version: Version, table: self.table.id(), staging: location, content: Content::Open, place })
     }
 
     async fn write(&mut self, txn: &TxnContext, handle: &mut LakeHandle, mut records: Vec<R>) -> Result<(), SinkError> {

@@ -5,7 +5,7 @@ use std::{io, sync::Arc};
 use async_trait::async_trait;
 use bytes::Bytes;
 use object_store::ObjectStore;
-use ratified_runtime::{ClientName, SinkError, TxnContext, TxnId, author::Found};
+use ratified_runtime::{Claims, ClientName, SinkError, TxnContext, TxnId, author::Found};
 use tokio::sync::OnceCell;
 
 use super::{
@@ -124,6 +124,9 @@ pub(super) trait Backend: Send + Sync + 'static {
 
     /// The transactions of a client that have something staged.
     async fn staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError>;
+
+    /// The client's claim records. They are in the staging area, which readers already skip.
+    fn claims(&self, client: &ClientName) -> Claims;
 }
 
 /// A file being staged.

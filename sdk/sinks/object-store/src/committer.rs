@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ratified_runtime::{
-    ClientName, Committed, SinkCommitter, SinkError, TxnContext, TxnId,
+    Claims, ClientName, Committed, SinkCommitter, SinkError, TxnContext, TxnId,
     author::{Found, Newest, not_as_staged},
 };
 
@@ -80,6 +80,10 @@ impl SinkCommitter for ObjectCommitter {
         };
         let is_complete = self.backend.visit_keys(&mut visit).await?;
         Ok(is_complete.then(|| newest.into_ids()))
+    }
+
+    fn claims(&self, client: &ClientName) -> Vec<Claims> {
+        vec![self.backend.claims(client)]
     }
 }
 

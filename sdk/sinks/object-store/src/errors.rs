@@ -3,11 +3,13 @@
 use std::{error::Error, io, iter};
 
 use object_store::Error as StoreError;
-use ratified_runtime::SinkError;
+use ratified_runtime::{ErrorScope, SinkError};
 
 const PERMISSIONS: &str =
     "check the credentials, and grant read, write, list, delete and abort permissions on the prefix";
 const REGION: &str = "correct the region or the endpoint";
+const LOST_PARTS: &str =
+    "the store has lost staged parts, unless the checksum settings have changed since they were staged";
 
 /// S3 error codes that no retry fixes, with their remedies.
 const PERMANENT_CODES: [(&[&str], &str); 6] = [
@@ -18,11 +20,7 @@ const PERMANENT_CODES: [(&[&str], &str); 6] = [
     ),
     (&["AccessDenied", "AllAccessDisabled", "AccountProblem"], PERMISSIONS),
     (&["AuthorizationHeaderMalformed", "PermanentRedirect", "IllegalLocationConstraintException"], REGION),
-    (
-        &["InvalidPart", "InvalidPartOrder", "EntityTooSmall"],
-        "the store rejects the staged parts; restore the checksum settings they were staged with, or write the records \
-         again and acknowledge the transaction",
-    ),
+    (&["InvalidPart", "InvalidPartOrder", "EntityTooSmall"], LOST_PARTS),
     (
         &[
             "InvalidArgument",
@@ -84,7 +82,11 @@ pub(super) fn remedy(error: &StoreError) -> Option<&'static str> {
 pub fn failed(action: &'static str, path: &impl ToString) -> impl FnOnce(StoreError) -> SinkError {
     let path = Some(path.to_string()).filter(|path| !path.is_empty()).unwrap_or_else(|| "the bucket".to_owned());
     move |source| match remedy(&source) {
-        Some(remedy) => SinkError::unusable(Failed { context: format!("cannot {action} {path} ({remedy})"), source }),
+        Some(remedy) => {
+            let error = Failed { context: format!("cannot {action} {path} ({remedy})"), source };
+            let error = if remedy == LOST_PARTS { SinkError::lost(error) } else { SinkError::rejected(error) };
+            error.with_scope(ErrorScope::Sink)
+        }
         None => SinkError::indeterminate(Failed { context: format!("cannot {action} {path}"), source }),
     }
 }

@@ -4,6 +4,7 @@
 //! ```text
 //! <prefix>/<target>/[<key>=<value>/...]<slot>-<txn id>-<client crc32>-<number>.jsonl    committed
 //! <prefix>/_ratified/<client>/<txn id>/<number>                      staged; not for readers
+//! <prefix>/_ratified/.claims/<client>/_<key>                         a job's owner and last commit
 //! ```
 //!
 //! Sorting a target's keys gives its output in order. Files are rolled by [size](ObjectStoreSinkBuilder::file_bytes) and
@@ -34,6 +35,7 @@
 #[cfg(feature = "parquet")]
 pub mod arrow;
 mod backend;
+mod claims;
 #[cfg(feature = "parquet")]
 mod columns;
 mod committer;
@@ -113,7 +115,13 @@ impl<R: Send + 'static> TwoPhaseSink for ObjectStoreSink<R> {
     type Committer = ObjectCommitter;
 
     fn capabilities(&self) -> Capabilities {
-        Capabilities::default().place(self.backend.place()).checkpoint_hint(self.settings.format.checkpoint_hint())
+        let place = self.backend.place();
+        let destination = match self.settings.route.only_target() {
+            Some(target) => format!("target {target} in {place}"),
+            None => place.to_string(),
+        };
+        let hint = self.settings.format.checkpoint_hint();
+        Capabilities::default().place(place).destination(destination).checkpoint_hint(hint)
     }
 
     ratified_runtime::deprecated_flags!(sink);

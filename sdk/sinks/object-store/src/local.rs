@@ -13,10 +13,10 @@ use object_store::{
     Error as StoreError, MultipartUpload, ObjectStore, PutMultipartOptions, local::LocalFileSystem, path::Path,
 };
 use ratified_runtime::{
-    ClientName, SinkError, TxnContext, TxnId,
+    Claims, ClientName, SinkError, TxnContext, TxnId,
     author::{
-        FailedSync, FileError, Found, at, blocking, compare_file, lost, not_as_staged, other_name, sync_dir,
-        try_to_move,
+        FailedSync, FileError, Found, at, blocking, claims_in_directory, compare_file, lost, not_as_staged, other_name,
+        sync_dir, try_to_move,
     },
 };
 use tokio::sync::Mutex;
@@ -224,6 +224,10 @@ impl Backend for Local {
 
     fn store(&self) -> &dyn ObjectStore {
         &self.disk.store
+    }
+
+    fn claims(&self, client: &ClientName) -> Claims {
+        claims_in_directory(&self.disk.root.join(self.layout.staging().as_ref()), client)
     }
 
     async fn staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {

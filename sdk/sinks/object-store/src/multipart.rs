@@ -16,7 +16,7 @@ use object_store::{
     path::Path,
 };
 use ratified_runtime::{
-    ClientName, SinkError, TxnContext, TxnId,
+    Claims, ClientName, SinkError, TxnContext, TxnId,
     author::{Found, Version, lost, not_as_staged},
 };
 use serde::{Deserialize, Serialize};
@@ -24,6 +24,7 @@ use uuid::Uuid;
 
 use super::{
     backend::{Backend, OBJECT, ObjectStep, Place, Steps, Upload, staged_elsewhere},
+    claims::ObjectClaims,
     errors::{failed, remedy},
     handle::{ObjectFile, ObjectHandle, Staged},
     listing::{Visit, visit_folder},
@@ -274,6 +275,10 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
 
     fn store(&self) -> &dyn ObjectStore {
         &*self.store
+    }
+
+    fn claims(&self, client: &ClientName) -> Claims {
+        Claims::new(self.place(), ObjectClaims { store: self.store.clone(), folder: self.layout.claims_folder(client) })
     }
 
     async fn staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {

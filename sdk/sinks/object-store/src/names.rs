@@ -41,6 +41,11 @@ impl Layout {
         self.path(&format!("{RESERVED}/{client}"))
     }
 
+    /// A client's claim records. No client name starts with a dot.
+    pub(super) fn claims_folder(&self, client: &ClientName) -> Path {
+        self.path(&format!("{RESERVED}/.claims/{client}"))
+    }
+
     /// What a transaction has staged: one marker, or one staged file, per file.
     pub(super) fn txn_folder(&self, client: &ClientName, txn_id: TxnId) -> Path {
         self.path(&format!("{RESERVED}/{client}/{txn_id}"))

@@ -26,6 +26,11 @@ impl<R> Route<R> {
         Self { default, target: None, partition: None, split: None }
     }
 
+    /// The target of all records, unless they are routed.
+    pub(super) fn only_target(&self) -> Option<&TargetName> {
+        self.target.is_none().then_some(&self.default)
+    }
+
     /// The folder of all records, if they share one.
     pub(super) fn fixed(&self) -> Option<Folder> {
         (self.target.is_none() && self.partition.is_none()).then(|| self.default.clone().into())

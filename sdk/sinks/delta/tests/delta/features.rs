@@ -192,7 +192,7 @@ async fn unused_features_allow_appends_and_log_checkpoints_keep_the_protocol() {
     for (reader, writer, features) in [(1, 4, None), (2, 5, None), (2, 6, None), (1, 7, Some(listed))] {
         let table = tempfile::tempdir().unwrap();
         let (table, sink) = (table.path(), DeltaSink::records(table.path()).create_table().partition_by(["label"]));
-        sink.committer().await.unwrap();
+        sink.writer().await.unwrap();
         let protocol = json!({"minReaderVersion": reader, "minWriterVersion": writer, "writerFeatures": features});
         write_commit(table, 1, &json!({"protocol": protocol}));
         if writer == 5 {

@@ -77,7 +77,7 @@ async fn unusable_stores_are_rejected_at_open_and_lost_responses_are_resolved() 
         (table("s3://missing/t0", server.address()), "bucket"),
         (at(without_conditions(server.address())).storage_option("aws_skip_signature", "true"), "ignores conditional"),
     ] {
-        assert_stops(DeltaSink::<Row>::records(table).create_table().committer().await, text);
+        assert_stops(DeltaSink::<Row>::records(table).create_table().writer().await, text);
     }
 
     let network = Cutter::start(server.address());

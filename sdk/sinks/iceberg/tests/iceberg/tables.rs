@@ -126,7 +126,7 @@ async fn decided_commits_survive_table_evolution() {
     let remote = Remote::new(&catalog, "evolving");
     let table = remote.table().table_property("format-version", "1");
     let sink = IcebergSink::<Row>::records(table).create_table().partition_by(["bucket(4, id)"]);
-    assert!(sink.committer().await.unwrap_err().to_string().contains("format version 1"));
+    assert!(sink.writer().await.unwrap_err().to_string().contains("format version 1"));
     let tool = remote.tool();
     tool.call("append", json!([[row(0)]]));
     remote.update(json!([{"action": "upgrade-format-version", "format-version": 2}])).await;

@@ -18,7 +18,7 @@ impl<X: Fixture> SinkHarness for Lake<X> {
 
     async fn fresh(&self) -> Result<(), HarnessError> {
         self.next_table();
-        self.sink().committer().await?;
+        self.sink().writer().await?;
         Ok(())
     }
 

@@ -80,7 +80,7 @@ pub(crate) async fn types_and_statistics<X: Fixture>(lake: &Lake<X>) {
 }
 
 pub(crate) async fn batches_by_name<X: Fixture>(lake: &Lake<X>) {
-    lake.sink().partition_by(["label"]).committer().await.unwrap();
+    lake.sink().partition_by(["label"]).writer().await.unwrap();
     let sink = LakeSink::<X::Format, _>::batches(lake.table());
     let ids = |ids: [i32; 2]| ("id", Arc::new(Int32Array::from(ids.to_vec())) as ArrayRef);
     let labels = |name| (name, Arc::new(DictionaryArray::<Int8Type>::from_iter(["a", "b"])) as ArrayRef);
@@ -162,6 +162,6 @@ pub(crate) async fn invalid_settings<X: Fixture>(lake: &Lake<X>) {
         (lake.sink().staging_prefix("/a/../b"), "staging_prefix"),
         (lake.sink().staging_prefix("relative"), "absolute path"),
     ] {
-        assert_stops(sink.committer().await, text);
+        assert_stops(sink.writer().await, text);
     }
 }

@@ -30,7 +30,7 @@ async fn unsent_request(lake: &Lake<impl Fixture>, staged: &Staged) -> Request {
     requests.try_recv().unwrap()
 }
 
-async fn verify(lake: &Lake<impl Fixture>, (txn, handle): &Staged) -> Result<(), SinkError> {
+pub(super) async fn verify(lake: &Lake<impl Fixture>, (txn, handle): &Staged) -> Result<(), SinkError> {
     lake.sink().committer().await?.verify_committed(txn, Some(handle)).await
 }
 
@@ -182,7 +182,7 @@ pub(crate) async fn lost_history(lake: &Lake<impl Fixture>) {
 
     let receipts = lake.files("/receipts/").await;
     receipts.iter().for_each(|receipt| fs::remove_file(receipt).unwrap());
-    assert_stops(verify(lake, &lost).await, &format!("empty file {}", receipts[1].display()));
+    assert_stops(verify(lake, &lost).await, &format!("commit {} is missing", lost.0.txn_id));
     fs::write(&receipts[1], "").unwrap();
     verify(lake, &lost).await.unwrap();
     assert_eq!(lake.commit(&pending).await.unwrap(), Now);
@@ -197,7 +197,7 @@ pub(crate) async fn recreated_table(lake: &Lake<impl Fixture>) {
     lake.run("drop");
     assert_stops(running.committer().await, "no longer exists");
     assert_stops(lake.sink().table_id(&old_id).committer().await, "no longer exists");
-    lake.sink().committer().await.unwrap();
+    lake.sink().writer().await.unwrap();
     lake.foreign_append(3);
     for named in [&old_id, &id().await] {
         assert_stops(lake.commit(&pending).await, named);

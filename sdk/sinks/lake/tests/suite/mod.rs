@@ -1,5 +1,6 @@
 //! The behaviour that both table formats must have. Each format's test binary includes this module and calls [`tests!`].
 
+pub(crate) mod continuity;
 pub(crate) mod contract;
 pub(crate) mod data;
 pub(crate) mod drivers;
@@ -39,7 +40,8 @@ macro_rules! tests {
             failures::maintenance_during_an_outage, failures::sleeping_committer, failures::pruned_receipts);
         $crate::suite::tests!($fixture, false, damage_is_reported:
             failures::missing_staged_file, failures::rollback, failures::lost_history, failures::recreated_table,
-            failures::outside_prefix, failures::schema_changes, failures::changed_partitioning);
+            failures::outside_prefix, failures::schema_changes, failures::changed_partitioning,
+            continuity::records, continuity::restored_table, continuity::recreated_table, continuity::another_table);
         $crate::suite::tests!($fixture, false, readers_see_the_values_that_were_written:
             data::types_and_statistics, data::batches_by_name, data::file_sizes, data::invalid_settings,
             values::declared_types, values::characters);
@@ -50,7 +52,7 @@ macro_rules! tests {
             use super::*;
             $crate::suite::tests!($fixture, true, s3_commits_apply_once:
                 contract::storage_checks, failures::late_request, failures::racing_committers,
-                failures::maintenance_during_an_outage, values::unusual_partitions);
+                failures::maintenance_during_an_outage, values::unusual_partitions, continuity::records);
         }
     };
     ($fixture:ty, $s3:expr, $name:ident: $($module:ident::$scenario:ident),+) => {

@@ -1,0 +1,120 @@
+//! A client's claim records, as files in its staging directory.
+//!
+//! A table can be restored or recreated without that directory, as when an Iceberg catalog fails over. The records must
+//! then go back in time with the table. So each receipt has a copy of them, and the copy of the table's head stands in for
+//! the files until the next write restores it.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use ratified_runtime::{ClaimStore, ClientName, SinkError};
+use tokio::sync::Mutex;
+
+use crate::{
+    settings::Target,
+    staging::Staging,
+    stored::{ClaimCopies, Receipt},
+    view::{Inspected, View},
+};
+
+pub(crate) struct LakeClaims {
+    target: Arc<Target>,
+    client: ClientName,
+    /// Checked only until the table is first found intact. After that, `verify_committed` and `commit` report a loss.
+    is_intact: Mutex<bool>,
+}
+
+enum Records {
+    NoTable,
+    Current(Staging),
+    RolledBack(View, ClaimCopies),
+}
+
+impl LakeClaims {
+    pub(crate) fn new(target: Arc<Target>, client: ClientName) -> Self {
+        Self { target, client, is_intact: Mutex::new(false) }
+    }
+
+    async fn records(&self) -> Result<Records, SinkError> {
+        let mut is_intact = self.is_intact.lock().await;
+        if *is_intact {
+            let Some(table) = self.target.recent().await? else { return Ok(Records::NoTable) };
+            return Staging::new(table.storage(), &self.target.settings, &self.client).map(Records::Current);
+        }
+        let Some(Inspected { view, contradiction }) = View::inspect(&self.target, &self.client, None).await? else {
+            return Ok(Records::NoTable);
+        };
+        *is_intact = contradiction.is_none();
+        if *is_intact {
+            return Ok(Records::Current(view.staging));
+        }
+        let copies = view.receipt_of_head().await?.map(|receipt| receipt.claims).unwrap_or_default();
+        Ok(Records::RolledBack(view, copies))
+    }
+
+    /// `None` if the table does not exist.
+    async fn writable(&self) -> Result<Option<Staging>, SinkError> {
+        match self.records().await? {
+            Records::NoTable => Ok(None),
+            Records::Current(staging) => Ok(Some(staging)),
+            Records::RolledBack(view, copies) => roll_back(&view, copies).await.map(|()| Some(view.staging)),
+        }
+    }
+}
+
+/// Returns the staging directory to the time of the table's head. The receipts go last, oldest first, so that the loss
+/// stays visible until this has finished.
+async fn roll_back(view: &View, claims: ClaimCopies) -> Result<(), SinkError> {
+    let View { staging, state, .. } = view;
+    for key in staging.claim_keys().await?.iter().filter(|key| !claims.contains_key(*key)) {
+        staging.delete_claim(key).await?;
+    }
+    for (key, value) in &claims {
+        staging.write_claim(key, &value.0).await?;
+    }
+    staging.delete_receipts(|txn| view.is_after_head(txn)).await?;
+    match state.head {
+        Some(head) => staging.write_receipt(head, &Receipt { claims, ..state.clone() }).await,
+        None => Ok(()),
+    }
+}
+
+#[async_trait]
+impl ClaimStore for LakeClaims {
+    async fn list(&self) -> Result<Vec<String>, SinkError> {
+        match self.records().await? {
+            Records::NoTable => Ok(Vec::new()),
+            Records::Current(staging) => staging.claim_keys().await,
+            Records::RolledBack(_, copies) => Ok(copies.into_keys().collect()),
+        }
+    }
+
+    async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
+        match self.records().await? {
+            Records::NoTable => Ok(None),
+            Records::Current(staging) => staging.claim(key).await,
+            Records::RolledBack(_, mut copies) => Ok(copies.remove(key).map(|value| value.0)),
+        }
+    }
+
+    async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
+        self.target.prepare().await?;
+        self.writable().await?.ok_or_else(|| self.target.missing())?.write_claim(key, value).await
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), SinkError> {
+        let Some(staging) = self.writable().await? else { return Ok(()) };
+        staging.delete_claim(key).await
+    }
+
+    /// The head stays, because Delta Lake cannot remove it. Its receipt stays too, without the copied records.
+    async fn forget_commits(&self) -> Result<(), SinkError> {
+        self.writable().await?;
+        let Some(View { staging, state, .. }) = View::find(&self.target, &self.client).await? else { return Ok(()) };
+        if let Some(head) = state.head {
+            staging.write_receipt(head, &state).await?;
+            staging.remove(head).await?;
+        }
+        staging.delete_receipts(|txn| Some(txn) != state.head).await
+    }
+}

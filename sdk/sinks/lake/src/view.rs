@@ -1,0 +1,68 @@
+//! A loaded table as one client sees it, and whether it still has the history that the client's receipts record.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ratified_runtime::{ClientName, SinkError, TxnId, author::Version};
+
+use crate::{
+    format::Table,
+    settings::Target,
+    staging::{Proof, Staging},
+    stored::Receipt,
+};
+
+pub(crate) struct View {
+    pub(crate) table: Arc<dyn Table>,
+    pub(crate) staging: Staging,
+    pub(crate) state: Receipt,
+}
+
+/// A view that was compared with an earlier state.
+pub(crate) struct Inspected {
+    pub(crate) view: View,
+    /// Why the table cannot descend from that state: it was restored or recreated, and its staging directory was not.
+    pub(crate) contradiction: Option<String>,
+}
+
+impl View {
+    /// `None` if the table does not exist.
+    pub(crate) async fn find(target: &Target, client: &ClientName) -> Result<Option<Self>, SinkError> {
+        let Some(table) = target.find().await? else { return Ok(None) };
+        let staging = Staging::new(table.storage(), &target.settings, client)?;
+        let (head, table_version) = (table.head(&staging.key).await?, table.version());
+        let state = Receipt { version: Version, table: table.id(), table_version, head, claims: BTreeMap::new() };
+        Ok(Some(Self { table, staging, state }))
+    }
+
+    /// Compares the table with `known`, or else with the latest receipt. `None` if the table does not exist.
+    pub(crate) async fn inspect(
+        target: &Target,
+        client: &ClientName,
+        mut known: Option<Receipt>,
+    ) -> Result<Option<Inspected>, SinkError> {
+        if known.is_none() {
+            let Some(table) = target.recent().await? else { return Ok(None) };
+            known = Staging::new(table.storage(), &target.settings, client)?.latest_receipt().await?;
+        }
+        // Loaded after the receipts, which a concurrent commit could otherwise make look newer than the table.
+        let Some(view) = Self::find(target, client).await? else { return Ok(None) };
+        Ok(Some(Inspected { contradiction: view.contradiction(known).await?, view }))
+    }
+
+    /// Explains why this state cannot descend from `known`.
+    pub(crate) async fn contradiction(&self, known: Option<Receipt>) -> Result<Option<String>, SinkError> {
+        let Some(known) = known else { return Ok(None) };
+        let of_head = if known.head == self.state.head { None } else { self.receipt_of_head().await? };
+        Ok(known.contradiction(&self.state, of_head.as_ref()))
+    }
+
+    pub(crate) async fn receipt_of_head(&self) -> Result<Option<Receipt>, SinkError> {
+        let Some(head) = self.state.head else { return Ok(None) };
+        Ok(self.staging.proof(head).await?.and_then(Proof::into_receipt))
+    }
+
+    /// Whether a job's transaction is newer than the head. If history was lost, its receipt proves nothing.
+    pub(crate) fn is_after_head(&self, txn: TxnId) -> bool {
+        Some(txn) > self.state.head
+    }
+}
