@@ -161,6 +161,53 @@ impl Postgres {
         other
     }
 
+    /// A running standby that streams from this server asynchronously.
+    pub fn standby(&self) -> Self {
+        let dir = tempfile::Builder::new().prefix("ratified-pg-").tempdir().unwrap();
+        self.give(dir.path());
+        let mut standby = Self { dir, user: self.user, port: 0, settings: self.settings.clone(), child: None };
+        let mut backup = standby.command("pg_basebackup");
+        backup.args(["--write-recovery-conf", "--checkpoint=fast", "--no-sync", "--no-manifest", "-d", &self.url()]);
+        let output = backup.arg("-D").arg(standby.data()).output().unwrap();
+        assert!(output.status.success(), "pg_basebackup: {}", String::from_utf8_lossy(&output.stderr));
+        standby.start_on_any_port();
+        standby
+    }
+
+    /// Lets this standby replay all that the primary has written, and then stops its replication.
+    pub fn fall_behind(&self, primary: &Self) {
+        // The commit flushes the WAL of earlier asynchronous ones.
+        let lsn =
+            primary.sql("BEGIN; CREATE TABLE flush (); DROP TABLE flush; COMMIT; SELECT pg_current_wal_flush_lsn()");
+        let is_true = |condition: &str| (self.sql(&format!("SELECT {condition}")) == "t").then_some(());
+        wait_for("the standby to catch up", || is_true(&format!("pg_last_wal_replay_lsn() >= '{lsn}'")));
+        self.sql("ALTER SYSTEM SET primary_conninfo = ''; SELECT pg_reload_conf()");
+        wait_for("replication to stop", || is_true("NOT EXISTS (SELECT FROM pg_stat_wal_receiver)"));
+    }
+
+    /// Kills this primary and promotes its standby.
+    pub fn fail_over_to(&mut self, standby: &Self) {
+        self.kill();
+        assert_eq!(standby.sql("SELECT pg_promote()"), "t");
+    }
+
+    /// The URL of whichever of this server and its standby is the primary.
+    pub fn url_with(&self, standby: &Self) -> String {
+        let hosts = format!("{},{}", self.address(), standby.address());
+        format!("postgresql://{SUPERUSER}@{hosts}/postgres?sslmode=disable&target_session_attrs=read-write")
+    }
+
+    /// The SQL that recreates the default database with its rows.
+    pub fn dump(&self) -> String {
+        self.pg_dump(&[])
+    }
+
+    fn pg_dump(&self, options: &[&str]) -> String {
+        let output = self.command("pg_dump").args(options).arg(self.url()).output().unwrap();
+        assert!(output.status.success(), "pg_dump: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
     /// A client program of the server's version, such as `pgbench`.
     pub fn program(name: &str) -> Command {
         Command::new(binaries().join(name))
@@ -168,10 +215,7 @@ impl Postgres {
 
     /// The SQL that creates the tables and types of the default database.
     pub fn schema(&self) -> String {
-        let output =
-            self.command("pg_dump").args(["--schema-only", "--no-publications", &self.url()]).output().unwrap();
-        assert!(output.status.success(), "pg_dump: {}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).unwrap()
+        self.pg_dump(&["--schema-only", "--no-publications"])
     }
 
     /// The number of rows of a table or parenthesized query, and a checksum that ignores their order.

@@ -53,6 +53,16 @@ impl Publication {
         Ok(tables)
     }
 
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The schema and name of each published table.
+    pub(crate) async fn table_names(&self) -> Result<Vec<(String, String)>, Cause> {
+        let catalog = Control::open(self).await?.catalog().await?;
+        Ok(catalog.published().map(|table| (table.schema.clone(), table.name.clone())).collect())
+    }
+
     /// Whether `other` is connected to the publication's own database.
     pub(crate) async fn is_in(&self, other: &Session) -> Result<bool, Cause> {
         let compared = async {

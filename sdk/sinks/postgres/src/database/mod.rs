@@ -13,7 +13,10 @@ use std::{
 };
 
 use thiserror::Error;
-use tokio_postgres::{Config, config::SslMode};
+use tokio_postgres::{
+    Config,
+    config::{Host, SslMode},
+};
 
 use crate::tls::TlsFiles;
 use ratified_runtime::{Cause, Place};
@@ -24,7 +27,7 @@ pub use {rustls, tokio_postgres};
 pub(crate) use self::failure::of_state;
 pub(crate) use self::{
     failure::Failure,
-    session::Session,
+    session::{Session, TypedValues},
     sql::{identifier, literal, qualified},
 };
 
@@ -154,6 +157,20 @@ impl Database {
         Place::named(format!("database {database:?} of {hosts:?} {ports:?} under the sink's name {sink:?}"))
     }
 
+    /// The hosts and the database, without credentials: `db.internal:5432/shop`.
+    pub(crate) fn address(&self) -> String {
+        let config = &self.config;
+        let mut hosts: Vec<_> = config.get_hosts().iter().map(host_name).collect();
+        if hosts.is_empty() {
+            hosts.extend(config.get_hostaddrs().iter().map(ToString::to_string));
+        }
+        let ports = config.get_ports();
+        for (host, port) in hosts.iter_mut().zip(ports.iter().cycle()) {
+            *host = format!("{host}:{port}");
+        }
+        format!("{}/{}", hosts.join(","), config.get_dbname().or(config.get_user()).unwrap_or_default())
+    }
+
     /// Runs statements without parameters in one transaction on a new connection, for example to create tables. Never retries.
     ///
     /// # Errors
@@ -168,6 +185,14 @@ impl Database {
 impl fmt::Debug for Database {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Database").field("config", &self.config).field("timeout", &self.timeout).finish_non_exhaustive()
+    }
+}
+
+fn host_name(host: &Host) -> String {
+    match host {
+        Host::Tcp(name) => name.clone(),
+        #[cfg(unix)]
+        Host::Unix(directory) => directory.display().to_string(),
     }
 }
 

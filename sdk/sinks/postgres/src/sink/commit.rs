@@ -1,11 +1,13 @@
 //! Outcomes of prepared transactions.
 
+use futures_util::future::join;
 use ratified_runtime::{ClientName, Committed, SinkError, TxnContext, TxnId};
 use tokio_postgres::{error::SqlState, types::Type};
 
 use super::{
     config::{PostgresStep, Settings},
     connect::Connected,
+    identity::FilledTables,
     markers,
     names::Gid,
 };
@@ -16,10 +18,13 @@ pub(super) async fn prepare<E: From<Failure>>(
     connected: &Connected,
     settings: &Settings,
     txn: &TxnContext,
+    filled: &FilledTables,
     classify: impl FnOnce(Failure) -> E,
 ) -> Result<(), E> {
     let Connected { session, database, .. } = connected;
-    markers::write(session, settings, txn).await?;
+    let (marked, recorded) =
+        join(markers::write(session, settings, txn), filled.record(connected, settings, txn)).await;
+    marked.and(recorded)?;
     let gid = Gid::new(&settings.sink, *database, &txn.client, txn.txn_id);
     settings.step(PostgresStep::Prepare);
     session.run("prepare", &format!("PREPARE TRANSACTION {}", literal(gid.as_str()))).await.map_err(classify)?;
@@ -51,9 +56,9 @@ pub(super) async fn commit(
                 return Ok(Committed::Already);
             }
             let marker = settings.own("marker");
-            Err(SinkError::rejected(format!(
+            Err(SinkError::lost(format!(
                 "{gid} is lost: it is not prepared, and has no commit marker in {marker}. A manual rollback, a \
-                 failover or a restore removed it after the commit decision. Load its rows again and insert its marker"
+                 failover or a restore removed it after the commit decision"
             )))
         }
         Err(failure) => Err(failure.into()),

@@ -61,6 +61,11 @@ pub enum PostgresStep {
     Fence,
 }
 
+#[cfg(feature = "cdc")]
+type Mirrored = crate::cdc::Publication;
+#[cfg(not(feature = "cdc"))]
+type Mirrored = std::convert::Infallible;
+
 type Watch = Arc<dyn Fn(PostgresStep) + Send + Sync>;
 
 /// What the writers and committers of one sink share.
@@ -73,6 +78,10 @@ pub(super) struct Settings {
     pub(super) may_fall_back: bool,
     /// Empty for a mirror, whose records name their tables.
     pub(super) tables: Vec<Table>,
+    /// The publication of a mirror.
+    pub(super) mirrored: Option<Mirrored>,
+    /// A recreated table stops the job. Users may remove dead letters in any way.
+    pub(super) guards_tables: bool,
     pub(super) schema: String,
     pub(super) buffer_bytes: usize,
     pub(super) max_row_bytes: usize,
@@ -96,6 +105,8 @@ impl Settings {
             staging: Staging::Prepared,
             may_fall_back: false,
             tables,
+            mirrored: None,
+            guards_tables: true,
             schema: DEFAULT_SCHEMA.to_owned(),
             buffer_bytes: DEFAULT_BUFFER_BYTES,
             max_row_bytes: DEFAULT_MAX_ROW_BYTES,
@@ -178,7 +189,8 @@ impl<R: Serialize> PostgresSink<R> {
 impl<R: Send + 'static> IntoSink for PostgresSinkBuilder<R> {
     type Sink = PostgresSink<R>;
 
-    fn into_sink(self, context: &SinkContext) -> Result<PostgresSink<R>, Cause> {
+    fn into_sink(mut self, context: &SinkContext) -> Result<PostgresSink<R>, Cause> {
+        self.settings.guards_tables = !context.is_dead_letters;
         let builder = if context.is_dead_letters && self.name.is_none() { self.name("dead-letters") } else { self };
         builder.build().map_err(Cause::new)
     }

@@ -18,13 +18,16 @@ const SAFE: &str = "SELECT set_config(name, '0', false) FROM pg_settings \
      SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'";
 
 const STATE: &str = "SELECT (SELECT oid FROM pg_database WHERE datname = current_database()), pg_is_in_recovery(), \
-     current_setting('max_prepared_transactions')::int > 0";
+     current_setting('max_prepared_transactions')::int > 0, has_function_privilege('pg_control_system()', 'EXECUTE')";
+const SYSTEM: &str = "SELECT system_identifier FROM pg_control_system()";
 
 /// A session and the database it has reached.
 pub(super) struct Connected {
     pub(super) session: Session,
     /// The oid of the database.
     pub(super) database: Oid,
+    /// The cluster's system identifier; zero if the role may not read it.
+    pub(super) system: i64,
     pub(super) can_prepare: bool,
 }
 
@@ -55,7 +58,8 @@ async fn reach(settings: &Settings, application: &str) -> Result<(Connected, boo
     // JIT would take far longer to compile the catalog queries than they take to run.
     let limits = format!(
         "SET lock_timeout = {lock}; SET statement_timeout = {statement}; SET client_min_messages = warning; \
-         SET default_transaction_read_only = off; SET jit = off; SET quote_all_identifiers = off"
+         SET default_transaction_read_only = off; SET jit = off; SET quote_all_identifiers = off; \
+         SET default_transaction_isolation = 'read committed'"
     );
     session.run(doing, &limits).await?;
     session.run(doing, SAFE).await?;
@@ -63,5 +67,9 @@ async fn reach(settings: &Settings, application: &str) -> Result<(Connected, boo
     let read = |error| Failure::new(doing, error);
     let database = row.try_get::<_, Oid>(0).map_err(read)?;
     let (is_standby, can_prepare) = (row.try_get(1).map_err(read)?, row.try_get(2).map_err(read)?);
-    Ok((Connected { session, database, can_prepare }, is_standby))
+    let mut system = 0;
+    if row.try_get(3).map_err(read)? {
+        system = session.query_typed_one(doing, SYSTEM, &[]).await?.try_get(0).map_err(read)?;
+    }
+    Ok((Connected { session, database, system, can_prepare }, is_standby))
 }

@@ -2,12 +2,12 @@
 //!
 //! A later release may add tables, and columns that are nullable or have a default. It marks an incompatible table with
 //! the comment `ratified format N`; no such comment means format 1. Earlier releases reject any added column, so
-//! additions belong in new tables while those may share the schema.
+//! additions belong in new tables, or in [notes](super::notes), while those may share the schema.
 
-use super::config::Settings;
-use crate::database::{Failure, Session, identifier};
+use super::{config::Settings, targets};
+use crate::database::{Failure, Session, TypedValues, identifier};
 use ratified_runtime::SinkError;
-use tokio_postgres::error::SqlState;
+use tokio_postgres::{Row, error::SqlState};
 
 const TABLES: [&str; 4] = ["marker", "owner", "staged", "staged_id"];
 /// Names the lock under which tables are made, so that two who open at once do not meet: the ASCII codes of "ratified".
@@ -18,6 +18,7 @@ pub(crate) const DDL_LOCK: i64 = 0x7261_7469_6669_6564;
 /// * `marker`: one row per commit, written in the same transaction as the data.
 /// * `owner`: the newest epoch of each client.
 /// * `staged`: pending [`Staging::Ledger`](super::Staging::Ledger) transactions, whose rows are in `staged_...` tables.
+///   Rows with id 0 hold each client's claims, and the identity of its tables.
 pub fn control_tables(schema: &str) -> String {
     let schema = identifier(schema);
     let key = "sink text COLLATE \"C\" NOT NULL, client text COLLATE \"C\" NOT NULL";
@@ -35,34 +36,78 @@ CREATE TABLE IF NOT EXISTS {schema}.staged ({key}, txn_id uuid NOT NULL, id bigi
     )
 }
 
-/// Makes the tables, unless they are there, when no privilege to make any is needed; then checks that they can be used.
-pub(super) async fn ensure(session: &mut Session, settings: &Settings) -> Result<(), SinkError> {
-    ensure_tables(session, settings).await.map_err(|failure| {
+/// Creates the tables if any is missing, which alone needs the CREATE privilege. Then checks that they can be used.
+pub(super) async fn ensure(session: &Session, settings: &Settings) -> Result<(), SinkError> {
+    if !exist(session, settings).await? {
+        check_destination(session, settings).await?;
+        create(session, settings).await?;
+    }
+    check(session, settings).await
+}
+
+/// Like [`ensure`], but creates nothing.
+pub(super) async fn check_existing(session: &Session, settings: &Settings) -> Result<(), SinkError> {
+    if exist(session, settings).await? { check(session, settings).await } else { Ok(()) }
+}
+
+/// Runs a statement that inserts into a control table, and creates the tables if it finds none.
+pub(super) async fn write(
+    session: &Session,
+    settings: &Settings,
+    doing: &str,
+    sql: &str,
+    values: TypedValues<'_>,
+) -> Result<Vec<Row>, SinkError> {
+    let mut written = session.query_typed(doing, sql, values).await;
+    if written.as_ref().is_err_and(is_missing) {
+        ensure(session, settings).await?;
+        written = session.query_typed(doing, sql, values).await;
+    }
+    written.map_err(Failure::into_determinate)
+}
+
+pub(super) fn is_missing(failure: &Failure) -> bool {
+    failure.is(&SqlState::UNDEFINED_TABLE) || failure.is(&SqlState::INVALID_SCHEMA_NAME)
+}
+
+/// Treats a control table that does not exist as empty. Only for statements outside a transaction.
+pub(super) fn or_empty<T: Default>(result: Result<T, Failure>) -> Result<T, Failure> {
+    result.or_else(|failure| if is_missing(&failure) { Ok(T::default()) } else { Err(failure) })
+}
+
+async fn exist(session: &Session, settings: &Settings) -> Result<bool, SinkError> {
+    let doing = "find the control tables";
+    let query = "SELECT FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace \
+         WHERE nspname = $1 AND relname = ANY($2)";
+    let found = session.query(doing, query, &[&settings.schema, &TABLES.as_slice()]).await;
+    Ok(found.map_err(Failure::into_determinate)?.len() == TABLES.len())
+}
+
+/// A database without the target tables is probably the wrong one, and must not get control tables.
+async fn check_destination(session: &Session, settings: &Settings) -> Result<(), SinkError> {
+    #[cfg(feature = "cdc")]
+    if let Some(publication) = &settings.mirrored {
+        super::mirror::check_target(session, publication).await?;
+    }
+    for table in &settings.tables {
+        targets::find(session, table).await?;
+    }
+    Ok(())
+}
+
+async fn create(session: &Session, settings: &Settings) -> Result<(), SinkError> {
+    let schema = &settings.schema;
+    // One string of statements is one transaction; the lock ends with it.
+    let statements = format!("SELECT pg_advisory_xact_lock({DDL_LOCK}); {}", control_tables(schema));
+    session.run(&format!("create schema {schema:?}"), &statements).await.map_err(|failure| {
         if failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) {
-            let schema = &settings.schema;
             return SinkError::rejected(format!(
                 "{failure}: cannot create the control tables; run the SQL from \
                  ratified_postgres::control_tables({schema:?}) as a role with CREATE privilege"
             ));
         }
         failure.into_determinate()
-    })?;
-    check(session, settings).await
-}
-
-async fn ensure_tables(session: &Session, settings: &Settings) -> Result<(), Failure> {
-    let doing = format!("create schema {:?}", settings.schema);
-    let count = "SELECT count(*) FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace \
-         WHERE nspname = $1 AND relname = ANY($2)";
-    let tables: Vec<&str> = TABLES.to_vec();
-    let row = session.query_one(&doing, count, &[&settings.schema, &tables]).await?;
-    let found: i64 = row.try_get(0).map_err(|error| Failure::new(&doing, error))?;
-    if usize::try_from(found) == Ok(TABLES.len()) {
-        return Ok(());
-    }
-    // One string of statements is one transaction; the lock ends with it.
-    let statements = format!("SELECT pg_advisory_xact_lock({DDL_LOCK}); {}", control_tables(&settings.schema));
-    session.run(&doing, &statements).await
+    })
 }
 
 /// What a table is asked for, and the columns that it was made with, in the order of their names.

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use ratified_runtime::{ClientName, Epoch, SinkError, TxnContext};
 use tokio::time::{Instant, sleep};
+use tokio_postgres::types::Type;
 
-use super::{config::Settings, names::session_prefix};
-use crate::database::{Failure, Session};
+use super::{config::Settings, control, names::session_prefix};
+use crate::database::{Failure, Session, TypedValues};
 
 /// How often it is looked whether an ended session has gone.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
@@ -21,7 +22,7 @@ pub(super) async fn check_owner(session: &Session, settings: &Settings, txn: &Tx
         None => Ok(()),
         Some(row) => {
             let epoch: String = row.try_get(0).map_err(|error| Failure::new(doing, error))?;
-            refuse_older(settings, &txn.client, txn.epoch, &epoch)
+            refuse_older(&txn.client, txn.epoch, &epoch)
         }
     }
 }
@@ -39,13 +40,32 @@ pub(super) async fn fence(
          since = CASE WHEN excluded.epoch > o.epoch THEN now() ELSE o.since END RETURNING epoch::text",
         settings.own("owner")
     );
-    let (doing, sink) = ("raise the owner's epoch", settings.sink.as_str());
-    let row = session
-        .query_one(doing, &raise, &[&sink, &client.as_str(), &epoch.to_string()])
-        .await
-        .map_err(Failure::into_determinate)?;
-    let newest: String = row.try_get(0).map_err(|error| Failure::new(doing, error))?;
-    refuse_older(settings, client, epoch, &newest)?;
+    let (doing, sink, name, own) =
+        ("raise the owner's epoch", settings.sink.as_str(), client.as_str(), epoch.to_string());
+    let values: TypedValues<'_> = &[(&sink, Type::TEXT), (&name, Type::TEXT), (&own, Type::TEXT)];
+    for row in control::write(session, settings, doing, &raise, values).await? {
+        refuse_older(client, epoch, row.try_get(0).map_err(|error| Failure::new(doing, error))?)?;
+    }
+    await_older(session, settings, client, epoch).await
+}
+
+/// Drops the epoch of another coordinator, and ends that owner's sessions, which no later epoch may exceed.
+pub(super) async fn forget(session: &Session, settings: &Settings, client: &ClientName) -> Result<(), SinkError> {
+    // The role may lack DELETE.
+    let reset =
+        format!("UPDATE {} SET epoch = 0, since = now() WHERE sink = $1 AND client = $2", settings.own("owner"));
+    let updated =
+        session.execute("reset the owner's epoch", &reset, &[&settings.sink.as_str(), &client.as_str()]).await;
+    control::or_empty(updated).map_err(Failure::into_determinate)?;
+    await_older(session, settings, client, Epoch::new(u64::MAX)).await
+}
+
+async fn await_older(
+    session: &Session,
+    settings: &Settings,
+    client: &ClientName,
+    epoch: Epoch,
+) -> Result<(), SinkError> {
     let end = Instant::now() + Duration::from_millis(u64::try_from(session.timeout_ms()).unwrap_or(u64::MAX));
     loop {
         match end_older(session, settings, client, epoch).await.map_err(Failure::into_determinate)? {
@@ -91,15 +111,14 @@ fn is_older(session_name: &str, prefix: &str, epoch: Epoch) -> bool {
     of_session.is_some_and(|of_session| of_session < epoch.as_u64())
 }
 
-fn refuse_older(settings: &Settings, client: &ClientName, epoch: Epoch, newest: &str) -> Result<(), SinkError> {
+fn refuse_older(client: &ClientName, epoch: Epoch, newest: &str) -> Result<(), SinkError> {
     // Numerics compare as numbers only in the database; an epoch that is no u64 is newer than all.
     if newest.parse::<u64>().is_ok_and(|newest| newest <= epoch.as_u64()) {
         return Ok(());
     }
-    let table = settings.own("owner");
     Err(SinkError::rejected(format!(
         "a newer owner of {client} has fenced this one with epoch {newest}, while this one has epoch {epoch}; stop \
-         this instance, or if the coordinator was replaced, delete the client's row from {table}"
+         this instance, or check that it uses the same coordinator as that owner"
     )))
 }
 

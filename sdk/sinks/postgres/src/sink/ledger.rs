@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     config::{PostgresStep, Settings},
+    control::{self, or_empty},
     markers,
     names::session_name,
     targets::Target,
@@ -102,26 +103,21 @@ pub(super) async fn note_staged(
 pub(super) async fn is_staged(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<bool, Failure> {
     let query = format!("SELECT 1 FROM {} WHERE sink = $1 AND client = $2 AND txn_id = $3", settings.own("staged"));
     let (sink, client, txn_id) = (settings.sink.as_str(), txn.client.as_str(), txn.txn_id.as_uuid());
-    Ok(session.query_opt("find the staged transaction", &query, &[&sink, &client, &txn_id]).await?.is_some())
+    Ok(or_empty(session.query_opt("find the staged transaction", &query, &[&sink, &client, &txn_id]).await)?.is_some())
 }
 
 /// Moves the staged rows to their targets and notes that, all at one instant; or finds the note.
 pub(super) async fn commit(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<Committed, SinkError> {
     settings.step(PostgresStep::Commit);
     begin(session, settings, txn).await?;
-    if !markers::write_if_missing(session, settings, txn).await? {
+    let is_new = markers::write_if_missing(session, settings, txn).await;
+    if !is_new.map_err(|failure| if control::is_missing(&failure) { lost(settings, txn) } else { failure.into() })? {
         session.run("end", "ROLLBACK").await?;
         return Ok(Committed::Already);
     }
     let Some((id, parts)) = take_note(session, settings, txn).await? else {
         session.run("end", "ROLLBACK").await?;
-        let (staged, marker) = (settings.own("staged"), settings.own("marker"));
-        return Err(SinkError::rejected(format!(
-            "{} of {} is lost: it is not staged in {staged}, and has no commit marker in {marker}. A manual \
-             deletion, a failover or a restore removed it after the commit decision. Load its rows again and insert \
-             its marker",
-            txn.txn_id, txn.client
-        )));
+        return Err(lost(settings, txn));
     };
     for part in &parts {
         let moved = move_rows(session, settings, id, part).await;
@@ -134,8 +130,20 @@ pub(super) async fn commit(session: &Session, settings: &Settings, txn: &TxnCont
     Ok(Committed::Now)
 }
 
+fn lost(settings: &Settings, txn: &TxnContext) -> SinkError {
+    let (staged, marker) = (settings.own("staged"), settings.own("marker"));
+    SinkError::lost(format!(
+        "{} of {} is lost: it is not staged in {staged}, and has no commit marker in {marker}. A manual deletion, a \
+         failover or a restore removed it after the commit decision",
+        txn.txn_id, txn.client
+    ))
+}
+
 /// Removes what is staged, if it is.
 pub(super) async fn abort(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), SinkError> {
+    if !is_staged(session, settings, txn).await? {
+        return Ok(());
+    }
     begin(session, settings, txn).await?;
     if let Some((id, parts)) = take_note(session, settings, txn).await? {
         for part in &parts {
@@ -150,7 +158,7 @@ pub(super) async fn abort(session: &Session, settings: &Settings, txn: &TxnConte
 pub(super) async fn list(session: &Session, settings: &Settings, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
     let query = format!("SELECT txn_id FROM {} WHERE sink = $1 AND client = $2", settings.own("staged"));
     let (doing, sink) = ("list staged transactions", settings.sink.as_str());
-    let rows = session.query(doing, &query, &[&sink, &client.as_str()]).await?;
+    let rows = or_empty(session.query(doing, &query, &[&sink, &client.as_str()]).await)?;
     rows.iter().map(|row| markers::id_of(row, doing, &settings.own("staged"))).collect()
 }
 
@@ -225,11 +233,7 @@ async fn check_complete(
         tracing::warn!(set_aside, %stage, "committing without the staged rows that were set aside");
         return Ok(());
     }
-    Err(SinkError::rejected(format!(
-        "{stage} holds {moved} rows of a transaction that staged {rows}: some were removed. Restore them, or accept \
-         the loss by correcting \"rows\" in the parts column of {} where id = {id}",
-        settings.own("staged")
-    )))
+    Err(SinkError::lost(format!("{stage} holds {moved} rows of a transaction that staged {rows}: some were removed")))
 }
 
 fn with_remedy(failure: Failure, settings: &Settings, id: i64, parts: &[Part]) -> SinkError {

@@ -1,11 +1,13 @@
 //! Markers: the rows that prove a commit. See the [crate](crate).
 
 use ratified_runtime::{ClientName, CommitOrder, MAX_VISIBLE, SinkError, TxnContext, TxnId};
-use tokio_postgres::Row;
+use tokio_postgres::{Row, types::Type};
 use uuid::Uuid;
 
-use super::config::Settings;
-use crate::database::{Failure, Session, literal};
+use super::{config::Settings, control::or_empty};
+use crate::database::{Failure, Session, TypedValues};
+
+const FIND_COMMIT: &str = "find the last commit marker";
 
 /// Most markers removed at once: a bound on how long that takes.
 const MAX_REMOVED: i64 = 10_000;
@@ -24,41 +26,75 @@ pub(super) async fn write_if_missing(
     settings: &Settings,
     txn: &TxnContext,
 ) -> Result<bool, Failure> {
-    insert(session, settings, txn, " ON CONFLICT DO NOTHING").await.map(|written| written == 1)
+    insert(session, settings, txn, " ON CONFLICT DO NOTHING").await
 }
 
-async fn insert(session: &Session, settings: &Settings, txn: &TxnContext, conflict: &str) -> Result<u64, Failure> {
+async fn insert(session: &Session, settings: &Settings, txn: &TxnContext, conflict: &str) -> Result<bool, Failure> {
     let table = settings.own("marker");
     let insert = format!(
-        "INSERT INTO {table} (sink, client, txn_id, checkpoint) VALUES ($1, $2, $3, $4::text::numeric){conflict}"
+        "INSERT INTO {table} (sink, client, txn_id, checkpoint) VALUES ($1, $2, $3, $4::text::numeric){conflict} \
+         RETURNING 1"
     );
     let checkpoint = txn.checkpoint.map(|checkpoint| checkpoint.to_string());
     let (sink, client, txn_id) = (settings.sink.as_str(), txn.client.as_str(), txn.txn_id.as_uuid());
-    session.execute("write the marker", &insert, &[&sink, &client, &txn_id, &checkpoint]).await
+    let values: TypedValues<'_> =
+        &[(&sink, Type::TEXT), (&client, Type::TEXT), (&txn_id, Type::UUID), (&checkpoint, Type::TEXT)];
+    Ok(!session.query_typed("write the marker", &insert, values).await?.is_empty())
 }
 
 /// Whether the transaction is committed, as far as this database knows.
 pub(super) async fn is_there(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<bool, Failure> {
     let query = format!("SELECT 1 FROM {} WHERE sink = $1 AND client = $2 AND txn_id = $3", settings.own("marker"));
     let (sink, client, txn_id) = (settings.sink.as_str(), txn.client.as_str(), txn.txn_id.as_uuid());
-    Ok(session.query_opt("look for the marker", &query, &[&sink, &client, &txn_id]).await?.is_some())
+    Ok(or_empty(session.query_opt("look for the marker", &query, &[&sink, &client, &txn_id]).await)?.is_some())
 }
 
-/// Fails if the database has lost this commit. A newer marker is proof too, because only it allows this one to be pruned.
-pub(super) async fn verify(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), SinkError> {
+/// Returns the marker that proves this commit. A newer one is proof too, because only it allows this one to be pruned.
+pub(super) async fn verify(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<TxnId, SinkError> {
     let table = settings.own("marker");
-    let query = format!("SELECT 1 FROM {table} WHERE sink = $1 AND client = $2 AND txn_id >= $3 LIMIT 1");
-    let (sink, client, txn_id) = (settings.sink.as_str(), txn.client.as_str(), txn.txn_id.as_uuid());
-    if session.query_opt("find the last commit marker", &query, &[&sink, &client, &txn_id]).await?.is_some() {
-        return Ok(());
-    }
-    Err(SinkError::unusable(format!(
-        "commit {txn_id} of {client} is missing from {table}: the database was restored to an earlier state, or is \
-         another one, and resuming would leave a gap. Connect to a database that has this commit. To resume without \
-         it, load any missing rows yourself and run: INSERT INTO {table} (sink, client, txn_id) VALUES ({}, {}, '{txn_id}')",
-        literal(sink),
-        literal(client)
-    )))
+    let query =
+        format!("SELECT txn_id FROM {table} WHERE sink = $1 AND client = $2 AND txn_id >= $3 ORDER BY txn_id LIMIT 1");
+    id_of(&proof(session, settings, &txn.client, txn.txn_id, &query).await?, FIND_COMMIT, &table)
+}
+
+/// Like [`verify`], for a marker that was seen. A newer one may have been committed earlier, so it is proof only if
+/// pruning has passed this one.
+pub(super) async fn verify_seen(
+    session: &Session,
+    settings: &Settings,
+    client: &ClientName,
+    txn_id: TxnId,
+) -> Result<(), SinkError> {
+    let markers = format!("FROM {} WHERE sink = $1 AND client = $2", settings.own("marker"));
+    let query = format!(
+        "SELECT WHERE EXISTS (SELECT {markers} AND txn_id = $3) OR (SELECT txn_id {markers} ORDER BY txn_id LIMIT 1) > $3"
+    );
+    proof(session, settings, client, txn_id, &query).await.map(drop)
+}
+
+async fn proof(
+    session: &Session,
+    settings: &Settings,
+    client: &ClientName,
+    txn_id: TxnId,
+    query: &str,
+) -> Result<Row, SinkError> {
+    let (sink, name, id) = (settings.sink.as_str(), client.as_str(), txn_id.as_uuid());
+    let values: TypedValues<'_> = &[(&sink, Type::TEXT), (&name, Type::TEXT), (&id, Type::UUID)];
+    or_empty(session.query_typed(FIND_COMMIT, query, values).await)?.pop().ok_or_else(|| {
+        SinkError::lost(format!(
+            "commit {txn_id} of {client} is missing from {} in {}: the database was restored, has failed over to a \
+             standby that lagged, or is another one",
+            settings.own("marker"),
+            settings.database.address()
+        ))
+    })
+}
+
+pub(super) async fn forget(session: &Session, settings: &Settings, client: &ClientName) -> Result<(), Failure> {
+    let delete = format!("DELETE FROM {} WHERE sink = $1 AND client = $2", settings.own("marker"));
+    or_empty(session.execute("remove the markers", &delete, &[&settings.sink.as_str(), &client.as_str()]).await)
+        .map(drop)
 }
 
 /// The newest transactions of a client that are committed, in ascending order.
@@ -70,7 +106,7 @@ pub(super) async fn list(session: &Session, settings: &Settings, client: &Client
     let (doing, sink) = ("list the markers", settings.sink.as_str());
     let most = i64::try_from(MAX_VISIBLE).unwrap_or(i64::MAX);
     let rows = session.query(doing, &query, &[&sink, &client.as_str(), &most]).await;
-    let rows = rows.map_err(Failure::into_determinate)?;
+    let rows = or_empty(rows).map_err(Failure::into_determinate)?;
     rows.iter().rev().map(|row| id_of(row, doing, &settings.own("marker"))).collect()
 }
 

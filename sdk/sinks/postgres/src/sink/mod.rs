@@ -2,6 +2,7 @@
 
 mod blame;
 mod catalog;
+mod claims;
 mod columns;
 mod commit;
 mod committer;
@@ -13,14 +14,17 @@ mod encode;
 mod fence;
 mod fitness;
 mod handle;
+mod identity;
 mod keyed;
 mod ledger;
 mod markers;
 #[cfg(feature = "cdc")]
 mod mirror;
 mod names;
+mod notes;
 mod order;
 mod row;
+mod seen;
 mod table;
 mod targets;
 mod text;
@@ -81,8 +85,12 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
     type Committer = PostgresCommitter;
 
     fn capabilities(&self) -> Capabilities {
+        let Settings { database, tables, .. } = &*self.settings;
+        let names: Vec<_> = tables.iter().map(Table::unquoted).collect();
+        let noun = if names.len() == 1 { "table" } else { "tables" };
         Capabilities::default()
-            .place(self.settings.database.place(self.settings.sink.as_str()))
+            .place(database.place(self.settings.sink.as_str()))
+            .destination(format!("{noun} {} in {}", names.join(", "), database.address()))
             .ordered(self.settings.is_keyed())
             .checkpoint_hint(CheckpointHint::default().records(CHECKPOINT_ROWS))
     }

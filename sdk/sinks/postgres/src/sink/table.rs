@@ -122,6 +122,11 @@ impl Table {
         qualified(self.schema.as_deref(), &self.name)
     }
 
+    /// Its name, as the program gave it.
+    pub(super) fn unquoted(&self) -> String {
+        self.schema.as_ref().map_or_else(|| self.name.clone(), |schema| format!("{schema}.{}", self.name))
+    }
+
     /// Its columns, quoted for a statement.
     pub(super) fn column_list(&self) -> String {
         let quoted: Vec<_> = self.columns.iter().map(|column| identifier(column)).collect();

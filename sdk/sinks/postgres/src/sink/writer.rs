@@ -17,6 +17,7 @@ use super::{
     copy::Line,
     encode::{Encoder, Mapping},
     handle::{PostgresHandle, Staging},
+    identity::FilledTables,
     targets::Targets,
     transaction::Transaction,
 };
@@ -27,6 +28,7 @@ use crate::database::Failure;
 pub struct PostgresWriter<R> {
     settings: Arc<Settings>,
     targets: Arc<Targets>,
+    filled: FilledTables,
     idle: Option<Line>,
     current: Current<Box<Transaction>, u64>,
     last_staged: Option<TxnId>,
@@ -67,7 +69,8 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
         {
             line.await_commit(&self.settings, txn, self.last_staged).await?;
         }
-        let open = Transaction::begin(line, txn, self.settings.clone(), self.targets.clone()).await?;
+        let open =
+            Transaction::begin(line, txn, self.settings.clone(), self.targets.clone(), self.filled.clone()).await?;
         self.current.begin(txn, Box::new(open));
         Ok(PostgresHandle::new(self.settings.sink.as_str(), self.settings.staging))
     }
@@ -134,7 +137,7 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
                 self.put_back(Stage::Prepared(open.rows), prepared)?;
                 self.settings.step(PostgresStep::Prepared);
                 (self.idle, self.last_staged) = (Some(open.line), Some(txn.txn_id));
-                (self.targets, self.is_full) = (open.targets, false);
+                (self.targets, self.filled, self.is_full) = (open.targets, open.filled, false);
                 open.rows
             }
         };
@@ -148,8 +151,8 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
 
 impl<R: Send + 'static> PostgresWriter<R> {
     pub(super) async fn open(mut settings: Arc<Settings>, mapping: Arc<Mapping<R>>) -> Result<Self, SinkError> {
-        let mut connected = connect(&settings, WRITER).await?;
-        control::ensure(&mut connected.session, &settings).await?;
+        let connected = connect(&settings, WRITER).await?;
+        control::ensure(&connected.session, &settings).await?;
         if settings.may_fall_back && !connected.can_prepare {
             settings.fallback_warning.call_once(|| {
                 tracing::warn!(
@@ -159,8 +162,20 @@ impl<R: Send + 'static> PostgresWriter<R> {
             Arc::make_mut(&mut settings).staging = Staging::Ledger;
         }
         let (encoder, targets) = Encoder::open(&connected.session, &settings, mapping).await?;
+        let names: Vec<_> = targets.tables.iter().map(|target| target.table.clone()).collect();
+        let filled = FilledTables::among(&connected.session, &names).await?;
         let (idle, current) = (Some(Line::new(connected)), Current::default());
-        Ok(Self { settings, targets, idle, current, last_staged: None, staged_bytes: 0, is_full: false, encoder })
+        Ok(Self {
+            settings,
+            targets,
+            filled,
+            idle,
+            current,
+            last_staged: None,
+            staged_bytes: 0,
+            is_full: false,
+            encoder,
+        })
     }
 
     fn put_back<T>(&mut self, stage: Stage<Box<Transaction>, u64>, result: Result<T, Fault>) -> Result<T, SinkError> {

@@ -5,7 +5,7 @@ use ratified::{Committed, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink};
 use ratified_postgres::Staging;
 use ratified_servers::Postgres;
 
-use crate::site::{Place, STAGINGS, client, number, open, stage, txn};
+use crate::site::{Place, STAGINGS, client, loss, number, open, stage, txn};
 
 fn rejection<T: std::fmt::Debug>(result: Result<T, SinkError>) -> String {
     match result {
@@ -24,10 +24,10 @@ async fn a_prepared_transaction_rolled_back_by_hand_is_told_to_be_lost_when_it_w
     place.server.sql(&format!("ROLLBACK PREPARED '{gid}'"));
     let expected = format!(
         "{gid} is lost: it is not prepared, and has no commit marker in \"own\".\"marker\". A manual rollback, a \
-         failover or a restore removed it after the commit decision. Load its rows again and insert its marker"
+         failover or a restore removed it after the commit decision"
     );
     for _ in 0..2 {
-        assert_eq!(rejection(committer.commit(&txn(1), &handle).await), expected);
+        assert_eq!(loss(committer.commit(&txn(1), &handle).await), expected);
     }
     assert_eq!(place.visible(), Vec::<u64>::new());
     // Had it been decided to abort it, all would be well.
@@ -62,11 +62,11 @@ async fn staged_rows_removed_by_hand_are_told_to_be_lost_as_a_whole_or_in_part()
     for table in stage_table.lines() {
         place.server.sql(&format!("DELETE FROM own.{table} WHERE n = 2"));
     }
-    let why = rejection(committer.commit(&txn(1), &handle).await);
+    let why = loss(committer.commit(&txn(1), &handle).await);
     assert!(why.contains("holds 2 rows of a transaction that staged 3: some were removed"), "{why}");
     assert_eq!((place.visible(), committer.list_staged(&client()).await.unwrap()), (vec![], vec![txn(1).txn_id]));
-    place.server.sql("DELETE FROM own.staged");
-    let why = rejection(committer.commit(&txn(1), &handle).await);
+    place.server.sql("DELETE FROM own.staged WHERE id > 0");
+    let why = loss(committer.commit(&txn(1), &handle).await);
     let expected = format!("{} of shop.sink.0 is lost: it is not staged in \"own\".\"staged\", and", txn(1).txn_id);
     assert!(why.starts_with(&expected), "{why}");
     assert_eq!(place.server.sql("SELECT count(*) FROM own.marker"), "0", "a lost commit leaves no marker");

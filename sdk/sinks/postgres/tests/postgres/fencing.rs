@@ -75,7 +75,7 @@ async fn an_owner_that_wakes_up_late_is_refused_whatever_it_does() {
         committer.fence(&client(), Epoch::new(u64::MAX)).await.unwrap();
         let expected = format!(
             "a newer owner of shop.sink.0 has fenced this one with epoch {}, while this one has epoch 1; stop this \
-             instance, or if the coordinator was replaced, delete the client's row from \"own\".\"owner\"",
+             instance, or check that it uses the same coordinator as that owner",
             u64::MAX
         );
         let refused = [

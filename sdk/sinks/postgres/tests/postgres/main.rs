@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
 mod administrator;
+mod claims;
 mod connections;
 mod contract;
 mod decision_row;
@@ -13,6 +14,7 @@ mod markers;
 mod orphans;
 mod positions;
 mod records;
+mod replaced;
 mod rights;
 mod setup;
 mod site;

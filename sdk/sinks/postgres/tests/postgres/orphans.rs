@@ -102,7 +102,7 @@ async fn child_that_dies() {
 }
 
 fn staged(place: &Place) -> (String, String) {
-    let rows = "SELECT coalesce(string_agg(client || ' ' || txn_id, ', '), '') FROM own.staged";
+    let rows = "SELECT coalesce(string_agg(client || ' ' || txn_id, ', '), '') FROM own.staged WHERE id > 0";
     (place.prepared(), place.server.sql(rows))
 }
 

@@ -28,6 +28,7 @@ async fn a_table_that_cannot_be_written_is_told_at_open() {
     let place = Place::new();
     let name = &place.name;
     place.server.sql(&format!("CREATE UNLOGGED TABLE {name}.fleeting (n bigint); CREATE ROLE job LOGIN"));
+    place.server.sql(&control_tables("own"));
     let here = |table: Table| table.in_schema(name).unwrap();
     assert_eq!(
         refusal(&place, here(Table::new("lost", ["n"]).unwrap()), "tester").await,
@@ -121,7 +122,9 @@ async fn an_identity_column_takes_what_a_record_fills_in_both_ways_to_stage() {
 async fn the_documented_privileges_are_enough() {
     let place = Place::new();
     let name = &place.name;
-    place.server.sql("CREATE ROLE job LOGIN");
+    place
+        .server
+        .sql(&format!("CREATE ROLE job LOGIN; GRANT USAGE ON SCHEMA {name} TO job; GRANT INSERT ON {name}.low TO job"));
     assert!(refusal(&place, place.table("low"), "job").await.contains("permission denied for database postgres"));
     place.server.sql(&control_tables("own"));
     let of_prepared = format!(

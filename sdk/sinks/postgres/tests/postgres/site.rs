@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicU32, Ordering},
 };
 
-use ratified::{Cause, ClientName, Epoch, SinkWriter, TwoPhaseSink, TxnContext, TxnId};
+use ratified::{Cause, ClientName, Epoch, SinkError, SinkWriter, TwoPhaseSink, TxnContext, TxnId};
 
 use ratified_postgres::{
     CopyRow, Database, PgRecord, PostgresHandle, PostgresSink, PostgresSinkBuilder, PostgresWriter, Staging, Table,
@@ -108,6 +108,15 @@ pub(crate) async fn stage(writer: &mut PostgresWriter<Number>, txn: &TxnContext,
     writer.write(txn, &mut handle, records).await.unwrap();
     writer.pre_commit(txn, &mut handle).await.unwrap();
     handle
+}
+
+/// The text of an error that must be a loss.
+#[track_caller]
+pub(crate) fn loss<T: std::fmt::Debug>(result: Result<T, SinkError>) -> String {
+    match result {
+        Err(SinkError::Rejected(cause)) if cause.is_lost() => cause.to_string(),
+        other => panic!("not a loss: {other:?}"),
+    }
 }
 
 /// A committer and a writer, made as the runtime makes them.

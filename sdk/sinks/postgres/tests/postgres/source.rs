@@ -161,7 +161,7 @@ async fn a_job_from_table_to_table_that_fails_half_way_moves_every_row_once() {
     assert_eq!(place.visible(), (1..=500).map(|n| n * 7).collect::<Vec<u64>>());
     assert_eq!(resumed.len(), 1);
     assert_eq!(
-        (place.prepared(), place.server.sql("SELECT count(*) FROM own.staged")),
+        (place.prepared(), place.server.sql("SELECT count(*) FROM own.staged WHERE id > 0")),
         (String::new(), "0".to_owned())
     );
     coordinator.shutdown().await.unwrap();

@@ -5,6 +5,7 @@ mod mapping;
 mod net;
 mod plan;
 mod statements;
+mod target;
 mod writer;
 
 use std::{sync::Arc, time::Duration};
@@ -12,6 +13,7 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 use ratified_runtime::{Capabilities, Cause, CheckpointHint, SinkError, TwoPhaseSink};
 
+pub(super) use self::target::{check_target, keep_losses};
 pub use self::writer::MirrorWriter;
 use super::{DEFAULT_SCHEMA, PostgresCommitter, PostgresHandle, config::Settings, names::SinkId};
 use crate::{
@@ -76,6 +78,7 @@ impl MirrorSink {
 
     fn settings(&self) -> Result<Arc<Settings>, SinkError> {
         let mut settings = Settings::new(self.target.clone(), Vec::new());
+        settings.mirrored = Some(self.publication.clone());
         settings.sink = SinkId::parse(&self.name).map_err(SinkError::unusable)?;
         settings.schema = checked_name("schema", &self.schema).map_err(SinkError::unusable)?;
         Ok(Arc::new(settings))
@@ -91,7 +94,12 @@ impl TwoPhaseSink for MirrorSink {
 
     fn capabilities(&self) -> Capabilities {
         let hint = CheckpointHint::default().interval(Duration::from_secs(1));
-        Capabilities::default().place(self.target.place(&self.name)).ordered(true).checkpoint_hint(hint)
+        let destination = format!("the tables of publication {} in {}", self.publication.name(), self.target.address());
+        Capabilities::default()
+            .place(self.target.place(&self.name))
+            .destination(destination)
+            .ordered(true)
+            .checkpoint_hint(hint)
     }
 
     ratified_runtime::deprecated_flags!(sink);

@@ -44,7 +44,7 @@ impl Planner {
 
     pub(super) async fn plan(&self, session: &Session, version: &Arc<TableSchema>) -> Result<Plan, SinkError> {
         let mut table = Table::named(Some(&version.schema), &version.name);
-        let own_rows = own_rows(session, &table, version).await?;
+        let own_rows = own_rows(session, &table).await?;
         let columns = self.matching_columns(session, &table, version).await?;
         let (mut sent, mut filled, mut key) = (Vec::new(), Vec::new(), Vec::new());
         for (at, column) in version.columns.iter().enumerate() {
@@ -68,7 +68,16 @@ impl Planner {
             Err(error) => return Err(error),
         };
         let sent = (sent.len() < version.columns.len()).then_some(sent);
-        Ok(Plan { version: version.clone(), table, own_rows, sent, key, statements, changes: NetChanges::default() })
+        Ok(Plan {
+            version: version.clone(),
+            table,
+            is_used: false,
+            own_rows,
+            sent,
+            key,
+            statements,
+            changes: NetChanges::default(),
+        })
     }
 
     /// Like [`plan`](Self::plan), at the point in the stream where the table was altered.
@@ -110,11 +119,12 @@ pub(super) fn is_same_table(left: &TableSchema, right: &TableSchema) -> bool {
     (&left.name, &left.schema) == (&right.name, &right.schema)
 }
 
-async fn own_rows(session: &Session, table: &Table, version: &TableSchema) -> Result<String, SinkError> {
+pub(super) async fn own_rows(session: &Session, table: &Table) -> Result<String, SinkError> {
     let (doing, query) = ("find the target table", "SELECT relkind = 'p' FROM pg_class WHERE oid = to_regclass($1)");
     let row = session.query_opt(doing, query, &[&table.quoted()]).await?.ok_or_else(|| {
         SinkError::unusable(format!(
-            "table {version} does not exist in the target; create it, for example with pg_dump --schema-only"
+            "table {} does not exist in the target; create it, for example with pg_dump --schema-only",
+            table.unquoted()
         ))
     })?;
     let is_partitioned = row.try_get(0).map_err(|error| Failure::new(doing, error))?;
@@ -124,7 +134,9 @@ async fn own_rows(session: &Session, table: &Table, version: &TableSchema) -> Re
 /// A target table and its buffered changes.
 pub(super) struct Plan {
     pub(super) version: Arc<TableSchema>,
-    table: Table,
+    pub(super) table: Table,
+    /// The table has received a change.
+    pub(super) is_used: bool,
     own_rows: String,
     /// The source columns that the target has; `None` if it has all.
     sent: Option<Vec<usize>>,
@@ -222,7 +234,8 @@ impl Plan {
         if found != expected {
             let why = format!(
                 "the target has only {found} of {expected} rows that the source updated or deleted, so it was changed \
-                 outside this job; restore the missing rows, or take a new snapshot"
+                 outside this job, restored or failed over; restore the missing rows, or run the job's `reset` command, \
+                 empty the target and take a new snapshot"
             );
             return Err(Failure::permanent(&format!("mirror table {}", self.version), why));
         }

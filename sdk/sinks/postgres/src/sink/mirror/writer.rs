@@ -11,7 +11,7 @@ use tokio_postgres::error::SqlState;
 
 use super::{
     plan::{Plan, Planner, is_same_table},
-    source_error,
+    source_error, target,
 };
 use crate::{
     cdc::{Change, Operation, TableSchema},
@@ -20,6 +20,7 @@ use crate::{
         connect::{WRITER, connect},
         control,
         copy::Line,
+        identity::FilledTables,
         writer::ends_the_transaction,
     },
 };
@@ -35,6 +36,7 @@ const SESSION: &str = "SET DateStyle = ISO; SET IntervalStyle = postgres; SET Ti
 /// The writer of a [`MirrorSink`](super::MirrorSink).
 pub struct MirrorWriter {
     planner: Arc<Planner>,
+    filled: FilledTables,
     idle: Option<Box<Connection>>,
     current: Current<Box<Connection>, ()>,
     last_staged: Option<TxnId>,
@@ -51,17 +53,23 @@ impl MirrorWriter {
     pub(super) async fn open(planner: Planner) -> Result<Self, SinkError> {
         let planner = Arc::new(planner);
         let mut connection = Connection::open(planner.clone()).await?;
-        let session = &mut connection.line.connected.session;
-        if planner.publication.is_in(session).await.map_err(source_error)? {
-            return Err(SinkError::unusable("the target is the source database itself; correct the target URL"));
-        }
+        let session = &connection.line.connected.session;
+        target::check_not_source(session, &planner.publication).await?;
         control::ensure(session, &planner.settings).await?;
+        let filled = target::filled_tables(session, &planner.publication).await?;
         // After the first commit, a backlog may have to reach the target before the target can match the source.
         let marker = format!("SELECT FROM {} WHERE sink = $1 LIMIT 1", planner.settings.own("marker"));
         if session.query_opt("find a commit marker", &marker, &[&planner.settings.sink.as_str()]).await?.is_none() {
             connection.plans = planner.plan_all(session).await?;
         }
-        Ok(Self { planner, idle: Some(connection), current: Current::default(), last_staged: None, staged_bytes: 0 })
+        Ok(Self {
+            planner,
+            filled,
+            idle: Some(connection),
+            current: Current::default(),
+            last_staged: None,
+            staged_bytes: 0,
+        })
     }
 
     fn put_back(&mut self, stage: Result<Stage<Box<Connection>, ()>, SinkError>) -> Result<(), SinkError> {
@@ -111,7 +119,7 @@ impl SinkWriter for MirrorWriter {
 
     async fn pre_commit(&mut self, txn: &TxnContext, _: &mut PostgresHandle) -> Result<(), SinkError> {
         if let Stage::Open(mut connection) = self.current.take(txn)? {
-            if let Err(error) = connection.prepare(txn).await {
+            if let Err(error) = connection.prepare(txn, &mut self.filled).await {
                 return self.put_back(Err(error));
             }
             (self.idle, self.last_staged) = (Some(connection), Some(txn.txn_id));
@@ -180,6 +188,7 @@ impl Connection {
                 self.copying = copying;
             }
             let plan = self.plans.get_mut(index).ok_or_else(|| SinkError::unusable("a mirrored table has no plan"))?;
+            plan.is_used = true;
             let Some(row) = snapshot_row else {
                 self.window_bytes += plan.add(change)?;
                 continue;
@@ -242,8 +251,11 @@ impl Connection {
         Ok(())
     }
 
-    async fn prepare(&mut self, txn: &TxnContext) -> Result<(), SinkError> {
+    async fn prepare(&mut self, txn: &TxnContext, filled: &mut FilledTables) -> Result<(), SinkError> {
         self.flush().await?;
-        commit::prepare(&self.line.connected, &self.planner.settings, txn, SinkError::from).await
+        for plan in self.plans.iter().filter(|plan| plan.is_used) {
+            filled.add(&plan.table.quoted());
+        }
+        commit::prepare(&self.line.connected, &self.planner.settings, txn, filled, SinkError::from).await
     }
 }

@@ -19,6 +19,7 @@ use super::{
     copy::Line,
     encode::Encoder,
     handle::Staging,
+    identity::FilledTables,
     keyed::locks,
     ledger::{self, Part, Span},
     order::Runs,
@@ -54,6 +55,7 @@ pub(super) struct Transaction {
     /// Rows sent so far.
     pub(super) rows: u64,
     trial: Option<Trial>,
+    pub(super) filled: FilledTables,
 }
 
 impl Transaction {
@@ -62,6 +64,7 @@ impl Transaction {
         txn: &TxnContext,
         settings: Arc<Settings>,
         targets: Arc<Targets>,
+        filled: FilledTables,
     ) -> Result<Self, SinkError> {
         line.begin(&settings, txn).await?;
         let (session, client) = (line.session(), txn.client.clone());
@@ -86,6 +89,7 @@ impl Transaction {
             moves,
             rows,
             trial,
+            filled,
         })
     }
 
@@ -144,6 +148,7 @@ impl Transaction {
         let (targets, mut keyed) = (self.targets.clone(), Vec::new());
         for (table, rows) in self.buffers.take() {
             let target = targets.get(table)?;
+            self.filled.add(&target.table);
             if target.keyed.is_some() {
                 self.finish_copy().await?;
                 self.rows += rows.count as u64;
@@ -211,8 +216,8 @@ impl Transaction {
         if let Some(id) = self.stage_id {
             return self.commit_staged(txn, id).await;
         }
-        commit::prepare(&self.line.connected, &self.settings, txn, |failure| Fault::of(failure, &self.targets.tables))
-            .await
+        let classify = |failure| Fault::of(failure, &self.targets.tables);
+        commit::prepare(&self.line.connected, &self.settings, txn, &self.filled, classify).await
     }
 
     async fn check_types(&self) -> Result<(), SinkError> {
@@ -237,6 +242,7 @@ impl Transaction {
         self.rehearse(txn, id, &moves).await?;
         let parts: Vec<_> = moves.into_iter().map(|(_, part)| part).collect();
         ledger::note_staged(session, &self.settings, txn, id, &parts).await?;
+        self.filled.record(&self.line.connected, &self.settings, txn).await?;
         self.settings.step(PostgresStep::Prepare);
         session.run("commit the staged rows", "COMMIT").await?;
         if ledger::is_staged(session, &self.settings, txn).await? {

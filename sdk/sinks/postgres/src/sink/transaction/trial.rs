@@ -169,6 +169,7 @@ impl Transaction {
                 });
             }
             self.trial.get_or_insert_default().suspects.accepted(target, &bytes);
+            self.filled.add(&target.table);
             runs.push(Run {
                 table,
                 count: rows.count,

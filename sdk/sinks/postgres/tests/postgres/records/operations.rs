@@ -43,9 +43,6 @@ async fn a_restored_database_is_noticed_even_after_commits_of_only_a_position() 
         let error = run(inputs.len()).await.unwrap_err().to_string();
         assert!(error.contains(&format!("commit {last} of shop")), "{error}");
         assert_eq!(shop.ids(), "|1|");
-        shop.server.sql(error.split_once("run: ").unwrap().1);
-        run(inputs.len()).await.unwrap();
-        assert_eq!(shop.ids(), "|1 3|");
     }
 }
 
@@ -72,7 +69,9 @@ async fn additions_to_the_control_tables_are_tolerated_and_a_newer_format_is_an_
     let (committer, mut writer) = open(&sink).await;
     let handle = stage(&mut writer, &txn(1), &[1]).await;
     let edit = |change: &str| {
-        place.server.sql(&format!("UPDATE own.staged SET parts = jsonb_build_array((parts::jsonb -> 0) {change})"))
+        place
+            .server
+            .sql(&format!("UPDATE own.staged SET parts = jsonb_build_array((parts::jsonb -> 0) {change}) WHERE id > 0"))
     };
     edit(r#"|| '{"version": 2, "added": true}'"#);
     let error = committer.commit(&txn(1), &handle).await.unwrap_err();

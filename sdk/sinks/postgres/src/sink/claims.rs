@@ -1,0 +1,96 @@
+//! The runtime's claims. Each call of a running job is one statement, and one round trip.
+
+use async_trait::async_trait;
+use ratified_runtime::{ClaimStore, ClientName, SinkError};
+use tokio_postgres::{Row, types::Type};
+
+use super::{
+    committer::PostgresCommitter,
+    control::{self, or_empty},
+    fence, identity, markers,
+    notes::{Kind, NOT_STAGED},
+};
+use crate::database::{Failure, TypedValues};
+
+/// The next prepare or commit flushes and replicates all earlier WAL, so a claim need not wait for that itself.
+const WITHOUT_FLUSH: &str = "set_config('synchronous_commit', 'off', true)";
+
+pub(super) struct ClaimRows {
+    committer: PostgresCommitter,
+    client: ClientName,
+    table: String,
+    sink: String,
+}
+
+impl ClaimRows {
+    pub(super) fn new(committer: &PostgresCommitter, client: &ClientName) -> Self {
+        let (table, sink) = (committer.settings.own("staged"), Kind::Claims.of(&committer.settings, client));
+        Self { committer: committer.clone(), client: client.clone(), table, sink }
+    }
+
+    async fn query(&self, doing: &str, sql: &str, values: TypedValues<'_>) -> Result<Vec<Row>, SinkError> {
+        let lease = self.committer.lease().await?;
+        let rows = or_empty(lease.session().query_typed(doing, sql, values).await)?;
+        lease.release();
+        Ok(rows)
+    }
+
+    fn removal(&self) -> String {
+        format!("WITH removed AS (DELETE FROM {} WHERE sink = $1 AND client = $2 RETURNING 1)", self.table)
+    }
+}
+
+#[async_trait]
+impl ClaimStore for ClaimRows {
+    async fn list(&self) -> Result<Vec<String>, SinkError> {
+        let (doing, sql) = ("list the claims", format!("SELECT client FROM {} WHERE sink = $1", self.table));
+        let rows = self.query(doing, &sql, &[(&self.sink, Type::TEXT)]).await?;
+        rows.iter().map(|row| row.try_get(0).map_err(|error| Failure::new(doing, error).into())).collect()
+    }
+
+    async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
+        let doing = "read a claim";
+        let sql = format!("SELECT decode(parts, 'escape') FROM {} WHERE sink = $1 AND client = $2", self.table);
+        let rows = self.query(doing, &sql, &[(&self.sink, Type::TEXT), (&key, Type::TEXT)]).await?;
+        Ok(rows.first().map(|row| row.try_get(0)).transpose().map_err(|error| Failure::new(doing, error))?)
+    }
+
+    async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
+        // The role may lack UPDATE. The count makes the deletion run first, and a conflict is a concurrent `put`.
+        let sql = format!(
+            "{} INSERT INTO {} (sink, client, txn_id, parts, id, staged_at) \
+             SELECT $1, $2, '{}', encode($3, 'escape'), {NOT_STAGED} \
+             FROM (SELECT count(*), {WITHOUT_FLUSH} FROM removed) AS earlier ON CONFLICT DO NOTHING",
+            self.removal(),
+            self.table,
+            uuid::Uuid::nil()
+        );
+        let values: TypedValues<'_> = &[(&self.sink, Type::TEXT), (&key, Type::TEXT), (&value, Type::BYTEA)];
+        let lease = self.committer.lease().await?;
+        control::write(lease.session(), &self.committer.settings, "write a claim", &sql, values).await?;
+        lease.release();
+        Ok(())
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), SinkError> {
+        let sql = format!("{} SELECT {WITHOUT_FLUSH}", self.removal());
+        self.query("remove a claim", &sql, &[(&self.sink, Type::TEXT), (&key, Type::TEXT)]).await.map(drop)
+    }
+
+    async fn forget_epoch(&self) -> Result<(), SinkError> {
+        let mut lease = self.committer.lease().await?;
+        fence::forget(lease.session(), &self.committer.settings, &self.client).await?;
+        lease.seen().forget(&self.client);
+        lease.release();
+        Ok(())
+    }
+
+    async fn forget_commits(&self) -> Result<(), SinkError> {
+        let (mut lease, settings) = (self.committer.lease().await?, &self.committer.settings);
+        lease.seen().forget(&self.client);
+        identity::forget(lease.session(), settings, &self.client).await?;
+        markers::forget(lease.session(), settings, &self.client).await?;
+        lease.release();
+        Ok(())
+    }
+}

@@ -1,0 +1,164 @@
+//! Notices that a table which has received rows was recreated, or swapped for another by a rename.
+//!
+//! A transaction records the OIDs of those tables whenever they differ from the last record. A dump and restore changes
+//! the OIDs but keeps the rows, so a record counts only in the cluster, database and control table that it was written in.
+
+use std::collections::BTreeSet;
+
+use ratified_runtime::{ClientName, SinkError, TxnContext};
+use tokio_postgres::{Row, types::Type};
+
+use super::{
+    config::Settings,
+    connect::Connected,
+    control::or_empty,
+    notes::{Kind, NOT_STAGED},
+};
+use crate::database::{Failure, Session, TypedValues, literal};
+
+/// The quoted names of the tables that a writer's client has written rows to.
+#[derive(Debug, Clone, Default)]
+pub(super) struct FilledTables(BTreeSet<String>);
+
+impl FilledTables {
+    /// Counts each of these tables that is not empty, because an earlier run or release may have filled it.
+    pub(super) async fn among(session: &Session, tables: &[String]) -> Result<Self, SinkError> {
+        let doing = "find the target tables that have rows";
+        let sql = "SELECT ARRAY(SELECT name FROM unnest($1) AS name JOIN pg_class ON oid = to_regclass(name) \
+             WHERE CASE relkind WHEN 'p' THEN true ELSE pg_relation_size(to_regclass(name)) > 0 END)";
+        let row = session.query_typed_one(doing, sql, &[(&tables, Type::TEXT_ARRAY)]).await;
+        let names = row.and_then(|row| row.try_get::<_, Vec<String>>(0).map_err(|error| Failure::new(doing, error)));
+        Ok(Self(names.map_err(Failure::into_determinate)?.into_iter().collect()))
+    }
+
+    pub(super) fn add(&mut self, table: &str) {
+        if !self.0.contains(table) {
+            self.0.insert(table.to_owned());
+        }
+    }
+
+    /// Records the tables' OIDs as part of the open transaction.
+    pub(super) async fn record(
+        &self,
+        connected: &Connected,
+        settings: &Settings,
+        txn: &TxnContext,
+    ) -> Result<(), Failure> {
+        if !settings.guards_tables {
+            return Ok(());
+        }
+        let sql = format!(
+            "INSERT INTO {} (sink, client, txn_id, parts, id, staged_at) SELECT $1, '', $2, present, {NOT_STAGED} \
+             FROM (SELECT jsonb_build_object('origin', {}, 'tables', coalesce(jsonb_agg(jsonb_build_object( \
+                     'schema', nspname, 'name', relname, 'oid', c.oid) ORDER BY c.oid), '[]'))::text AS present \
+                   FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace \
+                   WHERE c.oid = ANY (ARRAY(SELECT to_regclass(name)::oid FROM unnest($3) AS name))) AS tables \
+             WHERE present IS DISTINCT FROM (SELECT parts {}) ON CONFLICT DO NOTHING",
+            settings.own("staged"),
+            origin(connected, settings),
+            last_record(settings)
+        );
+        let (sink, id, names) = (Kind::Tables.of(settings, &txn.client), txn.txn_id.as_uuid(), Vec::from_iter(&self.0));
+        let values: TypedValues<'_> = &[(&sink, Type::TEXT), (&id, Type::UUID), (&names, Type::TEXT_ARRAY)];
+        connected.session.query_typed("record the target tables", &sql, values).await.map(drop)
+    }
+}
+
+/// An expression that changes when OIDs are assigned again.
+fn origin(connected: &Connected, settings: &Settings) -> String {
+    let Connected { system, database, .. } = connected;
+    format!("'{system} {database} ' || {}::regclass::oid", literal(&settings.own("staged")))
+}
+
+/// Selects the record of `$1` that holds at the transaction `$2`.
+fn last_record(settings: &Settings) -> String {
+    format!(
+        "FROM {} WHERE sink = $1 AND client = '' AND txn_id <= $2 ORDER BY txn_id DESC LIMIT 1",
+        settings.own("staged")
+    )
+}
+
+/// A recorded table that no longer has its name.
+#[derive(Debug)]
+pub(super) struct Displaced {
+    pub(super) schema: String,
+    pub(super) name: String,
+    /// Its present schema and name, unless it was dropped.
+    pub(super) renamed_to: Option<(String, String)>,
+}
+
+impl Displaced {
+    fn of(row: &Row) -> Result<Self, tokio_postgres::Error> {
+        let renamed_to = row.try_get::<_, Option<String>>(2)?.zip(row.try_get(3)?);
+        Ok(Self { schema: row.try_get(0)?, name: row.try_get(1)?, renamed_to })
+    }
+
+    pub(super) async fn since(
+        connected: &Connected,
+        settings: &Settings,
+        txn: &TxnContext,
+    ) -> Result<Vec<Self>, Failure> {
+        // The subquery looks each table up by index, however many the database has.
+        let sql = format!(
+            "WITH stored AS MATERIALIZED (SELECT parts::jsonb AS note {}) \
+             SELECT t.schema, t.name, nspname::text, relname::text \
+             FROM stored, jsonb_to_recordset(note -> 'tables') AS t (schema text, name text, oid oid) \
+             LEFT JOIN LATERAL (SELECT nspname, relname FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace \
+                                WHERE c.oid = t.oid LIMIT 1) AS present ON true \
+             WHERE note ->> 'origin' = {} AND (nspname::text, relname::text) IS DISTINCT FROM (t.schema, t.name)",
+            last_record(settings),
+            origin(connected, settings)
+        );
+        let (doing, sink, id) =
+            ("check the target tables", Kind::Tables.of(settings, &txn.client), txn.txn_id.as_uuid());
+        let rows = connected.session.query_typed(doing, &sql, &[(&sink, Type::TEXT), (&id, Type::UUID)]).await;
+        or_empty(rows)?.iter().map(|row| Self::of(row).map_err(|error| Failure::new(doing, error))).collect()
+    }
+
+    fn describe(&self) -> String {
+        let Self { schema, name, renamed_to } = self;
+        match renamed_to {
+            Some((new_schema, new_name)) => format!("table {schema}.{name} was renamed to {new_schema}.{new_name}"),
+            None => format!("table {schema}.{name} was dropped or recreated"),
+        }
+    }
+}
+
+/// Fails if the program still writes to one of these names.
+pub(super) async fn check(
+    mut displaced: Vec<Displaced>,
+    settings: &Settings,
+    txn: &TxnContext,
+) -> Result<(), SinkError> {
+    match &settings.mirrored {
+        _ if displaced.is_empty() => {}
+        #[cfg(feature = "cdc")]
+        Some(publication) => super::mirror::keep_losses(&mut displaced, publication).await?,
+        _ => displaced.retain(|old| {
+            let mut named = settings.tables.iter().filter(|table| table.name == old.name);
+            named.any(|table| table.schema.as_ref().is_none_or(|schema| *schema == old.schema))
+        }),
+    }
+    if displaced.is_empty() {
+        return Ok(());
+    }
+    Err(SinkError::lost(format!(
+        "{} after commit {} of {}, so the destination lacks the rows up to that commit",
+        displaced.iter().map(Displaced::describe).collect::<Vec<_>>().join(" and "),
+        txn.txn_id,
+        txn.client
+    )))
+}
+
+/// Removes the records that this published transaction has outdated.
+pub(super) async fn prune(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), Failure> {
+    let (table, last) = (settings.own("staged"), last_record(settings));
+    let sql = format!("DELETE FROM {table} WHERE sink = $1 AND txn_id < (SELECT txn_id {last})");
+    let (sink, id) = (Kind::Tables.of(settings, &txn.client), txn.txn_id.as_uuid());
+    session.query_typed("remove old table records", &sql, &[(&sink, Type::TEXT), (&id, Type::UUID)]).await.map(drop)
+}
+
+pub(super) async fn forget(session: &Session, settings: &Settings, client: &ClientName) -> Result<(), Failure> {
+    let sql = format!("DELETE FROM {} WHERE sink = $1", settings.own("staged"));
+    or_empty(session.execute("remove the table records", &sql, &[&Kind::Tables.of(settings, client)]).await).map(drop)
+}

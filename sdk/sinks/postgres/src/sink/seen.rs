@@ -1,0 +1,52 @@
+//! The commits that a committer has seen, which a new connection must have too.
+//!
+//! After a failover, the same URL leads to a server that may lack the end of the old server's WAL.
+
+use std::collections::HashMap;
+
+use ratified_runtime::{ClientName, TxnId};
+
+#[derive(Debug, Default)]
+pub(super) struct SeenCommits(HashMap<ClientName, Seen>);
+
+/// Half messages commit in any order of id, so the latest commit need not have the greatest.
+#[derive(Debug, Default)]
+struct Seen {
+    latest: Option<TxnId>,
+    greatest: Option<TxnId>,
+    /// The present connection is known to have them.
+    is_confirmed: bool,
+}
+
+impl SeenCommits {
+    /// Notes a marker that was found. It may be older than the commits seen so far.
+    pub(super) fn found(&mut self, client: &ClientName, txn_id: TxnId) {
+        let seen = self.0.entry(client.clone()).or_insert(Seen { is_confirmed: true, ..Seen::default() });
+        seen.greatest = seen.greatest.max(Some(txn_id));
+    }
+
+    pub(super) fn published(&mut self, client: &ClientName, txn_id: TxnId) {
+        self.found(client, txn_id);
+        self.0.entry(client.clone()).and_modify(|seen| seen.latest = Some(txn_id));
+    }
+
+    pub(super) fn reconnected(&mut self) {
+        self.0.values_mut().for_each(|seen| seen.is_confirmed = false);
+    }
+
+    /// The commits to look for before the client's next one is published.
+    pub(super) fn unconfirmed(&self, client: &ClientName) -> Vec<TxnId> {
+        let seen = self.0.get(client).filter(|seen| !seen.is_confirmed);
+        let mut ids: Vec<_> = seen.into_iter().flat_map(|seen| [seen.latest, seen.greatest]).flatten().collect();
+        ids.dedup();
+        ids
+    }
+
+    pub(super) fn confirm(&mut self, client: &ClientName) {
+        self.0.entry(client.clone()).and_modify(|seen| seen.is_confirmed = true);
+    }
+
+    pub(super) fn forget(&mut self, client: &ClientName) {
+        self.0.remove(client);
+    }
+}
