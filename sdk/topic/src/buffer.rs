@@ -232,7 +232,7 @@ impl Buffer {
             Heard::Read(frames) => self.take_frames(&frames),
             Heard::Appended(at) => {
                 if self.lane.last() >= Some(at) {
-                    return Err(gone_back(at));
+                    return Err(Damaged::rollback(at));
                 }
                 self.land(at);
                 Ok(Pace::Now)
@@ -261,7 +261,7 @@ impl Buffer {
         self.next = next;
         let Some((known, id)) = self.lane.last else { return self.begin(first, last) };
         if next <= known {
-            return Err(gone_back(known));
+            return Err(Damaged::rollback(known));
         }
         if first > known {
             self.forget();
@@ -274,7 +274,7 @@ impl Buffer {
             }
             Some((at, bytes)) if at == known => {
                 let found = Frame::decode(&bytes).map_err(|damaged| damaged.at(at))?;
-                if found.id == id { Ok(self.rest()) } else { Err(gone_back(known)) }
+                if found.id == id { Ok(self.rest()) } else { Err(Damaged::rollback(known)) }
             }
             _ => Ok(Pace::Later),
         }
@@ -358,7 +358,7 @@ impl Buffer {
             return Ok(if frame.after.is_none() || says_all { Follows::Next } else { Follows::Gap });
         };
         if at <= known {
-            return if frame.id == id { Ok(Follows::Known) } else { Err(gone_back(known)) };
+            return if frame.id == id { Ok(Follows::Known) } else { Err(Damaged::rollback(known)) };
         }
         match frame.after {
             Some(after) if after == known => Ok(Follows::Next),
@@ -462,10 +462,4 @@ fn find_outcome(frames: &[(Position, Bytes)], txn_id: &TxnId) -> Result<Option<O
         }
     }
     Ok(None)
-}
-
-fn gone_back(known: Position) -> Damaged {
-    Damaged::new(format!(
-        "the frame read at {known} is missing: the log was rolled back or lost acknowledged writes; restore its newest copy"
-    ))
 }

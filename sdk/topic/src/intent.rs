@@ -68,6 +68,10 @@ pub struct StagedAt {
 pub enum Intent {
     /// Fence owners with a smaller epoch.
     Fence(Epoch),
+    /// Is this epoch fenced? Nothing is written.
+    CheckFence(Epoch),
+    /// Forget the owner's epoch, because the next owner has another coordinator.
+    ResetFence,
     /// Messages of this transaction will come. Nothing is written.
     Begin(TxnId, Epoch),
     /// A part of a transaction that was begun here.
@@ -137,13 +141,13 @@ pub enum Refusal {
     #[error("the transaction has too many frames; checkpoint more often")]
     TooManyFrames,
     /// The decision was made twice, and differently.
-    #[error("cannot commit a transaction that was aborted in the topic; send its messages again")]
+    #[error("cannot commit a transaction that was aborted in the topic")]
     Aborted,
     /// The transaction is neither staged nor committed.
-    #[error("the transaction is lost: the log holds neither its messages nor its outcome; restore the topic")]
+    #[error("the transaction is lost: the log holds neither its messages nor its outcome")]
     Lost,
     /// The handle is not of this transaction, or not of this log.
-    #[error("the transaction was not prepared at the position in its handle; check whether the topic was restored")]
+    #[error("the transaction was not prepared at the position in its handle: the topic was restored")]
     StagedElsewhere,
     /// The lane needs the log from this position on.
     #[error("the log is needed from {0} on")]

@@ -41,8 +41,10 @@ pub(crate) struct Judge<'a> {
 impl Judge<'_> {
     pub(crate) fn judge(&self, asked: &Asked) -> Verdict {
         match &asked.intent {
-            Intent::Fence(epoch) if self.lane.state.fence() >= *epoch => Verdict::Settle(Settled::Done),
-            Intent::Fence(epoch) => put(&Item::Fence(*epoch)),
+            Intent::Fence(epoch) if self.lane.state.owner() >= *epoch => Verdict::Settle(Settled::Done),
+            Intent::Fence(epoch) => put(&Item::Fence(self.lane.state.fence_for(*epoch))),
+            Intent::CheckFence(epoch) => self.fenced(*epoch).map_or(Verdict::Settle(Settled::Done), refuse),
+            Intent::ResetFence => self.reset_fence(asked),
             Intent::Begin(txn_id, epoch) => Verdict::Settle(self.begin(txn_id, *epoch)),
             Intent::Data(chunk) => self.data(chunk),
             Intent::Prepare { txn_id, epoch, chunks, messages } => self.prepare(*txn_id, *epoch, (*chunks, *messages)),
@@ -72,8 +74,21 @@ impl Judge<'_> {
     }
 
     fn fenced(&self, epoch: Epoch) -> Option<Refusal> {
-        let fence = self.lane.state.fence();
-        (fence > epoch).then_some(Refusal::Fenced(fence))
+        let owner = self.lane.state.owner();
+        (owner > epoch).then_some(Refusal::Fenced(owner))
+    }
+
+    fn reset_fence(&self, asked: &Asked) -> Verdict {
+        let state = &self.lane.state;
+        if !self.draft.is_empty() {
+            Verdict::Wait
+        } else if self.looked <= asked.looks {
+            Verdict::Look
+        } else if state.owner() < Epoch::FIRST {
+            Verdict::Settle(Settled::Done)
+        } else {
+            state.reset_fence().map_or(refuse(Refusal::Fenced(state.owner())), |fence| put(&Item::Fence(fence)))
+        }
     }
 
     /// What was ended, prepared or fenced takes no more: nobody would end it again.

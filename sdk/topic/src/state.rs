@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::frame::{Frame, Item, Place, Position};
 
+/// A stored fence only ever rises. Its bits above these count the resets, so that epochs can start again at 1.
+const EPOCH_MASK: u64 = (1 << 52) - 1;
+
 /// A transaction that has messages in the lane and no outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ongoing {
@@ -78,9 +81,24 @@ impl LaneState {
         &self.ongoing
     }
 
-    /// Owners with a smaller epoch write no more.
+    /// The fence as it is stored: the [owner's epoch](Self::owner) and the number of resets.
     pub const fn fence(&self) -> Epoch {
         Epoch::new(self.fence)
+    }
+
+    /// Writers with a smaller epoch are fenced.
+    pub const fn owner(&self) -> Epoch {
+        Epoch::new(self.fence & EPOCH_MASK)
+    }
+
+    /// The fence to store for a new owner.
+    pub(crate) fn fence_for(&self, owner: Epoch) -> Epoch {
+        Epoch::new(self.fence & !EPOCH_MASK | owner.as_u64().min(EPOCH_MASK))
+    }
+
+    /// The fence to store so that every epoch may write again. `None` if the resets are exhausted.
+    pub(crate) fn reset_fence(&self) -> Option<Epoch> {
+        (self.fence | EPOCH_MASK).checked_add(1).map(Epoch::new)
     }
 
     /// Frames before this position may be gone. Of a transaction that was prepared there and is not ongoing the outcome was

@@ -108,6 +108,7 @@ fn refused(refusal: Refusal) -> SinkError {
         Refusal::Full(_) => SinkError::determinate(refusal),
         Refusal::Unknown => SinkError::indeterminate(refusal),
         Refusal::TooManyFrames => SinkError::capacity(refusal),
+        Refusal::Lost | Refusal::StagedElsewhere | Refusal::Aborted => SinkError::lost(refusal),
         _ => SinkError::unusable(refusal),
     }
 }
@@ -260,6 +261,6 @@ impl Task {
 
 impl From<Damaged> for SinkError {
     fn from(damaged: Damaged) -> Self {
-        Self::rejected(damaged)
+        if damaged.is_rollback() { Self::lost(damaged) } else { Self::rejected(damaged) }
     }
 }

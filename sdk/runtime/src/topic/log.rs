@@ -8,7 +8,7 @@ use ratified_protocol::ClientName;
 use ratified_topic::Position;
 pub use ratified_topic::{Consumed, LaneName};
 
-use crate::error::SinkError;
+use crate::{connector::Claims, error::SinkError};
 
 /// A frame's position, lane and bytes.
 pub type ReadFrame = (Position, LaneName, Bytes);
@@ -42,6 +42,18 @@ pub struct Bounds {
 pub trait Log: Send + Sync + 'static {
     /// A unique id that is stable for the life of the log.
     fn id(&self) -> &str;
+
+    /// Where the log is, as operators name it. Another id at the same location is a recreated log, and another
+    /// location is a move. With the default, `None`, every change of the id stops a job.
+    fn location(&self) -> Option<String> {
+        None
+    }
+
+    /// Storage for a client's [claims](crate::SinkCommitter::claims). The default is none.
+    fn claims(&self, client: &ClientName) -> Option<Claims> {
+        let _ = client;
+        None
+    }
 
     /// The size of the largest frame that the log accepts.
     fn max_frame_bytes(&self) -> usize;

@@ -33,6 +33,7 @@
 
 mod actor;
 mod anchor;
+mod claims;
 #[cfg(unix)]
 mod local;
 pub mod log;

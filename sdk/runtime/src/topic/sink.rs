@@ -9,10 +9,10 @@ use ratified_topic::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Topic, actor::Pending};
+use super::{Topic, actor::Pending, claims::with_fence};
 use crate::{
     author::{Current, Stage, Version},
-    connector::{Capabilities, Committed, Place, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext},
+    connector::{Capabilities, Claims, Committed, Place, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext},
     error::{Certainty, ErrorScope, SinkError},
 };
 
@@ -30,6 +30,9 @@ pub struct TopicSink {
 pub struct TopicHandle {
     version: Version<1>,
     log: String,
+    /// Distinguishes a recreated log from another one. Earlier releases did not store it.
+    #[serde(default)]
+    location: Option<String>,
     /// `None`: it has no messages, or is not prepared.
     staged: Option<Staged>,
     messages: u64,
@@ -56,7 +59,10 @@ impl TwoPhaseSink for TopicSink {
     type Committer = TopicCommitter;
 
     fn capabilities(&self) -> Capabilities {
-        Capabilities::default().place(Place::named(format!("topic {}", self.topic.log().id())))
+        let log = self.topic.log();
+        let name = format!("topic {}", log.id());
+        let destination = log.location().map_or_else(|| name.clone(), |location| format!("topic in {location}"));
+        Capabilities::default().place(Place::named(name)).destination(destination)
     }
 
     crate::deprecated_flags!(sink);
@@ -95,8 +101,14 @@ impl SinkWriter for TopicWriter {
         lane.settle(Intent::Begin(txn.txn_id, txn.epoch)).await?;
         let chunks = Chunks::new(txn.txn_id, txn.epoch, self.topic.limits());
         self.current.begin(txn, Writing { chunks, underway: VecDeque::new() });
-        let log = self.topic.log().id().to_owned();
-        Ok(TopicHandle { version: Version, log, staged: None, messages: 0 })
+        let log = self.topic.log();
+        Ok(TopicHandle {
+            version: Version,
+            log: log.id().to_owned(),
+            location: log.location(),
+            staged: None,
+            messages: 0,
+        })
     }
 
     async fn write(
@@ -217,15 +229,14 @@ impl TopicCommitter {
         self.topic.lane(LaneName::Client(client.clone())).settle(intent).await
     }
 
-    fn check(&self, handle: &TopicHandle) -> Result<(), SinkError> {
-        let id = self.topic.log().id();
-        if handle.log == id {
-            return Ok(());
-        }
-        Err(SinkError::rejected(format!(
-            "the transaction belongs to topic {}, not {id}; open or restore the original topic",
-            handle.log
-        )))
+    fn is_of_this_log(&self, handle: &TopicHandle) -> bool {
+        handle.log == self.topic.log().id()
+    }
+
+    /// Whether the program now names another topic than the one that the handle was written to.
+    fn has_moved(&self, handle: &TopicHandle) -> bool {
+        let locations = handle.location.as_ref().zip(self.topic.log().location());
+        !self.is_of_this_log(handle) && locations.is_some_and(|(was, is)| *was != is)
     }
 }
 
@@ -234,7 +245,10 @@ impl SinkCommitter for TopicCommitter {
     type Handle = TopicHandle;
 
     async fn commit(&self, txn: &TxnContext, handle: &TopicHandle) -> Result<Committed, SinkError> {
-        self.check(handle)?;
+        if !self.is_of_this_log(handle) {
+            let (was, is) = (&handle.log, self.topic.log().id());
+            return Err(SinkError::lost(format!("the transaction belongs to topic {was}, not {is}")));
+        }
         let Some(Staged { first, prepared, item }) = handle.staged else { return Ok(Committed::Now) };
         let staged = StagedAt { first, prepared: At { at: prepared, item } };
         match self.settle(&txn.client, Intent::Commit(txn.txn_id, staged)).await? {
@@ -246,9 +260,12 @@ impl SinkCommitter for TopicCommitter {
 
     async fn verify_committed(&self, txn: &TxnContext, handle: Option<&TopicHandle>) -> Result<(), SinkError> {
         let Some(handle @ TopicHandle { staged: Some(Staged { prepared, .. }), .. }) = handle else { return Ok(()) };
+        if self.has_moved(handle) {
+            return Ok(());
+        }
         let log = self.topic.log();
         let bounds = log.bounds().await?;
-        let mut is_present = handle.log == log.id() && *prepared < bounds.next;
+        let mut is_present = self.is_of_this_log(handle) && *prepared < bounds.next;
         if is_present
             && *prepared >= bounds.first
             && let Some(frame) = log.get(*prepared).await?
@@ -257,9 +274,8 @@ impl SinkCommitter for TopicCommitter {
             is_present = Frame::decode(&frame).map_err(|damaged| damaged.at(*prepared))?.items.iter().any(is_its_list);
         }
         if !is_present {
-            return Err(SinkError::unusable(format!(
-                "commit {} of {} is missing from the topic, which was restored or recreated; restore its newest copy, or \
-                 start over under a new client name",
+            return Err(SinkError::lost(format!(
+                "commit {} of {} is missing from the topic, which was restored or recreated",
                 txn.txn_id, txn.client
             )));
         }
@@ -268,8 +284,13 @@ impl SinkCommitter for TopicCommitter {
     }
 
     async fn abort(&self, txn: &TxnContext, handle: Option<&TopicHandle>) -> Result<(), SinkError> {
-        if let Some(handle) = handle {
-            self.check(handle)?;
+        if let Some(TopicHandle { log, .. }) = handle.filter(|handle| !self.is_of_this_log(handle)) {
+            tracing::warn!(
+                topic = %log,
+                txn_id = %txn.txn_id,
+                "an aborted transaction was staged in another topic; if that still exists, call Topic::end_hanging there"
+            );
+            return Ok(());
         }
         self.settle(&txn.client, Intent::Abort(txn.txn_id)).await.map(drop)
     }
@@ -282,6 +303,11 @@ impl SinkCommitter for TopicCommitter {
     }
 
     async fn fence(&self, client: &ClientName, epoch: Epoch) -> Result<(), SinkError> {
-        self.settle(client, Intent::Fence(epoch)).await.map(drop)
+        self.settle(client, Intent::Fence(epoch)).await?;
+        self.settle(client, Intent::CheckFence(epoch)).await.map(drop)
+    }
+
+    fn claims(&self, client: &ClientName) -> Vec<Claims> {
+        self.topic.log().claims(client).map(|records| with_fence(records, &self.topic, client)).into_iter().collect()
     }
 }

@@ -39,19 +39,33 @@ const GONE: u8 = 8;
 
 /// The log is damaged or was written by a newer release. The caller must stop.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("{0}")]
-pub struct Damaged(String);
+#[error("{why}")]
+pub struct Damaged {
+    why: String,
+    is_rollback: bool,
+}
 
 impl Damaged {
     /// Damage of this kind.
     pub fn new(why: impl Into<String>) -> Self {
-        Self(why.into())
+        Self { why: why.into(), is_rollback: false }
+    }
+
+    /// The log is intact, but lacks a frame that it once had.
+    pub(crate) fn rollback(at: Position) -> Self {
+        let why = format!("the frame read at {at} is missing: the log was rolled back or lost acknowledged writes");
+        Self { why, is_rollback: true }
+    }
+
+    /// Whether the log has returned to an earlier state.
+    pub const fn is_rollback(&self) -> bool {
+        self.is_rollback
     }
 
     /// The same, with its place.
     #[must_use]
     pub fn at(self, position: Position) -> Self {
-        Self(format!("the frame at {position} is damaged: {}", self.0))
+        Self { why: format!("the frame at {position} is damaged: {}", self.why), ..self }
     }
 }
 

@@ -19,11 +19,16 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use ratified_protocol::ClientName;
 use ratified_topic::{LaneName, Position};
 
 use self::store::Store;
 use super::log::{AppendError, Bounds, Log, ReadFrame};
-use crate::{author::blocking, error::SinkError};
+use crate::{
+    author::{blocking, claims_in_directory},
+    connector::{Claims, Place},
+    error::SinkError,
+};
 
 /// How long a file gets before the next one is begun. Only whole files are trimmed.
 const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
@@ -37,6 +42,7 @@ const POLL: Duration = Duration::from_millis(5);
 #[derive(Clone)]
 pub struct LocalLog {
     dir: Arc<Path>,
+    place: Place,
     store: Arc<Store>,
 }
 
@@ -57,9 +63,11 @@ impl LocalLog {
 
     async fn with_segments(dir: impl Into<PathBuf>, segment_bytes: u64) -> Result<Self, SinkError> {
         let dir: Arc<Path> = dir.into().into();
-        let place = dir.clone();
-        let store = Arc::new(blocking(move || Store::open(&place, segment_bytes)).await?);
-        Ok(Self { dir, store })
+        blocking(move || {
+            let store = Arc::new(Store::open(&dir, segment_bytes)?);
+            Ok(Self { place: Place::directory(&dir), dir, store })
+        })
+        .await
     }
 
     async fn with<T: Send + 'static>(
@@ -75,6 +83,14 @@ impl LocalLog {
 impl Log for LocalLog {
     fn id(&self) -> &str {
         self.store.id()
+    }
+
+    fn location(&self) -> Option<String> {
+        Some(self.place.to_string())
+    }
+
+    fn claims(&self, client: &ClientName) -> Option<Claims> {
+        Some(claims_in_directory(&self.dir, client))
     }
 
     fn max_frame_bytes(&self) -> usize {

@@ -87,7 +87,9 @@ impl Store {
         check_format(dir)?;
         let lock_path = dir.join("LOCK");
         let is_new = |path: &Path| !path.exists();
-        let is_foreign = |entry: io::Result<fs::DirEntry>| !entry.is_ok_and(|entry| entry.file_name() == "lost+found");
+        // A job that was running when the directory was deleted may have written a claim since.
+        let is_own = |entry: fs::DirEntry| ["lost+found", ".claims"].iter().any(|name| entry.file_name() == *name);
+        let is_foreign = |entry: io::Result<fs::DirEntry>| !entry.is_ok_and(is_own);
         // Another process may make the topic just now.
         if is_new(&lock_path) && fs::read_dir(dir).map_err(at("list", dir))?.any(is_foreign) && is_new(&lock_path) {
             return Err(SinkError::rejected(format!("{} is not a topic; use an empty directory", dir.display())));
@@ -135,10 +137,7 @@ impl Store {
             current => Some(current.map_err(at("stat", &path))?.ino()),
         };
         if current != Some(opened) {
-            return Err(SinkError::rejected(format!(
-                "topic {} was deleted or recreated while open; restore it and restart, or use new client names",
-                self.dir.display()
-            )));
+            return Err(SinkError::lost(format!("topic {} was deleted or recreated while open", self.dir.display())));
         }
         End::read(&self.end).map_err(at("read", &path))?.ok_or_else(|| damaged(&path, "its checksum is wrong"))
     }
@@ -168,8 +167,8 @@ impl Store {
     fn refresh(&self, known: &mut Known) -> Result<(), SinkError> {
         let end = self.read_end()?;
         if end.end < known.end.end {
-            let (was, is) = (known.end.end, end.end);
-            return Err(damaged(&self.dir, &format!("its end moved back from {was} to {is}")));
+            let (dir, was, is) = (self.dir.display(), known.end.end, end.end);
+            return Err(SinkError::lost(format!("topic {dir} was restored: its end moved back from {was} to {is}")));
         }
         let mut from = known.end.end;
         if known.end == End::default() {

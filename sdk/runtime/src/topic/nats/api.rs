@@ -6,6 +6,7 @@ use async_nats::{
     Client, HeaderMap, Message,
     client::{RequestError, RequestErrorKind},
 };
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use ratified_topic::Position;
@@ -147,6 +148,22 @@ impl Api {
             Got::Message(message) => Ok(Some(message)),
             Got::End => Ok(None),
         }
+    }
+
+    /// One message, from the leader. Unlike a replica's response, this is never stale.
+    pub(super) async fn get_from_leader(&self, what: &Value) -> Result<Stored, Failure> {
+        let response = self.ask("MSG.GET", what).await?;
+        let field = |name: &str| response.get("message")?.get(name);
+        let decoded = |name| STANDARD.decode(field(name).and_then(Value::as_str).unwrap_or_default()).ok();
+        let stored = || {
+            Some(Stored {
+                at: Position::new(field("seq")?.as_u64()?),
+                subject: field("subject")?.as_str()?.to_owned(),
+                payload: decoded("data")?.into(),
+                was_conditional: String::from_utf8_lossy(&decoded("hdrs")?).contains(EXPECTED_SEQUENCE),
+            })
+        };
+        stored().ok_or_else(|| Failure::Unanswered("the NATS response has no valid message".to_owned()))
     }
 
     /// Messages from a position on, by any replica: as far as it has them, and without leaving one out.

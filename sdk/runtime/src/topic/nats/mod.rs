@@ -1,6 +1,7 @@
 //! A log in NATS JetStream: a stream for each topic, a subject for each lane.
 
 mod api;
+mod claims;
 mod connect;
 mod notes;
 mod read;
@@ -25,6 +26,7 @@ use thiserror::Error;
 
 use self::{
     api::{Api, Failure},
+    claims::ClaimLane,
     notes::Note,
 };
 pub use self::{
@@ -32,7 +34,10 @@ pub use self::{
     subjects::{NatsTopic, NatsTopicError},
 };
 use super::log::{AppendError, Bounds, Log, ReadFrame};
-use crate::error::SinkError;
+use crate::{
+    connector::{Claims, Place},
+    error::SinkError,
+};
 
 /// Between two looks at a stream that says nothing new.
 const POLL: Duration = Duration::from_millis(10);
@@ -92,6 +97,25 @@ impl fmt::Debug for NatsLog {
 }
 
 impl NatsLog {
+    fn place(&self) -> Place {
+        Place::named(format!("NATS stream {}", self.api.stream))
+    }
+
+    /// The lanes, including those that hold claims.
+    async fn all_lanes(&self) -> Result<Vec<LaneName>, SinkError> {
+        let (mut lanes, mut offset) = (Vec::new(), 0);
+        loop {
+            let info = self.info(&json!({"subjects_filter": self.topic.all(), "offset": offset})).await?;
+            let page = info.pointer("/state/subjects").and_then(Value::as_object);
+            lanes.extend(page.into_iter().flatten().filter_map(|(subject, _)| self.topic.lane(subject)));
+            let count = page.map_or(0, |page| page.len() as u64);
+            offset += count;
+            if count == 0 || offset >= info.get("total").and_then(Value::as_u64).unwrap_or(0) {
+                return Ok(lanes);
+            }
+        }
+    }
+
     /// The next message on the subject, if another publisher wrote it.
     async fn stray_after(&self, subject: &str, after: u64) -> Result<Option<Position>, SinkError> {
         match self.api.get(&json!({"seq": after.saturating_add(1), "next_by_subj": subject})).await? {
@@ -105,6 +129,14 @@ impl NatsLog {
 impl Log for NatsLog {
     fn id(&self) -> &str {
         &self.id
+    }
+
+    fn location(&self) -> Option<String> {
+        Some(self.place().to_string())
+    }
+
+    fn claims(&self, client: &ClientName) -> Option<Claims> {
+        Some(Claims::new(self.place(), ClaimLane::of(self, client)?))
     }
 
     fn max_frame_bytes(&self) -> usize {
@@ -177,17 +209,7 @@ impl Log for NatsLog {
     }
 
     async fn lanes(&self) -> Result<Vec<LaneName>, SinkError> {
-        let (mut lanes, mut offset) = (Vec::new(), 0);
-        loop {
-            let info = self.info(&json!({"subjects_filter": self.topic.all(), "offset": offset})).await?;
-            let page = info.pointer("/state/subjects").and_then(Value::as_object);
-            lanes.extend(page.into_iter().flatten().filter_map(|(subject, _)| self.topic.lane(subject)));
-            let count = page.map_or(0, |page| page.len() as u64);
-            offset += count;
-            if count == 0 || offset >= info.get("total").and_then(Value::as_u64).unwrap_or(0) {
-                return Ok(lanes);
-            }
-        }
+        Ok(self.all_lanes().await?.into_iter().filter(|lane| !ClaimLane::is_one(lane)).collect())
     }
 
     async fn bounds(&self) -> Result<Bounds, SinkError> {
@@ -204,6 +226,9 @@ impl Log for NatsLog {
     async fn trim(&self, below: Position) -> Result<(), SinkError> {
         // Listing also checks the stream's identity before anything is purged.
         let notes = self.notes().await?;
+        for claims in ClaimLane::all(self).await? {
+            claims.copy_forward(below).await?;
+        }
         // Without a sequence, NATS purges the whole stream.
         if below.as_u64() > 1 {
             self.api.ask("PURGE", &json!({"seq": below})).await?;

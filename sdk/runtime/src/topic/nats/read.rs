@@ -23,7 +23,7 @@ use crate::{
     topic::log::{Log as _, ReadFrame},
 };
 
-const MESSAGE_NOT_FOUND: u64 = 10_037;
+pub(super) const MESSAGE_NOT_FOUND: u64 = 10_037;
 /// A restarting server can briefly deny that a stream exists.
 const RECHECK_AFTER: Duration = Duration::from_secs(2);
 
@@ -38,9 +38,8 @@ impl NatsLog {
             info = self.api.ask("INFO", body).await;
         }
         if is_missing(&info) || info.as_ref().is_ok_and(|info| stream::id(info) != Some(&self.id)) {
-            return Err(SinkError::rejected(format!(
-                "NATS stream {} was deleted or recreated and no longer holds topic {}; restore it, or start over under new \
-                 client names",
+            return Err(SinkError::lost(format!(
+                "NATS stream {} was deleted or recreated and no longer holds topic {}",
                 self.api.stream, self.id
             )));
         }

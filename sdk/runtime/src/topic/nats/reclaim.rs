@@ -14,7 +14,7 @@ use ratified_topic::{
 use serde_json::json;
 use uuid::Uuid;
 
-use super::{NatsLog, notes::Note};
+use super::{NatsLog, claims::ClaimLane, notes::Note};
 use crate::{
     error::SinkError,
     topic::log::{AppendError, Log as _},
@@ -63,6 +63,9 @@ impl NatsLog {
             let Some(base) = self.last_frame(name, Some(cut.min(head.next()))).await? else { continue };
             self.write_note(&Note::Base { at: base.at, fence: lane.state.fence() }).await?;
             self.api.ask("PURGE", &json!({"filter": base.subject, "seq": base.at})).await?;
+        }
+        for claims in ClaimLane::all(self).await? {
+            claims.purge_unused(cut).await?;
         }
         Ok(())
     }

@@ -55,7 +55,7 @@ async fn a_deleted_or_recreated_stream_stops_readers_and_writers() {
         publish(&new, "new", 50).await;
         assert_stops(&mut reader, "recreated").await;
         assert!(new.reader().seek(Some(&reader.position())).await.is_err());
-        assert_rejected(old.publish(&client(), [Message::new("old")]).await, "restore");
+        assert!(old.publish(&client(), [Message::new("old")]).await.unwrap_err().is_lost());
         assert_eq!(read_all(&new).await, ["new"; 50]);
     }
 }
