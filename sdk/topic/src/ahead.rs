@@ -7,6 +7,7 @@ use ratified_protocol::{Outcome, TxnId};
 
 use crate::{
     frame::{Damaged, Data, End, Frame, Item, Place, Position, Prepared},
+    gaps::Gaps,
     name::LaneName,
     reader::{Cache, Next},
     telling::list_at,
@@ -21,6 +22,8 @@ const MAX_LISTED: usize = 500_000;
 #[derive(Debug)]
 pub(crate) struct Ahead {
     pub(crate) max_ends: usize,
+    /// Transactions with frames in these are passed like aborted ones.
+    pub(crate) gaps: Gaps,
     /// By transaction and place: the first behind its messages counts.
     ends: BTreeMap<(TxnId, Place), Ended>,
     /// The log was looked through up to here.
@@ -54,6 +57,7 @@ impl Ahead {
         let whole_from = if begin.item == 0 { begin.at } else { begin.at.next() };
         Self {
             max_ends: MAX_ENDS,
+            gaps: Gaps::default(),
             ends: BTreeMap::new(),
             seen: begin.at,
             bound: None,
@@ -91,6 +95,7 @@ impl Ahead {
                     && self.is_needed(end)
                 {
                     let ended = match end.outcome {
+                        Outcome::Committed if self.gaps.damages(end) => Ended::Aborted,
                         Outcome::Committed => Ended::Committed(end.list().map_err(|damaged| damaged.at(*at))?),
                         Outcome::Aborted => Ended::Aborted,
                     };

@@ -8,10 +8,12 @@
 //! valid even if the frame arrives late or its response is lost.
 
 mod ahead;
+mod backlog;
 mod buffer;
 mod chunk;
 mod draft;
 pub mod frame;
+mod gaps;
 mod intent;
 pub mod invariants;
 mod judge;
@@ -22,9 +24,11 @@ mod state;
 mod telling;
 mod trim;
 
+pub use backlog::Backlog;
 pub use buffer::{Buffer, Command, Heard, Pace};
 pub use chunk::{Batch, Chunk, Chunks, TooLarge};
 pub use frame::{Damaged, Frame, Message, Place, Position};
+pub use gaps::Gaps;
 pub use intent::{Intent, Limits, Refusal, Settled, StagedAt, Ticket};
 pub use name::{LaneError, LaneName};
 pub use reader::{Cursor, Delivered, Next, Order, Reader, ReaderError};

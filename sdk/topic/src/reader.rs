@@ -12,6 +12,7 @@ use crate::{
     ahead::{Ahead, Verdict},
     buffer::Pace,
     frame::{Damaged, Frame, Item, Message, Place, Position},
+    gaps::Gaps,
     name::LaneName,
     telling::Telling,
 };
@@ -79,9 +80,7 @@ pub enum Next {
 #[non_exhaustive]
 pub enum ReaderError {
     /// Unread messages were trimmed. Trims wait only for named consumers.
-    #[error(
-        "the topic was trimmed below {first} before this reader read {at}; start over under a new client name, and name the reader so that trims wait for it"
-    )]
+    #[error("the topic was trimmed below {first} before this reader read {at}; trims wait only for named readers")]
     Trimmed {
         /// The first missing position.
         at: Position,
@@ -110,6 +109,7 @@ pub struct Reader {
     telling: Option<Telling>,
     ready: VecDeque<Delivered>,
     cache: Cache,
+    gaps: Gaps,
 }
 
 impl Reader {
@@ -127,7 +127,24 @@ impl Reader {
             telling: None,
             ready: VecDeque::new(),
             cache: Cache::default(),
+            gaps: Gaps::default(),
         }
+    }
+
+    /// Skips the transactions that have lost frames to these gaps. In [`Order::Position`], the rest of a transaction
+    /// whose beginning was trimmed is still delivered.
+    #[must_use]
+    pub fn skipping(mut self, gaps: Gaps) -> Self {
+        if let Some(ahead) = &mut self.ahead {
+            ahead.gaps = gaps.inner();
+        }
+        self.gaps = gaps;
+        self
+    }
+
+    /// The gaps that it skips.
+    pub const fn gaps(&self) -> &Gaps {
+        &self.gaps
     }
 
     /// Limits the outcomes and frame bytes kept while reading ahead in [`Order::Position`]. The excess is read again.
@@ -257,7 +274,7 @@ impl Reader {
                 let (messages, client) = (messages.clone(), lane.name().clone());
                 self.deliver(messages, client, None);
             }
-            (Item::End(end), None) if end.outcome == Outcome::Committed => {
+            (Item::End(end), None) if end.outcome == Outcome::Committed && !self.gaps.damages(end) => {
                 self.telling = Some(Telling::new(lane.name().clone(), end)?);
             }
             (Item::Data(data), Some(ahead)) => match ahead.judge(place, data, &self.cache)? {

@@ -29,7 +29,7 @@ impl Anchor {
             return Ok(());
         }
         tokio::time::sleep(RECHECK_AFTER).await;
-        if self.at < log.bounds().await?.next { Ok(()) } else { Err(SinkError::rejected(rolled_back(self.at))) }
+        if self.at < log.bounds().await?.next { Ok(()) } else { Err(SinkError::lost(rolled_back(self.at))) }
     }
 
     pub(super) async fn check_frame(self, log: &dyn Log, bounds: Bounds) -> Result<(), SinkError> {
@@ -38,17 +38,14 @@ impl Anchor {
         }
         match log.get(self.at).await? {
             Some(frame) if checksum(&frame) == self.checksum => Ok(()),
-            Some(_) => Err(SinkError::rejected(rolled_back(self.at))),
+            Some(_) => Err(SinkError::lost(rolled_back(self.at))),
             None => Err(SinkError::determinate(format!("the frame at {} is not readable yet", self.at))),
         }
     }
 }
 
 pub(super) fn rolled_back(at: Position) -> String {
-    format!(
-        "the topic no longer contains the data read at position {at}: it was restored or recreated. Restore its newest \
-         copy, or read from the beginning under a new client name"
-    )
+    format!("the topic no longer contains the data read at position {at}: it was restored or recreated")
 }
 
 /// The frames read at and after a reader's cursor.

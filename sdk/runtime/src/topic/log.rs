@@ -5,13 +5,38 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use ratified_protocol::ClientName;
-use ratified_topic::Position;
 pub use ratified_topic::{Consumed, LaneName};
+use ratified_topic::{
+    Frame, Position,
+    frame::{FrameId, Item},
+};
+use thiserror::Error;
+use uuid::Uuid;
 
 use crate::{connector::Claims, error::SinkError};
 
 /// A frame's position, lane and bytes.
 pub type ReadFrame = (Position, LaneName, Bytes);
+
+/// A frame without messages, which moves readers past a position.
+pub(super) fn placeholder(at: Position) -> Result<ReadFrame, SinkError> {
+    let lane = LaneName::Client("foreign".parse::<ClientName>().map_err(SinkError::rejected)?);
+    let id = FrameId { writer: Uuid::nil(), counter: at.as_u64() };
+    Ok((at, lane, Frame { id, after: None, checkpoint: None, items: vec![Item::Plain(Vec::new())] }.encode()))
+}
+
+/// Frames that are missing inside a log.
+#[derive(Debug, Error)]
+#[error(
+    "sequences {first} to {last} are missing from {place}. If a trim was interrupted, run it again. Otherwise they were \
+     purged or lost; a reader outside a job can skip them with accept_gap({first}..={last})"
+)]
+#[cfg_attr(not(feature = "nats"), allow(dead_code, reason = "only NATS can purge inside a log"))]
+pub(super) struct Purged {
+    pub(super) place: String,
+    pub(super) first: Position,
+    pub(super) last: Position,
+}
 
 /// Why an append was not confirmed.
 #[derive(Debug, Clone)]

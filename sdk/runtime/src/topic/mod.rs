@@ -34,11 +34,14 @@
 mod actor;
 mod anchor;
 mod claims;
+mod lag;
+mod letter;
 #[cfg(unix)]
 mod local;
 pub mod log;
 #[cfg(feature = "nats")]
 pub mod nats;
+mod relocate;
 mod sink;
 mod source;
 #[cfg(test)]

@@ -1,25 +1,32 @@
 //! A topic as the source of a job.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use async_trait::async_trait;
 use ratified_protocol::{ClientName, TxnId};
-use ratified_topic::{Consumed, Cursor, Delivered, Next, Order, Pace, Position, Reader};
+use ratified_topic::{Consumed, Cursor, Delivered, Gaps, LaneName, Next, Order, Pace, Position, Reader, ReaderError};
 use serde::{Deserialize, Serialize};
 
 use super::{
     Topic,
     anchor::{Anchor, Anchors, rolled_back},
+    lag::TopicLag,
+    letter::{letter_of, record_of},
+    log::{Log, ReadFrame, placeholder},
+    relocate::relocate,
 };
 use crate::{
     author::Version,
     error::{Cause, SinkError},
-    job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceCapabilities},
+    job::{DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities},
 };
 
 /// How long a read waits for something new.
 const READ_WAIT: Duration = Duration::from_millis(20);
-const READ_BYTES: usize = 1024 * 1024;
+pub(super) const READ_BYTES: usize = 1024 * 1024;
 /// How long a reader goes over what it does not tell before the job gets its turn.
 const LONGEST_READ: Duration = Duration::from_millis(500);
 /// That a transaction keeps a reader waiting is told after so long, and again each time.
@@ -37,21 +44,25 @@ const BACKLOG_PAUSE: Duration = Duration::from_millis(100);
 pub struct TopicPosition {
     #[serde(default)]
     version: Version<1>,
-    log_id: String,
+    pub(super) log_id: String,
     /// A place in one order says nothing of what was told in the other.
     #[serde(default)]
-    order: Order,
+    pub(super) order: Order,
     at: Position,
     item: u32,
     skip: u64,
     #[serde(default)]
-    anchor: Option<Anchor>,
+    pub(super) anchor: Option<Anchor>,
+    /// What was trimmed before the reader began, and the losses that an operator has accepted.
+    #[serde(default)]
+    pub(super) gaps: Gaps,
 }
 
 /// Ignores the anchor, which depends on how far the reader had read ahead.
 impl PartialEq for TopicPosition {
     fn eq(&self, other: &Self) -> bool {
-        (&self.log_id, self.order, self.cursor()) == (&other.log_id, other.order, other.cursor())
+        (&self.log_id, self.order, self.cursor(), &self.gaps)
+            == (&other.log_id, other.order, other.cursor(), &other.gaps)
     }
 }
 
@@ -61,7 +72,17 @@ impl TopicPosition {
         self.at
     }
 
-    const fn cursor(&self) -> Cursor {
+    /// The start of a log that begins at `first`.
+    pub(super) fn start(log_id: &str, order: Order, first: Position) -> Self {
+        let (log_id, gaps) = (log_id.to_owned(), Gaps::below(first));
+        Self { version: Version, log_id, order, at: first, item: 0, skip: 0, anchor: None, gaps }
+    }
+
+    pub(super) fn moved_to(self, at: Position) -> Self {
+        Self { at, item: 0, skip: 0, anchor: None, ..self }
+    }
+
+    pub(super) const fn cursor(&self) -> Cursor {
         Cursor { at: self.at, item: self.item, skip: self.skip }
     }
 }
@@ -73,6 +94,8 @@ pub struct TopicReader {
     consumer: Option<ClientName>,
     order: Order,
     is_bounded: bool,
+    /// The last `seek` had no position, so it chose the oldest message.
+    chose_start: bool,
     reader: Reader,
     /// Where it ends, once it was opened.
     end: Option<Position>,
@@ -102,6 +125,7 @@ impl TopicReader {
             consumer: None,
             order,
             is_bounded: false,
+            chose_start: true,
             reader,
             end: None,
             progress: Progress::default(),
@@ -164,7 +188,7 @@ impl TopicReader {
 
     async fn read_frames(&mut self, from: Position) -> Result<Pace, SinkError> {
         let log = self.topic.log().as_ref();
-        let frames = log.read(from, None, READ_BYTES, READ_WAIT).await;
+        let frames = read_past_gaps(log, self.reader.gaps(), from, READ_WAIT).await;
         // After the read, so that a trim or a replacement during it is noticed.
         let (bounds, frames) = (log.bounds().await?, frames?);
         if let Some(anchor) = self.anchors.newest() {
@@ -175,8 +199,10 @@ impl TopicReader {
         }
         let bytes: usize = frames.iter().map(|(_, _, frame)| frame.len()).sum();
         self.last_large_read = (bytes >= READ_BYTES / 2).then(Instant::now);
-        self.anchors.add(self.reader.cursor().at, &frames);
-        self.reader.read(bounds.first, frames).map_err(SinkError::rejected)
+        if self.reader.gaps().end_of(from).is_none() {
+            self.anchors.add(self.reader.cursor().at, &frames);
+        }
+        self.reader.read(bounds.first, frames).map_err(unreadable)
     }
 
     /// Says which transaction keeps the reader waiting, if one does for long.
@@ -218,7 +244,7 @@ impl TopicReader {
                         _ => log.bounds().await?.first,
                     };
                     let frame = frame?;
-                    if self.reader.got(*at, frame, first).map_err(SinkError::rejected)? == Pace::Later {
+                    if self.reader.got(*at, frame, first).map_err(unreadable)? == Pace::Later {
                         pace = Pace::Later;
                     }
                 }
@@ -228,8 +254,25 @@ impl TopicReader {
     }
 }
 
+/// Consecutive frames, or one without messages in place of an accepted gap.
+pub(super) async fn read_past_gaps(
+    log: &dyn Log,
+    gaps: &Gaps,
+    from: Position,
+    wait: Duration,
+) -> Result<Vec<ReadFrame>, SinkError> {
+    match gaps.end_of(from) {
+        Some(next) => Ok(vec![placeholder(Position::new(next.as_u64() - 1))?]),
+        None => log.read(from, None, READ_BYTES, wait).await,
+    }
+}
+
+fn unreadable(error: ReaderError) -> SinkError {
+    if matches!(error, ReaderError::Trimmed { .. }) { SinkError::lost(error) } else { SinkError::rejected(error) }
+}
+
 /// Drops the error's mention of a sink.
-fn cause(error: SinkError) -> Cause {
+pub(super) fn cause(error: SinkError) -> Cause {
     match error {
         SinkError::Retry { cause, .. } => Cause::temporary(cause),
         SinkError::Rejected(cause) => cause,
@@ -247,11 +290,7 @@ impl Source for TopicReader {
         let cursor = match position {
             None => Cursor::before(bounds.first),
             Some(position) if position.log_id != id => {
-                let told = format!(
-                    "the position belongs to topic {}, not {id}; open that topic or use a new client name",
-                    position.log_id
-                );
-                return Err(Cause::new(told));
+                return Err(Cause::lost(format!("the position belongs to topic {}, not {id}", position.log_id)));
             }
             Some(position) if position.order != self.order => {
                 let (was, is) = (position.order, self.order);
@@ -259,7 +298,7 @@ impl Source for TopicReader {
                 return Err(Cause::new(told));
             }
             Some(position) if position.at > bounds.next => {
-                return Err(Cause::new(rolled_back(position.at)));
+                return Err(Cause::lost(rolled_back(position.at)));
             }
             Some(position) => position.cursor(),
         };
@@ -276,9 +315,11 @@ impl Source for TopicReader {
             || (self.progress.is_caught_up && cursor == self.reader.cursor());
         self.progress.is_caught_up = false;
         self.progress.acknowledged = self.progress.acknowledged.min(cursor.at);
-        self.reader = Reader::new(self.order, cursor);
+        let gaps = position.map_or_else(|| Gaps::below(bounds.first), |position| position.gaps.clone());
+        self.reader = Reader::new(self.order, cursor).skipping(gaps);
+        self.chose_start = position.is_none();
         // Says at once if something was trimmed that it needs.
-        self.reader.read(bounds.first, Vec::new()).map_err(Cause::new)?;
+        self.reader.read(bounds.first, Vec::new()).map_err(unreadable).map_err(cause)?;
         self.end = self.is_bounded.then_some(bounds.next);
         if is_resuming { self.tell(cursor.at).await.map_err(cause) } else { Ok(()) }
     }
@@ -311,13 +352,23 @@ impl Source for TopicReader {
     }
 
     fn capabilities(&self) -> SourceCapabilities {
-        SourceCapabilities::default().bounded(self.is_bounded)
+        // Without a committed start, a restart would begin after whatever was trimmed meanwhile.
+        SourceCapabilities::default().bounded(self.is_bounded).commits_start(self.chose_start)
     }
 
     fn position(&self) -> TopicPosition {
         let Cursor { at, item, skip } = self.reader.cursor();
         let (log_id, anchor) = (self.topic.log().id().to_owned(), self.anchors.until(at));
-        TopicPosition { version: Version, log_id, order: self.order, at, item, skip, anchor }
+        TopicPosition {
+            version: Version,
+            log_id,
+            order: self.order,
+            at,
+            item,
+            skip,
+            anchor,
+            gaps: self.reader.gaps().clone(),
+        }
     }
 
     fn describe(&self, position: &TopicPosition) -> String {
@@ -327,6 +378,31 @@ impl Source for TopicReader {
     async fn acknowledge(&mut self, position: &TopicPosition) -> Result<(), Cause> {
         self.progress.acknowledged = position.at;
         self.record_progress(if self.progress.is_caught_up { Duration::ZERO } else { TOLD_EVERY }).await
+    }
+
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<TopicPosition>>> {
+        Some(Arc::new(TopicLag { topic: self.topic.clone(), order: self.order }))
+    }
+
+    async fn relocate(
+        &mut self,
+        request: &Relocate,
+        committed: Option<&TopicPosition>,
+    ) -> Result<Option<Relocation<TopicPosition>>, Cause> {
+        relocate(self.topic.log().as_ref(), self.order, request, committed).await.map_err(cause)
+    }
+
+    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<Delivered, Cause> {
+        record_of(letter)
+    }
+
+    async fn release(&mut self) -> Result<(), Cause> {
+        let Some(consumer) = &self.consumer else { return Ok(()) };
+        let lanes = self.topic.log().lanes().await.map_err(cause)?;
+        if lanes.contains(&LaneName::Consumer(consumer.clone())) {
+            self.topic.forget(consumer).await.map_err(cause)?;
+        }
+        Ok(())
     }
 }
 
@@ -344,7 +420,7 @@ impl JobSource for TopicReader {
     }
 
     fn dead_letter(record: &Delivered, reason: String) -> DeadLetter {
-        DeadLetter::new("", &record.message.payload, reason)
+        letter_of(record, &reason)
     }
 
     async fn run(self, job: Runner<Self>) -> Result<(), JobError> {

@@ -5,13 +5,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified_protocol::ClientName;
-use ratified_topic::{
-    Frame, LaneName, Position,
-    frame::{FrameId, Item},
-};
+use ratified_topic::{Frame, LaneName, Position};
 use serde_json::{Value, json};
-use uuid::Uuid;
 
 use super::{
     NatsLog,
@@ -20,7 +15,7 @@ use super::{
 };
 use crate::{
     error::SinkError,
-    topic::log::{Log as _, ReadFrame},
+    topic::log::{Log as _, Purged, ReadFrame, placeholder},
 };
 
 pub(super) const MESSAGE_NOT_FOUND: u64 = 10_037;
@@ -91,11 +86,7 @@ impl NatsLog {
         }
         let next = self.api.get(&json!({"seq": at, "next_by_subj": self.topic.all()})).await?;
         let last = next.map_or(self.bounds().await?.next, |next| next.at).as_u64().saturating_sub(1);
-        Err(SinkError::rejected(format!(
-            "sequences {at} to {last} are missing from NATS stream {}. If a trim was interrupted, run it again. Otherwise \
-             they were purged or lost: restore the stream, or skip them with accept_gap({at}..={last})",
-            self.api.stream
-        )))
+        Err(SinkError::lost(Purged { place: self.place().to_string(), first: at, last: Position::new(last) }))
     }
 
     /// Frames of one lane. The caller detects gaps, since each frame names its predecessor.
@@ -138,11 +129,4 @@ impl NatsLog {
             }
         }
     }
-}
-
-/// A frame without messages, which moves readers past a position.
-fn placeholder(at: Position) -> Result<ReadFrame, SinkError> {
-    let lane = LaneName::Client("foreign".parse::<ClientName>().map_err(SinkError::rejected)?);
-    let id = FrameId { writer: Uuid::nil(), counter: at.as_u64() };
-    Ok((at, lane, Frame { id, after: None, checkpoint: None, items: vec![Item::Plain(Vec::new())] }.encode()))
 }

@@ -1,5 +1,6 @@
 //! A topic in a directory, by several instances that share nothing in memory, as processes do.
 
+mod continuity;
 #[cfg(feature = "testkit")]
 mod contract;
 #[cfg(feature = "nats")]

@@ -3,7 +3,10 @@
 use ratified_servers::Authority;
 use serde_json::{Value, json};
 
-use super::{super::recovery::*, *};
+use super::{
+    super::{continuity::*, recovery::*},
+    *,
+};
 use crate::topic::nats::NatsLogBuilder;
 
 fn builder(urls: &str) -> NatsLogBuilder {
@@ -113,7 +116,11 @@ async fn a_trim_frees_a_full_account_or_stream() {
         (3, "max_file: 6MB, max_bytes_required: true", Durability::Replicated),
     ] {
         let nats = account(members, limits);
-        fill_consume_and_trim(&topic(&nats, "t", durability).await).await;
+        let topic = topic(&nats, "t", durability).await;
+        let claims = claims(&topic).await;
+        claims.store().put("kept", b"1").await.unwrap();
+        fill_consume_and_trim(&topic).await;
+        assert_eq!(claims.store().get("kept").await.unwrap().unwrap(), b"1");
         assert!(stream(&nats, "INFO", &json!({})).await["state"]["bytes"].as_u64().unwrap() < 210_000);
     }
 }
@@ -186,4 +193,38 @@ async fn passwords_and_client_certificates_work_and_denials_are_permanent() {
     assert_rejected(secured().user_and_password("shop", "wrong").connect().await, "check the credentials");
     assert_rejected(builder(&url).connect().await, "root_certificates");
     assert!(builder(&url).root_certificates(&roots).connect().await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_keeps_claims_without_access_to_consumers() {
+    let settings = "authorization { users: [{user: a, password: b, permissions: {publish: {deny: \"$JS.API.CONSUMER.>\"}}}] }\n\
+                    no_auth_user: a";
+    let nats = Nats::start_with(1, settings);
+    let topic = connect(&nats).await;
+    keeps_claims(&topic, &connect(&nats).await).await;
+    let claims = claims(&topic).await;
+    stream(&nats, "DELETE", &json!({})).await;
+    assert!(claims.store().list().await.unwrap_err().is_lost());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_accept_passes_all_trimmed_and_purged_messages_and_no_others() {
+    let nats = Nats::start(1);
+    let (topic, other) = (connect(&nats).await, "other".parse().unwrap());
+    let start = topic.reader().position();
+    let cut = stage(&topic, &txn(1), &["trimmed"]).await;
+    let keep_from = end(&topic).await;
+    publish(&topic, "a", 1).await;
+    assert_eq!(commit(&topic, &txn(1), &cut).await, Committed::Now);
+    topic.log().trim(keep_from).await.unwrap();
+    assert_eq!(read_all(&topic).await, ["a"], "a new reader skips the transaction that the trim has cut");
+    for text in ["b", "c"] {
+        topic.publish(&other, [Message::new("purged")]).await.unwrap();
+        publish(&topic, text, 1).await;
+    }
+    topic.publish(&other, [Message::new("purged")]).await.unwrap();
+    stream(&nats, "PURGE", &json!({"filter": "ratified.t.l.other"})).await;
+    assert_eq!(accept_and_read(&topic, Order::Commit, &start).await, ["a", "b", "c"]);
+    let start = topic.reader().order(Order::Position).position();
+    assert_eq!(accept_and_read(&topic, Order::Position, &start).await, ["a", "b", "c"]);
 }

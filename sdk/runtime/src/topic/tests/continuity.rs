@@ -1,0 +1,183 @@
+//! Claims, losses and the hooks of a job's commands.
+
+use std::fs;
+
+use super::{recovery::*, *};
+use crate::{
+    connector::Claims,
+    job::{DeadLetter, JobSource, Relocate},
+};
+
+pub(super) async fn claims(topic: &Topic) -> Claims {
+    topic.sink().committer().await.unwrap().claims(&client()).pop().unwrap()
+}
+
+pub(super) async fn end(topic: &Topic) -> Position {
+    topic.log().bounds().await.unwrap().next
+}
+
+/// Two processes share the records, readers never see them, and a trim keeps them.
+pub(super) async fn keeps_claims(topic: &Topic, other: &Topic) {
+    let (ours, theirs, large) = (claims(topic).await, claims(other).await, vec![7; 100 << 10]);
+    let (ours, theirs) = (ours.store(), theirs.store());
+    ours.delete("a").await.unwrap();
+    assert_eq!((ours.list().await.unwrap(), ours.get("a").await.unwrap()), (vec![], None));
+    assert_eq!(end(topic).await, Position::new(1), "only a put writes");
+    let puts = tokio::join!(ours.put("a", b"old"), theirs.put("b", b""), ours.put("c", b"gone"));
+    assert!(matches!(puts, (Ok(()), Ok(()), Ok(()))), "{puts:?}");
+    publish(topic, "x", 1).await;
+    theirs.put("a", &large).await.unwrap();
+    theirs.delete("c").await.unwrap();
+    for order in [Order::Commit, Order::Position] {
+        let mut reader = topic.reader().order(order).until_end();
+        reader.seek(None).await.unwrap();
+        assert_eq!(read(&mut reader).await, ["x"]);
+    }
+    for _ in 0..2 {
+        let mut keys = ours.list().await.unwrap();
+        keys.sort();
+        assert_eq!(keys, ["a", "b"]);
+        assert!(ours.get("a").await.unwrap().as_ref() == Some(&large));
+        assert_eq!(ours.get("b").await.unwrap(), Some(vec![]));
+        other.trim(Some(end(other).await)).await.unwrap();
+    }
+}
+
+/// Follows the reader's error as the `accept` command does, and returns the messages after the loss.
+pub(super) async fn accept_and_read(topic: &Topic, order: Order, committed: &TopicPosition) -> Vec<String> {
+    let mut reader = topic.reader().order(order).until_end();
+    let mut result = reader.seek(Some(committed)).await;
+    while result.is_ok() {
+        result = reader.read(100).await.map(|read| assert_ne!(read, Read::End));
+    }
+    assert!(result.as_ref().unwrap_err().is_lost(), "{result:?}");
+    let accepted = reader.relocate(&Relocate::PastLoss, Some(committed)).await.unwrap().unwrap().position.unwrap();
+    assert_eq!(reader.relocate(&Relocate::PastLoss, Some(&accepted)).await.unwrap(), None);
+    reader.seek(Some(&accepted)).await.unwrap();
+    read(&mut reader).await
+}
+
+#[tokio::test]
+async fn a_local_log_keeps_claims() {
+    let dir = TempDir::new().unwrap();
+    keeps_claims(&open(&dir).await, &open(&dir).await).await;
+}
+
+#[tokio::test]
+async fn the_epoch_of_another_coordinator_fences_until_it_is_forgotten() {
+    let dir = TempDir::new().unwrap();
+    let fence = async |epoch| open(&dir).await.sink().committer().await?.fence(&client(), Epoch::new(epoch)).await;
+    fence(7).await.unwrap();
+    assert!(fence(1).await.unwrap_err().to_string().contains("epoch 7"));
+    let topic = open(&dir).await;
+    claims(&topic).await.store().forget_epoch().await.unwrap();
+    fence(1).await.unwrap();
+    stage(&topic, &txn(1), &["x"]).await;
+    fence(2).await.unwrap();
+    topic.trim(Some(end(&topic).await)).await.unwrap();
+    assert!(fence(1).await.unwrap_err().to_string().contains("epoch 2"));
+}
+
+#[tokio::test]
+async fn a_recreated_topic_is_a_loss_and_another_topic_is_a_move() {
+    let (dir, elsewhere) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let old = open(&dir).await;
+    let handle = stage(&old, &txn(1), &["old"]).await;
+    assert_eq!(commit(&old, &txn(1), &handle).await, Committed::Now);
+    let position = reader_after(&old, 1).await.position();
+    let verify = async |topic: &Topic| topic.sink().committer().await?.verify_committed(&txn(1), Some(&handle)).await;
+    verify(&open(&elsewhere).await).await.unwrap();
+    fs::remove_dir_all(dir.path().join("topic")).unwrap();
+    let new = open(&dir).await;
+    assert!(verify(&old).await.unwrap_err().is_lost() && verify(&new).await.unwrap_err().is_lost());
+    publish(&new, "new", 1).await;
+    assert_eq!(accept_and_read(&new, Order::Commit, &position).await, ["new"]);
+}
+
+#[tokio::test]
+async fn a_reader_of_a_restored_log_continues_after_an_accept() {
+    let dir = TempDir::new().unwrap();
+    let old = open(&dir).await;
+    publish(&old, "kept", 1).await;
+    let files = ["topic/END", "topic/00000000000000000000.log"].map(|name| dir.path().join(name));
+    let backup = files.map(|file| (fs::read(&file).unwrap(), file));
+    publish(&old, "lost", 1).await;
+    let position = reader_after(&old, 2).await.position();
+    backup.iter().for_each(|(bytes, file)| fs::write(file, bytes).unwrap());
+    let new = open(&dir).await;
+    publish(&new, "same", 1).await;
+    publish(&new, "later", 1).await;
+    assert_eq!(accept_and_read(&new, Order::Commit, &position).await, ["later"]);
+}
+
+#[tokio::test]
+async fn seek_moves_a_reader_and_says_whether_it_repeats() {
+    let dir = TempDir::new().unwrap();
+    let topic = open(&dir).await;
+    for text in ["a", "b", "c"] {
+        publish(&topic, text, 1).await;
+    }
+    let (first, second) = (reader_after(&topic, 1).await.position(), reader_after(&topic, 2).await.position());
+    let mut reader = topic.reader().until_end();
+    let after_first = Relocate::At(first.at().to_string());
+    for (request, repeats, rest) in
+        [(Relocate::Start, true, "abc"), (after_first, true, "bc"), (Relocate::End, false, "")]
+    {
+        let moved = reader.relocate(&request, Some(&second)).await.unwrap().unwrap();
+        reader.seek(moved.position.as_ref()).await.unwrap();
+        assert_eq!((moved.repeats, read(&mut reader).await.concat().as_str()), (repeats, rest));
+    }
+    for wrong in [Relocate::At("999999".into()), Relocate::Time(std::time::SystemTime::now())] {
+        assert!(reader.relocate(&wrong, Some(&second)).await.is_err());
+    }
+    assert!(!reader.capabilities().commits_start);
+    reader.seek(None).await.unwrap();
+    assert!(reader.capabilities().commits_start, "a chosen start is committed before a trim can move it");
+}
+
+#[tokio::test]
+async fn lag_counts_the_committed_messages_after_a_position() {
+    let dir = TempDir::new().unwrap();
+    let topic = open(&dir).await;
+    let early = stage(&topic, &txn(1), &["1", "2", "3"]).await;
+    publish(&topic, "plain", 2).await;
+    assert_eq!(commit(&topic, &txn(1), &early).await, Committed::Now);
+    stage(&topic, &txn(2), &["undecided"]).await;
+    for order in [Order::Commit, Order::Position] {
+        let mut reader = topic.reader().order(order);
+        let probe = reader.lag_probe().unwrap();
+        reader.seek(None).await.unwrap();
+        for left in (0..5).rev() {
+            while reader.read(1).await.unwrap() == Read::Idle {}
+            assert_eq!(probe.lag(Some(&reader.position())).await.unwrap().lag_records, Some(left), "{order:?}");
+        }
+    }
+    topic.publish(&client(), vec![Message::new(vec![0; 10_000]); 1000]).await.unwrap();
+    let estimate = topic.reader().lag_probe().unwrap().lag(None).await.unwrap().lag_records.unwrap();
+    assert!((950..1050).contains(&estimate), "{estimate}");
+}
+
+#[tokio::test]
+async fn a_dead_letter_keeps_the_whole_message() {
+    let dir = TempDir::new().unwrap();
+    let mut reader = open(&dir).await.reader();
+    let message = Message::new(vec![0xff]).with_key(vec![0]).with_header("note", r#"; message {"client""#);
+    let record = Delivered { message, client: client(), txn_id: Some(txn(1).txn_id) };
+    let letter = TopicReader::dead_letter(&record, "too long".to_owned());
+    assert_eq!(reader.parse_letter(&letter).await.unwrap(), record);
+    assert!(!reader.parse_letter(&DeadLetter::new("", "x", "too long")).await.unwrap_err().is_invalid_record());
+}
+
+#[tokio::test]
+async fn a_released_reader_no_longer_holds_back_trims() {
+    let dir = TempDir::new().unwrap();
+    let topic = open(&dir).await;
+    let mut reader = topic.reader().named("billing".parse().unwrap());
+    reader.release().await.unwrap();
+    assert_eq!(end(&topic).await, Position::new(1));
+    reader.seek(None).await.unwrap();
+    let end = end(&topic).await;
+    assert_eq!(topic.trim(Some(end)).await.unwrap(), Position::new(1));
+    reader.release().await.unwrap();
+    assert_eq!(topic.trim(Some(end)).await.unwrap(), end);
+}
