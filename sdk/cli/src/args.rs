@@ -32,6 +32,18 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
+/// Where jobs keep the state that their commits refer to.
+#[derive(Debug, Args)]
+pub(crate) struct JobState {
+    /// Copy this job's state directory to FILE.state. If the job runs its own coordinator there, back up that
+    /// coordinator instead of --url. May be repeated.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) state_dir: Vec<PathBuf>,
+    /// Copy the snapshots of jobs that use this directory as their state_store to FILE.state. May be repeated.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) state_store: Vec<PathBuf>,
+}
+
 /// What every command takes.
 #[derive(Debug, Args)]
 pub(crate) struct Global {
@@ -154,6 +166,8 @@ pub(crate) enum Command {
     Backup {
         /// Backup file to write. It is replaced atomically.
         file: PathBuf,
+        #[command(flatten)]
+        state: JobState,
     },
     /// List recent operator actions in chronological order.
     Audit {

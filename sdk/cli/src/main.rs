@@ -63,7 +63,7 @@ async fn run(global: &Global, command: Command) -> Result<(), Failure> {
         Command::Resolve(resolve) => act::resolve(api, &out, resolve).await,
         Command::Forget { client, consent } => act::forget(api, &out, &client, &consent).await,
         Command::Accept { client, consent } => act::accept(api, &out, &client, &consent).await,
-        Command::Backup { file } => look::backup(api, &out, &file).await,
+        Command::Backup { file, state } => look::backup(api, &out, &file, &state).await,
         Command::Retire { participant, consent } => act::retire(api, &out, &participant, &consent).await,
         Command::Reinstate { participant, consent } => act::reinstate(api, &out, &participant, &consent).await,
         Command::Audit { limit, follow: false, after } => look::audit(api, &out, after, limit).await,

@@ -306,7 +306,7 @@ async fn large_state_is_limited_verified_and_cleaned_up() {
     assert_eq!(world.sink.visible().concat(), "1234");
 
     let files = || fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()).collect::<Vec<_>>();
-    let [file] = files().try_into().unwrap();
+    let file = files().into_iter().max().unwrap();
     let bytes = fs::read(&file).unwrap();
     fs::write(&file, [&bytes[..bytes.len() - 1], b"y"].concat()).unwrap();
     assert_state_error(stored(99_000), "checksum").await;

@@ -40,6 +40,9 @@ pub enum BackupError {
     /// The file cannot be written.
     #[error(transparent)]
     File(#[from] FileError),
+    /// A job's state cannot be copied. An earlier backup of the same name is still complete.
+    #[error("cannot back up the jobs' state: {0}")]
+    State(Cause),
 }
 
 /// A backup stream. Its data is valid only if [`Backup::finish`] succeeds.

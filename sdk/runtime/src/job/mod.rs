@@ -22,7 +22,7 @@ pub use self::{
     position::{PositionError, decode_position, encode_position},
     progress::{Ended, JobReport, Progress},
     rejects::{DeadLetter, DeadLetterBudget, Rejection},
-    state::{State, StateDirectory, StateStore},
+    state::{JobBackup, JobBackupReport, State, StateDirectory, StateStore},
     step::{Step, Transform},
     stop::StopHandle,
     supervisor::RetryPolicy,

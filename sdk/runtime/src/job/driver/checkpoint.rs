@@ -60,6 +60,7 @@ impl<Src: Source, S: TwoPhaseSink> Checkpoints<Src::Position> for Checkpointer<'
         self.reporter.commit(totals);
         self.reporter.checkpoints += u64::from(totals.records_in > 0);
         if let Some(saved) = saved {
+            self.state.keep_for(self.runtime.unfinished());
             self.state.committed(saved, self.runtime.next_sequence()).await;
         }
         Ok(())
@@ -132,7 +133,7 @@ impl<'d, Src: Source, S: TwoPhaseSink> Checkpointer<'d, Src, S> {
     }
 
     pub(super) async fn finish(
-        self,
+        mut self,
         resumed_from: Option<Src::Position>,
         position: Src::Position,
         progress: SourceProgress,
@@ -140,6 +141,7 @@ impl<'d, Src: Source, S: TwoPhaseSink> Checkpointer<'d, Src, S> {
     ) -> Result<JobReport<Src::Position>, JobError> {
         let opened = self.runtime.report().clone();
         let replays = opened.already_committed + self.runtime.already_committed();
+        self.state.published(self.runtime.next_sequence()).await;
         self.runtime.close().await?;
         self.reporter.report(Totals::default(), progress, self.state.bytes(), true);
         let Totals { records_in, records_out, rejected, commits, .. } = self.committed;

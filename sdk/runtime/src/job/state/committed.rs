@@ -1,10 +1,15 @@
 //! The state of the last commit, and the order of writes that keeps it readable: store, commit, clean up.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+    time::SystemTime,
+};
 
 use super::{
     Checkpointed, StateStore,
     format::{self, Reference, Sequence},
+    hold,
 };
 use crate::error::Cause;
 
@@ -28,6 +33,9 @@ pub(in crate::job) struct CommittedState {
     store: Option<Arc<dyn StateStore>>,
     /// `None` before the job's first commit.
     last: Option<Saved>,
+    /// The references of the commits before the last one, newest first. The destination may still be at any of them.
+    earlier: VecDeque<Option<Reference>>,
+    unpublished: usize,
 }
 
 impl CommittedState {
@@ -37,7 +45,8 @@ impl CommittedState {
         store: Option<Arc<dyn StateStore>>,
         stored: Option<&[u8]>,
     ) -> Result<Self, Cause> {
-        let mut state = Self { client: format::prefix(&client), store, last: None };
+        let mut state =
+            Self { client: format::prefix(&client), store, last: None, earlier: VecDeque::new(), unpublished: 0 };
         if let Some(stored) = stored {
             let reference = Reference::decode(stored).map_err(Cause::new)?;
             let snapshot = match reference {
@@ -54,7 +63,9 @@ impl CommittedState {
         let problem = match self.store()?.get(&name).await? {
             Some(snapshot) if reference.matches(&snapshot) => return Ok(snapshot),
             Some(_) => "does not match its checksum; restore it from a backup",
-            None => "is not in the state store; configure the store that the previous run used, or restore the file",
+            None => {
+                "is not in the state store; configure the store that the previous run used, or restore it from a backup"
+            }
         };
         Err(Cause::new(format!("the last commit's snapshot {name} {problem}")))
     }
@@ -96,23 +107,48 @@ impl CommittedState {
         Ok(Saved { snapshot, reference })
     }
 
+    /// Sets how many of the newest commits are not published, counting the one that [`committed`](Self::committed) records
+    /// next. A job that loses its coordinator returns to the destination's last commit, and needs that snapshot.
+    pub(in crate::job) fn keep_for(&mut self, unpublished: usize) {
+        self.unpublished = unpublished;
+    }
+
     /// Records that a commit with this snapshot is decided.
     pub(in crate::job) async fn committed(&mut self, saved: Saved, next: Sequence) {
-        let reference = saved.reference;
-        if self.last.replace(saved).and_then(|previous| previous.reference) != reference {
+        let before = self.needed();
+        if let Some(previous) = self.last.replace(saved) {
+            self.earlier.push_front(previous.reference);
+        }
+        self.earlier.truncate(self.unpublished);
+        if self.needed() != before {
             self.clean_up(next).await;
         }
     }
 
-    /// Removes superseded and aborted snapshots. This is safe in a fenced job too: its successor starts from this job's
-    /// last commit, and writes under a greater epoch.
+    /// Records that every commit is published.
+    pub(in crate::job) async fn published(&mut self, next: Sequence) {
+        if std::mem::take(&mut self.earlier).iter().any(Option::is_some) {
+            self.clean_up(next).await;
+        }
+    }
+
+    fn needed(&self) -> BTreeSet<String> {
+        let references = self.last.iter().map(|last| last.reference).chain(self.earlier.iter().copied());
+        references.flatten().map(|reference| reference.name(&self.client)).collect()
+    }
+
+    /// Removes superseded and aborted snapshots, unless a backup holds them. This is safe in a fenced job too: its
+    /// successor starts from this job's last commit, and writes under a greater epoch.
     pub(in crate::job) async fn clean_up(&self, next: Sequence) {
-        let (Some(store), Some(last)) = (&self.store, &self.last) else { return };
-        let current = last.reference.map(|reference| reference.name(&self.client));
+        let (Some(store), Some(_)) = (&self.store, &self.last) else { return };
         let removal = async {
-            for name in store.list().await? {
-                if Some(&name) != current.as_ref() && format::is_written_before(&name, &self.client, next) {
-                    store.delete(&name).await?;
+            let (names, needed, now) = (store.list().await?, self.needed(), SystemTime::now());
+            if names.iter().filter_map(|name| hold::expiry(name)).any(|expires| expires > now) {
+                return Ok(());
+            }
+            for name in names.iter().filter(|name| !needed.contains(*name)) {
+                if hold::expiry(name).is_some() || format::is_written_before(name, &self.client, next) {
+                    store.delete(name).await?;
                 }
             }
             Ok::<_, Cause>(())

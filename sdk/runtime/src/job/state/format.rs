@@ -114,6 +114,10 @@ pub(super) fn prefix(client: &str) -> String {
     if plain == client { plain } else { format!("{plain}-{:08x}", crc32fast::hash(client.as_bytes())) }
 }
 
+pub(super) fn is_snapshot(name: &str) -> bool {
+    name.rsplit('.').next() == Some("state")
+}
+
 /// Whether the name is that of a snapshot which this client wrote before `next`.
 pub(super) fn is_written_before(name: &str, client: &str, next: Sequence) -> bool {
     let parts: Vec<_> = name.rsplitn(5, '.').collect();

@@ -1,8 +1,10 @@
 //! The state of a transform: its version, its size limit and its encoding.
 
+mod backup;
 mod committed;
 mod directory;
 mod format;
+mod hold;
 mod store;
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
@@ -10,11 +12,15 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 use async_trait::async_trait;
 use serde::{Serialize, de::DeserializeOwned};
 
+pub use self::{
+    backup::{JobBackup, JobBackupReport},
+    directory::StateDirectory,
+    store::StateStore,
+};
 pub(super) use self::{
     committed::CommittedState,
     format::{is_same, restore, snapshot},
 };
-pub use self::{directory::StateDirectory, store::StateStore};
 use super::position::{decode_part, decode_value, encode_value, find_loss};
 
 const DEFAULT_MAX_BYTES: usize = 64 << 20;

@@ -1,0 +1,133 @@
+//! Online backups of a job whose state is too large for a commit.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::{Duration, SystemTime},
+};
+
+use async_trait::async_trait;
+use ratified::{
+    Cause,
+    job::{CustomSource, Job, JobBackup, JobBuilder, State, StateDirectory, StateStore},
+    protocol::AcceptRequest,
+};
+use ratified_coordinator::backup::restore;
+
+use crate::support::{
+    World,
+    numbers::{Kind, Numbers},
+    sink::TestSink,
+};
+
+const ENDLESS: u64 = u64::MAX;
+
+/// Writes each number with the sum of the numbers up to it, one per checkpoint.
+fn sums(end: u64, sink: &TestSink) -> JobBuilder<CustomSource<Numbers>, TestSink> {
+    let add = |(sum, padding): &mut (u64, String), number: u64, emit: &mut Vec<String>| {
+        (*sum, *padding) = (*sum + number, "x".repeat(20_000));
+        emit.push(format!("{number}:{sum}"));
+        Ok(())
+    };
+    let source = CustomSource::new(Numbers { max_read: 1, ..Numbers::below(end, Kind::Rewinds) });
+    let job = Job::named("sums").source(source).stateful(State::version(1), add).sink(sink.clone());
+    job.checkpoint_records(1).stop_on_signals(false)
+}
+
+fn expected(end: u64) -> Vec<String> {
+    (0..end).map(|number| format!("{number}:{}", number * (number + 1) / 2)).collect()
+}
+
+async fn until_more_rows(sink: &TestSink, count: usize) {
+    let target = sink.visible().len() + count;
+    while sink.visible().len() < target {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+fn files(dir: &Path) -> Vec<PathBuf> {
+    fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect()
+}
+
+/// Reads a snapshot only after the job has superseded it many times.
+struct SlowStore(StateDirectory, TestSink);
+
+#[async_trait]
+impl StateStore for SlowStore {
+    async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<(), Cause> {
+        self.0.put(name, bytes).await
+    }
+
+    async fn get(&self, name: &str) -> Result<Option<Vec<u8>>, Cause> {
+        until_more_rows(&self.1, 20).await;
+        self.0.get(name).await
+    }
+
+    async fn list(&self) -> Result<Vec<String>, Cause> {
+        self.0.list().await
+    }
+
+    async fn delete(&self, name: &str) -> Result<(), Cause> {
+        self.0.delete(name).await
+    }
+}
+
+async fn restore_coordinator(world: &mut World, file: &Path) {
+    world.stop_coordinator().await;
+    let data = world.dir.path().join("data");
+    fs::remove_dir_all(&data).unwrap();
+    restore(file, &data).unwrap();
+    world.start_coordinator().await;
+    let request = AcceptRequest::new("disk lost".to_owned().try_into().unwrap());
+    world.api().accept(&"sums".parse().unwrap(), &request).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_restores_the_state_long_after_the_job_has_deleted_it() {
+    let mut world = World::start().await;
+    let (file, live) = (world.dir.path().join("backup.rbk"), world.dir.path().join("snapshots"));
+    let job = |world: &World, end, store: &Path| {
+        sums(end, &world.sink).coordinator_api(world.api()).state_store(StateDirectory::new(store))
+    };
+    let running = job(&world, ENDLESS, &live);
+    let (stop, running) = (running.stop_handle(), tokio::spawn(running.run()));
+    until_more_rows(&world.sink, 3).await;
+    let bare = JobBackup::default().write(&world.api(), &file).await.unwrap();
+    assert_eq!(bare.incomplete, ["sums"]);
+    let backup = JobBackup::default().state_store(SlowStore(StateDirectory::new(&live), world.sink.clone()));
+    for _ in 0..2 {
+        assert_eq!(backup.write(&world.api(), &file).await.unwrap().snapshots, 1);
+    }
+    let wrong = JobBackup::default().state_store(StateDirectory::new(world.dir.path().join("other")));
+    let error = wrong.write(&world.api(), &file).await.unwrap_err();
+    assert!(error.to_string().contains("of job sums is missing"), "{error}");
+    until_more_rows(&world.sink, 20).await;
+    stop.stop();
+    running.await.unwrap().unwrap();
+    let saved = world.dir.path().join("backup.rbk.state/state");
+    assert_eq!((files(&live).len(), files(&saved).len()), (1, 1), "old snapshots and holds are removed");
+
+    let written = world.sink.visible().len();
+    restore_coordinator(&mut world, &file).await;
+    let restored = job(&world, written as u64 + 2, &saved).sink_options(|options| options.accept_unknown_data(true));
+    assert!(restored.run().await.unwrap().resumed);
+    let repeated = world.sink.visible().split_off(written);
+    assert!(repeated.len() < written && expected(written as u64 + 2).ends_with(&repeated), "{repeated:?}");
+    assert!(repeated.len() > 20);
+}
+
+#[tokio::test]
+async fn a_hold_keeps_snapshots_only_until_it_expires() {
+    let world = World::start().await;
+    let store = world.dir.path().join("snapshots");
+    let run = |end| sums(end, &world.sink).coordinator_api(world.api()).state_store(StateDirectory::new(&store)).run();
+    run(1).await.unwrap();
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
+    let hold = store.join(format!("{}.hold", now + 3600));
+    fs::write(&hold, "").unwrap();
+    run(4).await.unwrap();
+    assert_eq!(files(&store).len(), 5);
+    fs::rename(hold, store.join(format!("{}.hold", now - 1))).unwrap();
+    run(5).await.unwrap();
+    assert_eq!((files(&store).len(), world.sink.visible()), (1, expected(5)));
+}
