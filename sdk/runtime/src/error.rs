@@ -22,6 +22,8 @@ struct Details {
     record_index: Option<usize>,
     is_temporary: bool,
     is_lost: bool,
+    /// The commands that resolve a source's error.
+    remedy: Option<&'static str>,
     position: Option<String>,
 }
 
@@ -77,7 +79,15 @@ impl Cause {
             None => error.downcast_ref().map(SinkError::scope),
         });
         let scope = scope.unwrap_or(ErrorScope::Unknown);
-        Self(Arc::new(Details { error, scope, record_index: None, is_temporary, is_lost, position: None }))
+        Self(Arc::new(Details {
+            error,
+            scope,
+            record_index: None,
+            is_temporary,
+            is_lost,
+            remedy: None,
+            position: None,
+        }))
     }
 
     /// Wraps an error that a later attempt may not meet, such as a lost connection. A job retries the call of a
@@ -107,6 +117,18 @@ impl Cause {
     /// Whether the error, or one of its sources, reports [lost](Self::lost) input or output.
     pub fn is_lost(&self) -> bool {
         self.0.is_lost
+    }
+
+    /// Names the commands that resolve a source's error, such as "To read the new file, use `seek --to start`". A named
+    /// job appends this sentence to its error.
+    #[must_use]
+    pub fn with_remedy(mut self, remedy: &'static str) -> Self {
+        Arc::make_mut(&mut self.0).remedy = Some(remedy);
+        self
+    }
+
+    pub(crate) fn remedy(&self) -> Option<&'static str> {
+        self.0.remedy
     }
 
     /// Whether the error is an [invalid record](Self::invalid_record), and not temporary.

@@ -342,8 +342,8 @@ impl<S: TwoPhaseSink> Shared<S> {
         let until = (self.coordinator.delays(), Instant::now() + PATIENCE);
         let handle = self.writers.stage(&self.sink, &txn, records, until).await?;
         self.observer.pass(Point::PreCommitted);
-        let payload = encode_handle(&handle)
-            .and_then(|handle| Envelope { slot: Slot::new(0), handle: Some(handle), position: None }.to_payload());
+        let payload =
+            encode_handle(&handle).and_then(|handle| Envelope::new(Slot::new(0), Some(handle), None).to_payload());
         payload.map_err(|error| HalfError::Handle { why: error.to_string() })
     }
 

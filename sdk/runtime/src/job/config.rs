@@ -22,6 +22,8 @@ pub(super) struct JobConfig {
     pub(super) idle_pause: Duration,
     /// Reads and transforms ahead of the sink, in batches of adaptive size.
     pub(super) reads_ahead: bool,
+    /// After this many inputs, each read takes one. `skip` can then stop directly after its input.
+    pub(super) reads_singly_after: usize,
     pub(super) replay_buffer_bytes: usize,
     pub(super) budget: DeadLetterBudget,
     /// Stores a text for operators with each position.
@@ -40,6 +42,7 @@ impl JobConfig {
             batch_records: 512,
             idle_pause: Duration::from_millis(50),
             reads_ahead: false,
+            reads_singly_after: usize::MAX,
             replay_buffer_bytes: 64 << 20,
             budget: DeadLetterBudget::default(),
             describes_positions: false,

@@ -83,6 +83,9 @@ pub enum JobError {
         /// The failure of the last attempt.
         last: Box<JobError>,
     },
+    /// A [command](super::Command) cannot be carried out. The text says why, and what is possible instead.
+    #[error("{0}")]
+    Command(String),
 }
 
 fn input(cause: &Cause) -> String {

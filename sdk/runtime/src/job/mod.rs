@@ -36,4 +36,5 @@ pub use crate::{
         file::source::*,
         memory::MemorySource,
     },
+    runtime::{Action, EarlierDestination},
 };

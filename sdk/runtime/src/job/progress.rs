@@ -1,6 +1,6 @@
 //! Reports a job's progress to its metrics, to the user's hook and to its caller.
 
-use std::{ops::Add, time::Duration};
+use std::{ops::Add, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
@@ -117,7 +117,7 @@ pub(super) struct Reporter {
     pub(super) checkpoints: u64,
     /// When the source was last idle while everything read was committed.
     pub(super) caught_up_at: Option<Instant>,
-    gauges: JobGauges,
+    pub(super) gauges: Arc<JobGauges>,
     started_at: Option<Instant>,
     reported_at: Option<Instant>,
 }
@@ -140,6 +140,9 @@ impl Reporter {
             return;
         }
         self.reported_at = Some(Instant::now());
+        if is_final {
+            self.gauges.probed(None, None, None);
+        }
         self.gauges.set(source.lag_records, source.lag_bytes, source.lag_time, state_bytes);
         let Some(hook) = &mut self.hook else { return };
         let Totals { rows_in, rows_out, bytes_in: bytes_read, rejected: dead_letters, commits, .. } =

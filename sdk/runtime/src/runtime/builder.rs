@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use ratified_protocol::{CheckpointId, ClientName, Generation, ShortText, TimeoutMs, TxnId};
 
 use super::{
+    continuity::{Action, Repair},
     engine::EngineSink,
     error::RuntimeError,
     job_sink::JobSink,
@@ -36,6 +37,9 @@ pub(crate) struct Settings {
     /// Set for a supervised job.
     pub(crate) opener: Option<Arc<dyn ClientOpener>>,
     pub(crate) observer: Observer,
+    /// Set if an operator's command opens the client. It is recorded with the next commit.
+    pub(crate) action: Option<Action>,
+    pub(crate) repair: Option<Repair>,
 }
 
 impl Settings {
@@ -62,6 +66,8 @@ impl Default for Settings {
             accepted_through: None,
             accepted_losses: Vec::new(),
             opener: None,
+            action: None,
+            repair: None,
             observer: Observer::default(),
         }
     }

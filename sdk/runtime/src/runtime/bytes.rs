@@ -82,6 +82,10 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
+    pub(super) fn is_at_end(&self) -> bool {
+        self.rest.is_empty()
+    }
+
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], RuntimeError> {
         let taken = self.take(N)?;
         taken.try_into().map_err(|_| self.refuse("it is cut short"))

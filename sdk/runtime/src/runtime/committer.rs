@@ -13,18 +13,14 @@ use tokio::{sync::Notify, task::JoinHandle};
 use tracing::instrument::WithSubscriber;
 
 use super::{
+    continuity::WATCH_PERIOD,
     decide::{Course, Endings},
-    env::{Env, Status},
+    env::{Applier, Env, Status},
     error::RuntimeError,
     metrics::{self, PendingTimer},
     policy::Point,
 };
-use crate::{
-    connector::{SinkCommitter, TxnContext},
-    error::SinkError,
-    pending::PendingLog,
-    retry::Limit,
-};
+use crate::{connector::TxnContext, error::SinkError, pending::PendingLog, retry::Limit};
 
 /// How often the age of the oldest pending transaction is told.
 const REFRESH_PERIOD: Duration = Duration::from_secs(5);
@@ -71,7 +67,7 @@ struct Queue<H> {
 impl<H: Send + Sync + 'static> Committer<H> {
     pub(crate) fn start<C>(env: Arc<Env<C>>, log: Arc<dyn PendingLog>) -> Self
     where
-        C: SinkCommitter<Handle = H>,
+        C: Applier<Handle = H>,
     {
         let status = env.status.clone();
         let queue = Arc::new(Queue::new(status.clone()));
@@ -142,14 +138,15 @@ async fn keep_ages_fresh() -> Infallible {
 }
 
 /// Runs until something is definitely wrong; returns what.
-async fn run<C: SinkCommitter>(
-    queue: Arc<Queue<C::Handle>>,
-    env: Arc<Env<C>>,
-    log: Arc<dyn PendingLog>,
-) -> RuntimeError {
+async fn run<C: Applier>(queue: Arc<Queue<C::Handle>>, env: Arc<Env<C>>, log: Arc<dyn PendingLog>) -> RuntimeError {
     loop {
         let Some(ending) = queue.first() else {
-            queue.wake.notified().await;
+            let is_idle = tokio::time::timeout(WATCH_PERIOD, queue.wake.notified()).await.is_err();
+            if let Some(guard) = env.guard().filter(|_| is_idle)
+                && let Err(error) = guard.watch(&env).await
+            {
+                return error;
+            }
             continue;
         };
         if let Err(error) = finish(&env, &ending, &*log).await {
@@ -160,7 +157,7 @@ async fn run<C: SinkCommitter>(
     }
 }
 
-async fn finish<C: SinkCommitter>(
+async fn finish<C: Applier>(
     env: &Env<C>,
     ending: &Ending<C::Handle>,
     log: &dyn PendingLog,

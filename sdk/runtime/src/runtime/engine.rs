@@ -141,7 +141,7 @@ impl<S: TwoPhaseSink> EngineSink<S> {
         checkpoint: CheckpointId,
     ) -> Result<(), RuntimeError> {
         let Sealed { txn, handle, encoded } = sealed;
-        let envelope = Envelope { slot: txn.slot, handle: Some(encoded.clone()), position: None };
+        let envelope = Envelope::new(txn.slot, Some(encoded.clone()), None);
         let request = PrepareRequest {
             epoch: Some(txn.epoch),
             checkpoint_id: Some(checkpoint),

@@ -3,16 +3,21 @@
 use std::{
     future::Future,
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
-use ratified_protocol::{ClientName, CommitRequest, EndReason, EpochRequest, Outcome, ShortText, Told, Txn, TxnId};
+use ratified_protocol::{
+    ClientItem, ClientName, CommitRequest, EndReason, Epoch, EpochRequest, Outcome, ShortText, Told, Txn, TxnId,
+};
+use serde::de::DeserializeOwned;
 use tokio::{sync::watch, time::Instant};
 
 use super::{
+    builder::Settings,
+    continuity::Guard,
     decide::{of_abort, of_ack, of_txn},
     error::RuntimeError,
     metrics,
@@ -21,7 +26,7 @@ use super::{
 use crate::{
     api::{ClientQuery, CoordinatorApi},
     connector::{Committed, SinkCommitter, TxnContext},
-    error::{Cause, Certainty, SinkError},
+    error::{ApiError, Cause, Certainty, SinkError},
     retry::{Attempt, Ended, Limit, RetryDelays, until_settled},
 };
 
@@ -93,6 +98,11 @@ impl Status {
     }
 }
 
+/// The committer of a [`TwoPhaseSink`](crate::TwoPhaseSink), whose stored handles can be read.
+pub(crate) trait Applier: SinkCommitter<Handle: DeserializeOwned> {}
+
+impl<C: SinkCommitter<Handle: DeserializeOwned>> Applier for C {}
+
 pub(crate) struct Env<C> {
     pub(crate) coordinator: CoordinatorApi,
     pub(crate) committer: C,
@@ -100,9 +110,45 @@ pub(crate) struct Env<C> {
     pub(crate) observer: Observer,
     /// Who this runtime is.
     pub(crate) owner: ShortText,
+    /// Set for a job, once it writes its claim.
+    guard: Mutex<Option<Arc<Guard>>>,
 }
 
-impl<C: SinkCommitter> Env<C> {
+/// A client as the coordinator lists it.
+pub(crate) async fn client_item(
+    coordinator: &CoordinatorApi,
+    client: &ClientName,
+) -> Result<Option<ClientItem>, ApiError> {
+    let query = ClientQuery { prefix: Some(client.to_string()), page_size: Some(1), ..ClientQuery::default() };
+    Ok(coordinator.clients(&query).await?.items.into_iter().find(|item| item.client_name == *client))
+}
+
+impl<C: Applier> Env<C> {
+    pub(crate) fn new(coordinator: CoordinatorApi, committer: C, settings: &Settings) -> Self {
+        let (observer, owner, (status, guard)) =
+            (settings.observer.clone(), settings.owner.clone(), Default::default());
+        Self { coordinator, committer, status, observer, owner, guard }
+    }
+
+    pub(crate) fn guard(&self) -> Option<Arc<Guard>> {
+        self.guard.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_guard(&self, guard: Arc<Guard>) {
+        *self.guard.lock().unwrap_or_else(PoisonError::into_inner) = Some(guard);
+    }
+
+    pub(crate) async fn client_item(&self, client: &ClientName) -> Result<Option<ClientItem>, ApiError> {
+        client_item(&self.coordinator.until(Instant::now() + OWNER_LOOKUP), client).await
+    }
+
+    /// The fencing error, if the coordinator confirms that the client has a newer owner.
+    pub(crate) async fn successor(&self, client: &ClientName, epoch: Epoch) -> Option<RuntimeError> {
+        let item = self.client_item(client).await.ok()?.filter(|item| item.epoch > epoch)?;
+        let (client, this) = (item.client_name, self.owner.to_string());
+        Some(RuntimeError::Fenced { client, this, current_epoch: Some(item.epoch), owner: item.owner })
+    }
+
     /// The coordinator, within a limit.
     pub(crate) fn limited(&self, limit: Limit) -> CoordinatorApi {
         match limit {
@@ -132,10 +178,7 @@ impl<C: SinkCommitter> Env<C> {
                 RuntimeError::Fenced { client, this, current_epoch, owner }
             }
             RuntimeError::TxnAborted { client, end_reason: Some(Told::Known(EndReason::Fenced)), .. } => {
-                let query = ClientQuery { prefix: Some(client.to_string()), ..ClientQuery::default() };
-                let bounded = self.coordinator.until(Instant::now() + OWNER_LOOKUP);
-                let items = bounded.clients(&query).await.map(|page| page.items).unwrap_or_default();
-                let item = items.into_iter().find(|item| item.client_name == client);
+                let item = self.client_item(&client).await.unwrap_or_default();
                 let current_epoch = item.as_ref().map(|item| item.epoch);
                 RuntimeError::Fenced { client, this, current_epoch, owner: item.and_then(|item| item.owner) }
             }
@@ -168,7 +211,10 @@ impl<C: SinkCommitter> Env<C> {
         txn: &TxnContext,
         handle: &C::Handle,
     ) -> Result<Committed, RuntimeError> {
-        let how = self.sink_call("sink.commit", limit, || self.committer.commit(txn, handle)).await?;
+        let how = match self.guard() {
+            Some(guard) => Box::pin(guard.publish(self, limit, txn, handle)).await?,
+            None => self.sink_call("sink.commit", limit, || self.committer.commit(txn, handle)).await?,
+        };
         metrics::committed(how);
         if how == Committed::Already {
             self.status.update(|progress| progress.already += 1);

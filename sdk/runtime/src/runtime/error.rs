@@ -123,7 +123,7 @@ pub enum RuntimeError {
     SinkAhead {
         /// The client.
         client: ClientName,
-        /// The sink's location, if known.
+        /// The sink's location and the process that wrote there, as far as they are known.
         place: String,
         /// The owner text of this runtime.
         this: String,
@@ -285,6 +285,11 @@ fn progress(committed: &Option<CheckpointId>) -> String {
 }
 
 impl RuntimeError {
+    /// Whether the destination lacks data that was staged or committed there.
+    pub(crate) fn is_loss(&self) -> bool {
+        matches!(self, Self::Sink { error, .. } if error.is_lost())
+    }
+
     /// The scope of a permanent error from staging records; `None` for every other error.
     pub(crate) fn staging_scope(&self) -> Option<ErrorScope> {
         match self {

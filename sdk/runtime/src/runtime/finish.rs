@@ -66,6 +66,7 @@ impl<S: TwoPhaseSink> Opening<S> {
         }
         for one in known.raised {
             self.settle_pending(one, known.named).await?;
+            self.clean_up_repaired(one).await?;
             self.clean_up_staged(one).await?;
         }
         Ok(Finished::Done)
@@ -110,7 +111,13 @@ impl<S: TwoPhaseSink> Opening<S> {
             Some(element) => element.handle.clone(),
             None => self.told_handle(txn, told.and_then(|told| told.payload.clone())).await?,
         };
-        self.apply_commit(txn, &encoded, decided).await
+        if !self.discards(txn.txn_id) {
+            match self.apply_commit(txn, &encoded, decided).await {
+                Err(error) if error.is_loss() && self.settings.repair.is_some() => {}
+                applied => return applied,
+            }
+        }
+        self.drop_commit(txn).await.map(|()| self.done(txn))
     }
 
     async fn apply_commit(&mut self, txn: &TxnContext, encoded: &[u8], decided: Course) -> Result<(), RuntimeError> {

@@ -3,24 +3,25 @@
 
 use std::time::Duration;
 
-use ratified_protocol::{
-    BatchItem, BatchOp, BatchRequest, BeginRequest, CheckpointId, ClientName, CommitRequest, Labels, TxnId,
-};
+use ratified_protocol::{BatchItem, BatchOp, BatchRequest, BeginRequest, ClientName, CommitRequest, Labels, TxnId};
+use tokio::time::Instant;
 
 use super::{
     builder::JobSinkBuilder,
     committer::Ending,
+    continuity::Lineage,
     decide::{Acked, Course, Findings, MAX_LOOKS, Progress, Rules, ToRaise, of_txn},
     error::RuntimeError,
     finish::Finished,
     interval::{Deciding, Drive, Intervals, Sealed},
-    last_write::LastWrite,
     metrics::PendingTimer,
     open::{OpenReport, Opening, Raised},
+    payload::Envelope,
 };
 use crate::{
     connector::{Slot, TwoPhaseSink, TxnContext},
     error::ApiError,
+    retry::Limit,
 };
 
 /// A self-checkpointing sink for one source split. Each split is a client, so rescaling moves whole splits.
@@ -30,14 +31,24 @@ pub struct JobSink<S: TwoPhaseSink> {
     intervals: Intervals<S>,
     progress: Progress,
     report: OpenReport,
-    last_write: Option<LastWrite>,
+    /// What the next commit says about earlier ones.
+    lineage: Lineage,
     /// Flushed ahead of `commit`.
     sealed: Option<Sealed<S::Handle>>,
 }
 
 impl<S: TwoPhaseSink> JobSink<S> {
     pub(super) async fn open(builder: JobSinkBuilder<S>, client: ClientName) -> Result<Self, RuntimeError> {
-        let mut opening = Opening::start(builder, Rules::LastCommit).await?;
+        let opening = Opening::start(builder, Rules::LastCommit).await?;
+        let env = opening.env.clone();
+        let opened = Box::pin(Self::recover(opening, client)).await;
+        if let Some(guard) = env.guard().filter(|_| opened.is_err()) {
+            guard.release().await;
+        }
+        opened
+    }
+
+    async fn recover(mut opening: Opening<S>, client: ClientName) -> Result<Self, RuntimeError> {
         let mut looks = 0;
         let own = loop {
             looks += 1;
@@ -49,10 +60,12 @@ impl<S: TwoPhaseSink> JobSink<S> {
             }
         };
         let progress = Progress::resumed(own.last_committed.as_ref())?;
-        let last_write = own.last_committed.as_ref().and_then(LastWrite::of);
+        opening.note_destination(&client, own.last_committed.as_ref());
+        let mut lineage = std::mem::take(&mut opening.lineage);
+        opening.settings.action.clone().into_iter().for_each(|action| lineage.record(action));
         let drive = Drive { deciding: Deciding::FromOpen, labels: Labels::default() };
         let (intervals, report) = opening.into_intervals(own, [], drive).await?;
-        Ok(Self { intervals, progress, report, last_write, sealed: None })
+        Ok(Self { intervals, progress, report, lineage, sealed: None })
     }
 
     /// The recovery that `open` performed.
@@ -100,29 +113,36 @@ impl<S: TwoPhaseSink> JobSink<S> {
             self.sealed = self.intervals.seal(Some(checkpoint)).await?;
         }
         let Some(sealed) = self.sealed.take() else {
-            return self.store_position(checkpoint, position).await;
+            if self.progress.position() == Some(position) {
+                return Ok(None);
+            }
+            return self.store_position(position).await.map(Some);
         };
-        let txn = sealed.txn;
-        let payload = self.progress.payload(txn.slot, Some(sealed.encoded.clone()), position)?;
-        let request = CommitRequest { epoch: Some(txn.epoch), checkpoint_id: Some(checkpoint), payload };
-        let decided = self.intervals.env.coordinator.commit(&txn.client, txn.txn_id, &request, None).await;
-        of_txn(&txn.client, txn.txn_id, decided)?;
+        let (txn, env) = (sealed.txn, self.intervals.env.clone());
+        let envelope = Envelope::new(txn.slot, Some(sealed.encoded.clone()), Some(position.to_vec()));
+        let (payload, guard) = (self.lineage.payload(envelope)?, env.guard());
+        if let Some(guard) = &guard {
+            Box::pin(guard.confirm(&env, self.limit())).await?;
+        }
+        let request =
+            CommitRequest { epoch: Some(txn.epoch), checkpoint_id: Some(checkpoint), payload: Some(payload.clone()) };
+        of_txn(&txn.client, txn.txn_id, env.coordinator.commit(&txn.client, txn.txn_id, &request, None).await)?;
         self.intervals.sealed_is_safe();
-        self.last_write = Some(LastWrite { txn_id: txn.txn_id, handle: sealed.encoded.clone() });
+        self.lineage.wrote(txn.txn_id, &sealed.encoded);
+        if let Some(guard) = guard {
+            guard.decided(txn.txn_id, payload);
+        }
         Ok(Some(self.decided(txn, Some(sealed.handle), sealed.encoded, position)))
     }
 
+    fn limit(&self) -> Limit {
+        Limit::Until(Instant::now() + self.intervals.settings.open_deadline)
+    }
+
     /// Stores a position with which nothing was written: a transaction of nobody, begun and committed in one call.
-    async fn store_position(
-        &mut self,
-        checkpoint: CheckpointId,
-        position: &[u8],
-    ) -> Result<Option<TxnId>, RuntimeError> {
-        let slot = self.intervals.owned.slot;
-        let Some(payload) = self.progress.payload(slot, None, position)? else { return Ok(None) };
-        let with_reference = |reference| self.progress.payload(slot, Some(reference), position).ok().flatten();
-        let payload =
-            self.last_write.iter().flat_map(LastWrite::references).find_map(with_reference).unwrap_or(payload);
+    async fn store_position(&mut self, position: &[u8]) -> Result<TxnId, RuntimeError> {
+        let (slot, checkpoint) = (self.intervals.owned.slot, self.progress.checkpoint());
+        let payload = self.lineage.payload(Envelope::new(slot, None, Some(position.to_vec())))?;
         self.intervals.env.status.until_fewer_than(self.intervals.settings.max_pending).await?;
         let txn = self.intervals.draw()?.with_checkpoint(Some(checkpoint));
         let epoch = Some(txn.epoch);
@@ -134,7 +154,7 @@ impl<S: TwoPhaseSink> JobSink<S> {
         if let Some(problem) = answer.results.into_iter().find_map(|result| result.problem) {
             return Err(RuntimeError::about_txn(&txn.client, txn.txn_id, ApiError::Refused(Box::new(problem))));
         }
-        Ok(Some(self.decided(txn, None, Vec::new(), position)))
+        Ok(self.decided(txn, None, Vec::new(), position))
     }
 
     /// Hands a decided transaction over to be finished, in its turn.
@@ -198,7 +218,20 @@ impl<S: TwoPhaseSink> JobSink<S> {
 
     /// Whether any commit of the client has written to the sink.
     pub(crate) fn has_written(&self) -> bool {
-        self.last_write.is_some()
+        self.lineage.previous.is_some()
+    }
+
+    /// Commits the action of a command, also if the position stays the same.
+    pub(crate) async fn commit_action(&mut self, position: &[u8]) -> Result<(), RuntimeError> {
+        self.store_position(position).await?;
+        self.drain().await
+    }
+
+    /// Removes the client's records and markers from the destination.
+    pub(crate) async fn forget(&mut self) -> Result<(), RuntimeError> {
+        let (env, limit) = (self.intervals.env.clone(), self.limit());
+        let Some(guard) = env.guard() else { return Ok(()) };
+        guard.forget(&env, limit).await
     }
 
     pub(crate) fn batch_records(&self) -> usize {

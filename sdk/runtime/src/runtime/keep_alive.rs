@@ -8,9 +8,8 @@ use tokio::{sync::watch, time::Instant};
 use super::{
     committer::OwnedTask,
     decide::{KeptAlive, of_keep_alive},
-    env::Env,
+    env::{Applier, Env},
 };
-use crate::connector::SinkCommitter;
 
 /// Renews the current transaction at a third of its timeout.
 pub(crate) struct KeepAlive {
@@ -26,12 +25,7 @@ struct Renewal<C> {
 }
 
 impl KeepAlive {
-    pub(crate) fn start<C: SinkCommitter>(
-        env: Arc<Env<C>>,
-        client: ClientName,
-        epoch: Epoch,
-        timeout: TimeoutMs,
-    ) -> Self {
+    pub(crate) fn start<C: Applier>(env: Arc<Env<C>>, client: ClientName, epoch: Epoch, timeout: TimeoutMs) -> Self {
         let (current, receiver) = watch::channel(None);
         let renewal = Renewal { client, epoch, period: timeout.as_duration() / 3, env };
         Self { current, _task: OwnedTask::spawn(renewal.run(receiver)) }
@@ -43,7 +37,7 @@ impl KeepAlive {
     }
 }
 
-impl<C: SinkCommitter> Renewal<C> {
+impl<C: Applier> Renewal<C> {
     async fn run(self, mut current: watch::Receiver<Option<TxnId>>) {
         loop {
             let open = *current.borrow_and_update();

@@ -23,8 +23,8 @@
 //! | `ratified_sdk_job_records_out_total` | counter | output rows that jobs committed |
 //! | `ratified_sdk_job_bytes_in_total` | counter | input bytes covered by a job's commits, if the source reports them |
 //! | `ratified_sdk_checkpoint_seconds` | histogram | from the start of a job's checkpoint to its decision |
-//! | `ratified_sdk_source_lag_records` | gauge | records not yet written, summed over the jobs of the process |
-//! | `ratified_sdk_source_lag_bytes` | gauge | input bytes not yet written, summed likewise |
+//! | `ratified_sdk_source_lag_records` | gauge | records after the last published commit, summed over the jobs of the process |
+//! | `ratified_sdk_source_lag_bytes` | gauge | input bytes after it, summed likewise |
 //! | `ratified_sdk_source_lag_seconds` | gauge | the greatest time lag of any source |
 //! | `ratified_sdk_state_bytes` | gauge | encoded size of all committed transform state |
 
@@ -104,11 +104,15 @@ const JOB_GAUGES: [(&str, Combine); 4] = [
 
 /// One job's share of the gauges, which is removed on drop.
 #[derive(Debug)]
-pub(crate) struct JobGauges(u64);
+pub(crate) struct JobGauges {
+    id: u64,
+    /// From the pipeline, and from a lag probe. The probe's values win.
+    levels: Mutex<(Levels, Levels)>,
+}
 
 impl Default for JobGauges {
     fn default() -> Self {
-        Self(NEXT.fetch_add(1, Ordering::Relaxed))
+        Self { id: NEXT.fetch_add(1, Ordering::Relaxed), levels: Mutex::default() }
     }
 }
 
@@ -120,14 +124,25 @@ impl JobGauges {
         lag_time: Option<Duration>,
         state_bytes: u64,
     ) {
-        let [records, bytes, state] = [lag_records, lag_bytes, Some(state_bytes)].map(|value| Some(value? as f64));
-        self.replace(Some([records, bytes, lag_time.map(|time| time.as_secs_f64()), state]));
+        self.update(|(reported, _)| *reported = levels(lag_records, lag_bytes, lag_time, Some(state_bytes)));
+    }
+
+    pub(crate) fn probed(&self, lag_records: Option<u64>, lag_bytes: Option<u64>, lag_time: Option<Duration>) {
+        self.update(|(_, probed)| *probed = levels(lag_records, lag_bytes, lag_time, None));
+    }
+
+    fn update(&self, change: impl FnOnce(&mut (Levels, Levels))) {
+        let mut both = self.levels.lock().unwrap_or_else(PoisonError::into_inner);
+        change(&mut both);
+        let (reported, mut merged) = *both;
+        merged.iter_mut().zip(reported).for_each(|(probed, reported)| *probed = probed.or(reported));
+        self.replace(Some(merged));
     }
 
     fn replace(&self, levels: Option<Levels>) {
         let mut jobs = JOBS.lock().unwrap_or_else(PoisonError::into_inner);
-        let previous = jobs.remove(&self.0).unwrap_or_default();
-        jobs.extend(levels.map(|levels| (self.0, levels)));
+        let previous = jobs.remove(&self.id).unwrap_or_default();
+        jobs.extend(levels.map(|levels| (self.id, levels)));
         for (index, ((name, combine), previous)) in JOB_GAUGES.into_iter().zip(previous).enumerate() {
             let combined = jobs.values().filter_map(|levels| *levels.get(index)?).reduce(combine);
             if let Some(value) = combined.or(previous.and(Some(0.0))) {
@@ -135,6 +150,11 @@ impl JobGauges {
             }
         }
     }
+}
+
+fn levels(records: Option<u64>, bytes: Option<u64>, time: Option<Duration>, state: Option<u64>) -> Levels {
+    let [records, bytes, state] = [records, bytes, state].map(|value| Some(value? as f64));
+    [records, bytes, time.map(|time| time.as_secs_f64()), state]
 }
 
 impl Drop for JobGauges {

@@ -3,6 +3,7 @@
 mod builder;
 mod bytes;
 mod committer;
+mod continuity;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub mod decide;
@@ -16,7 +17,6 @@ mod finish;
 mod interval;
 mod job_sink;
 mod keep_alive;
-mod last_write;
 mod leftovers;
 pub mod metrics;
 mod open;
@@ -27,13 +27,15 @@ mod snapshot;
 mod unnamed;
 
 pub(crate) use committer::OwnedTask;
+pub(crate) use continuity::{BEHIND, Inspection, Inspector, Liveness, Published, Repair};
 pub(crate) use decide::of_client;
-pub(crate) use env::until_sink_settles;
+pub(crate) use env::{client_item, until_sink_settles};
 pub(crate) use opener::{ClientOpener, FirstStartProof};
 pub(crate) use payload::{Envelope, decode_handle, encode_handle};
 pub(crate) use policy::Observer;
 
 pub use builder::{EngineDriven, EngineSinkBuilder, JobSinkBuilder, SelfCheckpointing, SinkBuilder};
+pub use continuity::{Action, EarlierDestination};
 pub use engine::EngineSink;
 pub use error::RuntimeError;
 pub use job_sink::JobSink;

@@ -12,15 +12,15 @@ use uuid::Uuid;
 
 use super::{
     builder::{Settings, SinkBuilder},
+    continuity::{EarlierDestination, Lineage},
     decide::{
         Findings, Found, Labelled, OwnedClient, Rules, ToRaise, check_restore, check_sink, newest_of, of_client,
         of_sink, plan, unfinished_of,
     },
-    env::{Env, Status, sink_call},
+    env::{Env, sink_call},
     error::RuntimeError,
     finish::{Finished, Known},
     interval::{Drive, Intervals, Owned},
-    last_write::LastWrite,
     payload::decode_handle,
     policy::{Lost, LostPolicy, SinkName},
     snapshot::SnapshotElement,
@@ -63,7 +63,7 @@ pub(super) async fn clients_of(
     }
 }
 
-async fn list(coordinator: &CoordinatorApi, mut query: TxnQuery) -> Result<Vec<Txn>, RuntimeError> {
+pub(super) async fn list(coordinator: &CoordinatorApi, mut query: TxnQuery) -> Result<Vec<Txn>, RuntimeError> {
     query.page_size = Some(PAGE);
     let mut unfinished = Vec::new();
     loop {
@@ -92,10 +92,12 @@ pub struct OpenReport {
     pub left_alone: Vec<(ClientName, TxnId)>,
     /// Lost transactions that were skipped by policy.
     pub skipped: Vec<(ClientName, TxnId, Lost)>,
-    /// Ids of the pending store that the coordinator does not know (any longer).
+    /// Ids of the pending store that the coordinator does not know (any longer), and commits that a command gave up.
     pub dropped: Vec<(ClientName, TxnId)>,
     /// Staged data that matches no known transaction. It is left in place.
     pub unaccounted: Vec<(ClientName, TxnId)>,
+    /// Set if a job's last commit went to another destination.
+    pub earlier_destination: Option<EarlierDestination>,
 }
 
 /// A client as `open` found it.
@@ -120,6 +122,10 @@ pub(super) struct Opening<S: TwoPhaseSink> {
     pub(super) left: BTreeSet<(ClientName, TxnId)>,
     /// What other workers' snapshots may name.
     pub(super) left_alone: Vec<TxnContext>,
+    /// What a job's next commit inherits.
+    pub(super) lineage: Lineage,
+    /// The destination has the last acknowledged commit only in part.
+    pub(super) is_mid_commit: bool,
     sink: Arc<S>,
     pending: Arc<dyn PendingStore>,
     incarnation: Incarnation,
@@ -132,21 +138,31 @@ impl<S: TwoPhaseSink> Opening<S> {
         let limit = Limit::Until(end);
         let delays = coordinator.delays();
         let committer = sink_call("sink.committer", delays, limit, || sink.committer()).await?;
-        let coordinator = coordinator.with_own_store();
-        let observer = settings.observer.clone();
-        let env = Arc::new(Env {
-            coordinator,
-            committer,
-            status: Status::default(),
-            observer,
-            owner: settings.owner.clone(),
-        });
+        let env = Arc::new(Env::new(coordinator.with_own_store(), committer, &settings));
         let incarnation = settings
             .opener
             .as_ref()
             .map_or_else(|| Incarnation::new(Uuid::new_v4()), |opener| opener.next_incarnation());
-        let (report, left, left_alone, lost) = Default::default();
-        Ok(Self { env, settings, rules, lost, limit, report, left, left_alone, sink, pending, incarnation })
+        let (report, left, left_alone, lost, lineage, is_mid_commit) = Default::default();
+        Ok(Self {
+            env,
+            settings,
+            rules,
+            lost,
+            limit,
+            report,
+            left,
+            left_alone,
+            lineage,
+            is_mid_commit,
+            sink,
+            pending,
+            incarnation,
+        })
+    }
+
+    pub(super) fn sink(&self) -> &S {
+        &self.sink
     }
 
     /// How far the clients of an engine's sink have come.
@@ -189,7 +205,8 @@ impl<S: TwoPhaseSink> Opening<S> {
         let ToRaise { client, slot, may_create } = one;
         let log = self.pending.open(&client).await?;
         let pending = log.contents();
-        if let Some(store) = &pending.store {
+        // A repair may follow the loss of the coordinator's store.
+        if let Some(store) = pending.store.as_ref().filter(|_| self.settings.repair.is_none()) {
             self.env.coordinator.expect_store(store)?;
         }
         let owner = Some(self.settings.owner.clone());
@@ -233,21 +250,18 @@ impl<S: TwoPhaseSink> Opening<S> {
         }
     }
 
-    /// Ends in the sink what older owners still hold open.
-    async fn fence(&self, owned: &Owned) -> Result<(), RuntimeError> {
-        let committer = &self.env.committer;
-        self.env.sink_call("sink.fence", self.limit, || committer.fence(&owned.client, owned.epoch)).await
-    }
-
-    /// Detects a sink that was restored to a time before the client's last commit.
+    /// Detects an engine's sink that was restored to a time before the client's last commit.
     async fn verify_last_write(&self, one: &Raised) -> Result<(), RuntimeError> {
-        let Some(last) = one.last_committed.as_ref().and_then(LastWrite::of) else { return Ok(()) };
-        let handle = decode_handle::<S::Handle>(&last.handle).ok();
+        let last = Lineage::after_last(one.last_committed.as_ref()).unwrap_or_default().previous;
+        let Some(last) = last.filter(|_| matches!(self.rules, Rules::Engine { accept_rewind: false, .. })) else {
+            return Ok(());
+        };
+        let handle = decode_handle::<S::Handle>(last.handle.as_bytes()).ok();
         let is_of_another_sink = handle.is_none() && !last.handle.is_empty();
-        if is_of_another_sink || matches!(self.rules, Rules::Engine { accept_rewind: true, .. }) {
+        if is_of_another_sink {
             return Ok(());
         }
-        let (committer, txn) = (&self.env.committer, one.owned.context(last.txn_id));
+        let (committer, txn) = (&self.env.committer, one.owned.context(last.txn));
         self.env
             .sink_call("sink.verify_committed", self.limit, || committer.verify_committed(&txn, handle.as_ref()))
             .await
@@ -278,13 +292,22 @@ impl<S: TwoPhaseSink> Opening<S> {
             self.settings.drop_accepted(owned.visible.iter_mut().chain([&mut owned.staged]));
             findings.owned.push(owned);
         }
-        if !self.settings.accept_unknown_data {
-            check_sink(&self.rules, &findings, self.settings.first_start).map_err(|error| self.name_place(error))?;
+        if !self.settings.accept_unknown_data && self.settings.repair.is_none() {
+            match check_sink(&self.rules, &findings, self.settings.first_start) {
+                Err(RuntimeError::SinkAhead { client, visible, staged, .. }) => {
+                    return Err(self.ahead(&client, visible, staged).await);
+                }
+                checked => checked?,
+            }
         }
         let commands = plan(&self.rules, &findings)?;
-        for one in raised.iter() {
-            self.fence(&one.owned).await?;
+        for one in raised.iter_mut() {
+            if matches!(self.rules, Rules::LastCommit) {
+                Box::pin(self.claim(one)).await?;
+            }
+            self.fence_claimed(&one.owned.client, one.owned.epoch).await?;
         }
+        self.complete_last_commit().await?;
         self.report = OpenReport::default();
         self.report.clients = raised.iter().map(|one| one.owned.client.clone()).collect();
         self.left_alone.clear();
@@ -297,11 +320,6 @@ impl<S: TwoPhaseSink> Opening<S> {
             }
         }
         Ok(finished)
-    }
-
-    fn name_place(&self, error: RuntimeError) -> RuntimeError {
-        let RuntimeError::SinkAhead { client, visible, staged, .. } = error else { return error };
-        RuntimeError::SinkAhead { client, place: self.place(), this: self.settings.owner.to_string(), visible, staged }
     }
 
     /// Where the sink is.
@@ -317,7 +335,11 @@ impl<S: TwoPhaseSink> Opening<S> {
         floors: impl IntoIterator<Item = TxnId>,
         drive: Drive,
     ) -> Result<(Intervals<S>, OpenReport), RuntimeError> {
-        let writer = self.env.sink_call("sink.writer", self.limit, || self.sink.writer()).await?;
+        // Most commands write nothing, and must work while a table is missing.
+        let writer = match self.settings.action {
+            Some(_) => None,
+            None => Some(self.env.sink_call("sink.writer", self.limit, || self.sink.writer()).await?),
+        };
         let ids = IdSource::above(raised.floors.into_iter().chain(floors));
         Ok((Intervals::new(self.env, raised.owned, self.settings, drive, self.sink, writer, ids), self.report))
     }

@@ -49,7 +49,6 @@ impl<S: TwoPhaseSink> Opening<S> {
         if visible.is_empty() && staged.is_empty() {
             return Ok(());
         }
-        let (place, this) = (self.place(), self.settings.owner.to_string());
-        Err(RuntimeError::SinkAhead { client: client.clone(), place, this, visible, staged })
+        Err(self.ahead(client, visible, staged).await)
     }
 }

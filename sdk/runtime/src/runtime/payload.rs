@@ -4,6 +4,7 @@
 //! payload   version u8 = 1  kind u8  slot u32  handleLength u32  handle (JSON)
 //!           kind 2: positionLength u32  position, too
 //!           kind 3: positionLength u32  position, instead of the handle: nothing was written
+//!           kinds 2 and 3 may end with: lineageLength u32  lineage (JSON)
 //! ```
 
 use ratified_protocol::{MAX_PAYLOAD_BYTES, Payload};
@@ -27,9 +28,15 @@ pub(crate) struct Envelope {
     pub(crate) handle: Option<Vec<u8>>,
     /// Where the source stood, for jobs that checkpoint themselves.
     pub(crate) position: Option<Vec<u8>>,
+    /// A job's encoded [`Lineage`](super::continuity::Lineage). It needs a position.
+    pub(crate) lineage: Option<Vec<u8>>,
 }
 
 impl Envelope {
+    pub(crate) const fn new(slot: Slot, handle: Option<Vec<u8>>, position: Option<Vec<u8>>) -> Self {
+        Self { slot, handle, position, lineage: None }
+    }
+
     /// The payload, unless it would be too large.
     pub(crate) fn to_payload(&self) -> Result<Payload, RuntimeError> {
         let mut writer = Writer::default();
@@ -39,7 +46,7 @@ impl Envelope {
             (Some(_), Some(_)) => HANDLE_AND_POSITION,
         };
         writer.u8(1).u8(kind).u32(self.slot.as_u32());
-        for part in self.handle.iter().chain(&self.position) {
+        for part in self.handle.iter().chain(&self.position).chain(&self.lineage) {
             writer.counted(part);
         }
         let bytes = writer.finish();
@@ -59,8 +66,9 @@ impl Envelope {
             POSITION => (None, Some(reader.counted()?.to_vec())),
             other => return Err(reader.refuse(format!("kind {other} is unknown"))),
         };
+        let lineage = if position.is_some() && !reader.is_at_end() { Some(reader.counted()?.to_vec()) } else { None };
         reader.end()?;
-        Ok(Self { slot, handle, position })
+        Ok(Self { slot, handle, position, lineage })
     }
 }
 
@@ -85,7 +93,7 @@ mod tests {
     use super::*;
 
     fn envelope(position: Option<&[u8]>) -> Envelope {
-        Envelope { slot: Slot::new(3), handle: Some(b"\"h\"".to_vec()), position: position.map(<[u8]>::to_vec) }
+        Envelope::new(Slot::new(3), Some(b"\"h\"".to_vec()), position.map(<[u8]>::to_vec))
     }
 
     #[test]
@@ -130,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_payload_is_taken_up_to_its_bound() {
-        let of = |bytes: usize| Envelope { slot: Slot::new(0), handle: Some(vec![b'1'; bytes]), position: None };
+        let of = |bytes: usize| Envelope::new(Slot::new(0), Some(vec![b'1'; bytes]), None);
         assert_eq!(of(65_526).to_payload().map(|p| p.len()).ok(), Some(65_536));
         assert!(matches!(of(65_527).to_payload(), Err(RuntimeError::PayloadTooLarge { bytes: 65_537 })));
     }

@@ -2,13 +2,15 @@
 
 use std::{
     path::PathBuf,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use ratified_protocol::{ClientName, TxnId};
 
 use super::{
+    commands::{Command, CommandOptions, CommandReport, Request},
     connectors::{IntoSink, JobSource, SinkContext},
     launch::{EmbeddedLauncher, Process, Service, connect},
     outcome::{RunError, Summary},
@@ -214,12 +216,48 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// unreachable for the first `open_deadline`. A signal that stops the job before the end of a bounded input is an
     /// [error](RunError::interrupted) too. The next run resumes from the last commit.
     pub async fn run(self) -> Result<Summary, RunError> {
+        self.launch(|splits, source| Box::pin(splits.run(source))).await
+    }
+
+    /// Carries out a command instead of running the job. `run_cli`, of the feature `cli`, offers the same on the command
+    /// line.
+    ///
+    /// # Errors
+    /// The job is running, the command cannot be right for this source or transform, or a server fails. Repeating a
+    /// command is always safe.
+    pub async fn execute(mut self, command: Command, options: CommandOptions) -> Result<CommandReport, RunError> {
+        // A running job has the metrics port, and Ctrl-C must end a prompt.
+        (self.process.service, self.process.ignores_signals, self.process.idles_when_fenced) = (None, true, false);
+        if command == Command::Status {
+            self.process.attach();
+        }
+        let request = Arc::new(Request { command, options, report: Mutex::default() });
+        let shared = request.clone();
+        self.launch(|splits, source| {
+            let summary = Summary::new(splits.name.clone());
+            Box::pin(async move { splits.operate(source, shared).await.map(|()| summary) })
+        })
+        .await?;
+        Ok(std::mem::take(&mut request.report.lock().unwrap_or_else(PoisonError::into_inner)))
+    }
+
+    /// Declares that the program offers the job's commands on its command line, which errors then refer to. `run_cli`
+    /// and `run_command` do this themselves.
+    pub fn with_commands(mut self) -> Self {
+        self.process.has_commands = true;
+        self
+    }
+
+    async fn launch(
+        self,
+        start: impl FnOnce(Splits<J, S>, J) -> BoxFuture<'static, Result<Summary, RunError>> + Send + 'static,
+    ) -> Result<Summary, RunError> {
         let Self { source, steps, configured, mut settings, process } = self;
-        let (name, sinks) = configured?;
+        let ((name, sinks), has_commands) = (configured?, process.has_commands);
         if let Some(dir) = &process.state_dir {
             settings.config.state_store.get_or_insert_with(|| Arc::new(StateDirectory::new(dir.join("state"))));
         }
-        let job = move |context| Box::pin(Splits::<J, S>::new(name, steps, sinks, settings, context).run(source)) as _;
-        process.run(Box::new(job)).await
+        let job = move |context| start(Splits::new(name, steps, sinks, settings, context), source);
+        process.run(Box::new(job)).await.map_err(|error| error.with_usage(has_commands))
     }
 }

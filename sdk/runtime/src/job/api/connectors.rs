@@ -87,6 +87,15 @@ pub trait JobSource: Send + Sized + 'static {
     /// # Errors
     /// The job failed.
     async fn run(self, job: Runner<Self::Source>) -> Result<(), JobError>;
+
+    /// Runs a [command](Runner::command) instead of the job. The default calls `run`, whose [`Runner::run`] then carries
+    /// out the command. A partitioned source passes all its partitions to [`Runner::operate`] instead.
+    ///
+    /// # Errors
+    /// The command failed.
+    async fn operate(self, job: Runner<Self::Source>) -> Result<(), JobError> {
+        self.run(job).await
+    }
 }
 
 /// Adapts any [`Source`] to the builder. Dead letters contain its records in `Debug` format.

@@ -1,6 +1,11 @@
 //! The process around a job: its coordinator, signals, warnings and metrics server.
 
-use std::{env, path::PathBuf, sync::Arc};
+use std::{
+    env,
+    fs::{self, File, TryLockError},
+    path::PathBuf,
+    sync::Arc,
+};
 
 use futures_util::future::{BoxFuture, OptionFuture};
 use tracing::instrument::WithSubscriber;
@@ -35,6 +40,7 @@ pub(super) struct Process {
     pub(super) sink_options: Vec<SinkOption>,
     pub(super) ignores_signals: bool,
     pub(super) idles_when_fenced: bool,
+    pub(super) has_commands: bool,
     pub(super) stop: StopHandle,
 }
 
@@ -46,6 +52,17 @@ pub(super) struct Context {
 }
 
 impl Process {
+    /// Uses the coordinator of a job that is running in the state directory, if there is one.
+    pub(super) fn attach(&mut self) {
+        let Some(dir) = self.state_dir.as_ref().filter(|_| self.coordinator.is_none()) else { return };
+        let is_locked =
+            File::open(dir.join("lock")).is_ok_and(|lock| matches!(lock.try_lock(), Err(TryLockError::WouldBlock)));
+        if let Some(url) = fs::read_to_string(dir.join("url")).ok().filter(|_| is_locked) {
+            let options = ApiOptions::default().credential(Credential::token_file(dir.join("token")));
+            self.coordinator = Some(CoordinatorApi::with_options(&url, options).map_err(RunError::setup));
+        }
+    }
+
     pub(super) async fn run(mut self, job: StartJob) -> Result<Summary, RunError> {
         let signals = (!self.ignores_signals).then(|| signals::register(self.stop.clone())).transpose();
         let registration = signals.map_err(|error| RunError::setup(format!("cannot handle signals: {error}")))?;

@@ -1,7 +1,9 @@
 //! The two ways to build a job. [`Job::named`] adds a supervisor and a dead-letter sink to the driver that [`Job::new`]
 //! runs once.
 
+mod advice;
 mod builder;
+mod commands;
 mod connectors;
 mod job;
 mod launch;
@@ -13,6 +15,9 @@ mod splits;
 mod warnings;
 
 pub use builder::JobBuilder;
+#[cfg(feature = "cli")]
+pub use commands::{ChangeFlags, JobCommand};
+pub use commands::{ClientStatus, Command, CommandOptions, CommandReport, SeekTarget};
 pub use connectors::{CustomSource, IntoSink, JobSource, RecordOf, SinkContext};
 pub use job::Job;
 #[doc(hidden)]

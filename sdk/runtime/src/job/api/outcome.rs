@@ -1,13 +1,14 @@
 //! The result of a run, in a form that `main` can print.
 
-use std::{any::Any, fmt, sync::Arc, time::Duration};
+use std::{any::Any, fmt, process::ExitCode, sync::Arc, time::Duration};
 
-use ratified_protocol::ClientName;
+use ratified_protocol::{ClientName, Escaped};
 
+use super::advice::{Explained, explain};
 use crate::{
     error::SinkError,
-    job::{Ended, JobError, JobReport, Rejection, rejects::Unreadable},
-    runtime::RuntimeError,
+    job::{Ended, JobError, JobReport},
+    runtime::{EarlierDestination, RuntimeError},
 };
 
 /// The work that one run committed. `Display` prints it as one line.
@@ -32,6 +33,8 @@ pub struct Summary {
     pub ended: Ended,
     /// The duration of the run.
     pub elapsed: Duration,
+    /// Set if the previous run wrote to another destination. A partitioned job reports one of its partitions.
+    pub earlier_destination: Option<EarlierDestination>,
     /// A bounded source was stopped before its end.
     pub(super) has_unread_input: bool,
     pub(super) report: Option<Arc<dyn Any + Send + Sync>>,
@@ -51,6 +54,7 @@ impl Summary {
             resumed,
             ended,
             elapsed,
+            earlier_destination: None,
             has_unread_input: false,
             report: None,
         }
@@ -72,6 +76,9 @@ impl fmt::Display for Summary {
         if self.resumed {
             f.write_str("; resumed from an earlier run")?;
         }
+        if let Some(EarlierDestination { destination, position }) = &self.earlier_destination {
+            write!(f, "; the output up to {} is in {}", Escaped(position), Escaped(destination))?;
+        }
         if self.restarts > 0 {
             write!(f, "; recovered from {}", count(self.restarts, "temporary failure"))?;
         }
@@ -86,18 +93,41 @@ impl fmt::Display for Summary {
 #[derive(Clone)]
 pub struct RunError {
     message: String,
+    names_commands: bool,
     job_error: Option<Box<JobError>>,
     summary: Option<Box<Summary>>,
 }
 
 impl RunError {
     pub(super) fn setup(message: impl fmt::Display) -> Self {
-        Self { message: message.to_string(), job_error: None, summary: None }
+        Self { message: message.to_string(), names_commands: false, job_error: None, summary: None }
     }
 
     pub(super) fn interruption(summary: Summary) -> Self {
         let message = format!("a signal interrupted the job before the end of its input. {summary}");
-        Self { message, job_error: None, summary: Some(Box::new(summary)) }
+        Self { summary: Some(Box::new(summary)), ..Self::setup(message) }
+    }
+
+    /// Says how to run the commands that the message names.
+    pub(super) fn with_usage(mut self, has_commands: bool) -> Self {
+        if std::mem::take(&mut self.names_commands) {
+            self.message += if has_commands {
+                ". Append the command to the job's command line"
+            } else {
+                ". A program has these commands if it calls run_cli() instead of run()"
+            };
+        }
+        self
+    }
+
+    /// The exit code for this error: 3 if the job was [interrupted](Self::interrupted), 4 if it was
+    /// [fenced](Self::is_fenced), and otherwise 1. Code 2 is left for usage errors.
+    pub fn exit_code(&self) -> ExitCode {
+        ExitCode::from(match self.summary {
+            Some(_) => 3,
+            None if self.is_fenced() => 4,
+            None => 1,
+        })
     }
 
     /// The work that was committed, if a signal stopped the job before the end of a
@@ -120,35 +150,9 @@ impl RunError {
 
 impl From<JobError> for RunError {
     fn from(error: JobError) -> Self {
-        const REMEDY: &str = "fix the record, or divert such records with .dead_letters(sink)";
-        let message = match &error {
-            JobError::Rejected(Rejection { error, position, .. })
-                if unreadable(error).is_some_and(Unreadable::lacks_position) =>
-            {
-                format!("{} (the record ends at {position}); {REMEDY}", reason(error))
-            }
-            JobError::Rejected(Rejection { error, .. }) | JobError::Runtime(error) if unreadable(error).is_some() => {
-                format!("{}; {REMEDY}", reason(error))
-            }
-            JobError::Transform(cause) if cause.is_invalid_record() => format!("{error}; {REMEDY}"),
-            JobError::Rejected(Rejection { error, position, .. }) => {
-                format!("the sink rejected the record that ends at {position}: {}; {REMEDY}", reason(error))
-            }
-            JobError::Runtime(error @ RuntimeError::Sink { error: SinkError::Rejected(_), .. }) => {
-                format!("the sink failed: {}", reason(error))
-            }
-            JobError::Runtime(RuntimeError::Sink { error: SinkError::Retry { cause, .. }, .. }) => {
-                format!("the sink is unavailable: {cause}; run the job again once it is reachable")
-            }
-            other => other.to_string(),
-        };
-        Self { message, job_error: Some(Box::new(error)), summary: None }
+        let Explained { text, names_commands } = explain(&error);
+        Self { names_commands, job_error: Some(Box::new(error)), ..Self::setup(text) }
     }
-}
-
-fn unreadable(error: &RuntimeError) -> Option<&Unreadable> {
-    let RuntimeError::Sink { error: SinkError::Rejected(cause), .. } = error else { return None };
-    cause.as_error().downcast_ref()
 }
 
 /// The sink's or the transform's own message, without the name of the call.

@@ -11,10 +11,12 @@ use ratified_protocol::{ClientName, Generation, ShortText};
 
 use crate::{
     api::CoordinatorApi,
-    job::{JobError, StopHandle},
+    job::{Command, JobError, StopHandle},
 };
 
 type Start<Src> = dyn Fn(Src, Option<Split>) -> BoxFuture<'static, Result<(), JobError>> + Send + Sync;
+
+type Operate<Src> = dyn Fn(Vec<(Src, Option<Split>)>) -> BoxFuture<'static, Result<bool, JobError>> + Send + Sync;
 
 /// A configured job that only lacks its source. See [`JobSource::run`](super::JobSource::run).
 pub struct Runner<Src> {
@@ -23,19 +25,23 @@ pub struct Runner<Src> {
     pub(super) is_embedded: bool,
     pub(super) state_dir: Option<PathBuf>,
     pub(super) stop: StopHandle,
+    pub(super) destination: String,
+    pub(super) is_stateful: bool,
     pub(super) start: Arc<Start<Src>>,
+    pub(super) command: Option<(Command, Arc<Operate<Src>>)>,
 }
 
 impl<Src> Clone for Runner<Src> {
     fn clone(&self) -> Self {
-        let (name, coordinator) = (self.name.clone(), self.coordinator.clone());
         Self {
-            name,
-            coordinator,
-            is_embedded: self.is_embedded,
+            name: self.name.clone(),
+            coordinator: self.coordinator.clone(),
             state_dir: self.state_dir.clone(),
             stop: self.stop.clone(),
+            destination: self.destination.clone(),
             start: self.start.clone(),
+            command: self.command.clone(),
+            ..*self
         }
     }
 }
@@ -66,12 +72,42 @@ impl<Src> Runner<Src> {
         self.stop.clone()
     }
 
+    /// Where the job's output goes; see [`Capabilities::destinations`](crate::Capabilities::destinations).
+    pub fn destination(&self) -> &str {
+        &self.destination
+    }
+
+    /// Whether the job's transform has state.
+    pub fn is_stateful(&self) -> bool {
+        self.is_stateful
+    }
+
+    /// The command that is carried out instead of a run.
+    pub fn command(&self) -> Option<&Command> {
+        self.command.as_ref().map(|(command, _)| command)
+    }
+
+    /// Carries out the [command](Self::command) on all these partitions, in their order and with one preview. Returns
+    /// whether it changed something.
+    ///
+    /// # Errors
+    /// The command failed, or there is none.
+    pub async fn operate(&self, splits: Vec<(Src, Split)>) -> Result<bool, JobError> {
+        let Some((_, operate)) = &self.command else {
+            return Err(JobError::Command("no command was given".to_owned()));
+        };
+        operate(splits.into_iter().map(|(source, split)| (source, Some(split))).collect()).await
+    }
+
     /// Runs the job under its own name until the input ends or it is stopped.
     ///
     /// # Errors
     /// A permanent error, or fencing.
     pub async fn run(&self, source: Src) -> Result<(), JobError> {
-        (self.start)(source, None).await
+        match &self.command {
+            Some((_, operate)) => operate(vec![(source, None)]).await.map(drop),
+            None => (self.start)(source, None).await,
+        }
     }
 
     /// Takes over one partition's client, and runs it with its own transform state. Its pending store is in memory.
@@ -79,6 +115,9 @@ impl<Src> Runner<Src> {
     /// # Errors
     /// A permanent error, or fencing. Other splits keep running.
     pub async fn run_split(&self, source: Src, split: Split) -> Result<(), JobError> {
+        if self.command.is_some() {
+            return self.operate(vec![(source, split)]).await.map(drop);
+        }
         let stop = split.stop.clone();
         let mut running = (self.start)(source, Some(split));
         tokio::select! {

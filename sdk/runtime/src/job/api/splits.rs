@@ -6,6 +6,7 @@ use ratified_protocol::ClientName;
 use tokio::time::Instant;
 
 use super::{
+    commands::{Operator, Request},
     connectors::{JobSource, RecordOf},
     launch::Context,
     outcome::{RunError, Summary, reason},
@@ -35,11 +36,11 @@ pub(super) struct Settings {
 }
 
 pub(super) struct Splits<J: JobSource, S: TwoPhaseSink> {
-    name: ClientName,
+    pub(super) name: ClientName,
     steps: Steps<J, S::Record>,
-    sinks: Arc<JobSinks<S>>,
-    settings: Settings,
-    context: Context,
+    pub(super) sinks: Arc<JobSinks<S>>,
+    pub(super) settings: Settings,
+    pub(super) context: Context,
     summary: Mutex<Summary>,
     has_opened: Arc<AtomicBool>,
 }
@@ -60,15 +61,7 @@ impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
         let (this, started) = (Arc::new(self), Instant::now());
         let fenced = metrics::gauge!(description: "1 if another instance took the job over.", "ratified_job_fenced", "client" => this.name.to_string());
         fenced.set(0);
-        let shared = this.clone();
-        let runner = Runner {
-            name: this.name.clone(),
-            coordinator: this.context.options.coordinator.clone(),
-            is_embedded: this.context.is_embedded,
-            state_dir: this.context.state_dir.clone(),
-            stop: this.context.stop.clone(),
-            start: Arc::new(move |source, split| Box::pin(shared.clone().run_split(source, split))),
-        };
+        let runner = this.runner();
         source
             .run(runner)
             .await
@@ -81,6 +74,32 @@ impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
             None => Ended::EndOfInput,
         };
         Ok(Summary { ended, elapsed: started.elapsed(), ..summary })
+    }
+
+    /// Carries out a command. Its result is in the request.
+    pub(super) async fn operate(self, source: J, request: Arc<Request>) -> Result<(), RunError> {
+        let (this, command) = (Arc::new(self), request.command.clone());
+        let mut runner = this.runner();
+        runner.command = Some((
+            command,
+            Arc::new(move |sources| Box::pin(Operator::operate(this.clone(), request.clone(), sources))),
+        ));
+        Ok(source.operate(runner).await?)
+    }
+
+    fn runner(self: &Arc<Self>) -> Runner<J::Source> {
+        let shared = self.clone();
+        Runner {
+            name: self.name.clone(),
+            coordinator: self.context.options.coordinator.clone(),
+            is_embedded: self.context.is_embedded,
+            state_dir: self.context.state_dir.clone(),
+            stop: self.context.stop.clone(),
+            destination: self.sinks.capabilities().described().join(", "),
+            is_stateful: (self.steps)().properties.is_stateful,
+            start: Arc::new(move |source, split| Box::pin(shared.clone().run_split(source, split))),
+            command: None,
+        }
     }
 
     fn update<T>(&self, change: impl FnOnce(&mut Summary) -> T) -> T {
@@ -101,17 +120,21 @@ impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
         Ok(())
     }
 
-    fn supervisor(&self, source: J::Source, split: Option<Split>) -> Supervisor<J::Source, JobSinks<S>> {
+    pub(super) fn sink_builder(&self, split: Option<&Split>) -> JobSinkBuilder<JobSinks<S>> {
         let JobSinkBuilder { coordinator, mut pending, mut settings, driver, .. } = self.context.options.clone();
-        if split.is_some() {
+        if let Some(split) = split {
             // A partition moves between processes, so it must hold no file lock.
             pending = Arc::new(MemoryStore::new());
+            settings.first_start |= split.first_start;
+            settings.generation = split.generation.or(settings.generation);
+            settings.owner = split.owner.clone().unwrap_or(settings.owner);
         }
+        JobSinkBuilder { sink: self.sinks.clone(), coordinator, pending, settings, driver }
+    }
+
+    fn supervisor(&self, source: J::Source, split: Option<Split>) -> Supervisor<J::Source, JobSinks<S>> {
+        let sink = self.sink_builder(split.as_ref());
         let split = split.unwrap_or_else(|| Split::new(self.name.clone(), self.context.stop.clone()));
-        settings.first_start |= split.first_start;
-        settings.generation = split.generation.or(settings.generation);
-        settings.owner = split.owner.unwrap_or(settings.owner);
-        let sink = JobSinkBuilder { sink: self.sinks.clone(), coordinator, pending, settings, driver };
         let mut reporter = Reporter::default();
         if let Some(observer) = self.settings.on_progress.clone() {
             reporter.hook =
@@ -122,7 +145,7 @@ impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
         Supervisor::new(driver, self.settings.retry, split.reclaim_after, self.has_opened.clone())
     }
 
-    fn transformation(&self) -> Transformation<RecordOf<J>, Item<S::Record>> {
+    pub(super) fn transformation(&self) -> Transformation<RecordOf<J>, Item<S::Record>> {
         let mut transformation = Transformation::new((self.steps)());
         transformation.locate = |record| J::dead_letter(record, String::new()).position;
         if self.sinks.has_letters() {
@@ -152,6 +175,7 @@ impl<J: JobSource, S: TwoPhaseSink> Drop for Counted<'_, J, S> {
             summary.dead_letters += totals.rejected;
             summary.commits += totals.commits;
             summary.restarts += self.supervisor.restarts;
+            summary.earlier_destination = summary.earlier_destination.take().or(self.supervisor.earlier_destination());
             summary.resumed |= self.supervisor.has_resumed();
         });
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 
 use super::{Driver, checkpoint::Checkpointer, feed::Feed, history::History};
 use crate::{
@@ -33,6 +33,7 @@ pub(in crate::job) struct Attempt<'d, Src: Source, S: TwoPhaseSink> {
     pub(super) checkpointed_at: Instant,
     /// Limits the inputs of the open checkpoint after a slow start.
     pub(super) max_inputs: u64,
+    published: &'d watch::Sender<Option<Src::Position>>,
     stop: StopHandle,
     close_deadline: Duration,
     resumed_from: Option<Src::Position>,
@@ -40,10 +41,23 @@ pub(in crate::job) struct Attempt<'d, Src: Source, S: TwoPhaseSink> {
 
 impl<'d, Src: Source, S: TwoPhaseSink> Attempt<'d, Src, S> {
     pub(super) async fn resume(driver: &'d mut Driver<Src, S>, runtime: JobSink<S>) -> Result<Self, JobError> {
-        let Driver { client, sink, reporter, stop, starts_slowly, config, source: shared, transformation, history } =
-            driver;
-        let stored = runtime.position().map(Checkpoint::decode).transpose()?;
-        let resumed_from = stored.as_ref().map(|stored| decode_position(stored.position)).transpose()?;
+        let Driver {
+            client,
+            sink,
+            reporter,
+            stop,
+            starts_slowly,
+            config,
+            source: shared,
+            transformation,
+            history,
+            published,
+            ..
+        } = driver;
+        let stored = Checkpoint::of_commit(runtime.position())?;
+        let resumed_from: Option<Src::Position> =
+            stored.as_ref().map(|stored| decode_position(stored.position)).transpose()?;
+        published.send_replace(resumed_from.clone());
         let recent = stored.as_ref().map_or_else(RecentRejections::default, |stored| stored.recent);
         let state =
             CommittedState::load(client.to_string(), config.state_store.clone(), stored.map(|stored| stored.state));
@@ -82,6 +96,7 @@ impl<'d, Src: Source, S: TwoPhaseSink> Attempt<'d, Src, S> {
             unsent: Vec::new(),
             checkpointed_at: Instant::now(),
             max_inputs: if *starts_slowly { 1 } else { u64::MAX },
+            published,
             stop: stop.clone(),
             close_deadline: sink.settings.close_deadline,
             resumed_from,
@@ -185,6 +200,7 @@ impl<'d, Src: Source, S: TwoPhaseSink> Attempt<'d, Src, S> {
     /// Reports to the source what is visible in the sink, never earlier.
     async fn acknowledge(&mut self) -> Result<(), JobError> {
         let Some(position) = self.checkpoints.take_visible() else { return Ok(()) };
+        self.published.send_replace(Some(position.clone()));
         self.rejects.inputs.source.lock().await.acknowledge(&position).await.map_err(JobError::Source)
     }
 }

@@ -6,6 +6,7 @@ mod attempt;
 mod checkpoint;
 mod feed;
 mod history;
+mod lag;
 mod pace;
 mod read;
 mod worker;
@@ -14,14 +15,17 @@ mod write;
 use std::sync::Arc;
 
 use ratified_protocol::ClientName;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 
 pub(super) use self::attempt::Attempt;
 use self::history::History;
 use super::{
     JobError, Source, StopHandle, batch::Shared, config::JobConfig, progress::Reporter, rejects::Transformation,
 };
-use crate::{connector::TwoPhaseSink, runtime::JobSinkBuilder};
+use crate::{
+    connector::TwoPhaseSink,
+    runtime::{EarlierDestination, JobSinkBuilder, OwnedTask},
+};
 
 pub(super) struct Driver<Src: Source, S: TwoPhaseSink> {
     pub(super) client: ClientName,
@@ -30,7 +34,11 @@ pub(super) struct Driver<Src: Source, S: TwoPhaseSink> {
     pub(super) stop: StopHandle,
     /// The next attempt starts with a checkpoint of one input, and doubles their size.
     pub(super) starts_slowly: bool,
+    pub(super) earlier_destination: Option<EarlierDestination>,
     config: JobConfig,
+    /// The newest position whose output is visible.
+    published: watch::Sender<Option<Src::Position>>,
+    _lag: Option<OwnedTask>,
     source: Shared<Src>,
     transformation: Shared<Transformation<Src::Record, S::Record>>,
     history: Shared<History>,
@@ -46,6 +54,8 @@ impl<Src: Source, S: TwoPhaseSink> Driver<Src, S> {
         reporter: Reporter,
         stop: StopHandle,
     ) -> Self {
+        let (published, receiver) = watch::channel(None);
+        let lag = source.lag_probe().map(|probe| lag::start(probe, receiver, reporter.gauges.clone()));
         let (source, transformation) = (Arc::new(Mutex::new(source)), Arc::new(Mutex::new(transformation)));
         Self {
             client,
@@ -53,6 +63,9 @@ impl<Src: Source, S: TwoPhaseSink> Driver<Src, S> {
             reporter,
             stop,
             starts_slowly: false,
+            earlier_destination: None,
+            published,
+            _lag: lag,
             config,
             source,
             transformation,
@@ -64,6 +77,7 @@ impl<Src: Source, S: TwoPhaseSink> Driver<Src, S> {
     pub(super) async fn open(&mut self) -> Result<Attempt<'_, Src, S>, JobError> {
         self.reporter.start();
         let runtime = self.sink.clone().open(self.client.clone()).await?;
+        self.earlier_destination = self.earlier_destination.take().or(runtime.report().earlier_destination.clone());
         Attempt::resume(self, runtime).await
     }
 

@@ -33,7 +33,8 @@ impl<Src: Source> Reader<Src> {
     }
 
     async fn read(&mut self) -> Result<Batch<Src>, JobError> {
-        let requested = self.pace.next_read(self.records_read);
+        let allowed = self.config.reads_singly_after.saturating_sub(self.records_read).max(1);
+        let requested = self.pace.next_read(self.records_read).min(allowed);
         let mut source = self.source.lock().await;
         let bytes_before = source.progress().bytes_read.unwrap_or(0);
         let (records, is_idle, is_last) = match source.read(requested).await.map_err(JobError::Source)? {
@@ -73,7 +74,10 @@ impl<Src: Source> Producer for Reader<Src> {
             None => self.read().await?,
         };
         let deadline = Instant::now() + COMBINE_TIME;
-        while (1..self.pace.min_records()).contains(&info.count) && self.deferred.is_none() && Instant::now() < deadline
+        while (1..self.pace.min_records()).contains(&info.count)
+            && self.deferred.is_none()
+            && Instant::now() < deadline
+            && self.records_read < self.config.reads_singly_after
         {
             match self.read().await {
                 // A batch that contains a boundary must end at one.

@@ -48,6 +48,11 @@ impl<'a> Checkpoint<'a> {
         }
     }
 
+    /// Decodes the position of a job's last commit. A command stores an empty one to make the job start over.
+    pub(in crate::job) fn of_commit(bytes: Option<&'a [u8]>) -> Result<Option<Self>, PositionError> {
+        bytes.filter(|bytes| !bytes.is_empty()).map(Self::decode).transpose()
+    }
+
     fn decode_parts(version: u8, mut rest: &'a [u8]) -> Option<Self> {
         let (_description, position) = (take_counted(&mut rest)?, take_counted(&mut rest)?);
         let mut number = || rest.split_off(..8)?.try_into().ok().map(u64::from_le_bytes);

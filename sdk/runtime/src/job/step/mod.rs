@@ -2,6 +2,7 @@
 
 mod chain;
 mod counts;
+mod divert;
 mod emitted;
 mod kinds;
 mod retry;
@@ -19,7 +20,7 @@ use self::{
 pub(super) use self::{
     counts::Counts,
     emitted::Emitted,
-    retry::{Refetch, Refetched},
+    retry::{NoRefetch, Refetch, Refetched},
 };
 use super::{
     State,

@@ -25,6 +25,16 @@ pub(in crate::job) trait Refetch<I>: Send {
     async fn fetch(&mut self, wanted: Vec<usize>) -> Result<Refetched<I>, Cause>;
 }
 
+/// For inputs that cannot be obtained again.
+pub(in crate::job) struct NoRefetch;
+
+#[async_trait]
+impl<I> Refetch<I> for NoRefetch {
+    async fn fetch(&mut self, _: Vec<usize>) -> Result<Refetched<I>, Cause> {
+        Ok(None)
+    }
+}
+
 /// Skips the remaining calls of a batch during an outage. They count as failed, and are retried after a delay.
 #[derive(Default)]
 pub(super) struct Breaker {

@@ -16,7 +16,11 @@ use tokio::time::{Instant, timeout};
 pub use self::policy::RetryPolicy;
 use self::{ownership::Ownership, policy::is_temporary};
 use super::{JobError, JobReport, Source, driver::Driver, progress::Totals};
-use crate::{connector::TwoPhaseSink, retry::jittered, runtime::RuntimeError};
+use crate::{
+    connector::TwoPhaseSink,
+    retry::jittered,
+    runtime::{EarlierDestination, RuntimeError},
+};
 
 /// An attempt that has caught up after this time has made progress, even if it committed nothing.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
@@ -47,6 +51,10 @@ impl<Src: Source, S: TwoPhaseSink> Supervisor<Src, S> {
     /// The committed counts of all attempts.
     pub(super) fn totals(&self) -> Totals {
         self.driver.reporter.committed
+    }
+
+    pub(super) fn earlier_destination(&self) -> Option<EarlierDestination> {
+        self.driver.earlier_destination.clone()
     }
 
     pub(super) fn has_resumed(&self) -> bool {

@@ -15,9 +15,9 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::{
-    api::{ClientQuery, CoordinatorApi},
+    api::CoordinatorApi,
     error::ApiError,
-    runtime::{ClientOpener, FirstStartProof, RuntimeError, of_client},
+    runtime::{ClientOpener, FirstStartProof, RuntimeError, client_item, of_client},
 };
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -73,9 +73,8 @@ impl Ownership {
         client: &ClientName,
         epoch: Epoch,
     ) -> Result<Option<RuntimeError>, ApiError> {
-        let query = ClientQuery { prefix: Some(client.to_string()), page_size: Some(1), ..ClientQuery::default() };
-        let mut items = coordinator.clients(&query).await?.items.into_iter();
-        Ok(items.find(|item| item.client_name == *client && item.epoch > epoch).map(|item| RuntimeError::Fenced {
+        let item = client_item(coordinator, client).await?;
+        Ok(item.filter(|item| item.epoch > epoch).map(|item| RuntimeError::Fenced {
             client: item.client_name,
             this: self.this.to_string(),
             current_epoch: Some(item.epoch),

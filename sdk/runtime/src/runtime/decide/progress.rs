@@ -50,7 +50,7 @@ impl Progress {
         if handle.is_none() && self.position() == Some(position) {
             return Ok(None);
         }
-        Envelope { slot, handle, position: Some(position.to_vec()) }.to_payload().map(Some)
+        Envelope::new(slot, handle, Some(position.to_vec())).to_payload().map(Some)
     }
 
     /// It is decided.
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn a_last_commit_without_position_is_no_empty_start() {
-        let foreign = Envelope { slot: SLOT, handle: Some(Vec::new()), position: None }.to_payload().unwrap();
+        let foreign = Envelope::new(SLOT, Some(Vec::new()), None).to_payload().unwrap();
         for payload in [None, Some(foreign)] {
             let refused = Progress::resumed(Some(&last(payload))).unwrap_err();
             assert!(refused.to_string().contains("carries no source position"), "{refused}");

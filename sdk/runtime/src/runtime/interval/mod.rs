@@ -97,7 +97,7 @@ impl<S: TwoPhaseSink> Intervals<S> {
         settings: Settings,
         drive: Drive,
         sink: Arc<S>,
-        writer: S::Writer,
+        writer: Option<S::Writer>,
         ids: IdSource,
     ) -> Self {
         let committer = Committer::start(env.clone(), owned.log.clone());
@@ -110,7 +110,7 @@ impl<S: TwoPhaseSink> Intervals<S> {
             drive,
             committer,
             sink,
-            writer: Some(writer),
+            writer,
             keep_alive,
             ids,
             noted_store,
@@ -318,6 +318,9 @@ impl<S: TwoPhaseSink> Intervals<S> {
         }
         let drained = tokio::time::timeout_at(end, self.env.status.until_fewer_than(1)).await;
         let left = self.committer.unfinished();
+        if let Some(guard) = self.env.guard() {
+            guard.release().await;
+        }
         if self.records > 0 {
             return Err(RuntimeError::Unflushed { records: self.records });
         }

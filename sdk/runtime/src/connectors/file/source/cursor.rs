@@ -124,6 +124,10 @@ macro_rules! cursor_methods {
             self.cursor.progress()
         }
 
+        fn lag_probe(&self) -> Option<std::sync::Arc<dyn $crate::job::LagProbe<FilePosition>>> {
+            Some(std::sync::Arc::new($crate::connectors::file::source::relocate::FileLag(self.cursor.path.clone())))
+        }
+
         fn describe(&self, position: &FilePosition) -> String {
             $crate::connectors::file::source::record::describe(&self.cursor.path, position.lines)
         }

@@ -9,6 +9,7 @@ use std::{
 use thiserror::Error;
 
 use super::FilePosition;
+use crate::error::Cause;
 
 /// Why a file source stopped. No record was skipped: the next run resumes from the last commit.
 #[derive(Debug, Clone, Error)]
@@ -144,6 +145,18 @@ pub enum FileSourceError {
 }
 
 impl FileSourceError {
+    pub(super) fn into_cause(self) -> Cause {
+        match self {
+            _ if self.is_temporary() => Cause::temporary(self),
+            Self::Removed { .. } => Cause::lost(self),
+            Self::Changed { .. } => {
+                Cause::new(self).with_remedy("To read the new file from its start, use `seek --to start`")
+            }
+            Self::Grown { .. } => Cause::new(self).with_remedy("To continue at another line, use `seek --to LINE`"),
+            _ => Cause::new(self),
+        }
+    }
+
     /// Whether this is an outage of a network file system.
     pub(super) fn is_temporary(&self) -> bool {
         use io::ErrorKind::{

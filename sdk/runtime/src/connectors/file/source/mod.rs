@@ -13,10 +13,12 @@ mod error;
 mod format;
 mod input;
 mod json;
+mod letter;
 mod line_source;
 mod lines;
 mod position;
 mod record;
+mod relocate;
 mod run;
 #[cfg(test)]
 mod tests;

@@ -34,7 +34,7 @@ impl FileThread {
         let _ = calls.send(Box::new(move || drop(reply.send(catch_unwind(work)))));
         let result = result.await.map_err(Cause::new)?.unwrap_or_else(|panic| resume_unwind(panic));
         self.0 = Some(calls);
-        result.map_err(|error| if error.is_temporary() { Cause::temporary(error) } else { Cause::new(error) })
+        result.map_err(FileSourceError::into_cause)
     }
 }
 

@@ -13,11 +13,13 @@ use super::{
     FilePosition, FileRecord, FileSourceError,
     cursor::{Cursor, Reader, fill},
     input::{Input, Tail},
+    letter,
     record::file_record_methods,
+    relocate::Located,
 };
 use crate::{
     error::Cause,
-    job::{JobError, JobSource, Read, Runner, Source},
+    job::{DeadLetter, JobError, JobSource, Read, Relocate, Relocation, Runner, Source},
 };
 
 /// How long a file must be unchanged before a last line without a line end counts as complete.
@@ -26,6 +28,11 @@ pub(super) const SETTLE_TIME: Duration = Duration::from_secs(1);
 pub(super) trait Decode<T>: Reader {
     /// Appends 1 to `max` records and stops directly after the last. Appends none at the end of the file.
     fn decode(&mut self, max: usize, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError>;
+
+    /// Whether records can be read only after the file's header.
+    fn has_header(&self) -> bool {
+        false
+    }
 }
 
 pub(super) type Decoder<T> = Box<dyn Decode<T>>;
@@ -97,6 +104,19 @@ impl<T: Send + 'static> Source for FileSource<T> {
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
         self.cursor.read(max_records, |decoder, max, out| decoder.decode(max, out)).await
+    }
+
+    async fn relocate(
+        &mut self,
+        request: &Relocate,
+        committed: Option<&FilePosition>,
+    ) -> Result<Option<Relocation<FilePosition>>, Cause> {
+        let file = Located { path: self.cursor.path.clone(), tail: self.cursor.tail, format: self.format.clone() };
+        file.relocate(request, committed.copied()).await
+    }
+
+    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {
+        letter::parse(self.format.clone(), self.cursor.path.clone(), letter).await
     }
 
     super::cursor::cursor_methods!();

@@ -39,6 +39,10 @@ impl Reader for RowReader {
 }
 
 impl<T: DeserializeOwned> Decode<T> for RowReader {
+    fn has_header(&self) -> bool {
+        true
+    }
+
     fn decode(&mut self, max: usize, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError> {
         let origin = Origin::new(&self.input);
         let accepted = self.plain_rows(max, |value, line, _| out.push(origin.record(value, line)))?;

@@ -22,6 +22,10 @@ pub(super) struct Index {
 }
 
 impl Index {
+    pub(super) fn of(settings: &super::Settings, selection: &super::listing::Selection) -> Self {
+        Self { dir: settings.index_dir.clone().unwrap_or_else(|| selection.root.join(".ratified")) }
+    }
+
     /// The latest entry of every file, by the hash of its name.
     pub(super) fn load(&self, latest: &Page) -> Result<HashMap<u128, Entry>, FileSourceError> {
         let (mut files, mut page) = (HashMap::new(), latest.clone());

@@ -5,10 +5,12 @@ mod index;
 mod listing;
 mod position;
 mod reader;
+mod relocate;
 
 use std::{
     fmt,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
@@ -19,13 +21,17 @@ use self::reader::DirectoryReader;
 use super::{
     FileRecord, FileSource, FileSourceError,
     input::Tail,
+    letter,
     record::{describe, file_record_methods},
     thread::FileThread,
     typed::{Format, SETTLE_TIME},
 };
 use crate::{
     error::Cause,
-    job::{JobError, JobSource, Read, Runner, Source, SourceCapabilities, SourceProgress},
+    job::{
+        DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities,
+        SourceProgress,
+    },
 };
 
 /// A job that follows a directory can afford to wait for a stalled upload.
@@ -137,7 +143,8 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
         let interrupted = || Cause::new(FileSourceError::Interrupted { path: self.settings.path.clone() });
         let mut reader = self.reader.take().ok_or_else(interrupted)?;
-        let (read, reader) = self.thread.run(move || Ok((reader.read(max_records)?, reader))).await?;
+        let (read, reader) =
+            self.thread.run(move || Ok((reader.read(max_records)?, reader))).await.map_err(with_skip)?;
         self.position = self.reader.insert(reader).position.clone();
         Ok(read)
     }
@@ -163,10 +170,38 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
         }
     }
 
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<DirectoryPosition>>> {
+        Some(Arc::new(relocate::DirectoryLag(self.settings.clone())))
+    }
+
+    async fn relocate(
+        &mut self,
+        request: &Relocate,
+        committed: Option<&DirectoryPosition>,
+    ) -> Result<Option<Relocation<DirectoryPosition>>, Cause> {
+        if let Relocate::At(_) = request {
+            return Err(Cause::new(
+                "a directory has no single position; seek to the start, the end or a modification time",
+            ));
+        }
+        let (settings, format, request, committed) =
+            (self.settings.clone(), self.format.clone(), request.clone(), committed.cloned());
+        self.thread.run(move || relocate::relocate(&settings, &format, &request, committed)).await
+    }
+
+    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {
+        let file = letter.position.rsplit_once(" line ").map_or(&*letter.position, |(file, _)| file);
+        letter::parse(self.format.clone(), file.into(), letter).await
+    }
+
     async fn acknowledge(&mut self, position: &DirectoryPosition) -> Result<(), Cause> {
         self.reader.iter_mut().for_each(|reader| reader.acknowledge(position.visits));
         Ok(())
     }
+}
+
+fn with_skip(error: Cause) -> Cause {
+    if relocate::is_bad_file(&error) { error.with_remedy("To set this file aside, use `skip`") } else { error }
 }
 
 #[async_trait]

@@ -71,7 +71,7 @@ impl<T: 'static> DirectoryReader<T> {
         position: DirectoryPosition,
     ) -> Result<Self, FileSourceError> {
         let selection = Selection::new(&settings.path)?;
-        let index = Index { dir: settings.index_dir.clone().unwrap_or_else(|| selection.root.join(".ratified")) };
+        let index = Index::of(&settings, &selection);
         let mut reader = Self {
             finished: Finished::new(index.load(&position.finished)?),
             first_visit: position.visits,
@@ -155,6 +155,42 @@ impl<T: 'static> DirectoryReader<T> {
             self.finish(current)?;
         }
         Ok(Read::Idle)
+    }
+
+    /// The files that wait to be read, the first one last.
+    pub(super) fn queue(&mut self) -> &mut Vec<(String, u64)> {
+        &mut self.queue
+    }
+
+    /// Reads the current and the queued files without keeping their records. Stops at a file that fails, and returns it.
+    pub(super) fn pass_queue(&mut self) -> Result<Option<(Current, FileSourceError)>, FileSourceError> {
+        while let Some(mut current) = self.next_file() {
+            let start = current.clone();
+            loop {
+                match self.read_file(&mut current, 4096) {
+                    Ok(records) if records.is_empty() => break,
+                    Ok(_) => {}
+                    Err(FileSourceError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => break,
+                    Err(error) => return Ok(Some((start, error))),
+                }
+            }
+            self.finish(current)?;
+        }
+        Ok(None)
+    }
+
+    /// Takes a file as read in its present state. Once it changes, it is read again from `file.at`.
+    pub(super) fn set_aside(&mut self, file: &Current) -> Result<(), FileSourceError> {
+        let stamp = match fs::metadata(self.selection.root.join(&file.name)) {
+            Ok(metadata) => finished::stamp(&metadata),
+            Err(_) => file.identity.map_or(0, finished::removed),
+        };
+        self.index.add(&mut self.position.finished, Entry { name: hash(&file.name), stamp, end: file.at })?;
+        self.position.current.take_if(|current| current.name == file.name);
+        self.position.visits += 1;
+        (self.first_visit, self.decoder) = (self.position.visits, None);
+        self.journal.clear();
+        Ok(())
     }
 
     fn slot(&self) -> usize {

@@ -1,0 +1,61 @@
+//! Reads a dead letter's content as a record of the file that it came from.
+
+use std::{
+    io::Write as _,
+    path::{Path, PathBuf},
+};
+
+use super::{
+    FilePosition, FileRecord, FileSourceError, MAX_BAD_BYTES,
+    cursor::fill,
+    error::failed,
+    input::{Input, Tail},
+    typed::Format,
+};
+use crate::{error::Cause, job::DeadLetter};
+
+/// `origin` is opened only if the format needs its header.
+pub(super) async fn parse<T: Send + 'static>(
+    format: Format<T>,
+    origin: PathBuf,
+    letter: &DeadLetter,
+) -> Result<FileRecord<T>, Cause> {
+    let content = letter.bytes()?;
+    if content.len() == MAX_BAD_BYTES {
+        return Err(Cause::invalid_record("its content was cut short; paste the whole record from the input"));
+    }
+    let decoded = tokio::task::spawn_blocking(move || decode(&format, &origin, &content)).await.map_err(Cause::new)?;
+    let records = decoded.map_err(Cause::invalid_record)?;
+    let count = if records.is_empty() { "no record" } else { "more than one record" };
+    let [record] =
+        <[_; 1]>::try_from(records).map_err(|_| Cause::invalid_record(format!("its content has {count}")))?;
+    Ok(record)
+}
+
+fn decode<T: 'static>(
+    format: &Format<T>,
+    origin: &Path,
+    content: &[u8],
+) -> Result<Vec<FileRecord<T>>, FileSourceError> {
+    let mut file = tempfile::NamedTempFile::new().map_err(failed(&std::env::temp_dir()))?;
+    let (path, tail) = (file.path().to_owned(), Tail::default());
+    let empty = format(Input::open(&path, tail)?).ok().filter(|decoder| !decoder.has_header());
+    let mut decoder = empty.map_or_else(|| format(Input::open(origin, tail)?), Ok)?;
+    if decoder.has_header() && decoder.input().position().lines == 0 {
+        return Err(FileSourceError::Header {
+            path: origin.to_owned(),
+            line: 1,
+            why: "it is missing; restore the file".into(),
+        });
+    }
+    // The decoder keeps its header, and expects records after the header's end. Blank lines take its place.
+    let blank = vec![b'\n'; decoder.input().position().offset as usize + 1];
+    file.write_all(&[&blank, content, b"\n"].concat()).map_err(failed(&path))?;
+    let start = FilePosition { offset: blank.len() as u64, lines: blank.len() as u64, crc32: crc32fast::hash(&blank) };
+    *decoder.input() = Input::open(&path, tail)?;
+    decoder.input().seek(&start)?;
+    let mut decode = |max| fill(&mut decoder, start, max, |decoder, max, out| decoder.decode(max, out));
+    let mut records = decode(1)?.0;
+    records.extend(decode(1)?.0);
+    Ok(records)
+}

@@ -1,0 +1,121 @@
+//! Moves the position in one file for an operator, and measures its lag.
+
+use std::{fs::File, io::Read as _, path::PathBuf};
+
+use async_trait::async_trait;
+
+use super::{
+    FilePosition, FileSourceError,
+    cursor::fill,
+    input::{Input, Tail},
+    thread::FileThread,
+    typed::Format,
+};
+use crate::{
+    error::Cause,
+    job::{LagProbe, Relocate, Relocation, SourceProgress},
+};
+
+const MAX_BATCH: u64 = 4096;
+/// How gzip and zstd start. Positions in such a file count uncompressed bytes, so its size says nothing about the lag.
+const COMPRESSED: [[u8; 2]; 2] = [[0x1f, 0x8b], [0x28, 0xb5]];
+
+pub(super) struct Located<T> {
+    pub(super) path: PathBuf,
+    pub(super) tail: Tail,
+    pub(super) format: Format<T>,
+}
+
+impl<T: 'static> Located<T> {
+    pub(super) async fn relocate(
+        self,
+        request: &Relocate,
+        committed: Option<FilePosition>,
+    ) -> Result<Option<Relocation<FilePosition>>, Cause> {
+        let (path, done) = (self.path.clone(), committed.map_or(0, |committed| committed.lines));
+        let lines = match request {
+            Relocate::Start => {
+                return Ok(
+                    committed.map(|_| Relocation::back(None, format!("reads {} again from line 1", path.display())))
+                );
+            }
+            Relocate::PastLoss | Relocate::PastFailure => return Ok(None),
+            Relocate::End => u64::MAX,
+            Relocate::At(text) => text.parse::<u64>().ok().and_then(|line| line.checked_sub(1)).ok_or_else(|| {
+                Cause::new(format!(
+                    "{text:?} is not a position in a file; give the number of the next line to read, or start or end"
+                ))
+            })?,
+            Relocate::Time(_) => {
+                return Err(Cause::new("the lines of a file have no time; give the number of the next line to read"));
+            }
+        };
+        let to = FileThread::default().run(move || self.after_lines(lines)).await?;
+        if lines != u64::MAX && to.lines < lines {
+            return Err(Cause::new(format!("{} has only {} lines; use `seek --to end`", path.display(), to.lines)));
+        }
+        Ok(match to.lines.cmp(&done) {
+            _ if Some(to) == committed => None,
+            std::cmp::Ordering::Less => Some(Relocation::back(to, format!("repeats lines {} to {done}", to.lines + 1))),
+            std::cmp::Ordering::Equal => Some(Relocation::forward(to, "takes the changed lines as read")),
+            std::cmp::Ordering::Greater => {
+                Some(Relocation::forward(to, format!("skips lines {} to {}", done + 1, to.lines)))
+            }
+        })
+    }
+
+    /// The end of the record that contains this line, or of the file.
+    fn after_lines(&self, lines: u64) -> Result<FilePosition, FileSourceError> {
+        let mut decoder = (self.format)(Input::open(&self.path, self.tail)?)?;
+        let mut at = decoder.input().position();
+        while at.lines < lines {
+            // A record may span lines, and blank lines are no records, so a batch could pass the target.
+            let max = if lines == u64::MAX { MAX_BATCH as usize } else { 1 };
+            match fill(&mut decoder, at, max, |decoder, max, out| decoder.decode(max, out)) {
+                Ok((records, _)) if records.is_empty() => break,
+                Ok((_, end)) if end.lines > lines && self.is_blank_until(&mut at, lines)? => break,
+                Ok((_, end)) => at = end,
+                // The operator may want to get past the very record that cannot be framed.
+                Err(_) => return self.after_raw_lines(&at, lines).map(|(end, _)| end),
+            }
+        }
+        Ok(at)
+    }
+
+    /// Advances `at` to the line if only blank lines lie between.
+    fn is_blank_until(&self, at: &mut FilePosition, lines: u64) -> Result<bool, FileSourceError> {
+        let (end, is_blank) = self.after_raw_lines(at, lines)?;
+        if is_blank {
+            *at = end;
+        }
+        Ok(is_blank)
+    }
+
+    fn after_raw_lines(&self, from: &FilePosition, lines: u64) -> Result<(FilePosition, bool), FileSourceError> {
+        let (mut input, mut is_blank) = (Input::open(&self.path, self.tail)?, true);
+        input.seek(from)?;
+        while input.position().lines < lines
+            && let Some(line) = input.take_line(1024)?
+        {
+            is_blank &= line.text.trim_ascii().is_empty();
+        }
+        Ok((input.position(), is_blank))
+    }
+}
+
+pub(super) struct FileLag(pub(super) PathBuf);
+
+#[async_trait]
+impl LagProbe<FilePosition> for FileLag {
+    async fn lag(&self, committed: Option<&FilePosition>) -> Result<SourceProgress, Cause> {
+        let (path, offset) = (self.0.clone(), committed.map_or(0, |committed| committed.offset));
+        let measure = move || {
+            let (metadata, mut start) = (std::fs::metadata(&path)?, [0; 2]);
+            let is_plain =
+                metadata.is_file() && (File::open(&path)?.read(&mut start)? < 2 || !COMPRESSED.contains(&start));
+            Ok::<_, std::io::Error>(is_plain.then(|| metadata.len().saturating_sub(offset)))
+        };
+        let lag = tokio::task::spawn_blocking(measure).await.map_err(Cause::new)?;
+        Ok(SourceProgress::default().lag_bytes(lag.map_err(|error| Cause::new(super::error::failed(&self.0)(error)))?))
+    }
+}

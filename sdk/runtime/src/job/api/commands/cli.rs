@@ -1,0 +1,187 @@
+//! The commands as a command line.
+
+use std::{
+    io::{IsTerminal as _, Write as _, stderr, stdin, stdout},
+    path::PathBuf,
+    process::ExitCode,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use clap::{Args, Parser, Subcommand};
+
+use super::{Command, CommandOptions, CommandReport, SeekTarget};
+use crate::{
+    connector::TwoPhaseSink,
+    job::{JobBuilder, JobSource, RunError},
+};
+
+/// A job's subcommands, for a program that parses its own arguments with clap. See
+/// [`run_command`](JobBuilder::run_command).
+#[derive(Debug, Clone, Subcommand)]
+#[command(about = None, long_about = None)]
+#[non_exhaustive]
+pub enum JobCommand {
+    /// Run the job (the default)
+    Run,
+    /// Show the position, lag, last commit, owner and destination
+    Status,
+    /// Move the position, to replay or to skip input
+    Seek {
+        /// start, end, destination (its last commit), an RFC 3339 time, or a position such as a line number
+        #[arg(long, value_name = "TARGET", value_parser = parse_target)]
+        to: SeekTarget,
+        /// How the change is confirmed.
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Make the input that stopped the job a dead letter, or set a bad file aside
+    Skip(ChangeFlags),
+    /// Send dead letters, possibly edited, through the transform to the sink, each once
+    Redrive {
+        /// A JSON Lines file of dead letters, or a directory of such files
+        file: PathBuf,
+        /// How the change is confirmed.
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Continue despite the loss that stopped the job
+    Accept(ChangeFlags),
+    /// Remove the job's position, state, claims, markers and slots, but not its output
+    Reset(ChangeFlags),
+}
+
+/// The options of a [`JobCommand`] that changes something.
+#[derive(Debug, Clone, Default, Args)]
+#[command(about = None, long_about = None)]
+pub struct ChangeFlags {
+    /// Only show what would change
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    /// Why you do this; `status` shows it
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+    /// Override the claim of a crashed process on another host
+    #[arg(long)]
+    force: bool,
+}
+
+/// Runs an exactly-once job, or inspects or repairs it.
+#[derive(Parser)]
+struct CommandLine {
+    #[command(subcommand)]
+    command: Option<JobCommand>,
+}
+
+fn parse_target(text: &str) -> Result<SeekTarget, String> {
+    let is_date = text
+        .bytes()
+        .zip(b"0000-00-".iter().copied())
+        .filter(|(byte, like)| *byte == *like || (*like == b'0' && byte.is_ascii_digit()))
+        .count()
+        == 8;
+    Ok(match text {
+        "start" => SeekTarget::Start,
+        "end" => SeekTarget::End,
+        "destination" => SeekTarget::Destination,
+        _ if is_date => match chrono::DateTime::parse_from_rfc3339(text) {
+            Ok(time) => SeekTarget::Time(time.into()),
+            Err(error) => return Err(format!("{error}; write a time with its zone, such as 2026-03-01T00:00:00Z")),
+        },
+        _ => SeekTarget::At(text.to_owned()),
+    })
+}
+
+impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
+    /// Runs the job or one of its [commands](JobCommand), as the process's arguments say, and prints the result. Return
+    /// the [exit code](RunError::exit_code) from `main`.
+    pub async fn run_cli(self) -> ExitCode {
+        self.run_command(CommandLine::parse().command).await
+    }
+
+    /// Like [`run_cli`](Self::run_cli), for a program with arguments of its own. Add
+    /// `#[command(subcommand)] command: Option<JobCommand>` to them.
+    pub async fn run_command(self, command: Option<JobCommand>) -> ExitCode {
+        let (command, flags) = match command.unwrap_or(JobCommand::Run) {
+            JobCommand::Run => {
+                let result = self.with_commands().run().await;
+                return exit(result.map(|summary| print(&format!("{summary}\n"))));
+            }
+            JobCommand::Status => (Command::Status, ChangeFlags::default()),
+            JobCommand::Seek { to, flags } => (Command::Seek(to), flags),
+            JobCommand::Skip(flags) => (Command::Skip, flags),
+            JobCommand::Redrive { file, flags } => (Command::Redrive(file), flags),
+            JobCommand::Accept(flags) => (Command::Accept, flags),
+            JobCommand::Reset(flags) => (Command::Reset, flags),
+        };
+        let (is_shown, is_status) = (Arc::new(AtomicBool::new(false)), command == Command::Status);
+        let options = CommandOptions::default().dry_run(flags.dry_run).force(flags.force);
+        let shown = is_shown.clone();
+        let options = options.reason(flags.reason.unwrap_or_default()).confirm(move |preview| {
+            print(&CommandReport { notes: Vec::new(), ..preview.clone() }.to_string());
+            shown.store(true, Ordering::Relaxed);
+            flags.yes || ask()
+        });
+        let result = self.with_commands().execute(command, options).await;
+        exit(result.and_then(|mut report| {
+            let was_asked = is_shown.load(Ordering::Relaxed);
+            if was_asked {
+                report.changes.clear();
+            }
+            print(&report.to_string());
+            match report.undelivered {
+                _ if was_asked && !report.is_applied => {
+                    Err(RunError::setup("nothing was changed; confirm with y, or add --yes"))
+                }
+                0 if is_status => Ok(()),
+                0 => Ok(print(if report.is_applied { "done\n" } else { "nothing was changed\n" })),
+                count => Err(RunError::setup(format!(
+                    "{count} dead letters were not delivered; edit them and run redrive again"
+                ))),
+            }
+        }))
+    }
+}
+
+fn ask() -> bool {
+    let mut answer = String::new();
+    stdin().is_terminal()
+        && write!(stderr(), "Apply this? [y/N] ").is_ok()
+        && stdin().read_line(&mut answer).is_ok()
+        && matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
+}
+
+/// A closed pipe must not end a command halfway.
+fn print(text: &str) {
+    let _ = stdout().write_all(text.as_bytes());
+}
+
+fn exit(result: Result<(), RunError>) -> ExitCode {
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    let _ = writeln!(stderr(), "error: {error}");
+    error.exit_code()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use super::*;
+
+    #[test]
+    fn a_target_that_starts_like_a_date_must_be_a_time_with_its_zone() {
+        assert_eq!(
+            parse_target("1970-01-01T02:00:05+02:00"),
+            Ok(SeekTarget::Time(UNIX_EPOCH + Duration::from_secs(5)))
+        );
+        assert!(["2026-03-01", "2026-03-01T00:00:00"].iter().all(|text| parse_target(text).is_err()));
+        for text in ["20260301", "orders:0=12", "2026"] {
+            assert_eq!(parse_target(text), Ok(SeekTarget::At(text.to_owned())));
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! The commands by which an operator inspects a job and resolves its stops.
+
+#[cfg(feature = "cli")]
+mod cli;
+mod moves;
+mod operator;
+mod redrive;
+mod report;
+mod skip;
+
+use std::{fmt, path::PathBuf, sync::Arc, time::SystemTime};
+
+#[cfg(feature = "cli")]
+pub use self::cli::{ChangeFlags, JobCommand};
+pub(super) use self::operator::{Operator, Request};
+pub use self::report::{ClientStatus, CommandReport};
+
+/// A command for [`JobBuilder::execute`](super::JobBuilder::execute).
+///
+/// All but `Status` refuse a running job, cover all its partitions, and can be repeated after a crash.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Command {
+    /// Reports the position, lag, last commit, owner and destination. It fences nothing.
+    Status,
+    /// Moves the position.
+    Seek(SeekTarget),
+    /// Makes the input that stopped the job a dead letter, or sets a bad file aside. The inputs before it are written.
+    Skip,
+    /// Sends the dead letters in a JSON Lines file, or a directory of them, through the transform to the sink. Each is
+    /// written once, however often the command is repeated.
+    Redrive(PathBuf),
+    /// Continues despite the lost input or output, or the unknown output, that stopped the job.
+    Accept,
+    /// Finishes pending commits, and then removes the job's position, state, claims, markers and slots. The output stays.
+    Reset,
+}
+
+/// Where [`Command::Seek`] moves a job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SeekTarget {
+    /// The oldest input that still exists. A transform's state starts empty.
+    Start,
+    /// Past all present input.
+    End,
+    /// The first input at or after this time.
+    Time(SystemTime),
+    /// A position in the source's own notation, such as a line number.
+    At(String),
+    /// The last commit that the destination has. This neither repeats nor omits output, after the destination was
+    /// restored or the job's state was lost.
+    Destination,
+}
+
+type Confirm = Arc<dyn Fn(&CommandReport) -> bool + Send + Sync>;
+
+/// How a [`Command`] is applied. By default it is applied without asking.
+#[derive(Clone, Default)]
+pub struct CommandOptions {
+    is_dry_run: bool,
+    is_forced: bool,
+    reason: String,
+    confirm: Option<Confirm>,
+}
+
+impl CommandOptions {
+    /// Only previews the command.
+    #[must_use]
+    pub fn dry_run(mut self, is_dry_run: bool) -> Self {
+        self.is_dry_run = is_dry_run;
+        self
+    }
+
+    /// Overrides the claim of a process on another host that has crashed. If it does still run, it is fenced.
+    #[must_use]
+    pub fn force(mut self, is_forced: bool) -> Self {
+        self.is_forced = is_forced;
+        self
+    }
+
+    /// The reason that is recorded with the change.
+    #[must_use]
+    pub fn reason(mut self, reason: impl Into<String>) -> Self {
+        self.reason = reason.into();
+        self
+    }
+
+    /// Shows the preview to `confirm`, which may block, and applies the command only if that returns `true`.
+    #[must_use]
+    pub fn confirm(mut self, confirm: impl Fn(&CommandReport) -> bool + Send + Sync + 'static) -> Self {
+        self.confirm = Some(Arc::new(confirm));
+        self
+    }
+}
+
+impl fmt::Debug for CommandOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CommandOptions").field("is_dry_run", &self.is_dry_run).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,238 @@
+//! `seek`, `accept` and `reset`: commits without output that give a job another position.
+
+use ratified_protocol::describe_position;
+
+use super::{
+    Command, SeekTarget,
+    operator::{InspectorOf, Operator, Part, PositionOf},
+};
+use crate::{
+    connector::TwoPhaseSink,
+    job::{
+        JobError, JobSource, Relocate, Relocation, Source, api::advice, decode_position, encode_position,
+        position::Checkpoint, rejects::RecentRejections, state::CommittedState,
+    },
+    runtime::{Published, Repair, RuntimeError},
+};
+
+/// The change to one client.
+pub(super) struct Move {
+    /// The new checkpoint; empty for the start.
+    position: Vec<u8>,
+    pub(super) effect: String,
+    repair: Option<Repair>,
+}
+
+fn repair<J: JobSource>(part: &Part<J>, discards_pending: bool, adopts: Option<Published>) -> Option<Repair> {
+    Some(Repair { discards_pending, adopts, previewed: part.found.newest_record })
+}
+
+impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
+    pub(super) async fn relocate(
+        &mut self,
+        inspector: &InspectorOf<S>,
+        mut parts: Vec<Part<J>>,
+        command: &Command,
+    ) -> Result<(), JobError> {
+        let mut moves = Vec::new();
+        for part in &mut parts {
+            let planned = match command {
+                Command::Seek(SeekTarget::Destination) => self.plan_return(inspector, part).await?,
+                Command::Seek(target) => self.plan_seek(part, target).await?,
+                Command::Reset => Some(plan_reset(part)),
+                _ => self.plan_accept(part).await?,
+            };
+            self.report.changes.extend(planned.iter().map(|planned| format!("{}: {}", part.client, planned.effect)));
+            moves.push(planned);
+        }
+        if self.report.changes.is_empty() {
+            let why = if *command == Command::Accept { "nothing is lost" } else { "the job is already there" };
+            self.report.notes.push(why.to_owned());
+        }
+        if !self.confirm(inspector, &mut parts).await? {
+            return Ok(());
+        }
+        for (mut part, planned) in parts.into_iter().zip(moves) {
+            let Some(planned) = planned else { continue };
+            self.apply(&mut part, planned, *command == Command::Reset).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn apply(&mut self, part: &mut Part<J>, planned: Move, is_reset: bool) -> Result<(), JobError> {
+        let builder = self.conditional(part, &planned.effect, planned.repair).await?;
+        let mut sink = builder.open(part.client.clone()).await?;
+        let mut result = sink.commit_action(&planned.position).await;
+        if is_reset && result.is_ok() {
+            result = sink.forget().await;
+            if let Ok(state) = self.load_state(part, Some(&[])).await {
+                state.clean_up(sink.next_sequence()).await;
+            }
+        }
+        result.and(sink.close().await)?;
+        match part.source.as_mut().filter(|_| is_reset) {
+            Some(source) => source.release().await.map_err(JobError::Source),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn load_state<'a>(
+        &self,
+        part: &Part<J>,
+        stored: Option<&'a [u8]>,
+    ) -> impl Future<Output = Result<CommittedState, JobError>> + use<'a, J, S> {
+        let loading =
+            CommittedState::load(part.client.to_string(), self.splits.settings.config.state_store.clone(), stored);
+        async move { loading.await.map_err(JobError::State) }
+    }
+
+    async fn plan_seek(&mut self, part: &mut Part<J>, target: &SeekTarget) -> Result<Option<Move>, JobError> {
+        let request = match target {
+            SeekTarget::End => Relocate::End,
+            SeekTarget::Time(time) => Relocate::Time(*time),
+            SeekTarget::At(text) => Relocate::At(text.clone()),
+            SeekTarget::Start | SeekTarget::Destination => Relocate::Start,
+        };
+        // Another kind of source may have stored the position. Any move may then repeat input.
+        let (committed, is_start) = (part.position().ok(), request == Relocate::Start);
+        let mut relocation = match &mut part.source {
+            Some(source) => {
+                source.relocate(&request, committed.as_ref().and_then(Option::as_ref)).await.map_err(refused)?
+            }
+            None if is_start => None,
+            None => return Ok(None),
+        };
+        if is_start && relocation.is_none() && (committed.is_none() || part.found.problem.is_some()) {
+            relocation = Some(Relocation::back(None, "starts from the beginning"));
+        }
+        if committed.is_none() {
+            relocation.iter_mut().for_each(|relocation| relocation.repeats = true);
+        }
+        let planned = self.plan_move(part, "seek", relocation, is_start).await?;
+        Ok(resolving(part, planned, is_start))
+    }
+
+    async fn plan_accept(&mut self, part: &mut Part<J>) -> Result<Option<Move>, JobError> {
+        let committed = if part.source.is_some() { part.position()? } else { None };
+        let relocation = match &mut part.source {
+            Some(source) => source.relocate(&Relocate::PastLoss, committed.as_ref()).await.map_err(refused)?,
+            None => None,
+        };
+        let planned = self.plan_move(part, "accept", relocation, false).await?;
+        let planned = resolving(part, planned, false);
+        // A commit that has lost only a part of its data shows that when it is published.
+        let effect = format!("accept: publishes {} pending commits, without any data that is lost", part.found.pending);
+        let finishing = || Move { position: unchanged(part), effect, repair: repair(part, false, None) };
+        Ok(planned.or_else(|| (part.found.pending > 0).then(finishing)))
+    }
+
+    /// Encodes a source's move, together with the state that belongs to the new position.
+    pub(super) async fn plan_move(
+        &mut self,
+        part: &mut Part<J>,
+        command: &str,
+        relocation: Option<Relocation<PositionOf<J>>>,
+        starts_over: bool,
+    ) -> Result<Option<Move>, JobError> {
+        let Some(Relocation { position, effect, repeats }) = relocation else { return Ok(None) };
+        let mut step = self.splits.transformation().step;
+        let is_stateful = step.properties.is_stateful && part.source.is_some();
+        let Some((position, source)) = position.zip(part.source.as_ref()) else {
+            let cleared = if is_stateful { ", and clears the transform's state" } else { "" };
+            return Ok(Some(Move {
+                position: Vec::new(),
+                effect: format!("{command}: {effect}{cleared}"),
+                repair: None,
+            }));
+        };
+        let description = source.describe(&position);
+        let kept = part.checkpoint().ok().flatten().filter(|_| !starts_over).map(|stored| stored.state.to_vec());
+        if is_stateful && repeats && kept.is_some() {
+            return Err(JobError::Command(format!(
+                "this {effect}, but the transform's state already includes that input; use `seek --to start`, which also \
+                 clears the state"
+            )));
+        }
+        let state = match kept {
+            None if is_stateful => {
+                let empty = self.load_state(part, None).await?;
+                empty.save(step.states(), (0, 0)).await.map_err(JobError::State)?.encode()
+            }
+            kept => kept.unwrap_or_default(),
+        };
+        let checkpoint =
+            Checkpoint { position: &encode_position(&position)?, recent: RecentRejections::default(), state: &state };
+        let effect = format!("{command}: {effect}; continues after {description}");
+        Ok(Some(Move { position: checkpoint.encode(&description), effect, repair: None }))
+    }
+
+    async fn plan_return(&mut self, inspector: &InspectorOf<S>, part: &mut Part<J>) -> Result<Option<Move>, JobError> {
+        if part.found.problem.is_none() && part.found.pending == 0 {
+            return Ok(resolving(part, None, false));
+        }
+        let published = inspector.published(&part.client).await?.map_err(|why| {
+            JobError::Command(format!(
+                "cannot tell how far the destination of {} has come: {why}. Empty it and use `seek --to start`, or continue \
+                 as it is with `accept`",
+                part.client
+            ))
+        })?;
+        let Some(published) = published else {
+            let planned = self.plan_seek(part, &SeekTarget::Start).await?;
+            return Ok(planned.map(|planned| Move { repair: repair(part, true, None), ..planned }));
+        };
+        let stored = Checkpoint::of_commit(Some(&published.position))?;
+        self.load_state(part, stored.as_ref().map(|stored| stored.state)).await?;
+        if let Some((source, stored)) = part.source.as_mut().zip(stored) {
+            match source.seek(Some(&decode_position(stored.position)?)).await {
+                Err(error) if error.is_lost() && !source.capabilities().has_boundaries => {
+                    self.report.notes.push(format!("the job will stop again, until you accept this loss: {error}"));
+                }
+                sought => sought.map_err(|error| {
+                    JobError::Command(format!(
+                        "the source cannot return to the destination's last commit: {error}. Empty the destination and \
+                         use `reset`, or continue as it is with `accept`"
+                    ))
+                })?,
+            }
+        }
+        let described = describe_position(published.payload.as_bytes()).unwrap_or_default();
+        let effect =
+            format!("seek: continues after {described}, where the destination's commit {} ends", published.write.txn);
+        Ok(Some(Move { position: published.position.clone(), effect, repair: repair(part, true, Some(published)) }))
+    }
+}
+
+fn plan_reset<J: JobSource>(part: &Part<J>) -> Move {
+    let effect = "reset: removes the position, state, claims, markers and slots. The output stays, and the next run writes all input again";
+    Move { position: Vec::new(), effect: effect.to_owned(), repair: repair(part, false, None) }
+}
+
+fn unchanged<J: JobSource>(part: &Part<J>) -> Vec<u8> {
+    part.found.position.clone().unwrap_or_default()
+}
+
+/// Makes a move also resolve the difference between the job and its destination, if there is one.
+fn resolving<J: JobSource>(part: &Part<J>, planned: Option<Move>, starts_over: bool) -> Option<Move> {
+    let Some(problem) = &part.found.problem else {
+        if !part.found.has_other_store {
+            return planned;
+        }
+        let effect = "accepts the restored or replaced coordinator, which agrees with the destination".to_owned();
+        let planned = planned.unwrap_or_else(|| Move { position: unchanged(part), effect, repair: None });
+        return Some(Move { repair: repair(part, false, None), ..planned });
+    };
+    let consequence = match problem {
+        RuntimeError::SinkAhead { .. } => "their input may be written a second time",
+        _ if starts_over => "output that the destination still has is written a second time",
+        _ => "the lost output is not written again",
+    };
+    let Move { position, effect, .. } =
+        planned.unwrap_or_else(|| Move { position: unchanged(part), effect: "accept".to_owned(), repair: None });
+    let effect = format!("{effect}: {}; {consequence}", advice::fact(problem));
+    Some(Move { position, effect, repair: repair(part, starts_over, None) })
+}
+
+pub(super) fn refused(why: crate::Cause) -> JobError {
+    JobError::Command(why.to_string())
+}

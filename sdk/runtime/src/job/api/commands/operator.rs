@@ -1,0 +1,281 @@
+//! The steps that all commands share: inspect, refuse a running job, preview, confirm, and open on condition.
+
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use ratified_protocol::{
+    AcceptRequest, ClientName, Epoch, Escaped, Incarnation, OpenAnswer, OpenRequest, ShortText, describe_position,
+};
+use uuid::Uuid;
+
+use super::{ClientStatus, Command, CommandOptions, CommandReport};
+use crate::{
+    api::CoordinatorApi,
+    connector::TwoPhaseSink,
+    error::ApiError,
+    job::{
+        JobError, JobSource, Source, SourceProgress, Split,
+        api::{advice, splits::Splits},
+        decode_position,
+        position::Checkpoint,
+        rejects::JobSinks,
+    },
+    runtime::{
+        Action, ClientOpener, FirstStartProof, Inspection, Inspector, JobSinkBuilder, Liveness, Repair, RuntimeError,
+        client_item, of_client,
+    },
+};
+
+/// `status` is needed most while the destination is down.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) type PositionOf<J> = <<J as JobSource>::Source as Source>::Position;
+
+/// A command and its result.
+pub(in crate::job::api) struct Request {
+    pub(in crate::job::api) command: Command,
+    pub(in crate::job::api) options: CommandOptions,
+    pub(in crate::job::api) report: Mutex<CommandReport>,
+}
+
+/// One client of the job.
+pub(super) struct Part<J: JobSource> {
+    pub(super) client: ClientName,
+    pub(super) split: Option<Split>,
+    /// `None` for the client of `redrive`.
+    pub(super) source: Option<J::Source>,
+    pub(super) found: Inspection,
+}
+
+impl<J: JobSource> Part<J> {
+    pub(super) fn checkpoint(&self) -> Result<Option<Checkpoint<'_>>, JobError> {
+        Ok(Checkpoint::of_commit(self.found.position.as_deref())?)
+    }
+
+    pub(super) fn position(&self) -> Result<Option<PositionOf<J>>, JobError> {
+        Ok(self.checkpoint()?.map(|stored| decode_position(stored.position)).transpose()?)
+    }
+}
+
+pub(in crate::job::api) struct Operator<J: JobSource, S: TwoPhaseSink> {
+    pub(super) splits: Arc<Splits<J, S>>,
+    request: Arc<Request>,
+    pub(super) report: CommandReport,
+}
+
+pub(super) type InspectorOf<S> = Inspector<<JobSinks<S> as TwoPhaseSink>::Committer>;
+
+impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
+    /// Runs the command on all these sources together. Returns whether it changed something.
+    pub(in crate::job::api) async fn operate(
+        splits: Arc<Splits<J, S>>,
+        request: Arc<Request>,
+        sources: Vec<(J::Source, Option<Split>)>,
+    ) -> Result<bool, JobError> {
+        let name = splits.name.clone();
+        let mut parts = Vec::new();
+        for (source, split) in sources {
+            let client = split.as_ref().map_or(&name, |split| &split.client).clone();
+            parts.push(Part { client, split, source: Some(source), found: Inspection::default() });
+        }
+        if let Ok(client) = format!("{name}.redrive").parse::<ClientName>() {
+            let split = Some(Split::new(client.clone(), Default::default()));
+            parts.push(Part { client, split, source: None, found: Inspection::default() });
+        }
+        let mut this = Self { splits, request: request.clone(), report: CommandReport::default() };
+        match &request.command {
+            Command::Status => this.status(parts).await?,
+            command => this.change(command, parts).await?,
+        }
+        let is_applied = this.report.is_applied;
+        request.report.lock().unwrap_or_else(PoisonError::into_inner).merge(this.report);
+        Ok(is_applied)
+    }
+
+    async fn change(&mut self, command: &Command, mut parts: Vec<Part<J>>) -> Result<(), JobError> {
+        let inspector = Inspector::new(&self.splits.sink_builder(None), self.splits.context.is_embedded).await?;
+        for part in &mut parts {
+            part.found = inspector.inspect(&part.client).await?;
+            self.refuse_running(&part.client, &part.found)?;
+            part.found.has_other_store |=
+                remembers_other_store(self.splits.sink_builder(part.split.as_ref()), &part.client).await?;
+        }
+        if let Command::Redrive(path) = command {
+            return Box::pin(self.redrive(&inspector, parts, path)).await;
+        }
+        parts.retain(|part| part.source.is_some() || part.found.item.is_some() || part.found.problem.is_some());
+        match command {
+            Command::Skip => Box::pin(self.skip(&inspector, parts)).await,
+            _ => Box::pin(self.relocate(&inspector, parts, command)).await,
+        }
+    }
+
+    fn refuse_running(&self, client: &ClientName, found: &Inspection) -> Result<(), JobError> {
+        match &found.holder {
+            Some((Liveness::Running, owner)) => {
+                Err(JobError::Command(format!("{client} is running as {}; stop it first", Escaped(owner))))
+            }
+            Some((_, owner)) if !self.request.options.is_forced => Err(JobError::Command(format!(
+                "{client} may be running as {}; stop it first. If that process has crashed, add --force",
+                Escaped(owner)
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Shows the preview. Returns `true` if it is confirmed, and no part has changed since it was inspected.
+    pub(super) async fn confirm(
+        &mut self,
+        inspector: &InspectorOf<S>,
+        parts: &mut [Part<J>],
+    ) -> Result<bool, JobError> {
+        let options = &self.request.options;
+        if self.report.changes.is_empty() || options.is_dry_run {
+            return Ok(false);
+        }
+        if let Some(confirm) = options.confirm.clone() {
+            let preview = self.report.clone();
+            if !tokio::task::spawn_blocking(move || confirm(&preview)).await.unwrap_or(false) {
+                return Ok(false);
+            }
+        }
+        let commits = |found: &Inspection| (found.last.as_ref().map(|last| last.txn_id), found.newest_record);
+        for part in parts {
+            let now = inspector.inspect(&part.client).await?;
+            self.refuse_running(&part.client, &now)?;
+            if commits(&now) != commits(&part.found) {
+                return Err(changed(&part.client));
+            }
+            part.found.item = now.item;
+        }
+        self.report.is_applied = true;
+        Ok(true)
+    }
+
+    /// Options that open a part only if it is as it was inspected, and record this effect with its next commit.
+    pub(super) async fn conditional(
+        &mut self,
+        part: &mut Part<J>,
+        effect: &str,
+        repair: Option<Repair>,
+    ) -> Result<JobSinkBuilder<JobSinks<S>>, JobError> {
+        let (mut builder, reason) = (self.splits.sink_builder(part.split.as_ref()), &self.request.options.reason);
+        if part.found.item.as_ref().is_some_and(|item| item.unaccepted) && repair.is_some() {
+            let request =
+                AcceptRequest::new(ShortText::try_from("accepted by a job command".to_owned()).unwrap_or_default());
+            part.found.item =
+                Some(builder.coordinator.accept(&part.client, &request).await.map_err(RuntimeError::from)?);
+        }
+        let settings = &mut builder.settings;
+        let epoch = part.found.item.as_ref().map(|item| item.epoch);
+        settings.opener = Some(Arc::new(Unchanged { epoch, last: part.found.last.as_ref().map(|last| last.txn_id) }));
+        settings.action = Some(Action::now(settings.owner.to_string(), effect, reason));
+        (settings.first_start, settings.generation, settings.repair) = (true, None, repair);
+        Ok(builder)
+    }
+
+    async fn status(&mut self, parts: Vec<Part<J>>) -> Result<(), JobError> {
+        let mut builder = self.splits.sink_builder(None);
+        builder.settings.open_deadline = STATUS_TIMEOUT;
+        let mut inspector = Inspector::new(&builder, false).await;
+        for mut part in parts {
+            let inspected = match &inspector {
+                Ok(inspector) => inspector.inspect(&part.client).await,
+                Err(error) => Err(error.clone()),
+            };
+            part.found = match inspected {
+                Err(error @ RuntimeError::Sink { .. }) => {
+                    inspector = Err(error);
+                    let coordinator = builder.coordinator.until(tokio::time::Instant::now() + STATUS_TIMEOUT);
+                    Inspection::of(&coordinator, &part.client).await?
+                }
+                inspected => inspected?,
+            };
+            if part.source.is_some() || part.found.item.is_some() {
+                let status = self.status_of(part).await;
+                self.report.clients.push(status);
+            }
+        }
+        self.report.notes.extend(inspector.err().map(|error| format!("cannot check the destination: {error}")));
+        Ok(())
+    }
+
+    async fn status_of(&mut self, part: Part<J>) -> ClientStatus {
+        let (position, Part { client, source, found, .. }) = (part.position().ok(), part);
+        let described =
+            source.as_ref().zip(position.as_ref().and_then(Option::as_ref)).map(|(source, at)| source.describe(at));
+        let stored = found.last.as_ref().and_then(|last| describe_position(last.payload.as_ref()?.as_bytes()));
+        let mut lag = SourceProgress::default();
+        if let Some((probe, position)) = source.and_then(|source| source.lag_probe()).zip(position) {
+            match tokio::time::timeout(STATUS_TIMEOUT, probe.lag(position.as_ref())).await {
+                Ok(Ok(measured)) => lag = measured,
+                Ok(Err(error)) => self.report.notes.push(format!("cannot measure the lag of {client}: {error}")),
+                Err(_) => {
+                    self.report.notes.push(format!("cannot measure the lag of {client}: the source does not respond"))
+                }
+            }
+        }
+        // While the job runs, its commits move between the reads of an inspection.
+        let problem = found.problem.filter(|_| {
+            found
+                .holder
+                .as_ref()
+                .is_none_or(|(_, owner)| found.item.as_ref().is_none_or(|item| item.owner.as_ref() != Some(owner)))
+        });
+        ClientStatus {
+            client,
+            position: described.or(stored),
+            lag,
+            last_commit: found.last.map(|last| (last.txn_id, last.end_time)),
+            pending: found.pending,
+            owner: found.item.and_then(|item| Some((item.owner?, item.epoch))),
+            claimed_by: found.holder.map(|(_, owner)| owner),
+            destination: Some(found.lineage.destination).filter(|destination| !destination.is_empty()),
+            problem: problem.map(|problem| advice::explain(&problem.into()).text),
+            actions: found.lineage.actions,
+        }
+    }
+}
+
+/// Whether the pending store has seen a store that the coordinator no longer has.
+async fn remembers_other_store<S>(builder: JobSinkBuilder<S>, client: &ClientName) -> Result<bool, RuntimeError> {
+    let Some(store) = builder.pending.open(client).await?.contents().store else { return Ok(false) };
+    let coordinator = builder.coordinator.with_own_store();
+    coordinator.expect_store(&store)?;
+    Ok(matches!(client_item(&coordinator, client).await, Err(ApiError::StoreChanged { .. } | ApiError::Refused(_))))
+}
+
+fn changed(client: &ClientName) -> JobError {
+    JobError::Command(format!(
+        "{client} has committed since the preview, so nothing was changed; run the command again"
+    ))
+}
+
+/// Opens a client only if it has this epoch and this last commit.
+#[derive(Debug)]
+struct Unchanged {
+    epoch: Option<Epoch>,
+    last: Option<ratified_protocol::TxnId>,
+}
+
+#[async_trait]
+impl ClientOpener for Unchanged {
+    fn next_incarnation(&self) -> Incarnation {
+        Incarnation::new(Uuid::new_v4()).if_epoch(self.epoch)
+    }
+
+    async fn open(
+        &self,
+        coordinator: &CoordinatorApi,
+        client: &ClientName,
+        request: OpenRequest,
+        _: FirstStartProof<'_>,
+    ) -> Result<OpenAnswer, RuntimeError> {
+        let opened = of_client(client, coordinator.open(client, &request).await)?;
+        let is_unchanged = opened.last_committed.as_ref().map(|last| last.txn_id) == self.last;
+        if is_unchanged { Ok(opened) } else { Err(RuntimeError::Contended { client: client.clone() }) }
+    }
+}

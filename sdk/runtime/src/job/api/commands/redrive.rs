@@ -1,0 +1,239 @@
+//! `redrive`: sends dead letters through the transform to the sink.
+//!
+//! It commits under a client of its own, whose state is the set of delivered letters. A letter is identified by its
+//! position, so it can be edited and sent again until it is accepted.
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    fs,
+    io::{self, BufRead as _, BufReader},
+    path::Path,
+};
+
+use siphasher::sip128::SipHasher13;
+
+use super::{
+    operator::{InspectorOf, Operator, Part},
+    skip::first_rejection,
+};
+use crate::{
+    connector::TwoPhaseSink,
+    error::ErrorScope,
+    job::{
+        DeadLetter, JobError, JobSource, Source, State, Step,
+        api::{connectors::RecordOf, outcome::reason},
+        encode_position,
+        position::Checkpoint,
+        rejects::{Item, JobSinks, RecentRejections},
+        state::{CommittedState, StateCell},
+        step::{Failure, NoRefetch},
+    },
+    runtime::JobSink,
+};
+
+const MAX_INPUT_BYTES: u64 = 512 << 20;
+const BATCH: usize = 5000;
+const MAX_SHOWN: u64 = 20;
+
+/// The hash of each delivered letter's position, and that of its content.
+type Delivered = BTreeMap<u128, u64>;
+
+fn identity(letter: &DeadLetter) -> (u128, u64) {
+    let hash = |text: &str| SipHasher13::new().hash(text.as_bytes()).as_u128();
+    (hash(&letter.position), hash(&letter.content) as u64)
+}
+
+struct Delivery<J: JobSource, S: TwoPhaseSink> {
+    source: J::Source,
+    step: Step<RecordOf<J>, Item<S::Record>>,
+    sink: JobSink<JobSinks<S>>,
+    state: CommittedState,
+    delivered: StateCell<Delivered>,
+    /// The position and the reason of each letter that is still rejected.
+    failed: BTreeMap<String, String>,
+}
+
+impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
+    pub(super) async fn redrive(
+        &mut self,
+        inspector: &InspectorOf<S>,
+        mut parts: Vec<Part<J>>,
+        path: &Path,
+    ) -> Result<(), JobError> {
+        let step = self.splits.transformation().step;
+        if step.properties.is_stateful {
+            let why = "a stateful transform would see the dead letters out of order; add them to the input instead";
+            return Err(JobError::Command(why.to_owned()));
+        }
+        if let Some(problem) = parts.iter().find_map(|part| part.found.problem.clone()) {
+            return Err(problem.into());
+        }
+        let source = parts.first_mut().and_then(|part| part.source.take());
+        let (Some(mut source), Some(mut own)) = (source, parts.pop().filter(|part| part.client != self.splits.name))
+        else {
+            return Err(JobError::Command(
+                "the job has no partition, or its name is too long to append `.redrive`".to_owned(),
+            ));
+        };
+        let stored = own.checkpoint()?.map(|stored| stored.state.to_vec());
+        let (state, mut delivered) =
+            (self.load_state(&own, stored.as_deref()).await?, StateCell::new(State::version(1)));
+        state.restore(vec![&mut delivered]).map_err(JobError::State)?;
+        let owned = path.to_owned();
+        let read = tokio::task::spawn_blocking(move || read_letters(&owned)).await.map_err(io::Error::other).flatten();
+        let letters = read.map_err(|error| JobError::Command(format!("cannot read {}: {error}", path.display())))?;
+        let letters = self.select(letters, &delivered.value);
+        let Some(first) = letters.first() else { return Ok(()) };
+        if let Some(error) = source.parse_letter(first).await.err().filter(|error| !error.is_invalid_record()) {
+            return Err(JobError::Command(error.to_string()));
+        }
+        let effect = format!("redrive: sends {} dead letters of {} to the sink", letters.len(), path.display());
+        self.report.changes.push(format!("{}: {effect}", self.splits.name));
+        if !self.confirm(inspector, std::slice::from_mut(&mut own)).await? {
+            return Ok(());
+        }
+        let sink = self.conditional(&mut own, &effect, None).await?.open(own.client).await?;
+        let mut delivery = Delivery::<J, S> { source, step, sink, state, delivered, failed: BTreeMap::new() };
+        let result = delivery.send_all(&letters).await;
+        let closed = delivery.sink.close().await;
+        result.and(closed.map_err(JobError::from))?;
+        self.report.notes.push(format!("{} dead letters were delivered", letters.len() - delivery.failed.len()));
+        delivery.failed.iter().for_each(|(position, why)| self.undelivered(position, why));
+        Ok(())
+    }
+
+    /// The letters that are not delivered yet, each once.
+    fn select(&mut self, letters: Vec<DeadLetter>, delivered: &Delivered) -> Vec<DeadLetter> {
+        let (mut known, mut selected, mut repeated) = (delivered.clone(), Vec::new(), 0);
+        for letter in letters {
+            let (position, content) = identity(&letter);
+            match known.entry(position) {
+                Entry::Vacant(entry) => {
+                    entry.insert(content);
+                    selected.push(letter);
+                }
+                Entry::Occupied(entry) if *entry.get() == content => repeated += 1,
+                Entry::Occupied(_) => self.undelivered(
+                    &letter.position,
+                    "a letter with this position and other content is already sent; to send this one too, change its position",
+                ),
+            }
+        }
+        if repeated > 0 || selected.is_empty() {
+            self.report.notes.push(format!("{repeated} dead letters are already delivered or listed twice"));
+        }
+        selected
+    }
+
+    fn undelivered(&mut self, position: &str, why: &str) {
+        self.report.undelivered += 1;
+        if self.report.undelivered <= MAX_SHOWN {
+            self.report.notes.push(format!("not delivered: {position}: {why}"));
+        }
+    }
+}
+
+impl<J: JobSource, S: TwoPhaseSink> Delivery<J, S> {
+    /// Commits the letters in order, and halves a batch that the sink rejects.
+    async fn send_all(&mut self, letters: &[DeadLetter]) -> Result<(), JobError> {
+        let mut batches: Vec<_> = letters.chunks(BATCH).rev().collect();
+        while let Some(batch) = batches.pop() {
+            match (self.send(batch).await, batch) {
+                (Err(JobError::Runtime(error)), _)
+                    if error.staging_scope().is_some_and(|scope| scope != ErrorScope::Sink) =>
+                {
+                    self.sink.discard().await?;
+                    let (first, second) = batch.split_at(batch.len() / 2);
+                    match batch {
+                        [letter] => drop(self.failed.insert(letter.position.clone(), reason(&error))),
+                        _ => batches.extend([second, first]),
+                    }
+                }
+                (sent, _) => sent?,
+            }
+        }
+        Ok(self.sink.drain().await?)
+    }
+
+    async fn send(&mut self, batch: &[DeadLetter]) -> Result<(), JobError> {
+        let (mut outputs, mut sent) = (Vec::new(), Vec::new());
+        for letter in batch {
+            if self.failed.contains_key(&letter.position) {
+                continue;
+            }
+            match self.transform(letter).await? {
+                Ok(more) => {
+                    outputs.extend(more);
+                    sent.push(identity(letter));
+                }
+                Err(why) => drop(self.failed.insert(letter.position.clone(), why)),
+            }
+        }
+        if !outputs.is_empty() {
+            self.sink.stage(&mut outputs).await?;
+            self.sink.seal().await?;
+        }
+        self.delivered.value.extend(sent);
+        let count = self.delivered.value.len() as u64;
+        let saved =
+            self.state.save(vec![&mut self.delivered], self.sink.next_sequence()).await.map_err(JobError::State)?;
+        let checkpoint = Checkpoint {
+            position: &encode_position(&count)?,
+            recent: RecentRejections::default(),
+            state: &saved.encode(),
+        };
+        self.sink.commit(&checkpoint.encode(&format!("{count} dead letters"))).await?;
+        self.state.committed(saved, self.sink.next_sequence()).await;
+        Ok(())
+    }
+
+    /// A letter's outputs, or the reason why it is still rejected.
+    async fn transform(&mut self, letter: &DeadLetter) -> Result<Result<Vec<Item<S::Record>>, String>, JobError> {
+        let record = match self.source.parse_letter(letter).await {
+            Err(error) if error.is_invalid_record() => return Ok(Err(error.to_string())),
+            parsed => parsed.map_err(JobError::Source)?,
+        };
+        Ok(match self.step.apply(vec![record], &mut NoRefetch).await {
+            Ok(emitted) => first_rejection(&emitted).map_or(Ok(emitted.records), |(_, why)| Err(why)),
+            Err(Failure { cause, .. }) => Err(cause.to_string()),
+        })
+    }
+}
+
+/// Reads a file, or the files of a directory in the order of their names. Hidden files belong to the sink.
+fn read_letters(path: &Path) -> io::Result<Vec<DeadLetter>> {
+    let mut files = vec![path.to_owned()];
+    if path.is_dir() {
+        files = fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
+        files.retain(|file| {
+            file.is_file() && file.file_name().is_some_and(|name| !name.as_encoded_bytes().starts_with(b"."))
+        });
+        files.sort();
+    }
+    let (mut letters, mut bytes) = (Vec::new(), 0);
+    for file in files {
+        let metadata = fs::metadata(&file)?;
+        bytes += metadata.len();
+        if bytes > MAX_INPUT_BYTES || !metadata.is_file() {
+            return Err(io::Error::other(
+                "redrive reads regular files of up to 512 MiB in all; save or split the letters",
+            ));
+        }
+        for (number, line) in (1..).zip(BufReader::new(fs::File::open(&file)?).split(b'\n')) {
+            let line = line?;
+            let text = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line).trim_ascii();
+            if text.is_empty() {
+                continue;
+            }
+            letters.push(serde_json::from_slice(text).map_err(|error| {
+                let error = error.to_string().replace(" at line 1 column ", " at column ");
+                io::Error::other(format!(
+                    "{} line {number} is not a dead letter: {error}; each line must be a UTF-8 JSON object with the text \
+                     fields position, content and reason",
+                    file.display()
+                ))
+            })?);
+        }
+    }
+    Ok(letters)
+}

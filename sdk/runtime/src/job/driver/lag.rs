@@ -1,0 +1,43 @@
+//! Measures the lag from the last published position, on a task that a blocked pipeline does not stop.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
+
+use crate::{
+    job::LagProbe,
+    runtime::{OwnedTask, metrics::JobGauges},
+};
+
+const PERIOD: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// A slow probe runs less often, so that it takes at most this part of the time.
+const DUTY: u32 = 10;
+
+pub(super) fn start<P: Clone + Send + Sync + 'static>(
+    probe: Arc<dyn LagProbe<P>>,
+    published: watch::Receiver<Option<P>>,
+    gauges: Arc<JobGauges>,
+) -> OwnedTask {
+    OwnedTask::spawn(async move {
+        let (mut pause, mut has_failed) = (PERIOD, false);
+        loop {
+            sleep(pause).await;
+            let (started, position) = (Instant::now(), published.borrow().clone());
+            let measured = timeout(TIMEOUT, probe.lag(position.as_ref())).await;
+            match measured.unwrap_or_else(|_| Err(crate::Cause::new("timed out"))) {
+                Ok(lag) => {
+                    gauges.probed(lag.lag_records, lag.lag_bytes, lag.lag_time);
+                    (pause, has_failed) = ((started.elapsed() * DUTY).clamp(PERIOD, TIMEOUT), false);
+                }
+                Err(error) if !std::mem::replace(&mut has_failed, true) => {
+                    tracing::warn!(%error, "cannot measure the lag")
+                }
+                Err(_) => {}
+            }
+        }
+    })
+}

@@ -1,0 +1,122 @@
+//! One writer per destination.
+//!
+//! A newcomer writes its claim, deletes all others, and then looks for their data. A writer checks its claim after its data
+//! is staged, and before the decision. So either the writer misses its claim, or the newcomer sees the data.
+
+use std::time::Duration;
+
+use ratified_protocol::Epoch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{
+    guard::{Foreign, Guard, of_claims},
+    process::Process,
+    records::{ClaimValue, Key, Records},
+};
+use crate::{
+    author::Version,
+    retry::{Limit, jittered},
+    runtime::{
+        env::{Applier, Env},
+        error::RuntimeError,
+    },
+};
+
+/// How long a writer that has lost its claim waits for the newcomer to find its data and withdraw.
+const GRACE: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_millis(100);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Guard {
+    /// Takes the claim, unless there is foreign data, which it returns.
+    pub(super) async fn take<C: Applier>(&self, env: &Env<C>, limit: Limit) -> Result<Foreign, RuntimeError> {
+        let own = Key::Claim(self.claim);
+        while !self.stores.is_empty() {
+            self.evict_others(env).await?;
+            let (foreign, lists) = self.look(env, limit).await?;
+            if !foreign.is_empty() {
+                self.delete(&lists, |key| key == own).await?;
+                return Ok(foreign);
+            }
+            if lists.iter().all(|records| records.has(own)) {
+                break;
+            }
+            // Two newcomers have deleted each other's claims.
+            sleep(jittered(PAUSE)).await;
+        }
+        self.set_held(true);
+        Ok(Foreign::default())
+    }
+
+    pub(super) async fn evict_others<C: Applier>(&self, env: &Env<C>) -> Result<(), RuntimeError> {
+        let (owner, process, own) = (env.owner.to_string(), Process::this(), Key::Claim(self.claim));
+        let value = ClaimValue { version: Version, owner, process, is_command: self.is_command };
+        self.set_held(false);
+        self.put(own, &serde_json::to_vec(&value).unwrap_or_default()).await?;
+        self.delete(&self.list().await?, |key| matches!(key, Key::Claim(_)) && key != own).await
+    }
+
+    /// Confirms that this process is the only writer. Call it between staging a transaction and deciding it.
+    pub(crate) async fn confirm<C: Applier>(&self, env: &Env<C>, limit: Limit) -> Result<(), RuntimeError> {
+        if self.stores.is_empty() {
+            return Ok(());
+        }
+        Self::retry(env, "sink.claims", limit, || async { self.hold(env, limit, &self.list().await?).await }).await
+    }
+
+    /// Checks the claim in a fresh listing, and takes it back from a newcomer that has withdrawn.
+    pub(super) async fn hold<C: Applier>(
+        &self,
+        env: &Env<C>,
+        limit: Limit,
+        lists: &[Records],
+    ) -> Result<(), RuntimeError> {
+        if self.is_intact(lists) {
+            return Ok(());
+        }
+        let is_released = self.is_released.lock().await;
+        // The jitter lets one of two contenders give up and remove its data before the other does.
+        let deadline = Instant::now() + GRACE + jittered(GRACE);
+        while !*is_released {
+            if let Some(fenced) = env.successor(&self.client, self.epoch).await {
+                return Err(fenced);
+            }
+            let (foreign, lists) = self.look(env, limit).await?;
+            let rival = lists.iter().flat_map(Records::claims).find(|claim| claim.rivals(self.claim));
+            if self.is_intact(&lists)
+                || (rival.is_none() && foreign.is_empty() && self.take(env, limit).await?.is_empty())
+            {
+                return Ok(());
+            }
+            if !foreign.published.is_empty() || Instant::now() > deadline {
+                return Err(RuntimeError::Fenced {
+                    client: self.client.clone(),
+                    this: env.owner.to_string(),
+                    current_epoch: rival.map(|claim| Epoch::new(claim.epoch)),
+                    owner: self.other_writer(&lists).await,
+                });
+            }
+            sleep(PAUSE).await;
+        }
+        Err(RuntimeError::Interrupted)
+    }
+
+    fn is_intact(&self, lists: &[Records]) -> bool {
+        let is_listed = lists.iter().all(|records| records.has(Key::Claim(self.claim)));
+        is_listed && self.is_held() && self.foreign_commits(lists).is_empty()
+    }
+
+    /// Removes the claim, which shows commands that the job has stopped. A failure is harmless.
+    pub(crate) async fn release(&self) {
+        let removal = async {
+            *self.is_released.lock().await = true;
+            for claims in &self.stores {
+                claims.store.delete(&Key::Claim(self.claim).to_string()).await.map_err(of_claims)?;
+            }
+            Ok::<_, RuntimeError>(())
+        };
+        if !self.stores.is_empty() && !matches!(timeout(RELEASE_TIMEOUT, removal).await, Ok(Ok(()))) {
+            tracing::debug!(client = %self.client, "cannot remove the claim; the next start replaces it");
+        }
+    }
+}

@@ -1,0 +1,270 @@
+//! What one owner of a client knows about its commits, and its access to the destination's records.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use ratified_protocol::{ClientName, Code, Epoch, Escaped, Payload, TxnId};
+use serde::de::DeserializeOwned;
+use uuid::Uuid;
+
+use super::{
+    lineage::Write,
+    process::tokens,
+    records::{Claim, ClaimValue, CommitValue, Evidence, Key, Records},
+};
+use crate::{
+    connector::{Claims, TxnContext},
+    error::SinkError,
+    retry::Limit,
+    runtime::{
+        env::{Applier, Env},
+        error::RuntimeError,
+        payload::decode_handle,
+    },
+};
+
+/// The `call` of the error for a destination whose records end before the job's last commit.
+pub(crate) const BEHIND: &str = "sink.claims";
+
+#[derive(Debug, Default)]
+pub(super) struct Known {
+    /// The commit that the next one is published onto.
+    pub(super) published: Option<Write>,
+    /// Decided and not yet published.
+    pub(super) decided: BTreeMap<TxnId, Payload>,
+    pub(super) accepted: Option<TxnId>,
+}
+
+impl Known {
+    /// Whether the transaction is newer than all that this owner accounts for.
+    pub(super) fn is_beyond(&self, txn: TxnId) -> bool {
+        Some(txn) > self.accepted.max(self.published.as_ref().map(|write| write.txn))
+            && !self.decided.contains_key(&txn)
+    }
+}
+
+/// The transactions of another writer.
+#[derive(Debug, Default)]
+pub(super) struct Foreign {
+    pub(super) published: Vec<TxnId>,
+    pub(super) staged: Vec<TxnId>,
+}
+
+impl Foreign {
+    pub(super) fn is_empty(&self) -> bool {
+        self.published.is_empty() && self.staged.is_empty()
+    }
+}
+
+pub(crate) struct Guard {
+    pub(super) client: ClientName,
+    pub(super) epoch: Epoch,
+    pub(super) claim: Claim,
+    pub(super) is_command: bool,
+    pub(super) stores: Vec<Claims>,
+    /// The checksums of the stores' places.
+    pub(super) places: Vec<u32>,
+    known: Mutex<Known>,
+    /// `false` while the claim is being taken, so that a cancelled attempt does not count.
+    is_held: AtomicBool,
+    /// Serializes taking and releasing the claim. `true` once it is released.
+    pub(super) is_released: tokio::sync::Mutex<bool>,
+}
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        tokens().remove(&self.claim.token);
+    }
+}
+
+pub(super) fn of_claims(error: SinkError) -> RuntimeError {
+    RuntimeError::Sink { call: BEHIND, error }
+}
+
+impl Guard {
+    pub(super) fn new<C: Applier>(env: &Env<C>, client: ClientName, epoch: Epoch, known: Known) -> Self {
+        let stores: Vec<_> = env.committer.claims(&client).into_iter().filter(|claims| claims.is_guarded).collect();
+        let places = stores.iter().map(|claims| crc32fast::hash(claims.place.to_string().as_bytes())).collect();
+        let store = env.coordinator.known_store().map(|store| store.cluster_id()).unwrap_or_default();
+        let token = if stores.is_empty() { 0 } else { Uuid::new_v4().as_u64_pair().1 };
+        tokens().insert(token);
+        let (claim, (is_held, is_released)) = (Claim { store, epoch: epoch.as_u64(), token }, Default::default());
+        Self { client, epoch, claim, is_command: false, stores, places, known: Mutex::new(known), is_held, is_released }
+    }
+
+    pub(super) fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn decided(&self, txn: TxnId, payload: Payload) {
+        self.known().decided.insert(txn, payload);
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        self.is_held.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn set_held(&self, is_held: bool) {
+        self.is_held.store(is_held, Ordering::SeqCst);
+    }
+
+    pub(super) fn context(&self, txn: TxnId) -> TxnContext {
+        TxnContext::new(self.client.clone(), txn, self.epoch)
+    }
+
+    /// Repeats all steps of `attempt` after a temporary error of the sink, which may have been a failover.
+    pub(super) async fn retry<C: Applier, T: Send, Fut>(
+        env: &Env<C>,
+        call: &'static str,
+        limit: Limit,
+        attempt: impl Fn() -> Fut + Send + Sync,
+    ) -> Result<T, RuntimeError>
+    where
+        Fut: Future<Output = Result<T, RuntimeError>> + Send,
+    {
+        let once = || async {
+            match attempt().await {
+                Err(RuntimeError::Sink { error: error @ SinkError::Retry { .. }, .. }) => Err(error),
+                settled => Ok(settled),
+            }
+        };
+        env.sink_call(call, limit, once).await?
+    }
+
+    /// One listing per store.
+    pub(super) async fn list(&self) -> Result<Vec<Records>, RuntimeError> {
+        let mut lists = Vec::new();
+        for claims in &self.stores {
+            lists.push(Records::parse(&claims.store.list().await.map_err(of_claims)?));
+        }
+        Ok(lists)
+    }
+
+    pub(super) async fn put(&self, key: Key, value: &[u8]) -> Result<(), RuntimeError> {
+        for claims in &self.stores {
+            claims.store.put(&key.to_string(), value).await.map_err(of_claims)?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn delete(
+        &self,
+        lists: &[Records],
+        is_obsolete: impl Fn(Key) -> bool + Send,
+    ) -> Result<(), RuntimeError> {
+        for (claims, records) in self.stores.iter().zip(lists) {
+            let obsolete: Vec<_> = records.0.iter().copied().filter(|key| is_obsolete(*key)).collect();
+            for key in obsolete {
+                claims.store.delete(&key.to_string()).await.map_err(of_claims)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The first complete value of this key in any store.
+    pub(super) async fn get<T: DeserializeOwned>(&self, key: Key) -> Result<Option<T>, RuntimeError> {
+        for claims in &self.stores {
+            let value = claims.store.get(&key.to_string()).await.map_err(of_claims)?;
+            if let Some(value) = value.and_then(|value| serde_json::from_slice(&value).ok()) {
+                return Ok(Some(value));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) async fn staged<C: Applier>(&self, env: &Env<C>) -> Result<Vec<TxnId>, RuntimeError> {
+        let staged = env.committer.list_staged(&self.client).await;
+        staged.map_err(|error| RuntimeError::Sink { call: "sink.list_staged", error })
+    }
+
+    pub(super) fn foreign_commits(&self, lists: &[Records]) -> Vec<TxnId> {
+        let known = self.known();
+        let mut foreign: Vec<_> = lists.iter().flat_map(Records::txns).filter(|txn| known.is_beyond(*txn)).collect();
+        foreign.sort_unstable();
+        foreign.dedup();
+        foreign
+    }
+
+    /// Lists the staged transactions and then the records. In this order, one that is published meanwhile is seen.
+    pub(super) async fn look<C: Applier>(
+        &self,
+        env: &Env<C>,
+        limit: Limit,
+    ) -> Result<(Foreign, Vec<Records>), RuntimeError> {
+        let mut foreign = Foreign::default();
+        let staged = if self.stores.is_empty() { Vec::new() } else { self.staged(env).await? };
+        let lists = self.list().await?;
+        for txn in staged {
+            if !self.known().is_beyond(txn) {
+                continue;
+            }
+            match env.limited(limit).get(&self.client, txn, None).await {
+                Err(error) if matches!(error.code(), Some(Code::TxnNotFound | Code::ClientNotFound)) => {
+                    foreign.staged.push(txn);
+                }
+                Err(error) if error.code() != Some(Code::OutcomeExpired) => return Err(error.into()),
+                _ => {}
+            }
+        }
+        foreign.published = self.foreign_commits(&lists);
+        Ok((foreign, lists))
+    }
+
+    /// The owner text of the process that holds a claim, or else of the last one that published.
+    pub(super) async fn other_writer(&self, lists: &[Records]) -> Option<String> {
+        let claim = lists.iter().flat_map(Records::claims).filter(|claim| *claim != self.claim).max();
+        if let Some(claim) = claim
+            && let Ok(Some(ClaimValue { owner, .. })) = self.get(Key::Claim(claim)).await
+        {
+            return Some(owner);
+        }
+        let newest = lists.iter().flat_map(Records::txns).max()?;
+        self.get::<CommitValue>(Key::Commit(newest)).await.ok()?.map(|value| value.owner)
+    }
+
+    /// The weakest evidence for a commit among the stores that received it. Any other store is a new destination.
+    pub(super) fn evidence(&self, write: &Write, lists: &[Records]) -> Evidence {
+        let received = self.places.iter().zip(lists).filter(|(place, _)| write.places.contains(place));
+        received.map(|(_, records)| records.evidence(write.txn)).min().unwrap_or(Evidence::Published)
+    }
+
+    pub(super) fn behind(&self, write: &Write, lists: &[Records]) -> RuntimeError {
+        let lacking =
+            self.stores.iter().zip(lists).find(|(_, records)| records.evidence(write.txn) != Evidence::Published);
+        let place = lacking.map(|(claims, _)| claims.place.to_string()).unwrap_or_default();
+        let happened = match lacking.and_then(|(_, records)| records.txns().filter(|txn| *txn < write.txn).max()) {
+            Some(newest) => format!("its last one is {newest}, so it was restored or has failed over"),
+            None => "it has no earlier one either, so it was deleted, recreated or restored".to_owned(),
+        };
+        of_claims(SinkError::lost(format!(
+            "commit {} of {} is missing from {}: {happened}. Resuming would leave a gap",
+            write.txn,
+            self.client,
+            Escaped(&place)
+        )))
+    }
+
+    /// Asks the sink for its own evidence of a commit.
+    pub(super) async fn verify<C: Applier>(
+        &self,
+        env: &Env<C>,
+        write: &Write,
+        lists: &[Records],
+    ) -> Result<(), RuntimeError> {
+        let handle = decode_handle::<C::Handle>(write.handle.as_bytes()).ok();
+        let is_of_another_sink = handle.is_none() && !write.handle.is_empty();
+        if is_of_another_sink {
+            return Ok(());
+        }
+        let verified = env.committer.verify_committed(&self.context(write.txn), handle.as_ref()).await;
+        // A replica under another address is a new place, but its records show how far it has come.
+        let is_older = |records: &Records| records.txns().max().is_some_and(|newest| newest < write.txn);
+        let call = if lists.iter().any(is_older) { BEHIND } else { "sink.verify_committed" };
+        verified.map_err(|error| RuntimeError::Sink { call, error })
+    }
+}

@@ -1,0 +1,239 @@
+//! Reads a client's state from the coordinator and the destination for a command. It fences nothing and writes nothing.
+
+use ratified_protocol::{ClientItem, ClientName, Epoch, LastCommitted, Payload, TxnId, TxnState};
+use tokio::time::Instant;
+
+use super::{
+    guard::{Foreign, Guard, Known},
+    lineage::{Lineage, Write},
+    process::Liveness,
+    records::{ClaimValue, CommitValue, Evidence, Key, Records},
+};
+use crate::{
+    api::TxnQuery,
+    author::lost,
+    connector::TwoPhaseSink,
+    retry::Limit,
+    runtime::{
+        JobSinkBuilder,
+        builder::Settings,
+        decide::Progress,
+        env::{Applier, Env, sink_call},
+        error::RuntimeError,
+        open::list,
+        payload::Envelope,
+    },
+};
+
+/// The last commit that a destination has.
+#[derive(Debug, Clone)]
+pub(crate) struct Published {
+    pub(crate) write: Write,
+    pub(crate) payload: Payload,
+    pub(crate) position: Vec<u8>,
+    /// Otherwise it is still staged, at least in part.
+    pub(crate) is_done: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Inspection {
+    /// `None` if the coordinator does not know the client.
+    pub(crate) item: Option<ClientItem>,
+    pub(crate) last: Option<LastCommitted>,
+    pub(crate) position: Option<Vec<u8>>,
+    pub(crate) lineage: Lineage,
+    /// Commits that are decided and not acknowledged.
+    pub(crate) pending: usize,
+    /// The error with which the job would stop, because the destination is ahead or behind.
+    pub(crate) problem: Option<RuntimeError>,
+    /// The process that runs the job, or may run it.
+    pub(crate) holder: Option<(Liveness, String)>,
+    /// The newest transaction in the destination's records.
+    pub(crate) newest_record: Option<TxnId>,
+    /// The coordinator's store was restored or replaced, and the job cannot open it yet.
+    pub(crate) has_other_store: bool,
+}
+
+pub(crate) struct Inspector<C> {
+    env: Env<C>,
+    settings: Settings,
+    place: String,
+    /// This process holds the lock of the state directory, so no job runs on its coordinator.
+    is_exclusive: bool,
+}
+
+impl<C: Applier> Inspector<C> {
+    pub(crate) async fn new<S>(builder: &JobSinkBuilder<S>, is_exclusive: bool) -> Result<Self, RuntimeError>
+    where
+        S: TwoPhaseSink<Committer = C>,
+    {
+        let (sink, settings) = (&builder.sink, builder.settings.clone());
+        let limit = Limit::Until(Instant::now() + settings.open_deadline);
+        let committer = sink_call("sink.committer", builder.coordinator.delays(), limit, || sink.committer()).await?;
+        let env = Env::new(builder.coordinator.with_own_store(), committer, &settings);
+        Ok(Self { env, settings, place: sink.capabilities().described().join(", "), is_exclusive })
+    }
+
+    fn limit(&self) -> Limit {
+        Limit::Until(Instant::now() + self.settings.open_deadline)
+    }
+
+    pub(crate) async fn inspect(&self, client: &ClientName) -> Result<Inspection, RuntimeError> {
+        let limit = self.limit();
+        Guard::retry(&self.env, "sink.claims", limit, || self.inspect_once(client, limit)).await
+    }
+
+    async fn inspect_once(&self, client: &ClientName, limit: Limit) -> Result<Inspection, RuntimeError> {
+        let (env, coordinator) = (&self.env, self.env.limited(limit));
+        let mut found = Inspection::of(&coordinator, client).await?;
+        let query = TxnQuery { client: Some(client.clone()), ..TxnQuery::default() };
+        let unfinished = if found.item.is_some() { list(&coordinator, query).await? } else { Vec::new() };
+        let mut known = Known::load(env, limit, &found.lineage, &unfinished).await?;
+        known.accepted = known.accepted.max(self.settings.accepted_through);
+        found.pending = known.decided.len();
+        let guard =
+            Guard::new(env, client.clone(), found.item.as_ref().map_or(Epoch::new(0), |item| item.epoch), known);
+        let (foreign, lists) = guard.survey(env, limit).await?;
+        found.newest_record = lists.iter().flat_map(Records::txns).max();
+        found.holder = self.holder(&guard, found.item.as_ref(), &lists).await?;
+        found.problem = match self.compare(&guard, found.last.as_ref(), foreign, &lists).await {
+            Err(error) if matches!(error, RuntimeError::SinkAhead { .. }) || error.is_loss() => Some(error),
+            compared => compared.map(|()| None)?,
+        };
+        Ok(found)
+    }
+
+    async fn holder(
+        &self,
+        guard: &Guard,
+        item: Option<&ClientItem>,
+        lists: &[Records],
+    ) -> Result<Option<(Liveness, String)>, RuntimeError> {
+        let mut holders = Vec::new();
+        for claim in lists.iter().flat_map(Records::claims).collect::<Vec<_>>() {
+            let Some(ClaimValue { owner, process, is_command: false, .. }) = guard.get(Key::Claim(claim)).await? else {
+                continue;
+            };
+            let is_ours = claim.store == guard.claim.store && claim.epoch <= guard.claim.epoch;
+            let is_fenced = is_ours && (self.is_exclusive || claim.epoch < guard.claim.epoch);
+            let liveness = process.map_or(Liveness::Unknown, |process| process.liveness(claim.token));
+            if liveness == Liveness::Running || (liveness == Liveness::Unknown && !is_fenced) {
+                holders.push((liveness, owner));
+            }
+        }
+        // Without claims, only an open transaction shows a running job.
+        let is_writing =
+            |item: &&ClientItem| guard.stores.is_empty() && !self.is_exclusive && item.count(TxnState::Open) > 0;
+        holders.extend(item.filter(is_writing).map(|item| (Liveness::Unknown, item.owner.clone().unwrap_or_default())));
+        Ok(holders.into_iter().max())
+    }
+
+    /// The checks of `open`, and whether pending commits still have their data.
+    async fn compare(
+        &self,
+        guard: &Guard,
+        last: Option<&LastCommitted>,
+        mut foreign: Foreign,
+        lists: &[Records],
+    ) -> Result<(), RuntimeError> {
+        let (staged, visible) = (guard.staged(&self.env).await?, self.visible(guard).await?);
+        let is_unknown = |txn: &&TxnId| guard.known().is_beyond(**txn) && Some(**txn) > last.map(|last| last.txn_id);
+        if foreign.is_empty() {
+            foreign.published.extend(visible.iter().flatten().filter(is_unknown));
+            foreign.staged.extend(staged.iter().filter(|_| guard.claim.epoch == 0));
+        }
+        if !foreign.is_empty() && !self.settings.accept_unknown_data {
+            return Err(guard.ahead(&self.env, self.place.clone(), foreign).await);
+        }
+        guard.check_predecessor(&self.env, lists).await?;
+        let is_gone = |txn: &&TxnId| {
+            let is_done = lists.iter().any(|records| records.evidence(**txn) == Evidence::Published);
+            !is_done && !staged.contains(txn) && visible.as_ref().is_some_and(|visible| !visible.contains(txn))
+        };
+        let gone = guard.known().decided.keys().find(is_gone).copied();
+        gone.map_or(Ok(()), |txn| {
+            Err(RuntimeError::Sink { call: "sink.commit", error: lost(&format!("commit {txn}")) })
+        })
+    }
+
+    async fn visible(&self, guard: &Guard) -> Result<Option<Vec<TxnId>>, RuntimeError> {
+        let visible = self.env.committer.list_visible(&guard.client).await;
+        visible.map_err(|error| RuntimeError::Sink { call: "sink.list_visible", error })
+    }
+
+    /// The last commit that the destination has, or `None` if it has none. The inner error says why that is unknown.
+    pub(crate) async fn published(
+        &self,
+        client: &ClientName,
+    ) -> Result<Result<Option<Published>, String>, RuntimeError> {
+        let guard = Guard::new(&self.env, client.clone(), Epoch::new(0), Known::default());
+        Guard::retry(&self.env, "sink.claims", self.limit(), || self.published_once(&guard)).await
+    }
+
+    async fn published_once(&self, guard: &Guard) -> Result<Result<Option<Published>, String>, RuntimeError> {
+        if guard.stores.is_empty() {
+            return Ok(Err("the sink keeps no commit records".to_owned()));
+        }
+        let (staged, visible) = (guard.staged(&self.env).await?, self.visible(guard).await?.unwrap_or_default());
+        let lists = guard.list().await?;
+        let is_done = |txn| lists.iter().any(|records| records.has(Key::Done(txn)));
+        let mut txns: Vec<_> = lists.iter().flat_map(Records::txns).chain(visible.iter().copied()).collect();
+        txns.sort_unstable();
+        txns.dedup();
+        for txn in txns.into_iter().rev() {
+            let has_output = is_done(txn) || visible.contains(&txn);
+            let published =
+                guard.get::<CommitValue>(Key::Commit(txn)).await?.and_then(|CommitValue { payload, .. }| {
+                    let position = Envelope::from_payload(&payload).ok()?.position?;
+                    let write = Lineage::after(txn, &payload).ok()?.previous?;
+                    Some(Published { write, payload, position, is_done: false })
+                });
+            let Some(mut published) = published.filter(|_| has_output || staged.contains(&txn)) else {
+                if has_output {
+                    return Ok(Err(format!("its last commit {txn} has no record with a position")));
+                }
+                continue;
+            };
+            // The records count wherever they are now. A sink without any was added later, unless it should have them.
+            let holders = guard.places.iter().zip(&lists);
+            let holders = holders
+                .filter(|(place, records)| published.write.places.contains(place) || records.txns().next().is_some());
+            let (places, evidence): (Vec<u32>, Vec<_>) =
+                holders.map(|(place, records)| (*place, records.evidence(txn))).unzip();
+            match evidence.into_iter().min() {
+                Some(Evidence::Published) => published.is_done = true,
+                Some(Evidence::Started) => {}
+                _ if has_output => return Ok(Err(format!("only some of its sinks have commit {txn}"))),
+                _ => continue,
+            }
+            published.write.places = places;
+            let verified =
+                if published.is_done { guard.verify(&self.env, &published.write, &[]).await } else { Ok(()) };
+            return match verified {
+                Err(RuntimeError::Sink { error: crate::SinkError::Rejected(why), .. }) => Ok(Err(why.to_string())),
+                verified => verified.map(|()| Ok(Some(published))),
+            };
+        }
+        Ok(Ok(None))
+    }
+}
+
+impl Inspection {
+    /// The part that the coordinator knows.
+    pub(crate) async fn of(coordinator: &crate::CoordinatorApi, client: &ClientName) -> Result<Self, RuntimeError> {
+        let item = crate::runtime::env::client_item(coordinator, client).await?.filter(|item| !item.forgotten);
+        let last = if item.is_some() { coordinator.preserver(client).await?.last_committed } else { None };
+        let position = Progress::resumed(last.as_ref())?.position().map(<[u8]>::to_vec);
+        let pending = item.as_ref().map_or(0, |item| item.count(TxnState::Committing) as usize);
+        let has_other_store = item.as_ref().is_some_and(|item| item.unaccepted);
+        Ok(Self {
+            has_other_store,
+            item,
+            position,
+            pending,
+            lineage: Lineage::after_last(last.as_ref())?,
+            last,
+            ..Self::default()
+        })
+    }
+}

@@ -1,0 +1,24 @@
+//! Keeps a job's position and its destination in step: one writer at a time, and every commit on top of its predecessor.
+//!
+//! The coordinator alone cannot do this. A second copy of the job may have another coordinator, and a destination can be
+//! restored without it. So each commit names its predecessor ([`Lineage`]), and the destination holds a few
+//! [records](records) of its own. `docs/internals/continuity.md` explains the protocol.
+
+mod claim;
+mod guard;
+mod inspect;
+mod lineage;
+mod opening;
+mod process;
+mod publish;
+mod records;
+
+pub use self::lineage::{Action, EarlierDestination};
+pub(crate) use self::{
+    guard::{BEHIND, Guard},
+    inspect::{Inspection, Inspector, Published},
+    lineage::Lineage,
+    opening::Repair,
+    process::Liveness,
+    publish::WATCH_PERIOD,
+};

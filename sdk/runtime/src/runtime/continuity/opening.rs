@@ -1,0 +1,286 @@
+//! The part of a job's `open` that compares the destination with the job's commits, and takes the claim.
+
+use std::{
+    sync::Arc,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use ratified_protocol::{ClientName, Epoch, Escaped, LastCommitted, Outcome, Told, Txn, TxnId, TxnState, WallTime};
+
+use super::{
+    guard::{Foreign, Guard, Known, of_claims},
+    inspect::Published,
+    lineage::{Action, EarlierDestination, Lineage},
+    records::{CommitValue, Evidence, Key, Records},
+};
+use crate::{
+    connector::{SinkCommitter, TwoPhaseSink},
+    error::SinkError,
+    retry::Limit,
+    runtime::{
+        env::{Applier, Env},
+        error::RuntimeError,
+        open::{Opening, Raised},
+        payload::Envelope,
+    },
+};
+
+const MAX_DESTINATION_BYTES: usize = 1000;
+const MAX_EFFECT_BYTES: usize = 300;
+
+/// Makes `open` resolve a difference between the job and its destination, instead of reporting it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Repair {
+    /// Decided commits are dropped, because their input will be read again.
+    pub(crate) discards_pending: bool,
+    /// The destination's commit that the job continues from.
+    pub(crate) adopts: Option<Published>,
+    /// The newest transaction in the destination's records that the operator was shown.
+    pub(crate) previewed: Option<TxnId>,
+}
+
+impl Known {
+    /// What the coordinator's commits say about the destination.
+    pub(super) async fn load<C: Applier>(
+        env: &Env<C>,
+        limit: Limit,
+        last: &Lineage,
+        unfinished: &[Txn],
+    ) -> Result<Self, RuntimeError> {
+        let mut known = Self { published: last.previous.clone(), accepted: last.accepted, ..Self::default() };
+        for txn in unfinished.iter().filter(|txn| txn.state == Told::Known(TxnState::Committing)) {
+            let payload = match txn.payload.clone() {
+                None => env.limited(limit).get(&txn.client_name, txn.txn_id, None).await?.payload,
+                listed => listed,
+            };
+            known.decided.extend(payload.map(|payload| (txn.txn_id, payload)));
+        }
+        if let Some(oldest) = known.decided.values().next() {
+            known.published = Lineage::of(&Envelope::from_payload(oldest)?)?.previous;
+        }
+        Ok(known)
+    }
+}
+
+impl Guard {
+    /// Looks for another writer's data without writing.
+    pub(super) async fn survey<C: Applier>(
+        &self,
+        env: &Env<C>,
+        limit: Limit,
+    ) -> Result<(Foreign, Vec<Records>), RuntimeError> {
+        let (mut foreign, lists) = self.look(env, limit).await?;
+        // Another job's last commit may be older than this job's, if this job has written somewhere else so far.
+        for newest in lists.iter().filter_map(|records| records.txns().max()) {
+            let is_accounted = {
+                let known = self.known();
+                let is_last = known.published.as_ref().is_some_and(|write| write.txn == newest);
+                is_last || known.decided.contains_key(&newest) || known.accepted >= Some(newest)
+            };
+            if !is_accounted
+                && !foreign.published.contains(&newest)
+                && self
+                    .get::<CommitValue>(Key::Commit(newest))
+                    .await?
+                    .is_some_and(|value| value.store != self.claim.store)
+            {
+                foreign.published.push(newest);
+            }
+        }
+        Ok((foreign, lists))
+    }
+
+    /// The error for another writer's data.
+    pub(super) async fn ahead<C: Applier>(&self, env: &Env<C>, place: String, foreign: Foreign) -> RuntimeError {
+        let other = self.other_writer(&self.list().await.unwrap_or_default()).await;
+        let place = other.map_or(place.clone(), |other| format!("{place}, written by {}", Escaped(&other)));
+        let (client, this) = (self.client.clone(), env.owner.to_string());
+        RuntimeError::SinkAhead { client, place, this, visible: foreign.published, staged: foreign.staged }
+    }
+}
+
+impl Action {
+    pub(crate) fn now(owner: String, effect: &str, reason: &str) -> Self {
+        let millis = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
+        let [effect, reason] =
+            [effect, reason].map(|text| crate::beginning::beginning(text, MAX_EFFECT_BYTES).to_owned());
+        Self { time: WallTime::from_unix_millis(millis.try_into().unwrap_or_default()), owner, effect, reason }
+    }
+}
+
+impl<S: TwoPhaseSink> Opening<S> {
+    /// The error for data in the sink that the coordinator does not know. It names the other writer if it can.
+    pub(in crate::runtime) async fn ahead(
+        &self,
+        client: &ClientName,
+        visible: Vec<TxnId>,
+        staged: Vec<TxnId>,
+    ) -> RuntimeError {
+        let guard = Guard::new(&self.env, client.clone(), Epoch::new(0), Known::default());
+        guard.ahead(&self.env, self.place(), Foreign { published: visible, staged }).await
+    }
+
+    /// Checks the destination without writing, and then takes the claim. Earlier owners' transactions are finished later.
+    pub(in crate::runtime) async fn claim(&mut self, one: &mut Raised) -> Result<(), RuntimeError> {
+        let (env, limit) = (self.env.clone(), self.limit);
+        self.lineage = Lineage::after_last(one.last_committed.as_ref())?;
+        let mut known = Known::load(&env, limit, &self.lineage, &one.unfinished).await?;
+        known.accepted = known.accepted.max(self.settings.accepted_through);
+        let mut guard = Guard::new(&env, one.owned.client.clone(), one.owned.epoch, known);
+        guard.is_command = self.settings.action.is_some();
+        let guard = Arc::new(guard);
+        self.lineage.places.clone_from(&guard.places);
+
+        let (foreign, lists) = Guard::retry(&env, "sink.claims", limit, || guard.survey(&env, limit)).await?;
+        one.floors.extend(lists.iter().flat_map(Records::txns).chain(foreign.staged.iter().copied()));
+        if let Some(repair) = self.settings.repair.clone() {
+            env.set_guard(guard.clone());
+            return self.repair(&guard, one, repair).await;
+        }
+        if self.settings.accept_unknown_data {
+            let mut known = guard.known();
+            known.accepted = foreign.published.iter().chain(&foreign.staged).copied().max().max(known.accepted);
+        } else if !foreign.is_empty() {
+            return Err(self.displaced(&guard, foreign).await);
+        }
+        let check = || async { guard.check_predecessor(&env, &guard.list().await?).await };
+        self.is_mid_commit = Guard::retry(&env, "sink.verify_committed", limit, check).await? == Evidence::Started;
+
+        env.set_guard(guard.clone());
+        let foreign = Guard::retry(&env, "sink.claims", limit, || guard.take(&env, limit)).await?;
+        if foreign.is_empty() { Ok(()) } else { Err(self.displaced(&guard, foreign).await) }
+    }
+
+    async fn displaced(&self, guard: &Guard, foreign: Foreign) -> RuntimeError {
+        match self.env.successor(&guard.client, guard.epoch).await {
+            Some(fenced) => fenced,
+            None => guard.ahead(&self.env, self.place(), foreign).await,
+        }
+    }
+
+    /// Takes the claim whatever the destination holds, and accepts all of that.
+    async fn repair(&mut self, guard: &Guard, one: &mut Raised, repair: Repair) -> Result<(), RuntimeError> {
+        let (env, limit) = (&*self.env, self.limit);
+        let take = || async {
+            guard.evict_others(env).await?;
+            // A lake table discards the receipts of lost commits with the next change to its records.
+            for claims in env.committer.claims(&guard.client).iter().filter(|claims| !claims.is_guarded) {
+                claims.store.delete(&Key::Claim(guard.claim).to_string()).await.map_err(of_claims)?;
+            }
+            Ok((guard.staged(env).await?, guard.list().await?))
+        };
+        let (staged, lists) = Guard::retry(env, "sink.claims", limit, take).await?;
+        if lists.iter().flat_map(Records::txns).max() != repair.previewed {
+            return Err(RuntimeError::Contended { client: guard.client.clone() });
+        }
+        guard.set_held(true);
+        one.floors.extend(staged);
+        self.lineage.accepted = one.floors.iter().copied().max();
+        self.lineage.previous = repair.adopts.map(|published| published.write);
+        let mut known = guard.known();
+        (known.published, known.accepted) = (None, self.lineage.accepted);
+        Ok(())
+    }
+
+    /// Fences older owners in the sink. The epoch that it has stored may come from another coordinator.
+    pub(in crate::runtime) async fn fence_claimed(
+        &self,
+        client: &ClientName,
+        epoch: Epoch,
+    ) -> Result<(), RuntimeError> {
+        let (env, limit) = (&self.env, self.limit);
+        let fence = || env.sink_call("sink.fence", limit, || env.committer.fence(client, epoch));
+        let fenced = fence().await;
+        let is_claimed = env.guard().is_some_and(|guard| !guard.stores.is_empty());
+        if !is_claimed || !matches!(fenced, Err(RuntimeError::Sink { error: SinkError::Rejected(_), .. })) {
+            return fenced;
+        }
+        if env.client_item(client).await?.is_none_or(|item| item.epoch != epoch) {
+            return fenced;
+        }
+        for claims in env.committer.claims(client) {
+            env.sink_call("sink.claims", limit, || claims.store.forget_epoch()).await?;
+        }
+        fence().await
+    }
+
+    /// Completes a commit that the destination has only in part, before later ones are finished.
+    pub(in crate::runtime) async fn complete_last_commit(&self) -> Result<(), RuntimeError> {
+        let Some(guard) = self.env.guard() else { return Ok(()) };
+        let adopted = self.settings.repair.as_ref().and_then(|repair| repair.adopts.as_ref());
+        if let Some(adopted) = adopted {
+            guard.known().published = Some(adopted.write.clone());
+        }
+        if self.is_mid_commit || adopted.is_some_and(|adopted| !adopted.is_done) {
+            Guard::retry(&self.env, "sink.commit", self.limit, || guard.complete_predecessor(&self.env)).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a repair drops a decided commit without trying to publish it.
+    pub(in crate::runtime) fn discards(&self, txn: TxnId) -> bool {
+        self.settings.repair.as_ref().is_some_and(|repair| {
+            repair.discards_pending && repair.adopts.as_ref().is_none_or(|adopted| adopted.write.txn < txn)
+        })
+    }
+
+    /// Ends a decided commit without its output.
+    pub(in crate::runtime) async fn drop_commit(&mut self, txn: &crate::TxnContext) -> Result<(), RuntimeError> {
+        self.remove_staged(txn).await?;
+        self.env.ack(self.limit, txn, Outcome::Committed).await?;
+        self.report.dropped.push((txn.client.clone(), txn.txn_id));
+        Ok(())
+    }
+
+    /// Removes what a repair leaves of the transactions that it did not publish.
+    pub(in crate::runtime) async fn clean_up_repaired(&mut self, one: &Raised) -> Result<(), RuntimeError> {
+        let (Some(guard), Some(repair)) = (self.env.guard(), &self.settings.repair) else { return Ok(()) };
+        for txn in self.staged_by(&one.owned).await? {
+            self.remove_staged(&one.owned.context(txn)).await?;
+        }
+        let Some(adopted) = &repair.adopts else { return Ok(()) };
+        let remove = || async { guard.delete(&guard.list().await?, |key| key.txn() > Some(adopted.write.txn)).await };
+        Guard::retry(&self.env, "sink.claims", self.limit, remove).await
+    }
+
+    async fn remove_staged(&self, txn: &crate::TxnContext) -> Result<(), RuntimeError> {
+        match self.env.sink_abort(self.limit, txn, None).await {
+            Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
+                tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %why, "cannot remove a transaction; it may be published in part");
+                Ok(())
+            }
+            removed => removed,
+        }
+    }
+
+    /// Notes the destination for the next commits, and reports it if the last commit had another.
+    pub(in crate::runtime) fn note_destination(&mut self, client: &ClientName, last: Option<&LastCommitted>) {
+        let current = self.sink().capabilities().described().join(", ");
+        let current = crate::beginning::beginning(&current, MAX_DESTINATION_BYTES).to_owned();
+        let destination = std::mem::replace(&mut self.lineage.destination, current.clone());
+        if destination.is_empty() || current.is_empty() || destination == current || self.lineage.previous.is_none() {
+            return;
+        }
+        let payload = last.and_then(|last| last.payload.as_ref());
+        let position = payload.and_then(|payload| ratified_protocol::describe_position(payload.as_bytes()));
+        let position = position.unwrap_or_default();
+        let effect = format!("the output up to {position} is in {destination}; later output goes to {current}");
+        tracing::warn!(%client, "the destination has changed: {}", Escaped(&effect));
+        self.lineage.record(Action::now(self.env.owner.to_string(), &effect, ""));
+        self.report.earlier_destination = Some(EarlierDestination { destination, position });
+    }
+}
+
+impl Guard {
+    /// Removes the client's records and markers from all sinks, the claim of this process last.
+    pub(crate) async fn forget<C: Applier>(&self, env: &Env<C>, limit: Limit) -> Result<(), RuntimeError> {
+        let forget = || async {
+            for claims in env.committer.claims(&self.client) {
+                claims.store.forget_commits().await.map_err(of_claims)?;
+                claims.store.forget_epoch().await.map_err(of_claims)?;
+            }
+            self.delete(&self.list().await?, |key| key != Key::Claim(self.claim)).await
+        };
+        Self::retry(env, "sink.claims", limit, forget).await
+    }
+}

@@ -1,0 +1,150 @@
+//! No gap: a commit is published only onto its predecessor.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{
+    guard::{Guard, of_claims},
+    lineage::{Lineage, Write},
+    records::{CommitValue, Evidence, Key, Records},
+};
+use crate::{
+    author::Version,
+    connector::{Committed, TxnContext},
+    error::SinkError,
+    retry::Limit,
+    runtime::{
+        env::{Applier, Env},
+        error::RuntimeError,
+        payload::decode_handle,
+    },
+};
+
+/// How often an idle job checks its destination.
+pub(crate) const WATCH_PERIOD: Duration = Duration::from_secs(30);
+
+impl Guard {
+    /// Publishes a decided transaction.
+    pub(crate) async fn publish<C: Applier>(
+        &self,
+        env: &Env<C>,
+        limit: Limit,
+        txn: &TxnContext,
+        handle: &C::Handle,
+    ) -> Result<Committed, RuntimeError> {
+        Self::retry(env, "sink.commit", limit, || self.publish_once(env, limit, txn, handle)).await
+    }
+
+    async fn publish_once<C: Applier>(
+        &self,
+        env: &Env<C>,
+        limit: Limit,
+        txn: &TxnContext,
+        handle: &C::Handle,
+    ) -> Result<Committed, RuntimeError> {
+        let (id, lists) = (txn.txn_id, self.check(env, limit).await?);
+        let lost = || RuntimeError::HandleLost { client: txn.client.clone(), txn_id: id };
+        let payload = self.known().decided.get(&id).cloned().ok_or_else(lost)?;
+        let write = Lineage::after(id, &payload)?.previous.map(|write| Write { places: self.places.clone(), ..write });
+        self.start(
+            &lists,
+            id,
+            CommitValue { version: Version, store: self.claim.store, owner: env.owner.to_string(), payload },
+        )
+        .await?;
+        let was_done = !lists.is_empty() && lists.iter().all(|records| records.has(Key::Done(id)));
+        let how = match env.committer.commit(txn, handle).await {
+            // Consumers have removed the output since.
+            Err(error) if error.is_lost() && was_done => Committed::Already,
+            result => result.map_err(|error| RuntimeError::Sink { call: "sink.commit", error })?,
+        };
+        // A proxy can hide a failover, so the predecessor's records are checked again before they are replaced.
+        let lists = self.list().await?;
+        let previous = self.known().published.clone();
+        if let Some(previous) = previous.filter(|previous| self.evidence(previous, &lists) != Evidence::Published) {
+            return Err(self.behind(&previous, &lists));
+        }
+        self.put(Key::Done(id), &[]).await?;
+        {
+            let mut known = self.known();
+            known.decided.remove(&id);
+            known.published = write;
+        }
+        if let Err(error) = self.delete(&lists, |key| key.txn().is_some_and(|txn| txn < id)).await {
+            tracing::warn!(client = %self.client, %error, "cannot remove old commit records; retrying after the next commit");
+        }
+        Ok(how)
+    }
+
+    /// Writes a commit's record. A complete one is left alone, since a crash could cut the new one short.
+    async fn start(
+        &self,
+        lists: &[Records],
+        id: ratified_protocol::TxnId,
+        value: CommitValue,
+    ) -> Result<(), RuntimeError> {
+        let key = Key::Commit(id).to_string();
+        for (claims, records) in self.stores.iter().zip(lists) {
+            let stored =
+                if records.has(Key::Commit(id)) { claims.store.get(&key).await.map_err(of_claims)? } else { None };
+            if stored.is_none_or(|stored| serde_json::from_slice::<CommitValue>(&stored).is_err()) {
+                claims.store.put(&key, &serde_json::to_vec(&value).unwrap_or_default()).await.map_err(of_claims)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the last published commit and the claim, and returns the records.
+    async fn check<C: Applier>(&self, env: &Env<C>, limit: Limit) -> Result<Vec<Records>, RuntimeError> {
+        let lists = self.list().await?;
+        let evidence = self.check_predecessor(env, &lists).await?;
+        self.hold(env, limit, &lists).await?;
+        if evidence == Evidence::Started {
+            self.complete_predecessor(env).await?;
+        }
+        Ok(lists)
+    }
+
+    /// Fails if the destination has lost the last published commit. This changes nothing.
+    pub(super) async fn check_predecessor<C: Applier>(
+        &self,
+        env: &Env<C>,
+        lists: &[Records],
+    ) -> Result<Evidence, RuntimeError> {
+        let Some(previous) = self.known().published.clone() else { return Ok(Evidence::Published) };
+        match self.evidence(&previous, lists) {
+            Evidence::Missing => Err(self.behind(&previous, lists)),
+            Evidence::Started => Ok(Evidence::Started),
+            Evidence::Published => self.verify(env, &previous, lists).await.map(|()| Evidence::Published),
+        }
+    }
+
+    /// The destination is as it was in the middle of the last commit. That commit can be repeated.
+    pub(super) async fn complete_predecessor<C: Applier>(&self, env: &Env<C>) -> Result<(), RuntimeError> {
+        let Some(mut previous) = self.known().published.clone() else { return Ok(()) };
+        if previous.handle.is_empty()
+            && let Some(CommitValue { payload, .. }) = self.get(Key::Commit(previous.txn)).await?
+        {
+            previous = Lineage::after(previous.txn, &payload)?.previous.unwrap_or(previous);
+        }
+        let Ok(handle) = decode_handle(previous.handle.as_bytes()) else {
+            return Err(self.behind(&previous, &self.list().await?));
+        };
+        let committed = env.committer.commit(&self.context(previous.txn), &handle).await;
+        let _ = committed.map_err(|error| RuntimeError::Sink { call: "sink.commit", error })?;
+        self.verify(env, &previous, &[]).await?;
+        self.put(Key::Done(previous.txn), &[]).await
+    }
+
+    /// The check of an idle job. An outage is left for the next commit to report.
+    pub(crate) async fn watch<C: Applier>(&self, env: &Env<C>) -> Result<(), RuntimeError> {
+        let end = Instant::now() + WATCH_PERIOD;
+        match tokio::time::timeout_at(end, self.check(env, Limit::Until(end))).await {
+            Ok(Err(
+                error @ (RuntimeError::Fenced { .. } | RuntimeError::Sink { error: SinkError::Rejected(_), .. }),
+            )) => Err(error),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! The records that a job keeps in its destination, and the rules that read them. The keys alone decide; values name the
+//! writer and allow recovery, and may be cut short by a crash.
+//!
+//! ```text
+//! claim_<store>_<epoch>_<token>   a process that may write
+//! commit_<txn id>                 written before a transaction is published
+//! done_<txn id>                   written after it; empty
+//! ```
+
+use std::{collections::BTreeSet, fmt};
+
+use ratified_protocol::{Payload, TxnId};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::process::Process;
+use crate::author::Version;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Claim {
+    /// The coordinator's store. Copies of a state directory share it.
+    pub(super) store: Uuid,
+    pub(super) epoch: u64,
+    pub(super) token: u64,
+}
+
+impl Claim {
+    /// Whether a process that has lost its claim must yield to this one. A fenced owner's late claim does not count.
+    pub(super) fn rivals(self, own: Self) -> bool {
+        self != own && (self.store != own.store || self.epoch >= own.epoch)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Key {
+    Claim(Claim),
+    Commit(TxnId),
+    Done(TxnId),
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Claim(Claim { store, epoch, token }) => write!(f, "claim_{}_{epoch}_{token:016x}", store.simple()),
+            Self::Commit(txn) => write!(f, "commit_{txn}"),
+            Self::Done(txn) => write!(f, "done_{txn}"),
+        }
+    }
+}
+
+impl Key {
+    fn parse(text: &str) -> Option<Self> {
+        let key = match *text.split('_').collect::<Vec<_>>() {
+            ["claim", store, epoch, token] => Self::Claim(Claim {
+                store: store.parse().ok()?,
+                epoch: epoch.parse().ok()?,
+                token: u64::from_str_radix(token, 16).ok()?,
+            }),
+            ["commit", txn] => Self::Commit(txn.parse().ok()?),
+            ["done", txn] => Self::Done(txn.parse().ok()?),
+            _ => return None,
+        };
+        (key.to_string() == text).then_some(key)
+    }
+
+    pub(super) fn txn(self) -> Option<TxnId> {
+        match self {
+            Self::Claim(_) => None,
+            Self::Commit(txn) | Self::Done(txn) => Some(txn),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct ClaimValue {
+    pub(super) version: Version<1>,
+    pub(super) owner: String,
+    pub(super) process: Option<Process>,
+    /// A command does not make the job count as running.
+    pub(super) is_command: bool,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct CommitValue {
+    pub(super) version: Version<1>,
+    pub(super) store: Uuid,
+    pub(super) owner: String,
+    /// As the coordinator has it, with the handle and the position.
+    pub(super) payload: Payload,
+}
+
+/// How far a destination has come with one transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Evidence {
+    Missing,
+    /// Its predecessor is complete, and it may be published in part.
+    Started,
+    Published,
+}
+
+/// One listing of a store. Unknown keys are left out.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Records(pub(super) BTreeSet<Key>);
+
+impl Records {
+    pub(super) fn parse(keys: &[String]) -> Self {
+        Self(keys.iter().filter_map(|key| Key::parse(key)).collect())
+    }
+
+    pub(super) fn has(&self, key: Key) -> bool {
+        self.0.contains(&key)
+    }
+
+    pub(super) fn claims(&self) -> impl Iterator<Item = Claim> {
+        self.0.iter().filter_map(|key| if let Key::Claim(claim) = key { Some(*claim) } else { None })
+    }
+
+    pub(super) fn txns(&self) -> impl Iterator<Item = TxnId> {
+        self.0.iter().filter_map(|key| key.txn())
+    }
+
+    /// A later `done` is evidence too: it is written only onto its predecessor, whose records are then removed.
+    pub(super) fn evidence(&self, txn: TxnId) -> Evidence {
+        if self.0.iter().any(|key| matches!(key, Key::Done(done) if *done >= txn)) {
+            Evidence::Published
+        } else if self.has(Key::Commit(txn)) {
+            Evidence::Started
+        } else {
+            Evidence::Missing
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(number: u8) -> TxnId {
+        format!("01920000-0000-7000-8000-{number:012x}").parse().unwrap()
+    }
+
+    fn claim(store: u128, epoch: u64, token: u64) -> Claim {
+        Claim { store: Uuid::from_u128(store), epoch, token }
+    }
+
+    #[test]
+    fn keys_are_these_texts_and_others_are_ignored() {
+        let keys = [Key::Claim(claim(10, u64::MAX, 11)), Key::Commit(id(1)), Key::Done(id(1))];
+        let texts = [
+            "claim_0000000000000000000000000000000a_18446744073709551615_000000000000000b",
+            "commit_01920000-0000-7000-8000-000000000001",
+            "done_01920000-0000-7000-8000-000000000001",
+        ];
+        assert_eq!(keys.map(|key| key.to_string()), texts);
+        let listed: Vec<_> =
+            texts.iter().chain(&["", "done_1", "claim_a_1_b", "lease_1"]).map(|&key| key.into()).collect();
+        assert_eq!(Records::parse(&listed), Records(keys.into()));
+    }
+
+    #[test]
+    fn only_a_lower_epoch_of_the_same_store_is_no_rival() {
+        let others = [claim(1, 4, 9), claim(1, 5, 1), claim(1, 5, 9), claim(1, 6, 9), claim(2, 1, 9)];
+        assert_eq!(others.map(|other| other.rivals(claim(1, 5, 1))), [false, false, true, true, true]);
+    }
+
+    #[test]
+    fn a_later_commit_is_evidence_only_once_it_is_done() {
+        let evidence = |keys: &[Key]| Records(keys.iter().copied().collect()).evidence(id(5));
+        assert_eq!(evidence(&[Key::Commit(id(4)), Key::Done(id(4)), Key::Commit(id(6))]), Evidence::Missing);
+        assert_eq!(evidence(&[Key::Done(id(4)), Key::Commit(id(5))]), Evidence::Started);
+        assert_eq!([5, 6].map(|done| evidence(&[Key::Done(id(done))])), [Evidence::Published; 2]);
+    }
+}
