@@ -241,11 +241,13 @@ pub trait Source: Send + 'static {
     }
 
     /// Removes what the source keeps for this job, such as a replication slot, for the `reset` command. It must succeed
-    /// if there is nothing to remove. The default does nothing.
+    /// if there is nothing to remove. `committed` is the position that the command removes next, which shows what
+    /// belongs to this job. The default does nothing.
     ///
     /// # Errors
     /// The command fails, and can be repeated.
-    async fn release(&mut self) -> Result<(), Cause> {
+    async fn release(&mut self, committed: Option<&Self::Position>) -> Result<(), Cause> {
+        let _ = committed;
         Ok(())
     }
 

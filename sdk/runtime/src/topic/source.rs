@@ -396,7 +396,7 @@ impl Source for TopicReader {
         record_of(letter)
     }
 
-    async fn release(&mut self) -> Result<(), Cause> {
+    async fn release(&mut self, _: Option<&Self::Position>) -> Result<(), Cause> {
         let Some(consumer) = &self.consumer else { return Ok(()) };
         let lanes = self.topic.log().lanes().await.map_err(cause)?;
         if lanes.contains(&LaneName::Consumer(consumer.clone())) {

@@ -173,11 +173,11 @@ async fn a_released_reader_no_longer_holds_back_trims() {
     let dir = TempDir::new().unwrap();
     let topic = open(&dir).await;
     let mut reader = topic.reader().named("billing".parse().unwrap());
-    reader.release().await.unwrap();
+    reader.release(None).await.unwrap();
     assert_eq!(end(&topic).await, Position::new(1));
     reader.seek(None).await.unwrap();
     let end = end(&topic).await;
     assert_eq!(topic.trim(Some(end)).await.unwrap(), Position::new(1));
-    reader.release().await.unwrap();
+    reader.release(None).await.unwrap();
     assert_eq!(topic.trim(Some(end)).await.unwrap(), end);
 }

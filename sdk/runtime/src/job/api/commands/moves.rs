@@ -62,6 +62,14 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
     pub(super) async fn apply(&mut self, part: &mut Part<J>, planned: Move, is_reset: bool) -> Result<(), JobError> {
         let builder = self.conditional(part, &planned.effect, planned.repair).await?;
         let mut sink = builder.open(part.client.clone()).await?;
+        // While the position is stored, a repeated command can still recognize what belongs to the job.
+        let committed = part.position().ok().flatten();
+        if let Some(source) = part.source.as_mut().filter(|_| is_reset)
+            && let Err(error) = source.release(committed.as_ref()).await
+        {
+            sink.close().await?;
+            return Err(JobError::Source(error));
+        }
         let mut result = sink.commit_action(&planned.position).await;
         if is_reset && result.is_ok() {
             result = sink.forget().await;
@@ -70,10 +78,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
             }
         }
         result.and(sink.close().await)?;
-        match part.source.as_mut().filter(|_| is_reset) {
-            Some(source) => source.release().await.map_err(JobError::Source),
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     pub(super) fn load_state<'a>(
