@@ -229,9 +229,13 @@ impl Brokers {
 
     /// A place in this cluster. One cluster under two lists of brokers is not recognised.
     pub(crate) fn place(&self, name: &str) -> Place {
+        Place::named(format!("{name} at the Kafka brokers {}", self.sorted_servers()))
+    }
+
+    pub(crate) fn sorted_servers(&self) -> String {
         let mut servers: Vec<_> = self.servers.split(',').map(str::trim).collect();
         servers.sort_unstable();
-        Place::named(format!("{name} at the Kafka brokers {}", servers.join(",")))
+        servers.join(",")
     }
 }
 

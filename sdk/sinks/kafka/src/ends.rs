@@ -1,12 +1,15 @@
 //! The partitions of a topic, and where their logs begin and end.
 
 use std::{
+    collections::BTreeMap,
     thread,
     time::{Duration, Instant},
 };
 
 use rdkafka::{
+    Offset, TopicPartitionList,
     client::{Client, ClientContext},
+    consumer::{BaseConsumer, Consumer as _, ConsumerContext},
     error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code},
 };
 
@@ -33,6 +36,44 @@ pub(crate) fn ends_of<C: ClientContext>(
             ends => return ends,
         }
     }
+}
+
+/// The first or the end offsets of many partitions, with one request to each leader. Blocks.
+pub(crate) fn list_offsets<C: ConsumerContext>(
+    consumer: &BaseConsumer<C>,
+    topic: &str,
+    partitions: impl IntoIterator<Item = i32>,
+    which: Offset,
+    timeout: Duration,
+) -> KafkaResult<BTreeMap<i32, i64>> {
+    let (mut list, began) = (TopicPartitionList::new(), Instant::now());
+    partitions.into_iter().try_for_each(|partition| list.add_partition_offset(topic, partition, which))?;
+    if list.count() == 0 {
+        return Ok(BTreeMap::new());
+    }
+    loop {
+        match consumer.offsets_for_times(list.clone(), timeout).and_then(|found| checked_offsets(&found)) {
+            Err(error) if is_changing(code_of(&error)) && began.elapsed() < timeout => {
+                let _ = consumer.fetch_metadata(Some(topic), timeout);
+                thread::sleep(PAUSE);
+            }
+            offsets => return offsets,
+        }
+    }
+}
+
+pub(crate) fn checked_offsets(list: &TopicPartitionList) -> KafkaResult<BTreeMap<i32, i64>> {
+    list.elements().iter().try_for_each(|element| element.error())?;
+    Ok(offsets_of(list))
+}
+
+/// The partitions of which an offset is known.
+pub(crate) fn offsets_of(list: &TopicPartitionList) -> BTreeMap<i32, i64> {
+    let offsets = list.elements().into_iter().filter_map(|element| match element.offset() {
+        Offset::Offset(next) => Some((element.partition(), next)),
+        _ => None,
+    });
+    offsets.collect()
 }
 
 /// Connects a new producer. Without a connection, librdkafka requests its producer id only every 500 ms. Blocks.

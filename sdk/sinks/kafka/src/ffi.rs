@@ -1,6 +1,8 @@
 //! The librdkafka calls that `rdkafka` does not wrap. This is the crate's only unsafe code.
 #![allow(unsafe_code, reason = "these calls have no safe binding")]
 
+mod admin;
+
 use std::{
     ffi::{CStr, CString},
     ptr,
@@ -15,6 +17,7 @@ use rdkafka::{
     types::RDKafkaRespErr,
 };
 
+pub(crate) use self::admin::{GroupMember, delete_offsets, group_members, topic_id};
 use crate::oauth::OAuthToken;
 
 /// The leader epoch in which a record was written, or -1 if the broker reports none.

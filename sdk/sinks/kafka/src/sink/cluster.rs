@@ -1,6 +1,10 @@
 //! What is found out about a cluster when the sink is opened, and the topics that are made there.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use ratified_runtime::{SinkError, author::blocking};
 use rdkafka::{
@@ -44,35 +48,47 @@ struct Found {
     broker: i32,
 }
 
-/// Looks at every topic, makes those of the sink's own that are missing, and refuses what could not be trusted after a decision.
-pub(super) async fn open(settings: &Settings, plain: Arc<Plain>) -> Result<Layout, SinkError> {
+/// What [`open`] does about a missing marker or staging topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OwnTopics {
+    CheckOnly,
+    Create,
+}
+
+/// Checks every topic, and rejects settings that could lose rows after a decision.
+pub(super) async fn open(settings: &Settings, plain: Arc<Plain>, own: OwnTopics) -> Result<Layout, SinkError> {
     let admin = Admin::connect(&settings.brokers)?;
     admin.reach(settings.brokers.clone(), settings.markers(), plain).await?;
-    let markers = admin.own_topic(&settings.markers(), Plan::markers).await?;
-    let mut names = vec![settings.markers()];
-    let mut staging = 0;
-    if settings.staging == Staging::Topic {
-        let plan = |brokers| Plan::staging(brokers, settings.min_retention);
-        staging = admin.own_topic(&settings.staging_topic(), plan).await?.partitions;
-        names.push(settings.staging_topic());
-    }
-    let mut partitions = BTreeMap::new();
+    let (mut markers, stages_in_topic) = (admin.look(&settings.markers()).await?, settings.staging == Staging::Topic);
+    let mut staging = if stages_in_topic { admin.look(&settings.staging_topic()).await? } else { None };
+    let (mut partitions, mut broker) = (BTreeMap::new(), 0);
     for topic in &settings.topics {
-        let found = admin.look_for_a_while(topic).await?;
-        let found = found.ok_or_else(|| missing(topic))?;
+        let found = admin.look_for_a_while(topic).await?.ok_or_else(|| missing(topic))?;
         partitions.insert(topic.as_str(), found.partitions);
+        broker = found.broker;
     }
-    names.extend(settings.topics.iter().cloned());
-    let mut told = admin.settings(&names, markers.broker).await?;
+    if own == OwnTopics::Create && markers.is_none() {
+        markers = Some(admin.own_topic(&settings.markers(), Plan::markers).await?);
+    }
+    if own == OwnTopics::Create && stages_in_topic && staging.is_none() {
+        let plan = |brokers| Plan::staging(brokers, settings.min_retention);
+        staging = Some(admin.own_topic(&settings.staging_topic(), plan).await?);
+    }
+    let existing = [markers.map(|_| settings.markers()), staging.map(|_| settings.staging_topic())];
+    let names: Vec<_> = existing.into_iter().flatten().chain(settings.topics.iter().cloned()).collect();
+    let mut told = admin.settings(&names, broker).await?;
 
-    let mut of = |topic: &str| settings_of(&mut told.topics, topic);
-    let own = of(&settings.markers())?;
-    topics::check_markers(markers.partitions, &own).map_err(|why| wrong(&settings.markers(), &why))?;
-    let mut kept_once: Vec<_> = topics::is_kept_once(&own).then(|| settings.markers()).into_iter().collect();
-    if settings.staging == Staging::Topic {
+    let (mut of, mut kept_once) = (|topic: &str| settings_of(&mut told.topics, topic), Vec::new());
+    if let Some(found) = markers {
+        let topic = settings.markers();
+        let own = of(&topic)?;
+        topics::check_markers(found.partitions, &own).map_err(|why| wrong(&topic, &why))?;
+        kept_once.extend(topics::is_kept_once(&own).then_some(topic));
+    }
+    if let Some(found) = staging {
         let topic = settings.staging_topic();
         let own = of(&topic)?;
-        topics::check_staging(staging, &own, settings.min_retention).map_err(|why| wrong(&topic, &why))?;
+        topics::check_staging(found.partitions, &own, settings.min_retention).map_err(|why| wrong(&topic, &why))?;
         kept_once.extend(topics::is_kept_once(&own).then_some(topic));
     }
     let mut targets = Vec::new();
@@ -94,6 +110,7 @@ pub(super) async fn open(settings: &Settings, plain: Arc<Plain>) -> Result<Layou
             settings.transaction_timeout
         )));
     }
+    settings.has_own_topics.store(markers.is_some() && staging.is_some() == stages_in_topic, Ordering::Relaxed);
     Ok(Layout { targets, longest })
 }
 
@@ -174,11 +191,8 @@ impl Admin {
         .await
     }
 
-    /// A topic of the sink's own, made if it is missing.
+    /// Creates a topic of the sink's own.
     async fn own_topic(&self, topic: &str, plan: impl Fn(usize) -> Plan) -> Result<Found, SinkError> {
-        if let Some(found) = self.look(topic).await? {
-            return Ok(found);
-        }
         // Metadata tell only of the brokers that are there now: one that is away for a moment counts, too.
         let plans = (1..=REPLICAS).rev().map(&plan).chain([plan(REPLICAS).with_default_replicas()]);
         self.make(topic, plans.collect()).await?;

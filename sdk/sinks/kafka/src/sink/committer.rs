@@ -3,26 +3,32 @@
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    ClientName, Committed, Epoch, SinkCommitter, SinkError, TxnContext, TxnId,
+    Claims, ClientName, Committed, Epoch, SinkCommitter, SinkError, TxnContext, TxnId,
     author::{blocking, lost},
 };
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 use super::{
-    cluster::Layout,
+    claims::MarkerClaims,
+    cluster::{self, LOOK_AGAIN, Layout, OwnTopics},
     config::{KafkaStep, Settings},
     handle::{KafkaHandle, Staged},
     limits::Shape,
     link::{Link, patience},
     marker_log::{Reached, Until},
-    markers::Verdict,
+    markers::{Owner, Verdict},
+    outputs::Outputs,
     plain::SharedPlain,
+    proof::Marker,
     publish::{ORIGINAL_TIMESTAMP_HEADER, Timestamps},
     reader::Stop,
     spool,
@@ -44,11 +50,13 @@ type Links = BTreeMap<ClientName, Arc<AsyncMutex<Link>>>;
 /// Publishes or discards staged rows: sequentially for one client, concurrently for different clients.
 #[derive(Clone)]
 pub struct KafkaCommitter {
-    settings: Arc<Settings>,
+    pub(super) settings: Arc<Settings>,
     layout: Arc<Layout>,
     plain: Arc<SharedPlain>,
     links: Arc<Mutex<Links>>,
     sweeper: Arc<Sweeper>,
+    /// Set for a runtime that keeps claims. Only that one verifies each commit, and has commands that resolve a loss.
+    guards_outputs: Arc<AtomicBool>,
 }
 
 impl fmt::Debug for KafkaCommitter {
@@ -170,27 +178,44 @@ impl SinkCommitter for KafkaCommitter {
         Ok(Some(self.look(client).await?.log.known.committed_ids()))
     }
 
-    /// Checks that the marker topic still proves the commit.
+    /// Checks that the marker topic still proves the commit, and that no output topic was recreated or truncated.
     async fn verify_committed(&self, txn: &TxnContext, handle: Option<&KafkaHandle>) -> Result<(), SinkError> {
-        let Some(handle) = handle.filter(|handle| handle.rows > 0 && handle.sink == *self.settings.name) else {
-            return Ok(());
-        };
-        if self.look(&txn.client).await?.log.known.verdict(txn.txn_id, handle.noted_at, false) == Verdict::Committed {
+        if handle.is_some_and(|handle| handle.sink != *self.settings.name) {
             return Ok(());
         }
-        Err(SinkError::unusable(format!(
-            "Kafka topic {} has no marker for commit {} of {}. Check the brokers and the prefix; if the cluster was \
-             restored, replay the missing output under a new client name",
-            self.settings.markers(),
-            txn.txn_id,
-            txn.client
-        )))
+        let mut link = self.look(&txn.client).await?;
+        link.verified = Outputs::default();
+        let known = &link.log.known;
+        let is_proved = match handle {
+            Some(handle) => known.verdict(txn.txn_id, handle.noted_at, false) == Verdict::Committed,
+            None => known.is_committed(txn.txn_id),
+        };
+        if !is_proved && handle.is_none_or(|handle| handle.rows == 0) {
+            return Ok(());
+        } else if !is_proved {
+            let (markers, txn_id, client) = (self.settings.markers(), txn.txn_id, &txn.client);
+            return Err(SinkError::lost(format!(
+                "Kafka topic {markers} has no marker for commit {txn_id} of {client}"
+            )));
+        }
+        let settings = self.settings.clone();
+        blocking(move || {
+            let reader = settings.claim_logs.of(&settings, &link.owner)?.reader();
+            link.verified = link.log.known.outputs().clone().verify(&reader, &settings.topics)?;
+            Ok(())
+        })
+        .await
     }
 
     /// Fences the client's other committers and ends their open Kafka transaction.
     async fn fence(&self, client: &ClientName, _: Epoch) -> Result<(), SinkError> {
         let link = self.link(client).await;
         self.renew(link, Shape::least(self.settings.transaction_timeout)).await.map(drop)
+    }
+
+    fn claims(&self, client: &ClientName) -> Vec<Claims> {
+        self.guards_outputs.store(!self.settings.is_dead_letters, Ordering::Relaxed);
+        vec![Claims::new(self.settings.place(), MarkerClaims::new(self.clone(), client))]
     }
 }
 
@@ -201,7 +226,34 @@ impl KafkaCommitter {
         plain: Arc<SharedPlain>,
         sweeper: Arc<Sweeper>,
     ) -> Self {
-        Self { settings, layout, plain, links: Arc::default(), sweeper }
+        Self { settings, layout, plain, links: Arc::default(), sweeper, guards_outputs: Arc::default() }
+    }
+
+    pub(super) async fn create_topics(&self) -> Result<(), SinkError> {
+        if !self.settings.has_own_topics.load(Ordering::Relaxed) {
+            self.settings.keep_layout(cluster::open(&self.settings, self.plain.get()?, OwnTopics::Create).await?);
+        }
+        Ok(())
+    }
+
+    /// Writes a record to the owner's marker partition, and returns its offset.
+    pub(super) async fn note(&self, owner: &Owner, key: &str, value: Option<&[u8]>) -> Result<i64, SinkError> {
+        self.plain.get()?.note((&self.settings.markers(), owner.partition()), key, value).await
+    }
+
+    /// Replaces the client's marker with an empty one, because earlier releases reject a tombstone there.
+    pub(super) async fn forget_commits(&self, client: &ClientName) -> Result<(), SinkError> {
+        let link = self.look(client).await?;
+        if link.log.known.committed_ids().is_empty() && link.log.known.aborted_ids().is_empty() {
+            return Ok(());
+        }
+        let link = self.renew(link, Shape::least(self.settings.transaction_timeout)).await?;
+        let (owner, empty) = (&link.owner, serde_json::to_vec(&Marker::default()).map_err(SinkError::unusable)?);
+        let offset = self.note(owner, owner.as_str(), Some(&empty)).await?;
+        for txn_id in link.log.known.aborted_ids() {
+            self.note(owner, &owner.abort_record(txn_id), None).await?;
+        }
+        self.write_receipt(link, offset).await.map(drop)
     }
 
     /// What to do about a commit, once nobody else can do it at the same time.
@@ -231,10 +283,11 @@ impl KafkaCommitter {
         timestamps: Timestamps,
     ) -> Result<(OwnedMutexGuard<Link>, Result<(), Stop>), SinkError> {
         let (settings, context, handle) = (self.settings.clone(), txn.clone(), handle.clone());
+        let guards = self.guards_outputs.load(Ordering::Relaxed);
         let (shown, mut link) =
-            blocking(move || Ok((link.show(&settings, &context, &handle, timestamps), link))).await?;
+            blocking(move || Ok((link.show(&settings, &context, &handle, timestamps, guards), link))).await?;
         match shown {
-            Ok(Reached::End) => {}
+            Ok(Reached::End | Reached::Unfinished) => {}
             Ok(Reached::HiddenMarker(offset)) => {
                 link = self.write_receipt(link, offset).await.map_err(indeterminate)?
             }
@@ -250,8 +303,7 @@ impl KafkaCommitter {
         link: OwnedMutexGuard<Link>,
         offset: i64,
     ) -> Result<OwnedMutexGuard<Link>, SinkError> {
-        let (markers, key, value) = (self.settings.markers(), link.owner.receipt(), offset.to_string());
-        self.plain.get()?.note((&markers, link.owner.partition()), &key, Some(value.as_bytes())).await?;
+        self.note(&link.owner, &link.owner.receipt(), Some(offset.to_string().as_bytes())).await?;
         self.read_markers(link, patience(&self.settings)).await
     }
 
@@ -280,6 +332,7 @@ impl KafkaCommitter {
 
     /// Fences others, and reads what they have done.
     async fn renew(&self, mut link: OwnedMutexGuard<Link>, shape: Shape) -> Result<OwnedMutexGuard<Link>, SinkError> {
+        self.create_topics().await?;
         let settings = self.settings.clone();
         let link = blocking(move || link.fence(&settings, shape).map(|()| link)).await?;
         self.read_markers(link, patience(&self.settings)).await
@@ -290,23 +343,27 @@ impl KafkaCommitter {
         mut link: OwnedMutexGuard<Link>,
         patience: Duration,
     ) -> Result<OwnedMutexGuard<Link>, SinkError> {
-        let (markers, barrier) = (self.settings.markers(), link.owner.barrier());
-        let barrier = self.plain.get()?.note((&markers, link.owner.partition()), &barrier, None).await?;
+        let barrier = self.note(&link.owner, &link.owner.barrier(), None).await?;
         let settings = self.settings.clone();
         blocking(move || link.read_markers(&settings, Until::Barrier(barrier), patience).map(|_| link)).await
     }
 
-    /// What is known of a client now.
+    /// What is known of a client now. Changes nothing in the cluster, unless a commit of the client stays unfinished.
     async fn look(&self, client: &ClientName) -> Result<OwnedMutexGuard<Link>, SinkError> {
-        let (mut link, shape) = (self.link(client).await, Shape::least(self.settings.transaction_timeout));
-        if link.is_ready(&shape) {
-            match self.read_markers(link, GLANCE).await {
-                Ok(link) => return Ok(link),
-                // Somebody may have begun to commit for the same client, and died.
-                Err(_) => link = self.link(client).await,
+        let (mut link, mut blocked_at) = (self.link(client).await, None);
+        loop {
+            let settings = self.settings.clone();
+            let read;
+            (read, link) = blocking(move || Ok((link.catch_up(&settings), link))).await?;
+            match read? {
+                Reached::End => return Ok(link),
+                _ if blocked_at.get_or_insert_with(Instant::now).elapsed() < GLANCE => {
+                    tokio::time::sleep(LOOK_AGAIN).await;
+                }
+                // Its committer has probably died.
+                _ => return self.renew(link, Shape::least(self.settings.transaction_timeout)).await,
             }
         }
-        self.renew(link, shape).await
     }
 
     /// Removes the staged rows of a finished transaction: a file at once, records sooner or later.
@@ -332,9 +389,7 @@ fn wait(took: Duration, attempt: u32) -> Duration {
 }
 
 fn rows_lost(why: &str) -> SinkError {
-    SinkError::unusable(format!(
-        "staged rows are lost: {why}. Check the staging retention, and replay this transaction's input from the source"
-    ))
+    SinkError::lost(format!("staged rows are lost: {why}"))
 }
 
 fn warn_expired(txn: &TxnContext, error: &SinkError) {

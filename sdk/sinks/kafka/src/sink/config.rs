@@ -3,17 +3,18 @@
 use std::{
     fmt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, Once, PoisonError},
+    sync::{Arc, Mutex, Once, PoisonError, atomic::AtomicBool},
     time::Duration,
 };
 
 use ratified_runtime::{
-    Cause, ClientName,
+    Cause, ClientName, Place,
     job::{IntoSink, SinkContext},
 };
 
 use super::{
     KafkaSink,
+    claims::ClaimLogs,
     cluster::Layout,
     limits::Pace,
     markers::{Noted, Owner},
@@ -95,6 +96,11 @@ pub(super) struct Settings {
     pub(super) sweep_every: Duration,
     pub(super) strict_timestamps: bool,
     pub(super) replication_warning: Once,
+    /// Whether the marker and staging topics were last seen to exist.
+    pub(super) has_own_topics: AtomicBool,
+    pub(super) claim_logs: ClaimLogs,
+    /// Users may recreate a topic of dead letters, so that is no loss.
+    pub(super) is_dead_letters: bool,
     layout: Mutex<Option<Arc<Layout>>>,
     watch: Option<Watch>,
 }
@@ -114,6 +120,10 @@ impl Settings {
     /// The topic that rows are staged in.
     pub(super) fn staging_topic(&self) -> String {
         format!("{}.staging", self.prefix)
+    }
+
+    pub(super) fn place(&self) -> Place {
+        self.brokers.place(&format!("the sink {:?} of {:?}", self.name, self.prefix))
     }
 
     pub(super) fn owner(&self, client: &ClientName) -> Owner {
@@ -178,6 +188,9 @@ impl KafkaSink {
             sweep_every: DEFAULT_SWEEP_EVERY,
             strict_timestamps: false,
             replication_warning: Once::new(),
+            has_own_topics: AtomicBool::new(false),
+            claim_logs: ClaimLogs::default(),
+            is_dead_letters: false,
             layout: Mutex::default(),
             watch: None,
         };
@@ -189,7 +202,8 @@ impl IntoSink for KafkaSinkBuilder {
     type Sink = KafkaSink;
 
     /// A dead-letter sink's default name is `dead-letters`, so that it can share a cluster with the output.
-    fn into_sink(self, context: &SinkContext) -> Result<KafkaSink, Cause> {
+    fn into_sink(mut self, context: &SinkContext) -> Result<KafkaSink, Cause> {
+        self.settings.is_dead_letters = context.is_dead_letters;
         let builder = if context.is_dead_letters && self.name == MAIN { self.name("dead-letters") } else { self };
         builder.build().map_err(Cause::new)
     }

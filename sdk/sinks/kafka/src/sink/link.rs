@@ -10,6 +10,7 @@ use super::{
     limits::Shape,
     marker_log::{MarkerLog, Reached, Until},
     markers::Owner,
+    outputs::Outputs,
     publish::{Publication, Timestamps},
     reader::{Reader, Stop},
     transactional::Transactional,
@@ -25,6 +26,9 @@ pub(super) fn patience(settings: &Settings) -> Duration {
 pub(super) struct Link {
     pub(super) owner: Owner,
     pub(super) log: MarkerLog,
+    /// The evidence that the last `verify_committed` confirmed. The next marker carries over only this, so that a loss
+    /// which an operator has accepted does not return.
+    pub(super) verified: Outputs,
     reader: Option<Reader>,
     producer: Option<Transactional>,
     /// A producer that must not be used until the markers have been read.
@@ -33,7 +37,8 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn new(owner: Owner) -> Self {
-        Self { log: MarkerLog::new(owner.clone()), owner, reader: None, producer: None, unproven: None }
+        let log = MarkerLog::new(owner.clone());
+        Self { log, owner, verified: Outputs::default(), reader: None, producer: None, unproven: None }
     }
 
     /// Whether it can show rows of this shape at once.
@@ -61,9 +66,8 @@ impl Link {
         self.unproven = self.unproven.take().or(self.producer.take());
         let reader = self.reader.take().map_or_else(|| Reader::open(&settings.brokers), Ok)?;
         let reached = self.log.read(settings, &reader, until, patience).map_err(|stop| match stop {
-            Stop::Gone(why) => SinkError::unusable(format!(
-                "Kafka topic {} was recreated or truncated, so its commit markers are lost: {why}. Compare the output \
-                 topics with the source before restarting the job",
+            Stop::Gone(why) => SinkError::lost(format!(
+                "Kafka topic {} was recreated or truncated, so its commit markers are lost: {why}",
                 settings.markers()
             )),
             other => other.into_error(),
@@ -75,6 +79,12 @@ impl Link {
         Ok(reached)
     }
 
+    /// Reads the markers to the present end, without fencing or writing. A missing topic is an empty one.
+    pub(super) fn catch_up(&mut self, settings: &Settings) -> Result<Reached, SinkError> {
+        let end = settings.claim_logs.of(settings, &self.owner)?.end(settings)?.unwrap_or(0);
+        self.read_markers(settings, Until::End(end), patience(settings))
+    }
+
     /// Shows the rows of a transaction that is known not to be visible: by one Kafka transaction, with the proof.
     pub(super) fn show(
         &mut self,
@@ -82,6 +92,7 @@ impl Link {
         txn: &TxnContext,
         handle: &KafkaHandle,
         timestamps: Timestamps,
+        records_outputs: bool,
     ) -> Result<Reached, Stop> {
         // What fails on the way is not used again.
         let reader = self.reader.take().map_or_else(|| Reader::open(&settings.brokers), Ok)?;
@@ -91,7 +102,8 @@ impl Link {
         };
         settings.step(KafkaStep::Show);
         let began = Instant::now();
-        let sent = publication.send(&mut producer, &self.owner, &self.log.known);
+        let sent =
+            publication.send(&mut producer, &self.owner, &self.log.known, records_outputs.then_some(&self.verified));
         let took = began.elapsed();
         if let Err(stop) = sent {
             if took >= producer.shape().transaction_timeout {

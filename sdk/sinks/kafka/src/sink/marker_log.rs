@@ -33,6 +33,8 @@ pub(super) enum Until {
     Barrier(i64),
     /// To the marker of a commit that the brokers have acknowledged.
     Committed { txn_id: TxnId, offset: Option<i64> },
+    /// To this high watermark, which needs no write.
+    End(i64),
 }
 
 /// How a read has ended.
@@ -41,6 +43,8 @@ pub(super) enum Reached {
     End,
     /// A neighbour's open transaction hides the marker at this offset, so it needs a receipt.
     HiddenMarker(i64),
+    /// A read to the end has met a marker whose Kafka transaction may still be open.
+    Unfinished,
 }
 
 pub(super) struct MarkerLog {
@@ -65,8 +69,12 @@ impl MarkerLog {
         timeout: Duration,
     ) -> Result<Reached, Stop> {
         let (began, mut wait) = (Instant::now(), FIRST_WAIT);
-        if mem::replace(&mut self.read_at, began).elapsed() > MAX_READ_GAP && matches!(until, Until::Barrier(_)) {
+        if mem::replace(&mut self.read_at, began).elapsed() > MAX_READ_GAP && !matches!(until, Until::Committed { .. })
+        {
             self.known = Known::default();
+        }
+        if let Until::End(end) = until {
+            return self.read_to_end(settings, reader, end);
         }
         loop {
             if !mem::take(&mut self.was_blocked) {
@@ -81,12 +89,27 @@ impl MarkerLog {
             let (_, first_open) = reader.ends((&settings.markers(), self.owner.partition()))?;
             let reached = match until {
                 Until::Committed { offset: Some(offset), .. } if first_open < offset => Reached::HiddenMarker(offset),
-                Until::Barrier(end) if first_open <= end && self.read_uncommitted(settings, end)? => Reached::End,
+                Until::Barrier(end) if first_open <= end && self.read_uncommitted(settings, end + 1)? => Reached::End,
                 _ => continue,
             };
             self.was_blocked = true;
             return Ok(reached);
         }
+    }
+
+    fn read_to_end(&mut self, settings: &Settings, reader: &Reader, end: i64) -> Result<Reached, Stop> {
+        let (markers, from) = (settings.markers(), self.known.read_to());
+        let partition = (markers.as_str(), self.owner.partition());
+        if end < from {
+            return Err(Stop::Gone(format!("it ends at offset {end}, and had reached {from}")));
+        } else if end == from {
+            return Ok(Reached::End);
+        }
+        let (_, first_open) = reader.ends(partition)?;
+        let stable = first_open.min(end);
+        reader.read_range(partition, from..stable, |message| Ok(take(&mut self.known, &self.owner, message)?))?;
+        self.known.passed(stable);
+        Ok(if stable == end || self.read_uncommitted(settings, end)? { Reached::End } else { Reached::Unfinished })
     }
 
     fn read_committed(
@@ -101,29 +124,25 @@ impl MarkerLog {
             Ok(stop_if(match until {
                 Until::Barrier(barrier) => message.offset() >= barrier,
                 Until::Committed { txn_id, .. } => self.known.is_committed(txn_id),
+                Until::End(end) => message.offset() >= end - 1,
             }))
         })
     }
 
     /// Returns false, and learns nothing, if an own marker has no receipt: its Kafka transaction may have been aborted.
-    fn read_uncommitted(&mut self, settings: &Settings, barrier: i64) -> Result<bool, Stop> {
+    fn read_uncommitted(&mut self, settings: &Settings, end: i64) -> Result<bool, Stop> {
         let reader = self.uncommitted.take().map_or_else(|| Reader::uncommitted(&settings.brokers), Ok)?;
         let (owner, receipt) = (&self.owner, self.owner.receipt());
         let (mut known, mut unconfirmed) = (self.known.clone(), BTreeSet::new());
-        reader.read(
-            (&settings.markers(), owner.partition()),
-            known.read_to(),
-            settings.brokers.call_timeout(),
-            |message| {
-                take(&mut known, owner, message)?;
-                if message.key() == Some(owner.as_str().as_bytes()) {
-                    unconfirmed.insert(message.offset().to_string().into_bytes());
-                } else if message.key() == Some(receipt.as_bytes()) {
-                    unconfirmed.remove(message.payload().unwrap_or_default());
-                }
-                Ok(stop_if(message.offset() >= barrier))
-            },
-        )?;
+        reader.read_range((&settings.markers(), owner.partition()), known.read_to()..end, |message| {
+            take(&mut known, owner, message)?;
+            if message.key() == Some(owner.as_str().as_bytes()) {
+                unconfirmed.insert(message.offset().to_string().into_bytes());
+            } else if message.key() == Some(receipt.as_bytes()) {
+                unconfirmed.remove(message.payload().unwrap_or_default());
+            }
+            Ok(())
+        })?;
         self.uncommitted = Some(reader);
         if unconfirmed.is_empty() {
             self.known = known;

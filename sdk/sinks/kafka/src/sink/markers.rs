@@ -7,6 +7,7 @@
 //! | `<owner> .` | nothing | before reading, so that reading knows where to end |
 //! | `<owner>!<txnId>` | `1`: aborted | by `abort`, before it removes the note; pruned by a commit |
 //! | `<owner>!` | a receipt: the offset of a committed marker | if an open Kafka transaction hides that marker |
+//! | `<owner>#<key>` | a [claim](super::claims) | by the runtime |
 //!
 //! Other keys without a space are ignored, also by 35a2bae.
 
@@ -18,7 +19,10 @@ use std::{
 
 use ratified_runtime::{ClientName, TxnId};
 
-use super::proof::{Marker, read_note};
+use super::{
+    outputs::Outputs,
+    proof::{Marker, read_note},
+};
 
 /// Abort records that an owner keeps. A commit stays provable until this many later transactions have been aborted.
 const KEPT_ABORTS: usize = 1024;
@@ -128,6 +132,19 @@ impl Known {
     /// Where to go on reading; 0 if nothing was read.
     pub(super) fn read_to(&self) -> i64 {
         self.read_to
+    }
+
+    /// Notes that everything below `end` was read.
+    pub(super) fn passed(&mut self, end: i64) {
+        self.read_to = self.read_to.max(end);
+    }
+
+    pub(super) fn outputs(&self) -> &Outputs {
+        &self.marker.outputs
+    }
+
+    pub(super) fn aborted_ids(&self) -> Vec<TxnId> {
+        self.aborted.iter().copied().collect()
     }
 
     /// Takes a record of the partition.

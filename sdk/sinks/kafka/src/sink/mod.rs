@@ -1,5 +1,6 @@
 //! The sink: see the [crate](crate).
 
+mod claims;
 mod cluster;
 mod codec;
 mod committer;
@@ -11,6 +12,7 @@ mod link;
 mod marker_log;
 mod markers;
 mod names;
+mod outputs;
 mod partition;
 mod plain;
 mod proof;
@@ -24,12 +26,21 @@ mod topics;
 mod transactional;
 mod writer;
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use ratified_runtime::{Capabilities, CheckpointHint, SinkError, TwoPhaseSink};
 
-use self::{cluster::Layout, config::Settings, plain::SharedPlain, sweep::Sweeper};
+use self::{
+    cluster::{Layout, OwnTopics},
+    config::Settings,
+    plain::SharedPlain,
+    sweep::Sweeper,
+};
 
 #[cfg(feature = "drill")]
 pub use self::config::KafkaStep;
@@ -76,8 +87,8 @@ impl KafkaSink {
         self.settings.owner(client).partition()
     }
 
-    async fn look(&self) -> Result<Arc<Layout>, SinkError> {
-        Ok(self.settings.keep_layout(cluster::open(&self.settings, self.plain.get()?).await?))
+    async fn look(&self, own: OwnTopics) -> Result<Arc<Layout>, SinkError> {
+        Ok(self.settings.keep_layout(cluster::open(&self.settings, self.plain.get()?, own).await?))
     }
 }
 
@@ -89,21 +100,24 @@ impl TwoPhaseSink for KafkaSink {
     type Committer = KafkaCommitter;
 
     fn capabilities(&self) -> Capabilities {
-        let (name, prefix) = (&self.settings.name, &self.settings.prefix);
-        let place = self.settings.brokers.place(&format!("the sink {name:?} of {prefix:?}"));
+        let Settings { topics, brokers, .. } = &*self.settings;
+        let noun = if topics.len() == 1 { "topic" } else { "topics" };
+        let destination = format!("Kafka {noun} {} at {}", topics.join(", "), brokers.sorted_servers());
         // Each commit takes several round trips, and consumers expect records soon.
         let hint = CheckpointHint::default().records(500_000).interval(Duration::from_secs(1));
-        Capabilities::default().place(place).checkpoint_hint(hint)
+        Capabilities::default().place(self.settings.place()).destination(destination).checkpoint_hint(hint)
     }
 
     ratified_runtime::deprecated_flags!(sink);
 
+    /// Creates the internal topics if they are missing.
+    ///
     /// # Errors
     /// [`SinkError::Rejected`] names the topic that is missing, or whose settings would lose rows.
     async fn writer(&self) -> Result<KafkaWriter, SinkError> {
         let layout = match self.settings.layout() {
-            Some(layout) => layout,
-            None => self.look().await?,
+            Some(layout) if self.settings.has_own_topics.load(Ordering::Relaxed) => layout,
+            _ => self.look(OwnTopics::Create).await?,
         };
         Ok(KafkaWriter::new(self.settings.clone(), layout, self.plain.clone()))
     }
@@ -111,7 +125,7 @@ impl TwoPhaseSink for KafkaSink {
     /// # Errors
     /// As [`writer`](Self::writer).
     async fn committer(&self) -> Result<KafkaCommitter, SinkError> {
-        let layout = self.look().await?;
+        let layout = self.look(OwnTopics::CheckOnly).await?;
         Ok(KafkaCommitter::new(self.settings.clone(), layout, self.plain.clone(), self.sweeper.clone()))
     }
 }

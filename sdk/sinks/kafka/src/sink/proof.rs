@@ -5,6 +5,8 @@ use std::collections::VecDeque;
 use ratified_runtime::{TxnId, author::Version};
 use serde::{Deserialize, Serialize};
 
+use super::outputs::Outputs;
+
 /// The number of recent commits that a client's marker lists by id. Older commits are proved by an id range.
 pub const KEPT_COMMITS: usize = 64;
 
@@ -26,6 +28,8 @@ pub(super) struct Marker {
     /// Abort records up to this id were deleted, so the range proves nothing there.
     #[serde(skip_serializing_if = "Option::is_none")]
     aborts_pruned_to: Option<TxnId>,
+    #[serde(default, skip_serializing_if = "Outputs::is_empty")]
+    pub(super) outputs: Outputs,
 }
 
 impl Marker {

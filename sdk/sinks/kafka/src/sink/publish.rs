@@ -1,6 +1,12 @@
 //! Fills a Kafka transaction with the staged rows and the marker that proves them. All calls block.
 
-use std::{collections::BTreeMap, mem, ops::ControlFlow, thread, time::Instant};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    ops::ControlFlow,
+    thread,
+    time::Instant,
+};
 
 use ratified_runtime::{SinkError, TxnContext};
 use rdkafka::{
@@ -13,6 +19,7 @@ use super::{
     config::Settings,
     handle::{KafkaHandle, Staged},
     markers::{Known, Owner},
+    outputs::Outputs,
     reader::{Reader, Stop},
     record::{Damaged, Row, now_ms},
     spool,
@@ -48,6 +55,7 @@ pub(super) struct Publication<'a> {
     /// The beginning of a row that is not whole yet.
     rest: Vec<u8>,
     sent: u64,
+    written: BTreeMap<&'a str, BTreeSet<i32>>,
     checksum: crc32fast::Hasher,
 }
 
@@ -71,17 +79,31 @@ impl<'a> Publication<'a> {
             };
             targets.push((topic.as_str(), partitions));
         }
-        let checksum = crc32fast::Hasher::new();
-        Ok(Self { settings, reader, txn, handle, timestamps, targets, rest: Vec::new(), sent: 0, checksum })
+        let (checksum, written) = (crc32fast::Hasher::new(), BTreeMap::new());
+        Ok(Self { settings, reader, txn, handle, timestamps, targets, rest: Vec::new(), sent: 0, written, checksum })
     }
 
     /// Sends everything and waits for the brokers to have it. The Kafka transaction is left open.
-    pub(super) fn send(mut self, producer: &mut Transactional, owner: &Owner, known: &Known) -> Result<(), Stop> {
+    ///
+    /// With `earlier` outputs, the marker lists those and the partitions that are written now.
+    pub(super) fn send(
+        mut self,
+        producer: &mut Transactional,
+        owner: &Owner,
+        known: &Known,
+        earlier: Option<&Outputs>,
+    ) -> Result<(), Stop> {
         let (partition, note) = (owner.partition(), owner.note(self.txn.txn_id));
-        let (marker, pruned) = known.marker_with(self.txn.txn_id);
-        let marker = serde_json::to_vec(&marker).map_err(SinkError::unusable)?;
+        let (mut marker, pruned) = known.marker_with(self.txn.txn_id);
         producer.begin(!matches!(self.targets[..], [(_, 1)])).map_err(|error| self.failed(producer, error))?;
         self.send_rows(producer, &note)?;
+        marker.outputs = earlier.cloned().unwrap_or_default();
+        if earlier.is_some() {
+            producer.flush().map_err(|error| self.failed(producer, error))?;
+            let reader = self.settings.claim_logs.of(self.settings, owner)?.reader();
+            self.written.iter().try_for_each(|(topic, written)| marker.outputs.record(&reader, topic, written))?;
+        }
+        let marker = serde_json::to_vec(&marker).map_err(SinkError::unusable)?;
         // The marker goes first: a reader of uncommitted records must see it before the tombstones that depend on it.
         let mut tombstones = pruned.into_iter().map(|id| owner.abort_record(id)).chain([note]);
         let sent = producer.send_marker(partition, owner.as_str(), Some(&marker));
@@ -131,7 +153,10 @@ impl<'a> Publication<'a> {
             self.sent += 1;
             staged = rest;
         }
-        batches.into_values().try_for_each(|(to, batch)| self.send_batch(producer, to, &batch))?;
+        for (to, batch) in batches.into_values() {
+            self.send_batch(producer, to, &batch)?;
+            self.written.entry(to.0).or_default().insert(to.1);
+        }
         held.drain(..held.len() - staged.len());
         self.rest = held;
         Ok(())

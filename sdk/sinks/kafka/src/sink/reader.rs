@@ -1,7 +1,8 @@
 //! Reads one partition from one offset to another. Blocks.
 
 use std::{
-    ops::ControlFlow,
+    collections::BTreeMap,
+    ops::{ControlFlow, Range},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -10,14 +11,16 @@ use ratified_runtime::SinkError;
 use rdkafka::{
     Offset, TopicPartitionList,
     consumer::{BaseConsumer, Consumer as _},
+    error::KafkaError as DriverError,
     message::{BorrowedMessage, Message as _},
 };
 
 use crate::{
     connection::Brokers,
-    ends::{ends_of, partitions_of},
+    ends::{ends_of, list_offsets, partitions_of},
     events::{Events, close},
     failure::{Meaning, harmless, meaning_of, told},
+    ffi,
 };
 
 const POLL: Duration = Duration::from_millis(100);
@@ -54,6 +57,13 @@ impl From<SinkError> for Stop {
     }
 }
 
+/// What a read does at the end of its partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum AtEnd {
+    Wait,
+    Return,
+}
+
 /// A consumer without a group, of what is committed.
 pub(super) struct Reader {
     consumer: Option<Arc<BaseConsumer<Events>>>,
@@ -86,7 +96,7 @@ impl Reader {
             .set("auto.offset.reset", "error")
             .set("isolation.level", isolation)
             .set("check.crcs", "true")
-            .set("enable.partition.eof", "false")
+            .set("enable.partition.eof", "true")
             // The next partition is not read before the wait for the last one is over.
             .set("fetch.wait.max.ms", "10")
             .set("fetch.queue.backoff.ms", "2")
@@ -125,15 +135,66 @@ impl Reader {
         ends.map_err(|error| harmless(&format!("list the offsets of {topic} [{partition}]"), &error))
     }
 
+    /// A partition's end, if its leader reports it in time.
+    pub(super) fn end_within(&self, (topic, partition): (&str, i32), timeout: Duration) -> Option<i64> {
+        list_offsets(self.consumer().ok()?, topic, [partition], Offset::End, timeout).ok()?.remove(&partition)
+    }
+
+    pub(super) fn ends_of(
+        &self,
+        topic: &str,
+        partitions: impl IntoIterator<Item = i32>,
+    ) -> Result<BTreeMap<i32, i64>, SinkError> {
+        let ends = list_offsets(self.consumer()?, topic, partitions, Offset::End, self.timeout);
+        ends.map_err(|error| harmless(&format!("list the offsets of {topic}"), &error))
+    }
+
+    /// `None` on brokers without topic ids. A missing topic is a temporary error.
+    pub(super) fn topic_id(&self, topic: &str) -> Result<Option<String>, SinkError> {
+        let (consumer, failed) = (self.consumer()?, |error| harmless(&format!("describe Kafka topic {topic}"), &error));
+        let metadata = consumer.fetch_metadata(Some(topic), self.timeout).map_err(failed)?;
+        // A leader has current metadata, and is running.
+        let mut leaders = metadata.topics().iter().flat_map(|topic| topic.partitions()).map(|found| found.leader());
+        let leader = leaders.find(|leader| *leader >= 0);
+        ffi::topic_id(consumer.client(), topic, leader, self.timeout).map_err(failed)
+    }
+
+    /// Gives `each` the records in a range of offsets, and possibly the next one. No open transaction may hide any.
+    pub(super) fn read_range(
+        &self,
+        partition: (&str, i32),
+        offsets: Range<i64>,
+        mut each: impl FnMut(&BorrowedMessage<'_>) -> Result<(), Stop>,
+    ) -> Result<(), Stop> {
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        self.read_until(partition, offsets.start, self.timeout, AtEnd::Return, |message| {
+            each(message)?;
+            Ok(if message.offset() >= offsets.end - 1 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })
+    }
+
     /// Gives `each` the records from this offset on, until it breaks.
     ///
     /// # Errors
     /// Those of `each`; and if nothing comes for `patience`.
     pub(super) fn read(
         &self,
+        partition: (&str, i32),
+        from: i64,
+        patience: Duration,
+        each: impl FnMut(&BorrowedMessage<'_>) -> Result<ControlFlow<()>, Stop>,
+    ) -> Result<(), Stop> {
+        self.read_until(partition, from, patience, AtEnd::Wait, each)
+    }
+
+    fn read_until(
+        &self,
         (topic, partition): (&str, i32),
         from: i64,
         patience: Duration,
+        at_end: AtEnd,
         mut each: impl FnMut(&BorrowedMessage<'_>) -> Result<ControlFlow<()>, Stop>,
     ) -> Result<(), Stop> {
         let consumer = self.consumer()?;
@@ -143,7 +204,7 @@ impl Reader {
         let assigned = assignment.add_partition_offset(topic, partition, Offset::Offset(start));
         let assigned = assigned.and_then(|()| consumer.assign(&assignment));
         assigned.map_err(|error| harmless(&format!("read {topic}"), &error))?;
-        let read = self.follow((topic, partition), from, patience, &mut each);
+        let read = self.follow((topic, partition), from, patience, at_end, &mut each);
         // What was read is what counts; a consumer that cannot let go fails at its next use.
         let _ = consumer.unassign();
         read
@@ -154,6 +215,7 @@ impl Reader {
         (topic, partition): (&str, i32),
         from: i64,
         patience: Duration,
+        at_end: AtEnd,
         each: &mut impl FnMut(&BorrowedMessage<'_>) -> Result<ControlFlow<()>, Stop>,
     ) -> Result<(), Stop> {
         let consumer = self.consumer()?;
@@ -171,8 +233,9 @@ impl Reader {
                         }
                     }
                 }
+                Some(Err(DriverError::PartitionEOF(_))) if at_end == AtEnd::Return => return Ok(()),
                 // Of what was read before.
-                Some(Ok(_)) | None => {}
+                Some(Ok(_) | Err(DriverError::PartitionEOF(_))) | None => {}
                 Some(Err(error)) => match meaning_of(&error) {
                     Meaning::Gone => return Err(Stop::Gone(told(&error))),
                     Meaning::Permanent(_) => {

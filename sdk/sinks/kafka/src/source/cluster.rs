@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{
     connection::Brokers,
-    ends::{ends_of, partitions_of},
+    ends::{checked_offsets, ends_of, offsets_of, partitions_of},
     events::{Events, close},
     failure::{Meaning, code_of, describe, meaning_of, told},
     ffi,
@@ -339,20 +339,6 @@ pub(crate) fn consumer_config(brokers: &Brokers, group: &str) -> ClientConfig {
         .set("isolation.level", "read_committed")
         .set("enable.partition.eof", "true");
     config
-}
-
-fn checked_offsets(list: &TopicPartitionList) -> KafkaResult<BTreeMap<i32, i64>> {
-    list.elements().iter().try_for_each(|element| element.error())?;
-    Ok(offsets_of(list))
-}
-
-/// The partitions of which an offset is known.
-fn offsets_of(list: &TopicPartitionList) -> BTreeMap<i32, i64> {
-    let offsets = list.elements().into_iter().filter_map(|element| match element.offset() {
-        Offset::Offset(next) => Some((element.partition(), next)),
-        _ => None,
-    });
-    offsets.collect()
 }
 
 pub(crate) fn cannot(doing: &str, error: &DriverError) -> Cause {

@@ -61,7 +61,7 @@ fn a_broker_that_is_killed_at_any_step_loses_and_doubles_nothing() {
     let topic = cluster.topic("killed", 1, &[]);
     let first = cluster.sink(&topic).build().unwrap();
     // Makes the topics that all of them need.
-    block_on(first.committer()).unwrap();
+    block_on(first.writer()).unwrap();
     // One death is enough for all steps: at each of them a client stands still until the broker is back, or this test has failed.
     let gate = Arc::new(RwLock::new(()));
     let closed = gate.write().unwrap();

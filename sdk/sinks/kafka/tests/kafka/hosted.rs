@@ -125,7 +125,7 @@ async fn a_topic_policy_is_worked_around_or_named() {
     let untunable = sink("untunable");
     let handle = stage(&untunable, &txn(1), &topic, &["1"]).await;
     assert_eq!(commit_until_told(&untunable, &txn(1), &handle).await, Committed::Now);
-    let error = permanent(sink("uncompacted").committer().await);
+    let error = permanent(sink("uncompacted").writer().await);
     assert!(error.contains("uncompacted.markers with 16 partitions, cleanup.policy=compact: Policy"), "{error}");
 }
 

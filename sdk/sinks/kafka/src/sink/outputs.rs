@@ -1,0 +1,106 @@
+//! Evidence that the output topics still have a job's commits: their ids, and the end offsets after each commit.
+//! Retention and compaction change neither.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ratified_runtime::SinkError;
+use serde::{Deserialize, Serialize};
+
+use super::reader::Reader;
+
+/// Bounds the size of a commit marker.
+const MAX_PARTITIONS: usize = 1000;
+
+/// Part of the commit marker.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Outputs(BTreeMap<String, Output>);
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Output {
+    id: Option<String>,
+    ends: BTreeMap<i32, i64>,
+}
+
+impl Outputs {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds partitions whose rows the brokers have acknowledged. Blocks.
+    pub(super) fn record(&mut self, reader: &Reader, topic: &str, partitions: &BTreeSet<i32>) -> Result<(), SinkError> {
+        let id = match self.0.get(topic) {
+            // If the topic was recreated since it was verified, the old id makes the next check fail.
+            Some(known) => known.id.clone(),
+            None => reader.topic_id(topic)?,
+        };
+        self.add(topic, Output { id, ends: reader.ends_of(topic, partitions.iter().copied())? });
+        Ok(())
+    }
+
+    fn add(&mut self, topic: &str, written: Output) {
+        let mut count: usize = self.0.values().map(|output| output.ends.len()).sum();
+        let output = self.0.entry(topic.to_owned()).or_default();
+        output.id = written.id;
+        for (partition, end) in written.ends {
+            if let Some(known) = output.ends.get_mut(&partition) {
+                *known = end.max(*known);
+            } else if count < MAX_PARTITIONS {
+                output.ends.insert(partition, end);
+                count += 1;
+            }
+        }
+    }
+
+    /// Checks the topics that the sink still writes, and returns their part of the evidence. Blocks.
+    pub(super) fn verify(mut self, reader: &Reader, topics: &[String]) -> Result<Self, SinkError> {
+        self.0.retain(|topic, _| topics.contains(topic));
+        for (topic, stored) in &self.0 {
+            let id = reader.topic_id(topic)?;
+            let count = || reader.partitions(topic).map(Option::unwrap_or_default);
+            let is_recreated = match (&stored.id, &id) {
+                (Some(stored), Some(found)) => stored != found,
+                _ => stored.ends.keys().next_back() >= Some(&count()?),
+            };
+            if is_recreated {
+                return Err(SinkError::lost(format!("Kafka topic {topic} was recreated, and lacks the job's output")));
+            }
+            let ends = reader.ends_of(topic, stored.ends.keys().copied())?;
+            if let Some((partition, found, end)) = stored.truncation(&ends) {
+                return Err(SinkError::lost(format!(
+                    "Kafka topic {topic} [{partition}] was truncated: it ends at offset {found}, and the job's output \
+                     reached offset {end}"
+                )));
+            }
+        }
+        Ok(self)
+    }
+}
+
+impl Output {
+    /// The first partition that has become shorter, with its present and its earlier end.
+    fn truncation(&self, found: &BTreeMap<i32, i64>) -> Option<(i32, i64, i64)> {
+        let mut ends = self.ends.iter().filter_map(|(partition, end)| Some((*partition, *found.get(partition)?, *end)));
+        ends.find(|(_, found, end)| found < end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn output(ends: impl IntoIterator<Item = (i32, i64)>) -> Output {
+        Output { id: Some("T".to_owned()), ends: ends.into_iter().collect() }
+    }
+
+    #[test]
+    fn ends_accumulate_up_to_the_limit_and_never_decrease() {
+        let mut outputs = Outputs::default();
+        outputs.add("t", output([(0, 5), (1, 7)]));
+        outputs.add("t", output([(1, 6), (2, 1)]));
+        assert_eq!(serde_json::to_string(&outputs).unwrap(), r#"{"t":{"id":"T","ends":{"0":5,"1":7,"2":1}}}"#);
+        assert_eq!(outputs.0["t"].truncation(&[(0, 5), (1, 9), (2, 1)].into()), None);
+        assert_eq!(outputs.0["t"].truncation(&[(0, 5), (1, 6), (2, 1)].into()), Some((1, 6, 7)));
+        outputs.add("u", output((0..2000).map(|partition| (partition, 1))));
+        assert_eq!(outputs.0["u"].ends.len(), MAX_PARTITIONS - 3);
+    }
+}
