@@ -23,6 +23,7 @@
 
 mod abort;
 mod cancel;
+mod claims;
 mod commit;
 mod kill;
 mod listing;
@@ -54,6 +55,7 @@ pub use self::{
         cancelled_abort_can_be_completed, cancelled_commit_can_be_repeated, cancelled_commit_publishes_once,
         cancelled_staging_publishes_nothing,
     },
+    claims::claims_are_shared_and_apart_from_the_output,
     commit::{
         an_older_commit_is_still_already, commit_after_a_crash_makes_the_records_visible,
         commit_after_abort_is_rejected, commit_from_another_instance_makes_the_records_visible,
@@ -225,12 +227,13 @@ mode![
 ];
 
 mode![
-    /// Checks `write_borrowed`, `check_record`, `try_write` and `undo_write`.
+    /// Checks `write_borrowed`, `check_record`, `try_write`, `undo_write` and `claims`.
     run_optional_methods, SinkHarness, OPTIONAL_METHOD_CHECKS:
     write_borrowed_leaves_its_records,
     check_record_stages_nothing,
     try_write_stages_all_or_nothing,
     undo_write_removes_the_last_batch,
+    claims_are_shared_and_apart_from_the_output,
 ];
 
 mode![

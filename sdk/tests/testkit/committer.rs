@@ -205,4 +205,9 @@ impl SinkCommitter for FileSink {
         let output = files_in(&self.root.join("output"))?;
         Ok(self.fault.is_none().then(|| self.ids(&output, client)))
     }
+
+    fn claims(&self, client: &ClientName) -> Vec<ratified::Claims> {
+        let shared = "all".parse().ok().filter(|_| self.has(Fault::SharesClaims));
+        vec![ratified::author::claims_in_directory(&self.root, shared.as_ref().unwrap_or(client))]
+    }
 }

@@ -60,4 +60,6 @@ pub(crate) enum Fault {
     KeepsPartOfRejectedBatch,
     /// Declares `can_undo` and removes nothing.
     UndoDoesNothing,
+    /// Keeps the claims of all clients together.
+    SharesClaims,
 }

@@ -77,6 +77,7 @@ broken_sinks! {
     check_record_stages: CheckRecordStages, Blocking, check_record_stages_nothing, "[1, 2, 2] are visible";
     keeps_part_of_a_batch: KeepsPartOfRejectedBatch, Blocking, try_write_stages_all_or_nothing, "[1, 2, 4] are";
     undo_does_nothing: UndoDoesNothing, Blocking, undo_write_removes_the_last_batch, "[1, 2, 3, 4] are visible";
+    shares_claims: SharesClaims, Blocking, claims_are_shared_and_apart_from_the_output, "for another client";
 }
 
 #[test]

@@ -77,7 +77,7 @@ async fn a_wrapper_of_the_required_methods_drops_everything_else() {
     let failure = wrapper_keeps_optional_methods(RequiredOnly, || 1_u64).await.unwrap_err();
     assert_eq!(
         failure.seen,
-        "the wrapper drops places, is_ordered, checkpoint_hint, record_size, fence, list_visible, can_undo, \
+        "the wrapper drops places, is_ordered, checkpoint_hint, record_size, fence, claims, list_visible, can_undo, \
          reads_earlier_commits, check_record, write_borrowed, try_write, undo_write, is_full, staged_bytes, \
          verify_committed; forward them, or use author::Wrapped"
     );

@@ -11,8 +11,8 @@ use async_trait::async_trait;
 use ratified_protocol::{ClientName, Epoch, TxnId};
 
 use crate::{
-    Capabilities, CheckpointHint, Committed, Place, RecordSize, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink,
-    TxnContext, WriterCapabilities,
+    Capabilities, CheckpointHint, Claims, Committed, Place, RecordSize, SinkCommitter, SinkError, SinkWriter,
+    TwoPhaseSink, TxnContext, WriterCapabilities, author::claims_in_directory,
 };
 
 pub(super) const STAGED_BYTES: u64 = 4096;
@@ -155,5 +155,9 @@ impl<R: Send + 'static> SinkCommitter for Probe<R> {
 
     async fn fence(&self, _: &ClientName, _: Epoch) -> Result<(), SinkError> {
         self.note("fence", ())
+    }
+
+    fn claims(&self, client: &ClientName) -> Vec<Claims> {
+        vec![claims_in_directory("probe".as_ref(), client)]
     }
 }

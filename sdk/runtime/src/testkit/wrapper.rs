@@ -39,6 +39,7 @@ pub async fn wrapper_keeps_optional_methods<R: Send + 'static, W: TwoPhaseSink>(
     ok("fence", committer.fence(&txn.client, txn.epoch).await)?;
     let listed = ok("list_visible", committer.list_visible(&txn.client).await)?;
     findings.push(("fence", probe.received("fence")));
+    findings.push(("claims", !committer.claims(&txn.client).is_empty()));
     findings.push(("list_visible", probe.received("list_visible") && listed.is_some()));
 
     let mut writer = ok("writer", sink.writer().await)?;
