@@ -103,7 +103,7 @@ impl Input {
 /// Restates the library's remedies in terms of the command line.
 pub(crate) fn explain(error: &anyhow::Error) -> String {
     const OTHER_INPUT: &str = "OUTPUT_DIR holds another input, or rows that have since changed; use a new OUTPUT_DIR. To load \
-         several files into one, pass their directory as INPUT";
+         several files into one, pass their directory as INPUT. To add this input from its start, append `seek --to start`";
     let cause = match error.downcast_ref().and_then(RunError::job_error) {
         Some(JobError::Position(_)) => return OTHER_INPUT.to_owned(),
         Some(JobError::TooManyRejected { rejected, records, cause, .. }) => {
@@ -118,13 +118,13 @@ pub(crate) fn explain(error: &anyhow::Error) -> String {
     };
     match cause {
         Some(FileSourceError::Changed { path, .. }) => format!("{}: {OTHER_INPUT}", path.display()),
-        Some(cause @ (FileSourceError::Grown { .. } | FileSourceError::StillWritten { .. })) => {
-            format!("{cause}\nflag: --require-line-end")
+        Some(FileSourceError::Grown { .. } | FileSourceError::StillWritten { .. }) => {
+            format!("{error:#}\nflag: --require-line-end")
         }
-        Some(cause @ FileSourceError::StrayQuote { .. }) => {
-            format!("{cause}\nflags: --max-record-lines 1, --no-quoting")
+        Some(FileSourceError::StrayQuote { .. }) => {
+            format!("{error:#}\nflags: --max-record-lines 1, --no-quoting")
         }
-        Some(cause @ FileSourceError::Header { .. }) => format!("{cause}\nflags: --skip-lines N, --delimiter CHAR"),
+        Some(FileSourceError::Header { .. }) => format!("{error:#}\nflags: --skip-lines N, --delimiter CHAR"),
         _ => format!("{error:#}"),
     }
 }

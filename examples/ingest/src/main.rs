@@ -12,7 +12,7 @@ use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 use ratified::{
     TwoPhaseSink,
-    job::{FileSource, JobBuilder, JobSource},
+    job::{FileSource, JobBuilder, JobCommand, JobSource},
     prelude::*,
     sinks::file::MAX_RECORD_BYTES,
 };
@@ -22,7 +22,6 @@ use crate::{
     record::{Record, Value},
 };
 
-/// Loads CSV or JSON Lines into a directory exactly once. Run the same command again to resume, or to add new rows.
 #[derive(Parser)]
 struct Args {
     #[command(flatten)]
@@ -35,16 +34,38 @@ struct Args {
     /// Continue even if almost all records are unreadable
     #[arg(long)]
     no_reject_limit: bool,
+    #[arg(skip)]
+    command: Option<JobCommand>,
+}
+
+#[derive(Parser)]
+#[command(
+    about = "Loads CSV or JSON Lines into a directory exactly once. Run the same command again to resume, or to add new rows"
+)]
+struct CommandLine {
+    #[command(flatten)]
+    args: Args,
+    #[command(subcommand)]
+    command: Option<JobCommand>,
+}
+
+fn parse_args() -> Args {
+    match CommandLine::try_parse() {
+        Ok(CommandLine { args, command }) => Args { command, ..args },
+        // INPUT or OUTPUT_DIR may have the name of a command.
+        Err(error) => Args::try_parse().unwrap_or_else(|_| error.exit()),
+    }
 }
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let Err(error) = ingest(&Args::parse()).await else { return ExitCode::SUCCESS };
-    eprintln!("error: {}", input::explain(&error));
-    ExitCode::FAILURE
+    ingest(&parse_args()).await.unwrap_or_else(|error| {
+        eprintln!("error: {}", input::explain(&error));
+        error.downcast_ref().map_or(ExitCode::FAILURE, RunError::exit_code)
+    })
 }
 
-async fn ingest(args: &Args) -> Result<()> {
+async fn ingest(args: &Args) -> Result<ExitCode> {
     let (is_json, out) = (args.input.is_json().await?, &args.output_dir);
     fs::create_dir_all(out).with_context(|| format!("cannot create the directory {}", out.display()))?;
     ensure!(!args.input.contains(out), "the output would be read as input; choose an OUTPUT_DIR outside INPUT");
@@ -53,14 +74,14 @@ async fn ingest(args: &Args) -> Result<()> {
 
 type Open<V> = fn(&Input) -> FileSource<Record<V>>;
 
-async fn read<V: Value>(args: &Args, open: Open<V>) -> Result<()> {
+async fn read<V: Value>(args: &Args, open: Open<V>) -> Result<ExitCode> {
     if args.input.path.is_file() {
         return write(args, || open(&args.input)).await;
     }
     write(args, || DirectorySource::new(open(&args.input)).index_dir(args.output_dir.join("_state/files"))).await
 }
 
-async fn write<V: Value, S>(args: &Args, source: impl Fn() -> S) -> Result<()>
+async fn write<V: Value, S>(args: &Args, source: impl Fn() -> S) -> Result<ExitCode>
 where
     S: JobSource<Value = Record<V>, Source = S> + ratified::job::Source,
 {
@@ -77,11 +98,11 @@ where
     run(args, Job::named("ingest").source(source()).sink(sink)).await
 }
 
-async fn run(args: &Args, job: JobBuilder<impl JobSource, impl TwoPhaseSink>) -> Result<()> {
+async fn run(args: &Args, job: JobBuilder<impl JobSource, impl TwoPhaseSink>) -> Result<ExitCode> {
     let bar =
         ProgressBar::new(1000).with_style(ProgressStyle::with_template("{wide_bar} {percent}% {msg}, {eta} left")?);
     let (shown, mut next_line, rejected) = (bar.clone(), 1, args.output_dir.join("_rejected"));
-    let summary = job
+    let job = job
         // Not .jsonl, so that a reader of OUTPUT_DIR/**/*.jsonl finds only data.
         .dead_letters(FileSink::json(&rejected).extension("txt"))
         .dead_letter_budget(if args.no_reject_limit {
@@ -98,14 +119,16 @@ async fn run(args: &Args, job: JobBuilder<impl JobSource, impl TwoPhaseSink>) ->
                 eprintln!("{}% {}", shown.position() / 10, shown.message());
                 next_line = progress.elapsed.as_secs() + 5;
             }
-        })
-        .run()
-        .await;
+        });
+    if args.command.as_ref().is_some_and(|command| !matches!(command, JobCommand::Run)) {
+        return Ok(job.run_command(args.command.clone()).await);
+    }
+    let summary = job.with_commands().run().await;
     bar.finish_and_clear();
     let summary = summary?;
     println!("{summary}\noutput: {}", args.output_dir.display());
     if summary.dead_letters > 0 {
         println!("unreadable records, with line numbers and reasons: {}", rejected.display());
     }
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }
