@@ -16,6 +16,8 @@ mod budget;
 mod builder;
 mod channel;
 mod chaos;
+mod commands;
+mod continuity;
 mod dead_letters;
 mod engine;
 mod fencing;

@@ -209,12 +209,15 @@ async fn an_error_names_its_input() {
         .flat_map(|line| [line.clone(), line]);
     let fail = |line: String| async move { if line == "2500" { Err("404".into()) } else { Ok(line) } };
     let error = run(lines.map_async(32, fail)).await.unwrap_err().to_string();
-    assert!(error.starts_with("the transform failed: 404 (input: ") && error.ends_with("in.txt line 2500)"), "{error}");
+    assert!(
+        error.starts_with("the transform failed: 404 (input: ") && error.contains("in.txt line 2500); "),
+        "{error}"
+    );
 
     let (mut sender, source) = channel::<u64, u64>(10);
     let job = run(Job::named("channel").source(source).try_map(|number| Ok(u8::try_from(number)?)));
     let (result, _) = tokio::join!(job, sender.send(41, 300));
-    assert!(result.unwrap_err().to_string().ends_with("(input: record 1 of the 1 that end at Some(41))"));
+    assert!(result.unwrap_err().to_string().contains("(input: record 1 of the 1 that end at Some(41))"));
 }
 
 #[tokio::test]
@@ -225,6 +228,6 @@ async fn a_rejection_without_a_dead_letter_sink_names_the_input_and_the_remedy()
     {
         let job = steps.sink(world.sink.clone()).coordinator_api(world.api()).checkpoint_interval(Duration::MAX);
         let error = job.run().await.unwrap_err().to_string();
-        assert!(error.contains("four") && error.contains("at 5)") && error.ends_with(".dead_letters(sink)"), "{error}");
+        assert!(error.contains("four") && error.contains("at 5)") && error.contains(".dead_letters(sink)"), "{error}");
     }
 }

@@ -8,6 +8,7 @@ pub(crate) mod descriptors;
 pub(crate) mod numbers;
 pub(crate) mod proxy;
 pub(crate) mod sink;
+pub(crate) mod site;
 
 use std::{
     net::SocketAddr,

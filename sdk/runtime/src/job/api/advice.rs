@@ -19,6 +19,9 @@ const BEHIND_JOB: &str = "Connect to a destination that has this commit. Otherwi
 const DAMAGED: &str = "To load everything again, empty the destination and use `seek --to start`. To continue without \
     the lost output, use `accept`";
 
+const RELOAD: &str = "Connect to a destination that has this output. Otherwise empty the destination and load it again \
+    with `reset`, or continue without the lost output with `accept`";
+
 pub(super) struct Explained {
     pub(super) text: String,
     pub(super) names_commands: bool,
@@ -35,14 +38,15 @@ pub(super) fn fact(error: &RuntimeError) -> String {
     )
 }
 
-pub(super) fn explain(error: &JobError) -> Explained {
-    match with_commands(error) {
+/// A source with boundaries, such as change capture, discards its committed input, so it cannot seek back.
+pub(super) fn explain(error: &JobError, has_boundaries: bool) -> Explained {
+    match with_commands(error, has_boundaries) {
         Some(text) => Explained { text, names_commands: true },
         None => Explained { text: plain(error), names_commands: false },
     }
 }
 
-fn with_commands(error: &JobError) -> Option<String> {
+fn with_commands(error: &JobError, has_boundaries: bool) -> Option<String> {
     Some(match error {
         JobError::Rejected(Rejection { error, position, .. })
             if unreadable(error).is_some_and(Unreadable::lacks_position) =>
@@ -71,12 +75,12 @@ fn with_commands(error: &JobError) -> Option<String> {
             format!("{}: resuming would duplicate records. {UNKNOWN_OUTPUT}", fact(error))
         }
         JobError::Runtime(error @ RuntimeError::Sink { call, .. }) if error.is_loss() => {
-            let has_records = [BEHIND, "sink.commit"].contains(call);
-            format!(
-                "the destination has lost output: {}. {}",
-                fact(error),
-                if has_records { BEHIND_JOB } else { DAMAGED }
-            )
+            let remedy = match *call {
+                _ if has_boundaries => RELOAD,
+                BEHIND | "sink.commit" => BEHIND_JOB,
+                _ => DAMAGED,
+            };
+            format!("the destination has lost output: {}. {remedy}", fact(error))
         }
         JobError::Runtime(RuntimeError::NotRegistered { .. }) => format!("{error}. To start over, use `reset`"),
         JobError::Runtime(RuntimeError::Coordinator(cause))

@@ -103,6 +103,11 @@ impl RunError {
         Self { message: message.to_string(), names_commands: false, job_error: None, summary: None }
     }
 
+    pub(super) fn of(error: JobError, has_boundaries: bool) -> Self {
+        let Explained { text, names_commands } = explain(&error, has_boundaries);
+        Self { names_commands, job_error: Some(Box::new(error)), ..Self::setup(text) }
+    }
+
     pub(super) fn interruption(summary: Summary) -> Self {
         let message = format!("a signal interrupted the job before the end of its input. {summary}");
         Self { summary: Some(Box::new(summary)), ..Self::setup(message) }
@@ -150,8 +155,7 @@ impl RunError {
 
 impl From<JobError> for RunError {
     fn from(error: JobError) -> Self {
-        let Explained { text, names_commands } = explain(&error);
-        Self { names_commands, job_error: Some(Box::new(error)), ..Self::setup(text) }
+        Self::of(error, false)
     }
 }
 

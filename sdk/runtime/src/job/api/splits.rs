@@ -1,6 +1,9 @@
 //! Creates a supervised driver for each split of a named job, and sums their results.
 
-use std::sync::{Arc, Mutex, PoisonError, atomic::AtomicBool};
+use std::sync::{
+    Arc, Mutex, PoisonError,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
 
 use ratified_protocol::ClientName;
 use tokio::time::Instant;
@@ -43,6 +46,7 @@ pub(super) struct Splits<J: JobSource, S: TwoPhaseSink> {
     pub(super) context: Context,
     summary: Mutex<Summary>,
     has_opened: Arc<AtomicBool>,
+    has_boundaries: AtomicBool,
 }
 
 impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
@@ -54,7 +58,16 @@ impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
         context: Context,
     ) -> Self {
         let summary = Mutex::new(Summary::new(name.clone()));
-        Self { name, steps, sinks: Arc::new(sinks), settings, context, summary, has_opened: Arc::default() }
+        Self {
+            name,
+            steps,
+            sinks: Arc::new(sinks),
+            settings,
+            context,
+            summary,
+            has_opened: Arc::default(),
+            has_boundaries: false.into(),
+        }
     }
 
     pub(super) async fn run(self, source: J) -> Result<Summary, RunError> {
@@ -65,7 +78,7 @@ impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
         source
             .run(runner)
             .await
-            .map_err(RunError::from)
+            .map_err(|error| RunError::of(error, this.has_boundaries.load(Relaxed)))
             .inspect_err(|error| fenced.set(u8::from(error.is_fenced())))?;
         let summary = this.update(|summary| summary.clone());
         let ended = match summary.last_attempt::<<J::Source as Source>::Position>() {
@@ -108,6 +121,7 @@ impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
 
     async fn run_split(self: Arc<Self>, source: J::Source, split: Option<Split>) -> Result<(), JobError> {
         let (is_bounded, is_whole_job) = (source.capabilities().is_bounded, split.is_none());
+        self.has_boundaries.fetch_or(source.capabilities().has_boundaries, Relaxed);
         let mut counted = Counted { supervisor: self.supervisor(source, split), splits: &self };
         let report = counted.supervisor.run().await?;
         self.update(|summary| {

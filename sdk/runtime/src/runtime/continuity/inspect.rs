@@ -161,6 +161,12 @@ impl<C: Applier> Inspector<C> {
         visible.map_err(|error| RuntimeError::Sink { call: "sink.list_visible", error })
     }
 
+    /// An inspector of a part of the sink.
+    pub(crate) fn narrowed(&self, narrow: impl FnOnce(&C) -> C) -> Self {
+        let env = Env::new(self.env.coordinator.clone(), narrow(&self.env.committer), &self.settings);
+        Self { env, settings: self.settings.clone(), place: self.place.clone(), is_exclusive: self.is_exclusive }
+    }
+
     /// The last commit that the destination has, or `None` if it has none. The inner error says why that is unknown.
     pub(crate) async fn published(
         &self,

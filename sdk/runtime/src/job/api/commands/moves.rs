@@ -118,8 +118,10 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
     }
 
     async fn plan_accept(&mut self, part: &mut Part<J>) -> Result<Option<Move>, JobError> {
-        let committed = if part.source.is_some() { part.position()? } else { None };
-        let relocation = match &mut part.source {
+        // A job meets the destination first, so no error has named a loss of input yet.
+        let asks_source = part.source.is_some() && part.found.problem.is_none();
+        let committed = if asks_source { part.position()? } else { None };
+        let relocation = match part.source.as_mut().filter(|_| asks_source) {
             Some(source) => source.relocate(&Relocate::PastLoss, committed.as_ref()).await.map_err(refused)?,
             None => None,
         };
@@ -175,7 +177,9 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         if part.found.problem.is_none() && part.found.pending == 0 {
             return Ok(resolving(part, None, false));
         }
-        let published = inspector.published(&part.client).await?.map_err(|why| {
+        // Dead letters may be elsewhere, and then survive a restore of the output.
+        let output = inspector.narrowed(|committer| committer.without_letters());
+        let published = output.published(&part.client).await?.map_err(|why| {
             JobError::Command(format!(
                 "cannot tell how far the destination of {} has come: {why}. Empty it and use `seek --to start`, or continue \
                  as it is with `accept`",

@@ -208,6 +208,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         let described =
             source.as_ref().zip(position.as_ref().and_then(Option::as_ref)).map(|(source, at)| source.describe(at));
         let stored = found.last.as_ref().and_then(|last| describe_position(last.payload.as_ref()?.as_bytes()));
+        let has_boundaries = source.as_ref().is_some_and(|source| source.capabilities().has_boundaries);
         let mut lag = SourceProgress::default();
         if let Some((probe, position)) = source.and_then(|source| source.lag_probe()).zip(position) {
             match tokio::time::timeout(STATUS_TIMEOUT, probe.lag(position.as_ref())).await {
@@ -234,7 +235,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
             owner: found.item.and_then(|item| Some((item.owner?, item.epoch))),
             claimed_by: found.holder.map(|(_, owner)| owner),
             destination: Some(found.lineage.destination).filter(|destination| !destination.is_empty()),
-            problem: problem.map(|problem| advice::explain(&problem.into()).text),
+            problem: problem.map(|problem| advice::explain(&problem.into(), has_boundaries).text),
             actions: found.lineage.actions,
         }
     }

@@ -14,6 +14,12 @@ pub(crate) struct Committer<C> {
     pub(super) letters: Option<CompositeCommitter>,
 }
 
+impl<C: Clone> Committer<C> {
+    pub(in crate::job) fn without_letters(&self) -> Self {
+        Self { output: self.output.clone(), letters: None }
+    }
+}
+
 #[async_trait]
 impl<C: SinkCommitter> SinkCommitter for Committer<C> {
     type Handle = Handle<C::Handle>;
