@@ -173,3 +173,31 @@ fn parquet_has_the_columns_of_all_records() {
     let columns = python(&dir, "import pyarrow.parquet as pq\nresult = list(pq.read_table('out').to_pydict().items())");
     assert_eq!(columns, json!([["z", ["007", null]], ["a", [null, "1.10"]], ["late", [null, "[1]"]]]));
 }
+
+#[test]
+fn the_commands_preview_confirm_and_resolve_a_lost_state() {
+    let dir = input("in.csv", "a,b\n1,2\n3\n");
+    // An output directory may have the name of a command.
+    ingest(&dir, "in.csv status").unwrap();
+    ingest(&dir, "in.csv out run").unwrap();
+    assert!(ingest(&dir, "in.csv out status").unwrap().contains("position     in.csv line 3"));
+    fs::remove_dir_all(dir.path().join("out/_state")).unwrap();
+    fs::write(dir.path().join("in.csv"), "a,b\n1,2\n3\n5,6\n").unwrap();
+    let error = ingest(&dir, "in.csv out").unwrap_err();
+    let advised = format!("in.csv out {}", error.split('`').nth(1).unwrap());
+    assert!(ingest(&dir, &advised).unwrap_err().contains("--yes"));
+    assert!(ingest(&dir, &format!("{advised} --dry-run --yes")).unwrap().contains("nothing was changed"));
+    ingest(&dir, "in.csv out").unwrap_err();
+    ingest(&dir, &format!("{advised} --yes --reason disk")).unwrap();
+    ingest(&dir, "in.csv out").unwrap();
+    assert!(ingest(&dir, "in.csv out status").unwrap().contains("(reason: disk)"));
+
+    assert!(ingest(&dir, "in.csv out redrive out/_rejected --yes").unwrap_err().contains("not delivered"));
+    let letters = content(&dir.path().join("out/_rejected"), "txt");
+    fs::write(dir.path().join("fixed"), letters.replace(r#""content":"3""#, r#""content":"3,4""#)).unwrap();
+    for _ in 0..2 {
+        ingest(&dir, "in.csv out redrive fixed --yes").unwrap();
+    }
+    assert_eq!(output(&dir), "{\"a\":\"1\",\"b\":\"2\"}\n{\"a\":\"5\",\"b\":\"6\"}\n{\"a\":\"3\",\"b\":\"4\"}\n");
+    assert_eq!(command(&dir, "in.csv out seek").output().unwrap().status.code(), Some(2));
+}
