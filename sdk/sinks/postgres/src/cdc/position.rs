@@ -45,6 +45,9 @@ pub struct CdcPosition {
     pub(super) last_commit: (Lsn, Option<i64>),
     /// The encoded state of the publication.
     pub(super) tables: Bytes,
+    /// The tokens of changes that the `accept` command has passed, until the stream has caught up with them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) accepted: Vec<String>,
 }
 
 impl CdcPosition {

@@ -31,7 +31,7 @@ const OLDEST_WRITER: &str = "SELECT to_json(name)::text FROM ( \
 pub(super) struct Slot {
     active_pid: Option<i32>,
     is_lost: bool,
-    is_suitable: bool,
+    pub(super) is_suitable: bool,
     pub(super) confirmed: Lsn,
     pub(super) wal_end: Lsn,
     pub(super) retained_bytes: f64,
@@ -121,7 +121,7 @@ pub(super) async fn check_unused(settings: &Settings) -> Result<(), Cause> {
     }
     Err(Cause::new(format!(
         "replication slot {name} exists, but this job did not create it; use another slot name. If nothing needs its \
-         changes, run SELECT pg_drop_replication_slot('{name}')"
+         changes, take it over with `accept`, or run SELECT pg_drop_replication_slot('{name}')"
     )))
 }
 
@@ -130,7 +130,10 @@ pub(super) async fn retire(settings: &Settings) -> Result<bool, Cause> {
     if Slot::released(&session, settings).await?.is_none() {
         return Ok(false);
     }
+    remove(&session, &settings.slot).await.map(|()| true)
+}
+
+pub(super) async fn remove(session: &Session, name: &str) -> Result<(), Cause> {
     let sql = "SELECT FROM pg_drop_replication_slot($1)";
-    session.query_typed("drop the slot", sql, &[(&settings.slot, Type::NAME)]).await.map_err(Failure::into_cause)?;
-    Ok(true)
+    session.query_typed("drop the slot", sql, &[(&name, Type::NAME)]).await.map(drop).map_err(Failure::into_cause)
 }

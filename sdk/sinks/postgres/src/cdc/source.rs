@@ -12,11 +12,16 @@ use std::{
 use async_trait::async_trait;
 use ratified_runtime::{
     Cause,
-    job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceCapabilities, SourceProgress},
+    job::{
+        DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities,
+        SourceProgress,
+    },
 };
+use tokio::sync::watch;
 
 use super::{
-    CdcPosition, Change, Lsn, Publication, checks, monitor::Monitor, slot, snapshot::Snapshot, stream::Stream,
+    CdcPosition, Change, Lsn, Publication, checks, commands, lag::WalLag, monitor::Monitor, slot, snapshot::Snapshot,
+    stream::Stream,
 };
 use crate::{Database, PostgresError, database::checked_name};
 
@@ -31,6 +36,8 @@ pub(super) struct Settings {
     pub(super) accepted: Vec<String>,
     /// The job commits the slot's name before the slot is created, and so can recognize another owner's.
     pub(super) claims_slot: bool,
+    /// The stream is read only to find the change that stops it.
+    pub(super) is_rehearsal: bool,
     feeds_mirror: Arc<AtomicBool>,
 }
 
@@ -65,6 +72,7 @@ pub struct CdcSource {
     bytes_read: u64,
     /// The commit time of the last record, unless the source has caught up since.
     last_commit_ms: Option<i64>,
+    snapshot_rows: watch::Sender<Option<u64>>,
 }
 
 impl CdcSource {
@@ -89,6 +97,7 @@ impl CdcSource {
             allow_removed_tables: false,
             accepted: Vec::new(),
             claims_slot: false,
+            is_rehearsal: false,
             feeds_mirror: Arc::default(),
         };
         let (position, acknowledged) = Default::default();
@@ -100,6 +109,7 @@ impl CdcSource {
             acknowledged,
             bytes_read: 0,
             last_commit_ms: None,
+            snapshot_rows: watch::Sender::new(None),
         })
     }
 
@@ -135,7 +145,7 @@ impl CdcSource {
     }
 
     /// Continues past the schema or publication change whose error gave this token. A later change has another token.
-    /// May be called more than once.
+    /// May be called more than once. A job's `accept` command does the same without a token.
     #[must_use]
     pub fn accept(mut self, token: impl Into<String>) -> Self {
         self.settings.accepted.push(token.into());
@@ -170,6 +180,7 @@ impl CdcSource {
 
     async fn read_snapshot(&mut self, mut snapshot: Box<Snapshot>, max_records: usize) -> Result<Read<Change>, Cause> {
         let changes = snapshot.read(max_records).await?;
+        self.snapshot_rows.send_replace(Some(if snapshot.is_complete() { 0 } else { snapshot.estimated_remainder() }));
         if snapshot.is_complete() {
             (self.position, self.phase) = (snapshot.end, Phase::Disconnected);
         } else {
@@ -293,6 +304,33 @@ impl Source for CdcSource {
             stream.acknowledge(self.acknowledged).await;
         }
         Ok(())
+    }
+
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<CdcPosition>>> {
+        Some(Arc::new(WalLag::new(self.settings.clone(), self.snapshot_rows.subscribe())))
+    }
+
+    /// Passes the schema or publication change that stops the job. Every `seek` is an error.
+    async fn relocate(
+        &mut self,
+        request: &Relocate,
+        committed: Option<&CdcPosition>,
+    ) -> Result<Option<Relocation<CdcPosition>>, Cause> {
+        self.phase = Phase::Closed;
+        commands::relocate(&self.settings, request, &committed.cloned().unwrap_or_default()).await
+    }
+
+    async fn parse_letter(&mut self, _: &DeadLetter) -> Result<Change, Cause> {
+        Err(Cause::new(
+            "a captured change cannot be redriven, because it would overwrite later changes of its row; update the row \
+             in the source, so that the job captures it again",
+        ))
+    }
+
+    /// Drops the slot if the position shows that it is this job's.
+    async fn release(&mut self, committed: Option<&CdcPosition>) -> Result<(), Cause> {
+        self.phase = Phase::Closed;
+        commands::release(&self.settings, &committed.cloned().unwrap_or_default()).await
     }
 
     fn progress(&self) -> SourceProgress {

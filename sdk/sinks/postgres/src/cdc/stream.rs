@@ -92,7 +92,7 @@ impl Stream {
         let mut connection = slot::connect(settings, &control).await?;
         position.timeline = lineage::verify(&mut connection, control.server.database, &position).await?;
         Slot::usable(Slot::released(&control.session, settings).await?, name)?;
-        let tracker = Tracker::open(control, settings, &position.tables).await?;
+        let tracker = Tracker::open(control, settings, &position).await?;
         // Replication commands have no escape string syntax.
         let publication = identifier(&settings.publication.name).replace('\'', "''");
         let (slot, start) = (identifier(name), position.last_commit.0);
@@ -255,7 +255,8 @@ impl Stream {
         let since = *self.draining_since.get_or_insert_with(Instant::now);
         let (lsn, time) = self.position.last_commit;
         let is_committed = self.acknowledged > lsn || (self.acknowledged == lsn && time.is_none());
-        let is_needless = self.settings.allow_schema_changes && !self.settings.feeds_mirror();
+        let is_needless =
+            self.settings.is_rehearsal || (self.settings.allow_schema_changes && !self.settings.feeds_mirror());
         let is_over = is_committed || is_needless || self.is_inside || since.elapsed() >= self.settings.timeout();
         self.draining_since.take_if(|_| is_over).is_some()
     }
@@ -266,6 +267,9 @@ impl Stream {
         }
         let altered = self.tracker.advance().await?;
         self.tracker.store(&mut self.position.tables)?;
+        if self.tracker.has_caught_up {
+            self.position.accepted.clear();
+        }
         if self.settings.feeds_mirror() {
             let commit = Commit { lsn: self.position.lsn, xid: None, ..self.decoder.commit };
             for (table, index) in altered.into_iter().zip(0..) {

@@ -11,7 +11,7 @@ use ratified_runtime::Cause;
 use tokio::time::Instant;
 
 use super::{
-    Lsn, START_OVER, TableSchema,
+    CdcPosition, Lsn, START_OVER, TableSchema,
     catalog::{Catalog, Relation, Table},
     checks,
     known::{Digest, Known, KnownTable, digest, shape},
@@ -27,6 +27,15 @@ const MAX_PAUSE: Duration = Duration::from_secs(5);
 const ASYNC_COMMIT_DELAY: Duration = Duration::from_millis(600);
 /// The rows that are sampled to tell VACUUM FULL from a rewrite that changes data.
 const SAMPLE_ROWS: u32 = 1000;
+
+/// A change that stops the job until its token is accepted.
+#[derive(Debug, thiserror::Error)]
+#[error("{change}. {remedy}")]
+pub(super) struct Unaccepted {
+    pub(super) token: String,
+    pub(super) change: String,
+    remedy: String,
+}
 
 #[derive(Clone)]
 struct Reading {
@@ -50,12 +59,14 @@ pub(super) struct Tracker {
 }
 
 impl Tracker {
-    pub(super) async fn open(control: Control, settings: &Settings, stored: &[u8]) -> Result<Self, Cause> {
+    pub(super) async fn open(control: Control, settings: &Settings, position: &CdcPosition) -> Result<Self, Cause> {
         let latest = Reading { catalog: Arc::new(control.catalog().await?), at: Instant::now() };
+        let mut settings = settings.clone();
+        settings.accepted.extend_from_slice(&position.accepted);
         let mut tracker = Self {
             control,
-            settings: settings.clone(),
-            known: Known::decode(stored)?,
+            settings,
+            known: Known::decode(&position.tables)?,
             is_dirty: false,
             pending: latest.clone(),
             next_read: latest.at,
@@ -158,15 +169,13 @@ impl Tracker {
     /// Each gap comes with a digest that no later event shares, so that a token accepts one event only.
     fn require_accepted(&self, gaps: Vec<(String, Digest)>) -> Result<(), Cause> {
         let (gaps, events): (Vec<_>, Vec<_>) = gaps.into_iter().unzip();
-        match self.unaccepted(digest(&events)).filter(|_| !gaps.is_empty()) {
-            None => Ok(()),
-            Some(token) => Err(Cause::new(format!(
-                "{}. The stream does not carry the affected rows. Do not repeat the change in the target now: the job \
-                 may have stopped before or after it. Pause writes to the affected tables, resume with \
-                 accept({token:?}), and when the job has caught up, copy or drop them in the target; otherwise {START_OVER}",
-                gaps.join("; ")
-            ))),
-        }
+        let Some(token) = self.unaccepted(digest(&events)).filter(|_| !gaps.is_empty()) else { return Ok(()) };
+        let remedy = format!(
+            "The stream does not carry the affected rows, so {START_OVER}. To repair only the affected tables instead, do \
+             not repeat the change in the target now: the job may have stopped before or after it. Pause writes to them, \
+             use `accept` or resume with accept({token:?}), and when the job has caught up, copy or drop them in the target"
+        );
+        Err(Cause::new(Unaccepted { token, change: gaps.join("; "), remedy }))
     }
 
     fn unaccepted(&self, event: Digest) -> Option<String> {
@@ -292,9 +301,9 @@ impl Tracker {
             catalog.published().map(KnownTable::of).map(|table| (table.shape, table.versions)).collect();
         if let Some(token) = self.unaccepted(digest(&present)).filter(|_| !is_allowed) {
             let option = if self.settings.feeds_mirror() { "" } else { ", or set allow_schema_changes(true)" };
-            return Err(Cause::new(format!(
-                "{change}. Alter the target to match and resume with accept({token:?}){option}"
-            )));
+            let remedy =
+                format!("Alter the target to match, and use `accept` or resume with accept({token:?}){option}");
+            return Err(Cause::new(Unaccepted { token, change: change.to_owned(), remedy }));
         }
         tracing::info!(change, "the source's schema changed");
         Ok(())

@@ -11,8 +11,11 @@ use super::{
 use crate::database::literal;
 
 const DOING: &str = "validate the source position";
-const REMEDY: &str = "read from the beginning under a new client name, or start once with take_over(true) to resume \
-     after that position";
+const REMEDY: &str = "read all rows again with `seek --to start`, or resume after that position with take_over(true)";
+
+fn lost(fact: String, repair: &str) -> Trouble {
+    Trouble::Lost { fact, remedy: format!("{repair}, {REMEDY}") }
+}
 
 impl Scope<'_> {
     /// Whether the position names a query and tables that it must be compared with.
@@ -22,10 +25,11 @@ impl Scope<'_> {
 
     pub(super) fn check_query(&self, position: &PostgresPosition) -> Result<(), Trouble> {
         if self.must_check(position) && !self.query.is_query_of(position) {
-            return Err(Trouble::Refused(format!(
-                "the stored position {} belongs to another query or position column; {REMEDY}",
+            let fact = format!(
+                "the stored position {} belongs to another query or position column",
                 shown(&position.values())
-            )));
+            );
+            return Err(lost(fact, "restore the query"));
         }
         Ok(())
     }
@@ -47,11 +51,12 @@ impl Scope<'_> {
                 return Ok(true);
             }
         }
-        Err(Trouble::Refused(format!(
+        let fact = format!(
             "a table of the source query was truncated or replaced, and the row at the stored position {} is missing or \
-             different; restore the table, {REMEDY}",
+             different",
             shown(&position.values())
-        )))
+        );
+        Err(lost(fact, "restore the table"))
     }
 
     /// A computed position, such as `created_at::text || id`, can have other values under other settings.
@@ -73,11 +78,10 @@ impl Scope<'_> {
         if before.first().map(key::of_row).transpose()? == now.first().map(key::of_row).transpose()? {
             return Ok(());
         }
-        Err(Trouble::Refused(format!(
-            "position column {} depends on session settings that changed after the position was stored; run the job with \
-             PGTZ={zone:?} and PGDATESTYLE={style:?}, {REMEDY}",
-            self.query.names()
-        )))
+        let names = self.query.names();
+        let fact =
+            format!("position column {names} depends on session settings that changed after the position was stored");
+        Err(lost(fact, &format!("run the job with PGTZ={zone:?} and PGDATESTYLE={style:?}")))
     }
 
     /// Finds rows that `position > $1` never returns.
@@ -92,12 +96,14 @@ impl Scope<'_> {
         }
         let late = in_window.saturating_sub(position.window.start.rows_since);
         if late > 0 && !self.options.ignores_late_rows {
-            return Err(Trouble::Refused(format!(
-                "{late} late row(s) appeared at or before position {} in column {} and would be skipped; give them new \
-                 positions, {REMEDY}. To prevent this, set wait_for_writers(true) or a longer allowed_lateness",
+            let fact = format!(
+                "{late} late row(s) appeared at or before position {} in column {} and would be skipped",
                 shown(&position.values()),
                 self.query.names()
-            )));
+            );
+            let repair =
+                "prevent this with wait_for_writers(true) or a longer allowed_lateness. Give these rows new positions";
+            return Err(lost(fact, repair));
         }
         Ok(())
     }

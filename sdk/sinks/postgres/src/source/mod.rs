@@ -2,10 +2,12 @@
 
 mod checks;
 mod key;
+mod lag;
 mod origin;
 mod poll;
 mod position;
 mod query;
+mod relocate;
 mod text;
 mod watermark;
 
@@ -16,13 +18,14 @@ use tokio_postgres::Row;
 
 pub use self::position::PostgresPosition;
 use self::{
+    lag::RowLag,
     poll::{Connection, Polled},
     query::Query,
 };
 use crate::database::{Database, Failure, PostgresError, checked_name};
 use ratified_runtime::{
     Cause,
-    job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceCapabilities},
+    job::{DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities},
 };
 
 type Decode<R> = Arc<dyn Fn(&Row) -> Result<R, Cause> + Send + Sync>;
@@ -74,12 +77,19 @@ enum Trouble {
     /// Reading on would give a wrong result.
     #[error("{0}")]
     Refused(String),
+    /// Rows at or before the position may never have been read.
+    #[error("{fact}; {remedy}")]
+    Lost { fact: String, remedy: String },
 }
 
 impl Trouble {
     fn into_cause(self) -> Cause {
         let is_temporary = matches!(&self, Self::Database(failure) if failure.certainty().is_some());
-        if is_temporary { Cause::temporary(self) } else { Cause::new(self) }
+        match self {
+            Self::Lost { .. } => Cause::lost(self),
+            _ if is_temporary => Cause::temporary(self),
+            _ => Cause::new(self),
+        }
     }
 }
 
@@ -174,7 +184,8 @@ impl<R> PostgresSource<R> {
     }
 
     /// Resumes after the stored position despite a changed query, a replaced table or late rows. Rows at or before that
-    /// position are never read. The checks apply again after the first new row; set this for one start only.
+    /// position are never read. The checks apply again after the first new row; set this for one start only. A
+    /// job's `accept` command does the same.
     #[must_use]
     pub fn take_over(mut self, takes_over: bool) -> Self {
         self.options.takes_over = takes_over;
@@ -191,6 +202,31 @@ impl<R> PostgresSource<R> {
             }
             polled => polled,
         }
+    }
+
+    async fn plan_move(
+        &self,
+        request: &Relocate,
+        committed: &PostgresPosition,
+    ) -> Result<Option<Relocation<PostgresPosition>>, Trouble> {
+        let mut connection = Connection::open(&self.database).await?;
+        let options = Options { takes_over: false, ..self.options };
+        let mut loss = None;
+        if *request == Relocate::PastLoss {
+            let polled = connection.poll(&self.query, options, committed.clone(), 0).await;
+            let Err(Trouble::Lost { fact, .. }) = polled else { return polled.map(|_| None) };
+            (loss, connection) = (Some(fact), Connection::open(&self.database).await?);
+        }
+        let scope = connection.inspect(&self.query, options).await?;
+        let moved = match loss {
+            Some(fact) => {
+                let effect = format!("reads no row at or before the stored position, although {fact}");
+                Some(Relocation::forward(scope.take_over(committed).await?, effect))
+            }
+            None => scope.relocate(request, committed).await?,
+        };
+        scope.end().await?;
+        Ok(moved)
     }
 
     async fn poll_once(&mut self, limit: usize) -> Result<Polled, Trouble> {
@@ -231,6 +267,29 @@ impl<R: Send + 'static> Source for PostgresSource<R> {
 
     fn capabilities(&self) -> SourceCapabilities {
         SourceCapabilities::default().bounded(!self.options.follows)
+    }
+
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<PostgresPosition>>> {
+        Some(Arc::new(RowLag::new(self.database.clone(), self.query.clone())))
+    }
+
+    /// [`Relocate::At`] takes the values of the position columns, separated by commas, and continues after them.
+    async fn relocate(
+        &mut self,
+        request: &Relocate,
+        committed: Option<&PostgresPosition>,
+    ) -> Result<Option<Relocation<PostgresPosition>>, Cause> {
+        if *request == Relocate::PastFailure {
+            return Ok(None);
+        }
+        self.plan_move(request, &committed.cloned().unwrap_or_default()).await.map_err(Trouble::into_cause)
+    }
+
+    async fn parse_letter(&mut self, _: &DeadLetter) -> Result<R, Cause> {
+        Err(Cause::new(
+            "a dead letter of a PostgreSQL query holds the record's Debug text, which cannot be read back; correct the \
+             row in the source and give it a new position, so that the job reads it again",
+        ))
     }
 
     fn position(&self) -> PostgresPosition {

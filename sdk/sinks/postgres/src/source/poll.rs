@@ -108,8 +108,15 @@ impl Connection {
             position.advance(values, last.try_get(scope.width + 1)?, rows.len());
             scope.adopt(&mut position, true);
         }
-        self.session.run(DOING, "COMMIT").await?;
+        scope.end().await?;
         Ok(Polled { rows, position, is_waiting: matches!(bound, Bound::Waiting | Bound::Until(_)) })
+    }
+
+    /// Starts a transaction that reads no records. The caller must [end](Scope::end) it.
+    pub(super) async fn inspect<'a>(&'a mut self, query: &'a Query, options: Options) -> Result<Scope<'a>, Trouble> {
+        let columns = self.begin(query).await?;
+        let tables = Tables::of(&self.session, query).await?;
+        Ok(Scope { session: &self.session, query, options, tables, columns, width: self.types.len() })
     }
 
     /// Starts the transaction and finds the position columns. This also loads unknown types into the driver, which
@@ -177,6 +184,10 @@ impl State {
 }
 
 impl Scope<'_> {
+    pub(super) async fn end(self) -> Result<(), Failure> {
+        self.session.run(DOING, "COMMIT").await
+    }
+
     pub(super) async fn rows(&self, doing: &str, sql: &Sql<'_>) -> Result<Vec<Row>, Failure> {
         self.session.query_typed(doing, &sql.text, &sql.values).await
     }

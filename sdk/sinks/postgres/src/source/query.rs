@@ -1,5 +1,7 @@
 //! The statements built around the user's query.
 
+use std::time::SystemTime;
+
 use tokio_postgres::types::{ToSql, Type};
 
 use super::{
@@ -12,6 +14,10 @@ use crate::database::identifier;
 /// The alias of the user's query. A column of this name would hide the whole-row reference.
 const ROWS: &str = "ratified_rows";
 
+/// Counting stops here, so that it stays short on a large table.
+pub(super) const MAX_COUNTED: u64 = 1_000_000;
+
+#[derive(Clone)]
 pub(super) struct Query {
     given: String,
     normalized: String,
@@ -140,6 +146,41 @@ impl Query {
             "SELECT EXISTS (SELECT FROM (SELECT * FROM {from} WHERE {at}) AS q ({names}) \
              WHERE pg_catalog.hashtextextended(ROW({names})::text, 0) = {hash})"
         ))
+    }
+
+    pub(super) fn count<'a>(&self, after: &'a Key, until: &'a Key) -> Sql<'a> {
+        let (mut sql, from) = (Sql::default(), &self.from);
+        let (after, until) = (self.compare(&mut sql, ">", after), self.compare(&mut sql, "<=", until));
+        sql.with(format!(
+            "SELECT count(*) FROM (SELECT FROM {from} WHERE {after} AND {until} LIMIT {MAX_COUNTED}) AS q"
+        ))
+    }
+
+    /// The hash of the row at `key`, as [`batch`](Self::batch) computes it.
+    pub(super) fn hash_at<'a>(&self, key: &'a Key) -> Sql<'a> {
+        let (mut sql, from) = (Sql::default(), &self.from);
+        let at = self.compare(&mut sql, "=", key);
+        sql.with(format!("SELECT pg_catalog.hashtextextended({ROWS}::text, 0) FROM {from} WHERE {at} LIMIT 1"))
+    }
+
+    /// The last position whose first column is before this time.
+    pub(super) fn last_before<'a>(&self, time: &'a SystemTime) -> Sql<'a> {
+        let (names, from, has_null) = (self.names(), &self.from, self.has_null(usize::MAX));
+        let (first, order) =
+            (self.list(1, "", str::to_owned), self.list(usize::MAX, ", ", |name| format!("{name} DESC")));
+        let text =
+            format!("SELECT {names} FROM {from} WHERE {first} < $1 AND NOT ({has_null}) ORDER BY {order} LIMIT 1");
+        Sql { text, values: vec![(time, Type::TIMESTAMPTZ)] }
+    }
+
+    /// The age in seconds of the first position after a key, whose first column is a time. Zero if there is none.
+    pub(super) fn age_after<'a>(&self, after: &'a Key) -> Sql<'a> {
+        let (mut sql, first) = (self.first(after, "ASC"), self.list(1, "", str::to_owned));
+        sql.text = format!(
+            "SELECT greatest(0, (SELECT extract(epoch FROM now()) - extract(epoch FROM {first}::timestamptz) FROM ({}) AS q))::float8",
+            sql.text
+        );
+        sql
     }
 
     pub(super) fn has_rows_until<'a>(&self, key: &'a Key) -> Sql<'a> {

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
 mod postgres {
+    mod commands;
     mod ddl;
     mod failures;
     mod mirror;

@@ -14,6 +14,7 @@ mod markers;
 mod orphans;
 mod positions;
 mod records;
+mod relocation;
 mod replaced;
 mod rights;
 mod setup;

@@ -2,6 +2,7 @@
 
 mod by_name;
 mod constraints;
+mod continuity;
 mod invariant;
 mod keyed;
 mod operations;

@@ -1,6 +1,6 @@
 //! Failures of the slot, the server and the connection.
 
-use ratified::job::Source;
+use ratified::job::{Relocate, Source};
 use ratified_postgres::cdc::CdcPosition;
 use ratified_servers::{Cutter, cutter::Side};
 
@@ -30,6 +30,11 @@ async fn a_slot_that_lost_its_wal_stops_the_job() {
     let write = "TRUNCATE t; SELECT pg_switch_wal(); CHECKPOINT; SELECT wal_status FROM pg_replication_slots";
     until(async || server.sql(write).ends_with("lost")).await;
     reader.fails(source(&server), "lost its WAL (see max_slot_wal_keep_size); a new snapshot is needed").await;
+    let mut resetting = source(&server);
+    let error = resetting.relocate(&Relocate::PastLoss, reader.position.as_ref()).await.unwrap_err();
+    assert!(error.to_string().contains("`reset`"), "{error}");
+    resetting.release(reader.position.as_ref()).await.unwrap();
+    assert_eq!(server.sql("SELECT count(*) FROM pg_replication_slots"), "0");
 }
 
 #[tokio::test]

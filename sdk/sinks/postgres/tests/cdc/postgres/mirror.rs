@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use ratified::job::Job;
+use ratified::job::{Command, CommandOptions, Job, JobBuilder};
 use ratified_coordinator::{Config, Coordinator, Handle};
-use ratified_postgres::{Database, MirrorSink};
+use ratified_postgres::{Database, MirrorSink, cdc::CdcSource};
 use ratified_servers::Postgres;
 use tempfile::TempDir;
 
@@ -43,17 +43,20 @@ impl Mirror {
         self.server.sql(&format!("{IN_TARGET}SET quote_all_identifiers = off; {sql}"))
     }
 
-    async fn run(&self) -> Result<(), String> {
+    fn job(&self) -> JobBuilder<CdcSource, MirrorSink> {
         let source = source(&self.server).until_caught_up(true).accept(&self.token);
         let target = Database::new(&self.server.url().replace("/postgres?", "/target?")).unwrap();
         let sink = MirrorSink::new(&target, &source).add_columns(self.add_columns);
         let job = Job::named("mirror").source(source).sink(sink).coordinator(self.coordinator.base_url());
-        job.checkpoint_interval(Duration::from_millis(200))
-            .stop_on_signals(false)
-            .run()
-            .await
-            .map(drop)
-            .map_err(|error| error.to_string())
+        job.checkpoint_interval(Duration::from_millis(200)).stop_on_signals(false)
+    }
+
+    async fn run(&self) -> Result<(), String> {
+        self.job().run().await.map(drop).map_err(|error| error.to_string())
+    }
+
+    async fn execute(&self, command: Command) {
+        assert!(self.job().execute(command, CommandOptions::default()).await.unwrap().is_applied);
     }
 
     async fn assert_equal_after(&self, sql: &str) {
@@ -315,4 +318,45 @@ async fn a_column_that_is_no_longer_generated_keeps_its_values() {
     let ddl = "ALTER TABLE t ALTER g DROP EXPRESSION; ALTER TABLE t ALTER g SET DEFAULT 0";
     mirror.target(ddl);
     mirror.assert_equal_after(ddl).await;
+}
+
+#[tokio::test]
+async fn a_recreated_table_stops_the_mirror_although_the_last_commit_did_not_write_to_it() {
+    let mirror =
+        Mirror::new("CREATE TABLE t AS SELECT 1 AS id; CREATE TABLE u (id int); CREATE TABLE w (id int)").await;
+    mirror.assert_equal_after(ALL).await;
+    mirror.assert_equal_after("INSERT INTO u VALUES (2)").await;
+    mirror.target("DROP TABLE w; CREATE TABLE w (id int)");
+    mirror.assert_equal_after("INSERT INTO u VALUES (3)").await;
+    mirror.target("ALTER TABLE t RENAME TO old; CREATE TABLE t (id int)");
+    mirror.assert_stops(&["table public.t was renamed to public.old", "`accept`"]).await;
+    mirror.target("INSERT INTO t TABLE old; DROP TABLE old");
+    mirror.execute(Command::Accept).await;
+    mirror.assert_equal_after("INSERT INTO t VALUES (4)").await;
+}
+
+#[tokio::test]
+async fn the_commands_resolve_a_foreign_slot_a_new_table_and_a_dropped_slot() {
+    let mirror = Mirror::new(&format!("{TABLE} CREATE TABLE u (id int)")).await;
+    let slots = || mirror.server.sql("SELECT slot_name FROM pg_replication_slots");
+    mirror.server.sql("SELECT pg_create_logical_replication_slot('s', 'pgoutput'); INSERT INTO t VALUES (1)");
+    mirror.execute(Command::Reset).await;
+    assert_eq!(slots(), "s");
+    mirror.assert_stops(&["did not create it", "`accept`"]).await;
+    mirror.execute(Command::Accept).await;
+    mirror.assert_equal_after("").await;
+
+    mirror.server.sql("ALTER PUBLICATION p ADD TABLE u");
+    mirror.assert_stops(&["public.u joined", "`accept`"]).await;
+    mirror.execute(Command::Accept).await;
+    mirror.assert_equal_after("INSERT INTO u VALUES (2)").await;
+
+    released(&mirror.server).await;
+    mirror.server.sql("SELECT pg_drop_replication_slot('s'); INSERT INTO t VALUES (3)");
+    mirror.assert_stops(&["does not exist", "`reset`, empty the destination"]).await;
+    mirror.execute(Command::Reset).await;
+    mirror.target("TRUNCATE t, u");
+    mirror.assert_equal_after("").await;
+    mirror.execute(Command::Reset).await;
+    assert_eq!(slots(), "");
 }

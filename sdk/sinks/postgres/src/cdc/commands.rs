@@ -1,0 +1,100 @@
+//! What a job's commands do to a change capture source.
+
+use ratified_runtime::{
+    Cause,
+    job::{Read, Relocate, Relocation},
+};
+
+use super::{
+    CdcPosition, Lsn,
+    publication::Control,
+    slot::{self, Slot},
+    source::Settings,
+    stream::Stream,
+    tracker::Unaccepted,
+};
+
+const REHEARSAL_BATCH: usize = 1000;
+
+pub(super) async fn relocate(
+    settings: &Settings,
+    request: &Relocate,
+    committed: &CdcPosition,
+) -> Result<Option<Relocation<CdcPosition>>, Cause> {
+    match request {
+        Relocate::PastLoss if committed.lsn == Lsn::default() => take_over_slot(settings, committed).await,
+        Relocate::PastLoss => accept_change(settings, committed).await,
+        Relocate::PastFailure => Ok(None),
+        _ => Err(Cause::new(
+            "change capture cannot seek: the slot has discarded earlier changes, and later ones depend on those that a \
+             seek would skip. For a new snapshot, use `reset`, empty the destination and run the job again",
+        )),
+    }
+}
+
+/// Adds the token of the change that stops the job to its position.
+async fn accept_change(settings: &Settings, committed: &CdcPosition) -> Result<Option<Relocation<CdcPosition>>, Cause> {
+    let Err(error) = rehearse(settings, committed).await else { return Ok(None) };
+    let Some(Unaccepted { token, change, .. }) = error.as_error().downcast_ref() else { return Err(error) };
+    let mut position = committed.clone();
+    position.accepted.push(token.clone());
+    Ok(Some(Relocation::forward(
+        position,
+        format!("passes this change, without sending existing rows again: {change}"),
+    )))
+}
+
+/// Reads up to the present as the job would, and confirms nothing to the slot.
+async fn rehearse(settings: &Settings, committed: &CdcPosition) -> Result<(), Cause> {
+    let mut settings = settings.clone();
+    (settings.until_caught_up, settings.is_rehearsal) = (true, true);
+    let mut stream = Box::new(Box::pin(Stream::open(&settings, committed.clone(), Default::default())).await?);
+    while stream.read(REHEARSAL_BATCH).await? != Read::End {}
+    Ok(())
+}
+
+/// Claims an existing slot for a job that has no snapshot yet.
+async fn take_over_slot(
+    settings: &Settings,
+    committed: &CdcPosition,
+) -> Result<Option<Relocation<CdcPosition>>, Cause> {
+    if committed.slot == settings.slot {
+        return Ok(None);
+    }
+    let control = Control::open(&settings.publication).await?;
+    Ok(Slot::released(&control.session, settings).await?.map(|_| {
+        let (name, position) = (&settings.slot, CdcPosition { slot: settings.slot.clone(), ..CdcPosition::default() });
+        let effect = format!("takes over replication slot {name} for a new snapshot; no other job can resume from it");
+        Relocation::forward(position, effect)
+    }))
+}
+
+/// Drops the slot if the committed position shows that it is this job's.
+pub(super) async fn release(settings: &Settings, committed: &CdcPosition) -> Result<(), Cause> {
+    let (control, name) = (Control::open(&settings.publication).await?, &settings.slot);
+    let Some(found) = Slot::read(&control.session, name).await? else { return Ok(()) };
+    // Another process may still move the slot, so it is checked again once that has ended.
+    if is_own(settings, &control, &found, committed).await?
+        && let Some(idle) = Slot::released(&control.session, settings).await?
+        && is_own(settings, &control, &idle, committed).await?
+    {
+        return slot::remove(&control.session, name).await;
+    }
+    tracing::warn!(
+        slot = name,
+        "the replication slot was not dropped, because it may belong to another job; it still retains WAL"
+    );
+    Ok(())
+}
+
+async fn is_own(settings: &Settings, control: &Control, slot: &Slot, committed: &CdcPosition) -> Result<bool, Cause> {
+    if committed.slot != settings.slot || !slot.is_suitable {
+        return Ok(false);
+    }
+    if committed.lsn == Lsn::default() {
+        return Ok(true);
+    }
+    let system: u64 = slot::connect(settings, control).await?.query_one("IDENTIFY_SYSTEM").await?.get(0)?;
+    // The job confirms only committed positions, and a slot that was created since starts after them.
+    Ok((system, control.server.database) == (committed.system, committed.database) && slot.confirmed <= committed.lsn)
+}

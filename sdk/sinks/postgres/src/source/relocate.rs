@@ -1,0 +1,110 @@
+//! Positions for the commands `seek` and `accept`.
+
+use std::time::SystemTime;
+
+use ratified_runtime::job::{Relocate, Relocation};
+use tokio_postgres::types::Type;
+
+use super::{
+    PostgresPosition, Trouble,
+    key::{self, Key},
+    poll::Scope,
+    query::{MAX_COUNTED, Sql},
+};
+
+const DOING: &str = "find the new position";
+
+type Moved = Option<Relocation<PostgresPosition>>;
+
+impl Scope<'_> {
+    pub(super) async fn relocate(&self, request: &Relocate, committed: &PostgresPosition) -> Result<Moved, Trouble> {
+        let (values, start) = (committed.values(), Key::new());
+        let target = match request {
+            Relocate::Start => Key::new(),
+            Relocate::End => self.key_from(&self.query.first(&start, "DESC")).await?,
+            Relocate::Time(time) => self.key_before(time).await?,
+            Relocate::At(text) => self.key_at(text).await?,
+            _ => return Err(Trouble::Refused(format!("a PostgreSQL query does not support the move {request:?}"))),
+        };
+        let position = self.position_at(&target).await?;
+        if target.is_empty() && values.is_empty() {
+            return Ok(None);
+        }
+        let position = Some(position).filter(|_| !target.is_empty());
+        if self.check_query(committed).is_err() {
+            return Ok(Some(Relocation::back(
+                position,
+                "may repeat rows, because the stored position is another query's",
+            )));
+        }
+        let current = key::parse(self.session, &self.columns, &values).await?;
+        let repeated = if current.is_empty() { 0 } else { self.count(&target, &current).await? };
+        Ok(Some(match position {
+            Some(position) if repeated == 0 => {
+                Relocation::forward(position, format!("skips {}", rows(self.count(&current, &target).await?)))
+            }
+            position => Relocation::back(position, format!("repeats {}", rows(repeated))),
+        }))
+    }
+
+    /// The committed position, tied to the present query and tables.
+    pub(super) async fn take_over(&self, committed: &PostgresPosition) -> Result<PostgresPosition, Trouble> {
+        self.position_at(&key::parse(self.session, &self.columns, &committed.values()).await?).await
+    }
+
+    /// The number of rows in `(after, until]`, up to [`MAX_COUNTED`].
+    pub(super) async fn count(&self, after: &Key, until: &Key) -> Result<u64, Trouble> {
+        Ok(self.row("count rows", &self.query.count(after, until)).await?.try_get::<_, i64>(0)?.unsigned_abs())
+    }
+
+    pub(super) fn has_time_position(&self) -> bool {
+        self.columns.first().is_some_and(|first| [Type::TIMESTAMP, Type::TIMESTAMPTZ, Type::DATE].contains(&first.kind))
+    }
+
+    async fn position_at(&self, key: &Key) -> Result<PostgresPosition, Trouble> {
+        let mut position = PostgresPosition::default();
+        if key.is_empty() {
+            return Ok(position);
+        }
+        let hash = self.rows(DOING, &self.query.hash_at(key)).await?.first().map(|row| row.try_get(0)).transpose()?;
+        position.advance(key::format(self.session, self.query, key).await?, hash.unwrap_or_default(), 0);
+        position.restart_window();
+        self.adopt(&mut position, true);
+        Ok(position)
+    }
+
+    async fn key_from(&self, sql: &Sql<'_>) -> Result<Key, Trouble> {
+        Ok(self.rows(DOING, sql).await?.first().map(key::of_row).transpose()?.unwrap_or_default())
+    }
+
+    async fn key_before(&self, time: &SystemTime) -> Result<Key, Trouble> {
+        if !self.has_time_position() {
+            return Err(Trouble::Refused(format!(
+                "cannot seek to a time, because position column {} is not a timestamp or date; give a value of it instead",
+                self.query.names()
+            )));
+        }
+        self.key_from(&self.query.last_before(time)).await
+    }
+
+    async fn key_at(&self, text: &str) -> Result<Key, Trouble> {
+        let count = self.columns.len();
+        let value = |text: &str| if count == 1 { text } else { text.trim() }.to_owned();
+        let values: Vec<_> = text.splitn(count, ',').map(value).collect();
+        if values.len() < count {
+            return Err(Trouble::Refused(format!(
+                "position {text:?} needs a value for each of {}, separated by commas",
+                self.query.names()
+            )));
+        }
+        key::parse(self.session, &self.columns, &values).await
+    }
+}
+
+fn rows(count: u64) -> String {
+    match count {
+        1 => "1 row".to_owned(),
+        MAX_COUNTED.. => format!("at least {count} rows"),
+        _ => format!("{count} rows"),
+    }
+}
