@@ -38,10 +38,10 @@ async fn every_row_is_in_the_database_once_and_rows_that_are_none_are_in_the_oth
 
     let (is_well, told) = run(dir.path(), &database, &url, &["--first-start"]);
     assert!(is_well, "{told}");
-    assert!(told.starts_with("3 rows read, 1 transactions committed\n") && told.contains("1 dead letter,"), "{told}");
+    assert!(told.contains("2 written") && told.contains("1 dead letter,"), "{told}");
     let (is_well, told) = run(dir.path(), &database, &url, &[]);
     assert!(is_well, "{told}");
-    assert_eq!(told, "0 rows read, 0 transactions committed\n");
+    assert!(told.contains(" 0 written"), "{told}");
 
     fs::write(&file, format!("{rows}4,barbara,7\n")).unwrap();
     let (is_well, told) = run(dir.path(), &database, &url, &[]);
@@ -62,6 +62,50 @@ async fn every_row_is_in_the_database_once_and_rows_that_are_none_are_in_the_oth
         "6|t|t\n7|f|t"
     );
     coordinator.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_that_each_stop_names_leads_to_the_right_rows() {
+    let server = Postgres::start_with(&[("fsync", "off")]);
+    server.sql(&TABLES.join(";"));
+    // Three copies of the job, each with its own coordinator and directory.
+    let mut copies = Vec::new();
+    for _ in 0..3 {
+        let dir = tempfile::tempdir().unwrap();
+        copies.push((Coordinator::start(Config::local(dir.path().join("coordinator"))).await.unwrap(), dir));
+    }
+    let job = |copy: usize, rows: u32, args: &[&str]| {
+        let (coordinator, dir) = copies.get(copy).unwrap();
+        let lines: Vec<_> = (1..=rows).map(|id| format!("{id},ada,1\n")).collect();
+        fs::write(dir.path().join("orders.csv"), format!("id,customer,cents\n{}", lines.concat())).unwrap();
+        run(dir.path(), &server.url(), &coordinator.base_url(), args)
+    };
+    let succeeds = |copy, rows, args: &[&str]| {
+        let (is_well, told) = job(copy, rows, args);
+        assert!(is_well, "{args:?}: {told}");
+    };
+    let ids = || server.sql("SELECT string_agg(id::text, ' ' ORDER BY id) FROM orders");
+    let stops_and_follows = |copy, rows, fact: &str, command: &str| {
+        let (before, (is_well, told)) = (ids(), job(copy, rows, &[]));
+        assert!(!is_well && told.contains(fact) && told.contains(&format!("`{command}`")), "{told}");
+        assert_eq!(ids(), before);
+        succeeds(copy, rows, &[command.split(' ').collect(), vec!["--yes"]].concat());
+        succeeds(copy, rows, &[]);
+        ids()
+    };
+    succeeds(0, 2, &[]);
+    assert_eq!(stops_and_follows(1, 3, "unknown transactions", "seek --to destination"), "1 2 3");
+
+    let recreate = format!("DROP TABLE orders; {}", TABLES[0]);
+    server.sql(&recreate);
+    assert_eq!(stops_and_follows(1, 4, "public.orders was dropped or recreated", "seek --to start"), "1 2 3 4");
+    server.sql(&recreate);
+    assert_eq!(stops_and_follows(1, 5, "public.orders was dropped or recreated", "accept"), "5");
+    succeeds(1, 6, &[]);
+    assert_eq!(ids(), "5 6");
+
+    server.sql("TRUNCATE orders");
+    assert_eq!(stops_and_follows(2, 2, "unknown transactions", "reset"), "1 2");
 }
 
 /// Holds every COPY while the table `hold` has a row.
@@ -101,9 +145,9 @@ async fn one_command_line_with_a_token_survives_a_database_crash_and_sigterm() {
     wait_until_held(&server);
     server.sql("DELETE FROM hold");
     let output = running.wait_with_output().unwrap();
-    let log = String::from_utf8_lossy(&output.stderr);
+    let (log, summary) = (String::from_utf8_lossy(&output.stderr), String::from_utf8_lossy(&output.stdout));
     // The signal came after the last row was read, so the load is complete.
-    assert!(output.status.success() && log.contains("warning: temporary") && log.contains("5000 written"), "{log}");
+    assert!(output.status.success() && log.contains("warning: temporary") && summary.contains("5000 written"), "{log}");
 
     assert!(job.output().unwrap().status.success());
     assert_eq!(server.sql("SELECT count(*), count(DISTINCT id) FROM orders"), "5000|5000");

@@ -1,10 +1,13 @@
 //! Mirrors the tables of a publication into another PostgreSQL database, exactly once.
 
-use std::{net::SocketAddr, path::PathBuf};
+use std::{net::SocketAddr, path::PathBuf, process::ExitCode};
 
 use anyhow::Context as _;
-use clap::Parser;
-use ratified::prelude::*;
+use clap::{CommandFactory as _, Parser, error::ErrorKind};
+use ratified::{
+    job::{Command, CommandOptions, JobCommand},
+    prelude::*,
+};
 
 /// Copies the tables of a publication into empty tables of the same names, and then applies every change.
 #[derive(Parser)]
@@ -42,21 +45,28 @@ struct Args {
     /// Serve Prometheus metrics on this address
     #[arg(long, value_name = "ADDRESS")]
     metrics: Option<SocketAddr>,
-    /// Drop the replication slot and exit. The job cannot resume afterwards
+    /// Drop the replication slot, finish the target's prepared transactions and exit. The job cannot resume afterwards
     #[arg(long)]
     retire: bool,
+    #[command(subcommand)]
+    command: Option<JobCommand>,
 }
 
 #[tokio::main]
-async fn main() -> anyhow::Result<()> {
+async fn main() -> anyhow::Result<ExitCode> {
     let args = Args::parse();
     tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
-    let source = CdcSource::new(&Database::new(&args.source).context("source")?, &args.publication, &args.name)?;
+    let database = Database::new(&args.source).context("source")?;
+    let new_source = || CdcSource::new(&database, &args.publication, &args.name);
     if args.retire {
-        let existed = source.retire().await.map_err(anyhow::Error::msg)?;
+        if args.command.is_some() {
+            Args::command().error(ErrorKind::ArgumentConflict, "--retire cannot be combined with a command").exit();
+        }
+        // First, so that the source can release its WAL even if the target is gone.
+        let existed = new_source()?.retire().await.map_err(anyhow::Error::msg)?;
         println!("slot {} {}", args.name, if existed { "was dropped" } else { "does not exist" });
-        return Ok(());
     }
+    let source = new_source()?;
     let source = args.accept.into_iter().fold(source, CdcSource::accept).until_caught_up(args.until_caught_up);
     let sink = MirrorSink::new(&Database::new(&args.target).context("target")?, &source)
         .add_columns(args.add_columns)
@@ -69,6 +79,10 @@ async fn main() -> anyhow::Result<()> {
     if let Some(address) = args.metrics {
         job = job.serve_metrics(address);
     }
-    println!("{}", job.run().await?);
-    Ok(())
+    if !args.retire {
+        return Ok(job.run_command(args.command).await);
+    }
+    let reset = job.execute(Command::Reset, CommandOptions::default().reason("--retire")).await;
+    reset.context("prepared transactions may still hold locks in the target; fix the cause and repeat --retire")?;
+    Ok(ExitCode::SUCCESS)
 }

@@ -1,10 +1,18 @@
 //! The example programs, run as a user runs them.
 #![allow(clippy::unwrap_used, reason = "test code")]
 
+use std::{
+    fs::{self, File},
+    process::{Child, Command},
+    thread,
+    time::Duration,
+};
+
 use ratified_servers::{
     Postgres,
     program::{run, text},
 };
+use tempfile::TempDir;
 
 #[test]
 fn one_command_line_starts_and_resumes_each_program() {
@@ -27,4 +35,120 @@ fn one_command_line_starts_and_resumes_each_program() {
     assert_eq!(operations, "rrdu", "{lines}");
     succeed(env!("CARGO_BIN_EXE_pg-mirror"), &target.url(), "--retire");
     assert_eq!(source.sql("SELECT slot_name FROM pg_replication_slots"), "pg_changes");
+}
+
+const MIRROR: &str = env!("CARGO_BIN_EXE_pg-mirror");
+const TABLE: &str = "CREATE TABLE t (id int PRIMARY KEY)";
+const PREPARED: &str = "SELECT count(*) FROM pg_prepared_xacts";
+
+/// A mirror's source, directory and command line.
+struct Mirror {
+    source: Postgres,
+    target: String,
+    dir: TempDir,
+}
+
+/// Kills the job when dropped.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+impl Mirror {
+    fn new(target: String) -> Self {
+        let source = Postgres::start_with(&[("wal_level", "logical"), ("fsync", "off")]);
+        source.sql(&format!("{TABLE}; INSERT INTO t VALUES (1); CREATE PUBLICATION p FOR TABLE t"));
+        Self { source, target, dir: tempfile::tempdir().unwrap() }
+    }
+
+    /// Starts the job with its environment variables instead of arguments.
+    fn start(&self) -> Running {
+        let mut job = Command::new(MIRROR);
+        job.env("SOURCE_URL", self.source.url()).env("TARGET_URL", &self.target).env("PUBLICATION", "p");
+        Running(job.current_dir(&self.dir).stderr(File::create(self.dir.path().join("log")).unwrap()).spawn().unwrap())
+    }
+
+    fn run(&self, args: &str, code: i32) -> String {
+        let source = self.source.url();
+        let args: Vec<_> = [source.as_str(), &self.target, "p"].into_iter().chain(args.split(' ')).collect();
+        let output = run(MIRROR, self.dir.path(), &args);
+        assert_eq!(output.status.code(), Some(code), "{args:?}: {}", text(&output));
+        text(&output)
+    }
+}
+
+#[track_caller]
+fn until(mut is_met: impl FnMut() -> bool) {
+    let is_met = |_| {
+        thread::sleep(Duration::from_millis(100));
+        is_met()
+    };
+    assert!((0..1800).any(is_met), "the condition was never met");
+}
+
+fn ids(server: &Postgres) -> String {
+    server.sql("SELECT ARRAY(TABLE t ORDER BY id)")
+}
+
+fn first_command(output: &str) -> &str {
+    output.rsplit_once("error: ").unwrap().1.split('`').nth(1).unwrap()
+}
+
+#[test]
+fn a_failover_of_the_target_stops_the_mirror_and_its_errors_lead_to_a_new_snapshot() {
+    let mut primary = Postgres::start_with(&[("fsync", "off")]);
+    primary.sql(TABLE);
+    let standby = primary.standby();
+    let mirror = Mirror::new(primary.url_with(&standby));
+    let mut job = mirror.start();
+    until(|| ids(&primary) == "{1}");
+    standby.fall_behind(&primary);
+    let lsn = mirror.source.sql("INSERT INTO t VALUES (2); SELECT pg_current_wal_lsn()");
+    let is_confirmed = format!("SELECT confirmed_flush_lsn >= '{lsn}' FROM pg_replication_slots");
+    until(|| ids(&primary) == "{1,2}" && mirror.source.sql(&is_confirmed) == "t");
+    primary.fail_over_to(&standby);
+    mirror.source.sql("INSERT INTO t VALUES (3)");
+    until(|| job.0.try_wait().unwrap().is_some());
+    let log = fs::read_to_string(mirror.dir.path().join("log")).unwrap();
+    assert_eq!((job.0.wait().unwrap().code(), ids(&standby).as_str()), (Some(1), "{1}"), "{log}");
+
+    assert!(mirror.run("status", 0).contains("is missing from"));
+    let refusal = mirror.run("seek --to destination --yes", 1);
+    assert!(log.contains("`seek --to destination`") || first_command(&log) == "reset", "{log}");
+    mirror.run(&format!("{} --yes", first_command(&refusal)), 0);
+    standby.sql("SET lock_timeout = '60s'; TRUNCATE t");
+    mirror.run("--until-caught-up", 0);
+    assert_eq!(ids(&standby), "{1,2,3}");
+}
+
+#[test]
+fn retiring_a_killed_mirror_leaves_no_prepared_transaction() {
+    let target = Postgres::start_with(&[("fsync", "off")]);
+    target.sql(TABLE);
+    let mirror = Mirror::new(target.url());
+    mirror.run("--until-caught-up", 0);
+    // Holds the next PREPARE until the job is dead.
+    target.sql(
+        "CREATE TABLE hold AS SELECT 1; CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS \
+         $$ BEGIN WHILE EXISTS (SELECT FROM public.hold) LOOP PERFORM pg_sleep(0.05); END LOOP; RETURN NULL; END $$; \
+         CREATE CONSTRAINT TRIGGER hold AFTER INSERT ON ratified.marker INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION hold(); \
+         ALTER TABLE ratified.marker ENABLE ALWAYS TRIGGER hold",
+    );
+    mirror.source.sql("INSERT INTO t VALUES (2)");
+    let job = mirror.start();
+    until(|| target.sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'") == "1");
+    drop(job);
+    target.sql("DELETE FROM hold");
+    until(|| target.sql(PREPARED) == "1");
+
+    mirror.run("--retire reset", 2);
+    assert!(mirror.run("--retire", 0).contains("slot pg_mirror was dropped"));
+    assert_eq!([target.sql(PREPARED), mirror.source.sql("SELECT count(*) FROM pg_replication_slots")], ["0", "0"]);
+    target.sql("TRUNCATE t");
+    mirror.run("--until-caught-up", 0);
+    assert_eq!(ids(&target), "{1,2}");
 }

@@ -1,9 +1,9 @@
 //! Writes the changes of a publication to JSON Lines files, exactly once.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, process::ExitCode};
 
 use clap::Parser;
-use ratified::prelude::*;
+use ratified::{job::JobCommand, prelude::*};
 
 /// Writes a snapshot of a publication and then every change to files, in Debezium's envelope.
 #[derive(Parser)]
@@ -23,15 +23,16 @@ struct Args {
     /// Continue past the change whose error gave this token
     #[arg(long, value_name = "TOKEN")]
     accept: Vec<String>,
+    #[command(subcommand)]
+    command: Option<JobCommand>,
 }
 
 #[tokio::main]
-async fn main() -> anyhow::Result<()> {
+async fn main() -> anyhow::Result<ExitCode> {
     let args = Args::parse();
     tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
     let source = CdcSource::new(&Database::new(&args.source)?, &args.publication, &args.name)?;
     let source = args.accept.into_iter().fold(source, CdcSource::accept).until_caught_up(args.until_caught_up);
     let job = Job::named(&args.name).source(source).sink(FileSink::json(args.output));
-    println!("{}", job.state_dir(format!("{}.state", args.name)).run().await?);
-    Ok(())
+    Ok(job.state_dir(format!("{}.state", args.name)).run_command(args.command).await)
 }
