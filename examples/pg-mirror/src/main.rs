@@ -9,7 +9,6 @@ use ratified::{
     prelude::*,
 };
 
-/// Copies the tables of a publication into empty tables of the same names, and then applies every change.
 #[derive(Parser)]
 struct Args {
     /// URL of the source database. It needs wal_level = logical
@@ -48,19 +47,34 @@ struct Args {
     /// Drop the replication slot, finish the target's prepared transactions and exit. The job cannot resume afterwards
     #[arg(long)]
     retire: bool,
+}
+
+/// Copies the tables of a publication into empty tables of the same names, and then applies every change.
+#[derive(Parser)]
+struct CommandLine {
+    #[command(flatten)]
+    args: Args,
     #[command(subcommand)]
     command: Option<JobCommand>,
 }
 
+fn parse_args() -> CommandLine {
+    // An argument, such as the publication, may have the name of a command.
+    CommandLine::try_parse()
+        .unwrap_or_else(|error| CommandLine { args: Args::try_parse().unwrap_or_else(|_| error.exit()), command: None })
+}
+
 #[tokio::main]
 async fn main() -> anyhow::Result<ExitCode> {
-    let args = Args::parse();
+    let CommandLine { args, command } = parse_args();
     tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
     let database = Database::new(&args.source).context("source")?;
     let new_source = || CdcSource::new(&database, &args.publication, &args.name);
     if args.retire {
-        if args.command.is_some() {
-            Args::command().error(ErrorKind::ArgumentConflict, "--retire cannot be combined with a command").exit();
+        if command.is_some() {
+            CommandLine::command()
+                .error(ErrorKind::ArgumentConflict, "--retire cannot be combined with a command")
+                .exit();
         }
         // First, so that the source can release its WAL even if the target is gone.
         let existed = new_source()?.retire().await.map_err(anyhow::Error::msg)?;
@@ -80,7 +94,7 @@ async fn main() -> anyhow::Result<ExitCode> {
         job = job.serve_metrics(address);
     }
     if !args.retire {
-        return Ok(job.run_command(args.command).await);
+        return Ok(job.run_command(command).await);
     }
     let reset = job.execute(Command::Reset, CommandOptions::default().reason("--retire")).await;
     reset.context("prepared transactions may still hold locks in the target; fix the cause and repeat --retire")?;

@@ -17,11 +17,12 @@ use tempfile::TempDir;
 #[test]
 fn one_command_line_starts_and_resumes_each_program() {
     let (source, target) = (Postgres::start_with(&[("wal_level", "logical")]), Postgres::start());
-    source.sql("CREATE TABLE t (id int PRIMARY KEY); CREATE PUBLICATION p FOR TABLE t");
+    source.sql("CREATE TABLE t (id int PRIMARY KEY); CREATE PUBLICATION status FOR TABLE t");
     target.sql(&source.schema());
     let dir = tempfile::tempdir().unwrap();
+    // The publication has the name of a command.
     let succeed = |program, destination: &str, flag| {
-        let output = run(program, dir.path(), &[&source.url(), destination, "p", flag]);
+        let output = run(program, dir.path(), &[&source.url(), destination, "status", flag]);
         assert!(output.status.success(), "{}", text(&output));
     };
     for change in ["INSERT INTO t VALUES (1), (2)", "DELETE FROM t WHERE id = 1; UPDATE t SET id = 3"] {
@@ -118,8 +119,8 @@ fn a_failover_of_the_target_stops_the_mirror_and_its_errors_lead_to_a_new_snapsh
 
     assert!(mirror.run("status", 0).contains("is missing from"));
     let refusal = mirror.run("seek --to destination --yes", 1);
-    assert!(log.contains("`seek --to destination`") || first_command(&log) == "reset", "{log}");
-    mirror.run(&format!("{} --yes", first_command(&refusal)), 0);
+    assert_eq!([first_command(&log), first_command(&refusal)], ["reset"; 2], "{log}{refusal}");
+    mirror.run("reset --yes", 0);
     standby.sql("SET lock_timeout = '60s'; TRUNCATE t");
     mirror.run("--until-caught-up", 0);
     assert_eq!(ids(&standby), "{1,2,3}");

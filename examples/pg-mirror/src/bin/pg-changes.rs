@@ -5,7 +5,6 @@ use std::{path::PathBuf, process::ExitCode};
 use clap::Parser;
 use ratified::{job::JobCommand, prelude::*};
 
-/// Writes a snapshot of a publication and then every change to files, in Debezium's envelope.
 #[derive(Parser)]
 struct Args {
     /// URL of the source database. It needs wal_level = logical
@@ -23,16 +22,29 @@ struct Args {
     /// Continue past the change whose error gave this token
     #[arg(long, value_name = "TOKEN")]
     accept: Vec<String>,
+}
+
+/// Writes a snapshot of a publication and then every change to files, in Debezium's envelope.
+#[derive(Parser)]
+struct CommandLine {
+    #[command(flatten)]
+    args: Args,
     #[command(subcommand)]
     command: Option<JobCommand>,
 }
 
+fn parse_args() -> CommandLine {
+    // An argument, such as the publication, may have the name of a command.
+    CommandLine::try_parse()
+        .unwrap_or_else(|error| CommandLine { args: Args::try_parse().unwrap_or_else(|_| error.exit()), command: None })
+}
+
 #[tokio::main]
 async fn main() -> anyhow::Result<ExitCode> {
-    let args = Args::parse();
+    let CommandLine { args, command } = parse_args();
     tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
     let source = CdcSource::new(&Database::new(&args.source)?, &args.publication, &args.name)?;
     let source = args.accept.into_iter().fold(source, CdcSource::accept).until_caught_up(args.until_caught_up);
     let job = Job::named(&args.name).source(source).sink(FileSink::json(args.output));
-    Ok(job.state_dir(format!("{}.state", args.name)).run_command(args.command).await)
+    Ok(job.state_dir(format!("{}.state", args.name)).run_command(command).await)
 }
