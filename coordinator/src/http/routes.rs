@@ -149,7 +149,7 @@ pub(super) const RESOURCES: &[Resource] = &[
         "/v1/txns",
         &[get(
             Needs::Listing,
-            &["state", "client", "clientPrefix", "olderThanMs", "pageSize", "pageToken"],
+            &["state", "client", "clientPrefix", "olderThanMs", "txnId", "pageSize", "pageToken"],
             transactions::list,
         )],
     ),

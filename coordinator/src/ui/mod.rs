@@ -43,7 +43,7 @@ macro_rules! file {
     };
 }
 
-static FILES: [File; 20] = [
+static FILES: [File; 23] = [
     file!("index.html", HTML),
     file!("app.css", "text/css; charset=utf-8"),
     file!("icon.svg", "image/svg+xml"),
@@ -54,8 +54,11 @@ static FILES: [File; 20] = [
     file!("clients.js", SCRIPT),
     file!("cluster.js", SCRIPT),
     file!("dialog.js", SCRIPT),
+    file!("directory.js", SCRIPT),
     file!("dom.js", SCRIPT),
     file!("filters.js", SCRIPT),
+    file!("grouping.js", SCRIPT),
+    file!("jobs.js", SCRIPT),
     file!("live.js", SCRIPT),
     file!("overview.js", SCRIPT),
     file!("participants.js", SCRIPT),

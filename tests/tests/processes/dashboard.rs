@@ -4,6 +4,8 @@
 use std::{env, fs, path::PathBuf, process::Command};
 
 use axum::{Router, body::to_bytes, extract::Request};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use futures_util::{StreamExt as _, stream};
 use ratified_tests::{
     binary,
     browser::{Browser, key},
@@ -98,11 +100,12 @@ async fn furnish(ratifyd: &Ratifyd) {
     raw.post("/v1/participants/gone/retire", why).await.ok(200);
 }
 
-fn pages() -> [String; 8] {
+fn pages() -> [String; 11] {
     let of_client = |more: &str| format!("clients/strange{more}");
     let names = ["", "stuck?olderThanMs=0", "clients", "participants", "audit", "cluster"].map(str::to_owned);
     let [a, b, c, d, e, f] = names;
-    [a, b, c, d, e, f, of_client(""), of_client(&format!("/{}", id(1)))]
+    let [g, h, i] = ["jobs".to_owned(), "jobs/strange".to_owned(), format!("jobs?q={}", id(1))];
+    [a, b, c, d, e, f, g, h, i, of_client(""), of_client(&format!("/{}", id(1)))]
 }
 
 async fn visit(browser: &Browser, ratifyd: &Ratifyd, page: &str) {
@@ -141,7 +144,8 @@ async fn every_page_is_accessible_in_both_schemes_and_texts_of_others_stay_text(
             visit(&browser, &ratifyd, &page).await;
             assert_eq!(barriers(&browser).await, json!([]), "{scheme} {page}");
             let shown = text(&browser, "body").await;
-            let is_told = ["stuck", "clients", "participants", "audit"].iter().any(|name| page.starts_with(name));
+            let is_told =
+                ["jobs", "stuck", "clients", "participants", "audit"].iter().any(|name| page.starts_with(name));
             assert_eq!(shown.contains(SHOWN), is_told, "{page}: {shown}");
             assert!(!shown.contains(['\u{1b}', '\u{202e}']), "{page}: {shown}");
         }
@@ -179,7 +183,10 @@ async fn a_token_shows_what_its_holder_may_see_and_do() {
     let shown = text(&browser, "body").await;
     assert!(shown.contains("orders.0") && !shown.contains("billing"), "{shown}");
     assert!(shown.contains("only orders.*"), "{shown}");
-    assert_eq!(text(&browser, "nav").await.replace('\n', " "), "Stuck Clients Participants Audit Cluster");
+    assert_eq!(text(&browser, "nav").await.replace('\n', " "), "Jobs Stuck Clients Participants Audit Cluster");
+    visit(&browser, &ratifyd, &format!("jobs?q={}", id(1))).await;
+    let shown = text(&browser, "main").await;
+    assert!(shown.contains("orders.0") && !shown.contains("billing"), "{shown}");
     visit(&browser, &ratifyd, &format!("clients/orders.0/{}", id(1))).await;
     assert!(!text(&browser, "main").await.contains("Abort…"));
     assert_eq!(browser.run("return localStorage.length + document.cookie.length").await, 0);
@@ -192,7 +199,7 @@ async fn the_position_of_a_job_is_shown_as_text() {
     job.begin(1, json!({})).await.ok(201);
     job.commit(1, json!({"payload": "AQMAAAAAHAAAAAMQAAAAPGI+aW4uY3N2IGxpbmUgNwMAAAACAwc="})).await.ok(200);
     let browser = Browser::start().await;
-    for page in ["clients", "clients/orders"] {
+    for page in ["clients", "clients/orders", "jobs", "jobs/orders"] {
         visit(&browser, &ratifyd, page).await;
         browser.until("document.querySelector('main').innerText.includes('<b>in.csv line 7')").await;
     }
@@ -231,6 +238,86 @@ async fn long_lists_have_pages_and_what_is_stale_says_so() {
     assert!(text(&browser, "[role=status]").await.contains("stale"));
     ratifyd.signal(Signal::CONT);
     browser.until("document.getElementById('live').textContent === 'Live'").await;
+}
+
+/// Commits a position as a job does: an envelope around a checkpoint with its description.
+async fn commit_position(client: &Session, n: u64, description: &str) {
+    let counted = |bytes: &[u8]| [&u32::try_from(bytes.len()).unwrap().to_le_bytes(), bytes].concat();
+    let checkpoint = [vec![3], counted(description.as_bytes()), counted(&[2, 0])].concat();
+    let payload = STANDARD.encode([vec![1, 3, 0, 0, 0, 0], counted(&checkpoint)].concat());
+    client.begin(n, json!({})).await.ok(201);
+    client.commit(n, json!({"payload": payload})).await.ok(200);
+}
+
+/// The first cells of the job table's rows, joined by commas.
+const JOB_ROWS: &str =
+    "[...document.querySelectorAll('tr.job, tr.member')].map((row) => row.cells[0].textContent).join()";
+
+#[tokio::test]
+async fn a_job_shows_its_clients_together_and_is_found_by_name_or_transaction_id() {
+    let ratifyd = Ratifyd::start(Config::new()).await;
+    let raw = ratifyd.raw();
+    for partition in [10, 2] {
+        let client = Session::open(&raw, &format!("prod.lake.shop.orders-{partition}"), partition).await;
+        for n in [partition * 10, partition * 10 + 1] {
+            commit_position(&client, n, &format!("shop.orders-{partition}@{n}")).await;
+        }
+    }
+    for name in ["prod.lake.shop.orders-3", "prod.lake.shop.orders-start", "prod.lake.redrive", "etl.orders-2"] {
+        Session::open(&raw, name, 2).await;
+    }
+    for name in ["flink.0", "flink.1"] {
+        prepare(&ratifyd, name).await;
+    }
+    let browser = Browser::start().await;
+    visit(&browser, &ratifyd, "jobs").await;
+    let lake = "prod.lake,prod.lake.shop.orders-2,prod.lake.shop.orders-3,prod.lake.shop.orders-10,prod.lake.redrive,\
+                prod.lake.shop.orders-start";
+    assert_eq!(browser.run(&format!("return {JOB_ROWS}")).await, format!("etl.orders-2,flink,flink.0,flink.1,{lake}"));
+    let shown = text(&browser, "tbody").await;
+    for part in
+        ["2 workers", "PREPARED 2", "3 partitions", "1 without a commit", "2 owners", "shop.orders-10@101", " ago"]
+    {
+        assert!(shown.contains(part), "{part}: {shown}");
+    }
+
+    browser.run("document.querySelector('input[name=q]').focus()").await;
+    browser.press("LAKE").await;
+    browser.until(&format!("{JOB_ROWS} === '{lake}'")).await;
+    // The first id is retained, and no longer the last commit.
+    let of_partition = "prod.lake,prod.lake.shop.orders-2";
+    for (txn, state, rows) in [(20, "COMMITTED", of_partition), (1, "PREPARED", "flink,flink.0,flink.1")] {
+        visit(&browser, &ratifyd, &format!("jobs?q={}", id(txn))).await;
+        browser.until(&format!("{JOB_ROWS} === '{rows}'")).await;
+        assert!(text(&browser, ".found").await.contains(state));
+    }
+    visit(&browser, &ratifyd, &format!("jobs?q={}", id(99))).await;
+    browser.until("document.querySelector('main .empty')?.textContent.startsWith('No job or')").await;
+    assert_eq!(browser.complaints().await, [""; 0]);
+}
+
+#[tokio::test]
+async fn thousands_of_clients_are_grouped_paged_and_searched() {
+    let ratifyd = Ratifyd::start(Config::new()).await;
+    let raw = ratifyd.raw();
+    let names = (0..2000).map(|n| format!("big.{n}")).chain((0..60).map(|n| format!("job{n:02}")));
+    stream::iter(names).for_each_concurrent(32, async |name| drop(Session::open(&raw, &name, 1).await)).await;
+    let browser = Browser::start().await;
+    visit(&browser, &ratifyd, "jobs").await;
+    let rows = browser.run(&format!("return {JOB_ROWS}")).await;
+    let rows = rows.as_str().unwrap();
+    assert!(
+        rows.starts_with("big,big.0,big.1,big.2,big.3,big.4,big.5,1,994 more,job00") && rows.ends_with("job48"),
+        "{rows}"
+    );
+    assert!(text(&browser, "tbody").await.contains("2,000 workers"));
+    browser.run("document.querySelector('.pager a').click()").await;
+    browser.until(&format!("/^job49,.*job59$/.test({JOB_ROWS})")).await;
+    visit(&browser, &ratifyd, "jobs?q=g.1999").await;
+    browser.until(&format!("{JOB_ROWS} === 'big,big.1999'")).await;
+    visit(&browser, &ratifyd, "jobs/big?after=1900").await;
+    assert_eq!(text(&browser, "tbody tr:last-child td").await, "big.1999");
+    assert_eq!(browser.run("return document.querySelectorAll('tbody tr').length").await, 100);
 }
 
 /// A reverse proxy that serves the coordinator below `/ops/ratified` and rewrites `Host`. Returns its base URL.

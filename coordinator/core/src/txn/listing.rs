@@ -31,7 +31,26 @@ pub(crate) fn bad_token() -> Refusal {
     Refusal { problem: Problem::new(Code::InvalidArgument, detail), after: Revision::default() }
 }
 
+/// Separates a page token from the only transaction id to list.
+const ONLY: char = '=';
+
 impl Page {
+    /// Narrows a listing of transactions to one id. The id travels with the token, because [`TxnFilter`] cannot gain a
+    /// field without breaking its users.
+    #[must_use]
+    pub fn only_txn(self, id: TxnId) -> Self {
+        Self { token: Some(format!("{}{ONLY}{id}", self.token.unwrap_or_default())), ..self }
+    }
+
+    /// Reverses [`only_txn`](Self::only_txn).
+    fn split_only_txn(&self) -> Result<(Self, Option<TxnId>), Refusal> {
+        let Some((token, id)) = self.token.as_deref().and_then(|token| token.split_once(ONLY)) else {
+            return Ok((self.clone(), None));
+        };
+        let token = Some(token.to_owned()).filter(|token| !token.is_empty());
+        Ok((Self { token, size: self.size }, Some(id.parse().map_err(|_| bad_token())?)))
+    }
+
     fn size(&self) -> usize {
         page_size(self.size)
     }
@@ -170,6 +189,7 @@ impl Step<'_> {
         visible: &NameSet,
         page: &Page,
     ) -> Result<List<Txn>, Refusal> {
+        let (page, only) = page.split_only_txn()?;
         let size = page.size();
         let cut = filter.cut(visible);
         let mut position = page.txn_position()?;
@@ -179,7 +199,7 @@ impl Step<'_> {
         let mut items = Vec::new();
         let mut budget = PayloadBudget::new();
         for _ in 0..MAX_VISITS {
-            let Some((client, id)) = self.next_candidate(filter, visible, position.as_ref()) else {
+            let Some((client, id)) = self.next_candidate(filter, only, visible, position.as_ref()) else {
                 return Ok(page_of(items, None, cut));
             };
             self.settle(&client, id);
@@ -200,12 +220,13 @@ impl Step<'_> {
     fn next_candidate(
         &self,
         filter: &TxnFilter,
+        only: Option<TxnId>,
         visible: &NameSet,
         position: Option<&(ClientName, TxnId)>,
     ) -> Option<(ClientName, TxnId)> {
         if let Some((client, id)) = position
             && visible.covers(client.as_str())
-            && let Some(next) = self.next_id(filter, client, Some(*id))
+            && let Some(next) = self.next_id(filter, only, client, Some(*id))
         {
             return Some((client.clone(), next));
         }
@@ -227,10 +248,20 @@ impl Step<'_> {
                     .filter(|name| name.as_str().starts_with(prefix))?
             }
         };
-        Some((client.clone(), self.next_id(filter, client, None)?))
+        Some((client.clone(), self.next_id(filter, only, client, None)?))
     }
 
-    fn next_id(&self, filter: &TxnFilter, client: &ClientName, after: Option<TxnId>) -> Option<TxnId> {
+    fn next_id(
+        &self,
+        filter: &TxnFilter,
+        only: Option<TxnId>,
+        client: &ClientName,
+        after: Option<TxnId>,
+    ) -> Option<TxnId> {
+        if only.is_some() {
+            // One visit per client, whether or not it has this transaction.
+            return only.filter(|_| after < only);
+        }
         let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         if wants_ended(filter) {
             self.book().first_outcome(client, range)

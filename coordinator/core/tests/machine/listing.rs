@@ -357,3 +357,14 @@ fn no_page_and_no_token_names_what_is_hidden() {
         assert!(!told.body.to_string().contains("b."), "{}", told.body);
     }
 }
+
+#[test]
+fn one_id_is_found_in_every_client_across_pages() {
+    let mut d = three_clients();
+    let only = |n, token: Option<&str>| page(2, token).only_txn(id_text(n).parse().unwrap());
+    let first = d.read(txns(state(TxnState::Committed), only(3, None)));
+    let second = d.read(txns(state(TxnState::Committed), only(3, token(&first).as_deref())));
+    assert_eq!((keys(&first), keys(&second)), (vec![key("a1", 3), key("a2", 3)], vec![key("b", 3)]));
+    assert_eq!(keys(&d.read(txns(TxnFilter::default(), only(2, None)))), [key("a1", 2), key("a2", 2)]);
+    assert_eq!(keys(&d.read(txns(TxnFilter::default(), only(9, None)))), []);
+}

@@ -54,5 +54,9 @@ pub(crate) fn ack(mut target: Target, body: &[u8]) -> Result<Request, Problem> {
 
 /// `GET /v1/txns`
 pub(crate) fn list(target: Target, _body: &[u8]) -> Result<Request, Problem> {
-    Ok(Request::Txns { filter: target.filter, visible: target.visible, page: target.page })
+    let page = match target.txn_id().ok() {
+        Some(id) => target.page.only_txn(id),
+        None => target.page,
+    };
+    Ok(Request::Txns { filter: target.filter, visible: target.visible, page })
 }

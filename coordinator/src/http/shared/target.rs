@@ -78,6 +78,7 @@ impl Target {
             "pageToken" => self.page.token = Some(value),
             "state" => self.filter.state = Some(state(name, &value)?),
             "client" => self.filter.client = Some(value.parse().map_err(|e| invalid(name, e))?),
+            "txnId" => self.take_param(name, &value)?,
             "clientPrefix" => self.filter.client_prefix = Some(value),
             "dryRun" => self.is_dry_run = flag(name, &value)?,
             "newest" => self.is_newest = flag(name, &value)?,

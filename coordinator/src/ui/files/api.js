@@ -22,6 +22,13 @@ export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
 export const setToken = (token) => sessionStorage.setItem(TOKEN, token);
 export const dropToken = () => sessionStorage.removeItem(TOKEN);
 
+/** The Date header has whole seconds, so a smaller difference of the clocks cannot be measured. */
+const LEAST_SKEW_MS = 2000;
+let skew = 0;
+
+/** The time by the coordinator's clock. */
+export const serverNow = () => Date.now() + skew;
+
 /** A path with each name in it as one segment. */
 export function path(texts, ...names) {
   return String.raw({ raw: texts }, ...names.map(encodeURIComponent));
@@ -41,6 +48,8 @@ export async function ask(where, { query = {}, body, signal } = {}) {
   let response, answer;
   try {
     response = await fetch(location.origin + PREFIX + url, asked);
+    const difference = Date.parse(response.headers.get("Date")) - Date.now();
+    skew = Math.abs(difference) > LEAST_SKEW_MS ? difference : 0;
     answer = await response.json();
   } catch (error) {
     if (signal?.aborted) throw signal.reason;

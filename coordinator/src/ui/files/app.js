@@ -5,6 +5,7 @@ import { audit } from "./audit.js";
 import { clients, oneClient } from "./clients.js";
 import { cluster } from "./cluster.js";
 import { h, show } from "./dom.js";
+import { jobs, oneJob } from "./jobs.js";
 import { follow, listen, refresh } from "./live.js";
 import { overview } from "./overview.js";
 import { participants } from "./participants.js";
@@ -20,6 +21,7 @@ const WHO_MS = 60_000;
 
 const PAGES = [
   ["", overview, () => me().metrics],
+  ["jobs", jobs, mayRead],
   ["stuck", stuck, mayRead],
   ["clients", clients, mayRead],
   ["participants", participants, mayRead],
@@ -45,7 +47,8 @@ function read() {
   const allowed = PAGES.filter(([, , isAllowed]) => isAllowed());
   if (name === "" && !me().metrics) name = allowed[0][0];
   const found = PAGES.find(([one]) => one === name);
-  const target = name === "clients" && names.length > 0 ? (names.length > 1 ? transaction : oneClient) : found?.[1];
+  const detail = name === "clients" ? (names.length > 1 ? transaction : oneClient) : name === "jobs" && oneJob;
+  const target = (names.length > 0 && detail) || found?.[1];
   const told = Object.fromEntries(new URLSearchParams(query));
   const to = (change) => {
     const all = Object.entries({ ...told, ...change }).filter(([, value]) => value !== undefined && value !== "");

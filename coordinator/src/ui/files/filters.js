@@ -5,15 +5,15 @@ import { h } from "./dom.js";
 const TYPING_MS = 250;
 let typing;
 
-/** A field for the beginning of a name. */
-export function search(place, label, hint) {
+/** A search field. `name` is its parameter in the address. */
+export function search(place, label, hint, name = "prefix") {
   const type = (event) => {
     clearTimeout(typing);
-    const prefix = event.target.value.trim();
-    typing = setTimeout(() => place.change({ prefix, after: undefined }), TYPING_MS);
+    const text = event.target.value.trim();
+    typing = setTimeout(() => place.change({ [name]: text, after: undefined }), TYPING_MS);
   };
   return h("label", null, `${label} `, h("input", {
-    type: "search", value: place.query.prefix ?? "", placeholder: hint, oninput: type, autocomplete: "off", spellcheck: "false",
+    type: "search", name, value: place.query[name] ?? "", placeholder: hint, oninput: type, autocomplete: "off", spellcheck: "false",
   }));
 }
 

@@ -25,7 +25,7 @@ export const transaction = (txn) => [
   h("span", { class: "id" }, txn.txnId),
 ];
 
-/** Rows below the names of their columns. `rows` is a list of `[key, cells]`. */
+/** Rows below the names of their columns. `rows` is a list of `[key, cells]`, optionally with a class. */
 export function table(caption, columns, rows) {
   const cell = (column, content) => h("td", { class: column.class }, content);
   return h("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": caption },
@@ -33,8 +33,8 @@ export function table(caption, columns, rows) {
       h("caption", { class: "unseen" }, caption),
       h("thead", null, h("tr", null, columns.map((column) =>
         h("th", { scope: "col", class: column.class }, column.name || unseen(column.spoken))))),
-      h("tbody", null, rows.map(([key, cells]) =>
-        h("tr", { key }, cells.map((content, at) => cell(columns[at], content)))))));
+      h("tbody", null, rows.map(([key, cells, kind]) =>
+        h("tr", { key, class: kind }, cells.map((content, at) => cell(columns[at], content)))))));
 }
 
 export const column = (name, kind = "") => ({ name, class: kind });
