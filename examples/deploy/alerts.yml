@@ -1,5 +1,6 @@
 # Prometheus alert rules. Annotations: `runbook` is a page in this repository, `run` the first command to run, `page` the dashboard view.
-#   promtool check rules alerts.yml; promtool test rules alerts_test.yml alerts_days_test.yml
+# In `run`, JOB stands for the job's own command line.
+#   promtool check rules alerts.yml; promtool test rules alerts*_test.yml
 
 groups:
   - name: ratified
@@ -198,7 +199,7 @@ groups:
         annotations:
           summary: "two jobs use the same client name"
           description: They keep fencing each other. The coordinator's log names both; stop one.
-          runbook: docs/operations/monitoring.md#alerts
+          runbook: docs/operations/runbook.md#a-second-copy
           run: ratify watch
 
       - alert: RatifiedBackupMissing
@@ -262,7 +263,97 @@ groups:
           runbook: docs/operations/monitoring.md#alerts
           run: ratify audit
 
-      # Jobs export this metric, so scrape them too.
+  # Jobs export these metrics, so scrape them too.
+  - name: ratified-jobs
+    rules:
+      - alert: RatifiedJobDown
+        expr: up == 0 and on (job, instance) last_over_time(ratified_job_fenced[1d])
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "the job at {{ $labels.instance }} is down"
+          description: Its last log line gives the cause and the command that resolves it. Silence this for a day if the job was stopped on purpose.
+          runbook: docs/operations/runbook.md#a-stalled-job
+          run: JOB status
+
+      # An idle job has no lag. Raise both durations for a job whose checkpoint interval exceeds ten minutes.
+      - alert: RatifiedJobNoProgress
+        expr: >-
+          (
+            group by (job, instance) (
+              ratified_sdk_source_lag_records > 0 or ratified_sdk_source_lag_bytes > 0 or ratified_sdk_source_lag_seconds > 0
+            )
+            unless on (job, instance) increase(ratified_sdk_job_records_in_total[5m]) > 0
+          )
+          or group by (job, instance) (ratified_sdk_oldest_pending_age_seconds > 300 and on (job, instance) ratified_job_fenced)
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "the job at {{ $labels.instance }} has input waiting and publishes nothing"
+          description: Its destination, coordinator or transform is blocked. The job's log names the call that it retries.
+          runbook: docs/operations/runbook.md#a-stalled-job
+          run: JOB status
+
+      # A backlog that shrinks needs no operator.
+      - alert: RatifiedJobLagging
+        expr: >-
+          group by (job, instance) (
+            (ratified_sdk_source_lag_seconds > 900 and deriv(ratified_sdk_source_lag_seconds[15m]) >= 0)
+            or (ratified_sdk_source_lag_records > 1e6 and deriv(ratified_sdk_source_lag_records[15m]) >= 0)
+            or (ratified_sdk_source_lag_bytes > 1024 ^ 3 and deriv(ratified_sdk_source_lag_bytes[15m]) >= 0)
+          )
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "the job at {{ $labels.instance }} lags and is not catching up"
+          description: The lag exceeds 15 minutes, a million records or 1 GiB. Unread input is lost when the source's retention ends.
+          runbook: docs/operations/runbook.md#a-stalled-job
+          run: JOB status
+
+      - alert: RatifiedJobRestarting
+        expr: >-
+          max by (job, instance) (increase(ratified_job_restarts_total[15m])) > 5
+          or max by (job, instance) (resets(ratified_sdk_job_records_in_total[1h])) > 3
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the job at {{ $labels.instance }} keeps restarting"
+          description: It reopens after temporary failures, or its process exits. The job's log gives each cause.
+          runbook: docs/operations/runbook.md#a-stalled-job
+          run: JOB status
+
+      - alert: RatifiedJobFenced
+        expr: ratified_job_fenced == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "another instance has taken {{ $labels.client }} over from {{ $labels.instance }}"
+          description: Two processes use this job name. The command shows the current owner; stop the copy that should not run.
+          runbook: docs/operations/runbook.md#a-second-copy
+          run: JOB status
+
+      # The second half covers a counter whose first sample is above zero.
+      - alert: RatifiedJobDeadLetters
+        expr: >-
+          increase(ratified_sdk_rejected_total[1h]) > 0
+          or (ratified_sdk_rejected_total > 0 unless last_over_time(ratified_sdk_rejected_total[1d] offset 1h))
+        labels: {severity: warning}
+        annotations:
+          summary: "the job at {{ $labels.instance }} wrote dead letters in the last hour"
+          description: These inputs are missing from the output. Fix them or the job, then redrive them.
+          runbook: docs/operations/runbook.md#redrive
+          run: JOB redrive FILE --dry-run
+
+      - alert: RatifiedKafkaForeignConsumer
+        expr: ratified_kafka_foreign_consumers > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "another consumer holds partitions in the Kafka group of the job at {{ $labels.instance }}"
+          description: The job does not read those partitions. Its log names the consumer; stop it, or give it another group id.
+          runbook: docs/operations/runbook.md#a-second-copy
+          run: JOB status
+
       - alert: RatifiedSlotRetainsWal
         expr: ratified_sdk_cdc_retained_wal_bytes > 5 * 1024 ^ 3
         for: 15m

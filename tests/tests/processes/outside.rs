@@ -49,9 +49,9 @@ fn queries() -> Vec<String> {
 
 #[test]
 fn alerts_are_told_when_they_should_and_not_before() {
-    promtool(&["test", "rules"], &[&file("alerts_test.yml"), &file("alerts_days_test.yml")]);
-    let rules = text("alerts.yml");
-    let sick = text("alerts_test.yml") + &text("alerts_days_test.yml");
+    let tests = ["alerts_test.yml", "alerts_days_test.yml", "alerts_jobs_test.yml"];
+    promtool(&["test", "rules"], &tests.map(file).each_ref().map(PathBuf::as_path));
+    let (rules, sick) = (text("alerts.yml"), tests.map(text).concat());
     let alerts: Vec<_> = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
     assert!(alerts.len() >= 17, "{alerts:?}");
     for alert in alerts {
@@ -63,12 +63,24 @@ fn alerts_are_told_when_they_should_and_not_before() {
 fn each_alert_names_a_command_that_ratify_takes() {
     let rules = text("alerts.yml");
     let commands: Vec<_> = rules.lines().filter_map(|line| line.trim().strip_prefix("run: ratify ")).collect();
-    assert_eq!(commands.len(), rules.matches("- alert: ").count());
-    assert_eq!(commands.len(), rules.matches("runbook: docs/").count());
+    assert_eq!(commands.len() + rules.matches("run: JOB ").count(), rules.matches("- alert: ").count());
     for command in commands {
         // What comes before --help is judged all the same.
         let mut ratify = Command::new(binary::ratify());
         passes("", ratify.args(command.split(' ')).arg("--help"));
+    }
+}
+
+#[test]
+fn each_alert_links_to_a_section_of_the_manual() {
+    let rules = text("alerts.yml");
+    let links: Vec<_> =
+        rules.lines().filter_map(|line| line.trim().strip_prefix("runbook: ")?.split_once('#')).collect();
+    assert_eq!(links.len(), rules.matches("- alert: ").count());
+    for (page, anchor) in links {
+        let text = text(&format!("../../{page}"));
+        let mut headings = text.lines().filter_map(|line| line.strip_prefix("##")?.split_once(' '));
+        assert!(headings.any(|(_, title)| title.to_lowercase().replace(' ', "-") == anchor), "{page}#{anchor}");
     }
 }
 
@@ -110,7 +122,6 @@ async fn every_number_that_is_watched_is_one_that_is_told() {
     let names = words.filter(|word| word.starts_with("ratified_") || word.starts_with("process_"));
     // Exported only with a certificate or on etcd; the coordinator's own tests cover these.
     let of_some = [
-        "ratified_sdk_cdc_retained_wal_bytes",
         "ratified_certificate_expires_timestamp_seconds",
         "ratified_etcd_db_bytes",
         "ratified_etcd_problem",
@@ -119,7 +130,16 @@ async fn every_number_that_is_watched_is_one_that_is_told() {
         "ratified_forwards_total",
         "ratified_partitions",
     ];
+    let reference = text("../../docs/reference/metrics.md");
     for name in names.filter(|name| !of_some.contains(name)) {
+        if ["ratified_sdk_", "ratified_job_", "ratified_kafka_"].iter().any(|of_jobs| name.starts_with(of_jobs)) {
+            let short = name.trim_start_matches("ratified_sdk_");
+            assert!(
+                ['`', '{'].iter().any(|end| reference.contains(&format!("`{short}{end}"))),
+                "{name} is undocumented"
+            );
+            continue;
+        }
         let family = ["_bucket", "_sum", "_count"].iter().find_map(|suffix| name.strip_suffix(suffix));
         assert!(told.contains(name) || family.is_some_and(|family| told.contains(family)), "{name} is not told");
     }

@@ -1,0 +1,78 @@
+# promtool test rules alerts_jobs_test.yml
+# Each instance is a job in one situation. The tests list every alert that fires, so the other instances must be quiet.
+
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+
+tests:
+  - name: progress and lag
+    interval: 1m
+    input_series:
+      - {series: 'ratified_sdk_source_lag_records{instance="idle"}', values: '0x40'}
+      - {series: 'ratified_sdk_job_records_in_total{instance="idle"}', values: '7x40'}
+      - {series: 'ratified_sdk_source_lag_records{instance="busy"}', values: '1000000x40'}
+      - {series: 'ratified_sdk_job_records_in_total{instance="busy"}', values: '0+100x40'}
+      - {series: 'ratified_sdk_source_lag_records{instance="just-woken"}', values: '0x35 3x4'}
+      - {series: 'ratified_sdk_job_records_in_total{instance="just-woken"}', values: '7x40'}
+      - {series: 'ratified_sdk_source_lag_records{instance="catching-up"}', values: '9000000-1000x40'}
+      - {series: 'ratified_sdk_job_records_in_total{instance="catching-up"}', values: '0+1000x40'}
+      - {series: 'ratified_sdk_source_lag_records{instance="sink-down"}', values: '0x20 10000x19'}
+      - {series: 'ratified_sdk_job_records_in_total{instance="sink-down"}', values: '0+5x20 100x19'}
+      - {series: 'ratified_sdk_source_lag_bytes{instance="never-committed"}', values: '512x40'}
+      - {series: 'ratified_job_fenced{instance="unpublished"}', values: '0x40'}
+      - {series: 'ratified_sdk_oldest_pending_age_seconds{instance="unpublished"}', values: '0+60x40'}
+      - {series: 'ratified_sdk_source_lag_records{instance="slow-records"}', values: '1000001+10x40'}
+      - {series: 'ratified_sdk_job_records_in_total{instance="slow-records"}', values: '0+5x40'}
+      - {series: 'ratified_sdk_source_lag_seconds{instance="slow-seconds"}', values: '901+1x40'}
+      - {series: 'ratified_sdk_job_records_in_total{instance="slow-seconds"}', values: '0+5x40'}
+      - {series: 'ratified_sdk_source_lag_bytes{instance="slow-bytes"}', values: '1073741825x40'}
+      - {series: 'ratified_sdk_job_records_in_total{instance="slow-bytes"}', values: '0+5x40'}
+    promql_expr_test:
+      - expr: group by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="RatifiedJobNoProgress", instance="sink-down"}', value: 1}
+          - {labels: '{alertname="RatifiedJobNoProgress", instance="never-committed"}', value: 1}
+          - {labels: '{alertname="RatifiedJobNoProgress", instance="unpublished"}', value: 1}
+          - {labels: '{alertname="RatifiedJobLagging", instance="slow-records"}', value: 1}
+          - {labels: '{alertname="RatifiedJobLagging", instance="slow-seconds"}', value: 1}
+          - {labels: '{alertname="RatifiedJobLagging", instance="slow-bytes"}', value: 1}
+
+  - name: exits, restarts and second copies
+    interval: 1m
+    input_series:
+      - {series: 'up{job="node", instance="not-a-job"}', values: '0x40'}
+      - {series: 'up{job="orders", instance="exited"}', values: '1x10 0x29'}
+      - {series: 'ratified_job_fenced{job="orders", instance="exited", client="orders"}', values: '0x10'}
+      - {series: 'ratified_job_restarts_total{instance="one-outage", client="a.t-0"}', values: '0x30 3x9'}
+      - {series: 'ratified_job_restarts_total{instance="one-outage", client="a.t-1"}', values: '0x30 3x9'}
+      - {series: 'ratified_job_restarts_total{instance="reopening", client="a"}', values: '0+1x40'}
+      - {series: 'ratified_sdk_job_records_in_total{instance="deployed"}', values: '0+5x20 0+5x19'}
+      - {series: 'ratified_sdk_job_records_in_total{instance="crashing"}', values: '9 1 9 1 9 1 9 1+1x33'}
+      - {series: 'ratified_job_fenced{instance="owner", client="a"}', values: '0x40'}
+      - {series: 'ratified_job_fenced{instance="loser", client="a"}', values: '0x30 1x9'}
+      - {series: 'ratified_kafka_foreign_consumers{instance="alone"}', values: '0x39 1'}
+      - {series: 'ratified_kafka_foreign_consumers{instance="shared"}', values: '0x30 1x9'}
+    promql_expr_test:
+      - expr: group by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="RatifiedJobDown", instance="exited"}', value: 1}
+          - {labels: '{alertname="RatifiedJobRestarting", instance="reopening"}', value: 1}
+          - {labels: '{alertname="RatifiedJobRestarting", instance="crashing"}', value: 1}
+          - {labels: '{alertname="RatifiedJobFenced", instance="loser"}', value: 1}
+          - {labels: '{alertname="RatifiedKafkaForeignConsumer", instance="shared"}', value: 1}
+
+  - name: dead letters
+    interval: 1m
+    input_series:
+      - {series: 'ratified_sdk_rejected_total{instance="none"}', values: '0x90'}
+      - {series: 'ratified_sdk_rejected_total{instance="long-ago"}', values: '0x5 4x84'}
+      - {series: 'ratified_sdk_rejected_total{instance="recent"}', values: '0x80 1x9'}
+      - {series: 'ratified_sdk_rejected_total{instance="first-commit"}', values: '_x80 1x10'}
+    promql_expr_test:
+      - expr: group by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 90m
+        exp_samples:
+          - {labels: '{alertname="RatifiedJobDeadLetters", instance="recent"}', value: 1}
+          - {labels: '{alertname="RatifiedJobDeadLetters", instance="first-commit"}', value: 1}
