@@ -8,8 +8,8 @@ use std::{
 
 use async_trait::async_trait;
 use ratified::{
-    Cause,
-    job::{CustomSource, Job, JobBackup, JobBuilder, State, StateDirectory, StateStore},
+    job::{Command, CommandOptions, JobBackup, JobBuilder, Pipeline, SeekTarget, StateDirectory, StateStore},
+    prelude::*,
     protocol::AcceptRequest,
 };
 use ratified_coordinator::backup::restore;
@@ -22,16 +22,19 @@ use crate::support::{
 
 const ENDLESS: u64 = u64::MAX;
 
-/// Writes each number with the sum of the numbers up to it, one per checkpoint.
-fn sums(end: u64, sink: &TestSink) -> JobBuilder<CustomSource<Numbers>, TestSink> {
-    let add = |(sum, padding): &mut (u64, String), number: u64, emit: &mut Vec<String>| {
+/// Emits each multiple of `every` with the sum of the numbers up to it.
+fn running_sums(end: u64, every: u64) -> Pipeline<CustomSource<Numbers>, String, false> {
+    let add = move |(sum, padding): &mut (u64, String), number: u64, emit: &mut Vec<String>| {
         (*sum, *padding) = (*sum + number, "x".repeat(20_000));
-        emit.push(format!("{number}:{sum}"));
+        emit.extend(number.is_multiple_of(every).then(|| format!("{number}:{sum}")));
         Ok(())
     };
     let source = CustomSource::new(Numbers { max_read: 1, ..Numbers::below(end, Kind::Rewinds) });
-    let job = Job::named("sums").source(source).stateful(State::version(1), add).sink(sink.clone());
-    job.checkpoint_records(1).stop_on_signals(false)
+    Job::named("sums").source(source).stateful(State::version(1), add)
+}
+
+fn sums(end: u64, sink: &TestSink) -> JobBuilder<CustomSource<Numbers>, TestSink> {
+    running_sums(end, 1).sink(sink.clone()).checkpoint_records(1).stop_on_signals(false)
 }
 
 fn expected(end: u64) -> Vec<String> {
@@ -114,6 +117,51 @@ async fn a_backup_restores_the_state_long_after_the_job_has_deleted_it() {
     let repeated = world.sink.visible().split_off(written);
     assert!(repeated.len() < written && expected(written as u64 + 2).ends_with(&repeated), "{repeated:?}");
     assert!(repeated.len() > 20);
+}
+
+fn rows(dir: &Path) -> Vec<String> {
+    let mut files = files(dir);
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "jsonl"));
+    files.sort();
+    let text: String = files.iter().map(|file| fs::read_to_string(file).unwrap()).collect();
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_job_adopts_the_state_of_its_destination_or_names_the_alternative() {
+    for has_lost_store in [false, true] {
+        let mut world = World::start().await;
+        let [file, store, out] = ["backup.rbk", "snapshots", "out"].map(|name| world.dir.path().join(name));
+        let job = |world: &World, end| {
+            let job = running_sums(end, 5).sink(FileSink::json(&out)).checkpoint_records(1).stop_on_signals(false);
+            job.coordinator_api(world.api()).state_store(StateDirectory::new(&store))
+        };
+        job(&world, 3).run().await.unwrap();
+        JobBackup::default().state_store(StateDirectory::new(&store)).write(&world.api(), &file).await.unwrap();
+        // The last output is that of 5. Commits without output and a restart follow it.
+        for end in [8, 10] {
+            job(&world, end).run().await.unwrap();
+        }
+        assert_eq!(files(&store).len(), 2);
+        restore_coordinator(&mut world, &file).await;
+        if has_lost_store {
+            fs::remove_dir_all(&store).unwrap();
+            fs::rename(world.dir.path().join("backup.rbk.state/state"), &store).unwrap();
+        }
+        let error = job(&world, 11).run().await.unwrap_err();
+        assert!(error.to_string().contains("`seek --to destination`"), "{error}");
+        let sought = job(&world, 11).execute(Command::Seek(SeekTarget::Destination), CommandOptions::default()).await;
+        if has_lost_store {
+            assert!(sought.unwrap_err().to_string().contains("`accept`"));
+            job(&world, 11).execute(Command::Accept, CommandOptions::default()).await.unwrap();
+        } else {
+            assert!(sought.unwrap().is_applied);
+        }
+        job(&world, 11).run().await.unwrap();
+        let expected: &[&str] =
+            if has_lost_store { &["0:0", "5:15", "5:15", "10:55"] } else { &["0:0", "5:15", "10:55"] };
+        assert_eq!((rows(&out), files(&store).len()), (expected.iter().map(ToString::to_string).collect(), 1));
+    }
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@
 )]
 
 mod backup_drill;
+mod backup_state_dir;
 mod catalogue_coordinator;
 mod catalogue_jobs;
 mod catalogue_sdk;

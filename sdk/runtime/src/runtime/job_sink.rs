@@ -227,6 +227,13 @@ impl<S: TwoPhaseSink> JobSink<S> {
         self.drain().await
     }
 
+    /// The position in the destination's record of its last commit. Commits without output leave no record.
+    pub(crate) async fn published_position(&mut self) -> Result<Option<Vec<u8>>, RuntimeError> {
+        let (env, limit) = (self.intervals.env.clone(), self.limit());
+        let Some(guard) = env.guard() else { return Ok(None) };
+        guard.published_position(&env, limit).await
+    }
+
     /// Removes the client's records and markers from the destination.
     pub(crate) async fn forget(&mut self) -> Result<(), RuntimeError> {
         let (env, limit) = (self.intervals.env.clone(), self.limit());

@@ -40,7 +40,7 @@ pub(in crate::job) struct Attempt<'d, Src: Source, S: TwoPhaseSink> {
 }
 
 impl<'d, Src: Source, S: TwoPhaseSink> Attempt<'d, Src, S> {
-    pub(super) async fn resume(driver: &'d mut Driver<Src, S>, runtime: JobSink<S>) -> Result<Self, JobError> {
+    pub(super) async fn resume(driver: &'d mut Driver<Src, S>, mut runtime: JobSink<S>) -> Result<Self, JobError> {
         let Driver {
             client,
             sink,
@@ -61,10 +61,14 @@ impl<'d, Src: Source, S: TwoPhaseSink> Attempt<'d, Src, S> {
         let recent = stored.as_ref().map_or_else(RecentRejections::default, |stored| stored.recent);
         let state =
             CommittedState::load(client.to_string(), config.state_store.clone(), stored.map(|stored| stored.state));
-        let (state, mut transform) = (state.await.map_err(JobError::State)?, transformation.lock().await);
+        let (mut state, mut transform) = (state.await.map_err(JobError::State)?, transformation.lock().await);
         state.restore(transform.step.states()).map_err(JobError::State)?;
         let traits = transform.traits();
         if traits.step.is_stateful {
+            let in_destination = runtime.published_position().await?;
+            if let Ok(Some(checkpoint)) = Checkpoint::of_commit(in_destination.as_deref()) {
+                state.keep_published(checkpoint.state);
+            }
             state.clean_up(runtime.next_sequence()).await;
         }
         let mut source = shared.lock().await;

@@ -60,7 +60,9 @@ impl<Src: Source, S: TwoPhaseSink> Checkpoints<Src::Position> for Checkpointer<'
         self.reporter.commit(totals);
         self.reporter.checkpoints += u64::from(totals.records_in > 0);
         if let Some(saved) = saved {
-            self.state.keep_for(self.runtime.unfinished());
+            if committed.is_some() {
+                self.state.track(&saved, totals.commits > 0, self.runtime.unfinished());
+            }
             self.state.committed(saved, self.runtime.next_sequence()).await;
         }
         Ok(())

@@ -28,14 +28,21 @@ impl Saved {
     }
 }
 
+struct Tracked {
+    has_output: bool,
+    reference: Option<Reference>,
+}
+
 pub(in crate::job) struct CommittedState {
     client: String,
     store: Option<Arc<dyn StateStore>>,
     /// `None` before the job's first commit.
     last: Option<Saved>,
-    /// The references of the commits before the last one, newest first. The destination may still be at any of them.
-    earlier: VecDeque<Option<Reference>>,
-    unpublished: usize,
+    /// The unpublished commits, newest first, and then the destination's last one. A job that loses its coordinator
+    /// returns to the last commit with output, and needs its snapshot.
+    recent: VecDeque<Tracked>,
+    /// The snapshots that the last cleanup kept.
+    kept: BTreeSet<String>,
 }
 
 impl CommittedState {
@@ -46,7 +53,7 @@ impl CommittedState {
         stored: Option<&[u8]>,
     ) -> Result<Self, Cause> {
         let mut state =
-            Self { client: format::prefix(&client), store, last: None, earlier: VecDeque::new(), unpublished: 0 };
+            Self { client: format::prefix(&client), store, last: None, recent: VecDeque::new(), kept: BTreeSet::new() };
         if let Some(stored) = stored {
             let reference = Reference::decode(stored).map_err(Cause::new)?;
             let snapshot = match reference {
@@ -55,6 +62,7 @@ impl CommittedState {
             };
             state.last = Some(Saved { snapshot, reference });
         }
+        state.kept = state.needed();
         Ok(state)
     }
 
@@ -107,33 +115,46 @@ impl CommittedState {
         Ok(Saved { snapshot, reference })
     }
 
-    /// Sets how many of the newest commits are not published, counting the one that [`committed`](Self::committed) records
-    /// next. A job that loses its coordinator returns to the destination's last commit, and needs that snapshot.
-    pub(in crate::job) fn keep_for(&mut self, unpublished: usize) {
-        self.unpublished = unpublished;
+    /// Keeps the snapshot of the destination's last commit, which an earlier run made.
+    pub(in crate::job) fn keep_published(&mut self, stored: &[u8]) {
+        self.recent = [Tracked { has_output: true, reference: Reference::decode(stored).ok().flatten() }].into();
+        self.kept = self.needed();
+    }
+
+    /// Keeps the snapshot of a decided commit until a later one with output is published. `unpublished` includes it.
+    pub(in crate::job) fn track(&mut self, saved: &Saved, has_output: bool, unpublished: usize) {
+        self.recent.push_front(Tracked { has_output, reference: saved.reference });
+        self.forget_published(unpublished);
+    }
+
+    fn forget_published(&mut self, unpublished: usize) {
+        let published = self.recent.split_off(unpublished.min(self.recent.len()));
+        self.recent.extend(published.into_iter().find(|commit| commit.has_output));
     }
 
     /// Records that a commit with this snapshot is decided.
     pub(in crate::job) async fn committed(&mut self, saved: Saved, next: Sequence) {
-        let before = self.needed();
-        if let Some(previous) = self.last.replace(saved) {
-            self.earlier.push_front(previous.reference);
-        }
-        self.earlier.truncate(self.unpublished);
-        if self.needed() != before {
-            self.clean_up(next).await;
-        }
+        self.last = Some(saved);
+        self.clean_up_if_changed(next).await;
     }
 
     /// Records that every commit is published.
     pub(in crate::job) async fn published(&mut self, next: Sequence) {
-        if std::mem::take(&mut self.earlier).iter().any(Option::is_some) {
+        self.forget_published(0);
+        self.clean_up_if_changed(next).await;
+    }
+
+    async fn clean_up_if_changed(&mut self, next: Sequence) {
+        let needed = self.needed();
+        if needed != self.kept {
+            self.kept = needed;
             self.clean_up(next).await;
         }
     }
 
     fn needed(&self) -> BTreeSet<String> {
-        let references = self.last.iter().map(|last| last.reference).chain(self.earlier.iter().copied());
+        let recent = self.recent.iter().filter(|commit| commit.has_output).map(|commit| commit.reference);
+        let references = self.last.iter().map(|last| last.reference).chain(recent);
         references.flatten().map(|reference| reference.name(&self.client)).collect()
     }
 

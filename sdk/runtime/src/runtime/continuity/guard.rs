@@ -24,7 +24,7 @@ use crate::{
     runtime::{
         env::{Applier, Env},
         error::RuntimeError,
-        payload::decode_handle,
+        payload::{Envelope, decode_handle},
     },
 };
 
@@ -175,6 +175,16 @@ impl Guard {
             }
         }
         Ok(None)
+    }
+
+    pub(crate) async fn published_position<C: Applier>(
+        &self,
+        env: &Env<C>,
+        limit: Limit,
+    ) -> Result<Option<Vec<u8>>, RuntimeError> {
+        let Some(txn) = self.known().published.as_ref().map(|write| write.txn) else { return Ok(None) };
+        let record = Self::retry(env, "sink.claims", limit, || self.get::<CommitValue>(Key::Commit(txn))).await?;
+        Ok(record.and_then(|record| Envelope::from_payload(&record.payload).ok()?.position))
     }
 
     pub(super) async fn staged<C: Applier>(&self, env: &Env<C>) -> Result<Vec<TxnId>, RuntimeError> {

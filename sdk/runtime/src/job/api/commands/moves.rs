@@ -191,7 +191,15 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
             return Ok(planned.map(|planned| Move { repair: repair(part, true, None), ..planned }));
         };
         let stored = Checkpoint::of_commit(Some(&published.position))?;
-        self.load_state(part, stored.as_ref().map(|stored| stored.state)).await?;
+        match self.load_state(part, stored.as_ref().map(|stored| stored.state)).await {
+            Err(JobError::State(why)) if !why.is_temporary() => {
+                return Err(JobError::Command(format!(
+                    "cannot load the state of the destination's last commit: {why}. Without it, empty the destination and \
+                     use `seek --to start`, or continue from the job's own last commit with `accept`"
+                )));
+            }
+            loaded => drop(loaded?),
+        }
         if let Some((source, stored)) = part.source.as_mut().zip(stored) {
             match source.seek(Some(&decode_position(stored.position)?)).await {
                 Err(error) if error.is_lost() && !source.capabilities().has_boundaries => {
