@@ -17,7 +17,7 @@ use rdkafka::{
     types::RDKafkaRespErr,
 };
 
-pub(crate) use self::admin::{GroupMember, delete_offsets, group_members, topic_id};
+pub(crate) use self::admin::{delete_offsets, topic_id};
 use crate::oauth::OAuthToken;
 
 /// The leader epoch in which a record was written, or -1 if the broker reports none.

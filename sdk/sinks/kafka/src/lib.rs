@@ -46,6 +46,7 @@ mod failure;
 mod ffi;
 mod group;
 mod login;
+mod members;
 mod oauth;
 mod sink;
 mod source;

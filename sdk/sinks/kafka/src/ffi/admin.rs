@@ -17,14 +17,7 @@ use rdkafka::{
 /// The id that brokers before Kafka 2.8 report for every topic.
 const NO_TOPIC_ID: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 
-/// A member of a consumer group.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct GroupMember {
-    pub(crate) client_id: String,
-    pub(crate) host: String,
-    /// The number of assigned partitions; 0 during a rebalance.
-    pub(crate) partitions: usize,
-}
+const MAX_EXPIRY_MS: i32 = 3_600_000;
 
 /// The result event of a request. Pointers into it are valid until it is dropped.
 struct Response(*mut rd::rd_kafka_event_t);
@@ -36,7 +29,8 @@ impl Drop for Response {
     }
 }
 
-/// Lets `send` issue one request, and waits for its result. Without `broker`, librdkafka chooses one.
+/// Lets `send` issue one request, and waits for its result. Without `broker`, it goes to the group's coordinator or the
+/// controller.
 fn request<C: ClientContext>(
     client: &Client<C>,
     broker: Option<i32>,
@@ -44,13 +38,15 @@ fn request<C: ClientContext>(
     send: impl FnOnce(*const rd_kafka_AdminOptions_t, *mut rd_kafka_queue_t),
 ) -> KafkaResult<Response> {
     let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
+    // librdkafka 2.16 can abort if a request expires while it waits for a group's coordinator, so it is abandoned instead.
+    let expiry_ms = if broker.is_some() { timeout_ms.min(MAX_EXPIRY_MS) } else { MAX_EXPIRY_MS };
     let mut reason: [c_char; 256] = [0; 256];
     // SAFETY: the client is alive while borrowed. The options and the queue are destroyed once, after their last use;
     // librdkafka copies the former and counts references to the latter. `reason` has the length that is passed.
     unsafe {
         let options =
             rd::rd_kafka_AdminOptions_new(client.native_ptr(), rd::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_ANY);
-        rd::rd_kafka_AdminOptions_set_request_timeout(options, timeout_ms, reason.as_mut_ptr(), reason.len());
+        rd::rd_kafka_AdminOptions_set_request_timeout(options, expiry_ms, reason.as_mut_ptr(), reason.len());
         if let Some(broker) = broker {
             rd::rd_kafka_AdminOptions_set_broker(options, broker, reason.as_mut_ptr(), reason.len());
         }
@@ -116,37 +112,6 @@ pub(crate) fn topic_id<C: ClientContext>(
         check(rd::rd_kafka_TopicDescription_error(topic))?;
         let id = owned(rd::rd_kafka_Uuid_base64str(rd::rd_kafka_TopicDescription_topic_id(topic)));
         Ok(Some(id).filter(|id| id != NO_TOPIC_ID))
-    }
-}
-
-/// The current members of a consumer group.
-pub(crate) fn group_members<C: ClientContext>(
-    client: &Client<C>,
-    group: &str,
-    timeout: Duration,
-) -> KafkaResult<Vec<GroupMember>> {
-    let group = CString::new(group)?;
-    // SAFETY: `group` ends in NUL and is copied. All results point into `response`, and indexes are below the count.
-    unsafe {
-        let response = request(client, None, timeout, |options, queue| {
-            rd::rd_kafka_DescribeConsumerGroups(client.native_ptr(), [group.as_ptr()].as_mut_ptr(), 1, options, queue);
-        })?;
-        let result = rd::rd_kafka_event_DescribeConsumerGroups_result(response.0);
-        let group = only(|count| rd::rd_kafka_DescribeConsumerGroups_result_groups(result, count))?;
-        match check(rd::rd_kafka_ConsumerGroupDescription_error(group)) {
-            Err(KafkaError::AdminOp(Code::GroupIdNotFound)) => return Ok(Vec::new()),
-            checked => checked?,
-        }
-        let member = |index| {
-            let member = rd::rd_kafka_ConsumerGroupDescription_member(group, index);
-            let assigned = rd::rd_kafka_MemberAssignment_partitions(rd::rd_kafka_MemberDescription_assignment(member));
-            GroupMember {
-                client_id: owned(rd::rd_kafka_MemberDescription_client_id(member)),
-                host: owned(rd::rd_kafka_MemberDescription_host(member)),
-                partitions: assigned.as_ref().and_then(|list| list.cnt.try_into().ok()).unwrap_or(0),
-            }
-        };
-        Ok((0..rd::rd_kafka_ConsumerGroupDescription_member_count(group)).map(member).collect())
     }
 }
 

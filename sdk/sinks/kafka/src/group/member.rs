@@ -3,6 +3,7 @@
 
 use std::{
     collections::BTreeMap,
+    mem,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -12,6 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use metrics::Gauge;
 use ratified_runtime::Cause;
 use rdkafka::{
     ClientContext, Offset, TopicPartitionList,
@@ -25,25 +27,29 @@ use tokio::sync::{
     oneshot,
 };
 
+use super::identity::{self, Identity};
 use crate::{
     ends::partitions_of,
     events::Events,
     failure::{code_of, told},
+    members::group_members,
     source::{
         Settings,
         cluster::{Rarely, cannot, consumer_config, missing},
+        offsets::{Partition, report_reset},
     },
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Unchanged offsets are committed again, because a commit fails during a rebalance.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(2);
+/// The members change only in a rebalance. They are checked then, again shortly after it, and at this interval.
+const INSPECT_INTERVAL: Duration = Duration::from_secs(60);
+const INSPECT_AGAIN: Duration = Duration::from_secs(3);
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A broker that has just started may not know a topic yet, so a missing topic is checked again after this time.
 const MISSING_GRACE: Duration = Duration::from_secs(5);
-
-/// A topic and a partition number.
-pub(super) type Partition = (Arc<str>, i32);
 
 pub(super) enum Event {
     Assigned(Vec<Partition>),
@@ -56,17 +62,45 @@ pub(super) enum Event {
     Failed(Cause),
 }
 
-/// The offsets whose output is visible, which the member commits for lag monitoring.
+/// The group's offsets, which the member commits for lag monitoring.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct GroupOffsets(Arc<Mutex<BTreeMap<Partition, i64>>>);
+pub(crate) struct GroupOffsets {
+    /// The offsets whose output is visible.
+    published: Arc<Mutex<BTreeMap<Partition, i64>>>,
+    /// The offsets that someone else had written when this copy started, until they are reported.
+    reset: Arc<Mutex<BTreeMap<Partition, i64>>>,
+}
 
 impl GroupOffsets {
+    pub(super) fn with_reset(offsets: BTreeMap<Partition, i64>) -> Self {
+        Self { published: Arc::default(), reset: Arc::new(Mutex::new(offsets)) }
+    }
+
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Partition, i64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.published.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn reset(&self) -> MutexGuard<'_, BTreeMap<Partition, i64>> {
+        self.reset.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn set(&self, topic: &Arc<str>, partition: i32, next: i64) {
         self.lock().insert((topic.clone(), partition), next);
+    }
+
+    /// Whether a partition that has just been assigned had another offset than `next` when this copy started.
+    pub(crate) fn was_reset(&self, topic: &Arc<str>, partition: i32, next: i64) -> bool {
+        let partition = (topic.clone(), partition);
+        let is_first = !self.lock().contains_key(&partition);
+        is_first && self.reset().get(&partition).is_some_and(|found| *found != next)
+    }
+
+    /// Reports all partitions together, once.
+    pub(crate) fn report_reset(&self, group: &str) {
+        let reset = mem::take(&mut *self.reset());
+        if !reset.is_empty() {
+            report_reset(group, reset.iter().map(|((topic, partition), next)| (&**topic, *partition, *next)));
+        }
     }
 
     /// Commits the offsets of the assigned partitions, without waiting.
@@ -77,6 +111,8 @@ impl GroupOffsets {
                 list.add_partition_offset(&partition.0, partition.1, Offset::Offset(*next))?;
             }
         }
+        let stamp = consumer.context().identity.stamp();
+        list.elements().iter_mut().for_each(|element| element.set_metadata(&stamp));
         if list.count() == 0 { Ok(()) } else { consumer.commit(&list, CommitMode::Async) }
     }
 }
@@ -89,12 +125,46 @@ struct Context {
     events: UnboundedSender<Event>,
     offsets: GroupOffsets,
     has_revoked: AtomicBool,
+    group: Arc<str>,
+    identity: Identity,
+    foreign: Gauge,
+    foreign_warning: Rarely,
+    inspect_at: Mutex<Instant>,
 }
 
 impl Context {
     fn send(&self, event: Event) {
         // The worker stops listening when it leaves.
         let _ = self.events.send(event);
+    }
+
+    fn inspect_at(&self) -> MutexGuard<'_, Instant> {
+        self.inspect_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Checks the other members. Returns an error if this job must leave the group to another. Blocks.
+    fn inspect(&self, consumer: &BaseConsumer<Self>) -> Result<(), Cause> {
+        let group = &*self.group;
+        let members = group_members(consumer.client(), group, DESCRIBE_TIMEOUT);
+        *self.inspect_at() = Instant::now() + if members.is_ok() { INSPECT_INTERVAL } else { INSPECT_AGAIN * 3 };
+        // The brokers' failure is reported elsewhere.
+        let Ok(members) = members else { return Ok(()) };
+        let foreign = identity::foreign(&members);
+        // A rebalance hides the assignments.
+        if members.iter().any(|member| member.partitions > 0) {
+            self.foreign.set(u32::try_from(foreign.len()).unwrap_or(u32::MAX));
+        }
+        if let Some(first) = foreign.first() {
+            let (count, held) = (foreign.len(), foreign.iter().map(|member| member.partitions).sum::<usize>());
+            self.foreign_warning.log(|| {
+                tracing::warn!(
+                    group, client_id = ?first.client_id, host = %first.host,
+                    "{count} foreign consumers hold {held} partitions, which this job does not read until they leave; give \
+                     them another group.id"
+                );
+            });
+        }
+        self.identity.check_joined(group, &members).map_err(Cause::new)
     }
 }
 
@@ -113,7 +183,7 @@ impl ConsumerContext for Context {
         let partitions = partitions_in(list);
         let result = if kind == RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS {
             self.offsets.lock().retain(|partition, _| !partitions.contains(partition));
-            self.send(Event::Assigned(partitions));
+            self.send(self.inspect(consumer).map_or_else(Event::Failed, |()| Event::Assigned(partitions)));
             list.set_all_offsets(Offset::End)
                 .and_then(|()| consumer.incremental_assign(list))
                 .and_then(|()| consumer.pause(list))
@@ -124,6 +194,7 @@ impl ConsumerContext for Context {
             self.has_revoked.store(true, Ordering::Relaxed);
             consumer.incremental_unassign(list)
         };
+        *self.inspect_at() = Instant::now() + INSPECT_AGAIN;
         if let Err(error) = result {
             self.send(Event::Failed(cannot("apply a partition assignment", &error)));
         }
@@ -137,12 +208,14 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub(super) fn join(settings: &Settings, offsets: GroupOffsets) -> Result<Self, Cause> {
+    pub(super) fn join(settings: &Settings, identity: Identity) -> Result<Self, Cause> {
         let discovery_ms = settings.discovery.as_millis().to_string();
         let brokers =
             settings.brokers.with_defaults(&[("session.timeout.ms", "20000"), ("heartbeat.interval.ms", "1000")]);
         let mut config = consumer_config(&brokers, &settings.group);
+        let client_id = identity.client_id(config.get("client.id").unwrap_or_default());
         config
+            .set("client.id", client_id)
             .set("group.protocol", "classic")
             .set("partition.assignment.strategy", "cooperative-sticky")
             .set("topic.metadata.refresh.interval.ms", discovery_ms)
@@ -151,12 +224,22 @@ impl Member {
             .set("enable.partition.eof", "false");
         let ((sender, events), (has_left, left)) = (unbounded_channel(), oneshot::channel());
         let topics: Vec<_> = settings.topics.iter().map(AsRef::as_ref).collect();
+        let context = Context {
+            events: sender,
+            offsets: settings.group_offsets.clone().unwrap_or_default(),
+            has_revoked: AtomicBool::new(false),
+            group: settings.group.clone(),
+            identity,
+            foreign: metrics::gauge!(
+                description: "Consumers of other programs that hold partitions in the job's group.",
+                "ratified_kafka_foreign_consumers",
+                "group" => settings.group.to_string()
+            ),
+            foreign_warning: Rarely::default(),
+            inspect_at: Mutex::new(Instant::now() + INSPECT_INTERVAL),
+        };
         let consumer = brokers
-            .connect(
-                &config,
-                Context { events: sender, offsets, has_revoked: AtomicBool::new(false) },
-                BaseConsumer::client,
-            )
+            .connect(&config, context, BaseConsumer::client)
             .and_then(|consumer| consumer.subscribe(&topics).map(|()| consumer))
             .map_err(|error| join_error(settings, &error))?;
         let (settings, subscriber) = (settings.clone(), tracing::dispatcher::get_default(Clone::clone));
@@ -217,7 +300,12 @@ fn poll(consumer: &BaseConsumer<Context>, settings: &Settings) {
             committed_at = Instant::now();
             commit();
         }
+        let is_due = Instant::now() >= *context.inspect_at();
+        if is_due && let Err(conflict) = context.inspect(consumer) {
+            context.send(Event::Failed(conflict));
+        }
     }
+    context.foreign.set(0);
     commit();
 }
 

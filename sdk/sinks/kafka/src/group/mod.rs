@@ -3,27 +3,39 @@
 //! Kafka decides which worker should read a partition, and correctness does not depend on that decision. Each partition
 //! is a client of the coordinator, whose epoch admits one writer and whose last commit holds the position.
 
+mod commands;
+mod handover;
+mod identity;
 mod member;
 mod pin;
 mod plan;
+mod roster;
 mod store;
 mod worker;
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    Cause, ClientName,
+    Cause, ClientName, RuntimeError,
     job::{DeadLetter, JobError, JobSource, Runner, Source},
 };
 use serde::de::DeserializeOwned;
 
-pub(crate) use self::member::GroupOffsets;
-use crate::{Brokers, JsonMessage, KafkaError, KafkaJson, KafkaMessage, KafkaSource, StartAt};
+pub(crate) use self::{
+    commands::{check_source, operate_source},
+    handover::Handover,
+    member::GroupOffsets,
+};
+use self::{identity::Identity, roster::Roster};
+use crate::{
+    Brokers, JsonMessage, KafkaError, KafkaJson, KafkaMessage, KafkaSource, StartAt,
+    source::{Settings, cluster::Cluster},
+};
 
 /// A source that shares the partitions of its topics among all running copies of a job.
 ///
-/// The copies join the Kafka consumer group that is named like the job, and must use the same coordinator. Each partition
+/// The copies join the Kafka consumer group that is named like the job, and must use the same coordinator and destination. Each partition
 /// has its own checkpoints and transform state, under the client name `<job>.<topic>-<partition>`. A partition can move to
 /// any copy, so every copy must be able to reach the sink's staged data and the state store.
 ///
@@ -78,7 +90,7 @@ impl KafkaGroup {
     }
 
     /// Starts at the positions of stopped jobs that read a [`KafkaSource`], given the client names of all their splits.
-    /// Those jobs can never run again. Has no effect once the group has started.
+    /// Those jobs then stop with an error until `seek --to committed` moves the position back. Has no effect once the group has started.
     ///
     /// The run fails if a split is missing, has an unfinished transaction, or has transform state.
     #[must_use]
@@ -101,21 +113,72 @@ impl KafkaGroup {
         Self { template: self.template.accept_loss_at(position), ..self }
     }
 
-    async fn run_as<S: Source>(self, job: Runner<S>, wrap: fn(KafkaSource) -> S) -> Result<(), JobError> {
+    /// The settings of the partitions' sources, and the clients in `migrate_from`.
+    fn configure<S>(self, job: &Runner<S>) -> Result<(Settings, BTreeSet<ClientName>), JobError> {
         if job.is_embedded() {
             return Err(invalid(
                 "the copies of a KafkaGroup job must share a coordinator; set its URL with coordinator()",
             ));
         }
         let predecessors = self.predecessors.iter().map(|name| parse_client(name)).collect::<Result<_, _>>()?;
-        let (mut settings, stop) = (self.template.settings, job.stop_handle());
+        let mut settings = self.template.settings.clone();
         settings.group = job.name().as_str().into();
-        let plans = tokio::select! {
-            plans = pin::load_or_create(job.coordinator(), &settings, &predecessors) => plans?,
+        Ok((settings, predecessors))
+    }
+
+    async fn run_as<S: Source>(self, job: Runner<S>, wrap: fn(KafkaSource) -> S) -> Result<(), JobError> {
+        // A `JobSource` that wraps this one may not forward `operate`.
+        if job.command().is_some() {
+            return self.operate_as(job, wrap).await;
+        }
+        let ((mut settings, predecessors), stop) = (self.configure(&job)?, job.stop_handle());
+        let starting = async {
+            let admitted = admit(&job, &settings).await?;
+            Ok::<_, JobError>((admitted, pin::load_or_create(job.coordinator(), &settings, &predecessors).await?))
+        };
+        let ((identity, offsets), plans) = tokio::select! {
+            started = starting => started?,
             () = stop.stopped() => return Ok(()),
         };
-        worker::run(job, settings, plans, wrap).await
+        settings.group_offsets = Some(offsets);
+        worker::run(job, settings, identity, plans, wrap).await
     }
+
+    async fn operate_as<S: Source>(self, job: Runner<S>, wrap: fn(KafkaSource) -> S) -> Result<(), JobError> {
+        let (settings, predecessors) = self.configure(&job)?;
+        commands::operate_group(job, settings, predecessors, wrap).await
+    }
+}
+
+/// Checks that the group is not another job's, before anything is written. Also finds offsets that were reset.
+async fn admit<S>(job: &Runner<S>, settings: &Settings) -> Result<(Identity, GroupOffsets), JobError> {
+    let (api, group) = (job.coordinator(), &*settings.group);
+    let roster = Roster::load(api, group).await.map_err(RuntimeError::from)?;
+    let store = api.known_store().ok_or_else(|| invalid("the coordinator did not report its store; check its URL"))?;
+    let (mut offsets, mut members) = (Vec::new(), Vec::new());
+    for topic in &settings.topics {
+        let cluster = Cluster::connect(settings, topic).await.map_err(JobError::Source)?;
+        let count = cluster.count().await.map_err(JobError::Source)?;
+        let found = cluster.committed(0..count).await.map_err(JobError::Source)?;
+        offsets.extend(found.into_iter().map(|(number, offset)| ((topic.clone(), number), offset)));
+        if Some(topic) == settings.topics.last() {
+            // One unreachable broker fails this request, and must not keep the job down. The member repeats the check.
+            members = cluster.members().await.unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot check whether another job uses the consumer group");
+                Vec::new()
+            });
+        }
+    }
+    let identity =
+        Identity::new(store.cluster_id().to_string(), job.destination(), roster.has_positions(&settings.topics));
+    identity.check_joining(group, &members).map_err(invalid)?;
+    if !members.iter().any(identity::is_tagged) {
+        offsets.iter().try_for_each(|(_, offset)| identity.check_offset(group, offset)).map_err(invalid)?;
+    }
+    // Offsets without a stamp are no reset while their writer is a member.
+    let is_reset = members.iter().all(identity::is_tagged);
+    let reset = offsets.into_iter().filter(|(_, offset)| is_reset && offset.is_foreign());
+    Ok((identity, GroupOffsets::with_reset(reset.map(|(partition, offset)| (partition, offset.next)).collect())))
 }
 
 fn parse_client(name: &str) -> Result<ClientName, JobError> {
@@ -151,6 +214,10 @@ impl JobSource for KafkaGroup {
     async fn run(self, job: Runner<KafkaSource>) -> Result<(), JobError> {
         self.run_as(job, |source| source).await
     }
+
+    async fn operate(self, job: Runner<KafkaSource>) -> Result<(), JobError> {
+        self.operate_as(job, |source| source).await
+    }
 }
 
 #[async_trait]
@@ -172,5 +239,9 @@ impl<T: DeserializeOwned + Send + 'static> JobSource for KafkaJson<T, KafkaGroup
 
     async fn run(self, job: Runner<KafkaJson<T>>) -> Result<(), JobError> {
         self.source.run_as(job, KafkaJson::new).await
+    }
+
+    async fn operate(self, job: Runner<KafkaJson<T>>) -> Result<(), JobError> {
+        self.source.operate_as(job, KafkaJson::new).await
     }
 }

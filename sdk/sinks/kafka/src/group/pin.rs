@@ -4,18 +4,26 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use ratified_runtime::{
-    ClientName, ClientQuery, CoordinatorApi, RuntimeError,
+    ClientName, CoordinatorApi, RuntimeError,
     job::{JobError, decode_position, encode_position},
 };
 
 use super::{
+    commands::newer_source,
     invalid, jittered, parse_client,
     plan::{PLAN_SUFFIX, Plan, Plans, client_name},
+    roster::Roster,
     store::{self, PositionStore},
 };
 use crate::{
     KafkaPosition, MAX_SPLIT_PARTITIONS,
-    source::{Settings, cluster::Cluster, start::Start},
+    source::{
+        Settings,
+        cluster::Cluster,
+        offsets::{RELEASED, seek_command},
+        position::Look,
+        start::Start,
+    },
 };
 
 const FIRST_DELAY: Duration = Duration::from_millis(250);
@@ -27,6 +35,7 @@ const MAX_PINNED_PARTITIONS: usize = 3000;
 struct Predecessor {
     store: PositionStore,
     moved: KafkaPosition,
+    has_moved: bool,
 }
 
 pub(super) async fn load_or_create(
@@ -51,14 +60,16 @@ async fn attempt(
     predecessors: &BTreeSet<ClientName>,
 ) -> Result<Plans, JobError> {
     let (plans, absent) = load(api, settings).await?;
-    if absent.is_empty() {
-        // The member alone would retry a wrong password forever.
-        for topic in settings.topics.iter().take(1) {
-            Cluster::open(settings, topic).await.map_err(JobError::Source)?;
-        }
+    let roster = Roster::load(api, &settings.group).await.map_err(RuntimeError::from)?;
+    let is_migrating = |client: &ClientName| {
+        !absent.is_empty() && predecessors.contains(client) && !roster.has_positions(&settings.topics)
+    };
+    if let Some(client) = roster.newer_sources(&settings.topics).iter().find(|client| !is_migrating(client)) {
+        return Err(invalid(newer_source(client)));
+    } else if absent.is_empty() {
         return Ok(plans);
     }
-    let created = create(api, settings, predecessors, absent).await;
+    let created = create(api, settings, &roster, predecessors, absent).await;
     if let Err(error @ JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Coordinator(_))) = created {
         return Err(error);
     }
@@ -72,7 +83,7 @@ async fn load(api: &CoordinatorApi, settings: &Settings) -> Result<(Plans, Vec<(
     let (mut plans, mut absent) = (Plans::new(), Vec::new());
     for topic in &settings.topics {
         let store = store::open(api, parse_client(&client_name(&settings.group, topic, PLAN_SUFFIX))?, true).await?;
-        match store.position() {
+        match position(&store) {
             Some(stored) => drop(plans.insert(topic.clone(), decode_position(stored)?)),
             None => absent.push((topic.clone(), store)),
         }
@@ -80,24 +91,46 @@ async fn load(api: &CoordinatorApi, settings: &Settings) -> Result<(Plans, Vec<(
     Ok((plans, absent))
 }
 
+/// The plans that exist, without creating a client.
+pub(super) async fn stored(api: &CoordinatorApi, roster: &Roster, topics: &[Arc<str>]) -> Result<Plans, JobError> {
+    let mut plans = Plans::new();
+    for topic in topics.iter().filter(|topic| roster.plan_commit(topic).is_some()) {
+        let store = store::open(api, parse_client(&client_name(&roster.group, topic, PLAN_SUFFIX))?, true).await?;
+        plans.extend(position(&store).map(decode_position::<Plan>).transpose()?.map(|plan| (topic.clone(), plan)));
+    }
+    Ok(plans)
+}
+
+/// Without a plan, the next start creates one.
+pub(super) async fn replace(api: &CoordinatorApi, client: ClientName, plan: Option<&Plan>) -> Result<(), JobError> {
+    let position = plan.map(encode_position).transpose()?.unwrap_or_default();
+    Ok(commit(store::open(api, client, true).await?, &position).await?)
+}
+
+/// A reset leaves an empty position.
+fn position(store: &PositionStore) -> Option<&[u8]> {
+    store.position().filter(|position| !position.is_empty())
+}
+
 async fn create(
     api: &CoordinatorApi,
     settings: &Settings,
+    roster: &Roster,
     clients: &BTreeSet<ClientName>,
     absent: Vec<(Arc<str>, PositionStore)>,
 ) -> Result<(), JobError> {
-    reject_unlisted_predecessor(api, &settings.group, clients).await?;
     let (mut predecessors, mut plans) = (Vec::new(), Vec::new());
     for client in clients {
         predecessors.push(open_predecessor(api, settings, client).await?);
     }
     let positions: Vec<_> = predecessors.iter().map(|one| one.moved.clone()).collect();
     for (topic, store) in absent {
-        plans.push((store, encode_position(&plan(settings, &topic, &positions).await?)?));
+        let has_positions = roster.has_positions(std::slice::from_ref(&topic));
+        plans.push((store, encode_position(&plan(settings, &topic, &positions, has_positions).await?)?));
     }
     // The predecessors first: none may commit once a plan holds its position. After a crash in between, the next attempt
     // reads the moved positions.
-    for Predecessor { store, moved } in predecessors {
+    for Predecessor { store, moved, .. } in predecessors.into_iter().filter(|one| !one.has_moved) {
         commit(store, &encode_position(&moved)?).await?;
     }
     for (store, plan) in plans {
@@ -111,22 +144,34 @@ async fn commit(mut store: PositionStore, position: &[u8]) -> Result<(), Runtime
     store.close().await
 }
 
-async fn plan(settings: &Settings, topic: &Arc<str>, predecessors: &[KafkaPosition]) -> Result<Plan, JobError> {
+async fn plan(
+    settings: &Settings,
+    topic: &Arc<str>,
+    predecessors: &[KafkaPosition],
+    has_positions: bool,
+) -> Result<Plan, JobError> {
     let (cluster, mut look) = Cluster::open(settings, topic).await.map_err(JobError::Source)?;
     look.first = settings.start.offsets(&cluster, &look).await.map_err(JobError::Source)?;
     let splits: Vec<_> = predecessors.iter().filter_map(|position| position.topic(topic)).collect();
-    let is_new = splits.is_empty() && settings.start != Start::GroupOffsets;
-    if is_new && !cluster.committed(&look).await.map_err(JobError::Source)?.is_empty() {
-        return Err(invalid(format!(
-            "the consumer group {} has offsets in {topic}, but this coordinator has no record of its start. Check the \
-             coordinator's URL and store. Use migrate_from to replace a Ratified job, continue_group to replace another \
-             consumer, or a new job name to start over",
-            settings.group
-        )));
+    if splits.is_empty() && settings.start != Start::GroupOffsets && !has_positions {
+        reject_unknown_offsets(settings, topic, &cluster, &look).await?;
     }
+    if settings.start == Start::Latest && has_positions {
+        // The plan was lost with the coordinator's store. A partition without output must not skip what has arrived since.
+        for (partition, offset) in cluster.committed(look.ends.keys().copied()).await.map_err(JobError::Source)? {
+            look.first.entry(partition).and_modify(|first| *first = offset.next.min(*first));
+        }
+    }
+    let unpinned = Plan::new(&look);
+    look.pin_all();
     let mut plan = Plan::new(&look);
     let unstarted = predecessors.iter().filter(|position| position.by_topic().is_empty()).count();
     plan.adopt(&splits, unstarted).map_err(invalid)?;
+    let mut plan = plan.compacted();
+    if plan.start.partitions.len() > MAX_PINNED_PARTITIONS && splits.is_empty() {
+        // Each partition then commits its start when it is first assigned.
+        plan = unpinned;
+    }
     if plan.start.partitions.len() > MAX_PINNED_PARTITIONS {
         return Err(invalid(format!(
             "cannot store start offsets for more than {MAX_PINNED_PARTITIONS} partitions of {topic}; use fixed splits"
@@ -136,6 +181,26 @@ async fn plan(settings: &Settings, topic: &Arc<str>, predecessors: &[KafkaPositi
         plan.start.anchors.clear();
     }
     Ok(plan)
+}
+
+async fn reject_unknown_offsets(
+    settings: &Settings,
+    topic: &str,
+    cluster: &Cluster,
+    look: &Look,
+) -> Result<(), JobError> {
+    let mut offsets = cluster.committed(look.ends.keys().copied()).await.map_err(JobError::Source)?;
+    offsets.retain(|_, offset| offset.stamp != RELEASED);
+    if offsets.is_empty() {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "the consumer group {} has offsets in {topic}, but this coordinator has no record of its start. Check the \
+         coordinator's URL and store. To replace a consumer that was stopped gracefully, use {}. To read everything, use \
+         `seek --to start`",
+        settings.group,
+        seek_command(offsets.iter().map(|(partition, offset)| (topic, *partition, offset.next)))
+    )))
 }
 
 async fn open_predecessor(
@@ -150,7 +215,7 @@ async fn open_predecessor(
         }
         opened => opened?,
     };
-    let last = store.position().map(decode_position::<KafkaPosition>).transpose();
+    let last = position(&store).map(decode_position::<KafkaPosition>).transpose();
     let last = last.map_err(|why| cannot(&format!("only a Kafka job without transform state can move ({why})")))?;
     if let Some(last) = &last {
         match &last.moved_to {
@@ -163,40 +228,6 @@ async fn open_predecessor(
             _ => {}
         }
     }
-    Ok(Predecessor { store, moved: KafkaPosition::moved(last.as_ref(), &settings.group) })
-}
-
-/// Catches a job whose source was replaced by a group without `migrate_from`, which would repeat all of its output.
-async fn reject_unlisted_predecessor(
-    api: &CoordinatorApi,
-    job: &str,
-    listed: &BTreeSet<ClientName>,
-) -> Result<(), JobError> {
-    let mut query = ClientQuery { prefix: Some(job.to_owned()), page_size: Some(1000), ..ClientQuery::default() };
-    let mut unlisted = None;
-    loop {
-        let page = api.clients(&query).await.map_err(RuntimeError::from)?;
-        for item in page.items.into_iter().filter(|item| item.last_committed.is_some()) {
-            let rest = item.client_name.as_str().strip_prefix(job).unwrap_or_default();
-            if rest.starts_with('.') && rest.ends_with(PLAN_SUFFIX) {
-                // The group has run before, and is adding a topic.
-                return Ok(());
-            }
-            let is_split =
-                rest.is_empty() || rest.strip_prefix('.').is_some_and(|number| number.parse::<u32>().is_ok());
-            if is_split && !listed.contains(&item.client_name) {
-                unlisted.get_or_insert(item.client_name);
-            }
-        }
-        query.page_token = page.next_page_token;
-        if query.page_token.is_none() {
-            break;
-        }
-    }
-    unlisted.map_or(Ok(()), |client| {
-        Err(invalid(format!(
-            "{client} has run without a consumer group; list it in migrate_from to continue from its position, or use a \
-             new job name to start over"
-        )))
-    })
+    let has_moved = last.as_ref().is_some_and(|last| last.moved_to.is_some());
+    Ok(Predecessor { store, has_moved, moved: KafkaPosition::moved(last.as_ref(), &settings.group) })
 }

@@ -30,14 +30,18 @@ pub(super) fn client_name(job: &str, topic: &str, suffix: impl fmt::Display) -> 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Plan {
     version: Version<1>,
-    /// The number of partitions at the first start.
+    /// Partitions below this number may have no offset in `start`, and then begin at their oldest record. It is 0 in a
+    /// plan that fixes the start of every partition.
     count: i32,
     pub(super) start: KafkaPosition,
+    /// Changes with each takeover from a `KafkaSource`, because an unchanged position is not committed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) taken_over: Option<String>,
 }
 
 impl Plan {
     pub(super) fn new(look: &Look) -> Self {
-        Self { version: Version, count: look.count.unwrap_or(0), start: look.start() }
+        Self { version: Version, count: look.count.unwrap_or(0), start: look.start(), taken_over: None }
     }
 
     /// Adopts the positions of fixed splits. Up to `unstarted` splits may be absent, because they never committed.
@@ -67,6 +71,12 @@ impl Plan {
         Ok(())
     }
 
+    /// Makes offset 0 the start of each partition that has none, which then need not be stored.
+    pub(super) fn compacted(mut self) -> Self {
+        self.start.partitions.retain(|_, next| *next > 0);
+        Self { count: 0, ..self }
+    }
+
     /// `None` for the partition's oldest record. A partition that was added later must be read from offset 0.
     pub(super) fn start_of(&self, partition: i32) -> Option<KafkaPosition> {
         (partition >= self.count || self.start.offset(partition).is_some()).then(|| self.start.only(partition))
@@ -89,7 +99,7 @@ mod tests {
     }
 
     fn plan(offsets: &[(i32, i64)]) -> Plan {
-        Plan { version: Version, count: 3, start: split(0, 1, offsets) }
+        Plan { version: Version, count: 3, start: split(0, 1, offsets), taken_over: None }
     }
 
     fn starts(plan: &Plan) -> [Option<i64>; 4] {
@@ -103,6 +113,8 @@ mod tests {
         assert_eq!(starts(&plan), [9, 9, 9, 0].map(Some));
         plan.adopt(&[&split(0, 2, &[(0, 4)])], 1).unwrap();
         assert_eq!(starts(&plan), [4, 9, 0, 0].map(Some));
+        let compacted = plan.compacted();
+        assert_eq!((starts(&compacted), compacted.start.partitions.len()), ([4, 9, 0, 0].map(Some), 2));
     }
 
     #[test]

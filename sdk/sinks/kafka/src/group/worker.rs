@@ -15,12 +15,16 @@ use tokio::task::JoinSet;
 use tracing::instrument::WithSubscriber as _;
 
 use super::{
+    identity::Identity,
     invalid,
-    member::{Event, GroupOffsets, Member, Partition},
+    member::{Event, Member},
     parse_client,
     plan::{Plans, client_name},
 };
-use crate::{KafkaSource, source::Settings};
+use crate::{
+    KafkaSource,
+    source::{Settings, offsets::Partition},
+};
 
 /// Long enough for a stale worker to learn that it has lost the partition.
 const RECLAIM_DELAY: Duration = Duration::from_secs(2);
@@ -45,12 +49,12 @@ struct Assignment {
 
 pub(super) async fn run<S: Source>(
     job: Runner<S>,
-    mut settings: Settings,
+    settings: Settings,
+    identity: Identity,
     plans: Plans,
     wrap: fn(KafkaSource) -> S,
 ) -> Result<(), JobError> {
-    let offsets = settings.group_offsets.insert(GroupOffsets::default()).clone();
-    let mut member = Member::join(&settings, offsets).map_err(JobError::Source)?;
+    let mut member = Member::join(&settings, identity).map_err(JobError::Source)?;
     let stop = job.stop_handle();
     let worker = Arc::new(Worker { job, settings, plans, wrap, owner: owner() });
     let (mut tasks, mut assigned) = (JoinSet::new(), BTreeMap::<Partition, Assignment>::new());

@@ -7,6 +7,7 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
+    thread,
     time::{Duration, Instant},
 };
 
@@ -21,6 +22,7 @@ use rdkafka::{
 
 use super::{
     KafkaPosition, Settings,
+    offsets::{GroupOffset, RELEASED, STAMP},
     position::{Ends, Look, Origin, Split},
 };
 use crate::{
@@ -30,10 +32,13 @@ use crate::{
     failure::{Meaning, code_of, describe, meaning_of, told},
     ffi,
     login::{Refusal, Unanswered, first_answer},
+    members::{GroupMember, group_members},
 };
 
 /// How long the topic's id is waited for, which old brokers do not have.
 const ID_PATIENCE: Duration = Duration::from_secs(1);
+/// Short, because the job does not read meanwhile.
+const OFFSETS_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(10);
 /// That something fails again and again is told so often.
 const TOLD_EVERY: Duration = Duration::from_secs(10);
@@ -113,10 +118,14 @@ pub(crate) struct Rarely(Mutex<Option<Instant>>);
 
 impl Rarely {
     pub(crate) fn warn(&self, topic: &str, what: &str, error: &str) {
+        self.log(|| tracing::warn!(topic, error, "{what}"));
+    }
+
+    pub(crate) fn log(&self, log: impl FnOnce()) {
         let mut at = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if at.is_none_or(|at| at.elapsed() >= TOLD_EVERY) {
             *at = Some(Instant::now());
-            tracing::warn!(topic, error, "{what}");
+            log();
         }
     }
 }
@@ -126,6 +135,7 @@ pub(crate) struct Cluster {
     /// `None` only while it is dropped.
     consumer: Option<Arc<Consumer>>,
     topic: Arc<str>,
+    group: Arc<str>,
     split: Split,
     timeout: Duration,
 }
@@ -137,8 +147,8 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
-    /// Connects, and looks at the topic.
-    pub(crate) async fn open(settings: &Settings, topic: &Arc<str>) -> Result<(Self, Look), Cause> {
+    /// Connects, whether or not the topic exists.
+    pub(crate) async fn connect(settings: &Settings, topic: &Arc<str>) -> Result<Self, Cause> {
         let Settings { brokers, group, split, .. } = settings;
         let mut config = consumer_config(brokers, group);
         let debug = config.get("debug").map_or_else(|| "topic".to_owned(), |debug| format!("{debug},topic"));
@@ -147,10 +157,16 @@ impl Cluster {
         let watch = Watch { topic: topic.clone(), ids, untold, refusal, is_group_denied };
         let consumer = brokers.connect(&config, watch, Consumer::client);
         let consumer = consumer.map_err(|error| cannot("create a Kafka consumer", &error))?;
-        let cluster =
-            Self { consumer: Some(consumer), topic: topic.clone(), split: *split, timeout: brokers.call_timeout() };
+        let (topic, group, timeout) = (topic.clone(), group.clone(), brokers.call_timeout());
+        let cluster = Self { consumer: Some(consumer), topic, group, split: *split, timeout };
         cluster.reach(brokers.clone()).await?;
-        let mut look = cluster.look(&KafkaPosition::default(), brokers.call_timeout()).await?;
+        Ok(cluster)
+    }
+
+    /// Connects, and looks at the topic.
+    pub(crate) async fn open(settings: &Settings, topic: &Arc<str>) -> Result<(Self, Look), Cause> {
+        let cluster = Self::connect(settings, topic).await?;
+        let mut look = cluster.look(&KafkaPosition::default(), cluster.timeout).await?;
         if look.count.is_none() {
             return Err(missing(topic));
         }
@@ -201,27 +217,96 @@ impl Cluster {
     pub(super) fn refuse_another(&self) -> Result<(), Cause> {
         let Some(id) = self.consumer()?.context().ids().changed.clone() else { return Ok(()) };
         let topic = &self.topic;
-        Err(Cause::new(format!(
-            "Kafka topic {topic} was recreated with id {id} while the job read it; to read the new topic, restart the job, which prints the value for accept_loss_at"
-        )))
+        Err(Cause::lost(format!("Kafka topic {topic} was recreated with id {id} while the job read it")))
+    }
+
+    /// The number of partitions; 0 if the topic does not exist.
+    pub(crate) async fn count(&self) -> Result<i32, Cause> {
+        let (consumer, topic, timeout) = (self.consumer()?.clone(), self.topic.clone(), self.timeout);
+        let failed = |error| cannot(&format!("describe Kafka topic {}", self.topic), &error);
+        let count = off_thread(move || Ok(partitions_of(consumer.client(), &topic, timeout))).await?;
+        Ok(count.map_err(failed)?.unwrap_or(0))
+    }
+
+    pub(crate) async fn members(&self) -> Result<Vec<GroupMember>, Cause> {
+        let (consumer, group, timeout) = (self.consumer()?.clone(), self.group.clone(), self.timeout);
+        let topic = self.topic.clone();
+        off_thread(move || {
+            let (began, mut attempt) = (Instant::now(), Duration::from_secs(2));
+            loop {
+                let members = group_members(consumer.client(), &group, attempt.min(timeout));
+                match members.map_err(|error| cannot(&format!("describe the consumer group {group}"), &error)) {
+                    Err(error) if error.is_temporary() && began.elapsed() < timeout => thread::sleep(POLL * 10),
+                    members => return members,
+                }
+                // The client forgets a broker that has left the cluster.
+                let _ = consumer.fetch_metadata(Some(&topic), attempt);
+                attempt = (attempt * 2).min(Duration::from_secs(10));
+            }
+        })
+        .await
+    }
+
+    /// Marks the group's offsets in the split as obsolete. With `deletes`, removes them if the job has that permission.
+    /// Must not be called once records are read: it would take them.
+    pub(crate) async fn release_offsets(&self, deletes: bool) -> Result<(), Cause> {
+        let offsets = match self.committed(self.split.partitions(self.count().await?)).await {
+            Err(_) if self.is_group_denied() => return Ok(()),
+            offsets => offsets?,
+        };
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        let list = self.stamped(offsets.iter().map(|(partition, offset)| (*partition, offset.next)), RELEASED)?;
+        let (consumer, group, timeout) = (self.consumer()?.clone(), self.group.clone(), self.timeout);
+        off_thread(move || {
+            if deletes && ffi::delete_offsets(consumer.client(), &group, &list, timeout).is_ok() {
+                return Ok(());
+            }
+            let committed = consumer.commit(&list, CommitMode::Sync);
+            committed.map_err(|error| cannot(&format!("release the offsets of the consumer group {group}"), &error))
+        })
+        .await
+    }
+
+    pub(super) fn is_group_denied(&self) -> bool {
+        self.consumer.as_ref().is_some_and(|consumer| consumer.context().is_group_denied.load(Ordering::Relaxed))
+    }
+
+    /// Like [`committed`](Self::committed), with one short attempt. It may be called while records are read.
+    pub(super) async fn committed_now(
+        &self,
+        partitions: impl Iterator<Item = i32>,
+    ) -> Result<BTreeMap<i32, GroupOffset>, Cause> {
+        let (list, consumer) = (self.list(partitions.map(|partition| (partition, 0)))?, self.consumer()?.clone());
+        if list.count() == 0 {
+            return Ok(BTreeMap::new());
+        }
+        let fetch = move || consumer.committed_offsets(list, OFFSETS_TIMEOUT).and_then(|list| group_offsets(&list));
+        off_thread(move || fetch().map_err(driver)).await
     }
 
     /// What the group has committed in these partitions. Must not be called once records are read: it would take them.
-    pub(crate) async fn committed(&self, look: &Look) -> Result<BTreeMap<i32, i64>, Cause> {
-        let (list, timeout) = (self.list(look.ends.keys().map(|partition| (*partition, 0)))?, self.timeout);
+    pub(crate) async fn committed(
+        &self,
+        partitions: impl Iterator<Item = i32>,
+    ) -> Result<BTreeMap<i32, GroupOffset>, Cause> {
+        let (list, timeout) = (self.list(partitions.map(|partition| (partition, 0)))?, self.timeout);
+        if list.count() == 0 {
+            return Ok(BTreeMap::new());
+        }
         let (consumer, topic) = (self.consumer()?.clone(), self.topic.clone());
         off_thread(move || {
             let (began, mut attempt) = (Instant::now(), Duration::from_secs(1));
             let committed = loop {
-                match consumer
-                    .committed_offsets(list.clone(), attempt)
-                    .and_then(|committed| checked_offsets(&committed))
+                match consumer.committed_offsets(list.clone(), attempt).and_then(|committed| group_offsets(&committed))
                 {
                     Err(error) if meaning_of(&error) == Meaning::Passing && began.elapsed() < timeout => {
                         while consumer.poll(POLL).is_some() {}
                         if consumer.context().is_group_denied.load(Ordering::Relaxed)
                             || code_of(&error) == Some(Code::GroupAuthorizationFailed)
                         {
+                            consumer.context().is_group_denied.store(true, Ordering::Relaxed);
                             break Err(DriverError::OffsetFetch(Code::GroupAuthorizationFailed));
                         }
                         attempt = (attempt * 2).min(timeout.saturating_sub(began.elapsed()));
@@ -301,12 +386,18 @@ impl Cluster {
     /// Tells the group of a position, without waiting.
     pub(super) fn tell(&self, position: &KafkaPosition) {
         let committed = self
-            .list(position.offsets())
+            .stamped(position.offsets(), STAMP)
             .and_then(|list| self.consumer()?.commit(&list, CommitMode::Async).map_err(driver));
         if let (Err(error), Some(consumer)) = (committed, &self.consumer) {
             let untold = &consumer.context().untold;
             untold.warn(&self.topic, "cannot commit group offsets; lag monitoring is out of date", &error.to_string());
         }
+    }
+
+    fn stamped(&self, offsets: impl Iterator<Item = (i32, i64)>, stamp: &str) -> Result<TopicPartitionList, Cause> {
+        let list = self.list(offsets)?;
+        list.elements().iter_mut().for_each(|element| element.set_metadata(stamp));
+        Ok(list)
     }
 
     fn list(&self, offsets: impl Iterator<Item = (i32, i64)>) -> Result<TopicPartitionList, Cause> {
@@ -339,6 +430,15 @@ pub(crate) fn consumer_config(brokers: &Brokers, group: &str) -> ClientConfig {
         .set("isolation.level", "read_committed")
         .set("enable.partition.eof", "true");
     config
+}
+
+fn group_offsets(list: &TopicPartitionList) -> KafkaResult<BTreeMap<i32, GroupOffset>> {
+    let offsets = checked_offsets(list)?;
+    let stamped = list.elements().into_iter().filter_map(|element| {
+        let next = *offsets.get(&element.partition())?;
+        Some((element.partition(), GroupOffset { next, stamp: element.metadata().to_owned() }))
+    });
+    Ok(stamped.collect())
 }
 
 pub(crate) fn cannot(doing: &str, error: &DriverError) -> Cause {

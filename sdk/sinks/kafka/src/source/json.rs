@@ -1,15 +1,22 @@
 //! Typed JSON values.
 
-use std::{marker::PhantomData, sync::OnceLock};
+use std::{
+    marker::PhantomData,
+    sync::{Arc, OnceLock},
+};
 
 use async_trait::async_trait;
 use ratified_runtime::{
     Cause,
-    job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceCapabilities, SourceProgress},
+    job::{
+        DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities,
+        SourceProgress,
+    },
 };
 use serde::de::DeserializeOwned;
 
-use super::{KafkaMessage, KafkaPosition, KafkaSource};
+use super::{KafkaMessage, KafkaPosition, KafkaSource, letters};
+use crate::group::operate_source;
 
 /// A [`KafkaSource`] or [`KafkaGroup`](crate::KafkaGroup) whose values are deserialized from JSON. An invalid value is an
 /// unreadable record. So is a tombstone, unless `T` accepts `null`.
@@ -98,6 +105,27 @@ impl<T: DeserializeOwned + Send + 'static> Source for KafkaJson<T> {
     async fn acknowledge(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
         self.source.acknowledge(position).await
     }
+
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<KafkaPosition>>> {
+        self.source.lag_probe()
+    }
+
+    async fn relocate(
+        &mut self,
+        request: &Relocate,
+        committed: Option<&KafkaPosition>,
+    ) -> Result<Option<Relocation<KafkaPosition>>, Cause> {
+        self.source.relocate(request, committed).await
+    }
+
+    /// A transform sees only the value, so this works after the original record has expired.
+    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<JsonMessage<T>, Cause> {
+        letters::value_only(&self.source.settings, letter).map(JsonMessage::new)
+    }
+
+    async fn release(&mut self, committed: Option<&KafkaPosition>) -> Result<(), Cause> {
+        self.source.release(committed).await
+    }
 }
 
 #[async_trait]
@@ -123,8 +151,12 @@ impl<T: DeserializeOwned + Send + 'static> JobSource for KafkaJson<T> {
         KafkaSource::dead_letter(&record.message, reason)
     }
 
-    async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
+    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
+        job.run(Self::new(self.source.for_job(&job))).await
+    }
+
+    async fn operate(mut self, job: Runner<Self>) -> Result<(), JobError> {
         self.source.settings.repeats_order = false;
-        job.run(self).await
+        operate_source(job, self.source, Self::new).await
     }
 }

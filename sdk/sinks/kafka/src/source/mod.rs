@@ -4,39 +4,56 @@ mod anchor;
 mod batch;
 pub(crate) mod cluster;
 mod json;
+mod lag;
+mod letters;
 mod message;
+pub(crate) mod offsets;
 pub(crate) mod position;
 mod probe;
 mod progress;
+mod relocate;
 pub(crate) mod start;
 mod topic;
-mod topics;
+pub(crate) mod topics;
 mod trail;
 
 use std::{
     collections::BTreeSet,
     fmt, mem,
-    sync::Arc,
-    time::{Duration, UNIX_EPOCH},
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
+    time::Duration,
 };
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    Cause,
-    job::{DeadLetter, JobError, JobSource, Read, Runner, Source, SourceCapabilities, SourceProgress},
+    Cause, ClientName, CoordinatorApi,
+    job::{
+        DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities,
+        SourceProgress,
+    },
 };
 use serde::de::DeserializeOwned;
 
+use self::{
+    cluster::Cluster,
+    lag::{LastTimestamp, SharedOffsets},
+    letters::Originals,
+    position::Split,
+    start::Start,
+    topic::TopicReader,
+};
 pub use self::{
     json::{JsonMessage, KafkaJson},
     message::KafkaMessage,
     position::KafkaPosition,
     start::StartAt,
 };
-use self::{position::Split, start::Start, topic::TopicReader};
 use crate::{
     connection::{Brokers, KafkaError},
-    group::GroupOffsets,
+    group::{GroupOffsets, Handover, check_source, operate_source},
     sink::is_topic,
 };
 
@@ -64,7 +81,7 @@ const SMALL_BUFFERS: [(&str, &str); 3] =
 /// for lag monitoring.
 ///
 /// The source stops with an error if unread records have expired, a partition was truncated (even if it has grown
-/// again), or the topic was recreated. [`accept_loss_at`](Self::accept_loss_at) continues from these. Brokers before Kafka
+/// again), or the topic was recreated. The command `accept` continues from these. Brokers before Kafka
 /// 2.8 have no topic ids, so there a recreated topic is recognised only by its offsets and records.
 ///
 /// It also stops at a corrupt batch, a missing permission, or a position from another topic, cluster or split.
@@ -98,7 +115,11 @@ pub struct KafkaSource {
     /// The reader that was asked last.
     turn: usize,
     was_idle: bool,
-    last_timestamp_ms: Option<i64>,
+    last_timestamp: LastTimestamp,
+    /// The job whose name is checked for a `KafkaGroup` at the first seek.
+    unchecked_job: Option<(CoordinatorApi, ClientName)>,
+    pub(crate) handover: Handover,
+    originals: Originals,
 }
 
 #[derive(Debug, Clone)]
@@ -106,7 +127,7 @@ pub(crate) struct Settings {
     pub(crate) brokers: Brokers,
     pub(crate) topics: Vec<Arc<str>>,
     pub(crate) group: Arc<str>,
-    split: Split,
+    pub(crate) split: Split,
     pub(crate) discovery: Duration,
     is_bounded: bool,
     /// Whether a seek repeats the order of the partitions. That is slow, and needed only if `copy_record` is not used.
@@ -116,6 +137,7 @@ pub(crate) struct Settings {
     accepted_losses: BTreeSet<String>,
     /// Set in a consumer group, where only the member may commit offsets.
     pub(crate) group_offsets: Option<GroupOffsets>,
+    shared_offsets: SharedOffsets,
 }
 
 impl fmt::Debug for KafkaSource {
@@ -172,13 +194,24 @@ impl KafkaSource {
             accepts_loss: false,
             accepted_losses: BTreeSet::new(),
             group_offsets: None,
+            shared_offsets: SharedOffsets::default(),
         };
         Ok(Self::with_settings(settings))
     }
 
-    fn with_settings(settings: Settings) -> Self {
+    pub(crate) fn with_settings(settings: Settings) -> Self {
         let readers = settings.topics.iter().map(|topic| TopicReader::new(topic.clone(), settings.clone())).collect();
-        Self { settings, readers, removed: Vec::new(), turn: 0, was_idle: false, last_timestamp_ms: None }
+        Self {
+            settings,
+            readers,
+            removed: Vec::new(),
+            turn: 0,
+            was_idle: false,
+            last_timestamp: Arc::new(AtomicI64::new(-1)),
+            unchecked_job: None,
+            handover: Handover::default(),
+            originals: Originals::default(),
+        }
     }
 
     /// One partition of a consumer group. Without a stored position, it starts at `pinned` or else its earliest offset.
@@ -271,11 +304,19 @@ impl KafkaSource {
             let Some(reader) = self.readers.get_mut(self.turn) else { continue };
             let records = reader.read(max_records.max(1)).await?;
             if let Some(last) = records.last() {
-                (self.last_timestamp_ms, self.was_idle) = (last.timestamp_ms, false);
+                self.last_timestamp.store(last.timestamp_ms.unwrap_or(-1), Ordering::Relaxed);
+                self.was_idle = false;
                 return Ok(Read::Records(records));
             }
         }
         Ok(if self.readers.iter().all(TopicReader::is_over) { Read::End } else { Read::Idle })
+    }
+
+    /// Prepares the source for a job of the builder.
+    fn for_job<S>(mut self, job: &Runner<S>) -> Self {
+        self.settings.repeats_order = false;
+        self.unchecked_job = Some((job.coordinator().clone(), job.name().clone()));
+        self
     }
 
     fn lag(&self) -> u64 {
@@ -289,11 +330,18 @@ impl Source for KafkaSource {
     type Position = KafkaPosition;
 
     async fn seek(&mut self, position: Option<&KafkaPosition>) -> Result<(), Cause> {
+        let mut may_follow_group = false;
+        if let Some((api, name)) = &self.unchecked_job {
+            check_source(api, name, &self.settings).await?;
+            may_follow_group = name.as_str() == &*self.settings.group && self.settings.start != Start::GroupOffsets;
+        }
         let removed = position.map(|stored| stored.other_topics(&self.settings.topics));
         self.removed = removed.transpose().map_err(Cause::new)?.unwrap_or_default();
         for reader in &mut self.readers {
-            reader.seek(&self.settings, position.and_then(|stored| stored.topic(&reader.topic))).await?;
+            let stored = position.and_then(|stored| stored.topic(&reader.topic));
+            reader.seek(&self.settings, stored, may_follow_group).await?;
         }
+        self.unchecked_job = None;
         self.position().check_size().map_err(Cause::new)
     }
 
@@ -328,13 +376,8 @@ impl Source for KafkaSource {
     ratified_runtime::deprecated_flags!(source);
 
     fn progress(&self) -> SourceProgress {
-        let age =
-            |at_ms: i64| Some(UNIX_EPOCH.elapsed().ok()?.saturating_sub(Duration::from_millis(at_ms.try_into().ok()?)));
-        let lag = self.lag();
-        SourceProgress::default()
-            .bytes_read(self.readers.iter().map(|reader| reader.bytes_read).sum::<u64>())
-            .lag_records(lag)
-            .lag_time(if lag == 0 { Some(Duration::ZERO) } else { self.last_timestamp_ms.and_then(age) })
+        let bytes_read = self.readers.iter().map(|reader| reader.bytes_read).sum::<u64>();
+        lag::progress(self.lag(), &self.last_timestamp).bytes_read(bytes_read)
     }
 
     fn describe(&self, position: &KafkaPosition) -> String {
@@ -345,8 +388,48 @@ impl Source for KafkaSource {
     async fn acknowledge(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
         for reader in &mut self.readers {
             if let Some(position) = position.topic(&reader.topic) {
-                reader.acknowledge(position);
+                reader.acknowledge(position).await;
             }
+        }
+        Ok(())
+    }
+
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<KafkaPosition>>> {
+        Some(Arc::new(lag::Probe {
+            settings: Arc::new(self.settings.clone()),
+            last_timestamp: self.last_timestamp.clone(),
+        }))
+    }
+
+    /// [`Relocate::At`] takes offsets such as `orders:0=120,orders:1=98`; other partitions stay where they are. It also
+    /// takes `committed`, which continues after a [`KafkaGroup`](crate::KafkaGroup) of the same name.
+    async fn relocate(
+        &mut self,
+        request: &Relocate,
+        committed: Option<&KafkaPosition>,
+    ) -> Result<Option<Relocation<KafkaPosition>>, Cause> {
+        if self.handover.is_predecessor() {
+            return Ok(self.handover.hand_over(committed));
+        }
+        self.plan_relocation(request, committed).await
+    }
+
+    /// Reads the key, headers and timestamp from the topic again. If the record has expired, the letter is invalid.
+    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<KafkaMessage, Cause> {
+        self.originals.restore(&self.settings, letter).await
+    }
+
+    /// Removes the group's offsets.
+    async fn release(&mut self, _: Option<&KafkaPosition>) -> Result<(), Cause> {
+        let mut settings = self.settings.clone();
+        if self.handover.clear_plan().await? {
+            settings.split = Split::default();
+        } else if settings.group_offsets.is_some() {
+            // One partition does this for the whole topic.
+            return Ok(());
+        }
+        for topic in &settings.topics {
+            Cluster::connect(&settings, topic).await?.release_offsets(true).await?;
         }
         Ok(())
     }
@@ -370,9 +453,13 @@ impl JobSource for KafkaSource {
         DeadLetter::new(position, record.value.as_deref().unwrap_or_default(), reason)
     }
 
-    async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
+    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
+        job.run(self.for_job(&job)).await
+    }
+
+    async fn operate(mut self, job: Runner<Self>) -> Result<(), JobError> {
         self.settings.repeats_order = false;
-        job.run(self).await
+        operate_source(job, self, |source| source).await
     }
 }
 

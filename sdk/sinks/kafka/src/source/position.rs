@@ -9,6 +9,8 @@ use super::{MAX_SPLIT_PARTITIONS, anchor::Anchor};
 
 /// Most losses that are told one by one.
 const MAX_TOLD: usize = 5;
+pub(super) const OTHER_INPUT: &str =
+    "restore the setting, or read the new input with `seek --to start` or `seek --to end`";
 
 /// Which of the partitions are read: those whose number divided by `of` leaves `number`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,9 +38,15 @@ impl Split {
 
     /// Its partitions, of so many.
     pub(crate) fn partitions(self, count: i32) -> impl Iterator<Item = i32> {
-        (0..count).filter(move |partition| {
-            u32::try_from(*partition).ok().and_then(|partition| partition.checked_rem(self.of)) == Some(self.number)
-        })
+        (0..count).filter(move |partition| self.contains(*partition))
+    }
+
+    pub(crate) fn contains(self, partition: i32) -> bool {
+        u32::try_from(partition).ok().and_then(|partition| partition.checked_rem(self.of)) == Some(self.number)
+    }
+
+    pub(crate) fn is_one_partition(self) -> bool {
+        self.of == u32::MAX
     }
 }
 
@@ -92,6 +100,17 @@ impl Look {
     /// The offsets of a first start as a position.
     pub(crate) fn start(&self) -> KafkaPosition {
         KafkaPosition { origin: self.origin.clone(), partitions: self.first.clone(), ..KafkaPosition::default() }
+    }
+
+    pub(crate) fn empty_position(&self) -> KafkaPosition {
+        KafkaPosition { origin: self.origin.clone(), ..KafkaPosition::default() }
+    }
+
+    /// Starts the remaining partitions at their present first offset.
+    pub(crate) fn pin_all(&mut self) {
+        for (partition, ends) in &self.ends {
+            self.first.entry(*partition).or_insert(ends.low);
+        }
     }
 }
 
@@ -186,6 +205,16 @@ impl KafkaPosition {
         }
     }
 
+    /// Takes another job's offsets. If those are not from the `present` log, the next start reports that.
+    pub(crate) fn adopt(&mut self, other: &Self, present: &Origin) {
+        let is_replaced = self.offsets().all(|(partition, _)| other.offset(partition).is_some());
+        if is_replaced || !other.origin.is_same_log(present) {
+            self.origin = Origin { split: self.origin.split, ..other.origin.clone() };
+        }
+        other.offsets().for_each(|(partition, next)| self.restart(partition, next));
+        self.anchors.extend(&other.anchors);
+    }
+
     /// Identifies this position in `accept_loss_at`.
     pub(super) fn name(&self) -> String {
         let mut checksum = crc32fast::Hasher::new();
@@ -234,7 +263,7 @@ impl Origin {
     }
 
     fn refuse_another(&self, found: &Self) -> Result<(), String> {
-        let advice = "restore the setting, or use a new client name";
+        let advice = OTHER_INPUT;
         if self.topic != found.topic {
             return Err(format!("the stored position belongs to topic {}, not {}: {advice}", self.topic, found.topic));
         }
@@ -244,7 +273,7 @@ impl Origin {
         let (was, is) = (self.split, found.split);
         if was != is {
             return Err(format!(
-                "the stored position belongs to split {} of {}, and this is split {} of {}: restore the original split",
+                "the stored position belongs to split {} of {}, and this is split {} of {}: {advice}",
                 was.number, was.of, is.number, is.of
             ));
         }

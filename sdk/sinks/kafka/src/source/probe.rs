@@ -19,7 +19,7 @@ use super::{
     message::Arena,
 };
 use crate::{
-    ends::ends_of,
+    ends::{ends_of, partitions_of},
     events::{Events, close},
     failure::{Meaning, meaning_of},
     ffi,
@@ -65,11 +65,7 @@ async fn with_probe<T: Send + 'static>(
     topic: &Arc<str>,
     work: impl FnOnce(&Probe) -> Result<T, Cause> + Send + 'static,
 ) -> Result<T, Cause> {
-    let mut config = consumer_config(&settings.brokers, &settings.group);
-    config.set("fetch.wait.max.ms", "10").set("queued.min.messages", "1");
-    let consumer = settings.brokers.connect(&config, Events, BaseConsumer::client);
-    let consumer = consumer.map_err(|error| cannot("create a Kafka consumer", &error))?;
-    let probe = Probe { consumer, topic: topic.clone(), timeout: settings.brokers.call_timeout() };
+    let probe = Probe::connect(settings, topic)?;
     off_thread(move || {
         let result = work(&probe);
         close(probe);
@@ -79,13 +75,38 @@ async fn with_probe<T: Send + 'static>(
 }
 
 /// All calls block.
-struct Probe {
+pub(super) struct Probe {
     consumer: Arc<BaseConsumer<Events>>,
     topic: Arc<str>,
     timeout: Duration,
 }
 
 impl Probe {
+    pub(super) fn connect(settings: &Settings, topic: &Arc<str>) -> Result<Self, Cause> {
+        let mut config = consumer_config(&settings.brokers, &settings.group);
+        config.set("fetch.wait.max.ms", "10").set("queued.min.messages", "1");
+        let consumer = settings.brokers.connect(&config, Events, BaseConsumer::client);
+        let consumer = consumer.map_err(|error| cannot("create a Kafka consumer", &error))?;
+        Ok(Self { consumer, topic: topic.clone(), timeout: settings.brokers.call_timeout() })
+    }
+
+    /// The record at exactly this offset, if it still exists.
+    pub(super) fn record(&self, partition: i32, offset: i64) -> Result<Option<KafkaMessage>, Cause> {
+        let read = || {
+            if partitions_of(self.consumer.client(), &self.topic, self.timeout)?.is_none_or(|count| count <= partition)
+            {
+                return Ok(None);
+            }
+            self.consumer.assign(&self.list(partition, offset)?)?;
+            self.next_record()
+        };
+        match read() {
+            Ok(found) => Ok(found.map(|(record, _)| record).filter(|record| record.offset == offset)),
+            Err(error) if meaning_of(&error) == Meaning::Gone => Ok(None),
+            Err(error) => Err(self.failed(partition, offset, &error)),
+        }
+    }
+
     fn is_intact(&self, partition: i32, anchor: Anchor, next: i64) -> KafkaResult<bool> {
         // Retention may remove the anchor at any time, which says nothing about the position.
         let is_expired = || {
@@ -123,14 +144,16 @@ impl Probe {
 
     /// `None` at the end of the partition.
     fn next(&self) -> KafkaResult<Option<Anchor>> {
+        Ok(self.next_record()?.map(|(record, leader_epoch)| Anchor::of(&record, leader_epoch)))
+    }
+
+    fn next_record(&self) -> KafkaResult<Option<(KafkaMessage, i32)>> {
         let began = Instant::now();
         while began.elapsed() < self.timeout {
             match self.consumer.poll(POLL) {
                 Some(Ok(message)) => {
-                    return Ok(Some(Anchor::of(
-                        &KafkaMessage::read(&message, &self.topic, &mut Arena::default()),
-                        ffi::leader_epoch(&message),
-                    )));
+                    let record = KafkaMessage::read(&message, &self.topic, &mut Arena::default());
+                    return Ok(Some((record, ffi::leader_epoch(&message))));
                 }
                 Some(Err(DriverError::PartitionEOF(_))) => return Ok(None),
                 Some(Err(error)) if matches!(meaning_of(&error), Meaning::Gone | Meaning::Permanent(_)) => {

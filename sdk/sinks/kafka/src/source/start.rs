@@ -7,7 +7,7 @@ use std::{
 
 use ratified_runtime::Cause;
 
-use super::{cluster::Cluster, position::Look};
+use super::{cluster::Cluster, offsets::RELEASED, position::Look};
 
 /// Where a new job starts in each partition that exists at its first start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -54,7 +54,11 @@ impl Start {
             _ if look.ends.is_empty() => Ok(BTreeMap::new()),
             Self::Earliest => Ok(BTreeMap::new()),
             Self::Latest => Ok(ends.collect()),
-            Self::GroupOffsets => cluster.committed(look).await,
+            Self::GroupOffsets => {
+                let offsets = cluster.committed(look.ends.keys().copied()).await?.into_iter();
+                let current = offsets.filter(|(_, offset)| offset.stamp != RELEASED);
+                Ok(current.map(|(partition, offset)| (partition, offset.next)).collect())
+            }
             Self::Timestamp(at_ms) => {
                 // The ends predate the lookup, so a record that arrives in between is not skipped.
                 let found = cluster.offsets_at(look, at_ms).await?;

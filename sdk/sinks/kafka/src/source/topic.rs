@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -15,6 +16,7 @@ use super::{
     batch::Batch,
     cluster::{Cluster, Rarely, cannot, missing},
     message::Arena,
+    offsets::{GroupOffset, report_reset, seek_command},
     position::{Begun, Look, told_losses},
     probe,
     progress::Progress,
@@ -27,6 +29,8 @@ use crate::{
 
 /// The timeout of a metadata check while reading. It is short because a job that ends waits for it.
 const LOOK_PATIENCE: Duration = Duration::from_secs(5);
+/// The pause after a failed check of the group's offsets, which delays reading.
+const OFFSETS_PAUSE: Duration = Duration::from_secs(5 * 60);
 const LAG_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct TopicReader {
@@ -43,6 +47,11 @@ pub(super) struct TopicReader {
     ends: BTreeMap<i32, i64>,
     ends_at: Instant,
     arena: Arena,
+    /// Whether the job has written the group's offsets before. Until then they may be those of a consumer it replaces.
+    owns_offsets: bool,
+    /// The group's offsets when the job resumed, until they are checked.
+    first_offsets: Option<BTreeMap<i32, GroupOffset>>,
+    checks_offsets_at: Instant,
 }
 
 struct Open {
@@ -74,32 +83,42 @@ impl TopicReader {
             ends: BTreeMap::new(),
             ends_at: Instant::now(),
             arena: Arena::default(),
+            owns_offsets: false,
+            first_offsets: None,
+            checks_offsets_at: Instant::now(),
         }
     }
 
-    pub(super) async fn seek(&mut self, settings: &Settings, stored: Option<&KafkaPosition>) -> Result<(), Cause> {
+    pub(super) async fn seek(
+        &mut self,
+        settings: &Settings,
+        stored: Option<&KafkaPosition>,
+        may_follow_group: bool,
+    ) -> Result<(), Cause> {
         // A new consumer has nothing that was read ahead.
         (self.open, self.settings) = (None, settings.clone());
-        let (cluster, mut look) = Cluster::open(settings, &self.topic).await?;
+        let (cluster, look, begun) = resolve(settings, &self.topic, stored.or(self.pinned.as_ref())).await?;
         if settings.group_offsets.is_some() && look.ends.is_empty() {
             return Err(Cause::temporary(format!("a broker does not know a new partition of {} yet", self.topic)));
         }
+        match stored {
+            Some(stored) if !mem::replace(&mut self.owns_offsets, true) && self.may_be_reset(stored) => {
+                self.first_offsets = Some(group_offsets(&cluster, &look, settings).await);
+            }
+            None if may_follow_group => {
+                reject_group(settings, &self.topic, &group_offsets(&cluster, &look, settings).await)?
+            }
+            _ => {}
+        }
         let from = stored.or(self.pinned.as_ref());
-        if from.is_none() {
-            look.first = settings.start.offsets(&cluster, &look).await?;
-        }
-        let mut begun = KafkaPosition::begin(from, &look).map_err(Cause::new)?;
-        for partition in probe::truncated(settings, &self.topic, &begun.position).await? {
-            begun.losses.push(begun.position.truncation(partition));
-            begun.position.restart(partition, look.ends.get(&partition).map_or(0, |ends| ends.low));
-        }
         let has_losses = !begun.losses.is_empty();
         let name = from.map_or_else(|| look.start().name(), KafkaPosition::name);
         let position = self.accepted(begun, Some(&name))?;
         if stored.is_none() && matches!(settings.start, Start::Latest | Start::Timestamp(_)) {
             self.pinned = Some(position.clone());
         }
-        self.commits_start = has_losses || (stored.is_none() && self.pinned.is_some());
+        self.commits_start =
+            has_losses || stored.is_none_or(|stored| stored.partitions.len() < position.partitions.len());
         self.ends = look.ends.iter().map(|(partition, ends)| (*partition, ends.high)).collect();
         if !settings.repeats_order {
             self.progress = Progress::default();
@@ -151,12 +170,44 @@ impl TopicReader {
         self.position().offsets().filter_map(lag).sum()
     }
 
-    pub(super) fn acknowledge(&mut self, position: &KafkaPosition) {
+    pub(super) async fn acknowledge(&mut self, position: &KafkaPosition) {
         self.progress.forget(position);
+        if mem::replace(&mut self.owns_offsets, true) {
+            self.report_reset(position).await;
+        }
         if let Some(offsets) = &self.settings.group_offsets {
             position.offsets().for_each(|(partition, next)| offsets.set(&self.topic, partition, next));
         } else if let Some(open) = &self.open {
             open.cluster.tell(position);
+        }
+    }
+
+    /// Kafka's tool cannot reset a group that has members, so such a job checks only the offsets found at its start.
+    fn may_be_reset(&self, position: &KafkaPosition) -> bool {
+        let Some(found) = &self.settings.group_offsets else { return true };
+        position.offsets().any(|(partition, next)| found.was_reset(&self.topic, partition, next))
+    }
+
+    /// Warns if the offsets that `position` is about to overwrite were changed by someone else.
+    async fn report_reset(&mut self, position: &KafkaPosition) {
+        let Some(Open { cluster, .. }) = &self.open else { return };
+        let (topic, group) = (&self.topic, &self.settings.group);
+        let mut offsets = match self.first_offsets.take() {
+            Some(offsets) => offsets,
+            None if !self.may_be_reset(position) || cluster.is_group_denied() => return,
+            None if Instant::now() < self.checks_offsets_at => return,
+            None => cluster.committed_now(position.partitions.keys().copied()).await.unwrap_or_else(|error| {
+                warn_unchecked(group, &error);
+                self.checks_offsets_at = Instant::now() + OFFSETS_PAUSE;
+                BTreeMap::new()
+            }),
+        };
+        offsets.retain(|_, offset| offset.is_foreign());
+        if offsets.iter().any(|(partition, offset)| position.offset(*partition) != Some(offset.next)) {
+            match &self.settings.group_offsets {
+                Some(found) => found.report_reset(group),
+                None => report_reset(group, offsets.iter().map(|(number, at)| (&**topic, *number, at.next))),
+            }
         }
     }
 
@@ -296,10 +347,50 @@ impl TopicReader {
     }
 }
 
+/// Connects, and finds where reading from a position continues and which records are lost.
+pub(super) async fn resolve(
+    settings: &Settings,
+    topic: &Arc<str>,
+    from: Option<&KafkaPosition>,
+) -> Result<(Cluster, Look, Begun), Cause> {
+    let (cluster, mut look) = Cluster::open(settings, topic).await?;
+    if from.is_none() {
+        look.first = settings.start.offsets(&cluster, &look).await?;
+    }
+    let mut begun = KafkaPosition::begin(from, &look).map_err(Cause::new)?;
+    for partition in probe::truncated(settings, topic, &begun.position).await? {
+        begun.losses.push(begun.position.truncation(partition));
+        begun.position.restart(partition, look.ends.get(&partition).map_or(0, |ends| ends.low));
+    }
+    Ok((cluster, look, begun))
+}
+
+/// A job runs without access to its group, so a failure only skips the checks of these offsets.
+async fn group_offsets(cluster: &Cluster, look: &Look, settings: &Settings) -> BTreeMap<i32, GroupOffset> {
+    cluster.committed(look.ends.keys().copied()).await.unwrap_or_else(|error| {
+        if !cluster.is_group_denied() {
+            warn_unchecked(&settings.group, &error);
+        }
+        BTreeMap::new()
+    })
+}
+
+fn warn_unchecked(group: &str, error: &Cause) {
+    tracing::warn!(%error, "cannot check whether the offsets of consumer group {group} were changed");
+}
+
+/// Stops a new job whose group has the offsets of a `KafkaGroup` that this coordinator does not know.
+fn reject_group(settings: &Settings, topic: &str, offsets: &BTreeMap<i32, GroupOffset>) -> Result<(), Cause> {
+    let Some((store, destination)) = offsets.values().find_map(GroupOffset::writer) else { return Ok(()) };
+    Err(Cause::new(format!(
+        "{} has run as a KafkaGroup with coordinator store {store} and destination {destination}, and this job has no \
+         position. If that is another job, give this one another name. If it was stopped gracefully, continue after it \
+         with {}. To read everything, use `seek --to start`",
+        settings.group,
+        seek_command(offsets.iter().map(|(partition, offset)| (topic, *partition, offset.next)))
+    )))
+}
+
 fn loss(what: &str, name: Option<&str>) -> Cause {
-    let remedy = match name {
-        Some(name) => format!("set accept_loss_at({name:?})"),
-        None => "restart the job, which prints the value for accept_loss_at".to_owned(),
-    };
-    Cause::new(format!("{what}. To continue from the earliest remaining records, {remedy}"))
+    Cause::lost(name.map_or_else(|| what.to_owned(), |name| format!("{what}. Its name in accept_loss_at is {name:?}")))
 }

@@ -5,9 +5,11 @@ use std::{fmt, slice, sync::Arc};
 use super::{
     KafkaMessage, KafkaPosition,
     anchor::{Anchor, NO_EPOCH},
-    position::Origin,
+    position::{OTHER_INPUT, Origin},
 };
 
+/// Begins the topic name and the description of a position that has moved.
+pub(crate) const MOVED: &str = "(moved to group";
 const DISPLAYED_PARTITIONS: usize = 8;
 
 impl KafkaPosition {
@@ -30,7 +32,7 @@ impl KafkaPosition {
     /// The last position of a job that a consumer group continues. No source resumes from it.
     pub(crate) fn moved(last: Option<&Self>, group: &str) -> Self {
         let topics = last.map(Self::by_topic).unwrap_or_default().to_vec();
-        Self { moved_to: Some(group.to_owned()), ..Self::holding(format!("(moved to group {group})"), topics) }
+        Self { moved_to: Some(group.to_owned()), ..Self::holding(format!("{MOVED} {group})"), topics) }
     }
 
     fn holding(topic: String, topics: Vec<Self>) -> Self {
@@ -40,7 +42,10 @@ impl KafkaPosition {
     /// The positions of the topics that are not `read`, or why a source of those cannot resume here.
     pub(super) fn other_topics(&self, read: &[Arc<str>]) -> Result<Vec<Self>, String> {
         if let Some(group) = &self.moved_to {
-            return Err(format!("this job has moved to the consumer group {group}; run that job instead"));
+            return Err(format!(
+                "this job has moved to the consumer group {group}; run that job instead, or stop it and continue \
+                 after it with `seek --to committed`"
+            ));
         }
         let is_other = |position: &&Self| !read.iter().any(|topic| **topic == position.origin.topic);
         let others: Vec<_> = self.by_topic().iter().filter(is_other).cloned().collect();
@@ -49,7 +54,7 @@ impl KafkaPosition {
         }
         let stored: Vec<_> = others.into_iter().map(|position| position.origin.topic).collect();
         Err(format!(
-            "the stored position belongs to topic {}, not {}: restore the setting, or use a new client name",
+            "the stored position belongs to topic {}, not {}: {OTHER_INPUT}",
             stored.join(", "),
             read.join(", ")
         ))
@@ -70,6 +75,9 @@ impl KafkaPosition {
 /// Lists the next offsets of the first partitions: `orders-0@120, orders-1@98`.
 impl fmt::Display for KafkaPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.moved_to.is_some() {
+            write!(f, "{} ", self.origin.topic)?;
+        }
         let mut offsets = self.by_topic().iter().flat_map(|topic| topic.offsets().map(|at| (&topic.origin.topic, at)));
         for (index, (topic, (partition, next))) in offsets.by_ref().take(DISPLAYED_PARTITIONS).enumerate() {
             write!(f, "{}{topic}-{partition}@{next}", if index == 0 { "" } else { ", " })?;

@@ -60,7 +60,7 @@ impl Fixture {
         self.coordinator.base_url()
     }
 
-    fn api(&self) -> CoordinatorApi {
+    pub(crate) fn api(&self) -> CoordinatorApi {
         CoordinatorApi::new(&self.url()).unwrap()
     }
 
@@ -105,7 +105,7 @@ impl Fixture {
         })
     }
 
-    fn group(&self) -> KafkaGroup {
+    pub(crate) fn group(&self) -> KafkaGroup {
         let group = KafkaGroup::new(short_sessions(&self.cluster.brokers), [&self.input]).unwrap();
         group.discovery(Duration::from_millis(500)).unwrap()
     }
@@ -217,10 +217,10 @@ async fn a_group_needs_its_acl_its_coordinator_and_its_topic() {
     site.cluster.topic("after-acl", 1, &[]);
     let worker = site.start(group());
     site.put(0, 0..1);
-    assert_eq!(crate::source::offset_of_group(&site.cluster, &site.input, &site.job), 1);
+    crate::source::await_offsets(&site.cluster, &site.input, &site.job, &[1]);
 
     let elsewhere = Fixture { job: site.job.clone(), ..Fixture::new(1).await };
-    elsewhere.start(group()).expect_error("no record of its start").await;
+    elsewhere.start(group()).expect_error("is in use by a job on").await;
     site.cluster.delete_topic(&site.input).await;
     worker.expect_error("does not exist").await;
 }

@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
 mod claims;
+mod commands;
+mod continuity;
 mod contract;
 mod damage;
 mod faults;

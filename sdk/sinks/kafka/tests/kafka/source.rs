@@ -10,7 +10,7 @@ use ratified_kafka::{KafkaMessage, KafkaPosition, KafkaSource};
 use ratified_servers::{process::wait_for, tally};
 use rdkafka::{
     ClientConfig, Offset, TopicPartitionList,
-    consumer::{BaseConsumer, Consumer as _},
+    consumer::{BaseConsumer, CommitMode, Consumer as _},
     message::{Header, OwnedHeaders},
     producer::{BaseProducer, BaseRecord, Producer as _},
 };
@@ -120,16 +120,35 @@ pub(crate) async fn rest(source: &mut KafkaSource) -> Vec<String> {
 
 /// The offset that the topic's readers have reported for its first partition.
 pub(crate) fn group_offset(cluster: &Cluster, topic: &str) -> i64 {
-    offset_of_group(cluster, topic, &format!("readers of {topic}"))
+    offset_of_group(cluster, topic, 0, &format!("readers of {topic}"))
 }
 
-pub(crate) fn offset_of_group(cluster: &Cluster, topic: &str, group: &str) -> i64 {
+/// Commits offsets without metadata, as `kafka-consumer-groups.sh --reset-offsets` does.
+pub(crate) fn reset_offsets(cluster: &Cluster, topic: &str, group: &str, offsets: &[(i32, i64)]) {
+    let mut config = ClientConfig::new();
+    let consumer: BaseConsumer =
+        config.set("bootstrap.servers", &cluster.brokers).set("group.id", group).create().unwrap();
+    let mut list = TopicPartitionList::new();
+    offsets
+        .iter()
+        .for_each(|(partition, next)| list.add_partition_offset(topic, *partition, Offset::Offset(*next)).unwrap());
+    wait_for("the group to be empty", || consumer.commit(&list, CommitMode::Sync).ok());
+}
+
+/// Waits until the group's first partitions have these offsets.
+pub(crate) fn await_offsets(cluster: &Cluster, topic: &str, group: &str, offsets: &[i64]) {
+    for (partition, next) in (0..).zip(offsets) {
+        wait_for("the group's offset", || (offset_of_group(cluster, topic, partition, group) == *next).then_some(()));
+    }
+}
+
+fn offset_of_group(cluster: &Cluster, topic: &str, partition: i32, group: &str) -> i64 {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", &cluster.brokers).set("group.id", group);
     let consumer: BaseConsumer = config.create().unwrap();
     wait_for("the group to have an offset", || {
         let mut list = TopicPartitionList::new();
-        list.add_partition(topic, 0);
+        list.add_partition(topic, partition);
         match consumer.committed_offsets(list, PATIENCE).ok()?.elements().first()?.offset() {
             Offset::Offset(next) => Some(next),
             _ => None,

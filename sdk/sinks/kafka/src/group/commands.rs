@@ -1,0 +1,266 @@
+//! The operator's commands on a group, and on a `KafkaSource` that follows one.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use ratified_runtime::{
+    ApiError, Cause, ClientName, CoordinatorApi, RuntimeError,
+    job::{Command, JobError, Runner, SeekTarget, Source, Split, StopHandle},
+};
+
+use super::{
+    GroupOffsets,
+    handover::{Handover, Role, Shared, TAKE_OVER},
+    parse_client, pin,
+    plan::{PLAN_SUFFIX, Plan, Plans, client_name},
+    roster::{CommitTime, Roster, group_of},
+};
+use crate::{
+    KafkaSource,
+    source::{
+        Settings,
+        cluster::Cluster,
+        offsets::{Partition, parse_offsets},
+    },
+};
+
+/// Collects the clients of a command.
+struct Parts<S> {
+    wrap: fn(KafkaSource) -> S,
+    handover: Handover,
+    parts: Vec<(S, Split)>,
+    /// The topics whose plan a `reset` must still clear.
+    plans_to_clear: BTreeMap<Arc<str>, (CoordinatorApi, ClientName)>,
+}
+
+impl<S: Source> Parts<S> {
+    fn new(wrap: fn(KafkaSource) -> S, shared: Shared) -> Self {
+        let handover = Handover { shared: Arc::new(shared), ..Handover::default() };
+        Self { wrap, handover, parts: Vec::new(), plans_to_clear: BTreeMap::new() }
+    }
+
+    fn clear_plans(&mut self, api: &CoordinatorApi, topics: &[Arc<str>]) -> Result<(), JobError> {
+        for topic in topics {
+            let client = parse_client(&client_name(&self.handover.shared.group, topic, PLAN_SUFFIX))?;
+            self.plans_to_clear.insert(topic.clone(), (api.clone(), client));
+        }
+        Ok(())
+    }
+
+    fn push(&mut self, mut source: KafkaSource, client: ClientName, role: Role) {
+        source.handover = self.handover.with_role(role);
+        if let ([topic], Some(_)) = (&source.settings.topics[..], &source.settings.group_offsets) {
+            source.handover.plan = self.plans_to_clear.remove(topic);
+        }
+        self.parts.push(((self.wrap)(source), Split::new(client, StopHandle::default())));
+    }
+}
+
+/// Runs a command on all partitions of a group.
+pub(super) async fn operate_group<S: Source>(
+    job: Runner<S>,
+    plain: Settings,
+    listed: BTreeSet<ClientName>,
+    wrap: fn(KafkaSource) -> S,
+) -> Result<(), JobError> {
+    let (api, command) = (job.coordinator(), job.command().cloned().unwrap_or(Command::Status));
+    let (roster, settings) = (load_roster(api, &plain.group).await?, as_group(&plain, &plain.group));
+    let partitions = all_partitions(&settings, &roster, &command).await.map_err(JobError::Source)?;
+    let mut predecessors = BTreeSet::new();
+    if command == Command::Reset {
+        predecessors.extend(roster.sources(&settings.topics).map(|(client, _)| client.clone()).chain(listed));
+    } else if command != Command::Status {
+        predecessors.extend(roster.newer_sources(&settings.topics));
+        if let Some(client) = predecessors.first() {
+            check_takeover(&job, &command, || newer_source(client))?;
+            predecessors.extend(listed.into_iter().filter(|_| !roster.has_positions(&settings.topics)));
+        }
+    }
+    if command != Command::Status {
+        reject_members(&settings).await?;
+    }
+    let moves = matches!(command, Command::Seek(_) | Command::Accept | Command::Skip);
+    let plans = if moves { pin::stored(api, &roster, &settings.topics).await? } else { Plans::new() };
+    let is_pending = !predecessors.is_empty();
+    let mut parts = Parts::new(wrap, Shared { group: roster.group.clone(), is_pending, ..Shared::default() });
+    parts.clear_plans(api, &settings.topics)?;
+    for client in predecessors {
+        parts.push(KafkaSource::with_settings(plain.clone()), client, Role::Source);
+    }
+    for (topic, number) in partitions {
+        let client = parse_client(&client_name(&settings.group, &topic, number))?;
+        let pinned = plans.get(&topic).and_then(|plan| plan.start_of(number));
+        parts.push(KafkaSource::partition(&settings, topic, number, pinned), client, Role::Successor);
+    }
+    if job.operate(parts.parts).await? && matches!(command, Command::Seek(_) | Command::Accept) {
+        update_plans(api, &settings, plans, is_pending).await?;
+        release_offsets(&plain).await;
+    }
+    Ok(())
+}
+
+/// Runs a command on a `KafkaSource`, and on the partitions of a group that has used its name.
+pub(crate) async fn operate_source<S: Source>(
+    job: Runner<S>,
+    source: KafkaSource,
+    wrap: fn(KafkaSource) -> S,
+) -> Result<(), JobError> {
+    let (api, name, command) = (job.coordinator(), job.name(), job.command().cloned().unwrap_or(Command::Status));
+    if command == Command::Status {
+        return job.run(wrap(source)).await;
+    }
+    let (settings, roster) = (source.settings.clone(), load_roster(api, group_of(name)).await?);
+    let (group, own) = (as_group(&settings, &roster.group), roster.last_commit(name.as_str()));
+    let predecessors = group_partitions(&roster, &settings, own.filter(|_| command != Command::Reset));
+    let is_pending = !predecessors.is_empty();
+    let mut shared = Shared { group: roster.group.clone(), is_pending, ..Shared::default() };
+    if is_pending {
+        check_takeover(&job, &command, || newer_group(&roster.group))?;
+        reject_members(&group).await?;
+        let is_newer = |topic: &&Arc<str>| roster.plan_commit(topic) > own;
+        let topics: Vec<_> = settings.topics.iter().filter(is_newer).cloned().collect();
+        shared.plans = pin::stored(api, &roster, &topics).await?;
+    }
+    let mut parts = Parts::new(wrap, shared);
+    if is_pending {
+        parts.clear_plans(api, if name.as_str() == roster.group { &settings.topics[..] } else { &[] })?;
+        for ((topic, number), client) in predecessors {
+            parts.push(KafkaSource::partition(&group, topic, number, None), client, Role::Partition);
+        }
+    }
+    parts.push(source, name.clone(), Role::Successor);
+    if is_pending {
+        job.operate(parts.parts).await?;
+    } else if let Some((source, _)) = parts.parts.pop() {
+        job.run(source).await?;
+    }
+    if matches!(command, Command::Seek(_)) && load_roster(api, name.as_str()).await?.last_commit(name.as_str()) != own {
+        release_offsets(&settings).await;
+    }
+    Ok(())
+}
+
+/// Stops a `KafkaSource` whose position is older than that of a group with its name.
+pub(crate) async fn check_source(api: &CoordinatorApi, name: &ClientName, settings: &Settings) -> Result<(), Cause> {
+    let roster = match Roster::load(api, group_of(name)).await {
+        Ok(roster) => roster,
+        // A token that may not list these clients has not run the group either.
+        Err(ApiError::Refused(_)) => return Ok(()),
+        Err(error) => return Err(Cause::temporary(error)),
+    };
+    match group_partitions(&roster, settings, roster.last_commit(name.as_str())).is_empty() {
+        true => Ok(()),
+        false => Err(Cause::new(newer_group(&roster.group))),
+    }
+}
+
+pub(super) fn newer_source(client: &ClientName) -> String {
+    format!(
+        "{client} has run without a consumer group, and the group's positions do not include its output. To continue \
+         after it, stop it and use {TAKE_OVER}, or list it in migrate_from at the group's first start. To start over, use \
+         `reset`"
+    )
+}
+
+fn newer_group(group: &str) -> String {
+    format!(
+        "{group} has run as a KafkaGroup, and this KafkaSource's position does not include its output. To continue after \
+         it, stop all its copies and use {TAKE_OVER}. To start over, use `reset`"
+    )
+}
+
+/// The partitions of a source's split that the group has committed after `since`.
+fn group_partitions(roster: &Roster, settings: &Settings, since: Option<CommitTime>) -> Vec<(Partition, ClientName)> {
+    let newer = roster.partitions(&settings.topics).filter(|(_, _, last)| last.has_position() && Some(last.at) > since);
+    let own = newer.filter(|((_, number), ..)| settings.split.contains(*number));
+    own.map(|(partition, client, _)| (partition, client.clone())).collect()
+}
+
+/// Only some commands can be right while the position is with the other kind of source.
+fn check_takeover<S>(job: &Runner<S>, command: &Command, stop: impl FnOnce() -> String) -> Result<(), JobError> {
+    match command {
+        Command::Reset | Command::Seek(SeekTarget::Start) => Ok(()),
+        _ if job.is_stateful() => Err(JobError::Command(
+            "a transform's state cannot move between a KafkaSource and a KafkaGroup; restore the source, or rebuild the \
+             state and repeat all output with `seek --to start`"
+                .to_owned(),
+        )),
+        Command::Seek(target) if *target != SeekTarget::Destination => Ok(()),
+        _ => Err(JobError::Command(stop())),
+    }
+}
+
+async fn load_roster(api: &CoordinatorApi, group: &str) -> Result<Roster, JobError> {
+    Ok(Roster::load(api, group).await.map_err(RuntimeError::from)?)
+}
+
+fn as_group(settings: &Settings, group: &str) -> Settings {
+    let mut settings = settings.clone();
+    (settings.group, settings.group_offsets) = (group.into(), Some(GroupOffsets::default()));
+    settings
+}
+
+/// The partitions that exist or have committed. A recreated topic can have fewer than before, which `skip` cannot read.
+async fn all_partitions(settings: &Settings, roster: &Roster, command: &Command) -> Result<BTreeSet<Partition>, Cause> {
+    let mut partitions: BTreeSet<_> = roster.partitions(&settings.topics).map(|(partition, ..)| partition).collect();
+    if *command == Command::Skip {
+        partitions.clear();
+    }
+    for topic in &settings.topics {
+        let count = Cluster::connect(settings, topic).await?.count().await?;
+        partitions.extend((0..count.max(1)).map(|number| (topic.clone(), number)));
+    }
+    if let Command::Seek(SeekTarget::At(text)) = command
+        && let Ok(offsets) = parse_offsets(text)
+        && let Some((topic, number)) = offsets.keys().find(|partition| !partitions.contains(partition))
+    {
+        return Err(Cause::new(format!("the job reads no partition {number} of {topic}; check the name and number")));
+    }
+    Ok(partitions)
+}
+
+async fn reject_members(settings: &Settings) -> Result<(), JobError> {
+    let Some(topic) = settings.topics.first() else { return Ok(()) };
+    let members = async { Cluster::connect(settings, topic).await?.members().await };
+    let members = members.await.map_err(JobError::Source)?;
+    let Some(member) = members.first() else { return Ok(()) };
+    Err(JobError::Command(format!(
+        "the consumer group {} has {} live members, one of them on {}; stop them first. A killed member leaves after its \
+         session.timeout.ms",
+        settings.group,
+        members.len(),
+        member.host
+    )))
+}
+
+/// Commits the plans again after a takeover, which makes the group the newest kind. The plan of a recreated topic is
+/// replaced, or each partition that is added later would report the loss again.
+async fn update_plans(
+    api: &CoordinatorApi,
+    settings: &Settings,
+    mut plans: Plans,
+    took_over: bool,
+) -> Result<(), JobError> {
+    for topic in &settings.topics {
+        let (_, look) = Cluster::open(settings, topic).await.map_err(JobError::Source)?;
+        let mut plan = match plans.remove(topic) {
+            Some(plan) if !plan.start.origin.is_same_log(&look.origin) => Plan::new(&look).compacted(),
+            plan if took_over => plan.unwrap_or_else(|| Plan::new(&look).compacted()),
+            _ => continue,
+        };
+        plan.taken_over = took_over.then(|| uuid::Uuid::new_v4().to_string());
+        pin::replace(api, parse_client(&client_name(&settings.group, topic, PLAN_SUFFIX))?, Some(&plan)).await?;
+    }
+    Ok(())
+}
+
+/// Marks the group's offsets as obsolete, so that the next start does not report them.
+async fn release_offsets(settings: &Settings) {
+    for topic in &settings.topics {
+        if let Err(error) = async { Cluster::connect(settings, topic).await?.release_offsets(false).await }.await {
+            tracing::warn!(%topic, %error, "cannot update the group's offsets; the next start may report them as reset");
+        }
+    }
+}

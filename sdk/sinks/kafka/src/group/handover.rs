@@ -1,0 +1,112 @@
+//! Carries a job's position between a `KafkaSource` and a `KafkaGroup` of the same name.
+//!
+//! A `seek` covers the clients of both kinds, the earlier kind first. Their sources hand their positions to the later ones.
+
+use std::{
+    fmt,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use ratified_runtime::{Cause, ClientName, CoordinatorApi, job::Relocation};
+
+use super::{pin, plan::Plans};
+use crate::{KafkaPosition, source::position::Look};
+
+pub(crate) const TAKE_OVER: &str = "`seek --to committed`";
+
+/// A source's part in a command.
+#[derive(Clone, Default)]
+pub(crate) struct Handover {
+    pub(super) role: Role,
+    pub(super) shared: Arc<Shared>,
+    /// The plan that this source clears in a `reset`.
+    pub(super) plan: Option<(CoordinatorApi, ClientName)>,
+}
+
+impl fmt::Debug for Handover {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.role.fmt(f)
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Role {
+    #[default]
+    Successor,
+    /// A partition of the group that a `KafkaSource` continues.
+    Partition,
+    /// A `KafkaSource` that the group continues.
+    Source,
+}
+
+#[derive(Default)]
+pub(super) struct Shared {
+    /// The group whose clients were examined.
+    pub(super) group: String,
+    pub(super) is_pending: bool,
+    /// The start of partitions that the group has not read yet.
+    pub(super) plans: Plans,
+    pub(super) positions: Mutex<Vec<KafkaPosition>>,
+}
+
+impl Handover {
+    fn positions(&self) -> MutexGuard<'_, Vec<KafkaPosition>> {
+        self.shared.positions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn with_role(&self, role: Role) -> Self {
+        Self { role, ..self.clone() }
+    }
+
+    pub(crate) fn is_pending(&self) -> bool {
+        self.shared.is_pending
+    }
+
+    pub(crate) fn is_predecessor(&self) -> bool {
+        self.role != Role::Successor
+    }
+
+    /// A predecessor's move. Its commit fences the client, and finishes its pending transactions.
+    pub(crate) fn hand_over(&self, committed: Option<&KafkaPosition>) -> Option<Relocation<KafkaPosition>> {
+        self.positions().extend(committed.iter().flat_map(|position| position.by_topic()).cloned());
+        let group = &self.shared.group;
+        Some(match self.role {
+            Role::Source => Relocation::forward(
+                KafkaPosition::moved(committed, group),
+                format!("hands its position to the consumer group {group}"),
+            ),
+            _ => Relocation::forward(committed?.clone(), "hands its position to the KafkaSource"),
+        })
+    }
+
+    /// A position that has moved to a group is valid again only together with that group's progress.
+    pub(crate) fn check_return(&self, moved: &KafkaPosition) -> Result<(), Cause> {
+        match &moved.moved_to {
+            Some(group) if *group != self.shared.group => Err(Cause::new(format!(
+                "this job has moved to the consumer group {group}; to continue after it, name this job {group}, or \
+                 {group}.N for split N, and use {TAKE_OVER}"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// The position `own` in one topic, with the predecessors' offsets in place of its own.
+    pub(crate) fn inherit(&self, own: Option<&KafkaPosition>, look: &Look) -> Option<KafkaPosition> {
+        let (topic, positions) = (look.origin.topic.as_str(), self.positions());
+        let mut merged = own.cloned();
+        for partition in look.ends.keys().copied() {
+            let covers = |found: &&KafkaPosition| found.origin.topic == topic && found.origin.split.contains(partition);
+            let planned = || self.shared.plans.get(topic)?.start_of(partition);
+            if let Some(found) = positions.iter().find(covers).map(|found| found.only(partition)).or_else(planned) {
+                merged.get_or_insert_with(|| look.empty_position()).adopt(&found, &look.origin);
+            }
+        }
+        merged
+    }
+
+    /// Returns whether this source is the one that clears its topic's plan.
+    pub(crate) async fn clear_plan(&self) -> Result<bool, Cause> {
+        let Some((api, client)) = &self.plan else { return Ok(false) };
+        pin::replace(api, client.clone(), None).await.map(|()| true).map_err(Cause::new)
+    }
+}

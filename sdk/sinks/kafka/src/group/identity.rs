@@ -1,0 +1,162 @@
+//! Keeps a consumer group to one job: one coordinator store and one destination. Two jobs in one group would each get
+//! only some of the partitions.
+//!
+//! Members advertise both in their `client.id`. The group's offsets carry them too, for a job that is not running.
+
+use std::{fmt, time::UNIX_EPOCH};
+
+use crate::{
+    members::GroupMember,
+    source::offsets::{GroupOffset, group_stamp},
+};
+
+const TAG: &str = " ratified-job-1 ";
+const DESTINATION_CHARS: usize = 160;
+/// The default `client.id`, which members of earlier releases use without a tag.
+const UNTAGGED: &str = "ratified";
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Identity {
+    /// If two jobs join at once, the one with commits stays, or else the one that started first.
+    rank: (bool, u128),
+    store: String,
+    checksum: u32,
+    destination: String,
+}
+
+impl Identity {
+    pub(super) fn new(store: String, destination: &str, has_committed: bool) -> Self {
+        let printable = destination.chars().filter(|char| !char.is_control());
+        Self {
+            rank: (!has_committed, UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()),
+            store,
+            checksum: crc32fast::hash(destination.as_bytes()),
+            destination: printable.take(DESTINATION_CHARS).collect(),
+        }
+    }
+
+    pub(super) fn client_id(&self, configured: &str) -> String {
+        let Self { rank: (is_new, since_ms), store, checksum, destination } = self;
+        format!("{configured}{TAG}{is_new} {since_ms} {store} {checksum} {destination}")
+    }
+
+    fn of(member: &GroupMember) -> Option<Self> {
+        let mut fields = member.client_id.split_once(TAG)?.1.splitn(5, ' ');
+        Some(Self {
+            rank: (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?),
+            store: fields.next()?.to_owned(),
+            checksum: fields.next()?.parse().ok()?,
+            destination: fields.next()?.to_owned(),
+        })
+    }
+
+    fn is_same_job(&self, other: &Self) -> bool {
+        (&self.store, self.checksum) == (&other.store, other.checksum)
+    }
+
+    pub(super) fn stamp(&self) -> String {
+        group_stamp(&self.store, &self.destination)
+    }
+
+    /// Before joining, any other job in the group is a conflict.
+    pub(super) fn check_joining(&self, group: &str, members: &[GroupMember]) -> Result<(), String> {
+        match tagged(members).find(|(other, _)| !self.is_same_job(other)) {
+            Some((other, host)) => Err(self.conflict(group, &other, host)),
+            None => Ok(()),
+        }
+    }
+
+    /// After joining, only the job with the best rank stays.
+    pub(super) fn check_joined(&self, group: &str, members: &[GroupMember]) -> Result<(), String> {
+        match tagged(members).min() {
+            Some((other, host)) if other < *self && !self.is_same_job(&other) => {
+                Err(self.conflict(group, &other, host))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A job may change its destination between runs, but not its store.
+    pub(super) fn check_offset(&self, group: &str, offset: &GroupOffset) -> Result<(), String> {
+        match offset.writer() {
+            Some((store, destination)) if store != self.store => Err(format!(
+                "the consumer group {group} belongs to a job with coordinator store {store} and destination \
+                 {destination}, and this one has {self}. If that is another job, give this one another name. Otherwise \
+                 check the coordinator's URL. If its store was lost, use `seek --to destination`. To take the group over \
+                 with this job's own positions, use `seek --to committed`"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    fn conflict(&self, group: &str, other: &Self, host: &str) -> String {
+        format!(
+            "the consumer group {group} is in use by a job on {host} with {other}, and this one has {self}. Give this job \
+             another name. To change the destination, stop all copies first; a killed copy leaves after its \
+             session.timeout.ms"
+        )
+    }
+}
+
+impl fmt::Display for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "coordinator store {} and destination {}", self.store, self.destination)
+    }
+}
+
+fn tagged(members: &[GroupMember]) -> impl Iterator<Item = (Identity, &str)> {
+    members.iter().filter_map(|member| Some((Identity::of(member)?, member.host.as_str())))
+}
+
+pub(super) fn is_tagged(member: &GroupMember) -> bool {
+    Identity::of(member).is_some()
+}
+
+/// The members that hold partitions and are not Ratified jobs.
+pub(super) fn foreign(members: &[GroupMember]) -> Vec<&GroupMember> {
+    members
+        .iter()
+        .filter(|member| member.partitions > 0 && member.client_id != UNTAGGED && !is_tagged(member))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn job(store: &str, destination: &str, has_committed: bool, since_ms: u128) -> Identity {
+        Identity { rank: (!has_committed, since_ms), ..Identity::new(store.to_owned(), destination, has_committed) }
+    }
+
+    fn member(client_id: String) -> GroupMember {
+        GroupMember { client_id, host: "h".to_owned(), partitions: 1 }
+    }
+
+    #[test]
+    fn of_two_jobs_that_join_together_all_copies_of_exactly_one_stay() {
+        for (jobs, staying) in [
+            (
+                [job("A", "table t", false, 1), job("B", "table t", false, 2), job("A", "table t", false, 3)],
+                [true, false, true],
+            ),
+            (
+                [job("A", "table t", false, 1), job("A", "table u", true, 2), job("A", "table t", false, 3)],
+                [false, true, false],
+            ),
+            ([job("B", "", false, 1), job("A", "", false, 1), job("A", "", false, 1)], [false, true, true]),
+        ] {
+            let members = jobs.each_ref().map(|job| member(job.client_id("my app")));
+            assert_eq!(jobs.each_ref().map(|job| job.check_joined("g", &members).is_ok()), staying);
+            assert!(jobs.iter().all(|job| job.check_joining("g", &members).is_err()));
+        }
+    }
+
+    #[test]
+    fn only_other_programs_that_hold_partitions_are_foreign() {
+        let ours = job("A", "t", true, 1);
+        let idle = GroupMember { partitions: 0, ..member("idle".to_owned()) };
+        let members = [member(ours.client_id(UNTAGGED)), member(UNTAGGED.to_owned()), idle, member("app".to_owned())];
+        assert_eq!(foreign(&members), [&members[3]]);
+        assert_eq!(ours.check_joining("g", &members), Ok(()));
+    }
+}

@@ -1,0 +1,119 @@
+//! The clients that a job name has at the coordinator, as a `KafkaSource` and as a `KafkaGroup`.
+//!
+//! Each kind has its own positions. A job may run only if the other kind has not committed since.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ratified_runtime::{ApiError, ClientName, ClientQuery, CoordinatorApi, TxnId, protocol::WallTime};
+
+use super::plan::{PLAN_SUFFIX, client_name};
+use crate::source::{offsets::Partition, topics::MOVED};
+
+/// By the coordinator's clock. The id breaks ties.
+pub(crate) type CommitTime = (WallTime, TxnId);
+
+/// Descriptions of positions are truncated, so only this much of a topic's name is looked for.
+const TOPIC_CHARS: usize = 40;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LastCommit {
+    pub(crate) at: CommitTime,
+    /// The position as text.
+    description: Option<String>,
+}
+
+impl LastCommit {
+    /// A reset leaves a commit without a position.
+    pub(crate) fn has_position(&self) -> bool {
+        self.description.is_some()
+    }
+}
+
+pub(crate) struct Roster {
+    pub(super) group: String,
+    clients: BTreeMap<ClientName, LastCommit>,
+}
+
+impl Roster {
+    /// Lists the clients of the group that have committed. Fences nothing.
+    pub(crate) async fn load(api: &CoordinatorApi, group: &str) -> Result<Self, ApiError> {
+        let mut query = ClientQuery { prefix: Some(group.to_owned()), page_size: Some(1000), ..ClientQuery::default() };
+        let mut clients = BTreeMap::new();
+        loop {
+            let page = api.clients(&query).await?;
+            clients.extend(page.items.into_iter().filter_map(|item| {
+                let last = item.last_committed?;
+                Some((item.client_name, LastCommit { at: (last.end_time, last.txn_id), description: last.position }))
+            }));
+            query.page_token = page.next_page_token;
+            if query.page_token.is_none() {
+                return Ok(Self { group: group.to_owned(), clients });
+            }
+        }
+    }
+
+    pub(crate) fn last_commit(&self, client: &str) -> Option<CommitTime> {
+        Some(self.clients.get(&client.parse::<ClientName>().ok()?)?.at)
+    }
+
+    pub(crate) fn plan_commit(&self, topic: &str) -> Option<CommitTime> {
+        self.last_commit(&client_name(&self.group, topic, PLAN_SUFFIX))
+    }
+
+    /// The group's partitions of these topics, with their clients.
+    pub(crate) fn partitions<'a>(
+        &'a self,
+        topics: &'a [Arc<str>],
+    ) -> impl Iterator<Item = (Partition, &'a ClientName, &'a LastCommit)> {
+        topics.iter().flat_map(move |topic| {
+            let prefix = client_name(&self.group, topic, "");
+            self.clients.iter().filter_map(move |(client, last)| {
+                let number = client.as_str().strip_prefix(&prefix)?.parse::<u32>().ok()?;
+                Some(((topic.clone(), number.try_into().ok()?), client, last))
+            })
+        })
+    }
+
+    pub(crate) fn has_positions(&self, topics: &[Arc<str>]) -> bool {
+        self.partitions(topics).any(|(_, _, last)| last.has_position())
+    }
+
+    /// The clients `<group>` and `<group>.<number>` that may have read these topics with a `KafkaSource`.
+    pub(crate) fn sources<'a>(
+        &'a self,
+        topics: &'a [Arc<str>],
+    ) -> impl Iterator<Item = (&'a ClientName, &'a LastCommit)> {
+        let has_plan = self.newest_plan().is_some();
+        self.clients.iter().filter(move |(client, last)| {
+            let text = last.description.as_deref().unwrap_or_default();
+            // A job without the builder has no description, and the fields of its position are shown instead.
+            let is_kafka = topics.iter().any(|topic| text.contains(&format!("{topic:.TOPIC_CHARS$}")))
+                || text.contains(MOVED)
+                || !has_plan && text.contains("origin");
+            client.as_str() == self.group || group_of(client) == self.group && is_kafka
+        })
+    }
+
+    /// The [`sources`](Self::sources) that have committed after the group, or whose takeover was interrupted. A takeover
+    /// marks them as moved, then commits the partitions, and then the plans.
+    pub(crate) fn newer_sources(&self, topics: &[Arc<str>]) -> Vec<ClientName> {
+        let (plan, partitions) = (self.newest_plan(), self.partitions(topics).map(|(_, _, last)| last.at).max());
+        let is_newer = |last: &LastCommit| {
+            let Some(text) = &last.description else { return false };
+            Some(last.at) > plan && (text.contains(MOVED) || Some(last.at) > partitions)
+        };
+        self.sources(topics).filter(|(_, last)| is_newer(last)).map(|(client, _)| client.clone()).collect()
+    }
+
+    fn newest_plan(&self) -> Option<CommitTime> {
+        let (prefix, suffix) = (format!("{}.", self.group), format!("-{PLAN_SUFFIX}"));
+        let is_plan = |name: &str| name.starts_with(&prefix) && name.ends_with(&suffix);
+        self.clients.iter().filter(|(client, _)| is_plan(client.as_str())).map(|(_, last)| last.at).max()
+    }
+}
+
+/// The group that a `KafkaSource` job corresponds to: `billing` for `billing` and for its split `billing.0`.
+pub(crate) fn group_of(job: &ClientName) -> &str {
+    let split = job.as_str().rsplit_once('.').filter(|(_, number)| number.parse::<u32>().is_ok());
+    split.map_or(job.as_str(), |(group, _)| group)
+}

@@ -1,0 +1,79 @@
+//! Turns dead letters back into records. A letter keeps only the value, so the rest is read from the topic again.
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+};
+
+use ratified_runtime::{Cause, job::DeadLetter};
+
+use super::{KafkaMessage, Settings, cluster::off_thread, probe::Probe};
+use crate::{events::close, sink::is_topic};
+
+/// The record with only the letter's content, which is a tombstone if it is empty. The partition and offset are -1 unless
+/// the position has the form `orders-3@120`.
+pub(super) fn value_only(settings: &Settings, letter: &DeadLetter) -> Result<KafkaMessage, Cause> {
+    let unknown = || (settings.topics.first().map_or("", |topic| &**topic), -1, -1);
+    let (topic, partition, offset) = parse_position(&letter.position).unwrap_or_else(unknown);
+    Ok(KafkaMessage {
+        topic: topic.into(),
+        partition,
+        offset,
+        timestamp_ms: None,
+        key: None,
+        value: Some(letter.bytes()?).filter(|bytes| !bytes.is_empty()).map(Into::into),
+        headers: Vec::new(),
+        lacks_headers: false,
+    })
+}
+
+fn parse_position(text: &str) -> Option<(&str, i32, i64)> {
+    let (partition, offset) = text.rsplit_once('@')?;
+    let (topic, partition) = partition.rsplit_once('-').filter(|(topic, _)| is_topic(topic))?;
+    Some((topic, partition.parse().ok()?, offset.parse::<u64>().ok()?.try_into().ok()?))
+}
+
+/// A consumer for each topic whose letters are read.
+#[derive(Default)]
+pub(super) struct Originals(BTreeMap<Arc<str>, Arc<Probe>>);
+
+impl Drop for Originals {
+    fn drop(&mut self) {
+        std::mem::take(&mut self.0).into_values().for_each(close);
+    }
+}
+
+impl Originals {
+    /// The original record with the letter's content as its value.
+    pub(super) async fn restore(&mut self, settings: &Settings, letter: &DeadLetter) -> Result<KafkaMessage, Cause> {
+        let edited = value_only(settings, letter)?;
+        let (partition, offset) = (edited.partition, edited.offset);
+        if offset < 0 {
+            return Ok(edited);
+        }
+        let probe = match self.0.entry(edited.topic.clone()) {
+            Entry::Occupied(probe) => probe.get().clone(),
+            Entry::Vacant(entry) => entry.insert(Arc::new(Probe::connect(settings, &edited.topic)?)).clone(),
+        };
+        let original = off_thread(move || probe.record(partition, offset)).await?.ok_or_else(|| {
+            let position = &letter.position;
+            Cause::invalid_record(format!(
+                "the record {position} is no longer in its topic, so its key and headers are unknown; to send it without \
+                 them, change the letter's position to \"expired {position}\""
+            ))
+        })?;
+        let empty = original.value.as_ref().map(|_| Default::default());
+        Ok(KafkaMessage { value: edited.value.or(empty), ..original })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_position_in_a_topic_is_parsed() {
+        assert_eq!(parse_position("web-orders-3@120"), Some(("web-orders", 3, 120)));
+        assert_eq!(["line 2", "expired a-1@2", "a-1@-2", "a@2"].map(parse_position), [None; 4]);
+    }
+}

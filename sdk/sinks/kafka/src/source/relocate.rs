@@ -1,0 +1,242 @@
+//! Computes the positions for the commands `seek` and `accept`.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ratified_runtime::{
+    Cause,
+    job::{Relocate, Relocation},
+};
+
+use super::{
+    KafkaPosition, KafkaSource, Settings, StartAt,
+    cluster::Cluster,
+    offsets::{Partition, parse_offsets},
+    position::{Begun, Ends, Look, told_losses},
+    start::Start,
+    topic::{TopicReader, resolve},
+};
+
+/// The target that keeps the newest position committed under the job's name.
+const COMMITTED: &str = "committed";
+
+enum Target {
+    /// In every partition.
+    All(Start),
+    Offsets(BTreeMap<Partition, i64>),
+    Committed,
+}
+
+/// The move in one topic.
+#[derive(Debug, PartialEq, Eq)]
+struct Moved {
+    position: KafkaPosition,
+    effect: String,
+    repeats: bool,
+}
+
+impl KafkaSource {
+    pub(super) async fn plan_relocation(
+        &self,
+        request: &Relocate,
+        committed: Option<&KafkaPosition>,
+    ) -> Result<Option<Relocation<KafkaPosition>>, Cause> {
+        let target = match request {
+            Relocate::PastLoss => return self.past_loss(committed).await,
+            Relocate::PastFailure => return Ok(None),
+            Relocate::Start => Target::All(Start::Earliest),
+            Relocate::End => Target::All(Start::Latest),
+            Relocate::Time(time) => Target::All(StartAt::Timestamp(*time).into()),
+            Relocate::At(text) if text == COMMITTED => Target::Committed,
+            Relocate::At(text) => Target::Offsets(self.own_offsets(text)?),
+            _ => return Err(Cause::new("a Kafka source can seek to the start, the end, a time or offsets")),
+        };
+        if let (Some(stored), Target::Offsets(_) | Target::Committed) = (committed, &target) {
+            self.handover.check_return(stored)?;
+        }
+        let mut moves = Vec::new();
+        for reader in &self.readers {
+            moves.extend(self.seek_topic(reader, &target, committed).await?);
+        }
+        if moves.is_empty() && matches!(target, Target::Committed) {
+            return Ok(Some(Relocation::back(None, "has no position yet, and starts like a new job")));
+        }
+        Ok(combine(moves, committed))
+    }
+
+    fn own_offsets(&self, text: &str) -> Result<BTreeMap<Partition, i64>, Cause> {
+        let offsets = parse_offsets(text).map_err(Cause::new)?;
+        // A group checks the names against all its topics.
+        let is_known = |topic| self.settings.group_offsets.is_some() || self.settings.topics.contains(topic);
+        match offsets.keys().find(|(topic, _)| !is_known(topic)) {
+            Some((topic, _)) => Err(Cause::new(format!("the job does not read the topic {topic}; check the name"))),
+            None => Ok(offsets),
+        }
+    }
+
+    async fn seek_topic(
+        &self,
+        reader: &TopicReader,
+        target: &Target,
+        committed: Option<&KafkaPosition>,
+    ) -> Result<Option<Moved>, Cause> {
+        let (settings, topic) = (&self.settings, &reader.topic);
+        let named = match target {
+            Target::Offsets(offsets) => offsets.iter().filter(|((name, _), _)| name == topic).collect(),
+            _ => Vec::new(),
+        };
+        let split = settings.split;
+        let is_affected = named.iter().any(|((_, number), _)| !split.is_one_partition() || split.contains(*number));
+        let is_returning = committed.is_some_and(|stored| stored.moved_to.is_some());
+        if matches!(target, Target::Offsets(_)) && !is_affected && !is_returning && !self.handover.is_pending() {
+            return Ok(None);
+        }
+        let (cluster, mut look) = Cluster::open(settings, topic).await?;
+        let own = committed.and_then(|stored| stored.topic(topic)).or(reader.pinned.as_ref());
+        let from = self.handover.inherit(own, &look);
+        let offsets = match target {
+            Target::All(start) => {
+                look.first = start.offsets(&cluster, &look).await?;
+                look.pin_all();
+                look.first.clone()
+            }
+            _ if from.is_none() && !is_affected => return Ok(None),
+            _ => named.into_iter().map(|((_, partition), next)| (*partition, *next)).collect(),
+        };
+        if from.is_none() {
+            look.first = settings.start.offsets(&cluster, &look).await?;
+        }
+        let is_kept = !matches!(target, Target::All(_)) && !is_affected;
+        match from {
+            Some(position) if is_kept => {
+                Ok(Some(Moved { position, effect: format!("keeps the committed offsets of {topic}"), repeats: false }))
+            }
+            from => seek(from, &look, &offsets).map(Some).map_err(Cause::new),
+        }
+    }
+
+    async fn past_loss(&self, committed: Option<&KafkaPosition>) -> Result<Option<Relocation<KafkaPosition>>, Cause> {
+        committed.map(|stored| stored.other_topics(&self.settings.topics)).transpose().map_err(Cause::new)?;
+        let mut moves = Vec::new();
+        for reader in &self.readers {
+            let from = committed.and_then(|stored| stored.topic(&reader.topic)).or(reader.pinned.as_ref());
+            moves.extend(past_loss(&self.settings, &reader.topic, from).await?);
+        }
+        Ok(combine(moves, committed))
+    }
+}
+
+async fn past_loss(
+    settings: &Settings,
+    topic: &Arc<str>,
+    from: Option<&KafkaPosition>,
+) -> Result<Option<Moved>, Cause> {
+    let (_, _, Begun { position, losses }) = resolve(settings, topic, from).await?;
+    let (change, repeats) = describe(from, &position);
+    let effect = format!("{}, so the job {change}", told_losses(&losses));
+    Ok((!losses.is_empty()).then_some(Moved { position, effect, repeats }))
+}
+
+/// The position with the topics that have moved, and all others as they are.
+fn combine(moves: Vec<Moved>, committed: Option<&KafkaPosition>) -> Option<Relocation<KafkaPosition>> {
+    if moves.is_empty() {
+        return None;
+    }
+    let effect = moves.iter().map(|moved| moved.effect.as_str()).collect::<Vec<_>>().join("; ");
+    let repeats = moves.iter().any(|moved| moved.repeats);
+    let mut topics: Vec<_> = moves.into_iter().map(|moved| moved.position).collect();
+    for stored in committed.map(KafkaPosition::by_topic).unwrap_or_default() {
+        if topics.iter().all(|moved| moved.origin.topic != stored.origin.topic) {
+            topics.push(stored.clone());
+        }
+    }
+    let position = KafkaPosition::of_topics(topics);
+    Some(if repeats { Relocation::back(position, effect) } else { Relocation::forward(position, effect) })
+}
+
+/// Moves the partitions in `offsets` that belong to the split.
+fn seek(from: Option<KafkaPosition>, look: &Look, offsets: &BTreeMap<i32, i64>) -> Result<Moved, String> {
+    let topic = &look.origin.topic;
+    let is_complete = look.ends.keys().all(|partition| offsets.contains_key(partition));
+    let is_valid =
+        |from: &KafkaPosition| from.origin.split == look.origin.split && from.origin.is_same_log(&look.origin);
+    let mut position = match &from {
+        _ if is_complete => KafkaPosition { origin: look.origin.clone(), ..KafkaPosition::default() },
+        Some(from) if is_valid(from) => from.clone(),
+        Some(_) => {
+            return Err(format!("the stored offsets do not belong to the present {topic}; name all its partitions"));
+        }
+        None => KafkaPosition::begin(None, look)?.position,
+    };
+    for (partition, next) in offsets.iter().filter(|(partition, _)| !is_of_other_split(look, **partition)) {
+        match look.ends.get(partition) {
+            Some(Ends { low, high }) if (low..=high).contains(&next) => position.restart(*partition, *next),
+            Some(Ends { low, high }) => {
+                return Err(format!("{topic} [{partition}] has no offset {next}; choose one in {low}..={high}"));
+            }
+            None => return Err(format!("{topic} has no partition {partition}; check the number")),
+        }
+    }
+    position.check_size()?;
+    let (effect, repeats) = describe(from.as_ref(), &position);
+    Ok(Moved { position, effect, repeats })
+}
+
+/// A group has checked that the partition exists.
+fn is_of_other_split(look: &Look, partition: i32) -> bool {
+    let split = look.origin.split;
+    !split.contains(partition) && (split.is_one_partition() || (0..look.count.unwrap_or(0)).contains(&partition))
+}
+
+/// What a move skips and repeats, and whether it may repeat anything. Offsets include transaction markers.
+fn describe(from: Option<&KafkaPosition>, to: &KafkaPosition) -> (String, bool) {
+    let topic = &to.origin.topic;
+    let Some(from) = from else { return (format!("sets the first position in {topic}"), false) };
+    if from.origin.cluster_id != to.origin.cluster_id || from.origin.split != to.origin.split {
+        return (format!("replaces a position from another cluster or split of {topic}, which may repeat input"), true);
+    } else if !from.origin.is_same_log(&to.origin) {
+        return (format!("reads the recreated topic {topic}"), false);
+    }
+    let steps = || to.offsets().map(|(partition, next)| next - from.offset(partition).unwrap_or(0));
+    let (skipped, repeated): (i64, i64) = (steps().map(|n| n.max(0)).sum(), steps().map(|n| (-n).max(0)).sum());
+    (format!("skips {skipped} and repeats {repeated} offsets of {topic}"), repeated > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::position::{Origin, Split},
+        *,
+    };
+
+    /// Partitions 0 and 2 of three.
+    fn look() -> Look {
+        let split = Split::new(0, 2).unwrap();
+        let origin = Origin { topic: "t".to_owned(), topic_id: Some("T".to_owned()), cluster_id: None, split };
+        let ends = [(0, Ends { low: 2, high: 9 }), (2, Ends { low: 0, high: 9 })].into();
+        Look { origin, count: Some(3), ends, first: BTreeMap::new() }
+    }
+
+    fn stored() -> KafkaPosition {
+        KafkaPosition { origin: look().origin, partitions: [(0, 5), (2, 5)].into(), ..KafkaPosition::default() }
+    }
+
+    #[test]
+    fn a_seek_moves_only_the_named_partitions_of_its_split_and_counts_the_difference() {
+        let moved = seek(Some(stored()), &look(), &[(0, 2), (1, 77)].into()).unwrap();
+        assert_eq!(moved.position.partitions, [(0, 2), (2, 5)].into());
+        assert_eq!((moved.effect.as_str(), moved.repeats), ("skips 0 and repeats 3 offsets of t", true));
+        assert_eq!(seek(None, &look(), &[(2, 9)].into()).unwrap().position.partitions, [(0, 2), (2, 9)].into());
+        for (offsets, error) in [((0, 1), "no offset 1"), ((0, 10), "no offset 10"), ((3, 0), "no partition 3")] {
+            assert!(seek(Some(stored()), &look(), &[offsets].into()).unwrap_err().contains(error), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_seek_in_a_recreated_topic_must_name_every_partition() {
+        let mut old = stored();
+        old.origin.topic_id = Some("old".to_owned());
+        assert!(seek(Some(old.clone()), &look(), &[(0, 2)].into()).unwrap_err().contains("name all its partitions"));
+        let moved = seek(Some(old), &look(), &[(0, 2), (2, 0)].into()).unwrap();
+        assert_eq!((moved.position.origin, moved.repeats), (look().origin, false));
+    }
+}
