@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Parser, value_parser};
+use ratified::job::JobCommand;
 
 /// Loads grocery purchases from Kafka or a CSV file into a Delta Lake or Iceberg table, exactly once.
 ///
@@ -65,6 +66,9 @@ pub(crate) struct Args {
     /// Time between commits
     #[arg(long, value_name = "N", default_value_t = 30, value_parser = value_parser!(u64).range(1..=300))]
     pub(crate) commit_seconds: u64,
+
+    #[command(subcommand)]
+    pub(crate) command: Option<JobCommand>,
 }
 
 fn key_value(text: &str) -> Result<(String, String), &'static str> {

@@ -3,7 +3,11 @@
 mod args;
 mod purchase;
 
-use std::time::Duration;
+use std::{
+    process::ExitCode,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
 use anyhow::{Result, bail};
 use clap::Parser;
@@ -17,8 +21,10 @@ use tracing_subscriber::filter::LevelFilter;
 
 use self::{args::Args, purchase::Purchase};
 
+static HAS_REJECTED: AtomicBool = AtomicBool::new(false);
+
 #[tokio::main]
-async fn main() -> Result<()> {
+async fn main() -> Result<ExitCode> {
     let args = Args::parse();
     tracing_subscriber::fmt().with_ansi(false).with_max_level(LevelFilter::WARN).with_writer(std::io::stderr).init();
     match &args {
@@ -33,7 +39,7 @@ async fn main() -> Result<()> {
     }
 }
 
-async fn choose_table(source: impl JobSource<Value = Purchase>, args: &Args) -> Result<()> {
+async fn choose_table(source: impl JobSource<Value = Purchase>, args: &Args) -> Result<ExitCode> {
     match args {
         Args { delta: Some(location), .. } => run(source, DeltaTable::at(location), args).await,
         #[cfg(feature = "iceberg")]
@@ -48,7 +54,7 @@ async fn choose_table(source: impl JobSource<Value = Purchase>, args: &Args) -> 
     }
 }
 
-async fn run<F: TableFormat>(source: impl JobSource<Value = Purchase>, table: F, args: &Args) -> Result<()> {
+async fn run<F: TableFormat>(source: impl JobSource<Value = Purchase>, table: F, args: &Args) -> Result<ExitCode> {
     let sink = LakeSink::<F, Purchase>::records(table)
         .create_table_with(purchase::schema())
         .partition_by(&args.partition_by)
@@ -56,7 +62,7 @@ async fn run<F: TableFormat>(source: impl JobSource<Value = Purchase>, table: F,
         .commit_interval(Duration::from_secs(args.commit_seconds));
     let rejects = args.dead_letters.clone().unwrap_or_else(|| format!("{}.rejects", args.name).into());
     let spinner = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
-    let summary = Job::named(&args.name)
+    let code = Job::named(&args.name)
         .source(source)
         .sink(sink)
         .dead_letters(FileSink::json(&rejects))
@@ -64,12 +70,12 @@ async fn run<F: TableFormat>(source: impl JobSource<Value = Purchase>, table: F,
         .on_progress(move |progress| {
             spinner.set_message(format!("{} rows read, {} commits", HumanCount(progress.rows_in), progress.commits));
             spinner.tick();
+            HAS_REJECTED.fetch_or(progress.dead_letters > 0, Ordering::Relaxed);
         })
-        .run()
-        .await?;
-    println!("{summary}");
-    if summary.dead_letters > 0 {
+        .run_command(args.command.clone())
+        .await;
+    if HAS_REJECTED.load(Ordering::Relaxed) {
         eprintln!("the rejected records are in {}", rejects.display());
     }
-    Ok(())
+    Ok(code)
 }

@@ -34,6 +34,16 @@ fn a_csv_file_loads_into_delta_without_a_server() {
     let letters = run_twice(dir.path(), "--csv in.csv --delta table --partition-by week");
     assert!(letters.lines().count() == 2 && letters.contains("yesterday") && letters.contains("short"), "{letters}");
     assert_has_every_purchase(&TableTool::start("delta", json!({"uri": dir.path().join("table")})));
+
+    let command = |command: &str| {
+        let arguments = format!("--csv in.csv --delta table --partition-by week {command}");
+        let output =
+            program::run(env!("CARGO_BIN_EXE_kafka-to-lake"), dir.path(), &Vec::from_iter(arguments.split(' ')));
+        assert!(output.status.success(), "{}", program::text(&output));
+        program::text(&output)
+    };
+    assert!(command("status").contains("last commit"));
+    assert!(command("seek --to start --dry-run").contains("nothing was changed"));
 }
 
 #[cfg(all(feature = "kafka", feature = "iceberg"))]
