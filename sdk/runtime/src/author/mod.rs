@@ -72,8 +72,7 @@ use crate::error::SinkError;
 /// The permanent error of a commit whose data is neither staged nor published.
 pub fn lost(what: &impl Display) -> SinkError {
     SinkError::lost(format!(
-        "{what} is lost: it is neither staged nor visible. Check the sink's location and restore the data, or \
-         write its records again and acknowledge the transaction"
+        "{what} is lost: it is neither staged nor visible. Check the sink's location, and restore the data if you can"
     ))
 }
 

@@ -1,4 +1,5 @@
-//! Rule 2: a job publishes three commits, while a proxy fails its destination over to any earlier state, twice.
+//! Rule 2: a job publishes three commits, while a proxy fails its destination over to any earlier state, twice. The sink
+//! has commit markers, as PostgreSQL does.
 
 use stateright::{Checker, Model, Property};
 
