@@ -20,6 +20,8 @@ use crate::{
 
 /// The prefix of the points that a traced job passes before it begins its first transaction.
 pub const RECOVERY: &str = "recovery:";
+/// Arms the next point, whatever its name.
+pub const ANY_POINT: &str = "*";
 /// The exit code of a child whose parent is gone.
 const ORPHANED: i32 = 4;
 
@@ -112,7 +114,7 @@ impl Control {
         self.observer.iter().for_each(|observer| observer(&name));
         match &mut state.armed {
             Some((point, left)) if *point == name && *left > 1 => *left -= 1,
-            Some((point, _)) if *point == name => {
+            Some((point, _)) if *point == name || point == ANY_POINT => {
                 (state.armed, state.is_held) = (None, true);
                 tell(&Event::At(name));
                 drop(self.until_released(state));

@@ -7,6 +7,7 @@
 //! The matrix of connectors, APIs and kill points is in `tests/matrix`. See `docs/internals/testing.md`.
 
 pub mod check;
+mod claims;
 mod control;
 pub mod coordinator;
 mod error;
@@ -19,7 +20,8 @@ pub mod process;
 mod sabotage;
 
 pub use self::{
-    control::{Control, RECOVERY},
+    claims::{LISTED, TracedCommitter},
+    control::{ANY_POINT, Control, RECOVERY},
     error::{DrillError, of_subject},
     life::{Ended, Life},
     plan::Draw,

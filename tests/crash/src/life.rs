@@ -11,6 +11,7 @@ use ratified_servers::{
 };
 
 use crate::{
+    DrillError,
     job::JobSpec,
     message::{Command, Event},
     process::{Heard, PATIENCE, Process},
@@ -23,6 +24,8 @@ pub enum Ended {
     Finished,
     /// It returned an error.
     Failed,
+    /// Its [command line](JobSpec::arguments) reported that it was fenced.
+    Fenced,
 }
 
 /// A job's process. It is killed when dropped, and its log is printed if the test fails.
@@ -31,6 +34,9 @@ pub enum Ended {
 #[derive(Debug)]
 pub struct Life {
     process: Process,
+    /// The length of the log before this process.
+    earlier_bytes: usize,
+    has_command_line: bool,
     /// The points that the job has passed, in order.
     pub trace: Vec<String>,
     /// The results of the commits that it applied for earlier processes.
@@ -48,8 +54,11 @@ impl JobSpec {
         fs::create_dir_all(&self.dir).unwrap();
         let mut command = around.command(&self.program);
         command.args(["job", &serde_json::to_string(self).unwrap()]);
-        let process = Process::start("job", &mut command, &self.dir.join("job.log")).unwrap();
-        Life { process, trace: Vec::new(), replays: Vec::new() }
+        let log = self.state_dir.as_ref().map_or_else(|| self.dir.join("job.log"), |dir| dir.with_extension("log"));
+        let earlier_bytes = fs::metadata(&log).map_or(0, |log| log.len() as usize);
+        let (process, has_command_line) =
+            (Process::start("job", &mut command, &log).unwrap(), self.arguments.is_some());
+        Life { process, earlier_bytes, has_command_line, trace: Vec::new(), replays: Vec::new() }
     }
 
     /// Runs the job until it exits.
@@ -78,7 +87,12 @@ impl Life {
     /// The job exited first.
     pub fn until_held(&mut self) -> Result<(), Ended> {
         loop {
-            match self.process.hear(PATIENCE).unwrap() {
+            let heard = match self.process.hear(PATIENCE) {
+                // A command line prints its report.
+                Err(DrillError::Garbled { .. }) if self.has_command_line => continue,
+                heard => heard.unwrap(),
+            };
+            match heard {
                 Heard::Said(Event::At(_)) => return Ok(()),
                 Heard::Said(event) => self.note(event),
                 Heard::Nothing => panic!("the job hangs after {:?}", self.trace),
@@ -89,6 +103,7 @@ impl Life {
         match status.code() {
             Some(0) => Err(Ended::Finished),
             Some(1) => Err(Ended::Failed),
+            Some(4) => Err(Ended::Fenced),
             _ => panic!("the job ended with {status}"),
         }
     }
@@ -117,6 +132,11 @@ impl Life {
         self
     }
 
+    /// Chooses the next point at which a held job blocks, once it is resumed.
+    pub fn hold_at(&mut self, point: &str) {
+        self.process.say(&Command::Arm(point.to_owned(), 1));
+    }
+
     /// Lets a held or suspended job continue.
     pub fn resume(&mut self) {
         self.process.say(&Command::Go);
@@ -136,6 +156,11 @@ impl Life {
     /// The stderr of this process and of the job's earlier ones.
     pub fn log(&self) -> String {
         self.process.log()
+    }
+
+    /// The log since the start of this process.
+    pub fn stderr(&self) -> String {
+        self.log().split_off(self.earlier_bytes)
     }
 
     fn note(&mut self, event: Event) {

@@ -13,7 +13,7 @@ use ratified::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{control::Control, job::OUT};
+use crate::{claims::TracedCommitter, control::Control, job::OUT};
 
 /// How a sink is broken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -31,7 +31,11 @@ pub enum Sabotage {
 }
 
 /// A sink under a [`Control`]. Its calls are kill points, such as `out.commit`, and it reports replayed commits.
-pub struct DrilledSink<S: TwoPhaseSink>(Wrapped<S, Hooks<S>>);
+pub struct DrilledSink<S: TwoPhaseSink> {
+    inner: Wrapped<S, Hooks<S>>,
+    /// Set if the claim calls are points.
+    tracer: Option<Arc<Control>>,
+}
 
 /// The writer of a [`DrilledSink`].
 pub type DrilledWriter<S> = <DrilledSink<S> as TwoPhaseSink>::Writer;
@@ -47,7 +51,11 @@ impl<S: TwoPhaseSink> DrilledSink<S> {
 
     pub(crate) fn of_part(part: &'static str, inner: S, control: Arc<Control>, sabotage: Option<Sabotage>) -> Self {
         let (begun, committer) = Default::default();
-        Self(Wrapped::new(inner, Hooks { part, control, sabotage, begun, committer }))
+        Self { inner: Wrapped::new(inner, Hooks { part, control, sabotage, begun, committer }), tracer: None }
+    }
+
+    pub(crate) fn tracing_claims(self, tracer: Option<Arc<Control>>) -> Self {
+        Self { tracer, ..self }
     }
 }
 
@@ -56,22 +64,22 @@ impl<S: TwoPhaseSink> TwoPhaseSink for DrilledSink<S> {
     type Record = S::Record;
     type Handle = S::Handle;
     type Writer = <Wrapped<S, Hooks<S>> as TwoPhaseSink>::Writer;
-    type Committer = <Wrapped<S, Hooks<S>> as TwoPhaseSink>::Committer;
+    type Committer = TracedCommitter<<Wrapped<S, Hooks<S>> as TwoPhaseSink>::Committer>;
 
     fn capabilities(&self) -> Capabilities {
-        self.0.capabilities()
+        self.inner.capabilities()
     }
 
     fn record_size(&self, record: &S::Record) -> Option<RecordSize> {
-        self.0.record_size(record)
+        self.inner.record_size(record)
     }
 
     async fn writer(&self) -> Result<Self::Writer, SinkError> {
-        self.0.writer().await
+        self.inner.writer().await
     }
 
     async fn committer(&self) -> Result<Self::Committer, SinkError> {
-        self.0.committer().await
+        Ok(TracedCommitter { inner: self.inner.committer().await?, tracer: self.tracer.clone() })
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use async_trait::async_trait;
 use ratified::{
     Cause,
-    job::{DeadLetter, Read, Source, SourceCapabilities},
+    job::{DeadLetter, Read, Relocate, Relocation, Source, SourceCapabilities},
 };
 use serde::{Deserialize, Serialize};
 
@@ -83,6 +83,9 @@ impl JobSpec {
         let mut counts = Counts::default();
         let rows = (0..self.records).map(|n| {
             let Ok(n) = self.parse(n) else { return Row::unreadable(n) };
+            if self.poison == Some(n) {
+                return Row::rejected(n);
+            }
             let row = self.row(n, if self.api == Api::Stateful { counts.add(n) } else { 1.0 });
             if row.value.is_nan() { Row::rejected(n) } else { row }
         });
@@ -94,6 +97,7 @@ impl JobSpec {
 #[derive(Debug)]
 pub(super) struct Numbers {
     next: u64,
+    oldest: u64,
     end: u64,
     furthest: u64,
     acknowledged: u64,
@@ -102,7 +106,8 @@ pub(super) struct Numbers {
 
 impl Numbers {
     pub(super) fn of(job: &JobSpec) -> Self {
-        Self { next: 0, end: job.records, furthest: 0, acknowledged: 0, can_rewind: job.api == Api::Named }
+        let can_rewind = job.api == Api::Named;
+        Self { next: 0, oldest: job.oldest, end: job.records, furthest: 0, acknowledged: 0, can_rewind }
     }
 
     fn move_to(&mut self, position: u64) {
@@ -116,8 +121,26 @@ impl Source for Numbers {
     type Position = u64;
 
     async fn seek(&mut self, position: Option<&u64>) -> Result<(), Cause> {
-        self.move_to(position.copied().unwrap_or(0));
+        let position = position.copied().unwrap_or(self.oldest);
+        if position < self.oldest {
+            return Err(Cause::lost(format!("the inputs {position}..{} have expired", self.oldest)));
+        }
+        self.move_to(position);
         Ok(())
+    }
+
+    async fn relocate(&mut self, request: &Relocate, at: Option<&u64>) -> Result<Option<Relocation<u64>>, Cause> {
+        let to = match request {
+            Relocate::Start => return Ok(at.map(|_| Relocation::back(None, "repeats all input"))),
+            Relocate::At(number) => number.parse().map_err(Cause::new)?,
+            Relocate::PastLoss => self.oldest,
+            _ => return Ok(None),
+        };
+        Ok(at.filter(|at| **at < to).map(|at| Relocation::forward(to, format!("skips the inputs {at}..{to}"))))
+    }
+
+    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<u64, Cause> {
+        letter.content.parse().map_err(Cause::invalid_record)
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<u64>, Cause> {

@@ -7,10 +7,12 @@ mod spec;
 
 use std::{io, process::ExitCode, sync::Arc, time::Duration};
 
+use clap::Parser;
 use ratified::{
     ApiOptions, BoxError, Cause, CoordinatorApi, RetryDelays, SinkBuilder, TwoPhaseSink, TxnQuery, TxnState,
-    job::{CustomSource, Job, JobBuilder, JobSource, State, StateDirectory},
+    job::{CustomSource, Job, JobBuilder, JobCommand, JobSource, State, StateDirectory},
     pending::FileStore,
+    prelude::JobExt as _,
     sinks::{
         composite::Composite,
         file::{FileSink, TargetName},
@@ -44,6 +46,18 @@ pub struct Workload {
     pub control: Arc<Control>,
 }
 
+#[derive(Parser)]
+#[command(no_binary_name = true)]
+struct Arguments {
+    #[command(subcommand)]
+    command: Option<JobCommand>,
+}
+
+/// The result of a command line, which has already printed its error.
+#[derive(Debug, thiserror::Error)]
+#[error("{0:?}")]
+struct Exited(ExitCode);
+
 /// Runs the job that `json` describes under its parent's control. Exits with 1 if the job fails.
 pub async fn main(json: &str, run: impl AsyncFnOnce(Workload) -> Result<(), BoxError>) -> ExitCode {
     let start = || {
@@ -55,7 +69,14 @@ pub async fn main(json: &str, run: impl AsyncFnOnce(Workload) -> Result<(), BoxE
 
 /// Prints an error, and returns the exit code that a [`Life`](crate::Life) expects.
 pub fn exit(result: Result<(), BoxError>) -> ExitCode {
-    result.inspect_err(|error| eprintln!("job: {error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+    match result.map_err(|error| error.downcast::<Exited>()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(Ok(exited)) => exited.0,
+        Err(Err(error)) => {
+            eprintln!("job: {error}");
+            ExitCode::FAILURE
+        }
+    }
 }
 
 /// Routes even and odd rows to different targets, so that a commit publishes several files.
@@ -158,7 +179,10 @@ impl Workload {
                 Ok(())
             })
         } else {
-            inputs.map(move |n| S::Record::from(spec.row(n, 1.0)))
+            inputs.try_map(move |n| match spec.poison {
+                Some(poison) if poison == n => Err(format!("cannot transform {n}").into()),
+                _ => Ok(S::Record::from(spec.row(n, 1.0))),
+            })
         };
         self.finish_named(rows.sink(out), letters).await
     }
@@ -169,17 +193,27 @@ impl Workload {
         job: JobBuilder<J, S>,
         letters: L,
     ) -> Result<(), BoxError> {
-        let this = self.clone();
-        job.dead_letters_with(self.drilled(LETTERS, letters), |letter| L::Record::from(Row::of_letter(letter)))
-            .coordinator_api(self.spec.coordinator()?)
-            .sink_options(move |options| this.options(options))
-            .state_store(StateDirectory::new(self.spec.dir.join("state")))
+        let (this, control) = (self.clone(), self.control.clone());
+        let job = job
+            .dead_letters_with(self.drilled(LETTERS, letters), |letter| L::Record::from(Row::of_letter(letter)))
             .checkpoint_records(self.spec.per_txn)
             .checkpoint_interval(CHECKPOINT_INTERVAL)
-            .batch_records(self.batch_records())
-            .run()
-            .await?;
-        Ok(())
+            .batch_records(self.batch_records());
+        let is_topic = matches!(self.spec.connector, Connector::LocalTopic | Connector::Nats(_));
+        let job = match &self.spec.state_dir {
+            // A topic cannot list its commits, so it cannot prove a first start.
+            Some(dir) => job
+                .state_dir(dir)
+                .first_start(is_topic)
+                .sink_options(|options| options.on_point(move |point| control.point(point))),
+            None => job
+                .coordinator_api(self.spec.coordinator()?)
+                .sink_options(move |options| this.options(options))
+                .state_store(StateDirectory::new(self.spec.dir.join("state"))),
+        };
+        let Some(arguments) = &self.spec.arguments else { return Ok(job.run().await.map(drop)?) };
+        let command = Arguments::try_parse_from(arguments.split(' '))?.command;
+        Err(Exited(job.run_command(command).await).into())
     }
 
     async fn run_new<S: RowSink>(&self, out: S) -> Result<(), BoxError> {
@@ -201,7 +235,8 @@ impl Workload {
     /// Wraps a part's sink, so that its calls are kill points and it can be sabotaged.
     pub fn drilled<S: TwoPhaseSink>(&self, part: &'static str, sink: S) -> DrilledSink<S> {
         let sabotage = self.spec.sabotage.as_ref().filter(|(broken, _)| broken == part);
-        DrilledSink::of_part(part, sink, self.control.clone(), sabotage.map(|(_, how)| *how))
+        let tracer = (self.spec.traces_claims && part == OUT).then(|| self.control.clone());
+        DrilledSink::of_part(part, sink, self.control.clone(), sabotage.map(|(_, how)| *how)).tracing_claims(tracer)
     }
 
     /// The builder of a `JobSink` or an `EngineSink`.

@@ -104,6 +104,10 @@ pub struct JobSpec {
     pub pending: PathBuf,
     /// The input is the numbers below this.
     pub records: u64,
+    /// The numbers below this have expired.
+    pub oldest: u64,
+    /// An input on which the transform of `Api::Named` fails. Once it is skipped, it is a dead letter.
+    pub poison: Option<u64>,
     /// The inputs per transaction.
     pub per_txn: u64,
     /// Of each so many inputs, one is unreadable and one is rejected by the sink. At least 8.
@@ -114,6 +118,12 @@ pub struct JobSpec {
     pub accepts_unknown: bool,
     /// A part whose sink is broken on purpose.
     pub sabotage: Option<(String, Sabotage)>,
+    /// The directory of an embedded coordinator, which replaces `url` and `pending`.
+    pub state_dir: Option<PathBuf>,
+    /// The command line of a `Job::named`, such as `run` or `accept --yes`. Without one, the job calls `run`.
+    pub arguments: Option<String>,
+    /// Whether the output's claim calls are points.
+    pub traces_claims: bool,
     /// See [`held_at`](Self::held_at).
     pub hold: Option<(String, u32)>,
 }
@@ -132,11 +142,16 @@ impl JobSpec {
             pending: dir.join("pending"),
             dir,
             records: 60,
+            oldest: 0,
+            poison: None,
             per_txn: 10,
             bad_every: None,
             timeout_ms: None,
             accepts_unknown: false,
             sabotage: None,
+            state_dir: None,
+            arguments: None,
+            traces_claims: false,
             hold: None,
         }
     }
@@ -145,6 +160,23 @@ impl JobSpec {
     #[must_use]
     pub fn on_another_host(&self) -> Self {
         Self { pending: self.pending.join("next"), ..self.clone() }
+    }
+
+    /// The same job with an embedded coordinator in a state directory of this name.
+    #[must_use]
+    pub fn in_state_dir(&self, name: &str) -> Self {
+        Self { state_dir: Some(self.dir.join(name)), ..self.clone() }
+    }
+
+    /// A process that applies a command to the job.
+    #[must_use]
+    pub fn command(&self, command: &str) -> Self {
+        Self { arguments: Some(format!("{command} --yes")), ..self.clone() }
+    }
+
+    /// The state directory, or else the pending store.
+    pub fn state(&self) -> &Path {
+        self.state_dir.as_ref().unwrap_or(&self.pending)
     }
 
     /// The directory of a local output.

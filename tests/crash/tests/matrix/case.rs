@@ -5,7 +5,8 @@
 
 use std::{
     fmt,
-    path::Path,
+    ops::Range,
+    path::{Path, PathBuf},
     process,
     sync::atomic::{AtomicU32, Ordering},
     thread,
@@ -22,6 +23,8 @@ use ratified_crash::{
 use ratified_servers::tally;
 use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::changes::{Steps, copy_dir, remove_dir};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_crash-job");
 const FENCED: [&str; 2] = ["was opened by a newer owner", "was superseded by attempt"];
@@ -57,10 +60,40 @@ pub(crate) trait Destination {
         false
     }
 
+    /// Whether this run can afford [`restore`](Self::restore).
+    fn can_restore(&self) -> bool {
+        true
+    }
+
+    /// Whether a backup taken during a commit has the staged data too.
+    fn backs_up_staged_data(&self) -> bool {
+        true
+    }
+
+    /// Saves the output and the dead letters. The defaults of these three methods are for local directories.
+    fn back_up(&mut self, job: &JobSpec) {
+        [OUT, LETTERS].iter().for_each(|part| copy_dir(&job.dir.join(part), &backup(job).join(part)));
+    }
+
+    /// Returns to the last backup.
+    fn restore(&mut self, job: &JobSpec) {
+        [OUT, LETTERS].iter().for_each(|part| copy_dir(&backup(job).join(part), &job.dir.join(part)));
+    }
+
+    /// Replaces the output and the dead letters with empty ones.
+    fn recreate(&mut self, job: &JobSpec) {
+        [OUT, LETTERS].iter().for_each(|part| remove_dir(&job.dir.join(part)));
+    }
+
     /// Kills the server, calls `meanwhile`, and restarts the server.
     fn crash(&mut self, _meanwhile: &mut dyn FnMut()) {
         panic!("{:?} has no server to kill", self.connector());
     }
+}
+
+/// The directory for a job's backup. It is outside the job's own, which must end without staged files.
+pub(crate) fn backup(job: &JobSpec) -> PathBuf {
+    job.dir.with_file_name("backup")
 }
 
 /// What happens while the job is held at a point.
@@ -119,9 +152,11 @@ impl<D: Destination> Harness<D> {
         let name = format!("job{}n{:04}", process::id(), CASES.fetch_add(1, Ordering::Relaxed));
         let job = JobSpec::new(PROGRAM, api, format!("http://{}", self.coordinator.address()), self.dir.path(), &name);
         let (connector, bad_every) = (self.destination.connector(), api.has_dead_letters().then_some(10));
-        let job = JobSpec { connector, bad_every, records: 0, ..job };
+        let traces_claims = connector == Connector::Files || Steps::affordable() == Steps::Every;
+        let job = JobSpec { connector, bad_every, traces_claims, records: 0, ..job };
         self.destination.create(&job);
-        Case { harness: self, job, replays: Vec::new(), history: Vec::new(), has_input: false }
+        let (replays, history, omitted, repeated, redriven) = Default::default();
+        Case { harness: self, job, replays, history, omitted, repeated, redriven, has_input: false }
     }
 }
 
@@ -131,7 +166,13 @@ pub(crate) struct Case<'a, D> {
     pub(crate) job: JobSpec,
     /// The results of all commits that a process applied for its predecessor.
     pub(crate) replays: Vec<Committed>,
-    history: Vec<String>,
+    pub(crate) history: Vec<String>,
+    /// The inputs that a command gives up.
+    pub(crate) omitted: Range<u64>,
+    /// The inputs that a command has the job write a second time.
+    pub(crate) repeated: Range<u64>,
+    /// The inputs that `redrive` adds.
+    pub(crate) redriven: Vec<u64>,
     has_input: bool,
 }
 
@@ -252,7 +293,7 @@ impl<D: Destination> Case<'_, D> {
             self.check_rows(LETTERS)?;
         }
         self.check_leftovers()?;
-        let unfinished = block_on(self.job.unfinished()).unwrap();
+        let unfinished = if self.job.state_dir.is_some() { 0 } else { block_on(self.job.unfinished()).unwrap() };
         self.require(unfinished == 0, || format!("the coordinator has {unfinished} unfinished transactions"))?;
         // A restart aborts whatever the sink lists as staged.
         let has_aborted =
@@ -270,7 +311,14 @@ impl<D: Destination> Case<'_, D> {
             // Within a transaction, dead letters have no order.
             found.sort_by_key(|row| row.n);
         }
-        compare(&self.job.expected(part), &found).map_err(|why| self.failure(&format!("{part}: {why}")))
+        let mut expected = self.job.expected(part);
+        expected.retain(|row| !self.omitted.contains(&row.n));
+        expected.extend(self.redriven.iter().filter(|_| part == OUT).map(|n| Row::new(*n)));
+        for row in expected.iter().filter(|row| self.repeated.contains(&row.n)) {
+            // Without its first copy, a row that was not repeated counts as lost.
+            found.iter().position(|other| other == row).map(|first| found.remove(first));
+        }
+        compare(&expected, &found).map_err(|why| self.failure(&format!("{part}: {why}")))
     }
 
     fn check_leftovers(&self) -> Checked {
@@ -282,7 +330,7 @@ impl<D: Destination> Case<'_, D> {
         if holds { Ok(()) } else { Err(self.failure(&otherwise())) }
     }
 
-    fn failure(&self, what: &str) -> Failure {
+    pub(crate) fn failure(&self, what: &str) -> Failure {
         let JobSpec { api, connector, is_composite, .. } = &self.job;
         Failure(format!("{what}\n{connector:?}, {api:?}, composite: {is_composite}, after {:#?}", self.history))
     }

@@ -6,7 +6,11 @@ use ratified_crash::{
     job::{Api, COPY, Connector, JobSpec, LETTERS, OUT, Row},
 };
 
-use crate::case::{Checked, Destination, Fault, Harness};
+use crate::{
+    case::{Checked, Destination, Fault, Harness},
+    changes::Steps,
+    commands::Task,
+};
 
 const WITH_COORDINATOR: [Fault; 4] =
     [Fault::KillJob, Fault::KillJob, Fault::KillCoordinator, Fault::KillJobAndCoordinator];
@@ -79,6 +83,26 @@ fn a_job_that_wakes_up_after_its_successor_is_fenced() -> Checked {
         harness.case(api).strike_at_steps(Fault::Zombie)?.verify()?;
     }
     Ok(())
+}
+
+#[test]
+fn two_first_starts_publish_once_at_every_step() -> Checked {
+    Harness::new(Files).race_first_starts(Steps::Every)
+}
+
+#[test]
+fn second_copies_duplicate_nothing_at_every_step() -> Checked {
+    Harness::new(Files).survives_second_copies(Steps::Every)
+}
+
+#[test]
+fn losses_at_every_step_stop_the_job_with_a_way_out() -> Checked {
+    Harness::new(Files).survives_losses(Steps::Every)
+}
+
+#[test]
+fn commands_survive_kills_at_every_step() -> Checked {
+    Harness::new(Files).kill_commands(&Task::ALL)
 }
 
 #[test]

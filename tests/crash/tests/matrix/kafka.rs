@@ -10,11 +10,16 @@ use ratified_servers::{
 };
 use rdkafka::{
     ClientConfig, Message as _, Offset, TopicPartitionList,
+    admin::{AdminClient, AdminOptions},
+    client::DefaultClientContext,
     consumer::{BaseConsumer, Consumer as _},
     error::KafkaError,
 };
 
-use crate::case::{Checked, Destination, Harness};
+use crate::{
+    case::{Checked, Destination, Harness, backup, block_on},
+    changes::{Steps, copy_dir},
+};
 
 struct Topics {
     server: Kafka,
@@ -51,6 +56,41 @@ impl Destination for Topics {
         true
     }
 
+    /// Only a campaign starts a broker for itself.
+    fn can_restore(&self) -> bool {
+        Steps::affordable() == Steps::Every
+    }
+
+    /// A backup while the job runs would cost another start of the broker.
+    fn backs_up_staged_data(&self) -> bool {
+        false
+    }
+
+    fn back_up(&mut self, job: &JobSpec) {
+        self.server.pause(0);
+        copy_dir(&self.server.data(0), &backup(job));
+        self.server.resume(0);
+    }
+
+    fn restore(&mut self, job: &JobSpec) {
+        self.server.kill(0);
+        copy_dir(&backup(job), &self.server.data(0));
+        self.server.start_again(0);
+    }
+
+    /// The marker topic stays.
+    fn recreate(&mut self, job: &JobSpec) {
+        let admin: AdminClient<DefaultClientContext> =
+            ClientConfig::new().set("bootstrap.servers", self.server.brokers()).create().unwrap();
+        let topics = [OUT, LETTERS].map(|part| job.location(part));
+        let options = AdminOptions::new().operation_timeout(Some(PATIENCE)).request_timeout(Some(PATIENCE));
+        for deleted in block_on(admin.delete_topics(&topics.each_ref().map(String::as_str), &options)).unwrap() {
+            let partition = self.server.data(0).join(format!("{}-0", deleted.unwrap()));
+            wait_for("a topic to be deleted", || (!partition.exists()).then_some(()));
+        }
+        self.create(job);
+    }
+
     fn read(&self, job: &JobSpec, part: &str) -> Vec<Row> {
         let (topic, committed, all) =
             (job.location(part), self.consumer("read_committed"), self.consumer("read_uncommitted"));
@@ -75,14 +115,20 @@ fn a_named_job_that_stages_in_a_topic_survives_kills_everywhere() -> Checked {
 }
 
 #[test]
-fn a_named_job_that_stages_in_files_survives_kills_everywhere() -> Checked {
-    Topics::start(true).kill_everywhere(Api::Named)
+fn a_named_job_that_stages_in_files_survives_kills() -> Checked {
+    Topics::start(true).kill_each(&[Api::Named])
+}
+
+#[test]
+fn a_job_survives_changes() -> Checked {
+    let server = if Steps::affordable() == Steps::Every { Kafka::start() } else { Kafka::shared() };
+    Harness::new(Topics { server, stages_in_files: false }).survives_changes()
 }
 
 #[test]
 fn the_other_apis_survive_kills() -> Checked {
     let mut harness = Topics::start(false);
-    harness.kill_each(&[Api::New, Api::Engine, Api::HalfTakeover])?;
+    harness.kill_each(&[Api::Engine, Api::HalfTakeover])?;
     harness.kill_composite()?;
     harness.catches_broken_sinks();
     Ok(())

@@ -1,21 +1,43 @@
 //! The Delta Lake and Iceberg sinks, read with Python's `deltalake` and PyIceberg.
 
-use ratified_crash::job::{Api, Connector, JobSpec, Row};
+use ratified_crash::job::{Api, Connector, JobSpec, LETTERS, OUT, Row};
 use ratified_servers::{IcebergCatalog, table_tool::TableTool};
-use serde_json::json;
+use reqwest::{Method, RequestBuilder, StatusCode};
+use serde_json::{Value, json};
 
-use crate::case::{Checked, Destination, Harness};
+use crate::{
+    case::{Checked, Destination, Harness, backup, block_on},
+    changes::{copy_dir, remove_dir},
+};
 
-/// Without a catalog, the tables are Delta tables.
+const DELTA_LOG: &str = "_delta_log";
+
+/// Without a catalog, the tables are Delta tables. A backup has only the log or the catalog, so the sink's own files
+/// survive a restore.
 struct Lake {
     catalog: Option<IcebergCatalog>,
     tool: TableTool,
+    /// The name and the metadata file of each Iceberg table at the last backup.
+    saved: Vec<(String, Value)>,
 }
 
 impl Lake {
     fn start(catalog: Option<IcebergCatalog>) -> Self {
         let (format, uri) = catalog.as_ref().map_or(("delta", String::new()), |catalog| ("iceberg", catalog.url()));
-        Self { tool: TableTool::start(format, json!({"uri": uri, "table": ""})), catalog }
+        Self { tool: TableTool::start(format, json!({"uri": uri, "table": ""})), catalog, saved: Vec::new() }
+    }
+
+    /// Sends a request about the namespace of the Iceberg tables. A missing table gives null.
+    fn request(&self, method: Method, path: &str, body: Option<Value>) -> Value {
+        let url = format!("{}/v1/namespaces/crash/{path}", self.catalog.as_ref().unwrap().url());
+        let request = body.iter().fold(reqwest::Client::new().request(method, url), RequestBuilder::json);
+        block_on(async {
+            let response = request.send().await.unwrap();
+            if response.status() == StatusCode::NOT_FOUND {
+                return Value::Null;
+            }
+            response.error_for_status().unwrap().json().await.unwrap_or_default()
+        })
     }
 }
 
@@ -40,19 +62,61 @@ impl Destination for Lake {
         rows.sort_by_key(|row| row.n);
         rows
     }
+
+    /// The files are newer than the backup.
+    fn backs_up_staged_data(&self) -> bool {
+        false
+    }
+
+    fn back_up(&mut self, job: &JobSpec) {
+        self.saved.clear();
+        for part in [OUT, LETTERS] {
+            if self.catalog.is_none() {
+                copy_dir(&job.dir.join(part).join(DELTA_LOG), &backup(job).join(part));
+                continue;
+            }
+            let table = self.request(Method::GET, &format!("tables/{}", job.location(part)), None);
+            self.saved.push((job.location(part), table["metadata-location"].clone()));
+        }
+    }
+
+    fn restore(&mut self, job: &JobSpec) {
+        if self.catalog.is_none() {
+            for part in [OUT, LETTERS] {
+                copy_dir(&backup(job).join(part), &job.dir.join(part).join(DELTA_LOG));
+            }
+            return;
+        }
+        self.recreate(job);
+        for (name, metadata) in &self.saved {
+            self.request(Method::POST, "register", Some(json!({"name": name, "metadata-location": metadata})));
+        }
+    }
+
+    /// The job creates the tables again.
+    fn recreate(&mut self, job: &JobSpec) {
+        for part in [OUT, LETTERS] {
+            match self.catalog {
+                Some(_) => drop(self.request(Method::DELETE, &format!("tables/{}", job.location(part)), None)),
+                None => remove_dir(&job.dir.join(part)),
+            }
+        }
+    }
 }
 
 #[test]
-fn every_api_survives_kills_with_delta() -> Checked {
+fn jobs_survive_kills_and_changes_with_delta() -> Checked {
     let mut harness = Harness::new(Lake::start(None));
     harness.catches_broken_sinks();
     harness.kill_everywhere(Api::Named)?;
-    harness.kill_each(&[Api::New, Api::Engine, Api::Half])
+    harness.kill_each(&[Api::Engine, Api::Half])?;
+    harness.survives_changes()
 }
 
 #[test]
-fn a_named_job_survives_kills_everywhere_with_iceberg() -> Checked {
+fn a_named_job_survives_kills_and_changes_with_iceberg() -> Checked {
     let mut harness = Harness::new(Lake::start(Some(IcebergCatalog::apache())));
     harness.catches_broken_sinks();
-    harness.kill_everywhere(Api::Named)
+    harness.kill_everywhere(Api::Named)?;
+    harness.survives_changes()
 }

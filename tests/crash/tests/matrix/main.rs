@@ -1,9 +1,12 @@
-//! The kill matrix: connector x API x kill point. Each connector's module has its independent reader and its tests.
+//! The kill matrix: connector x API x kill point, and changes around the job. Each connector's module has its independent reader and its tests.
 //!
-//! `TEST_SEED` and `TEST_KILLS` set the schedule of the random kills.
+//! `TEST_SEED` and `TEST_KILLS` set the schedule of the random kills. `TEST_STRIDE=1` makes every change at every step,
+//! and kills the commands, with all connectors.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a failure here is a failed test")]
 
 mod case;
+mod changes;
+mod commands;
 mod scenarios;
 
 mod files;

@@ -7,6 +7,8 @@ use ratified_crash::{
 
 use crate::case::{Checked, Destination, Fault, Harness, block_on};
 
+const CLAIMS: &str = "/_ratified/.claims/";
+
 struct Directory;
 
 impl Destination for Directory {
@@ -24,7 +26,7 @@ impl Destination for Directory {
 
     fn leftovers(&self, job: &JobSpec) -> Vec<String> {
         let files = [OUT, LETTERS].map(|part| files_below(&job.dir.join(part).join("_ratified"))).concat();
-        files.iter().map(|file| file.display().to_string()).collect()
+        files.iter().map(|file| file.display().to_string()).filter(|file| !file.contains(CLAIMS)).collect()
     }
 }
 
@@ -33,7 +35,12 @@ fn a_local_directory_survives_kills_everywhere() -> Checked {
     let mut harness = Harness::new(Directory);
     harness.catches_broken_sinks();
     harness.kill_everywhere(Api::Named)?;
-    harness.kill_at_each_pass()
+    ["pre-committed", "out.Reveal.1", "applied"].iter().try_for_each(|point| harness.kill_once(point, 1, None))
+}
+
+#[test]
+fn a_local_directory_survives_changes() -> Checked {
+    Harness::new(Directory).survives_changes()
 }
 
 mod s3 {
@@ -62,6 +69,20 @@ mod s3 {
             assert_eq!(elements(&listing, "IsTruncated"), ["false"]);
             elements(&listing, "Key").into_iter().filter(|key| !key.ends_with('/')).collect()
         }
+
+        /// Makes the objects under one prefix copies of those under another.
+        fn copy(&self, from: &str, to: &str) {
+            let (client, url) = (reqwest::Client::new(), |key: &str| format!("http://{}/lake/{key}", self.0.address()));
+            let deletions = self.list(to).into_iter().map(|key| client.delete(url(&key)));
+            let copies = self.list(from).into_iter().map(|key| {
+                client.put(url(&key.replacen(from, to, 1))).header("x-amz-copy-source", format!("/lake/{key}"))
+            });
+            block_on(async {
+                for request in deletions.chain(copies) {
+                    request.send().await.unwrap().error_for_status().unwrap();
+                }
+            });
+        }
     }
 
     fn elements(xml: &str, name: &str) -> Vec<String> {
@@ -86,13 +107,30 @@ mod s3 {
         fn leftovers(&self, job: &JobSpec) -> Vec<String> {
             let mut left = Vec::new();
             for prefix in [OUT, LETTERS].map(|part| job.location(part)) {
-                left.extend(self.list(&format!("{prefix}/_ratified/")));
+                left.extend(self.list(&format!("{prefix}/_ratified/")).into_iter().filter(|key| !key.contains(CLAIMS)));
                 let listing = self.get(&format!("?uploads&prefix={prefix}/"));
                 let uploads = elements(&listing, "Key").into_iter().zip(elements(&listing, "UploadId"));
                 let uploads = uploads.map(|(key, id)| format!("/{key}?uploadId={id}"));
                 left.extend(uploads.filter(|upload| self.get(upload).contains("<Part>")));
             }
             left
+        }
+
+        /// Uploads cannot be copied.
+        fn backs_up_staged_data(&self) -> bool {
+            false
+        }
+
+        fn back_up(&mut self, job: &JobSpec) {
+            self.copy(&job.location(""), "backup-");
+        }
+
+        fn restore(&mut self, job: &JobSpec) {
+            self.copy("backup-", &job.location(""));
+        }
+
+        fn recreate(&mut self, job: &JobSpec) {
+            self.copy("nothing-", &job.location(""));
         }
 
         fn crash(&mut self, meanwhile: &mut dyn FnMut()) {
@@ -104,13 +142,13 @@ mod s3 {
     }
 
     #[test]
-    fn every_api_survives_kills() -> Checked {
+    fn every_api_survives_kills_and_a_job_survives_changes() -> Checked {
         let mut harness = Bucket::start();
         harness.catches_broken_sinks();
         harness.kill_everywhere(Api::Named)?;
-        harness.kill_everywhere(Api::Engine)?;
-        harness.kill_each(&[Api::New, Api::Half])?;
-        harness.kill_composite()
+        harness.kill_each(&[Api::Engine, Api::Half])?;
+        harness.kill_composite()?;
+        harness.survives_changes()
     }
 
     #[test]

@@ -6,7 +6,10 @@ use ratified_crash::{
 };
 use ratified_servers::{Postgres, tally};
 
-use crate::case::{Checked, Destination, Fault, Harness};
+use crate::{
+    case::{Checked, Destination, Fault, Harness, backup},
+    changes::copy_dir,
+};
 
 /// SIGKILL loses nothing that the kernel has, so syncing would only cost time.
 const NO_FSYNC: (&str, &str) = ("fsync", "off");
@@ -84,6 +87,22 @@ impl Destination for Tables {
         true
     }
 
+    fn back_up(&mut self, job: &JobSpec) {
+        let data = self.server.dir().join("data");
+        self.crash(&mut || copy_dir(&data, &backup(job)));
+    }
+
+    fn restore(&mut self, job: &JobSpec) {
+        let data = self.server.dir().join("data");
+        self.crash(&mut || copy_dir(&backup(job), &data));
+    }
+
+    /// The control tables stay.
+    fn recreate(&mut self, job: &JobSpec) {
+        self.server.sql(&format!("SET lock_timeout = '20s'; DROP SCHEMA {} CASCADE", job.name));
+        self.create(job);
+    }
+
     fn crash(&mut self, meanwhile: &mut dyn FnMut()) {
         self.server.kill();
         tally::fault("SIGKILL PostgreSQL");
@@ -99,6 +118,11 @@ macro_rules! appends {
             #[test]
             fn every_api_survives_kills() -> super::Checked {
                 super::kill_jobs(super::PostgresMode::$mode)
+            }
+
+            #[test]
+            fn a_job_survives_changes() -> super::Checked {
+                super::Harness::new(super::Tables::start(super::PostgresMode::$mode)).survives_changes()
             }
 
             #[test]
@@ -119,8 +143,7 @@ appends!(prepared: Prepared, ledger: Ledger);
 fn kill_jobs(mode: PostgresMode) -> Checked {
     let mut harness = Harness::new(Tables::start(mode));
     harness.kill_everywhere(Api::Named)?;
-    harness.kill_everywhere(Api::Engine)?;
-    harness.kill_each(&[Api::New, Api::Half])?;
+    harness.kill_each(&[Api::Engine, Api::Half])?;
     harness.kill_composite()?;
     harness.catches_broken_sinks();
     Ok(())

@@ -4,24 +4,28 @@ use std::time::Duration;
 
 use ratified::Committed;
 use ratified_crash::{
-    KillPoint, RECOVERY, Sabotage, from_environment,
+    KillPoint, LISTED, RECOVERY, Sabotage, from_environment,
     job::{Api, LETTERS, OUT},
     plan::{Choices, Moment, plan},
 };
 use ratified_servers::tally;
 
-use crate::case::{Case, Checked, Destination, Fault, Harness};
+use crate::{
+    case::{Case, Checked, Destination, Fault, Harness},
+    changes::steps_of,
+};
 
 /// The runtime's points that every API passes.
 const COMMIT: [KillPoint; 4] = [KillPoint::BEGUN, KillPoint::PRE_COMMITTED, KillPoint::DECIDED, KillPoint::APPLIED];
 
-/// The points of a trace in the order of their first pass, with the number of passes.
+/// The kill points of a trace in the order of their first pass, with the number of passes. A listing changes nothing.
 fn count(trace: &[String]) -> Vec<(String, u32)> {
-    let firsts = trace.iter().enumerate().filter(|(at, point)| !trace[..*at].contains(point));
+    let firsts =
+        trace.iter().enumerate().filter(|(at, point)| !trace[..*at].contains(point) && !point.ends_with(LISTED));
     firsts.map(|(_, point)| (point.clone(), passes(trace, point))).collect()
 }
 
-fn passes(trace: &[String], point: &str) -> u32 {
+pub(crate) fn passes(trace: &[String], point: &str) -> u32 {
     trace.iter().filter(|other| *other == point).count() as u32
 }
 
@@ -156,8 +160,8 @@ impl<D: Destination> Harness<D> {
     pub(crate) fn kill_at_each_pass(&mut self) -> Checked {
         let mut survey = self.case(Api::Named);
         survey.extend(1);
-        let trace = survey.finish()?;
-        trace.iter().enumerate().try_for_each(|(at, point)| self.kill_once(point, passes(&trace[..=at], point), None))
+        let steps = steps_of(&survey.finish()?).into_iter().filter(|(point, _)| !point.ends_with(LISTED));
+        steps.into_iter().try_for_each(|(point, nth)| self.kill_once(&point, nth, None))
     }
 
     /// Kills a new job of one transaction, and also checks the state that the kill leaves.

@@ -1,5 +1,7 @@
 //! Transactional topics, in a local log and in NATS. Their format has no other reader than the SDK's.
 
+use std::path::Path;
+
 use ratified::{
     job::{Read, Source as _},
     topic::{
@@ -9,11 +11,14 @@ use ratified::{
 };
 use ratified_crash::{
     check::parse_rows,
-    job::{Api, Connector, JobSpec, Row},
+    job::{Api, Connector, JobSpec, LETTERS, OUT, Row},
 };
 use ratified_servers::Nats;
 
-use crate::case::{Checked, Destination, Harness, block_on};
+use crate::{
+    case::{Checked, Destination, Harness, backup, block_on},
+    changes::{copy_dir, remove_dir},
+};
 
 /// Without a server, the logs are local.
 struct Logs(Option<Nats>);
@@ -25,6 +30,16 @@ impl Logs {
         };
         let log = NatsLog::builder(server.urls(), job.location(part).parse().unwrap(), Durability::SyncAlways);
         Topic::new(log.connect().await.unwrap()).unwrap()
+    }
+
+    /// Passes each data directory and the place of its backup to `change`, while no server uses it.
+    fn with_files(&mut self, job: &JobSpec, change: fn(&Path, &Path)) {
+        let Some(server) = &mut self.0 else {
+            return [OUT, LETTERS].iter().for_each(|part| change(&job.dir.join(part), &backup(job).join(part)));
+        };
+        server.kill(0);
+        change(&server.data(0), &backup(job));
+        server.start_again(0);
     }
 }
 
@@ -39,6 +54,18 @@ impl Destination for Logs {
 
     fn hides_staging(&self) -> bool {
         true
+    }
+
+    fn back_up(&mut self, job: &JobSpec) {
+        self.with_files(job, copy_dir);
+    }
+
+    fn restore(&mut self, job: &JobSpec) {
+        self.with_files(job, |data, saved| copy_dir(saved, data));
+    }
+
+    fn recreate(&mut self, job: &JobSpec) {
+        self.with_files(job, |data, _| remove_dir(data));
     }
 
     fn read(&self, job: &JobSpec, part: &str) -> Vec<Row> {
@@ -61,7 +88,7 @@ impl Destination for Logs {
 fn kill_jobs(server: Option<Nats>) -> Checked {
     let mut harness = Harness::new(Logs(server));
     harness.kill_everywhere(Api::Named)?;
-    harness.kill_each(&[Api::New, Api::Engine, Api::Half])?;
+    harness.kill_each(&[Api::Engine, Api::Half])?;
     harness.kill_composite()?;
     harness.catches_broken_sinks();
     Ok(())
@@ -72,7 +99,17 @@ fn every_api_survives_kills_with_a_local_log() -> Checked {
     kill_jobs(None)
 }
 
+#[test]
+fn a_job_survives_changes_with_a_local_log() -> Checked {
+    Harness::new(Logs(None)).survives_changes()
+}
+
 mod nats {
+    #[test]
+    fn a_job_survives_changes() -> super::Checked {
+        super::Harness::new(super::Logs(Some(super::Nats::start(1)))).survives_changes()
+    }
+
     #[test]
     fn every_api_survives_kills() -> super::Checked {
         super::kill_jobs(Some(super::Nats::start(1)))
