@@ -182,7 +182,7 @@ impl<C: Applier> Inspector<C> {
         }
         let (staged, visible) = (guard.staged(&self.env).await?, self.visible(guard).await?.unwrap_or_default());
         let lists = guard.list().await?;
-        let is_done = |txn| lists.iter().any(|records| records.has(Key::Done(txn)));
+        let is_done = |txn| lists.iter().any(|records| records.is_done(txn));
         let mut txns: Vec<_> = lists.iter().flat_map(Records::txns).chain(visible.iter().copied()).collect();
         txns.sort_unstable();
         txns.dedup();
@@ -220,7 +220,9 @@ impl<C: Applier> Inspector<C> {
                 verified => verified.map(|()| Ok(Some(published))),
             };
         }
-        Ok(Ok(None))
+        // The writer of a stray `done` may have gone on to remove the records of the replica's last commit.
+        let stray = lists.iter().flat_map(|records| records.txns().filter(|txn| records.has(Key::Done(*txn)))).max();
+        Ok(stray.map_or(Ok(None), |txn| Err(format!("it failed over during commit {txn}, and has no earlier record"))))
     }
 }
 

@@ -53,7 +53,7 @@ impl Guard {
             CommitValue { version: Version, store: self.claim.store, owner: env.owner.to_string(), payload },
         )
         .await?;
-        let was_done = !lists.is_empty() && lists.iter().all(|records| records.has(Key::Done(id)));
+        let was_done = !lists.is_empty() && lists.iter().all(|records| records.is_done(id));
         let how = match env.committer.commit(txn, handle).await {
             // Consumers have removed the output since.
             Err(error) if error.is_lost() && was_done => Committed::Already,
@@ -86,6 +86,9 @@ impl Guard {
     ) -> Result<(), RuntimeError> {
         let key = Key::Commit(id).to_string();
         for (claims, records) in self.stores.iter().zip(lists) {
+            if records.has(Key::Done(id)) && !records.is_done(id) {
+                claims.store.delete(&Key::Done(id).to_string()).await.map_err(of_claims)?;
+            }
             let stored =
                 if records.has(Key::Commit(id)) { claims.store.get(&key).await.map_err(of_claims)? } else { None };
             if stored.is_none_or(|stored| serde_json::from_slice::<CommitValue>(&stored).is_err()) {

@@ -119,9 +119,14 @@ impl Records {
         self.0.iter().filter_map(|key| key.txn())
     }
 
+    /// A `done` without its `commit` was written just after a failover, to a replica that never had the transaction.
+    pub(super) fn is_done(&self, txn: TxnId) -> bool {
+        self.has(Key::Done(txn)) && self.has(Key::Commit(txn))
+    }
+
     /// A later `done` is evidence too: it is written only onto its predecessor, whose records are then removed.
     pub(super) fn evidence(&self, txn: TxnId) -> Evidence {
-        if self.0.iter().any(|key| matches!(key, Key::Done(done) if *done >= txn)) {
+        if self.txns().any(|other| other >= txn && self.is_done(other)) {
             Evidence::Published
         } else if self.has(Key::Commit(txn)) {
             Evidence::Started
@@ -168,6 +173,9 @@ mod tests {
         let evidence = |keys: &[Key]| Records(keys.iter().copied().collect()).evidence(id(5));
         assert_eq!(evidence(&[Key::Commit(id(4)), Key::Done(id(4)), Key::Commit(id(6))]), Evidence::Missing);
         assert_eq!(evidence(&[Key::Done(id(4)), Key::Commit(id(5))]), Evidence::Started);
-        assert_eq!([5, 6].map(|done| evidence(&[Key::Done(id(done))])), [Evidence::Published; 2]);
+        for txn in [id(5), id(6)] {
+            assert_eq!(evidence(&[Key::Commit(txn), Key::Done(txn)]), Evidence::Published);
+            assert_eq!(evidence(&[Key::Done(txn)]), Evidence::Missing);
+        }
     }
 }
