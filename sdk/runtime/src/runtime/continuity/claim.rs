@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     author::Version,
+    error::{ErrorScope, SinkError},
     retry::{Limit, jittered},
     runtime::{
         env::{Applier, Env},
@@ -89,16 +90,32 @@ impl Guard {
                 return Ok(());
             }
             if !foreign.published.is_empty() || Instant::now() > deadline {
-                return Err(RuntimeError::Fenced {
-                    client: self.client.clone(),
-                    this: env.owner.to_string(),
-                    current_epoch: rival.map(|claim| Epoch::new(claim.epoch)),
-                    owner: self.other_writer(&lists).await,
-                });
+                return Err(self.fenced(env, &lists).await);
             }
             sleep(PAUSE).await;
         }
         Err(RuntimeError::Interrupted)
+    }
+
+    async fn fenced<C: Applier>(&self, env: &Env<C>, lists: &[Records]) -> RuntimeError {
+        let rival = lists.iter().flat_map(Records::claims).find(|claim| claim.rivals(self.claim));
+        RuntimeError::Fenced {
+            client: self.client.clone(),
+            this: env.owner.to_string(),
+            current_epoch: rival.map(|claim| Epoch::new(claim.epoch)),
+            owner: self.other_writer(lists).await,
+        }
+    }
+
+    /// A copy with another coordinator fences this owner in the sink too, whose error cannot name that copy.
+    pub(crate) async fn unless_displaced<C: Applier>(&self, env: &Env<C>, error: RuntimeError) -> RuntimeError {
+        let blames_rows = matches!(error.staging_scope(), Some(ErrorScope::Record | ErrorScope::Capacity));
+        if blames_rows || !matches!(error, RuntimeError::Sink { error: SinkError::Rejected(_), .. }) {
+            return error;
+        }
+        let Ok(Ok(lists)) = timeout(GRACE, self.list()).await else { return error };
+        let has_rival = lists.iter().flat_map(Records::claims).any(|claim| claim.rivals(self.claim));
+        if has_rival || !self.foreign_commits(&lists).is_empty() { self.fenced(env, &lists).await } else { error }
     }
 
     fn is_intact(&self, lists: &[Records]) -> bool {

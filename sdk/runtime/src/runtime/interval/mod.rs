@@ -141,6 +141,10 @@ impl<S: TwoPhaseSink> Intervals<S> {
                     (RuntimeError::Sink { .. }, Some(open)) => self.env.unless_fenced(&open.txn, error).await,
                     _ => error,
                 };
+                let error = match self.env.guard() {
+                    Some(guard) => Box::pin(guard.unless_displaced(&self.env, error)).await,
+                    None => error,
+                };
                 self.env.status.fail(self.env.name_owners(error).await);
                 // What stopped the runtime first is what every call tells.
                 self.env.status.check().and_then(|()| Err(RuntimeError::Interrupted))
