@@ -83,11 +83,15 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         let read = tokio::task::spawn_blocking(move || read_letters(&owned)).await.map_err(io::Error::other).flatten();
         let letters = read.map_err(|error| JobError::Command(format!("cannot read {}: {error}", path.display())))?;
         let letters = self.select(letters, &delivered.value);
-        let Some(first) = letters.first() else { return Ok(()) };
-        if let Some(error) = source.parse_letter(first).await.err().filter(|error| !error.is_invalid_record()) {
-            return Err(JobError::Command(error.to_string()));
-        }
-        let effect = format!("redrive: sends {} dead letters of {} to the sink", letters.len(), path.display());
+        let effect = match letters.first() {
+            Some(first) => match source.parse_letter(first).await {
+                Err(error) if !error.is_invalid_record() => return Err(JobError::Command(error.to_string())),
+                _ => format!("redrive: sends {} dead letters of {} to the sink", letters.len(), path.display()),
+            },
+            // Letters count as delivered once their commit is decided, and only this command can publish it.
+            None if own.found.pending > 0 => "redrive: publishes the letters of an interrupted redrive".to_owned(),
+            None => return Ok(()),
+        };
         self.report.changes.push(format!("{}: {effect}", self.splits.name));
         if !self.confirm(inspector, std::slice::from_mut(&mut own)).await? {
             return Ok(());
