@@ -31,7 +31,7 @@ pub(crate) fn group_members<C: ClientContext>(
 /// Reads a `ConsumerProtocolAssignment`: a version, and an array of topics that each have an array of partitions.
 fn count_partitions(mut assignment: &[u8]) -> Option<usize> {
     let mut take = |length: usize| assignment.split_off(..length);
-    let number = |bytes: &[u8]| bytes.iter().fold(0, |number: usize, byte| number << 8 | usize::from(*byte));
+    let number = |bytes: &[u8]| bytes.iter().fold(0, |number: usize, byte| (number << 8) | usize::from(*byte));
     take(2)?;
     let mut total = 0;
     for _ in 0..number(take(4)?) {

@@ -114,7 +114,9 @@ fn fetch_assumed(
 ) -> KafkaResult<BTreeMap<i32, i64>> {
     let mut offsets = list_offsets(consumer, topic, ends.keys().copied(), Offset::Beginning, TIMEOUT)?;
     let mut list = TopicPartitionList::new();
-    ends.keys().for_each(|partition| drop(list.add_partition(topic, *partition)));
+    for partition in ends.keys() {
+        list.add_partition(topic, *partition);
+    }
     // The job may have no permission on its group.
     offsets.extend(consumer.committed_offsets(list, TIMEOUT / 2).iter().flat_map(offsets_of));
     Ok(offsets)
