@@ -70,10 +70,17 @@ mod s3 {
             elements(&listing, "Key").into_iter().filter(|key| !key.ends_with('/')).collect()
         }
 
-        /// Makes the objects under one prefix copies of those under another.
+        /// The incomplete uploads, each as a key with its query.
+        fn uploads(&self, prefix: &str) -> Vec<String> {
+            let listing = self.get(&format!("?uploads&prefix={prefix}"));
+            let uploads = elements(&listing, "Key").into_iter().zip(elements(&listing, "UploadId"));
+            uploads.map(|(key, id)| format!("{key}?uploadId={id}")).collect()
+        }
+
+        /// Makes the objects under one prefix copies of those under another. Like a replica, the copy has no uploads.
         fn copy(&self, from: &str, to: &str) {
             let (client, url) = (reqwest::Client::new(), |key: &str| format!("http://{}/lake/{key}", self.0.address()));
-            let deletions = self.list(to).into_iter().map(|key| client.delete(url(&key)));
+            let deletions = self.list(to).into_iter().chain(self.uploads(to)).map(|key| client.delete(url(&key)));
             let copies = self.list(from).into_iter().map(|key| {
                 client.put(url(&key.replacen(from, to, 1))).header("x-amz-copy-source", format!("/lake/{key}"))
             });
@@ -108,10 +115,8 @@ mod s3 {
             let mut left = Vec::new();
             for prefix in [OUT, LETTERS].map(|part| job.location(part)) {
                 left.extend(self.list(&format!("{prefix}/_ratified/")).into_iter().filter(|key| !key.contains(CLAIMS)));
-                let listing = self.get(&format!("?uploads&prefix={prefix}/"));
-                let uploads = elements(&listing, "Key").into_iter().zip(elements(&listing, "UploadId"));
-                let uploads = uploads.map(|(key, id)| format!("/{key}?uploadId={id}"));
-                left.extend(uploads.filter(|upload| self.get(upload).contains("<Part>")));
+                let uploads = self.uploads(&format!("{prefix}/")).into_iter();
+                left.extend(uploads.filter(|upload| self.get(&format!("/{upload}")).contains("<Part>")));
             }
             left
         }
