@@ -31,7 +31,7 @@ fn apply() -> CommandOptions {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_reads_a_running_job_which_other_commands_refuse() {
     let site = Site::new();
-    site.append(1..=2);
+    fs::write(site.path("in.csv"), "note,id\nn,1\nn,2\n\n").unwrap();
     let running = Running::start(site.job_with("state", "out", true));
     site.until_rows(2).await;
     let status = site.execute(Command::Status).await.clients.remove(0);

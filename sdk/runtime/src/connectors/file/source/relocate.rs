@@ -1,6 +1,10 @@
 //! Moves the position in one file for an operator, and measures its lag.
 
-use std::{fs::File, io::Read as _, path::PathBuf};
+use std::{
+    fs::{self, File},
+    io::{self, Read as _, Seek as _, SeekFrom},
+    path::{Path, PathBuf},
+};
 
 use async_trait::async_trait;
 
@@ -16,7 +20,8 @@ use crate::{
     job::{LagProbe, Relocate, Relocation, SourceProgress},
 };
 
-const MAX_BATCH: u64 = 4096;
+const MAX_BATCH: usize = 4096;
+const MAX_BLANK_BYTES: u64 = 1024;
 /// How gzip and zstd start. Positions in such a file count uncompressed bytes, so its size says nothing about the lag.
 const COMPRESSED: [[u8; 2]; 2] = [[0x1f, 0x8b], [0x28, 0xb5]];
 
@@ -70,7 +75,7 @@ impl<T: 'static> Located<T> {
         let mut at = decoder.input().position();
         while at.lines < lines {
             // A record may span lines, and blank lines are no records, so a batch could pass the target.
-            let max = if lines == u64::MAX { MAX_BATCH as usize } else { 1 };
+            let max = if lines == u64::MAX { MAX_BATCH } else { 1 };
             match fill(&mut decoder, at, max, |decoder, max, out| decoder.decode(max, out)) {
                 Ok((records, _)) if records.is_empty() => break,
                 Ok((_, end)) if end.lines > lines && self.is_blank_until(&mut at, lines)? => break,
@@ -109,13 +114,23 @@ pub(super) struct FileLag(pub(super) PathBuf);
 impl LagProbe<FilePosition> for FileLag {
     async fn lag(&self, committed: Option<&FilePosition>) -> Result<SourceProgress, Cause> {
         let (path, offset) = (self.0.clone(), committed.map_or(0, |committed| committed.offset));
-        let measure = move || {
-            let (metadata, mut start) = (std::fs::metadata(&path)?, [0; 2]);
-            let is_plain =
-                metadata.is_file() && (File::open(&path)?.read(&mut start)? < 2 || !COMPRESSED.contains(&start));
-            Ok::<_, std::io::Error>(is_plain.then(|| metadata.len().saturating_sub(offset)))
-        };
-        let lag = tokio::task::spawn_blocking(measure).await.map_err(Cause::new)?;
+        let lag = tokio::task::spawn_blocking(move || unread_bytes(&path, offset)).await.map_err(Cause::new)?;
         Ok(SourceProgress::default().lag_bytes(lag.map_err(|error| Cause::new(super::error::failed(&self.0)(error)))?))
     }
+}
+
+/// `None` for a compressed file. Blank lines at the end are no lag, since a position ends with the last record.
+fn unread_bytes(path: &Path, offset: u64) -> io::Result<Option<u64>> {
+    let (metadata, mut start, mut rest) = (fs::metadata(path)?, [0; 2], Vec::new());
+    if !metadata.is_file() {
+        return Ok(None);
+    }
+    let mut file = File::open(path)?;
+    if file.read(&mut start)? == start.len() && COMPRESSED.contains(&start) {
+        return Ok(None);
+    }
+    file.seek(SeekFrom::Start(offset))?;
+    file.take(MAX_BLANK_BYTES).read_to_end(&mut rest)?;
+    let unread = metadata.len().saturating_sub(offset);
+    Ok(Some(if unread <= MAX_BLANK_BYTES && rest.trim_ascii().is_empty() { 0 } else { unread }))
 }
