@@ -103,7 +103,7 @@ impl Site {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(120), wait).await.expect("the rows are written");
+        tokio::time::timeout(Duration::from_secs(120), wait).await.unwrap();
     }
 
     /// Replaces one directory with a copy of another.

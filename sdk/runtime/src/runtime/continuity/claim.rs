@@ -76,9 +76,12 @@ impl Guard {
             return Ok(());
         }
         let is_released = self.is_released.lock().await;
+        if *is_released {
+            return Err(RuntimeError::Interrupted);
+        }
         // The jitter lets one of two contenders give up and remove its data before the other does.
         let deadline = Instant::now() + GRACE + jittered(GRACE);
-        while !*is_released {
+        loop {
             if let Some(fenced) = env.successor(&self.client, self.epoch).await {
                 return Err(fenced);
             }
@@ -94,7 +97,6 @@ impl Guard {
             }
             sleep(PAUSE).await;
         }
-        Err(RuntimeError::Interrupted)
     }
 
     async fn fenced<C: Applier>(&self, env: &Env<C>, lists: &[Records]) -> RuntimeError {

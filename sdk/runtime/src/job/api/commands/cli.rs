@@ -139,7 +139,10 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
                     Err(RunError::setup("nothing was changed; confirm with y, or add --yes"))
                 }
                 0 if is_status => Ok(()),
-                0 => Ok(print(if report.is_applied { "done\n" } else { "nothing was changed\n" })),
+                0 => {
+                    print(if report.is_applied { "done\n" } else { "nothing was changed\n" });
+                    Ok(())
+                }
                 count => Err(RunError::setup(format!(
                     "{count} dead letters were not delivered; edit them and run redrive again"
                 ))),
