@@ -187,6 +187,8 @@ impl Brokers {
                 "OAUTHBEARER needs a token callback from Brokers::oauth".to_owned(),
             ));
         }
+        #[cfg(any(feature = "tls", feature = "tls-vendored", feature = "gssapi"))]
+        crate::ffi::skip_openssl_cleanup();
         let created = Arc::new(config.create_with_context(context)?);
         if let Some(tokens) = &self.tokens {
             tokens.subscribe(&created, client).map_err(|error| DriverError::ClientCreation(error.to_string()))?;
