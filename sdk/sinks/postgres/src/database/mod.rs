@@ -150,11 +150,7 @@ impl Database {
 
     /// Where a sink of this name is. One server under two host names is not recognised.
     pub(crate) fn place(&self, sink: &str) -> Place {
-        let config = &self.config;
-        let user = config.get_user().unwrap_or_default();
-        let database = config.get_dbname().unwrap_or(user);
-        let (hosts, ports) = (config.get_hosts(), config.get_ports());
-        Place::named(format!("database {database:?} of {hosts:?} {ports:?} under the sink's name {sink:?}"))
+        Place::named(format!("database {} under the sink's name {sink:?}", self.address()))
     }
 
     /// The hosts and the database, without credentials: `db.internal:5432/shop`.

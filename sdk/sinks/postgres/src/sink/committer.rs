@@ -199,6 +199,7 @@ impl SinkCommitter for PostgresCommitter {
         let lease = self.lease().await?;
         self.settings.step(PostgresStep::Fence);
         fence::fence(lease.session(), &self.settings, client, epoch).await?;
+        identity::renew(&lease.connected, &self.settings, client).await?;
         lease.release();
         Ok(())
     }

@@ -64,6 +64,24 @@ impl FilledTables {
     }
 }
 
+/// After a dump and restore, records the tables' new OIDs, so that they are guarded before the next commit.
+pub(super) async fn renew(connected: &Connected, settings: &Settings, client: &ClientName) -> Result<(), Failure> {
+    let (table, origin) = (settings.own("staged"), origin(connected, settings));
+    // The role may lack UPDATE.
+    let sql = format!(
+        "WITH outdated AS (DELETE FROM {table} WHERE sink = $1 AND client = '' \
+             AND CASE WHEN sink = $1 THEN parts::jsonb ->> 'origin' <> {origin} END RETURNING txn_id, parts::jsonb AS note) \
+         INSERT INTO {table} (sink, client, txn_id, parts, id, staged_at) \
+         SELECT $1, '', txn_id, jsonb_build_object('origin', {origin}, 'tables', \
+             (SELECT coalesce(jsonb_agg(jsonb_build_object('schema', t.schema, 'name', t.name, 'oid', c.oid) ORDER BY c.oid), '[]') \
+              FROM jsonb_to_recordset(note -> 'tables') AS t (schema text, name text) \
+              JOIN pg_namespace AS n ON nspname = t.schema JOIN pg_class AS c ON relnamespace = n.oid AND relname = t.name) \
+             )::text, {NOT_STAGED} FROM outdated ON CONFLICT DO NOTHING"
+    );
+    let sink = Kind::Tables.of(settings, client);
+    connected.session.query_typed("record the target tables", &sql, &[(&sink, Type::TEXT)]).await.map(drop)
+}
+
 /// An expression that changes when OIDs are assigned again.
 fn origin(connected: &Connected, settings: &Settings) -> String {
     let Connected { system, database, .. } = connected;

@@ -65,6 +65,19 @@ async fn a_restored_dump_resumes_and_is_guarded_again_after_its_next_commit() {
     loss(verify(&sink, 2, &second).await);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_dump_is_guarded_again_once_a_job_has_opened_it() {
+    let place = Place::new();
+    let sink = place.sink(Staging::Prepared);
+    let first = commit(&sink, 1, &[1]).await;
+    let dump = place.server.dump();
+    place.server.sql(&format!("DROP SCHEMA own, {} CASCADE;\n{dump}", place.name));
+    sink.committer().await.unwrap().fence(&txn(1).client, txn(1).epoch).await.unwrap();
+    verify(&sink, 1, &first).await.unwrap();
+    place.server.sql(&format!("DROP TABLE {}.low", place.name));
+    loss(verify(&sink, 1, &first).await);
+}
+
 /// Retries as the runtime does.
 async fn settle(
     committer: &PostgresCommitter,
