@@ -68,7 +68,8 @@ fn an_output_that_somebody_removed_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let args = ["--output", "out", "--data-dir", "data"];
     assert_eq!(first_run(dir.path(), &args).status.code(), Some(0));
-    fs::remove_dir_all(dir.path().join("out")).unwrap();
+    let files = fs::read_dir(dir.path().join("out")).unwrap().map(|entry| entry.unwrap().path());
+    files.filter(|path| path.is_file()).for_each(|file| fs::remove_file(file).unwrap());
     let output = run(EARTHQUAKES, dir.path(), &args);
     assert_eq!(output.status.code(), Some(3));
     assert!(text(&output).contains("996 events rows were committed, 0 are there"), "{}", text(&output));

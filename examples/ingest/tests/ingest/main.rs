@@ -115,7 +115,7 @@ fn a_signal_before_the_end_of_the_input_is_a_failure_and_the_next_run_finishes()
     run(Command::new("sh").args(["-c", &format!("kill -TERM {}", child.id())])).unwrap();
     let ended = child.wait_with_output().unwrap();
     let error = String::from_utf8(ended.stderr).unwrap();
-    assert!(ended.status.code() == Some(1) && error.contains("a signal interrupted the job"), "{error}");
+    assert!(ended.status.code() == Some(3) && error.contains("a signal interrupted the job"), "{error}");
     ingest(&dir, "in.csv out").unwrap();
     assert!(output(&dir).lines().eq(rows.map(|n| format!("{{\"n\":\"{n}\"}}"))));
 }
