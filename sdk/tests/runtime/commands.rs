@@ -172,6 +172,58 @@ async fn redrive_delivers_each_edited_letter_once() {
     assert!(error.to_string().contains("in.csv line 1 is not a dead letter"), "{error}");
 }
 
+/// Loads `count` good and bad rows, and returns the command that delivers the bad ones as ids from 1000 on.
+async fn with_letters(site: &Site, count: u64) -> Command {
+    let rows = (0..count).flat_map(|n| [(5000 + n).to_string(), format!("x{}", 1000 + n)]);
+    site.load(rows).await.unwrap();
+    fs::write(site.path("edited"), site.lines("rejects").join("\n").replace("n,x", "n,")).unwrap();
+    Command::Redrive(site.path("edited"))
+}
+
+#[tokio::test]
+async fn after_a_replay_a_delivered_letter_is_sent_only_on_request() {
+    for replay in [at("2"), Command::Seek(SeekTarget::Start)] {
+        let site = Site::new();
+        let redrive = with_letters(&site, 1).await;
+        site.execute(redrive.clone()).await;
+        site.consume();
+        site.execute(replay).await;
+        site.job().run().await.unwrap();
+        assert_eq!((site.execute(redrive.clone()).await.undelivered, site.rows("out")), (1, vec![5000]));
+        for again in [true, true, false] {
+            assert_eq!(site.job().execute(redrive.clone(), apply().again(again)).await.unwrap().undelivered, 0);
+        }
+        assert_eq!(site.rows("out"), [5000, 1000]);
+    }
+}
+
+#[tokio::test]
+async fn a_lost_state_is_recovered_however_many_letters_were_redriven() {
+    for (count, doubtful) in [(2, 0), (700, 700)] {
+        let site = Site::new();
+        let redrive = with_letters(&site, count).await;
+        site.execute(redrive.clone()).await;
+        fs::remove_dir_all(site.path("state")).unwrap();
+        site.execute(Command::Seek(SeekTarget::Destination)).await;
+        site.load([1]).await.unwrap();
+        assert_eq!((site.execute(redrive).await.undelivered, site.rows("out").len() as u64), (doubtful, 2 * count + 1));
+    }
+}
+
+#[tokio::test]
+async fn a_restore_that_loses_only_redriven_rows_stops_the_job() {
+    let site = Site::new();
+    let redrive = with_letters(&site, 1).await;
+    site.copy("out", "backup");
+    site.execute(redrive.clone()).await;
+    site.copy("backup", "out");
+    let error = site.load([1]).await.unwrap_err();
+    assert!(site.execute(advised(&error).remove(0)).await.to_string().contains("redrive them again"));
+    site.execute(redrive).await;
+    site.job().run().await.unwrap();
+    assert_eq!(site.rows("out"), [5000, 1000, 1]);
+}
+
 #[tokio::test]
 async fn redrive_isolates_letters_that_the_sink_still_rejects() {
     let (world, site) = (World::start().await, Site::new());

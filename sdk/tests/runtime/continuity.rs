@@ -130,7 +130,9 @@ async fn a_restored_or_recreated_destination_is_completed_or_accepted() {
             fs::remove_dir_all(site.path("out")).unwrap()
         }
         let error = site.load(3..=3).await.unwrap_err();
-        assert_eq!(advised(&error), [RETURN, Command::Accept], "{error}");
+        let exact = if is_restored { RETURN } else { Command::Seek(SeekTarget::Start) };
+        assert_eq!(advised(&error), [exact, Command::Accept], "{error}");
+        assert_eq!(site.job().execute(RETURN, CommandOptions::default().dry_run(true)).await.is_ok(), is_restored);
         assert_eq!(site.path("out").exists(), is_restored, "a stopped job creates nothing");
         site.execute(advised(&error).remove(choice)).await;
         site.job().run().await.unwrap();

@@ -9,7 +9,7 @@ use ratified_protocol::ClientName;
 use tokio::time::Instant;
 
 use super::{
-    commands::{Operator, Request},
+    commands::{Operator, Request, check_redriven, redrive_client},
     connectors::{JobSource, RecordOf},
     launch::Context,
     outcome::{RunError, Summary, reason},
@@ -47,6 +47,7 @@ pub(super) struct Splits<J: JobSource, S: TwoPhaseSink> {
     summary: Mutex<Summary>,
     has_opened: Arc<AtomicBool>,
     has_boundaries: AtomicBool,
+    has_checked_redriven: AtomicBool,
 }
 
 impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
@@ -67,6 +68,7 @@ impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
             summary,
             has_opened: Arc::default(),
             has_boundaries: false.into(),
+            has_checked_redriven: false.into(),
         }
     }
 
@@ -156,7 +158,11 @@ impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
         }
         let config = self.settings.config.clone();
         let driver = Driver::new(split.client, source, self.transformation(), sink, config, reporter, split.stop);
-        Supervisor::new(driver, self.settings.retry, split.reclaim_after, self.has_opened.clone())
+        let mut supervisor = Supervisor::new(driver, self.settings.retry, split.reclaim_after, self.has_opened.clone());
+        if let Some(client) = redrive_client(&self.name).filter(|_| !self.has_checked_redriven.swap(true, Relaxed)) {
+            supervisor.start_check = Some(Box::pin(check_redriven(self.sink_builder(None), client)));
+        }
+        supervisor
     }
 
     pub(super) fn transformation(&self) -> Transformation<RecordOf<J>, Item<S::Record>> {

@@ -126,6 +126,11 @@ impl<'d, Src: Source, S: TwoPhaseSink> Attempt<'d, Src, S> {
         }
     }
 
+    /// Closes the sink without running.
+    pub(in crate::job) async fn abandon(self, error: JobError) -> JobError {
+        self.checkpoints.abandon(error).await
+    }
+
     async fn run_to_end(&mut self) -> Result<Ended, JobError> {
         let result = self.write_all().await;
         self.close_feed().await;

@@ -11,11 +11,16 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
 pub use self::policy::RetryPolicy;
 use self::{ownership::Ownership, policy::is_temporary};
-use super::{JobError, JobReport, Source, driver::Driver, progress::Totals};
+use super::{
+    JobError, JobReport, Source,
+    driver::{Attempt, Driver},
+    progress::Totals,
+};
 use crate::{
     connector::TwoPhaseSink,
     retry::jittered,
@@ -34,6 +39,8 @@ pub(super) struct Supervisor<Src: Source, S: TwoPhaseSink> {
     /// Shared by all splits. Until one has opened, an unreachable server is more likely a wrong address than an outage.
     has_opened: Arc<AtomicBool>,
     pub(super) restarts: u64,
+    /// Runs once, between the first `open` and the first read.
+    pub(super) start_check: Option<BoxFuture<'static, Result<(), JobError>>>,
 }
 
 impl<Src: Source, S: TwoPhaseSink> Supervisor<Src, S> {
@@ -45,7 +52,7 @@ impl<Src: Source, S: TwoPhaseSink> Supervisor<Src, S> {
     ) -> Self {
         let ownership = Arc::new(Ownership::new(driver.sink.settings.owner.clone(), has_opened.clone()));
         driver.sink.settings.opener = Some(ownership.clone());
-        Self { driver, policy, reclaim_after, ownership, has_opened, restarts: 0 }
+        Self { driver, policy, reclaim_after, ownership, has_opened, restarts: 0, start_check: None }
     }
 
     /// The committed counts of all attempts.
@@ -72,7 +79,7 @@ impl<Src: Source, S: TwoPhaseSink> Supervisor<Src, S> {
             let result = tokio::select! {
                 biased;
                 () = stop.stopped() => return outage.map_or(Ok(None), Err),
-                opened = Box::pin(self.driver.open()) => opened,
+                opened = Box::pin(self.open()) => opened,
             };
             let error = match async { result?.run().await }.await {
                 Ok(report) => return Ok(Some(report)),
@@ -99,6 +106,15 @@ impl<Src: Source, S: TwoPhaseSink> Supervisor<Src, S> {
                 self.reclaim(error).await?
             };
             let _ = timeout(delay, stop.stopped()).await;
+        }
+    }
+
+    async fn open(&mut self) -> Result<Attempt<'_, Src, S>, JobError> {
+        let attempt = self.driver.open().await?;
+        let Some(check) = self.start_check.take() else { return Ok(attempt) };
+        match check.await {
+            Ok(()) => Ok(attempt),
+            Err(error) => Err(attempt.abandon(error).await),
         }
     }
 

@@ -30,6 +30,7 @@ use crate::{
 
 /// The `call` of the error for a destination whose records end before the job's last commit.
 pub(crate) const BEHIND: &str = "sink.claims";
+const VERIFY: &str = "sink.verify_committed";
 
 #[derive(Debug, Default)]
 pub(super) struct Known {
@@ -247,16 +248,14 @@ impl Guard {
         let lacking =
             self.stores.iter().zip(lists).find(|(_, records)| records.evidence(write.txn) != Evidence::Published);
         let place = lacking.map(|(claims, _)| claims.place.to_string()).unwrap_or_default();
-        let happened = match lacking.and_then(|(_, records)| records.txns().filter(|txn| *txn < write.txn).max()) {
-            Some(newest) => format!("its last one is {newest}, so it was restored or has failed over"),
-            None => "it has no earlier one either, so it was deleted, recreated or restored".to_owned(),
-        };
-        of_claims(SinkError::lost(format!(
-            "commit {} of {} is missing from {}: {happened}. Resuming would leave a gap",
-            write.txn,
-            self.client,
-            Escaped(&place)
-        )))
+        let (call, happened) =
+            match lacking.and_then(|(_, records)| records.txns().filter(|txn| *txn < write.txn).max()) {
+                Some(newest) => (BEHIND, format!("its last one is {newest}, so it was restored or has failed over")),
+                None => (VERIFY, "it has no earlier one either, so it was deleted, recreated or restored".to_owned()),
+            };
+        let (txn, client, place) = (write.txn, &self.client, Escaped(&place));
+        let fact = format!("commit {txn} of {client} is missing from {place}: {happened}. Resuming would leave a gap");
+        RuntimeError::Sink { call, error: SinkError::lost(fact) }
     }
 
     /// Asks the sink for its own evidence of a commit.
@@ -274,7 +273,7 @@ impl Guard {
         let verified = env.committer.verify_committed(&self.context(write.txn), handle.as_ref()).await;
         // A replica under another address is a new place, but its records show how far it has come.
         let is_older = |records: &Records| records.txns().max().is_some_and(|newest| newest < write.txn);
-        let call = if lists.iter().any(is_older) { BEHIND } else { "sink.verify_committed" };
+        let call = if lists.iter().any(is_older) { BEHIND } else { VERIFY };
         verified.map_err(|error| RuntimeError::Sink { call, error })
     }
 }

@@ -44,6 +44,8 @@ pub(crate) struct Inspection {
     pub(crate) lineage: Lineage,
     /// Commits that are decided and not acknowledged.
     pub(crate) pending: usize,
+    /// Whether a commit with output was acknowledged.
+    pub(crate) has_published: bool,
     /// The error with which the job would stop, because the destination is ahead or behind.
     pub(crate) problem: Option<RuntimeError>,
     /// The process that runs the job, or may run it.
@@ -90,7 +92,7 @@ impl<C: Applier> Inspector<C> {
         let unfinished = if found.item.is_some() { list(&coordinator, query).await? } else { Vec::new() };
         let mut known = Known::load(env, limit, &found.lineage, &unfinished).await?;
         known.accepted = known.accepted.max(self.settings.accepted_through);
-        found.pending = known.decided.len();
+        (found.pending, found.has_published) = (known.decided.len(), known.published.is_some());
         let guard =
             Guard::new(env, client.clone(), found.item.as_ref().map_or(Epoch::new(0), |item| item.epoch), known);
         let (foreign, lists) = guard.survey(env, limit).await?;

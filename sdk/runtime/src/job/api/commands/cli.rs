@@ -43,6 +43,9 @@ pub enum JobCommand {
     Redrive {
         /// A JSON Lines file of dead letters, or a directory of such files
         file: PathBuf,
+        /// Also send letters that may have been delivered before a replay or a loss
+        #[arg(long)]
+        again: bool,
         /// How the change is confirmed.
         #[command(flatten)]
         flags: ChangeFlags,
@@ -107,6 +110,7 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// Like [`run_cli`](Self::run_cli), for a program with arguments of its own. Add
     /// `#[command(subcommand)] command: Option<JobCommand>` to them.
     pub async fn run_command(self, command: Option<JobCommand>) -> ExitCode {
+        let sends_again = matches!(command, Some(JobCommand::Redrive { again: true, .. }));
         let (command, flags) = match command.unwrap_or(JobCommand::Run) {
             JobCommand::Run => {
                 let result = self.with_commands().run().await;
@@ -115,12 +119,12 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
             JobCommand::Status => (Command::Status, ChangeFlags::default()),
             JobCommand::Seek { to, flags } => (Command::Seek(to), flags),
             JobCommand::Skip(flags) => (Command::Skip, flags),
-            JobCommand::Redrive { file, flags } => (Command::Redrive(file), flags),
+            JobCommand::Redrive { file, flags, .. } => (Command::Redrive(file), flags),
             JobCommand::Accept(flags) => (Command::Accept, flags),
             JobCommand::Reset(flags) => (Command::Reset, flags),
         };
         let (is_shown, is_status) = (Arc::new(AtomicBool::new(false)), command == Command::Status);
-        let options = CommandOptions::default().dry_run(flags.dry_run).force(flags.force);
+        let options = CommandOptions::default().dry_run(flags.dry_run).force(flags.force).again(sends_again);
         let shown = is_shown.clone();
         let options = options.reason(flags.reason.unwrap_or_default()).confirm(move |preview| {
             print(&CommandReport { notes: Vec::new(), ..preview.clone() }.to_string());
@@ -143,9 +147,9 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
                     print(if report.is_applied { "done\n" } else { "nothing was changed\n" });
                     Ok(())
                 }
-                count => Err(RunError::setup(format!(
-                    "{count} dead letters were not delivered; edit them and run redrive again"
-                ))),
+                count => {
+                    Err(RunError::setup(format!("{count} dead letters were not delivered; the lines above say why")))
+                }
             }
         }))
     }

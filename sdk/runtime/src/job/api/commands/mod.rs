@@ -2,6 +2,7 @@
 
 #[cfg(feature = "cli")]
 mod cli;
+mod delivered;
 mod moves;
 mod operator;
 mod redrive;
@@ -12,8 +13,11 @@ use std::{fmt, path::PathBuf, sync::Arc, time::SystemTime};
 
 #[cfg(feature = "cli")]
 pub use self::cli::{ChangeFlags, JobCommand};
-pub(super) use self::operator::{Operator, Request};
 pub use self::report::{ClientStatus, CommandReport};
+pub(super) use self::{
+    delivered::{check_redriven, redrive_client},
+    operator::{Operator, Request},
+};
 
 /// A command for [`JobBuilder::execute`](super::JobBuilder::execute).
 ///
@@ -60,6 +64,7 @@ type Confirm = Arc<dyn Fn(&CommandReport) -> bool + Send + Sync>;
 pub struct CommandOptions {
     is_dry_run: bool,
     is_forced: bool,
+    sends_again: bool,
     reason: String,
     confirm: Option<Confirm>,
 }
@@ -76,6 +81,13 @@ impl CommandOptions {
     #[must_use]
     pub fn force(mut self, is_forced: bool) -> Self {
         self.is_forced = is_forced;
+        self
+    }
+
+    /// Makes `redrive` also send letters that it may have delivered before a replay or a loss. Each is sent once more.
+    #[must_use]
+    pub fn again(mut self, sends_again: bool) -> Self {
+        self.sends_again = sends_again;
         self
     }
 

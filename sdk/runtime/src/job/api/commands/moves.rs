@@ -4,6 +4,7 @@ use ratified_protocol::describe_position;
 
 use super::{
     Command, SeekTarget,
+    delivered::Memory,
     operator::{InspectorOf, Operator, Part, PositionOf},
 };
 use crate::{
@@ -15,12 +16,22 @@ use crate::{
     runtime::{Published, Repair, RuntimeError},
 };
 
+const IN_DOUBT: &str = "a dead letter that may have been redriven before is sent only with `redrive --again`";
+
 /// The change to one client.
 pub(super) struct Move {
     /// The new checkpoint; empty for the start.
     position: Vec<u8>,
     pub(super) effect: String,
     repair: Option<Repair>,
+    /// Whether committed input is read again although the destination may have its output.
+    repeats: bool,
+}
+
+impl Move {
+    fn new(position: Vec<u8>, effect: impl Into<String>, repair: Option<Repair>) -> Self {
+        Self { position, effect: effect.into(), repair, repeats: false }
+    }
 }
 
 fn repair<J: JobSource>(part: &Part<J>, discards_pending: bool, adopts: Option<Published>) -> Option<Repair> {
@@ -34,12 +45,14 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         mut parts: Vec<Part<J>>,
         command: &Command,
     ) -> Result<(), JobError> {
-        let mut moves = Vec::new();
+        let mut moves: Vec<Option<Move>> = Vec::new();
+        let has_records = parts.iter().any(|part| part.found.newest_record.is_some());
         for part in &mut parts {
             let planned = match command {
-                Command::Seek(SeekTarget::Destination) => self.plan_return(inspector, part).await?,
-                Command::Seek(target) => self.plan_seek(part, target).await?,
+                Command::Seek(SeekTarget::Destination) => self.plan_return(inspector, part, has_records).await?,
                 Command::Reset => Some(plan_reset(part)),
+                _ if part.source.is_none() => plan_doubt(part, moves.iter().flatten().any(|planned| planned.repeats))?,
+                Command::Seek(target) => self.plan_seek(part, target).await?,
                 _ => self.plan_accept(part).await?,
             };
             self.report.changes.extend(planned.iter().map(|planned| format!("{}: {}", part.client, planned.effect)));
@@ -52,7 +65,10 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         if !self.confirm(inspector, &mut parts).await? {
             return Ok(());
         }
-        for (mut part, planned) in parts.into_iter().zip(moves) {
+        // The letters go first: once the job has moved, a repeated command no longer sees a replay.
+        let mut planned: Vec<_> = parts.into_iter().zip(moves).collect();
+        planned.sort_by_key(|(part, _)| part.source.is_some());
+        for (mut part, planned) in planned {
             let Some(planned) = planned else { continue };
             self.apply(&mut part, planned, *command == Command::Reset).await?;
         }
@@ -104,8 +120,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
             Some(source) => {
                 source.relocate(&request, committed.as_ref().and_then(Option::as_ref)).await.map_err(refused)?
             }
-            None if is_start => None,
-            None => return Ok(None),
+            None => None,
         };
         if is_start && relocation.is_none() && (committed.is_none() || part.found.problem.is_some()) {
             relocation = Some(Relocation::back(None, "starts from the beginning"));
@@ -129,7 +144,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         let planned = resolving(part, planned, false);
         // A commit that has lost only a part of its data shows that when it is published.
         let effect = format!("accept: publishes {} pending commits, without any data that is lost", part.found.pending);
-        let finishing = || Move { position: unchanged(part), effect, repair: repair(part, false, None) };
+        let finishing = || Move::new(unchanged(part), effect, repair(part, false, None));
         Ok(planned.or_else(|| (part.found.pending > 0).then(finishing)))
     }
 
@@ -146,11 +161,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         let is_stateful = step.properties.is_stateful && part.source.is_some();
         let Some((position, source)) = position.zip(part.source.as_ref()) else {
             let cleared = if is_stateful { ", and clears the transform's state" } else { "" };
-            return Ok(Some(Move {
-                position: Vec::new(),
-                effect: format!("{command}: {effect}{cleared}"),
-                repair: None,
-            }));
+            return Ok(Some(Move { repeats, ..Move::new(Vec::new(), format!("{command}: {effect}{cleared}"), None) }));
         };
         let description = source.describe(&position);
         let kept = part.checkpoint().ok().flatten().filter(|_| !starts_over).map(|stored| stored.state.to_vec());
@@ -170,32 +181,55 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         let checkpoint =
             Checkpoint { position: &encode_position(&position)?, recent: RecentRejections::default(), state: &state };
         let effect = format!("{command}: {effect}; continues after {description}");
-        Ok(Some(Move { position: checkpoint.encode(&description), effect, repair: None }))
+        Ok(Some(Move { repeats, ..Move::new(checkpoint.encode(&description), effect, None) }))
     }
 
-    async fn plan_return(&mut self, inspector: &InspectorOf<S>, part: &mut Part<J>) -> Result<Option<Move>, JobError> {
+    /// `has_records`: whether the destination has records of any of the job's clients.
+    async fn plan_return(
+        &mut self,
+        inspector: &InspectorOf<S>,
+        part: &mut Part<J>,
+        has_records: bool,
+    ) -> Result<Option<Move>, JobError> {
         if part.found.problem.is_none() && part.found.pending == 0 {
             return Ok(resolving(part, None, false));
         }
         // Dead letters may be elsewhere, and then survive a restore of the output.
         let output = inspector.narrowed(|committer| committer.without_letters());
-        let published = output.published(&part.client).await?.map_err(|why| {
-            JobError::Command(format!(
-                "cannot tell how far the destination of {} has come: {why}. Empty it and use `seek --to start`, or continue \
-                 as it is with `accept`",
-                part.client
-            ))
-        })?;
-        let Some(published) = published else {
-            let planned = self.plan_seek(part, &SeekTarget::Start).await?;
-            return Ok(planned.map(|planned| Move { repair: repair(part, true, None), ..planned }));
+        let published = match output.published(&part.client).await? {
+            // The rows may have been restored without the records.
+            Ok(None) if !has_records && part.found.has_published => Err("it has no record of any commit".to_owned()),
+            published => published,
+        };
+        let published = match published {
+            Err(_) if part.source.is_none() => return plan_doubt(part, true),
+            Err(why) => {
+                return Err(JobError::Command(format!(
+                    "cannot tell how far the destination of {} has come: {why}. Empty it and use `seek --to start`, or \
+                     continue as it is with `accept`",
+                    part.client
+                )));
+            }
+            Ok(None) if part.source.is_none() => {
+                let effect = "forgets all redriven dead letters, which the destination lacks; redrive them again";
+                return Ok(Some(Move::new(Vec::new(), effect, repair(part, true, None))));
+            }
+            Ok(None) => {
+                let planned = self.plan_seek(part, &SeekTarget::Start).await?;
+                return Ok(planned.map(|planned| Move { repair: repair(part, true, None), ..planned }));
+            }
+            Ok(Some(published)) => published,
         };
         let stored = Checkpoint::of_commit(Some(&published.position))?;
         match self.load_state(part, stored.as_ref().map(|stored| stored.state)).await {
+            Err(JobError::State(why)) if !why.is_temporary() && part.source.is_none() => {
+                let position = Memory::LOST.checkpoint(&[], "dead letters in doubt")?;
+                return Ok(Some(Move::new(position, IN_DOUBT, repair(part, true, Some(published)))));
+            }
             Err(JobError::State(why)) if !why.is_temporary() => {
                 return Err(JobError::Command(format!(
                     "cannot load the state of the destination's last commit: {why}. Without it, empty the destination and \
-                     use `seek --to start`, or continue from the job's own last commit with `accept`"
+                     use `seek --to start`, or write the output after the job's own last commit again with `accept`"
                 )));
             }
             loaded => drop(loaded?),
@@ -214,15 +248,20 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
             }
         }
         let described = describe_position(published.payload.as_bytes()).unwrap_or_default();
-        let effect =
-            format!("seek: continues after {described}, where the destination's commit {} ends", published.write.txn);
-        Ok(Some(Move { position: published.position.clone(), effect, repair: repair(part, true, Some(published)) }))
+        let effect = match part.source {
+            Some(_) => format!(
+                "seek: continues after {described}, where the destination's commit {} ends",
+                published.write.txn
+            ),
+            None => format!("remembers the {described} that the destination has; redrive any others again"),
+        };
+        Ok(Some(Move::new(published.position.clone(), effect, repair(part, true, Some(published)))))
     }
 }
 
 fn plan_reset<J: JobSource>(part: &Part<J>) -> Move {
     let effect = "reset: removes the position, state, claims, markers and slots. The output stays, and the next run writes all input again";
-    Move { position: Vec::new(), effect: effect.to_owned(), repair: repair(part, false, None) }
+    Move::new(Vec::new(), effect, repair(part, false, None))
 }
 
 fn unchanged<J: JobSource>(part: &Part<J>) -> Vec<u8> {
@@ -236,7 +275,7 @@ fn resolving<J: JobSource>(part: &Part<J>, planned: Option<Move>, starts_over: b
             return planned;
         }
         let effect = "accepts the restored or replaced coordinator, which agrees with the destination".to_owned();
-        let planned = planned.unwrap_or_else(|| Move { position: unchanged(part), effect, repair: None });
+        let planned = planned.unwrap_or_else(|| Move::new(unchanged(part), effect, None));
         return Some(Move { repair: repair(part, false, None), ..planned });
     };
     let consequence = match problem {
@@ -244,10 +283,23 @@ fn resolving<J: JobSource>(part: &Part<J>, planned: Option<Move>, starts_over: b
         _ if starts_over => "output that the destination still has is written a second time",
         _ => "the lost output is not written again",
     };
-    let Move { position, effect, .. } =
-        planned.unwrap_or_else(|| Move { position: unchanged(part), effect: "accept".to_owned(), repair: None });
-    let effect = format!("{effect}: {}; {consequence}", advice::fact(problem));
-    Some(Move { position, effect, repair: repair(part, starts_over, None) })
+    let planned = planned.unwrap_or_else(|| Move::new(unchanged(part), "accept", None));
+    let effect = format!("{}: {}; {consequence}", planned.effect, advice::fact(problem));
+    Some(Move { effect, repair: repair(part, starts_over, None), ..planned })
+}
+
+/// The move of `redrive`'s client, when it can no longer tell which letters the destination has.
+fn plan_doubt<J: JobSource>(part: &Part<J>, is_replay: bool) -> Result<Option<Move>, JobError> {
+    let (stored, problem) = (part.checkpoint()?, part.found.problem.as_ref());
+    if problem.is_none() && !(is_replay && stored.is_some()) {
+        return Ok(resolving(part, None, false));
+    }
+    let mut memory = Memory::of(stored.as_ref())?;
+    memory.replays = memory.replays.saturating_add(1);
+    memory.has_gaps |= matches!(problem, Some(RuntimeError::SinkAhead { .. }));
+    let position = memory.checkpoint(stored.map_or(&[][..], |stored| stored.state), "dead letters in doubt")?;
+    let is_repair = problem.is_some() || part.found.has_other_store;
+    Ok(Some(Move::new(position, IN_DOUBT, repair(part, false, None).filter(|_| is_repair))))
 }
 
 pub(super) fn refused(why: crate::Cause) -> JobError {

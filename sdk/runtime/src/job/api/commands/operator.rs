@@ -11,7 +11,7 @@ use ratified_protocol::{
 };
 use uuid::Uuid;
 
-use super::{ClientStatus, Command, CommandOptions, CommandReport};
+use super::{ClientStatus, Command, CommandOptions, CommandReport, redrive_client};
 use crate::{
     api::CoordinatorApi,
     connector::TwoPhaseSink,
@@ -62,7 +62,7 @@ impl<J: JobSource> Part<J> {
 
 pub(in crate::job::api) struct Operator<J: JobSource, S: TwoPhaseSink> {
     pub(super) splits: Arc<Splits<J, S>>,
-    request: Arc<Request>,
+    pub(super) request: Arc<Request>,
     pub(super) report: CommandReport,
 }
 
@@ -81,7 +81,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
             let client = split.as_ref().map_or(&name, |split| &split.client).clone();
             parts.push(Part { client, split, source: Some(source), found: Inspection::default() });
         }
-        if let Ok(client) = format!("{name}.redrive").parse::<ClientName>() {
+        if let Some(client) = redrive_client(&name) {
             let split = Some(Split::new(client.clone(), Default::default()));
             parts.push(Part { client, split, source: None, found: Inspection::default() });
         }

@@ -1,18 +1,16 @@
 //! `redrive`: sends dead letters through the transform to the sink.
 //!
-//! It commits under a client of its own, whose state is the set of delivered letters. A letter is identified by its
-//! position, so it can be edited and sent again until it is accepted.
+//! A letter is identified by its position, so it can be edited and sent again until it is accepted.
 
 use std::{
-    collections::{BTreeMap, btree_map::Entry},
+    collections::{BTreeMap, BTreeSet},
     fs,
     io::{self, BufRead as _, BufReader},
     path::Path,
 };
 
-use siphasher::sip128::SipHasher13;
-
 use super::{
+    delivered::{Delivered, Memory, Verdict, identity},
     operator::{InspectorOf, Operator, Part},
     skip::first_rejection,
 };
@@ -22,9 +20,7 @@ use crate::{
     job::{
         DeadLetter, JobError, JobSource, Source, State, Step,
         api::{connectors::RecordOf, outcome::reason},
-        encode_position,
-        position::Checkpoint,
-        rejects::{Item, JobSinks, RecentRejections},
+        rejects::{Item, JobSinks},
         state::{CommittedState, StateCell},
         step::{Failure, NoRefetch},
     },
@@ -35,20 +31,13 @@ const MAX_INPUT_BYTES: u64 = 512 << 20;
 const BATCH: usize = 5000;
 const MAX_SHOWN: u64 = 20;
 
-/// The hash of each delivered letter's position, and that of its content.
-type Delivered = BTreeMap<u128, u64>;
-
-fn identity(letter: &DeadLetter) -> (u128, u64) {
-    let hash = |text: &str| SipHasher13::new().hash(text.as_bytes()).as_u128();
-    (hash(&letter.position), hash(&letter.content) as u64)
-}
-
 struct Delivery<J: JobSource, S: TwoPhaseSink> {
     source: J::Source,
     step: Step<RecordOf<J>, Item<S::Record>>,
     sink: JobSink<JobSinks<S>>,
     state: CommittedState,
     delivered: StateCell<Delivered>,
+    memory: Memory,
     /// The position and the reason of each letter that is still rejected.
     failed: BTreeMap<String, String>,
 }
@@ -75,14 +64,15 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
                 "the job has no partition, or its name is too long to append `.redrive`".to_owned(),
             ));
         };
+        let memory = Memory::of(own.checkpoint()?.as_ref())?;
         let stored = own.checkpoint()?.map(|stored| stored.state.to_vec());
         let (state, mut delivered) =
-            (self.load_state(&own, stored.as_deref()).await?, StateCell::new(State::version(1)));
+            (self.load_state(&own, stored.as_deref()).await?, StateCell::new(State::version(1).allow_missing()));
         state.restore(vec![&mut delivered]).map_err(JobError::State)?;
         let owned = path.to_owned();
         let read = tokio::task::spawn_blocking(move || read_letters(&owned)).await.map_err(io::Error::other).flatten();
         let letters = read.map_err(|error| JobError::Command(format!("cannot read {}: {error}", path.display())))?;
-        let letters = self.select(letters, &delivered.value);
+        let letters = self.select(letters, memory, &delivered.value);
         let effect = match letters.first() {
             Some(first) => match source.parse_letter(first).await {
                 Err(error) if !error.is_invalid_record() => return Err(JobError::Command(error.to_string())),
@@ -97,7 +87,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
             return Ok(());
         }
         let sink = self.conditional(&mut own, &effect, None).await?.open(own.client).await?;
-        let mut delivery = Delivery::<J, S> { source, step, sink, state, delivered, failed: BTreeMap::new() };
+        let mut delivery = Delivery::<J, S> { source, step, sink, state, delivered, memory, failed: BTreeMap::new() };
         let result = delivery.send_all(&letters).await;
         let closed = delivery.sink.close().await;
         result.and(closed.map_err(JobError::from))?;
@@ -107,24 +97,32 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
     }
 
     /// The letters that are not delivered yet, each once.
-    fn select(&mut self, letters: Vec<DeadLetter>, delivered: &Delivered) -> Vec<DeadLetter> {
-        let (mut known, mut selected, mut repeated) = (delivered.clone(), Vec::new(), 0);
+    fn select(&mut self, letters: Vec<DeadLetter>, memory: Memory, delivered: &Delivered) -> Vec<DeadLetter> {
+        let mut versions = BTreeMap::<_, BTreeSet<_>>::new();
+        for (position, content) in letters.iter().map(identity) {
+            versions.entry(position).or_default().insert(content);
+        }
+        let (mut selected, mut repeated) = (Vec::new(), 0);
         for letter in letters {
-            let (position, content) = identity(&letter);
-            match known.entry(position) {
-                Entry::Vacant(entry) => {
-                    entry.insert(content);
-                    selected.push(letter);
+            let Some(contents) = versions.remove(&identity(&letter).0) else { continue };
+            match memory.judge(delivered, &letter) {
+                _ if contents.len() > 1 => {
+                    self.undelivered(&letter.position, "it is listed twice with different content; keep one version");
                 }
-                Entry::Occupied(entry) if *entry.get() == content => repeated += 1,
-                Entry::Occupied(_) => self.undelivered(
+                Verdict::Delivered => repeated += 1,
+                Verdict::DeliveredWithOtherContent => self.undelivered(
                     &letter.position,
-                    "a letter with this position and other content is already sent; to send this one too, change its position",
+                    "it was delivered with other content; to send this version too, change its position",
                 ),
+                Verdict::Doubtful if !self.request.options.sends_again => self.undelivered(
+                    &letter.position,
+                    "it may have been delivered before a replay or a loss; if the destination lacks it, add --again",
+                ),
+                Verdict::New | Verdict::Doubtful => selected.push(letter),
             }
         }
-        if repeated > 0 || selected.is_empty() {
-            self.report.notes.push(format!("{repeated} dead letters are already delivered or listed twice"));
+        if repeated > 0 {
+            self.report.notes.push(format!("{repeated} dead letters were already delivered"));
         }
         selected
     }
@@ -177,16 +175,12 @@ impl<J: JobSource, S: TwoPhaseSink> Delivery<J, S> {
             self.sink.stage(&mut outputs).await?;
             self.sink.seal().await?;
         }
-        self.delivered.value.extend(sent);
+        let replays = self.memory.replays;
+        self.delivered.value.extend(sent.into_iter().map(|(position, content)| (position, (content, replays))));
         let count = self.delivered.value.len() as u64;
         let saved =
             self.state.save(vec![&mut self.delivered], self.sink.next_sequence()).await.map_err(JobError::State)?;
-        let checkpoint = Checkpoint {
-            position: &encode_position(&count)?,
-            recent: RecentRejections::default(),
-            state: &saved.encode(),
-        };
-        self.sink.commit(&checkpoint.encode(&format!("{count} dead letters"))).await?;
+        self.sink.commit(&self.memory.checkpoint(&saved.encode(), &format!("{count} dead letters"))?).await?;
         self.state.committed(saved, self.sink.next_sequence()).await;
         Ok(())
     }

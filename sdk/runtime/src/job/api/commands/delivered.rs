@@ -1,0 +1,85 @@
+//! What `redrive` remembers. It commits under a client of its own, whose state is the set of delivered letters.
+
+use std::collections::BTreeMap;
+
+use ratified_protocol::ClientName;
+use serde::{Deserialize, Serialize};
+use siphasher::sip128::SipHasher13;
+
+use crate::{
+    author::Version,
+    connector::TwoPhaseSink,
+    job::{DeadLetter, JobError, decode_position, encode_position, position::Checkpoint, rejects::RecentRejections},
+    runtime::{BEHIND, Inspector, JobSinkBuilder, RuntimeError, client_item},
+};
+
+/// By the hash of a letter's position: the hash of its content, and [`Memory::replays`] at its delivery.
+pub(super) type Delivered = BTreeMap<u128, (u64, u32)>;
+
+/// How far [`Delivered`] can be trusted. It is the client's position.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Memory {
+    version: Version<1>,
+    /// Counts the commands after which delivered rows may be gone, or a position may mean another input.
+    pub(super) replays: u32,
+    /// Letters may have been delivered that the set does not have.
+    pub(super) has_gaps: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    New,
+    Delivered,
+    DeliveredWithOtherContent,
+    /// Only the operator can tell whether the destination has it.
+    Doubtful,
+}
+
+pub(super) fn identity(letter: &DeadLetter) -> (u128, u64) {
+    let hash = |text: &str| SipHasher13::new().hash(text.as_bytes()).as_u128();
+    (hash(&letter.position), hash(&letter.content) as u64)
+}
+
+impl Memory {
+    pub(super) const LOST: Self = Self { version: Version, replays: 0, has_gaps: true };
+
+    pub(super) fn of(stored: Option<&Checkpoint<'_>>) -> Result<Self, JobError> {
+        Ok(stored.map(|stored| decode_position(stored.position)).transpose()?.unwrap_or_default())
+    }
+
+    pub(super) fn checkpoint(self, state: &[u8], description: &str) -> Result<Vec<u8>, JobError> {
+        Ok(Checkpoint { position: &encode_position(&self)?, recent: RecentRejections::default(), state }
+            .encode(description))
+    }
+
+    pub(super) fn judge(self, delivered: &Delivered, letter: &DeadLetter) -> Verdict {
+        let (position, content) = identity(letter);
+        match delivered.get(&position) {
+            None if !self.has_gaps => Verdict::New,
+            Some(entry) if *entry == (content, self.replays) => Verdict::Delivered,
+            Some((_, replays)) if *replays == self.replays => Verdict::DeliveredWithOtherContent,
+            _ => Verdict::Doubtful,
+        }
+    }
+}
+
+/// `None` if the job's name is too long.
+pub(in crate::job::api) fn redrive_client(job: &ClientName) -> Option<ClientName> {
+    format!("{job}.redrive").parse().ok()
+}
+
+/// Fails if the destination has lost redriven rows, which are not among the job's own commits.
+pub(in crate::job::api) async fn check_redriven<S: TwoPhaseSink>(
+    builder: JobSinkBuilder<S>,
+    client: ClientName,
+) -> Result<(), JobError> {
+    // A token that cannot see the client has not used it.
+    if !matches!(client_item(&builder.coordinator, &client).await, Ok(Some(_))) {
+        return Ok(());
+    }
+    match Inspector::new(&builder, false).await?.inspect(&client).await?.problem {
+        // The job has just found its own records there, so the destination can say which letters it has.
+        Some(RuntimeError::Sink { error, .. }) => Err(RuntimeError::Sink { call: BEHIND, error }.into()),
+        _ => Ok(()),
+    }
+}
