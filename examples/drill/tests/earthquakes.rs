@@ -50,7 +50,7 @@ fn a_drill_finds_a_sink_that_shows_its_data_too_early() {
         Some(1) => assert!(numbers(&told, "duplicated")[0] > 0, "{told}"),
         code => {
             assert_eq!(code, Some(3), "{told}");
-            assert!(told.contains("accept_unknown_data"), "{told}");
+            assert!(told.contains("the sink has unknown transactions"), "{told}");
         }
     }
 }
