@@ -113,7 +113,7 @@ impl<S: TwoPhaseSink> JobSink<S> {
             self.sealed = self.intervals.seal(Some(checkpoint)).await?;
         }
         let Some(sealed) = self.sealed.take() else {
-            if self.progress.position() == Some(position) {
+            if self.progress.payload(self.intervals.owned.slot, None, position)?.is_none() {
                 return Ok(None);
             }
             return self.store_position(position).await.map(Some);
