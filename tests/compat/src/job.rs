@@ -78,7 +78,8 @@ impl Job {
     }
 
     fn published_text(&self, dir: &str) -> String {
-        let files = self.files(dir).into_iter().filter(|path| !is_staged(path) && !path.iter().any(|part| part == ".claims"));
+        let files =
+            self.files(dir).into_iter().filter(|path| !is_staged(path) && !path.iter().any(|part| part == ".claims"));
         files.map(|path| fs::read_to_string(path).unwrap()).collect()
     }
 

@@ -97,7 +97,10 @@ async fn after_a_restore_each_job_stops_with_the_reason_and_goes_on_once_it_is_a
             assert!(told.contains(&reason), "{told}");
             // Its position was lost with the store: it writes those records again, once the first ones are gone.
             files.iter().for_each(|file| fs::remove_file(file).unwrap());
-            assert_eq!(job.run(), Ended::Finished);
+            // A consumer may have removed them, so the destination's record of its last commit still stops the job.
+            assert!(stops(&job).contains(&format!("the sink has unknown transactions of {client} (1 visible")));
+            let accepted = job.command("accept").run();
+            assert_eq!((accepted, job.run()), (Ended::Finished, Ended::Finished));
         } else {
             // The engine has its own position: nothing is written again, and nothing is missing.
             // What is named was committed after the backup; what was prepared when it was made is named no longer.
