@@ -55,7 +55,7 @@ pub use operate::{
     AuditItem, By, Choice, ConfigAnswer, ConfigItem, EventItem, Feed, Oldest, OverviewAnswer, ParticipantItem, Point,
     Preview, StuckItem, Subject, Totals, WaitsFor,
 };
-pub use position::describe_position;
+pub use position::{deciding_sink, describe_position};
 pub use problem::{Code, PROBLEM_MEDIA_TYPE, Problem};
 pub use request::{
     AbortRequest, AcceptRequest, AckRequest, BeginRequest, CommitRequest, EmptyRequest, EpochRequest, ForgetRequest,

@@ -11,8 +11,11 @@ const END: u8 = 16;
 
 /// The position in a payload that a job committed, as text of about 256 bytes at most.
 pub fn describe_position(payload: &[u8]) -> Option<String> {
-    let (&[1, kind @ (2 | 3), ..], rest) = payload.split_first_chunk::<6>()? else { return None };
+    let (&[version @ (1 | 2), kind @ (2 | 3), ..], rest) = payload.split_first_chunk::<6>()? else { return None };
     let mut envelope = Reader(rest);
+    if version == 2 {
+        envelope.counted()?;
+    }
     if kind == 2 {
         envelope.counted()?;
     }
@@ -36,6 +39,14 @@ pub fn describe_position(payload: &[u8]) -> Option<String> {
         text.push_str("...");
     }
     Some(text)
+}
+
+/// The name of the sink that decides a job's transaction by committing directly. `None` for any other payload.
+pub fn deciding_sink(payload: &[u8]) -> Option<&str> {
+    let (&[2, 2, ..], rest) = payload.split_first_chunk::<6>()? else { return None };
+    let mut envelope = Reader(rest);
+    let (name, _handle, _position) = (envelope.counted()?, envelope.counted()?, envelope.counted()?);
+    str::from_utf8(name).ok()
 }
 
 fn push_text(text: &mut String, bytes: &[u8]) {

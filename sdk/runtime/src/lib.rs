@@ -48,7 +48,7 @@ pub use api::{
     ParticipantQuery, StuckQuery, TxnQuery,
 };
 pub use connector::{
-    Capabilities, CheckpointHint, ClaimStore, Claims, CommitOrder, Committed, MAX_VISIBLE, Place, RecordSize,
+    Capabilities, CheckpointHint, ClaimStore, Claims, CommitOrder, Committed, Decider, MAX_VISIBLE, Place, RecordSize,
     SinkCommitter, SinkWriter, Slot, TwoPhaseSink, TxnContext, WriterCapabilities,
 };
 pub use credential::Credential;

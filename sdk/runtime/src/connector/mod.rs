@@ -12,7 +12,9 @@ pub use self::{
     capabilities::{Capabilities, SourceCapabilities, WriterCapabilities},
     claims::{ClaimStore, Claims},
     relocation::{LagProbe, Relocate, Relocation},
-    sink::{CommitOrder, Committed, MAX_VISIBLE, Place, SinkCommitter, SinkWriter, Slot, TwoPhaseSink, TxnContext},
+    sink::{
+        CommitOrder, Committed, Decider, MAX_VISIBLE, Place, SinkCommitter, SinkWriter, Slot, TwoPhaseSink, TxnContext,
+    },
     size::{CheckpointHint, RecordSize},
     source::{Read, Source, SourceProgress},
     wrapper::{Wrapped, WrappedCommitter, WrappedWriter, Wrapper},

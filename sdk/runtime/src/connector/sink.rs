@@ -9,7 +9,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use ratified_protocol::{CheckpointId, ClientName, Epoch, TxnId};
+use ratified_protocol::{CheckpointId, ClientName, Epoch, Outcome, TxnId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{Capabilities, CheckpointHint, Claims, RecordSize, WriterCapabilities};
@@ -147,6 +147,28 @@ impl fmt::Display for Place {
     }
 }
 
+/// A writer whose destination decides each transaction. See [`TwoPhaseSink::direct_writer`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Decider<W> {
+    /// The writer.
+    pub writer: W,
+    /// The destination, as operators name it. It must not contain credentials.
+    pub name: String,
+}
+
+impl<W> Decider<W> {
+    /// A deciding writer of this destination.
+    pub fn new(writer: W, name: impl Into<String>) -> Self {
+        Self { writer, name: name.into() }
+    }
+
+    /// Wraps the writer.
+    pub fn map<V>(self, wrap: impl FnOnce(W) -> V) -> Decider<V> {
+        Decider { writer: wrap(self.writer), name: self.name }
+    }
+}
+
 /// A system that can stage data invisibly, keep it across a crash, and make it visible by id.
 ///
 /// To add behaviour to an existing sink, use [`Wrapped`](super::Wrapped), which forwards every optional method.
@@ -176,6 +198,23 @@ pub trait TwoPhaseSink: Send + Sync + 'static {
     /// # Errors
     /// [`SinkError::Retry`] is retried until the deadline of `open`.
     async fn committer(&self) -> Result<Self::Committer, SinkError>;
+
+    /// Creates a writer that commits directly, in place of [`writer`](Self::writer). It writes to an ordinary transaction
+    /// of the destination, whose commit is the decision. The default, `None`, makes the job stage its output.
+    ///
+    /// A sink that returns a writer also implements [`SinkWriter::decide`] and [`SinkCommitter::settle`]. For its handles:
+    ///
+    /// * `pre_commit` adds a marker to the transaction and runs deferred checks. Nothing needs to be durable.
+    /// * Dropping the writer rolls the transaction back.
+    /// * `commit` publishes nothing. It returns `Already` if the marker exists, and [`SinkError::lost`] otherwise.
+    /// * `list_visible` and `verify_committed` use the markers, and must not wait for an open transaction.
+    /// * Between `pre_commit` and `decide`, the job lists the [claims](SinkCommitter::claims) and puts a record.
+    ///
+    /// # Errors
+    /// As for `writer`.
+    async fn direct_writer(&self) -> Result<Option<Decider<Self::Writer>>, SinkError> {
+        Ok(None)
+    }
 
     /// The sink's locations, ordering and preferred checkpoint size. The default reads the deprecated methods below.
     #[allow(deprecated, reason = "connectors written for 0.2.0 override these methods")]
@@ -242,6 +281,17 @@ pub trait SinkWriter: Send + 'static {
     /// # Errors
     /// A determinate [`SinkError::Retry`] is retried within a deadline. Any other error ends the transaction.
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut Self::Handle) -> Result<(), SinkError>;
+
+    /// Commits the transaction of a [direct writer](TwoPhaseSink::direct_writer) durably, with its marker. This is the
+    /// decision. It is called at most once per transaction, and must not be retried in a new transaction.
+    ///
+    /// # Errors
+    /// After any error, the job drops the writer and calls [`SinkCommitter::settle`]. If the transaction was aborted,
+    /// [`SinkError::Retry`] makes the job read the checkpoint again, and any other error stops it.
+    async fn decide(&mut self, txn: &TxnContext, handle: &Self::Handle) -> Result<(), SinkError> {
+        let _ = (txn, handle);
+        Err(SinkError::unusable("the sink returns a direct writer but does not implement decide"))
+    }
 
     /// Whether the writer can undo a batch, and whether it reads earlier commits. The default reads the deprecated
     /// methods below.
@@ -352,6 +402,19 @@ pub trait SinkCommitter: Clone + Send + Sync + 'static {
     /// # Errors
     /// As for `commit`.
     async fn abort(&self, txn: &TxnContext, handle: Option<&Self::Handle>) -> Result<(), SinkError>;
+
+    /// Finds the outcome of a [direct writer](TwoPhaseSink::direct_writer)'s transaction. First make the outcome final: end
+    /// the transaction or wait for its end, also if a frozen process holds it. Then read the marker. Returns `None` for the
+    /// handle of a staged transaction, as the default does.
+    ///
+    /// The caller has no transaction open. The call may be repeated, also for a transaction that ended long ago.
+    ///
+    /// # Errors
+    /// [`SinkError::Retry`] while the outcome is unknown. Never presume one.
+    async fn settle(&self, txn: &TxnContext, handle: &Self::Handle) -> Result<Option<Outcome>, SinkError> {
+        let _ = (txn, handle);
+        Ok(None)
+    }
 
     /// Lists the client's transactions that have unpublished data, for cleanup at `open`.
     ///

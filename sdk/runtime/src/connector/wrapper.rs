@@ -3,10 +3,10 @@
 use std::{fmt, sync::Arc};
 
 use async_trait::async_trait;
-use ratified_protocol::{ClientName, Epoch, TxnId};
+use ratified_protocol::{ClientName, Epoch, Outcome, TxnId};
 
 use super::{
-    Capabilities, Claims, Committed, RecordSize, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext,
+    Capabilities, Claims, Committed, Decider, RecordSize, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext,
     WriterCapabilities,
 };
 use crate::error::SinkError;
@@ -40,6 +40,11 @@ pub trait Wrapper<S: TwoPhaseSink>: Send + Sync + 'static {
         inner.writer().await
     }
 
+    /// Intercepts [`TwoPhaseSink::direct_writer`].
+    async fn direct_writer(&self, inner: &S) -> Result<Option<Decider<S::Writer>>, SinkError> {
+        inner.direct_writer().await
+    }
+
     /// Intercepts [`TwoPhaseSink::committer`].
     async fn committer(&self, inner: &S) -> Result<S::Committer, SinkError> {
         inner.committer().await
@@ -64,6 +69,21 @@ pub trait Wrapper<S: TwoPhaseSink>: Send + Sync + 'static {
         handle: &mut S::Handle,
     ) -> Result<(), SinkError> {
         inner.pre_commit(txn, handle).await
+    }
+
+    /// Intercepts [`SinkWriter::decide`].
+    async fn decide(&self, inner: &mut S::Writer, txn: &TxnContext, handle: &S::Handle) -> Result<(), SinkError> {
+        inner.decide(txn, handle).await
+    }
+
+    /// Intercepts [`SinkCommitter::settle`].
+    async fn settle(
+        &self,
+        inner: &S::Committer,
+        txn: &TxnContext,
+        handle: &S::Handle,
+    ) -> Result<Option<Outcome>, SinkError> {
+        inner.settle(txn, handle).await
     }
 
     /// Intercepts [`SinkCommitter::commit`].
@@ -120,6 +140,11 @@ impl<S: TwoPhaseSink, W: Wrapper<S>> TwoPhaseSink for Wrapped<S, W> {
 
     async fn writer(&self) -> Result<Self::Writer, SinkError> {
         Ok(WrappedWriter { inner: self.wrapper.writer(&self.inner).await?, wrapper: self.wrapper.clone() })
+    }
+
+    async fn direct_writer(&self) -> Result<Option<Decider<Self::Writer>>, SinkError> {
+        let decider = self.wrapper.direct_writer(&self.inner).await?;
+        Ok(decider.map(|decider| decider.map(|inner| WrappedWriter { inner, wrapper: self.wrapper.clone() })))
     }
 
     async fn committer(&self) -> Result<Self::Committer, SinkError> {
@@ -202,6 +227,10 @@ impl<S: TwoPhaseSink, W: Wrapper<S>> SinkWriter for WrappedWriter<S, W> {
         self.wrapper.pre_commit(&mut self.inner, txn, handle).await
     }
 
+    async fn decide(&mut self, txn: &TxnContext, handle: &S::Handle) -> Result<(), SinkError> {
+        self.wrapper.decide(&mut self.inner, txn, handle).await
+    }
+
     fn staged_bytes(&self) -> u64 {
         self.inner.staged_bytes()
     }
@@ -235,6 +264,10 @@ impl<S: TwoPhaseSink, W: Wrapper<S>> SinkCommitter for WrappedCommitter<S, W> {
 
     async fn abort(&self, txn: &TxnContext, handle: Option<&S::Handle>) -> Result<(), SinkError> {
         self.wrapper.abort(&self.inner, txn, handle).await
+    }
+
+    async fn settle(&self, txn: &TxnContext, handle: &S::Handle) -> Result<Option<Outcome>, SinkError> {
+        self.wrapper.settle(&self.inner, txn, handle).await
     }
 
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {

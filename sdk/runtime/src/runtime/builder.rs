@@ -31,6 +31,7 @@ pub(crate) struct Settings {
     pub(crate) batch_records: usize,
     pub(crate) max_pending: usize,
     pub(crate) first_start: bool,
+    pub(crate) commits_directly: bool,
     pub(crate) accept_unknown_data: bool,
     pub(crate) accepted_through: Option<TxnId>,
     pub(crate) accepted_losses: Vec<TxnId>,
@@ -62,6 +63,7 @@ impl Default for Settings {
             batch_records: 512,
             max_pending: 16,
             first_start: false,
+            commits_directly: false,
             accept_unknown_data: false,
             accepted_through: None,
             accepted_losses: Vec::new(),
@@ -334,6 +336,17 @@ impl<S: TwoPhaseSink> SinkBuilder<S, EngineDriven> {
     ) -> Result<EngineSink<S>, RuntimeError> {
         self.driver.accept_rewind |= restored.is_some() && restored == self.driver.accepted_rewind;
         EngineSink::open(self, &name, restored, snapshots.into_iter().collect()).await
+    }
+}
+
+impl<S> SinkBuilder<S, SelfCheckpointing> {
+    /// Lets a sink that [supports it](TwoPhaseSink::direct_writer) decide each transaction with its own commit, instead of
+    /// staging the output. If that commit fails, the input must be read again from the last position. Default: `true` for
+    /// `Job::named`, otherwise `false`.
+    #[must_use]
+    pub fn direct_commit(mut self, is_allowed: bool) -> Self {
+        self.settings.commits_directly = is_allowed;
+        self
     }
 }
 

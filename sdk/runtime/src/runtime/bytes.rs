@@ -55,7 +55,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the version byte, which must be from 1 to `newest`.
-    fn up_to(newest: u8, what: &'static str, bytes: &'a [u8]) -> Result<(u8, Self), RuntimeError> {
+    pub(super) fn up_to(newest: u8, what: &'static str, bytes: &'a [u8]) -> Result<(u8, Self), RuntimeError> {
         let mut reader = Self { what, rest: bytes };
         match reader.u8()? {
             version if (1..=newest).contains(&version) => Ok((version, reader)),

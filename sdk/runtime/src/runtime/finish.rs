@@ -20,7 +20,7 @@ use crate::connector::{Committed, TwoPhaseSink, TxnContext};
 pub(super) enum Finished {
     /// It did.
     Done,
-    /// Somebody committed what was to be aborted: everything must be looked at again.
+    /// A prepared transaction turned out to be committed, so everything must be read again.
     LookAgain,
 }
 
@@ -167,9 +167,14 @@ impl<S: TwoPhaseSink> Opening<S> {
     async fn apply_abort(&mut self, known: &Known<'_>, key: &Key, txn: &TxnContext) -> Result<(), RuntimeError> {
         let told = known.told(key);
         let payload = told.and_then(|(_, txn)| txn.payload.as_ref());
-        let handle = payload.map(Envelope::from_payload).transpose()?.and_then(|envelope| envelope.handle);
-        let handle = handle.map(|handle| decode_handle(&handle)).transpose()?;
-        self.env.sink_abort(self.limit, txn, handle.as_ref()).await?;
+        if self.settings.repair.is_some() {
+            // A repair may have adopted a direct commit that an operator aborted.
+            self.remove_staged(txn).await?;
+        } else {
+            let handle = payload.map(Envelope::from_payload).transpose()?.and_then(|envelope| envelope.handle);
+            let handle = handle.map(|handle| decode_handle(&handle)).transpose()?;
+            self.env.sink_abort(self.limit, txn, handle.as_ref()).await?;
+        }
         self.env.ack(self.limit, txn, Outcome::Aborted).await?;
         if let Some((one, _)) = told {
             one.owned.log.remove(txn.txn_id).await?;

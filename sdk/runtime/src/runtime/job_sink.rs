@@ -118,16 +118,21 @@ impl<S: TwoPhaseSink> JobSink<S> {
             }
             return self.store_position(position).await.map(Some);
         };
-        let (txn, env) = (sealed.txn, self.intervals.env.clone());
-        let envelope = Envelope::new(txn.slot, Some(sealed.encoded.clone()), Some(position.to_vec()));
+        let (txn, env, limit) = (sealed.txn.clone(), self.intervals.env.clone(), self.limit());
+        let mut envelope = Envelope::new(txn.slot, Some(sealed.encoded.clone()), Some(position.to_vec()));
+        envelope.decider.clone_from(&self.intervals.decider);
         let (payload, guard) = (self.lineage.payload(envelope)?, env.guard());
-        if let Some(guard) = &guard {
-            Box::pin(guard.confirm(&env, self.limit())).await?;
+        if self.intervals.decider.is_some() {
+            Box::pin(self.intervals.commit_directly(&sealed, &payload, limit)).await?;
+        } else {
+            if let Some(guard) = &guard {
+                Box::pin(guard.confirm(&env, limit)).await?;
+            }
+            let (epoch, checkpoint_id) = (Some(txn.epoch), Some(checkpoint));
+            let request = CommitRequest { epoch, checkpoint_id, payload: Some(payload.clone()) };
+            of_txn(&txn.client, txn.txn_id, env.coordinator.commit(&txn.client, txn.txn_id, &request, None).await)?;
+            self.intervals.sealed_is_safe();
         }
-        let request =
-            CommitRequest { epoch: Some(txn.epoch), checkpoint_id: Some(checkpoint), payload: Some(payload.clone()) };
-        of_txn(&txn.client, txn.txn_id, env.coordinator.commit(&txn.client, txn.txn_id, &request, None).await)?;
-        self.intervals.sealed_is_safe();
         self.lineage.wrote(txn.txn_id, &sealed.encoded);
         if let Some(guard) = guard {
             guard.decided(txn.txn_id, payload);
@@ -311,7 +316,7 @@ impl<S: TwoPhaseSink> JobSink<S> {
     }
 }
 
-/// One look: `None` if a commit won against an abort, and everything must be looked at again.
+/// One pass. `None` if a prepared transaction turned out to be committed, and everything must be read again.
 async fn open_once<S: TwoPhaseSink>(
     opening: &mut Opening<S>,
     client: &ClientName,

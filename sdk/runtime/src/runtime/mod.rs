@@ -10,6 +10,7 @@ pub mod decide;
 #[cfg(not(feature = "simulation"))]
 #[allow(unreachable_pub, unused_imports, reason = "public only under the `simulation` feature")]
 mod decide;
+mod direct;
 mod engine;
 mod env;
 mod error;

@@ -17,10 +17,11 @@ use super::{
         Findings, Found, Labelled, OwnedClient, Rules, ToRaise, check_restore, check_sink, newest_of, of_client,
         of_sink, plan, unfinished_of,
     },
+    direct::direct_payload,
     env::{Env, sink_call},
     error::RuntimeError,
     finish::{Finished, Known},
-    interval::{Drive, Intervals, Owned},
+    interval::{Drive, Intervals, Owned, Writer},
     payload::decode_handle,
     policy::{Lost, LostPolicy, SinkName},
     snapshot::SnapshotElement,
@@ -271,7 +272,13 @@ impl<S: TwoPhaseSink> Opening<S> {
     async fn owned_client(&self, one: &Raised) -> Result<OwnedClient, RuntimeError> {
         let (committer, owned) = (&self.env.committer, &one.owned);
         let list = || committer.list_visible(&owned.client);
-        let visible = self.env.sink_call("sink.list_visible", self.limit, list).await?;
+        let mut visible = self.env.sink_call("sink.list_visible", self.limit, list).await?;
+        for txn in one.unfinished.iter().filter(|_| matches!(self.rules, Rules::LastCommit)) {
+            // Settling compares these with the sink.
+            if direct_payload(&self.env, self.limit, txn).await?.is_some() {
+                visible.iter_mut().for_each(|visible| visible.retain(|id| *id != txn.txn_id));
+            }
+        }
         let never_began = self.settings.first_start && one.newest.is_none();
         let staged = if never_began { self.staged_by(owned).await? } else { Vec::new() };
         let unfinished = unfinished_of(&one.unfinished);
@@ -306,6 +313,9 @@ impl<S: TwoPhaseSink> Opening<S> {
                 Box::pin(self.claim(one)).await?;
             }
             self.fence_claimed(&one.owned.client, one.owned.epoch).await?;
+            if Box::pin(self.settle_direct(one)).await? == Finished::LookAgain {
+                return Ok(Finished::LookAgain);
+            }
         }
         self.complete_last_commit().await?;
         self.report = OpenReport::default();
@@ -338,7 +348,7 @@ impl<S: TwoPhaseSink> Opening<S> {
         // Most commands write nothing, and must work while a table is missing.
         let writer = match self.settings.action {
             Some(_) => None,
-            None => Some(self.env.sink_call("sink.writer", self.limit, || self.sink.writer()).await?),
+            None => Some(Writer::create(&self.env, &*self.sink, &self.settings, self.limit).await?),
         };
         let ids = IdSource::above(raised.floors.into_iter().chain(floors));
         Ok((Intervals::new(self.env, raised.owned, self.settings, drive, self.sink, writer, ids), self.report))

@@ -5,6 +5,7 @@
 //!           kind 2: positionLength u32  position, too
 //!           kind 3: positionLength u32  position, instead of the handle: nothing was written
 //!           kinds 2 and 3 may end with: lineageLength u32  lineage (JSON)
+//!           version 2, a direct commit: kind 2, with  nameLength u32  name of the deciding sink  after the slot
 //! ```
 
 use ratified_protocol::{MAX_PAYLOAD_BYTES, Payload};
@@ -24,6 +25,8 @@ const POSITION: u8 = 3;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Envelope {
     pub(crate) slot: Slot,
+    /// The sink that decides a direct commit. It needs a handle and a position.
+    pub(crate) decider: Option<String>,
     /// The sink's handle, encoded; `None`: the sink was not asked to write anything.
     pub(crate) handle: Option<Vec<u8>>,
     /// Where the source stood, for jobs that checkpoint themselves.
@@ -34,7 +37,7 @@ pub(crate) struct Envelope {
 
 impl Envelope {
     pub(crate) const fn new(slot: Slot, handle: Option<Vec<u8>>, position: Option<Vec<u8>>) -> Self {
-        Self { slot, handle, position, lineage: None }
+        Self { slot, decider: None, handle, position, lineage: None }
     }
 
     /// The payload, unless it would be too large.
@@ -45,7 +48,11 @@ impl Envelope {
             (Some(_), None) => HANDLE,
             (Some(_), Some(_)) => HANDLE_AND_POSITION,
         };
-        writer.u8(1).u8(kind).u32(self.slot.as_u32());
+        // Earlier releases reject version 2. They would otherwise presume that a prepared direct commit has aborted.
+        writer.u8(if self.decider.is_some() { 2 } else { 1 }).u8(kind).u32(self.slot.as_u32());
+        if let Some(decider) = &self.decider {
+            writer.counted(decider.as_bytes());
+        }
         for part in self.handle.iter().chain(&self.position).chain(&self.lineage) {
             writer.counted(part);
         }
@@ -57,9 +64,17 @@ impl Envelope {
     }
 
     pub(crate) fn from_payload(payload: &Payload) -> Result<Self, RuntimeError> {
-        let mut reader = Reader::new("payload", payload.as_bytes())?;
+        let (version, mut reader) = Reader::up_to(2, "payload", payload.as_bytes())?;
         let kind = reader.u8()?;
         let slot = Slot::new(reader.u32()?);
+        let decider = match (version, kind) {
+            (1, _) => None,
+            (_, HANDLE_AND_POSITION) => {
+                let name = String::from_utf8(reader.counted()?.to_vec());
+                Some(name.map_err(|_| reader.refuse("the deciding sink's name is not UTF-8"))?)
+            }
+            _ => return Err(reader.refuse(format!("kind {kind} is unknown in version 2"))),
+        };
         let (handle, position) = match kind {
             HANDLE => (Some(reader.counted()?.to_vec()), None),
             HANDLE_AND_POSITION => (Some(reader.counted()?.to_vec()), Some(reader.counted()?.to_vec())),
@@ -68,7 +83,7 @@ impl Envelope {
         };
         let lineage = if position.is_some() && !reader.is_at_end() { Some(reader.counted()?.to_vec()) } else { None };
         reader.end()?;
-        Ok(Self { slot, handle, position, lineage })
+        Ok(Self { slot, decider, handle, position, lineage })
     }
 }
 
@@ -107,6 +122,16 @@ mod tests {
     }
 
     #[test]
+    fn a_direct_commit_is_version_2_and_names_its_sink() {
+        let direct = Envelope { decider: Some("db".into()), ..envelope(Some(b"\x017")) };
+        let payload = direct.to_payload().unwrap();
+        assert_eq!(payload.as_bytes(), b"\x02\x02\x03\0\0\0\x02\0\0\0db\x03\0\0\0\"h\"\x02\0\0\0\x017");
+        assert_eq!(Envelope::from_payload(&payload).unwrap(), direct);
+        assert_eq!(ratified_protocol::deciding_sink(payload.as_bytes()), Some("db"));
+        assert_eq!(ratified_protocol::describe_position(payload.as_bytes()).as_deref(), Some("7"));
+    }
+
+    #[test]
     fn what_was_written_is_read_and_nothing_else() {
         let alone = Envelope { handle: None, ..envelope(Some(b"pos")) };
         for whole in [envelope(None), envelope(Some(b"")), envelope(Some(b"pos")), alone] {
@@ -123,7 +148,7 @@ mod tests {
 
     #[test]
     fn unknown_versions_and_kinds_are_refused() {
-        for (bytes, why) in [(&b"\x02\x01\0\0\0\0\0\0\0\0"[..], "version 2"), (b"\x01\x04\0\0\0\0\0\0\0\0", "kind 4")] {
+        for (bytes, why) in [(&b"\x03\x01\0\0\0\0\0\0\0\0"[..], "version 3"), (b"\x01\x04\0\0\0\0\0\0\0\0", "kind 4")] {
             let refused = Envelope::from_payload(&Payload::new(bytes.to_vec())).unwrap_err();
             assert!(refused.to_string().contains(why), "{refused}");
         }

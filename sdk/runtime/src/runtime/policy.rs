@@ -201,9 +201,9 @@ pub enum Point {
     Begun,
     /// The sink has flushed. The coordinator has not been notified.
     PreCommitted,
-    /// Prepared at the coordinator, but not yet in a snapshot.
+    /// Prepared at the coordinator, but not yet in a snapshot, or not yet committed directly.
     Prepared,
-    /// The local transaction of a half message is committed; the coordinator does not know yet.
+    /// The transaction of a half message or a direct commit is committed; the coordinator does not know yet.
     LocallyCommitted,
     /// The commit is decided, but not yet applied to the sink.
     Decided,

@@ -3,9 +3,13 @@
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use async_trait::async_trait;
-use ratified_protocol::{ClientName, Epoch, TxnId};
+use ratified_protocol::{ClientName, Epoch, Outcome, TxnId};
 
-use super::{failures::Failures, handle::CompositeHandle, member::MemberCommitter};
+use super::{
+    failures::{Failures, named},
+    handle::CompositeHandle,
+    member::MemberCommitter,
+};
 use crate::{
     author::Newest,
     connector::{Claims, Committed, SinkCommitter, TxnContext},
@@ -74,6 +78,16 @@ impl SinkCommitter for CompositeCommitter {
             failures.note(member.name(), member.abort(txn, part).await);
         }
         failures.after_decision()
+    }
+
+    async fn settle(&self, txn: &TxnContext, handle: &CompositeHandle) -> Result<Option<Outcome>, SinkError> {
+        for member in &*self.members {
+            let Some(part) = handle.get(member.name()) else { continue };
+            if let Some(outcome) = named(member.name(), member.settle(txn, part).await)? {
+                return Ok(Some(outcome));
+            }
+        }
+        Ok(None)
     }
 
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {

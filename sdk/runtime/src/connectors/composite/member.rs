@@ -3,13 +3,14 @@
 use std::{borrow::Cow, sync::Arc};
 
 use async_trait::async_trait;
-use ratified_protocol::{ClientName, Epoch, TxnId};
+use ratified_protocol::{ClientName, Epoch, Outcome, TxnId};
 
 use super::{handle::MemberHandle, names::MemberName};
 use crate::{
     author::of_writer,
     connector::{
-        Capabilities, Claims, Committed, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext, WriterCapabilities,
+        Capabilities, Claims, Committed, Decider, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext,
+        WriterCapabilities,
     },
     error::SinkError,
 };
@@ -22,6 +23,7 @@ pub(super) trait Member<R>: Send + Sync {
     fn name(&self) -> &MemberName;
     fn capabilities(&self) -> Capabilities;
     async fn writer(&self) -> Result<Box<dyn MemberWriter<R>>, SinkError>;
+    async fn direct_writer(&self) -> Result<Option<Decider<Box<dyn MemberWriter<R>>>>, SinkError>;
     async fn committer(&self) -> Result<Arc<dyn MemberCommitter>, SinkError>;
 }
 
@@ -37,6 +39,7 @@ pub(super) trait MemberWriter<R>: Send {
     async fn write(&mut self, txn: &TxnContext, handle: &mut MemberHandle) -> Result<(), SinkError>;
     /// Flushes, unless it has.
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut MemberHandle) -> Result<(), SinkError>;
+    async fn decide(&mut self, txn: &TxnContext, handle: &MemberHandle) -> Result<(), SinkError>;
     fn staged_bytes(&self) -> u64;
     fn check_record(&mut self, record: &R) -> Result<(), SinkError>;
     /// Tries to stage what was routed.
@@ -56,6 +59,7 @@ pub(super) trait MemberCommitter: Send + Sync {
     fn name(&self) -> &MemberName;
     async fn commit(&self, txn: &TxnContext, handle: &MemberHandle) -> Result<Committed, SinkError>;
     async fn abort(&self, txn: &TxnContext, handle: Option<&MemberHandle>) -> Result<(), SinkError>;
+    async fn settle(&self, txn: &TxnContext, handle: &MemberHandle) -> Result<Option<Outcome>, SinkError>;
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError>;
     async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError>;
     async fn verify_committed(&self, txn: &TxnContext, handle: &MemberHandle) -> Result<(), SinkError>;
@@ -79,6 +83,13 @@ impl<R, S: TwoPhaseSink> TypedMember<R, S> {
     }
 }
 
+impl<R: Send + 'static, S: TwoPhaseSink> TypedMember<R, S> {
+    fn erase(&self, writer: S::Writer) -> Box<dyn MemberWriter<R>> {
+        let (name, route, (routed, ends, begun, flushed)) = (self.name.clone(), self.route.clone(), Default::default());
+        Box::new(TypedWriter::<R, S> { name, writer, route, routed, ends, begun, flushed })
+    }
+}
+
 #[async_trait]
 impl<R: Send + 'static, S: TwoPhaseSink> Member<R> for TypedMember<R, S> {
     fn name(&self) -> &MemberName {
@@ -90,17 +101,11 @@ impl<R: Send + 'static, S: TwoPhaseSink> Member<R> for TypedMember<R, S> {
     }
 
     async fn writer(&self) -> Result<Box<dyn MemberWriter<R>>, SinkError> {
-        let writer = self.sink.writer().await?;
-        let (name, route) = (self.name.clone(), self.route.clone());
-        Ok(Box::new(TypedWriter::<R, S> {
-            name,
-            writer,
-            route,
-            routed: Vec::new(),
-            ends: Vec::new(),
-            begun: None,
-            flushed: None,
-        }))
+        Ok(self.erase(self.sink.writer().await?))
+    }
+
+    async fn direct_writer(&self) -> Result<Option<Decider<Box<dyn MemberWriter<R>>>>, SinkError> {
+        Ok(self.sink.direct_writer().await?.map(|decider| decider.map(|writer| self.erase(writer))))
     }
 
     async fn committer(&self) -> Result<Arc<dyn MemberCommitter>, SinkError> {
@@ -209,6 +214,10 @@ impl<R: Send + 'static, S: TwoPhaseSink> MemberWriter<R> for TypedWriter<R, S> {
         Ok(())
     }
 
+    async fn decide(&mut self, txn: &TxnContext, handle: &MemberHandle) -> Result<(), SinkError> {
+        self.writer.decide(txn, &*handle.typed::<S::Handle>()?).await
+    }
+
     fn staged_bytes(&self) -> u64 {
         self.writer.staged_bytes()
     }
@@ -232,6 +241,10 @@ impl<S: TwoPhaseSink> MemberCommitter for TypedCommitter<S> {
     async fn abort(&self, txn: &TxnContext, handle: Option<&MemberHandle>) -> Result<(), SinkError> {
         let handle: Option<Cow<'_, S::Handle>> = handle.map(MemberHandle::typed).transpose()?;
         self.committer.abort(txn, handle.as_deref()).await
+    }
+
+    async fn settle(&self, txn: &TxnContext, handle: &MemberHandle) -> Result<Option<Outcome>, SinkError> {
+        self.committer.settle(txn, &*handle.typed::<S::Handle>()?).await
     }
 
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {

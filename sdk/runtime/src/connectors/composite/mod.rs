@@ -5,6 +5,7 @@
 //!
 //! * Members are published one after another, in the order they were added. After a crash, the retried commit completes
 //!   the rest.
+//! * In a job that commits directly, the first member that can decide does so, and is published first. The others stage.
 //! * Each member needs its own [location](crate::Capabilities::places), because all see the same client and transaction
 //!   id. This is checked at build and at open.
 //! * Transactions store member names. Finish pending transactions before removing or renaming a member. Adding one is
@@ -45,7 +46,10 @@ use std::{
 use async_trait::async_trait;
 
 use self::member::{Member, TypedMember};
-use crate::{connector::Capabilities, connector::TwoPhaseSink, error::SinkError};
+use crate::{
+    connector::{Capabilities, Decider, TwoPhaseSink},
+    error::SinkError,
+};
 
 pub use self::{
     committer::CompositeCommitter,
@@ -159,7 +163,22 @@ impl<R: Send + 'static> TwoPhaseSink for Composite<R> {
         for member in &*self.members {
             writers.push(failures::named(member.name(), member.writer().await)?);
         }
-        Ok(CompositeWriter::new(writers))
+        Ok(CompositeWriter::new(writers, None))
+    }
+
+    async fn direct_writer(&self) -> Result<Option<Decider<CompositeWriter<R>>>, SinkError> {
+        for (index, member) in self.members.iter().enumerate() {
+            let Some(decider) = failures::named(member.name(), member.direct_writer().await)? else { continue };
+            let mut writers = Vec::with_capacity(self.members.len());
+            for other in self.members.iter().filter(|other| other.name() != member.name()) {
+                writers.push(failures::named(other.name(), other.writer().await)?);
+            }
+            return Ok(Some(decider.map(|writer| {
+                writers.insert(index, writer);
+                CompositeWriter::new(writers, Some(index))
+            })));
+        }
+        Ok(None)
     }
 
     async fn committer(&self) -> Result<CompositeCommitter, SinkError> {

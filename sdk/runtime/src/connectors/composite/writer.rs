@@ -18,14 +18,16 @@ use crate::{
 /// Writes to and flushes all members concurrently. A retry skips the members that have succeeded.
 pub struct CompositeWriter<R> {
     members: Vec<Box<dyn MemberWriter<R>>>,
+    /// The index of the member that commits directly.
+    decider: Option<usize>,
 }
 
 /// A member, and the handle that it may change.
 type Asked<'a, R> = (&'a mut Box<dyn MemberWriter<R>>, &'a mut MemberHandle);
 
 impl<R> CompositeWriter<R> {
-    pub(super) fn new(members: Vec<Box<dyn MemberWriter<R>>>) -> Self {
-        Self { members }
+    pub(super) fn new(members: Vec<Box<dyn MemberWriter<R>>>, decider: Option<usize>) -> Self {
+        Self { members, decider }
     }
 
     /// Each member with its handle.
@@ -154,6 +156,15 @@ impl<R: Send + 'static> SinkWriter for CompositeWriter<R> {
         }
         failures.before_decision()?;
         handle.check_size().map_err(|error| error.or_scope(ErrorScope::Capacity))
+    }
+
+    async fn decide(&mut self, txn: &TxnContext, handle: &CompositeHandle) -> Result<(), SinkError> {
+        let member = self.decider.and_then(|index| self.members.get_mut(index));
+        let Some((part, member)) = member.and_then(|member| Some((handle.get(member.name())?, member))) else {
+            return Err(SinkError::unusable("no member of this writer commits directly"));
+        };
+        let decided = member.decide(txn, part).await;
+        named(member.name(), decided)
     }
 
     fn staged_bytes(&self) -> u64 {

@@ -105,7 +105,8 @@ impl Process {
 
     async fn run_job(self, job: StartJob, coordinator: CoordinatorApi, is_embedded: bool) -> Result<Summary, RunError> {
         let (sink, settings, driver) = Default::default();
-        let mut options = JobSinkBuilder { sink, coordinator, pending: Arc::new(MemoryStore::new()), settings, driver };
+        let mut options = JobSinkBuilder { sink, coordinator, pending: Arc::new(MemoryStore::new()), settings, driver }
+            .direct_commit(true);
         if let Some(dir) = &self.state_dir {
             options = options.pending(FileStore::new(dir.join("pending")));
         }

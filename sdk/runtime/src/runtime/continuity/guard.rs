@@ -38,6 +38,10 @@ pub(super) struct Known {
     pub(super) published: Option<Write>,
     /// Decided and not yet published.
     pub(super) decided: BTreeMap<TxnId, Payload>,
+    /// The direct commits of this coordinator for which it has recorded no commit. They may have a record.
+    pub(super) undecided: BTreeMap<TxnId, Payload>,
+    /// The newest direct commit of this process.
+    pub(super) committed_here: Option<TxnId>,
     pub(super) accepted: Option<TxnId>,
 }
 
@@ -103,7 +107,11 @@ impl Guard {
     }
 
     pub(crate) fn decided(&self, txn: TxnId, payload: Payload) {
-        self.known().decided.insert(txn, payload);
+        let mut known = self.known();
+        if known.undecided.remove(&txn).is_some() {
+            known.committed_here = Some(txn);
+        }
+        known.decided.insert(txn, payload);
     }
 
     pub(super) fn is_held(&self) -> bool {
@@ -195,7 +203,13 @@ impl Guard {
 
     pub(super) fn foreign_commits(&self, lists: &[Records]) -> Vec<TxnId> {
         let known = self.known();
-        let mut foreign: Vec<_> = lists.iter().flat_map(Records::txns).filter(|txn| known.is_beyond(*txn)).collect();
+        let is_foreign = |key: &&Key| match **key {
+            Key::Claim(_) => false,
+            Key::Commit(txn) => known.is_beyond(txn) && !known.undecided.contains_key(&txn),
+            Key::Done(txn) => known.is_beyond(txn),
+        };
+        let keys = lists.iter().flat_map(|records| &records.0);
+        let mut foreign: Vec<_> = keys.filter(is_foreign).filter_map(|key| key.txn()).collect();
         foreign.sort_unstable();
         foreign.dedup();
         foreign
@@ -211,19 +225,30 @@ impl Guard {
         let staged = if self.stores.is_empty() { Vec::new() } else { self.staged(env).await? };
         let lists = self.list().await?;
         for txn in staged {
-            if !self.known().is_beyond(txn) {
-                continue;
-            }
-            match env.limited(limit).get(&self.client, txn, None).await {
-                Err(error) if matches!(error.code(), Some(Code::TxnNotFound | Code::ClientNotFound)) => {
-                    foreign.staged.push(txn);
-                }
-                Err(error) if error.code() != Some(Code::OutcomeExpired) => return Err(error.into()),
-                _ => {}
+            if self.known().is_beyond(txn) && !self.is_own(env, limit, txn).await? {
+                foreign.staged.push(txn);
             }
         }
-        foreign.published = self.foreign_commits(&lists);
+        for txn in self.foreign_commits(&lists) {
+            match self.announced(txn, &lists).await? {
+                Some(payload) if self.is_own(env, limit, txn).await? => {
+                    self.known().undecided.insert(txn, payload);
+                }
+                Some(_) if foreign.staged.contains(&txn) => {}
+                Some(_) => foreign.staged.push(txn),
+                None => foreign.published.push(txn),
+            }
+        }
         Ok((foreign, lists))
+    }
+
+    /// Whether the transaction was begun at this owner's coordinator.
+    async fn is_own<C: Applier>(&self, env: &Env<C>, limit: Limit, txn: TxnId) -> Result<bool, RuntimeError> {
+        match env.limited(limit).get(&self.client, txn, None).await {
+            Err(error) if matches!(error.code(), Some(Code::TxnNotFound | Code::ClientNotFound)) => Ok(false),
+            Err(error) if error.code() != Some(Code::OutcomeExpired) => Err(error.into()),
+            _ => Ok(true),
+        }
     }
 
     /// The owner text of the process that holds a claim, or else of the last one that published.

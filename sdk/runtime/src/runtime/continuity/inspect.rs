@@ -1,6 +1,6 @@
 //! Reads a client's state from the coordinator and the destination for a command. It fences nothing and writes nothing.
 
-use ratified_protocol::{ClientItem, ClientName, Epoch, LastCommitted, Payload, TxnId, TxnState};
+use ratified_protocol::{ClientItem, ClientName, Epoch, LastCommitted, Payload, Told, TxnId, TxnState};
 use tokio::time::Instant;
 
 use super::{
@@ -42,8 +42,10 @@ pub(crate) struct Inspection {
     pub(crate) last: Option<LastCommitted>,
     pub(crate) position: Option<Vec<u8>>,
     pub(crate) lineage: Lineage,
-    /// Commits that are decided and not acknowledged.
+    /// Commits that are decided and not acknowledged, and the undecided one.
     pub(crate) pending: usize,
+    /// A prepared direct commit. The position depends on its outcome.
+    pub(crate) undecided: Option<TxnId>,
     /// Whether a commit with output was acknowledged.
     pub(crate) has_published: bool,
     /// The error with which the job would stop, because the destination is ahead or behind.
@@ -92,13 +94,16 @@ impl<C: Applier> Inspector<C> {
         let unfinished = if found.item.is_some() { list(&coordinator, query).await? } else { Vec::new() };
         let mut known = Known::load(env, limit, &found.lineage, &unfinished).await?;
         known.accepted = known.accepted.max(self.settings.accepted_through);
-        (found.pending, found.has_published) = (known.decided.len(), known.published.is_some());
+        let prepared = unfinished.iter().filter(|txn| txn.state == Told::Known(TxnState::Prepared));
+        found.undecided = prepared.map(|txn| txn.txn_id).find(|txn| known.undecided.contains_key(txn));
+        found.pending = known.decided.len() + usize::from(found.undecided.is_some());
+        found.has_published = known.published.is_some();
         let guard =
             Guard::new(env, client.clone(), found.item.as_ref().map_or(Epoch::new(0), |item| item.epoch), known);
         let (foreign, lists) = guard.survey(env, limit).await?;
         found.newest_record = lists.iter().flat_map(Records::txns).max();
         found.holder = self.holder(&guard, found.item.as_ref(), &lists).await?;
-        found.problem = match self.compare(&guard, found.last.as_ref(), foreign, &lists).await {
+        found.problem = match self.compare(&guard, &found, foreign, &lists).await {
             Err(error) if matches!(error, RuntimeError::SinkAhead { .. }) || error.is_loss() => Some(error),
             compared => compared.map(|()| None)?,
         };
@@ -134,12 +139,13 @@ impl<C: Applier> Inspector<C> {
     async fn compare(
         &self,
         guard: &Guard,
-        last: Option<&LastCommitted>,
+        found: &Inspection,
         mut foreign: Foreign,
         lists: &[Records],
     ) -> Result<(), RuntimeError> {
         let (staged, visible) = (guard.staged(&self.env).await?, self.visible(guard).await?);
-        let is_unknown = |txn: &&TxnId| guard.known().is_beyond(**txn) && Some(**txn) > last.map(|last| last.txn_id);
+        let newest = found.last.as_ref().map(|last| last.txn_id).max(found.undecided);
+        let is_unknown = |txn: &&TxnId| guard.known().is_beyond(**txn) && Some(**txn) > newest;
         if foreign.is_empty() {
             foreign.published.extend(visible.iter().flatten().filter(is_unknown));
             foreign.staged.extend(staged.iter().filter(|_| guard.claim.epoch == 0));

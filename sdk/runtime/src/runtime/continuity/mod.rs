@@ -4,6 +4,7 @@
 //! restored without it. So each commit names its predecessor ([`Lineage`]), and the destination holds a few
 //! [records](records) of its own. `docs/internals/continuity.md` explains the protocol.
 
+mod announce;
 mod claim;
 mod guard;
 mod inspect;

@@ -18,6 +18,7 @@ use crate::{
     error::SinkError,
     retry::Limit,
     runtime::{
+        direct::direct_payload,
         env::{Applier, Env},
         error::RuntimeError,
         open::{Opening, Raised},
@@ -55,6 +56,9 @@ impl Known {
             };
             known.decided.extend(payload.map(|payload| (txn.txn_id, payload)));
         }
+        for txn in unfinished.iter().filter(|txn| txn.state != Told::Known(TxnState::Committing)) {
+            known.undecided.extend(direct_payload(env, limit, txn).await?.map(|payload| (txn.txn_id, payload)));
+        }
         if let Some(oldest) = known.decided.values().next() {
             known.published = Lineage::of(&Envelope::from_payload(oldest)?)?.previous;
         }
@@ -79,6 +83,7 @@ impl Guard {
             };
             if !is_accounted
                 && !foreign.published.contains(&newest)
+                && !foreign.staged.contains(&newest)
                 && self
                     .get::<CommitValue>(Key::Commit(newest))
                     .await?
@@ -243,7 +248,7 @@ impl<S: TwoPhaseSink> Opening<S> {
         Guard::retry(&self.env, "sink.claims", self.limit, remove).await
     }
 
-    async fn remove_staged(&self, txn: &crate::TxnContext) -> Result<(), RuntimeError> {
+    pub(in crate::runtime) async fn remove_staged(&self, txn: &crate::TxnContext) -> Result<(), RuntimeError> {
         match self.env.sink_abort(self.limit, txn, None).await {
             Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
                 tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %why, "cannot remove a transaction; it may be published in part");

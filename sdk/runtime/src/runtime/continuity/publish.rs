@@ -33,7 +33,9 @@ impl Guard {
         txn: &TxnContext,
         handle: &C::Handle,
     ) -> Result<Committed, RuntimeError> {
-        Self::retry(env, "sink.commit", limit, || self.publish_once(env, limit, txn, handle)).await
+        let how = Self::retry(env, "sink.commit", limit, || self.publish_once(env, limit, txn, handle)).await?;
+        // The sink only confirms a direct commit, which is no replay in the process that made it.
+        Ok(if self.known().committed_here == Some(txn.txn_id) { Committed::Now } else { how })
     }
 
     async fn publish_once<C: Applier>(
@@ -99,7 +101,7 @@ impl Guard {
     }
 
     /// Checks the last published commit and the claim, and returns the records.
-    async fn check<C: Applier>(&self, env: &Env<C>, limit: Limit) -> Result<Vec<Records>, RuntimeError> {
+    pub(super) async fn check<C: Applier>(&self, env: &Env<C>, limit: Limit) -> Result<Vec<Records>, RuntimeError> {
         let lists = self.list().await?;
         let evidence = self.check_predecessor(env, &lists).await?;
         self.hold(env, limit, &lists).await?;

@@ -5,6 +5,7 @@
 mod answers;
 mod barriers;
 mod clients;
+mod direct;
 mod ending;
 mod left;
 mod open;
@@ -14,6 +15,7 @@ pub use self::{
     answers::{KeptAlive, of_abort, of_ack, of_client, of_keep_alive, of_look_up, of_txn},
     barriers::Barriers,
     clients::{RUN_LABEL, ToRaise, newest_of, of_sink, to_raise, unfinished_of},
+    direct::{Settlement, settlement},
     ending::{Acked, Course, Endings},
     left::{Staged, Unclaimed, staged, unclaimed},
     open::{

@@ -1,6 +1,7 @@
 //! The records between two barriers: begun at the first one, staged in batches, flushed at the barrier.
 
 mod restage;
+mod writer;
 
 use std::sync::Arc;
 
@@ -9,6 +10,7 @@ use ratified_protocol::{
 };
 use tokio::time::Instant;
 
+pub(super) use self::writer::Writer;
 use super::{
     builder::Settings, committer::Committer, decide::of_txn, env::Env, error::RuntimeError, keep_alive::KeepAlive,
     metrics, payload::encode_handle, policy::Point,
@@ -64,6 +66,8 @@ pub(crate) struct Intervals<S: TwoPhaseSink> {
     pub(crate) committer: Committer<S::Handle>,
     pub(crate) sink: Arc<S>,
     writer: Option<S::Writer>,
+    /// The name of the sink that decides, if the writer commits directly.
+    pub(crate) decider: Option<String>,
     keep_alive: KeepAlive,
     ids: IdSource,
     noted_store: Option<MetStore>,
@@ -97,12 +101,13 @@ impl<S: TwoPhaseSink> Intervals<S> {
         settings: Settings,
         drive: Drive,
         sink: Arc<S>,
-        writer: Option<S::Writer>,
+        writer: Option<Writer<S::Writer>>,
         ids: IdSource,
     ) -> Self {
         let committer = Committer::start(env.clone(), owned.log.clone());
         let keep_alive = KeepAlive::start(env.clone(), owned.client.clone(), owned.epoch, settings.timeout);
         let noted_store = owned.log.contents().store;
+        let (writer, decider) = writer.map_or((None, None), |Writer { inner, decider }| (Some(inner), decider));
         Self {
             env,
             owned,
@@ -111,6 +116,7 @@ impl<S: TwoPhaseSink> Intervals<S> {
             committer,
             sink,
             writer,
+            decider,
             keep_alive,
             ids,
             noted_store,
@@ -237,8 +243,9 @@ impl<S: TwoPhaseSink> Intervals<S> {
     async fn begin_at_the_sink(&mut self, txn: &TxnContext) -> Result<S::Handle, RuntimeError> {
         if self.writer.is_none() {
             // Only now that the coordinator has confirmed the epoch: a new writer may fence other writers of the client.
-            let (sink, limit) = (&self.sink, Limit::Until(Instant::now() + self.settings.open_deadline));
-            self.writer = Some(self.env.sink_call("sink.writer", limit, || sink.writer()).await?);
+            let limit = Limit::Until(Instant::now() + self.settings.open_deadline);
+            let Writer { inner, decider } = Writer::create(&self.env, &*self.sink, &self.settings, limit).await?;
+            (self.writer, self.decider) = (Some(inner), decider);
         }
         let mut retrier = self.step_retrier("sink.begin");
         let writer = writer_of(&mut self.writer)?;
@@ -316,7 +323,7 @@ impl<S: TwoPhaseSink> Intervals<S> {
         // Whatever the writer holds open must not be in the way of removing what it staged.
         self.writer = None;
         if let Some(open) = open
-            && let Err(error) = self.abort(&open, Limit::Until(end)).await
+            && let Err(error) = self.abort_staged(&open.txn, &open.handle, Limit::Until(end)).await
         {
             tracing::warn!(txn_id = %open.txn.txn_id, %error, "cannot abort the open transaction; the next start removes it");
         }
@@ -335,17 +342,23 @@ impl<S: TwoPhaseSink> Intervals<S> {
         Ok(())
     }
 
+    /// Returns `false` if a commit has won at the coordinator. The next `open` then finishes it.
     // Takes `&mut self` so that the future is `Send` for records and writers that are not `Sync`.
-    async fn abort(&mut self, open: &OpenTxn<S::Handle>, limit: Limit) -> Result<(), RuntimeError> {
-        if self.drive.deciding != Deciding::Never && self.env.decide_abort(limit, &open.txn).await?.is_none() {
-            // A commit of it was under way and won: the next `open` finds it and finishes it.
-            return Ok(());
+    pub(super) async fn abort_staged(
+        &mut self,
+        txn: &TxnContext,
+        handle: &S::Handle,
+        limit: Limit,
+    ) -> Result<bool, RuntimeError> {
+        if self.drive.deciding != Deciding::Never && self.env.decide_abort(limit, txn).await?.is_none() {
+            return Ok(false);
         }
-        self.env.sink_abort(limit, &open.txn, Some(&open.handle)).await?;
+        self.env.sink_abort(limit, txn, Some(handle)).await?;
         if self.drive.deciding != Deciding::Never {
-            self.env.ack(limit, &open.txn, Outcome::Aborted).await?;
+            self.env.ack(limit, txn, Outcome::Aborted).await?;
         }
-        Ok(self.owned.log.remove(open.txn.txn_id).await?)
+        self.owned.log.remove(txn.txn_id).await?;
+        Ok(true)
     }
 
     fn step_retrier(&self, call: &'static str) -> Retrier {

@@ -50,8 +50,10 @@ impl<S: TwoPhaseSink> Intervals<S> {
     pub(crate) async fn discard(&mut self) -> Result<(), RuntimeError> {
         let Some(open) = self.open.take() else { return Ok(()) };
         self.keep_alive.set(None);
-        (self.writer, self.records, self.counted_bytes) = (None, 0, 0);
-        self.abort(&open, Limit::Until(Instant::now() + self.settings.open_deadline)).await
+        self.drop_writer();
+        self.records = 0;
+        let limit = Limit::Until(Instant::now() + self.settings.open_deadline);
+        self.abort_staged(&open.txn, &open.handle, limit).await.map(drop)
     }
 
     pub(crate) fn staged_bytes(&self) -> u64 {

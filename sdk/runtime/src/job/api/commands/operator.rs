@@ -100,6 +100,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         for part in &mut parts {
             part.found = inspector.inspect(&part.client).await?;
             self.refuse_running(&part.client, &part.found)?;
+            self.settle(&inspector, part).await?;
             part.found.has_other_store |=
                 remembers_other_store(self.splits.sink_builder(part.split.as_ref()), &part.client).await?;
         }
@@ -111,6 +112,24 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
             Command::Skip => Box::pin(self.skip(&inspector, parts)).await,
             _ => Box::pin(self.relocate(&inspector, parts, command)).await,
         }
+    }
+
+    /// Settles a direct commit that a crash left undecided, as the job's next start would. The preview needs its outcome.
+    async fn settle(&mut self, inspector: &InspectorOf<S>, part: &mut Part<J>) -> Result<(), JobError> {
+        let Some(txn) = part.found.undecided else { return Ok(()) };
+        if self.request.options.is_dry_run {
+            self.report
+                .notes
+                .push(format!("{txn} is undecided; the position moves if the destination has committed it"));
+            return Ok(());
+        }
+        // An `open` that records a commit fails, because the client has changed. The command meets any other error again.
+        match Box::pin(self.conditional(part, "settle", None).await?.open(part.client.clone())).await {
+            Ok(opened) => opened.close().await?,
+            Err(error) => tracing::debug!(client = %part.client, %error, "opened the client to settle a commit"),
+        }
+        part.found = inspector.inspect(&part.client).await?;
+        Ok(())
     }
 
     fn refuse_running(&self, client: &ClientName, found: &Inspection) -> Result<(), JobError> {

@@ -1,7 +1,7 @@
 //! Applies a decision to both sinks.
 
 use async_trait::async_trait;
-use ratified_protocol::{ClientName, Epoch, TxnId};
+use ratified_protocol::{ClientName, Epoch, Outcome, TxnId};
 
 use super::handle::Handle;
 use crate::{
@@ -37,6 +37,10 @@ impl<C: SinkCommitter> SinkCommitter for Committer<C> {
         let Some(letters) = &self.letters else { return output };
         // The handle may predate the first dead letter.
         output.and(letters.abort(txn, handle.and_then(|handle| handle.letters.as_ref())).await)
+    }
+
+    async fn settle(&self, txn: &TxnContext, handle: &Self::Handle) -> Result<Option<Outcome>, SinkError> {
+        self.output.settle(txn, &handle.output).await
     }
 
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {

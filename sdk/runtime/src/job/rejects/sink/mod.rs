@@ -14,7 +14,8 @@ pub(in crate::job) use self::writer::Unreadable;
 use self::{committer::Committer, handle::Handle, writer::Writer};
 use super::letter::{DeadLetter, Item};
 use crate::{
-    Capabilities, Cause, ErrorScope, RecordSize, SinkError, SinkWriter, TwoPhaseSink, sinks::composite::Composite,
+    Capabilities, Cause, Decider, ErrorScope, RecordSize, SinkError, SinkWriter, TwoPhaseSink,
+    sinks::composite::{Composite, CompositeWriter},
 };
 
 pub(in crate::job) struct JobSinks<S> {
@@ -40,6 +41,16 @@ impl<S: TwoPhaseSink> JobSinks<S> {
     pub(in crate::job) fn has_letters(&self) -> bool {
         self.letters.is_some()
     }
+
+    async fn letter_writer(&self) -> Result<Option<CompositeWriter<DeadLetter>>, SinkError> {
+        let mut letters = OptionFuture::from(self.letters.as_ref().map(|sink| sink.writer())).await.transpose()?;
+        // A mismatched table must stop the job now, not at the first dead letter.
+        let sample = DeadLetter::new("line 1", "sample", "sample").with_line(1);
+        match letters.as_mut().map(|writer| writer.check_record(&sample)) {
+            Some(Err(error)) if error.scope() == ErrorScope::Sink => Err(error),
+            _ => Ok(letters),
+        }
+    }
 }
 
 #[async_trait]
@@ -62,13 +73,14 @@ impl<S: TwoPhaseSink> TwoPhaseSink for JobSinks<S> {
     }
 
     async fn writer(&self) -> Result<Self::Writer, SinkError> {
-        let mut letters = OptionFuture::from(self.letters.as_ref().map(|sink| sink.writer())).await.transpose()?;
-        // A mismatched table must stop the job now, not at the first dead letter.
-        let sample = DeadLetter::new("line 1", "sample", "sample").with_line(1);
-        match letters.as_mut().map(|writer| writer.check_record(&sample)) {
-            Some(Err(error)) if error.scope() == ErrorScope::Sink => Err(error),
-            _ => Ok(Writer::new(self.output.writer().await?, letters)),
-        }
+        let letters = self.letter_writer().await?;
+        Ok(Writer::new(self.output.writer().await?, letters))
+    }
+
+    async fn direct_writer(&self) -> Result<Option<Decider<Self::Writer>>, SinkError> {
+        let Some(output) = self.output.direct_writer().await? else { return Ok(None) };
+        let letters = self.letter_writer().await?;
+        Ok(Some(output.map(|output| Writer::new(output, letters))))
     }
 
     async fn committer(&self) -> Result<Self::Committer, SinkError> {

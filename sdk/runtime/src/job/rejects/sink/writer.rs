@@ -198,6 +198,10 @@ impl<W: SinkWriter> SinkWriter for Writer<W> {
         writer.pre_commit(txn, part).await.map_err(of_letters)
     }
 
+    async fn decide(&mut self, txn: &TxnContext, handle: &Self::Handle) -> Result<(), SinkError> {
+        self.output.decide(txn, &handle.output).await
+    }
+
     fn staged_bytes(&self) -> u64 {
         self.output.staged_bytes() + self.letters.as_ref().map_or(0, SinkWriter::staged_bytes)
     }

@@ -3,7 +3,7 @@
 mod references;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     ffi::OsString,
     fmt, fs,
     path::{Path, PathBuf},
@@ -14,6 +14,7 @@ use std::{
 use ratified_protocol::BackupSummary;
 use uuid::Uuid;
 
+use self::references::Needed;
 use super::{
     StateDirectory, StateStore,
     format::{self, Reference},
@@ -125,7 +126,9 @@ impl JobBackup {
         let references = references.map_err(|error| BackupError::State(Cause::new(error)))??;
         if self.stores.is_empty() {
             replace(unfinished, file)?;
-            return Ok(JobBackupReport { coordinator, snapshots: 0, incomplete: references.into_keys().collect() });
+            let mut incomplete: Vec<_> = references.into_iter().map(|needed| needed.client).collect();
+            incomplete.dedup();
+            return Ok(JobBackupReport { coordinator, snapshots: 0, incomplete });
         }
         let dir = with_suffix(file, ".state");
         create_target(&dir)?;
@@ -141,15 +144,14 @@ impl JobBackup {
         Ok(JobBackupReport { coordinator, snapshots: names.len(), incomplete: Vec::new() })
     }
 
-    async fn copy_snapshots(
-        &self,
-        references: &BTreeMap<String, Reference>,
-        target: &StateDirectory,
-    ) -> Result<BTreeSet<String>, Cause> {
+    async fn copy_snapshots(&self, references: &[Needed], target: &StateDirectory) -> Result<BTreeSet<String>, Cause> {
         let mut names = BTreeSet::new();
-        for (client, reference) in references {
+        for Needed { client, reference, is_optional } in references {
             let name = reference.name(&format::prefix(client));
             let Some(snapshot) = self.find(&name, *reference).await? else {
+                if *is_optional {
+                    continue;
+                }
                 return Err(Cause::new(format!(
                     "snapshot {name} of job {client} is missing or damaged in the given state stores; add that job's \
                      store, or run `ratify forget {client}` if the job was removed"

@@ -1,0 +1,74 @@
+//! The `commit` record of a direct commit. Others cannot see an open transaction, so the record stands in for staged data:
+//! it is written before the decision, and removed if the transaction aborts.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use ratified_protocol::{Payload, TxnId, deciding_sink};
+use tokio::time::timeout;
+
+use super::{
+    guard::{Guard, of_claims},
+    records::{CommitValue, Key, Records},
+};
+use crate::{
+    author::Version,
+    retry::Limit,
+    runtime::{
+        env::{Applier, Env},
+        error::RuntimeError,
+    },
+};
+
+const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Guard {
+    /// Checks the predecessor, writes the record, and then checks the claim.
+    pub(crate) async fn announce<C: Applier>(
+        &self,
+        env: &Env<C>,
+        limit: Limit,
+        txn: TxnId,
+        payload: &Payload,
+    ) -> Result<(), RuntimeError> {
+        let (store, owner) = (self.claim.store, env.owner.to_string());
+        let value = CommitValue { version: Version, store, owner, payload: payload.clone() };
+        let value = serde_json::to_vec(&value).unwrap_or_default();
+        let announce = || async {
+            self.check(env, limit).await?;
+            self.known().undecided.insert(txn, payload.clone());
+            self.put(Key::Commit(txn), &value).await?;
+            self.hold(env, limit, &self.list().await?).await
+        };
+        Self::retry(env, "sink.claims", limit, announce).await
+    }
+
+    /// Removes the record of a transaction that can no longer commit. After a failure, the next `open` does it.
+    pub(crate) async fn withdraw(&self, txn: TxnId) {
+        let removal = async {
+            for claims in &self.stores {
+                claims.store.delete(&Key::Commit(txn).to_string()).await.map_err(of_claims)?;
+            }
+            Ok::<_, RuntimeError>(())
+        };
+        let is_announced = self.known().undecided.contains_key(&txn);
+        if is_announced && !matches!(timeout(WITHDRAW_TIMEOUT, removal).await, Ok(Ok(()))) {
+            tracing::debug!(client = %self.client, txn_id = %txn, "cannot remove the record of an aborted transaction");
+        }
+    }
+
+    /// The direct commits that are not published yet, whether the coordinator has an outcome for them or not.
+    pub(crate) fn unsettled(&self) -> BTreeMap<TxnId, Payload> {
+        let known = self.known();
+        let direct = known.decided.iter().filter(|(_, payload)| deciding_sink(payload.as_bytes()).is_some());
+        direct.chain(&known.undecided).map(|(txn, payload)| (*txn, payload.clone())).collect()
+    }
+
+    /// The payload in a transaction's record, if that is a direct commit which may still abort.
+    pub(super) async fn announced(&self, txn: TxnId, lists: &[Records]) -> Result<Option<Payload>, RuntimeError> {
+        if lists.iter().any(|records| records.has(Key::Done(txn))) {
+            return Ok(None);
+        }
+        let payload = self.get::<CommitValue>(Key::Commit(txn)).await?.map(|value| value.payload);
+        Ok(payload.filter(|payload| deciding_sink(payload.as_bytes()).is_some()))
+    }
+}

@@ -1,0 +1,165 @@
+//! Direct commit: the destination's own commit is the decision. `docs/internals/direct-commit.md` has the protocol.
+
+use ratified_protocol::{
+    ClientName, CommitRequest, Escaped, Outcome, Payload, PrepareRequest, Told, Txn, TxnId, TxnState, deciding_sink,
+};
+
+use super::{
+    continuity::Guard,
+    decide::{Settlement, of_txn, settlement},
+    env::{Applier, Env},
+    error::RuntimeError,
+    finish::Finished,
+    interval::{Intervals, Sealed},
+    open::{Opening, Raised},
+    payload::{Envelope, decode_handle},
+    policy::Point,
+};
+use crate::{
+    connector::{TwoPhaseSink, TxnContext},
+    error::{ErrorScope, SinkError},
+    retry::Limit,
+};
+
+const SETTLE: &str = "sink.settle";
+
+/// The payload of a transaction that a sink decides; `None` for any other.
+pub(super) async fn direct_payload<C: Applier>(
+    env: &Env<C>,
+    limit: Limit,
+    txn: &Txn,
+) -> Result<Option<Payload>, RuntimeError> {
+    let payload = match txn.payload_omitted {
+        true => env.limited(limit).get(&txn.client_name, txn.txn_id, None).await?.payload,
+        false => txn.payload.clone(),
+    };
+    Ok(payload.filter(|payload| deciding_sink(payload.as_bytes()).is_some()))
+}
+
+fn name_of(payload: &Payload) -> String {
+    Escaped(deciding_sink(payload.as_bytes()).unwrap_or_default()).to_string()
+}
+
+fn unrecorded<C>(env: &Env<C>, client: &ClientName, txn: TxnId, payload: &Payload) -> RuntimeError {
+    let place = format!("{}, which committed it although it was aborted at the coordinator", name_of(payload));
+    let (client, this) = (client.clone(), env.owner.to_string());
+    RuntimeError::SinkAhead { client, place, this, visible: vec![txn], staged: Vec::new() }
+}
+
+fn missing(txn: &TxnContext, payload: &Payload) -> RuntimeError {
+    let (id, client, name) = (txn.txn_id, &txn.client, name_of(payload));
+    let fact = format!(
+        "commit {id} of {client} is missing from {name}: an operator forced it at the coordinator, or the destination \
+         was restored or has failed over"
+    );
+    RuntimeError::Sink { call: "sink.commit", error: SinkError::lost(fact) }
+}
+
+impl<C: Applier> Env<C> {
+    async fn settle(&self, limit: Limit, txn: &TxnContext, payload: &Payload) -> Result<Outcome, RuntimeError> {
+        let handle = Envelope::from_payload(payload)?.handle.and_then(|handle| decode_handle(&handle).ok());
+        let found = match &handle {
+            Some(handle) => self.sink_call(SETTLE, limit, || self.committer.settle(txn, handle)).await?,
+            None => None,
+        };
+        found.ok_or_else(|| {
+            let (id, name) = (txn.txn_id, name_of(payload));
+            let why = format!("only {name} knows the outcome of {id}; run the job once more with that sink");
+            RuntimeError::Sink { call: SETTLE, error: SinkError::unusable(why) }
+        })
+    }
+}
+
+impl<S: TwoPhaseSink> Intervals<S> {
+    /// Prepares a sealed transaction, commits it in the destination, and records the outcome.
+    pub(super) async fn commit_directly(
+        &mut self,
+        sealed: &Sealed<S::Handle>,
+        payload: &Payload,
+        limit: Limit,
+    ) -> Result<(), RuntimeError> {
+        let (env, txn) = (self.env.clone(), &sealed.txn);
+        let guard = env.guard().ok_or(RuntimeError::Interrupted)?;
+        // The predecessor's records are complete only once it is published.
+        env.status.until_fewer_than(1).await?;
+        if let Err(error) = prepare(&env, &guard, txn, payload, limit).await {
+            self.drop_writer();
+            guard.withdraw(txn.txn_id).await;
+            return Err(error);
+        }
+        // From here on only the destination decides, so closing must not abort the transaction.
+        self.sealed_is_safe();
+        env.observer.pass(Point::Prepared);
+        if let Err(error) = self.decide_in_sink(sealed).await {
+            self.drop_writer();
+            tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %error, "the commit failed or got no response; checking its outcome");
+            if env.settle(Limit::Never, txn, payload).await? == Outcome::Aborted {
+                guard.withdraw(txn.txn_id).await;
+                if !self.abort_staged(txn, &sealed.handle, limit).await? {
+                    return Err(missing(txn, payload));
+                }
+                return Err(RuntimeError::Sink { call: "sink.decide", error: error.with_scope(ErrorScope::Sink) });
+            }
+        }
+        env.observer.pass(Point::LocallyCommitted);
+        match record_commit(&env, Limit::Never, txn).await {
+            Err(RuntimeError::TxnAborted { .. }) => Err(unrecorded(&env, &txn.client, txn.txn_id, payload)),
+            recorded => recorded,
+        }
+    }
+}
+
+async fn prepare<C: Applier>(
+    env: &Env<C>,
+    guard: &Guard,
+    txn: &TxnContext,
+    payload: &Payload,
+    limit: Limit,
+) -> Result<(), RuntimeError> {
+    guard.announce(env, limit, txn.txn_id, payload).await?;
+    let (epoch, checkpoint_id, payload) = (Some(txn.epoch), txn.checkpoint, Some(payload.clone()));
+    let request = PrepareRequest { epoch, checkpoint_id, payload, ..PrepareRequest::default() };
+    of_txn(&txn.client, txn.txn_id, env.coordinator.prepare(&txn.client, txn.txn_id, &request).await).map(drop)
+}
+
+async fn record_commit<C: Applier>(env: &Env<C>, limit: Limit, txn: &TxnContext) -> Result<(), RuntimeError> {
+    let request = CommitRequest { epoch: Some(txn.epoch), ..CommitRequest::default() };
+    of_txn(&txn.client, txn.txn_id, env.limited(limit).commit(&txn.client, txn.txn_id, &request, None).await).map(drop)
+}
+
+impl<S: TwoPhaseSink> Opening<S> {
+    /// Settles the direct commits of earlier owners. After a new commit, `open` must read the position again.
+    pub(super) async fn settle_direct(&self, one: &Raised) -> Result<Finished, RuntimeError> {
+        let Some(guard) = self.env.guard() else { return Ok(Finished::Done) };
+        let is_repair = self.settings.repair.is_some();
+        let mut finished = Finished::Done;
+        for (id, payload) in guard.unsettled() {
+            let txn = one.owned.context(id);
+            let found = match self.env.settle(self.limit, &txn, &payload).await {
+                // The operator has confirmed a repair from what the destination has now.
+                Err(RuntimeError::Sink { error: SinkError::Rejected(_), .. }) if is_repair => Outcome::Aborted,
+                found => found?,
+            };
+            let recorded = one.unfinished.iter().find(|txn| txn.txn_id == id).and_then(|txn| match txn.state {
+                Told::Known(state) => Some(state),
+                _ => None::<TxnState>,
+            });
+            let is_accepted =
+                is_repair || self.settings.accept_unknown_data || self.settings.accepted_through >= Some(id);
+            match settlement(recorded, found) {
+                Settlement::RecordCommit => {
+                    record_commit(&self.env, self.limit, &txn).await?;
+                    finished = Finished::LookAgain;
+                }
+                Settlement::Aborted => guard.withdraw(id).await,
+                Settlement::Missing if !is_repair => return Err(missing(&txn, &payload)),
+                Settlement::Unrecorded if !is_accepted => {
+                    let fenced = self.env.successor(&txn.client, txn.epoch).await;
+                    return Err(fenced.unwrap_or_else(|| unrecorded(&self.env, &txn.client, id, &payload)));
+                }
+                Settlement::Committed | Settlement::Missing | Settlement::Unrecorded => {}
+            }
+        }
+        Ok(finished)
+    }
+}
