@@ -19,6 +19,7 @@ mod chaos;
 mod commands;
 mod continuity;
 mod dead_letters;
+mod direct;
 mod engine;
 mod fencing;
 mod file_sink;

@@ -4,6 +4,7 @@
 pub(crate) mod apis;
 #[cfg(feature = "testkit")]
 pub(crate) mod contract;
+pub(crate) mod database;
 pub(crate) mod descriptors;
 pub(crate) mod numbers;
 pub(crate) mod proxy;

@@ -1,7 +1,7 @@
 //! Direct commit: the destination's own commit is the decision. `docs/internals/direct-commit.md` has the protocol.
 
 use ratified_protocol::{
-    ClientName, CommitRequest, Escaped, Outcome, Payload, PrepareRequest, Told, Txn, TxnId, TxnState, deciding_sink,
+    ClientName, CommitRequest, Escaped, Outcome, Payload, PrepareRequest, Txn, TxnId, deciding_sink,
 };
 
 use super::{
@@ -93,6 +93,10 @@ impl<S: TwoPhaseSink> Intervals<S> {
         if let Err(error) = self.decide_in_sink(sealed).await {
             self.drop_writer();
             tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %error, "the commit failed or got no response; checking its outcome");
+            // Settling may end the transaction of a successor, which settles this one anyway.
+            if let Some(fenced) = env.successor(&txn.client, txn.epoch).await {
+                return Err(fenced);
+            }
             if env.settle(Limit::Never, txn, payload).await? == Outcome::Aborted {
                 guard.withdraw(txn.txn_id).await;
                 if !self.abort_staged(txn, &sealed.handle, limit).await? {
@@ -131,33 +135,35 @@ impl<S: TwoPhaseSink> Opening<S> {
     /// Settles the direct commits of earlier owners. After a new commit, `open` must read the position again.
     pub(super) async fn settle_direct(&self, one: &Raised) -> Result<Finished, RuntimeError> {
         let Some(guard) = self.env.guard() else { return Ok(Finished::Done) };
-        let is_repair = self.settings.repair.is_some();
+        let repair = self.settings.repair.as_ref();
         let mut finished = Finished::Done;
-        for (id, payload) in guard.unsettled() {
+        for (id, payload) in guard.take_unsettled() {
             let txn = one.owned.context(id);
             let found = match self.env.settle(self.limit, &txn, &payload).await {
                 // The operator has confirmed a repair from what the destination has now.
-                Err(RuntimeError::Sink { error: SinkError::Rejected(_), .. }) if is_repair => Outcome::Aborted,
+                Err(RuntimeError::Sink { error: SinkError::Rejected(_), .. }) if repair.is_some() => Outcome::Aborted,
                 found => found?,
             };
-            let recorded = one.unfinished.iter().find(|txn| txn.txn_id == id).and_then(|txn| match txn.state {
-                Told::Known(state) => Some(state),
-                _ => None::<TxnState>,
-            });
+            if found == Outcome::Committed && repair.is_some_and(|repair| repair.previewed_output < Some(id)) {
+                return Err(RuntimeError::Contended { client: txn.client });
+            }
+            let recorded = one.unfinished.iter().find(|txn| txn.txn_id == id).and_then(|txn| txn.state.known());
+            let is_superseded =
+                repair.and_then(|repair| repair.adopts.as_ref()).is_some_and(|adopted| adopted.write.txn >= id);
             let is_accepted =
-                is_repair || self.settings.accept_unknown_data || self.settings.accepted_through >= Some(id);
+                repair.is_some() || self.settings.accept_unknown_data || self.settings.accepted_through >= Some(id);
             match settlement(recorded, found) {
-                Settlement::RecordCommit => {
+                Settlement::RecordCommit if !is_superseded => {
                     record_commit(&self.env, self.limit, &txn).await?;
                     finished = Finished::LookAgain;
                 }
-                Settlement::Aborted => guard.withdraw(id).await,
-                Settlement::Missing if !is_repair => return Err(missing(&txn, &payload)),
+                Settlement::Missing if repair.is_none() => return Err(missing(&txn, &payload)),
+                Settlement::Aborted | Settlement::Missing => guard.withdraw(id).await,
                 Settlement::Unrecorded if !is_accepted => {
                     let fenced = self.env.successor(&txn.client, txn.epoch).await;
                     return Err(fenced.unwrap_or_else(|| unrecorded(&self.env, &txn.client, id, &payload)));
                 }
-                Settlement::Committed | Settlement::Missing | Settlement::Unrecorded => {}
+                Settlement::RecordCommit | Settlement::Committed | Settlement::Unrecorded => {}
             }
         }
         Ok(finished)

@@ -167,10 +167,8 @@ impl<S: TwoPhaseSink> Opening<S> {
     async fn apply_abort(&mut self, known: &Known<'_>, key: &Key, txn: &TxnContext) -> Result<(), RuntimeError> {
         let told = known.told(key);
         let payload = told.and_then(|(_, txn)| txn.payload.as_ref());
-        if self.settings.repair.is_some() {
-            // A repair may have adopted a direct commit that an operator aborted.
-            self.remove_staged(txn).await?;
-        } else {
+        // A repair may adopt a direct commit that the coordinator has aborted.
+        if !self.adopts(txn.txn_id) {
             let handle = payload.map(Envelope::from_payload).transpose()?.and_then(|envelope| envelope.handle);
             let handle = handle.map(|handle| decode_handle(&handle)).transpose()?;
             self.env.sink_abort(self.limit, txn, handle.as_ref()).await?;

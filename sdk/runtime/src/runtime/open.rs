@@ -282,7 +282,13 @@ impl<S: TwoPhaseSink> Opening<S> {
         let never_began = self.settings.first_start && one.newest.is_none();
         let staged = if never_began { self.staged_by(owned).await? } else { Vec::new() };
         let unfinished = unfinished_of(&one.unfinished);
-        Ok(OwnedClient { client: owned.client.clone(), unfinished, newest: one.newest, visible, staged })
+        // A direct commit that an operator aborted may be finished at the coordinator, so only commits count as known.
+        let newest = if self.settings.commits_directly {
+            one.last_committed.as_ref().map(|last| last.txn_id)
+        } else {
+            one.newest
+        };
+        Ok(OwnedClient { client: owned.client.clone(), unfinished, newest, visible, staged })
     }
 
     /// The second half of a look: checks, fences the sink, and finishes what is unfinished.

@@ -56,18 +56,44 @@ impl Guard {
         }
     }
 
-    /// The direct commits that are not published yet, whether the coordinator has an outcome for them or not.
-    pub(crate) fn unsettled(&self) -> BTreeMap<TxnId, Payload> {
-        let known = self.known();
+    /// Accounts for the record of a transaction that this coordinator began. Returns `false` if its writer may still
+    /// commit: a copy of the state directory knows the same transaction, and may have taken the claim.
+    pub(super) fn adopt(&self, txn: TxnId, payload: Payload, lists: &[Records]) -> bool {
+        let mut known = self.known();
+        if !known.is_settled {
+            known.undecided.insert(txn, payload);
+        } else if self.has_claim(lists) {
+            known.late.insert(txn);
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// Lets a repair settle the direct commits of any writer.
+    pub(super) async fn adopt_all(&self, lists: &[Records]) -> Result<(), RuntimeError> {
+        for txn in lists.iter().flat_map(Records::txns).collect::<Vec<_>>() {
+            let payload = self.announced(txn, lists).await?;
+            self.known().undecided.extend(payload.map(|payload| (txn, payload)));
+        }
+        Ok(())
+    }
+
+    /// The direct commits that `open` must settle, whether the coordinator has an outcome for them or not.
+    pub(crate) fn take_unsettled(&self) -> BTreeMap<TxnId, Payload> {
+        let mut known = self.known();
+        known.is_settled = true;
         let direct = known.decided.iter().filter(|(_, payload)| deciding_sink(payload.as_bytes()).is_some());
         direct.chain(&known.undecided).map(|(txn, payload)| (*txn, payload.clone())).collect()
     }
 
     /// The payload in a transaction's record, if that is a direct commit which may still abort.
     pub(super) async fn announced(&self, txn: TxnId, lists: &[Records]) -> Result<Option<Payload>, RuntimeError> {
-        if lists.iter().any(|records| records.has(Key::Done(txn))) {
-            return Ok(None);
-        }
+        let is_done = lists.iter().any(|records| records.has(Key::Done(txn)));
+        if is_done { Ok(None) } else { self.direct_record(txn).await }
+    }
+
+    pub(super) async fn direct_record(&self, txn: TxnId) -> Result<Option<Payload>, RuntimeError> {
         let payload = self.get::<CommitValue>(Key::Commit(txn)).await?.map(|value| value.payload);
         Ok(payload.filter(|payload| deciding_sink(payload.as_bytes()).is_some()))
     }

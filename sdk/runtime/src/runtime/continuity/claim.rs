@@ -53,6 +53,7 @@ impl Guard {
         let (owner, process, own) = (env.owner.to_string(), Process::this(), Key::Claim(self.claim));
         let value = ClaimValue { version: Version, owner, process, is_command: self.is_command };
         self.set_held(false);
+        self.known().late.clear();
         self.put(own, &serde_json::to_vec(&value).unwrap_or_default()).await?;
         self.delete(&self.list().await?, |key| matches!(key, Key::Claim(_)) && key != own).await
     }
@@ -121,8 +122,11 @@ impl Guard {
     }
 
     fn is_intact(&self, lists: &[Records]) -> bool {
-        let is_listed = lists.iter().all(|records| records.has(Key::Claim(self.claim)));
-        is_listed && self.is_held() && self.foreign_commits(lists).is_empty()
+        self.has_claim(lists) && self.foreign_commits(lists).is_empty()
+    }
+
+    pub(super) fn has_claim(&self, lists: &[Records]) -> bool {
+        self.is_held() && lists.iter().all(|records| records.has(Key::Claim(self.claim)))
     }
 
     /// Removes the claim, which shows commands that the job has stopped. A failure is harmless.

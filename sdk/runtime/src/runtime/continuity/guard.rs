@@ -1,7 +1,7 @@
 //! What one owner of a client knows about its commits, and its access to the destination's records.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -40,6 +40,10 @@ pub(super) struct Known {
     pub(super) decided: BTreeMap<TxnId, Payload>,
     /// The direct commits of this coordinator for which it has recorded no commit. They may have a record.
     pub(super) undecided: BTreeMap<TxnId, Payload>,
+    /// Such records that appeared after `open`. Their writer is harmless only while this owner keeps its claim.
+    pub(super) late: BTreeSet<TxnId>,
+    /// Whether `open` has settled the undecided transactions.
+    pub(super) is_settled: bool,
     /// The newest direct commit of this process.
     pub(super) committed_here: Option<TxnId>,
     pub(super) accepted: Option<TxnId>,
@@ -205,7 +209,9 @@ impl Guard {
         let known = self.known();
         let is_foreign = |key: &&Key| match **key {
             Key::Claim(_) => false,
-            Key::Commit(txn) => known.is_beyond(txn) && !known.undecided.contains_key(&txn),
+            Key::Commit(txn) => {
+                known.is_beyond(txn) && !known.undecided.contains_key(&txn) && !known.late.contains(&txn)
+            }
             Key::Done(txn) => known.is_beyond(txn),
         };
         let keys = lists.iter().flat_map(|records| &records.0);
@@ -230,13 +236,13 @@ impl Guard {
             }
         }
         for txn in self.foreign_commits(&lists) {
-            match self.announced(txn, &lists).await? {
-                Some(payload) if self.is_own(env, limit, txn).await? => {
-                    self.known().undecided.insert(txn, payload);
-                }
-                Some(_) if foreign.staged.contains(&txn) => {}
-                Some(_) => foreign.staged.push(txn),
-                None => foreign.published.push(txn),
+            let Some(payload) = self.announced(txn, &lists).await? else {
+                foreign.published.push(txn);
+                continue;
+            };
+            let is_harmless = self.is_own(env, limit, txn).await? && self.adopt(txn, payload, &lists);
+            if !is_harmless && !foreign.staged.contains(&txn) {
+                foreign.staged.push(txn);
             }
         }
         Ok((foreign, lists))

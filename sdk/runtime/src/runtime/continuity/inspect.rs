@@ -1,6 +1,6 @@
 //! Reads a client's state from the coordinator and the destination for a command. It fences nothing and writes nothing.
 
-use ratified_protocol::{ClientItem, ClientName, Epoch, LastCommitted, Payload, Told, TxnId, TxnState};
+use ratified_protocol::{ClientItem, ClientName, Epoch, LastCommitted, Payload, Told, TxnId, TxnState, deciding_sink};
 use tokio::time::Instant;
 
 use super::{
@@ -54,6 +54,8 @@ pub(crate) struct Inspection {
     pub(crate) holder: Option<(Liveness, String)>,
     /// The newest transaction in the destination's records.
     pub(crate) newest_record: Option<TxnId>,
+    /// The newest transaction whose output is visible.
+    pub(crate) newest_visible: Option<TxnId>,
     /// The coordinator's store was restored or replaced, and the job cannot open it yet.
     pub(crate) has_other_store: bool,
 }
@@ -103,7 +105,9 @@ impl<C: Applier> Inspector<C> {
         let (foreign, lists) = guard.survey(env, limit).await?;
         found.newest_record = lists.iter().flat_map(Records::txns).max();
         found.holder = self.holder(&guard, found.item.as_ref(), &lists).await?;
-        found.problem = match self.compare(&guard, &found, foreign, &lists).await {
+        let (staged, visible) = (guard.staged(&self.env).await?, self.visible(&guard).await?);
+        found.newest_visible = visible.iter().flatten().copied().max();
+        found.problem = match self.compare(&guard, &found, foreign, &lists, (staged, visible)).await {
             Err(error) if matches!(error, RuntimeError::SinkAhead { .. }) || error.is_loss() => Some(error),
             compared => compared.map(|()| None)?,
         };
@@ -142,8 +146,8 @@ impl<C: Applier> Inspector<C> {
         found: &Inspection,
         mut foreign: Foreign,
         lists: &[Records],
+        (staged, visible): (Vec<TxnId>, Option<Vec<TxnId>>),
     ) -> Result<(), RuntimeError> {
-        let (staged, visible) = (guard.staged(&self.env).await?, self.visible(guard).await?);
         let newest = found.last.as_ref().map(|last| last.txn_id).max(found.undecided);
         let is_unknown = |txn: &&TxnId| guard.known().is_beyond(**txn) && Some(**txn) > newest;
         if foreign.is_empty() {
@@ -202,7 +206,9 @@ impl<C: Applier> Inspector<C> {
                     let write = Lineage::after(txn, &payload).ok()?.previous?;
                     Some(Published { write, payload, position, is_done: false })
                 });
-            let Some(mut published) = published.filter(|_| has_output || staged.contains(&txn)) else {
+            // The record of a direct commit is no decision.
+            let is_decided = |one: &Published| staged.contains(&txn) && deciding_sink(one.payload.as_bytes()).is_none();
+            let Some(mut published) = published.filter(|published| has_output || is_decided(published)) else {
                 if has_output {
                     return Ok(Err(format!("its last commit {txn} has no record with a position")));
                 }

@@ -38,6 +38,8 @@ pub(crate) struct Repair {
     pub(crate) adopts: Option<Published>,
     /// The newest transaction in the destination's records that the operator was shown.
     pub(crate) previewed: Option<TxnId>,
+    /// The newest transaction whose output was visible then.
+    pub(crate) previewed_output: Option<TxnId>,
 }
 
 impl Known {
@@ -178,6 +180,7 @@ impl<S: TwoPhaseSink> Opening<S> {
         if lists.iter().flat_map(Records::txns).max() != repair.previewed {
             return Err(RuntimeError::Contended { client: guard.client.clone() });
         }
+        Guard::retry(env, "sink.claims", limit, || guard.adopt_all(&lists)).await?;
         guard.set_held(true);
         one.floors.extend(staged);
         self.lineage.accepted = one.floors.iter().copied().max();
@@ -229,6 +232,12 @@ impl<S: TwoPhaseSink> Opening<S> {
         })
     }
 
+    /// Whether a repair continues from this transaction.
+    pub(in crate::runtime) fn adopts(&self, txn: TxnId) -> bool {
+        let adopted = self.settings.repair.as_ref().and_then(|repair| repair.adopts.as_ref());
+        adopted.is_some_and(|adopted| adopted.write.txn == txn)
+    }
+
     /// Ends a decided commit without its output.
     pub(in crate::runtime) async fn drop_commit(&mut self, txn: &crate::TxnContext) -> Result<(), RuntimeError> {
         self.remove_staged(txn).await?;
@@ -248,7 +257,7 @@ impl<S: TwoPhaseSink> Opening<S> {
         Guard::retry(&self.env, "sink.claims", self.limit, remove).await
     }
 
-    pub(in crate::runtime) async fn remove_staged(&self, txn: &crate::TxnContext) -> Result<(), RuntimeError> {
+    async fn remove_staged(&self, txn: &crate::TxnContext) -> Result<(), RuntimeError> {
         match self.env.sink_abort(self.limit, txn, None).await {
             Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
                 tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %why, "cannot remove a transaction; it may be published in part");

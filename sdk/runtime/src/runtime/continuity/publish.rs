@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{
-    guard::{Guard, of_claims},
+    guard::{BEHIND, Guard, of_claims},
     lineage::{Lineage, Write},
     records::{CommitValue, Evidence, Key, Records},
 };
@@ -120,7 +120,12 @@ impl Guard {
         let Some(previous) = self.known().published.clone() else { return Ok(Evidence::Published) };
         match self.evidence(&previous, lists) {
             Evidence::Missing => Err(self.behind(&previous, lists)),
-            Evidence::Started => Ok(Evidence::Started),
+            Evidence::Started if self.direct_record(previous.txn).await?.is_none() => Ok(Evidence::Started),
+            // A direct commit writes its record before the decision, and cannot be repeated.
+            Evidence::Started => match self.verify(env, &previous, lists).await {
+                Err(RuntimeError::Sink { error, .. }) => Err(RuntimeError::Sink { call: BEHIND, error }),
+                verified => verified.map(|()| Evidence::Started),
+            },
             Evidence::Published => self.verify(env, &previous, lists).await.map(|()| Evidence::Published),
         }
     }

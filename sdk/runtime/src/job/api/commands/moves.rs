@@ -35,7 +35,12 @@ impl Move {
 }
 
 fn repair<J: JobSource>(part: &Part<J>, discards_pending: bool, adopts: Option<Published>) -> Option<Repair> {
-    Some(Repair { discards_pending, adopts, previewed: part.found.newest_record })
+    Some(Repair {
+        discards_pending,
+        adopts,
+        previewed: part.found.newest_record,
+        previewed_output: part.found.newest_visible,
+    })
 }
 
 impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {

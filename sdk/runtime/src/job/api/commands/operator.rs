@@ -124,11 +124,18 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
             return Ok(());
         }
         // An `open` that records a commit fails, because the client has changed. The command meets any other error again.
-        match Box::pin(self.conditional(part, "settle", None).await?.open(part.client.clone())).await {
-            Ok(opened) => opened.close().await?,
-            Err(error) => tracing::debug!(client = %part.client, %error, "opened the client to settle a commit"),
-        }
+        let failure = match Box::pin(self.conditional(part, "settle", None).await?.open(part.client.clone())).await {
+            Ok(opened) => opened.close().await.err(),
+            Err(error) => Some(error),
+        };
         part.found = inspector.inspect(&part.client).await?;
+        if let Some(error) = failure.filter(|_| part.found.undecided.is_some()) {
+            self.report.notes.push(format!(
+                "{txn} is still undecided: {}. If this command cannot settle it, its input is read again and may be \
+                 duplicated",
+                advice::fact(&error)
+            ));
+        }
         Ok(())
     }
 
