@@ -14,6 +14,9 @@
 //! | [`run_optional_methods`] | Wrong results of the methods that isolate rejected records |
 //! | [`run_cancellations`] | Calls that cannot be finished after they are dropped at an await point |
 //! | [`run_kills`] | State kept in memory, and commits that are not atomic |
+//! | [`run_direct`], [`run_direct_kills`] | A direct commit that is not atomic, or whose outcome is presumed or not final |
+//!
+//! The first four modes stage records, so a [`Direct`](crate::direct::Direct) sink needs a spool for them.
 //!
 //! A sink that wraps another also runs [`wrapper_keeps_optional_methods`].
 //!
@@ -25,6 +28,7 @@ mod abort;
 mod cancel;
 mod claims;
 mod commit;
+mod direct;
 mod kill;
 mod listing;
 mod optional;
@@ -53,7 +57,7 @@ pub use self::{
     },
     cancel::{
         cancelled_abort_can_be_completed, cancelled_commit_can_be_repeated, cancelled_commit_publishes_once,
-        cancelled_staging_publishes_nothing,
+        cancelled_direct_commit_is_settled, cancelled_staging_publishes_nothing,
     },
     claims::claims_are_shared_and_apart_from_the_output,
     commit::{
@@ -62,10 +66,15 @@ pub use self::{
         commit_makes_exactly_its_records_visible, commit_twice_is_already, commits_at_once_apply_once,
         commits_keep_their_order, handle_survives_its_encoding,
     },
+    direct::{
+        another_destination_presumes_no_abort, decide_publishes_once, dropped_writer_is_settled_as_aborted,
+        frozen_owner_cannot_commit_after_an_abort, invalid_record_is_rejected_before_decide,
+        lost_response_is_settled_as_committed, open_transaction_blocks_no_check,
+    },
     kill::{
         a_new_process_keeps_earlier_output, killed_abort_can_be_completed, killed_commit_publishes_once,
-        killed_staging_publishes_nothing, prepared_data_survives_a_kill, proof_of_a_commit_survives_a_kill,
-        undecided_data_is_removed_after_a_kill,
+        killed_direct_commit_is_settled, killed_staging_publishes_nothing, prepared_data_survives_a_kill,
+        proof_of_a_commit_survives_a_kill, undecided_data_is_removed_after_a_kill,
     },
     listing::{
         fence_leaves_prepared_data, list_staged_names_staged_data_only, list_staged_tells_clients_apart,
@@ -141,7 +150,8 @@ pub trait SinkHarness: Send + Sync {
         10_000
     }
 
-    /// A record that the sink rejects for its content. The default, `None`, skips [`try_write_stages_all_or_nothing`].
+    /// A record that the sink rejects for its content. The default, `None`, skips [`try_write_stages_all_or_nothing`] and
+    /// [`invalid_record_is_rejected_before_decide`].
     fn invalid_record(&self) -> Option<<Self::Sink as TwoPhaseSink>::Record> {
         None
     }
@@ -173,14 +183,24 @@ pub trait KillHarness: SinkHarness {
     async fn instance_at(&self, address: Self::Address) -> Result<Self::Sink, HarnessError>;
 }
 
-/// Runs [`run_kills`], [`run_cancellations`], [`run_optional_methods`] and [`run_all`], in this order.
+/// Runs [`run_kills`], [`run_cancellations`], [`run_optional_methods`] and [`run_all`], in this order. If the sink has
+/// a [direct writer](TwoPhaseSink::direct_writer), the report ends with [`run_direct_kills`] and [`run_direct`].
 pub async fn run_every_mode<H: KillHarness>(harness: &H) -> Report {
     // Kills come first, because each child repeats the code before its check.
     let mut report = run_kills(harness).await;
+    let mut direct = run_direct_kills(harness).await;
     report.extend(run_cancellations(harness).await);
     report.extend(run_optional_methods(harness).await);
     report.extend(run_all(harness).await);
+    if matches!(has_direct_writer(harness, "run_every_mode").await, Ok(true) | Err(_)) {
+        direct.extend(run_direct(harness).await);
+        report.extend(direct);
+    }
     report
+}
+
+async fn has_direct_writer<H: SinkHarness>(harness: &H, behaviour: &'static str) -> Result<bool, Failure> {
+    Ok(scene::Scene::new(harness, behaviour).await?.direct_process(None).await?.is_some())
 }
 
 macro_rules! mode {
@@ -267,4 +287,24 @@ mode![
     list_visible_names_what_was_committed,
     fence_leaves_prepared_data,
     write_error_surfaces_at_pre_commit,
+];
+
+mode![
+    /// Checks the [direct writer](TwoPhaseSink::direct_writer), `decide` and `settle` in this process, also with cancelled
+    /// calls. Every check is skipped if the sink has no direct writer.
+    run_direct, SinkHarness, DIRECT_CHECKS:
+    decide_publishes_once,
+    lost_response_is_settled_as_committed,
+    dropped_writer_is_settled_as_aborted,
+    frozen_owner_cannot_commit_after_an_abort,
+    open_transaction_blocks_no_check,
+    another_destination_presumes_no_abort,
+    invalid_record_is_rejected_before_decide,
+    cancelled_direct_commit_is_settled,
+];
+
+mode![
+    /// Like [`run_kills`], for the [direct writer](TwoPhaseSink::direct_writer).
+    run_direct_kills, KillHarness, DIRECT_KILL_CHECKS:
+    killed_direct_commit_is_settled,
 ];

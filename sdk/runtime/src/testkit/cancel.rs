@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use self::points::{AwaitPoint, Cancelled, cancel_at};
 use super::{
-    Failure, SinkHarness, Verdict,
+    Failure, SinkHarness, Verdict, has_direct_writer,
     recovery::{Outcome, Restart, finish_commit},
     scene::{Scene, Staged},
     trial::{Call, Session, Trial},
@@ -54,6 +54,18 @@ pub async fn cancelled_commit_can_be_repeated<H: SinkHarness>(harness: &H) -> Re
 /// A [`Failure`] with the await point and the unexpected result.
 pub async fn cancelled_abort_can_be_completed<H: SinkHarness>(harness: &H) -> Result<Verdict, Failure> {
     sweep(harness, "cancelled_abort_can_be_completed", &[Call::Abort], Retry::NewInstance).await
+}
+
+/// After the direct writer's `decide` is cancelled, `settle` returns the outcome that readers see.
+///
+/// # Errors
+/// A [`Failure`] with the await point and the unexpected result.
+pub async fn cancelled_direct_commit_is_settled<H: SinkHarness>(harness: &H) -> Result<Verdict, Failure> {
+    let behaviour = "cancelled_direct_commit_is_settled";
+    if !has_direct_writer(harness, behaviour).await? {
+        return Ok(Verdict::Skipped);
+    }
+    sweep(harness, behaviour, &[Call::Decide], Retry::NewInstance).await
 }
 
 /// Runs one trial per await point of each call. Calls that never await leave nothing to check.

@@ -9,7 +9,7 @@ mod trace;
 
 use self::launcher::{Death, Launcher};
 use super::{
-    Failure, KillHarness, Verdict,
+    Failure, KillHarness, Verdict, has_direct_writer,
     recovery::{Outcome, Restart},
     scene::{Scene, by_next_owner},
     trial::{Call, Trial, next_point},
@@ -88,6 +88,14 @@ pub async fn killed_abort_can_be_completed<H: KillHarness>(harness: &H) -> Resul
     kill_inside(harness, "killed_abort_can_be_completed", &[Call::Abort]).await
 }
 
+/// After a kill at any writing system call of the direct writer's `decide`, `settle` returns the outcome that readers see.
+///
+/// # Errors
+/// A [`Failure`] with the system call and the unexpected result.
+pub async fn killed_direct_commit_is_settled<H: KillHarness>(harness: &H) -> Result<Verdict, Failure> {
+    kill_inside(harness, "killed_direct_commit_is_settled", &[Call::Decide]).await
+}
+
 async fn kill_after<H: KillHarness>(
     harness: &H,
     behaviour: &'static str,
@@ -109,6 +117,9 @@ async fn kill_after<H: KillHarness>(
 async fn kill_inside<H: KillHarness>(harness: &H, behaviour: &'static str, calls: &[Call]) -> Result<Verdict, Failure> {
     let Some(launcher) = Launcher::enter(harness).await else { return Ok(Verdict::Skipped) };
     let mut verdict = Verdict::Skipped;
+    if calls.contains(&Call::Decide) && !has_direct_writer(harness, behaviour).await? {
+        return Ok(verdict);
+    }
     for call in calls {
         for point in std::iter::successors(Some(0), |point| Some(next_point(*point))) {
             let mut scene = Scene::new(harness, behaviour).await?;

@@ -44,7 +44,10 @@ impl Restart<'_> {
     /// Recovers in a new instance, commits one more transaction, and checks that every record is visible once.
     pub(super) async fn run<H: SinkHarness>(&self, scene: &mut Scene<'_, H>) -> Result<(), Failure> {
         let limit = scene.hang_timeout();
-        let finished = timeout(limit, self.recover(scene)).await;
+        let finished = match self.trial.is_direct() {
+            true => timeout(limit, Box::pin(self.recover_directly(scene))).await,
+            false => timeout(limit, self.recover(scene)).await,
+        };
         finished.unwrap_or_else(|_| Err(scene.failure(format!("recovery did not finish within {limit:?}"))))
     }
 
@@ -80,6 +83,28 @@ impl Restart<'_> {
         }
         scene.expect_visible("after recovery and the next commit", &expected).await?;
         self.check_listings(scene, &process, &target, &committed).await
+    }
+
+    async fn recover_directly<H: SinkHarness>(&self, scene: &mut Scene<'_, H>) -> Result<(), Failure> {
+        let target = by_next_owner(&self.trial.context(&self.trial.target));
+        let committer = scene.ok("committer", scene.instance().await?.committer().await)?;
+        retrying(scene, "fence", || committer.fence(&target.client, target.epoch)).await?;
+        let mut expected: Vec<u64> = self.trial.earlier.iter().flat_map(|earlier| earlier.numbers.clone()).collect();
+        let staged = self.restore(scene, &self.trial.target, self.handles.target.as_deref())?;
+        let outcome = scene.settle(&committer, &staged).await?;
+        if outcome == ratified_protocol::Outcome::Committed {
+            expected.extend(&self.trial.target.numbers);
+        } else {
+            retrying(scene, "abort", || committer.abort(&target, Some(&staged.handle))).await?;
+        }
+        let when = format!("after recovery with the outcome {outcome:?}");
+        scene.expect_visible(&when, &expected).await?;
+
+        let mut process = scene.successor(&target).await?;
+        let next = scene.stage_directly(&mut process, &[NEXT_RECORD], Some(&target)).await?;
+        scene.decide(&mut process, &next).await?;
+        expected.push(NEXT_RECORD);
+        scene.expect_visible(&format!("{when} and the next commit"), &expected).await
     }
 
     async fn check_listings<H: SinkHarness>(
@@ -149,7 +174,7 @@ pub(super) async fn finish_commit<H: SinkHarness>(
 }
 
 /// Retries temporary errors, because a server needs time to notice that a connection is gone.
-async fn retrying<H: SinkHarness, T, F: Future<Output = Result<T, SinkError>>>(
+pub(super) async fn retrying<H: SinkHarness, T, F: Future<Output = Result<T, SinkError>>>(
     scene: &Scene<'_, H>,
     call: &str,
     attempt: impl Fn() -> F,

@@ -10,7 +10,7 @@ use super::{
     scene::{CLIENT, Handle, Process, Scene},
 };
 use crate::{
-    connector::{SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext},
+    connector::{CommitOrder, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext},
     error::SinkError,
 };
 
@@ -35,6 +35,8 @@ pub(super) enum Call {
     FirstCommit,
     Commit,
     Abort,
+    /// The commit of a direct writer.
+    Decide,
 }
 
 impl Call {
@@ -42,7 +44,7 @@ impl Call {
     pub(super) const COMMITS: [Self; 2] = [Self::FirstCommit, Self::Commit];
 
     pub(super) fn is_commit(self) -> bool {
-        Self::COMMITS.contains(&self)
+        self == Self::Decide || Self::COMMITS.contains(&self)
     }
 }
 
@@ -55,6 +57,7 @@ impl fmt::Display for Call {
             Self::FirstCommit => "the first commit",
             Self::Commit => "commit",
             Self::Abort => "abort",
+            Self::Decide => "decide",
         })
     }
 }
@@ -84,9 +87,15 @@ impl Trial {
         Ok(Self { call, client: scene.client(CLIENT)?, epoch: Epoch::FIRST, earlier, target })
     }
 
+    pub(super) fn is_direct(&self) -> bool {
+        self.call == Call::Decide
+    }
+
     /// The context of a prepared transaction.
     pub(super) fn context(&self, planned: &Planned) -> TxnContext {
-        TxnContext::new(self.client.clone(), planned.id, self.epoch).with_checkpoint(Some(CheckpointId::new(1)))
+        let order = if self.is_direct() { CommitOrder::Sequential } else { CommitOrder::Unspecified };
+        let txn = TxnContext::new(self.client.clone(), planned.id, self.epoch).with_commit_order(order);
+        txn.with_checkpoint(Some(CheckpointId::new(1)))
     }
 }
 
@@ -111,11 +120,17 @@ impl<'t, H: SinkHarness> Session<'t, H> {
     pub(super) async fn advance(harness: &'t H, sink: &H::Sink, trial: &'t Trial) -> Result<Self, String> {
         let committer = sink.committer().await.map_err(|error| format!("committer: {error}"))?;
         committer.fence(&trial.client, trial.epoch).await.map_err(|error| format!("fence: {error}"))?;
-        let writer = sink.writer().await.map_err(|error| format!("writer: {error}"))?;
+        let writer = if trial.is_direct() {
+            let decider = sink.direct_writer().await.map_err(|error| format!("direct_writer: {error}"))?;
+            decider.ok_or("this instance has no direct writer")?.writer
+        } else {
+            sink.writer().await.map_err(|error| format!("writer: {error}"))?
+        };
         let process = Process { writer, committer };
         let mut session = Self { harness, trial, process, handle: None, handles: Handles::default() };
         if let Some(earlier) = &trial.earlier {
-            for call in Call::STAGING.into_iter().chain([Call::Commit]) {
+            for call in Call::STAGING.into_iter().chain(trial.is_direct().then_some(Call::Decide)).chain([Call::Commit])
+            {
                 session.step(call, earlier).await?;
             }
             session.handles.earlier = session.handles.target.take();
@@ -156,6 +171,7 @@ impl<'t, H: SinkHarness> Session<'t, H> {
             }
             (Call::PreCommit, Some(handle)) => writer.pre_commit(&prepared, handle).await,
             (Call::FirstCommit | Call::Commit, Some(handle)) => committer.commit(&prepared, handle).await.map(drop),
+            (Call::Decide, Some(handle)) => writer.decide(&prepared, handle).await,
             (Call::Abort, Some(handle)) => committer.abort(&prepared, Some(handle)).await,
         }
     }
