@@ -59,7 +59,9 @@
 //!
 //! # Writing a sink
 //!
-//! Implement [`TwoPhaseSink`], [`SinkWriter`] and [`SinkCommitter`], using the helpers in [`author`], and run the
+//! For a destination with atomic transactions, implement [`direct::DirectSink`].
+//!
+//! Otherwise implement [`TwoPhaseSink`], [`SinkWriter`] and [`SinkCommitter`], using the helpers in [`author`], and run the
 //! testkit. Return [`Committed::Already`] only with evidence from the destination that the data was published. Missing
 //! staged data is not such evidence.
 

@@ -19,6 +19,7 @@ pub use crate::postgres::{MirrorSink, cdc::CdcSource};
 pub use crate::{
     BoxError, Cause,
     author::Partition,
+    direct::{Direct, Spool},
     job::{
         CustomSource, DeadLetter, DeadLetterBudget, DirectorySource, Job, JsonLinesSource, LineSource, MemorySource,
         RetryPolicy, RunError, State,

@@ -10,6 +10,7 @@ mod connector;
 mod connectors;
 mod credential;
 mod deprecated;
+pub mod direct;
 mod error;
 pub mod half;
 mod handle;

@@ -1,4 +1,4 @@
-//! Building blocks for custom sinks.
+//! Building blocks for custom two-phase sinks. A destination with atomic transactions needs only [`direct`](crate::direct).
 //!
 //! * [`Current`] holds a writer's transaction and makes failures and cancelled calls sticky.
 //! * [`Version`] makes a handle reject formats it does not know.
@@ -9,6 +9,7 @@
 //! * [`Newest`] collects the result of [`list_visible`](crate::SinkCommitter::list_visible).
 //! * [`claims_in_directory`] keeps a client's [claims](crate::SinkCommitter::claims) in files.
 //! * [`Wrapped`] adds behaviour to another sink, and forwards everything else.
+//! * [`SpoolFile`] stages a transaction's bytes in a durable file.
 //! * [`FileError`], [`compare_file`] and [`blocking`] help with local disks.
 //!
 //! Test the finished sink with the `testkit` feature.
@@ -49,6 +50,7 @@ mod json;
 mod names;
 mod newest;
 mod partition;
+mod spool;
 mod version;
 
 use std::fmt::Display;
@@ -61,12 +63,16 @@ pub use self::{
     names::{Extension, MAX_EXTENSION_CHARS, MAX_TARGET_CHARS, NameError, TargetName, client_checksum},
     newest::Newest,
     partition::Partition,
+    spool::{Spool, SpoolFile},
     version::{Version, VersionUpTo},
 };
 
 pub use crate::connector::{Wrapped, WrappedCommitter, WrappedWriter, Wrapper};
 
-pub(crate) use self::disk::{checksum, of_writer, remedy};
+pub(crate) use self::{
+    disk::{checksum, of_writer, remedy},
+    spool::{FrameWriter, SpoolName},
+};
 use crate::error::SinkError;
 
 /// The permanent error of a commit whose data is neither staged nor published.

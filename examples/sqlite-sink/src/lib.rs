@@ -1,0 +1,94 @@
+//! An exactly-once SQLite sink.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use ratified::{
+    SinkError,
+    direct::{DirectSink, Marker},
+};
+use rusqlite::{Connection, Error, ErrorCode, OpenFlags, OptionalExtension, params_from_iter, types::Value};
+
+/// Inserts each record as a row of an existing table.
+pub struct SqliteSink<R> {
+    path: PathBuf,
+    table: String,
+    row: fn(&R) -> Vec<Value>,
+    reader: Mutex<Connection>,
+}
+
+impl<R> SqliteSink<R> {
+    /// Opens an existing database. `row` returns one value per column of the table.
+    pub fn open(path: impl AsRef<Path>, table: &str, row: fn(&R) -> Vec<Value>) -> Result<Self, SinkError> {
+        let path = path.as_ref().canonicalize()?;
+        // In WAL mode, reading a marker does not wait for an open transaction.
+        let setup = "PRAGMA journal_mode = WAL;
+                     CREATE TABLE IF NOT EXISTS ratified_markers (key TEXT PRIMARY KEY, value TEXT NOT NULL)";
+        let reader = Mutex::new(connect(&path, setup).map_err(classify)?);
+        Ok(Self { path, table: format!("\"{}\"", table.replace('"', "\"\"")), row, reader })
+    }
+}
+
+#[async_trait]
+impl<R: Send + Sync + 'static> DirectSink for SqliteSink<R> {
+    type Record = R;
+    type Transaction = Connection; // Closing a connection rolls its transaction back.
+
+    fn destination(&self) -> String {
+        format!("table {} in {}", self.table, self.path.display())
+    }
+
+    async fn begin(&self, _key: &str) -> Result<Connection, SinkError> {
+        connect(&self.path, "PRAGMA synchronous = FULL; BEGIN IMMEDIATE").map_err(classify)
+    }
+
+    async fn write(&self, db: &mut Connection, records: &[R]) -> Result<(), SinkError> {
+        let columns = records.first().map_or(0, |record| (self.row)(record).len());
+        let sql = format!("INSERT INTO {} VALUES ({})", self.table, vec!["?"; columns].join(", "));
+        let mut insert = db.prepare(&sql).map_err(classify)?;
+        for (index, record) in records.iter().enumerate() {
+            insert.execute(params_from_iter((self.row)(record))).map_err(|error| classify(error).at_record(index))?;
+        }
+        Ok(())
+    }
+
+    async fn commit(&self, db: Connection, marker: Marker<'_>) -> Result<(), SinkError> {
+        let Marker { key, previous, value, .. } = marker;
+        let changed = match previous {
+            None => db.execute("INSERT OR IGNORE INTO ratified_markers VALUES (?, ?)", [key, value]),
+            Some(old) => {
+                db.execute("UPDATE ratified_markers SET value = ? WHERE key = ? AND value = ?", [value, key, old])
+            }
+        };
+        if changed.map_err(classify)? != 1 {
+            return Err(marker.conflict());
+        }
+        db.execute_batch("COMMIT").map_err(classify)
+    }
+
+    async fn marker(&self, key: &str) -> Result<Option<String>, SinkError> {
+        let db = self.reader.lock().unwrap_or_else(PoisonError::into_inner);
+        let value = db.query_row("SELECT value FROM ratified_markers WHERE key = ?", [key], |row| row.get(0));
+        value.optional().map_err(classify)
+    }
+}
+
+fn connect(path: &Path, setup: &str) -> Result<Connection, Error> {
+    let db = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
+    db.busy_timeout(Duration::from_secs(1))?;
+    db.execute_batch(setup)?;
+    Ok(db)
+}
+
+fn classify(error: Error) -> SinkError {
+    use ErrorCode::{ConstraintViolation, DatabaseBusy, DiskFull, SystemIoFailure, TooBig, TypeMismatch};
+    match error.sqlite_error_code() {
+        Some(ConstraintViolation | TypeMismatch | TooBig) => SinkError::invalid_record(error),
+        Some(DatabaseBusy | DiskFull | SystemIoFailure) => SinkError::indeterminate(error),
+        _ => SinkError::unusable(error),
+    }
+}

@@ -1,0 +1,104 @@
+//! The job's continuity records, kept inside the marker.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use ratified_protocol::ClientName;
+
+use super::{
+    DirectSink,
+    markers::Markers,
+    state::{Changes, State},
+};
+use crate::{connector::ClaimStore, error::SinkError};
+
+/// The key prefixes of `runtime/continuity/records.rs`.
+const CLAIM: &str = "claim_";
+const COMMIT: &str = "commit_";
+
+pub(super) struct MarkerClaims<S> {
+    pub(super) markers: Arc<Markers<S>>,
+    pub(super) client: ClientName,
+}
+
+impl<S: DirectSink> MarkerClaims<S> {
+    /// The stored state with this process's deferred changes.
+    async fn view(&self) -> Result<State, SinkError> {
+        let deferred = self.markers.local(&self.client, |local| local.deferred.clone());
+        let stored = self.markers.read(&self.client).await?;
+        let mut state = stored.map_or_else(|| State::new(self.client.as_str()), |stored| stored.state);
+        state.change_claims(&deferred);
+        Ok(state)
+    }
+
+    /// Leaves a change to the commit of a transaction, if it belongs to one.
+    ///
+    /// Other processes need not see such a change earlier: their own claim makes that commit fail. A spooled transaction
+    /// defers its record too, because the job's first sink may hold the database's only write lock.
+    fn defer(&self, key: &str, value: Option<&[u8]>) -> bool {
+        self.markers.local(&self.client, |local| {
+            let is_of_spooled = value.is_some() && local.spooled.is_some_and(|txn| key == format!("{COMMIT}{txn}"));
+            let is_deferred = local.open.is_some() || is_of_spooled;
+            if is_deferred {
+                local.deferred.insert(key.to_owned(), value.map(<[u8]>::to_vec));
+            } else {
+                local.deferred.remove(key);
+            }
+            is_deferred
+        })
+    }
+
+    async fn store(&self, key: &str, value: Option<&[u8]>) -> Result<(), SinkError> {
+        let changes = Changes::from([(key.to_owned(), value.map(<[u8]>::to_vec))]);
+        let change = |state: &mut State| {
+            state.change_claims(&changes);
+            true
+        };
+        self.markers.update(&self.client, change).await
+    }
+}
+
+#[async_trait]
+impl<S: DirectSink> ClaimStore for MarkerClaims<S> {
+    async fn list(&self) -> Result<Vec<String>, SinkError> {
+        Ok(self.view().await?.claim_keys())
+    }
+
+    async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
+        self.view().await?.claim(key)
+    }
+
+    async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
+        let is_claim = key.starts_with(CLAIM);
+        if is_claim {
+            self.markers.local(&self.client, |local| local.claim = Some(key.to_owned()));
+        }
+        if self.defer(key, Some(value)) {
+            return Ok(());
+        }
+        let stored = self.store(key, Some(value)).await;
+        // A job takes its claim before it calls `fence`, and a frozen owner may hold the lock.
+        if is_claim && matches!(stored, Err(SinkError::Retry { .. })) {
+            self.markers.sink.evict(self.client.as_str()).await?;
+        }
+        stored
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), SinkError> {
+        if self.defer(key, None) || !self.view().await?.has_claim(key) {
+            return Ok(());
+        }
+        self.store(key, None).await
+    }
+
+    async fn forget_commits(&self) -> Result<(), SinkError> {
+        if self.markers.read(&self.client).await?.is_none() {
+            return Ok(());
+        }
+        let forget = |state: &mut State| {
+            state.forget_commits();
+            true
+        };
+        self.markers.update(&self.client, forget).await
+    }
+}

@@ -1,0 +1,150 @@
+//! Reads and replaces markers. Every write is a compare-and-set, so any change by another process ends a transaction
+//! that is still open. That one rule settles commits, fences frozen owners and excludes a second copy.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use ratified_protocol::{ClientName, TxnId};
+
+use super::{
+    DirectSink, Marker,
+    state::{Changes, State},
+};
+use crate::error::SinkError;
+
+/// Conflicts in a row before the caller's own retry policy takes over.
+pub(super) const MAX_CONFLICTS: usize = 8;
+
+/// A marker as it was read.
+pub(super) struct Stored {
+    pub(super) text: String,
+    pub(super) state: State,
+}
+
+/// What this process knows about a client.
+#[derive(Default)]
+pub(super) struct Local {
+    /// The open direct transaction. A separate write would wait for its lock, or make its commit fail.
+    pub(super) open: Option<TxnId>,
+    /// The last spooled transaction, until it is applied or aborted.
+    pub(super) spooled: Option<TxnId>,
+    /// Changes that the next write of the marker includes.
+    pub(super) deferred: Changes,
+    /// The key of the claim that this process has taken.
+    pub(super) claim: Option<String>,
+}
+
+pub(super) struct Markers<S> {
+    pub(super) sink: S,
+    /// Serializes the writes of this process, which would otherwise conflict with each other.
+    pub(super) writing: tokio::sync::Mutex<()>,
+    is_validated: AtomicBool,
+    clients: Mutex<HashMap<ClientName, Local>>,
+}
+
+impl<S: DirectSink> Markers<S> {
+    pub(super) fn new(sink: S) -> Self {
+        let (writing, is_validated, clients) = Default::default();
+        Self { sink, writing, is_validated, clients }
+    }
+
+    pub(super) fn local<T>(&self, client: &ClientName, access: impl FnOnce(&mut Local) -> T) -> T {
+        access(self.clients.lock().unwrap_or_else(PoisonError::into_inner).entry(client.clone()).or_default())
+    }
+
+    pub(super) async fn read(&self, client: &ClientName) -> Result<Option<Stored>, SinkError> {
+        let Some(text) = self.sink.marker(client.as_str()).await? else { return Ok(None) };
+        Ok(Some(Stored { state: State::decode(client.as_str(), &text)?, text }))
+    }
+
+    /// Reads the marker for a write, and creates it if necessary. The caller holds `writing`.
+    pub(super) async fn read_or_create(&self, client: &ClientName) -> Result<Stored, SinkError> {
+        let stored = match self.read(client).await? {
+            Some(stored) => stored,
+            None => {
+                let created = self.commit_alone(client, None, &State::new(client.as_str()).revise()?).await;
+                // Another process may have created it first.
+                match self.read(client).await? {
+                    Some(stored) => stored,
+                    None => return created.and(Err(self.faulty("commit succeeded, but marker returns nothing"))),
+                }
+            }
+        };
+        if !self.is_validated.load(Ordering::SeqCst) {
+            self.validate(client, &stored.text).await?;
+            self.is_validated.store(true, Ordering::SeqCst);
+        }
+        Ok(stored)
+    }
+
+    /// Requires two commits to fail. A missing comparison would otherwise show only in a rare race, as duplicates.
+    async fn validate(&self, client: &ClientName, value: &str) -> Result<(), SinkError> {
+        for (previous, fault) in [
+            (None, "commit created a marker that already exists; put markers under a unique key"),
+            (
+                Some("{}"),
+                "commit replaced a marker that differs from Marker::previous; return Marker::conflict instead",
+            ),
+        ] {
+            let transaction = self.sink.begin(client.as_str()).await?;
+            if self.sink.commit(transaction, Marker { key: client.as_str(), previous, value }).await.is_ok() {
+                return Err(self.faulty(fault));
+            }
+        }
+        Ok(())
+    }
+
+    fn faulty(&self, fault: &str) -> SinkError {
+        SinkError::unusable(format!("the sink of {} is not exactly once: {fault}", self.sink.destination()))
+    }
+
+    async fn commit_alone(&self, client: &ClientName, previous: Option<&str>, value: &str) -> Result<(), SinkError> {
+        let transaction = self.sink.begin(client.as_str()).await?;
+        self.sink.commit(transaction, Marker { key: client.as_str(), previous, value }).await
+    }
+
+    /// Commits a transaction with the next state and the deferred changes, unless the marker differs from `previous`.
+    pub(super) async fn commit(
+        &self,
+        client: &ClientName,
+        transaction: S::Transaction,
+        previous: &str,
+        mut next: State,
+    ) -> Result<(), SinkError> {
+        let deferred = self.local(client, |local| local.deferred.clone());
+        next.change_claims(&deferred);
+        let value = next.revise()?;
+        self.sink.commit(transaction, Marker { key: client.as_str(), previous: Some(previous), value: &value }).await?;
+        self.local(client, |local| local.deferred.retain(|key, value| deferred.get(key) != Some(value)));
+        Ok(())
+    }
+
+    /// Changes the marker in a transaction of its own. `change` returns whether there is anything to write.
+    pub(super) async fn update(
+        &self,
+        client: &ClientName,
+        change: impl Fn(&mut State) -> bool + Send,
+    ) -> Result<(), SinkError> {
+        let _writing = self.writing.lock().await;
+        let mut stored = self.read_or_create(client).await?;
+        let mut conflicts = 0;
+        loop {
+            let Stored { text, mut state } = stored;
+            if !change(&mut state) {
+                return Ok(());
+            }
+            let transaction = self.sink.begin(client.as_str()).await?;
+            let Err(error) = self.commit(client, transaction, &text, state).await else { return Ok(()) };
+            stored = self.read_or_create(client).await?;
+            conflicts += 1;
+            if stored.text == text || conflicts == MAX_CONFLICTS {
+                return Err(error);
+            }
+        }
+    }
+}
