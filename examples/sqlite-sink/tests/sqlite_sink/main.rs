@@ -6,4 +6,5 @@ mod contract;
 mod jobs;
 mod program;
 mod support;
+mod takeover;
 mod write_ahead;
