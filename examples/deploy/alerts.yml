@@ -23,7 +23,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "a transaction has been PREPARED for {{ $value | humanizeDuration }}"
-          description: Its job stopped between checkpoint and commit. Restarting the job finishes it without loss. The command shows the owner and the alternatives.
+          description: Its job stopped between checkpoint and commit, or cannot reach the destination that decides it. A running job that reaches its sinks finishes it without loss. The command shows the owner and the alternatives.
           runbook: docs/operations/troubleshooting.md#resolve-a-stuck-transaction
           run: ratify stuck --older-than 10m
           page: "{{ $labels.instance }}/ui#/stuck?olderThanMs=600000"

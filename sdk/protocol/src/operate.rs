@@ -191,12 +191,15 @@ pub struct WaitsFor {
     /// With ACKS: the participants that have not acknowledged.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub participants: Vec<ParticipantName>,
+    /// For a direct commit: the sink whose own commit decides the transaction. The job supplies this text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deciding_sink: Option<String>,
 }
 
 impl WaitsFor {
     /// Creates the value. `participants` applies to ACKS only.
     pub fn new(kind: WaitsForKind, participants: Vec<ParticipantName>) -> Self {
-        Self { kind: kind.into(), participants }
+        Self { kind: kind.into(), participants, deciding_sink: None }
     }
 }
 

@@ -96,6 +96,11 @@ async fn furnish(ratifyd: &Ratifyd) {
     raw.put(&path, begin).await.ok(201);
     // "<b>bold</b>"
     raw.post(&format!("{path}/prepare"), json!({"epoch": epoch, "payload": "PGI+Ym9sZDwvYj4="})).await.ok(200);
+    let length = u32::try_from(HOSTILE.len()).unwrap().to_le_bytes();
+    let payload = [b"\x02\x02\0\0\0\0", &length[..], HOSTILE.as_bytes(), b"\x01\0\0\x007\x02\0\0\0\x017"].concat();
+    let direct = Session::open(&raw, "direct", 1).await;
+    direct.begin(2, json!({})).await.ok(201);
+    direct.prepare(2, json!({"payload": STANDARD.encode(payload)})).await.ok(200);
     let why = json!({"reason": HOSTILE, "actor": HOSTILE});
     raw.post("/v1/participants/gone/retire", why).await.ok(200);
 }
@@ -150,6 +155,10 @@ async fn every_page_is_accessible_in_both_schemes_and_texts_of_others_stay_text(
             assert!(!shown.contains(['\u{1b}', '\u{202e}']), "{page}: {shown}");
         }
         visit(&browser, &ratifyd, "stuck?olderThanMs=0").await;
+        let shown = text(&browser, "main").await;
+        for part in ["its job to settle it in", "the job will settle the transaction when it starts and reaches"] {
+            assert!(shown.contains(&format!("{part} {SHOWN}")), "{shown}");
+        }
         browser.run("document.querySelector('td.acts button').click()").await;
         browser.until("document.activeElement.id === 'dialog-reason'").await;
         assert_eq!(barriers(&browser).await, json!([]), "{scheme}: the dialog");

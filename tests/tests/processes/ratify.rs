@@ -7,6 +7,7 @@ use std::{
     process::{Command, Stdio},
 };
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use ratified_servers::Authority;
 use ratified_tests::{
     binary,
@@ -223,6 +224,58 @@ async fn an_abort_that_waits_for_a_participant_names_the_next_step() {
     jobs[0].begin(2, json!({"participants": ["shard"], "timeoutMs": 600_000})).await.ok(201);
     let aborted = shell.told(&format!("resolve abort orders.0 {} --reason gone --yes", id(2)));
     assert!(aborted.contains("ABORTING and stays in `ratify stuck`") && aborted.contains("start shard"), "{aborted}");
+}
+
+/// A PREPARED direct commit of the client `orders`, which this sink decides.
+async fn direct_commit(sink: &str) -> (Ratifyd, Shell, Session) {
+    let ratifyd = Ratifyd::start(Config::new()).await;
+    let length = u32::try_from(sink.len()).unwrap().to_le_bytes();
+    let payload = [b"\x02\x02\0\0\0\0", &length[..], sink.as_bytes(), b"\x01\0\0\x007\x02\0\0\0\x017"].concat();
+    let job = Session::open(&ratifyd.raw(), "orders", 1).await;
+    job.begin(1, json!({"participants": ["orders"]})).await.ok(201);
+    job.prepare(1, json!({"checkpointId": 42, "payload": STANDARD.encode(payload)})).await.ok(200);
+    let shell = Shell { url: ratifyd.url() };
+    (ratifyd, shell, job)
+}
+
+#[tokio::test]
+async fn every_view_of_a_direct_commit_says_that_its_destination_decides() {
+    let (_ratifyd, shell, _job) = direct_commit("table t\u{1b}[2J\n").await;
+    let (id, sink) = (id(1), r"table t\u{1b}[2J\n");
+    let expect = |line: &str, parts: &[&str]| {
+        let output = shell.told(line);
+        assert!(parts.iter().all(|part| output.contains(part)) && !output.contains('\u{1b}'), "{line}: {output}");
+    };
+    let waiting = format!("its job to settle it in {sink}");
+    let settles = format!("the job will settle the transaction when it starts and reaches {sink};");
+    expect("stuck --older-than 0s", &[&waiting, &settles]);
+    expect(&format!("show orders {id}"), &[&settles]);
+    // Earlier clients know this kind, and ignore the new field.
+    let waits_for = json!({"kind": "JOB_COMMIT", "decidingSink": "table t\u{1b}[2J\n"});
+    assert_eq!(shell.json("stuck --older-than 0s")["items"][0]["waitsFor"], waits_for);
+
+    let decides = format!("the destination decides, not the coordinator: this changes nothing in {sink}.");
+    for (outcome, contradiction) in [("commit", "has not committed"), ("abort", "has committed")] {
+        let stops = format!("{contradiction} the transaction, the job stops at once and at every later start");
+        for which in [format!("orders {id}"), "--prefix orders --older-than 0s --expect 1".to_owned()] {
+            expect(&format!("resolve {outcome} {which} --reason test --dry-run"), &[&decides, &stops]);
+        }
+    }
+    let forget = shell.run("forget orders --reason test --yes");
+    assert!(forget.code == 4 && forget.stderr.contains("start the job once to settle them"), "{forget:?}");
+
+    expect(&format!("resolve abort orders {id} --reason test --yes"), &["ABORTING"]);
+    let compares = format!("compares the forced outcome with the marker in {sink};");
+    expect("stuck --older-than 0s", &[&compares, &format!("neither commits nor undoes it in {sink}.")]);
+}
+
+#[tokio::test]
+async fn a_settled_direct_commit_waits_like_any_other_and_a_long_sink_name_is_cut() {
+    let (_ratifyd, shell, job) = direct_commit(&"€".repeat(1000)).await;
+    job.commit(1, json!({})).await.ok(202);
+    let item = &shell.json("stuck --older-than 0s")["items"][0];
+    assert_eq!(item["waitsFor"]["decidingSink"], "€".repeat(66));
+    assert_eq!(item["choices"][0]["means"], "start orders to apply and acknowledge the outcome");
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use ratified_protocol::{ActKind, ClientItem, ClientName, Code, Outcome, Standing};
 
-use super::{Judged, means};
+use super::{Judged, means, resolve::decider_of};
 use crate::{
     effect::{Operate, Ticket},
     paged::Paged,
@@ -26,9 +26,10 @@ impl Step<'_> {
     pub(crate) fn forget_settled(&mut self, name: &ClientName, operate: &Operate) -> Result<ClientItem, Refusal> {
         let unfinished = self.client(name).map_or(0, |c| c.txns().len());
         if unfinished > 0 {
+            let is_direct = self.client(name).is_some_and(|c| c.txns().values().any(|txn| decider_of(txn).is_some()));
+            let remedy = if is_direct { "start the job once to settle them" } else { "resolve them first" };
             let detail = format!(
-                "{name} has {unfinished} unfinished transactions; list them with `ratify show \
-                 {name}` and resolve them first"
+                "{name} has {unfinished} unfinished transactions; list them with `ratify show {name}` and {remedy}"
             );
             return Err(self.refuse(name, Code::ClientBusy, detail));
         }

@@ -31,6 +31,36 @@ pub(super) fn resolve(
     }
 }
 
+/// What forcing the outcome of a direct commit does.
+pub(super) fn force(outcome: Outcome, sink: &str) -> String {
+    let contradiction = if outcome == Outcome::Committed { "has not committed" } else { "has committed" };
+    format!(
+        "the destination decides, not the coordinator: this changes nothing in {sink}. If the marker there shows that it \
+         {contradiction} the transaction, the job stops at once and at every later start"
+    )
+}
+
+/// What starting the job does to a direct commit that it has not settled.
+pub(super) fn settle(state: TxnState, sink: &str) -> String {
+    match state {
+        TxnState::Prepared => format!(
+            "the job will settle the transaction when it starts and reaches {sink}; nothing is lost or duplicated"
+        ),
+        _ => format!(
+            "the job compares the forced outcome with the marker in {sink}; it continues if they agree, and stops otherwise"
+        ),
+    }
+}
+
+/// What retiring participants does to a direct commit.
+pub(super) fn retire_direct(names: &[ParticipantName], sink: &str) -> String {
+    format!(
+        "the transaction stops waiting for {}. This neither commits nor undoes it in {sink}. Possible data loss: data \
+         staged in the job's other sinks is never published or cleaned up. New transactions cannot use a retired participant",
+        list(names)
+    )
+}
+
 /// What aborting does to what a group is asked for.
 pub(super) fn discard(group: &ParticipantName) -> String {
     format!("the message is discarded even if the local transaction of {group} committed; check that transaction first")

@@ -1,6 +1,8 @@
 //! resolve: an operator's decision, by the same outcome table as a client's.
 
-use ratified_protocol::{ActKind, ClientName, Code, EndReason, Outcome, ParticipantName, TxnId, TxnState};
+use ratified_protocol::{
+    ActKind, ClientName, Code, EndReason, Outcome, ParticipantName, TxnId, TxnState, deciding_sink,
+};
 
 use super::{Judged, means};
 use crate::{
@@ -8,6 +10,8 @@ use crate::{
     effect::{Operate, Success},
     step::{Refusal, Step, TxnResult},
 };
+
+const MAX_SINK_NAME_BYTES: usize = 200;
 
 /// What is asked for, and in which state only.
 type Asked = (Outcome, Option<TxnState>);
@@ -69,10 +73,17 @@ impl Step<'_> {
 /// What a decision does to the job of an undecided transaction.
 pub(super) fn means_of(txn: &Transaction, outcome: Outcome, members: &[ParticipantName]) -> String {
     let asked = txn.record().check_back.as_ref().filter(|_| outcome == Outcome::Aborted);
-    match asked {
-        Some(asked) => means::discard(&asked.group),
-        None => means::resolve(outcome, txn.state(), txn.record().checkpoint_id, members),
+    match (asked, decider_of(txn)) {
+        (Some(asked), _) => means::discard(&asked.group),
+        (None, Some(sink)) => means::force(outcome, sink),
+        (None, None) => means::resolve(outcome, txn.state(), txn.record().checkpoint_id, members),
     }
+}
+
+/// The sink that decides a direct commit. The name is cut, since any client can send a payload.
+pub(super) fn decider_of(txn: &Transaction) -> Option<&str> {
+    let name = deciding_sink(txn.payload()?)?;
+    (0..=name.len().min(MAX_SINK_NAME_BYTES)).rev().find_map(|end| name.get(..end))
 }
 
 fn repeated(state: TxnState) -> Judged {

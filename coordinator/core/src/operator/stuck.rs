@@ -3,11 +3,14 @@
 use std::ops::Bound;
 
 use ratified_protocol::{
-    Choice, ChoiceKind, ClientName, List, NameSet, Outcome, ParticipantName, StuckItem, TxnId, TxnState, WaitsFor,
-    WaitsForKind,
+    Choice, ChoiceKind, ClientName, EndReason, List, NameSet, Outcome, ParticipantName, StuckItem, TxnId, TxnState,
+    WaitsFor, WaitsForKind,
 };
 
-use super::{means, resolve::means_of};
+use super::{
+    means,
+    resolve::{decider_of, means_of},
+};
 use crate::{
     book::{Since, Transaction},
     effect::{Page, StuckFilter},
@@ -57,12 +60,13 @@ impl Step<'_> {
         let mut view = txn.view(name, id, now);
         view.payload_omitted = view.payload.take().is_some();
         let missing: Vec<_> = txn.missing_acks().cloned().collect();
-        let (waits_for, choices) = if client.is_held() {
+        let (mut waits_for, choices) = if client.is_held() {
             let accept = Choice::new(ChoiceKind::Accept, means::ACCEPT.to_owned());
             (WaitsFor::new(WaitsForKind::Accept, Vec::new()), vec![accept])
         } else {
             (waits_for(txn, &missing), choices(txn, &missing))
         };
+        waits_for.deciding_sink = decider_of(txn).map(str::to_owned);
         let mut item = StuckItem::new(view, now.millis_since(since), waits_for, choices);
         item.owner = client.owner();
         item.opened_by = client.opened_by().map(ToString::to_string);
@@ -84,14 +88,24 @@ fn waits_for(txn: &Transaction, missing: &[ParticipantName]) -> WaitsFor {
 fn choices(txn: &Transaction, missing: &[ParticipantName]) -> Vec<Choice> {
     let members: Vec<_> = txn.members().cloned().collect();
     let asked = txn.record().check_back.as_ref().filter(|_| txn.state() == TxnState::Prepared);
-    let start = asked.map_or_else(|| means::start(txn.state(), missing), |asked| means::answer(&asked.group));
+    let decider = decider_of(txn);
+    let is_settled = txn.record().decision.as_ref().is_some_and(|decision| decision.reason != EndReason::Operator);
+    let start = match (asked, decider) {
+        (Some(asked), _) => means::answer(&asked.group),
+        (None, Some(sink)) if !is_settled => means::settle(txn.state(), sink),
+        (None, _) => means::start(txn.state(), missing),
+    };
     let start = Choice::new(ChoiceKind::StartJob, start);
     let abort = || Choice::new(ChoiceKind::Abort, means_of(txn, Outcome::Aborted, &members));
     let commit = || Choice::new(ChoiceKind::Commit, means_of(txn, Outcome::Committed, &members));
     match txn.state() {
         TxnState::Open => vec![start, abort()],
         TxnState::Prepared => vec![start, commit(), abort()],
-        _ => vec![start, Choice::new(ChoiceKind::Retire, means::retire(missing, None))],
+        _ => {
+            let retire =
+                decider.map_or_else(|| means::retire(missing, None), |sink| means::retire_direct(missing, sink));
+            vec![start, Choice::new(ChoiceKind::Retire, retire)]
+        }
     }
 }
 

@@ -33,10 +33,12 @@ const COLUMNS = [
   column("Transaction"), column("State"), column("Waiting for", "words"), column("Owner", "names"), column("Last seen"), actions,
 ];
 
+const needsNote = ({ kind, decidingSink }) => kind === "ACKS" || decidingSink !== undefined;
+
 const row = (item) => [item.txn.clientName + item.txn.txnId, [
   transaction(item.txn),
   since(item),
-  [waits(item), item.waitsFor.kind === "ACKS" && h("p", { class: "note" }, `Next: ${plain(item.choices[0].means)}.`)],
+  [waits(item), needsNote(item.waitsFor) && h("p", { class: "note" }, `Next: ${plain(item.choices[0].means)}.`)],
   [other(item.owner), item.openedBy && h("span", { class: "id" }, plain(item.openedBy))],
   ago(item.clientSeenMs),
   choicesOf(item),
@@ -46,11 +48,12 @@ const row = (item) => [item.txn.clientName + item.txn.txnId, [
 export const since = (item) => [standing(item.txn.state), h("span", { class: "since" }, `age ${age(item.sinceMs)}`)];
 
 /** What it waits for. */
-export function waits({ txn, waitsFor: { kind, participants = [] } }) {
+export function waits({ txn, waitsFor: { kind, participants = [], decidingSink } }) {
   const rest = participants.length - LISTED;
   const names = participants.slice(0, LISTED).join(", ") + (rest > 0 ? ` and ${rest} more` : "");
+  const commit = decidingSink === undefined ? "its job to commit" : `its job to settle it in ${plain(decidingSink)}`;
   const told = {
-    JOB: "its job", JOB_COMMIT: "its job to commit", CHECK: `a check result from ${txn.checkBack?.group ?? "its group"}`,
+    JOB: "its job", JOB_COMMIT: commit, CHECK: `a check result from ${txn.checkBack?.group ?? "its group"}`,
     ACKS: `acknowledgement from ${names}`, ACCEPT: "an operator to accept the restore",
   };
   return told[kind] ?? plain(kind);

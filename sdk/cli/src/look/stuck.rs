@@ -72,7 +72,10 @@ pub(crate) fn table(items: &[StuckItem]) -> Table {
 fn waits_for(item: &StuckItem) -> String {
     match item.waits_for.kind.known() {
         Some(WaitsForKind::Job) => "its job".to_owned(),
-        Some(WaitsForKind::JobCommit) => "its job to commit".to_owned(),
+        Some(WaitsForKind::JobCommit) => match &item.waits_for.deciding_sink {
+            Some(sink) => format!("its job to settle it in {sink}"),
+            None => "its job to commit".to_owned(),
+        },
         Some(WaitsForKind::Check) => {
             let group = item.txn.check_back.as_ref().map_or("its group", |asked| asked.group.as_str());
             format!("a check result from {group}")
