@@ -16,6 +16,7 @@ mod files;
 mod log;
 mod mutate;
 mod names;
+mod payload;
 mod pending;
 mod position;
 mod snapshot;
@@ -27,6 +28,7 @@ pub use files::{file_seeds, files};
 pub use log::{log, log_seeds};
 pub use mutate::Mutator;
 pub use names::{name_seeds, names};
+pub use payload::{payload, payload_seeds};
 pub use pending::{pending_file, pending_seeds};
 pub use position::{position, position_seeds};
 pub use snapshot::{snapshot, snapshot_seeds};
@@ -36,7 +38,7 @@ pub use store::{store_entry, store_seeds};
 pub type Target = (&'static str, fn(&[u8]), fn() -> Vec<Vec<u8>>);
 
 /// Every target.
-pub const TARGETS: [Target; 9] = [
+pub const TARGETS: [Target; 10] = [
     ("store_entry", store_entry, store_seeds),
     ("log", log, log_seeds),
     ("bodies", bodies, body_seeds),
@@ -44,6 +46,7 @@ pub const TARGETS: [Target; 9] = [
     ("snapshot", snapshot, snapshot_seeds),
     ("files", files, file_seeds),
     ("position", position, position_seeds),
+    ("payload", payload, payload_seeds),
     ("names", names, name_seeds),
     ("answers", answers, answer_seeds),
 ];

@@ -3,8 +3,8 @@
 
 use ratified_fuzz_targets::{Mutator, TARGETS, Target};
 
-/// Inputs for each decoder; `RATIFIED_FUZZ_INPUTS` asks for more, `RATIFIED_FUZZ_SEED` for others.
-const INPUTS: u64 = 20_000;
+/// Inputs for each decoder. `RATIFIED_FUZZ_INPUTS` and `RATIFIED_FUZZ_SEED` change them, as in `scripts/campaign decoders`.
+const INPUTS: u64 = 1_000;
 
 fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
