@@ -187,7 +187,7 @@ impl Brokers {
                 "OAUTHBEARER needs a token callback from Brokers::oauth".to_owned(),
             ));
         }
-        #[cfg(any(feature = "tls", feature = "tls-vendored", feature = "gssapi"))]
+        // For platforms on which it has not run at load time.
         crate::ffi::skip_openssl_cleanup();
         let created = Arc::new(config.create_with_context(context)?);
         if let Some(tokens) = &self.tokens {

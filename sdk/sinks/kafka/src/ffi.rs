@@ -2,6 +2,7 @@
 #![allow(unsafe_code, reason = "these calls have no safe binding")]
 
 mod admin;
+mod openssl;
 
 use std::{
     ffi::{CStr, CString},
@@ -17,20 +18,11 @@ use rdkafka::{
     types::RDKafkaRespErr,
 };
 
-pub(crate) use self::admin::{delete_offsets, topic_id};
+pub(crate) use self::{
+    admin::{delete_offsets, topic_id},
+    openssl::skip_openssl_cleanup,
+};
 use crate::oauth::OAuthToken;
-
-/// Stops OpenSSL from freeing its globals when the process exits. The threads of clients that are still closing use them,
-/// so a finished job could die of SIGSEGV. Only the first initialization in a process decides this.
-#[cfg(any(feature = "tls", feature = "tls-vendored", feature = "gssapi"))]
-pub(crate) fn skip_openssl_cleanup() {
-    const OPENSSL_INIT_NO_ATEXIT: u64 = 0x0008_0000;
-    unsafe extern "C" {
-        fn OPENSSL_init_crypto(options: u64, settings: *const std::ffi::c_void) -> std::ffi::c_int;
-    }
-    // SAFETY: these features link OpenSSL. The call is thread-safe and repeatable, and `settings` may be null.
-    unsafe { OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, ptr::null()) };
-}
 
 /// The leader epoch in which a record was written, or -1 if the broker reports none.
 pub(crate) fn leader_epoch(message: &BorrowedMessage<'_>) -> i32 {
