@@ -52,6 +52,7 @@ pub fn make(root: &Path, into: &Path, defects: &[Defect]) -> Result<(), Box<dyn 
     for member in move_members(&mut manifest) {
         read_below(root, Path::new(&member), &mut files)?;
     }
+    remove_optimization(&mut manifest);
     seed_files(defects, &mut files)?;
     add_unit_tests(defects, &mut files);
     let overlay: Vec<_> = files.extract_if(.., |path, _| path.starts_with(OVERLAY)).collect();
@@ -82,6 +83,14 @@ fn move_members(manifest: &mut Table) -> Vec<String> {
         }
     }
     members
+}
+
+/// The copy runs about one seed per defect, so optimizing its own packages would take longer than it saves.
+fn remove_optimization(manifest: &mut Table) {
+    let packages = manifest.get_mut("profile").and_then(|profiles| profiles.get_mut("dev")?.get_mut("package"));
+    if let Some(Value::Table(packages)) = packages {
+        packages.retain(|name, _| !name.starts_with("ratified-"));
+    }
 }
 
 fn read_below(root: &Path, directory: &Path, files: &mut Files) -> io::Result<()> {
@@ -187,7 +196,7 @@ mod tests {
         let change = Change { file, find: find.to_owned(), put: "if !SEEDED { FOUND }".to_owned() };
         let caught_by = Some(Test { target: CORE.to_owned(), name: "rules::tests::a_rule".to_owned() });
         let (name, breaks) = ("A".to_owned(), String::new());
-        Defect { name, breaks, seeds: None, model_checking: false, caught_by, changes: vec![change] }
+        Defect { name, breaks, seed: None, model_checking: false, caught_by, changes: vec![change] }
     }
 
     fn files(copy: &Path) -> Vec<(String, String)> {

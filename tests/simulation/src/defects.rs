@@ -13,8 +13,8 @@ pub struct Defect {
     pub name: String,
     /// What goes wrong.
     pub breaks: String,
-    /// The seeds, from 0, within which the seeded simulation finds it; `None`: it does not look for it.
-    pub seeds: Option<u64>,
+    /// A seed with which the seeded simulation finds it; `None`: it does not look for it.
+    pub seed: Option<u64>,
     /// Whether model checking finds it.
     #[serde(default)]
     pub model_checking: bool,
@@ -181,7 +181,7 @@ mod tests {
         Defect {
             name: name.to_owned(),
             breaks: String::new(),
-            seeds: Some(1),
+            seed: Some(1),
             model_checking: false,
             caught_by: None,
             changes: vec![change],
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn each_defect_of_the_list_is_looked_for() {
-        let forgotten = listed().into_iter().filter(|defect| defect.seeds.is_none() && defect.caught_by.is_none());
+        let forgotten = listed().into_iter().filter(|defect| defect.seed.is_none() && defect.caught_by.is_none());
         assert_eq!(forgotten.map(|defect| defect.name).collect::<Vec<_>>(), Vec::<String>::new());
     }
 

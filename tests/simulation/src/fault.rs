@@ -63,6 +63,18 @@ faults! {
     NoTakeOver,
     /// The client: commits with the epoch of the transaction's begin.
     CommitWithOldEpoch,
+    /// Direct commit: commits in the destination without preparing at the coordinator.
+    DecidesUnprepared,
+    /// Direct commit: commits in the destination although the prepare was rejected.
+    FailedPrepareIgnored,
+    /// Direct commit: reads the marker while the destination's transaction may still commit.
+    MarkerReadEarly,
+    /// Direct commit: takes an unknown outcome for an abort.
+    AbortPresumed,
+    /// Direct commit: takes an unknown outcome for a commit.
+    CommitPresumed,
+    /// Direct commit: resumes from the position that `open` returned before settling.
+    PositionFromOpen,
 }
 
 /// The faults of a run: none, or one.

@@ -10,7 +10,7 @@
 //! the core, each of which has to be [`caught`] by a test that the list names.
 //!
 //! ```text
-//! cargo test -p ratified-simulation               kept seeds, 20,000 fresh ones, model checking, defects of the models
+//! cargo test -p ratified-simulation               kept seeds, 1,000 fresh ones, model checking, defects of the models
 //! RATIFIED_SIM_SEEDS=200000 cargo test -p ratified-simulation --test seeded_simulation
 //! cargo run -p ratified-simulation --bin simulate -- --trace 42                  one seed with its trace
 //! cargo run -p ratified-simulation --bin seeded -- test --test core_defects    every defect of the core is found

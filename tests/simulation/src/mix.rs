@@ -49,6 +49,8 @@ pub struct Mix {
     pub records: u64,
     /// Jobs that keep their position in the coordinator.
     pub self_jobs: u64,
+    /// The first of these commits directly.
+    pub direct: bool,
     /// Callers that keep to no rule.
     pub strangers: u64,
     /// Instances of a group that is asked for what strangers prepare.
@@ -117,6 +119,12 @@ impl Mix {
             unnamed: *rng.clone().pick(&[UnnamedPolicy::LeaveAlone, UnnamedPolicy::Fail]),
             generations: rng.clone().permille(300),
             backup_at: *rng.clone().pick(&[None, Some(300), None, None, Some(600)]),
+            direct: {
+                let mut next = rng.clone();
+                next.next();
+                next.next();
+                next.coin()
+            },
             groups: {
                 let mut next = rng.clone();
                 next.next();

@@ -199,6 +199,18 @@ probes! {
     LoudFailure,
     /// A self-checkpointing job resumed at lastCommitted.
     SelfResumed,
+    /// A direct commit reported an error, and settling found it committed.
+    DirectErrorCommitted,
+    /// A direct commit reported an error, and settling found it aborted.
+    DirectErrorAborted,
+    /// `open` recorded a direct commit of an earlier owner.
+    DirectRecordedAtOpen,
+    /// `open` found that a prepared direct commit had aborted.
+    DirectAbortedAtOpen,
+    /// A job stopped because a forced commit is missing from the destination.
+    DirectMissing,
+    /// A job stopped because the destination has a commit that was forced to abort.
+    DirectUnrecorded,
     /// Staged data of an aborted transaction was found at open.
     StagedCleaned,
     /// A decision that somebody was told of was not in the backup that was put back.

@@ -1,16 +1,23 @@
-//! The proof that the tests are not blind: each seeded defect has to be found, within so many seeds.
+//! The proof that the tests are not blind: each seeded defect has to be found.
+
+use std::collections::{HashSet, VecDeque};
+
+use stateright::{Expectation, Model};
 
 use crate::{
     defects::listed,
     fault::Faults,
-    model_checking::Space,
-    run::{Campaign, campaign},
+    model_checking::{Space, properties},
+    run::{campaign, run},
 };
+
+/// The rarest defect shows in about one of 1,000 seeds.
+const MAX_SEEDS: u64 = 10_000;
 
 /// What found a defect.
 #[derive(Debug, Default)]
 pub struct Finding {
-    /// How many seeds the seeded simulation needed, and what it saw.
+    /// The first seed with which the seeded simulation found it, and what it saw.
     pub simulation: Option<(u64, String)>,
     /// Which property model checking saw broken, and after how many steps.
     pub model_checking: Option<(usize, String)>,
@@ -32,40 +39,56 @@ impl Finding {
 /// nothing, it has to go through everything.
 pub fn find(fault: Faults, seeds: u64, threads: usize) -> Finding {
     let is_seen = listed().iter().any(|defect| defect.name == fault.name() && defect.model_checking);
-    Finding {
-        simulation: simulate(fault, seeds, threads),
-        model_checking: is_seen.then(|| check(fault, threads)).flatten(),
-    }
+    Finding { simulation: simulate(fault, seeds, threads), model_checking: is_seen.then(|| check(fault)).flatten() }
 }
 
 /// Looks for a defect with at most so many seeds.
 pub fn simulate(fault: Faults, seeds: u64, threads: usize) -> Option<(u64, String)> {
-    let all: Campaign = campaign(0..seeds, fault, threads);
-    all.failure.map(|(seed, what)| (seed + 1, what))
+    campaign(0..seeds, fault, threads).failure
+}
+
+/// Whether the simulation finds a defect. The recorded seed saves the search, until a change alters that seed's run.
+pub fn is_found(fault: Faults, recorded: u64, threads: usize) -> bool {
+    run(recorded, fault, false).violation.is_some()
+        || simulate(fault, MAX_SEEDS, threads)
+            .inspect(|(seed, what)| println!("{}: record seed {seed} in place of {recorded} ({what})", fault.name()))
+            .is_some()
 }
 
 /// Looks for a defect of the state machine in every order of everything, within small bounds.
-pub fn check(fault: Faults, threads: usize) -> Option<(usize, String)> {
+/// Both spaces share one breadth-first search, which ends at the first violation. Stateright would finish its block of states.
+pub fn check(fault: Faults) -> Option<(usize, String)> {
     if !matches!(fault, Faults::Core(_)) {
         return None;
     }
-    [Space::prepared(), Space::two()].into_iter().find_map(|space| {
-        let (property, _, way) = space.with(fault).search(threads).broken?;
-        Some((way.len(), property))
-    })
+    let spaces = [Space::prepared().with(fault), Space::two().with(fault)];
+    let mut invariants = properties::all();
+    invariants.retain(|property| property.expectation == Expectation::Always);
+    let starts = spaces.iter().enumerate().map(|(index, space)| (index, space.init_states().remove(0), 0));
+    let (mut queue, mut seen) = (starts.collect::<VecDeque<_>>(), HashSet::new());
+    while let Some((index, state, steps)) = queue.pop_front() {
+        let space = &spaces[index];
+        for next in space.next_states(&state).into_iter().filter(|next| seen.insert((index, next.fingerprint()))) {
+            if let Some(broken) = invariants.iter().find(|invariant| !(invariant.condition)(space, &next)) {
+                return Some((steps + 1, broken.name.to_owned()));
+            }
+            queue.push_back((index, next, steps + 1));
+        }
+    }
+    None
 }
 
-/// The seeds within which the seeded simulation finds each defect of the store double and of the client model, by name.
+/// A seed with which the seeded simulation finds each defect of the store double and of the client model, by name.
 ///
 /// # Panics
-/// A line of the record is not of the form `name seeds`.
+/// A line of the record is not of the form `name seed`.
 pub fn recorded() -> Vec<(String, u64)> {
     let lines = include_str!("../faults.txt").lines().map(str::trim);
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines
         .map(|line| {
-            let (name, seeds) = line.split_once(' ').unwrap_or_else(|| panic!("{line}"));
-            (name.to_owned(), seeds.parse().unwrap())
+            let (name, seed) = line.split_once(' ').unwrap_or_else(|| panic!("{line}"));
+            (name.to_owned(), seed.parse().unwrap())
         })
         .collect()
 }

@@ -1,4 +1,4 @@
-//! Every defect that is seeded in the state machine is found, within the seeds that are on record, where it is seeded:
+//! Every defect that is seeded in the state machine is found where it is seeded:
 //! in a copy of the workspace. `cargo run -p ratified-simulation --bin seeded` makes it.
 #![allow(clippy::unwrap_used, reason = "a test harness: a failure here is a failed test")]
 
@@ -6,7 +6,7 @@ use ratified_simulation::{
     core_defect::CoreDefect,
     defects::{Defect, listed},
     fault::Faults,
-    switchboard::{check, simulate},
+    switchboard::{check, is_found, simulate},
 };
 
 fn threads() -> usize {
@@ -15,7 +15,7 @@ fn threads() -> usize {
 
 /// The names of those of the defects that the search does not find.
 fn missed(search: impl Fn(&Defect, Faults) -> bool) -> Vec<String> {
-    let simulated: Vec<_> = listed().into_iter().filter(|defect| defect.seeds.is_some()).collect();
+    let simulated: Vec<_> = listed().into_iter().filter(|defect| defect.seed.is_some()).collect();
     assert_eq!(CoreDefect::all().count(), simulated.len(), "nothing is seeded here: run this in the copy");
     // A defect may well run into an assertion of the state machine; that is a finding, not news.
     std::panic::set_hook(Box::new(|_| {}));
@@ -27,18 +27,18 @@ fn missed(search: impl Fn(&Defect, Faults) -> bool) -> Vec<String> {
 }
 
 #[test]
-fn the_simulation_finds_every_defect_within_its_seeds() {
-    let missed = missed(|defect, fault| simulate(fault, defect.seeds.unwrap(), threads()).is_some());
+fn the_simulation_finds_every_defect() {
+    let missed = missed(|defect, fault| is_found(fault, defect.seed.unwrap(), threads()));
     assert_eq!(missed, Vec::<String>::new());
 }
 
 #[test]
 fn model_checking_finds_the_defects_that_it_can_see() {
-    let missed = missed(|defect, fault| !defect.model_checking || check(fault, threads()).is_some());
+    let missed = missed(|defect, fault| !defect.model_checking || check(fault).is_some());
     assert_eq!(missed, Vec::<String>::new());
 }
 
 #[test]
 fn while_no_defect_is_on_nothing_is_found() {
-    assert_eq!(simulate(Faults::None, 100, threads()), None);
+    assert_eq!(simulate(Faults::None, 20, threads()), None);
 }

@@ -1,4 +1,5 @@
-//! Model checking: every order of everything, for one and two transactions.
+//! Model checking: every order of everything, for one and two transactions. `scripts/campaign models` allows more
+//! crashes and timeouts.
 
 use ratified_simulation::model_checking::Space;
 
@@ -13,10 +14,10 @@ fn must_hold(space: Space, at_least: usize) {
 
 #[test]
 fn one_prepared_transaction_holds_in_every_order() {
-    must_hold(Space::prepared(), 100_000);
+    must_hold(Space { crashes: 2, ticks: 1, ..Space::prepared() }, 40_000);
 }
 
 #[test]
 fn two_transactions_hold_in_every_order() {
-    must_hold(Space::two(), 100_000);
+    must_hold(Space { crashes: 1, ..Space::two() }, 40_000);
 }

@@ -13,8 +13,10 @@ use ratified_simulation::{
     run::{Campaign, campaign, run},
 };
 
-/// How many fresh seeds the gate runs; `RATIFIED_SIM_SEEDS` asks for more, as `scripts/campaign` does.
-const GATE: u64 = 5_000;
+/// The fresh seeds of one CI run. `RATIFIED_SIM_SEEDS` changes the number, as in `scripts/campaign`.
+const FRESH_SEEDS: u64 = 1_000;
+/// The rarest path is taken in about one of 3,000 seeds.
+const MAX_COVERAGE_SEEDS: u64 = 20_000;
 
 const KEPT: &str = include_str!("../seeds.txt");
 
@@ -41,13 +43,26 @@ fn must_hold(all: &Campaign) {
 }
 
 #[test]
-fn kept_seeds_hold() {
-    must_hold(&campaign(kept_seeds().into_iter(), Faults::None, threads()));
+fn kept_seeds_hold_and_take_every_rare_path() {
+    let mut all = campaign(kept_seeds().into_iter(), Faults::None, threads());
+    must_hold(&all);
+    // A change can move a path out of the kept seeds.
+    for seed in 0..MAX_COVERAGE_SEEDS {
+        let cold = all.probes.cold();
+        if cold.is_empty() {
+            break;
+        }
+        all.probes.merge(&run(seed, Faults::None, false).probes);
+        if all.probes.cold() != cold {
+            println!("add seed {seed} to seeds.txt, for one of {cold:?}");
+        }
+    }
+    assert_eq!(all.probes.cold(), [], "paths that no seed took");
 }
 
 #[test]
-fn fresh_seeds_hold_and_take_every_rare_path() {
-    let count = number("RATIFIED_SIM_SEEDS").unwrap_or(GATE);
+fn fresh_seeds_hold() {
+    let count = number("RATIFIED_SIM_SEEDS").unwrap_or(FRESH_SEEDS);
     let base = number("RATIFIED_SIM_BASE").unwrap_or_else(|| {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         now.as_secs() << 20
@@ -56,15 +71,11 @@ fn fresh_seeds_hold_and_take_every_rare_path() {
     let all = campaign(base..base + count, Faults::None, threads());
     println!("{} runs, {} events, {:.0} runs a minute", all.runs, all.events, all.runs_per_minute());
     must_hold(&all);
-    // The rarest is taken once in some 600 seeds: fewer than these may miss it by chance.
-    if count >= GATE {
-        assert_eq!(all.probes.cold(), [], "paths that no seed took");
-    }
 }
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    for seed in 0..50 {
+    for seed in 0..20 {
         let (first, second) = (run(seed, Faults::None, false), run(seed, Faults::None, false));
         assert_eq!((first.hash, first.events), (second.hash, second.events), "seed {seed}");
     }

@@ -1,5 +1,5 @@
-//! Every defect that is seeded in the store double and in the client model is found by the seeded simulation, within
-//! the seeds that are on record; and those of the state machine fit its sources, for the copy in which they are found.
+//! Every defect that is seeded in the store double and in the client model is found by the seeded simulation;
+//! and those of the state machine fit its sources, for the copy in which they are found.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test harness: a failure here is a failed test")]
 
 use std::{collections::BTreeMap, fs, path::Path};
@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fs, path::Path};
 use ratified_simulation::{
     defects::{listed, seed},
     fault::{Fault, Faults},
-    switchboard::{recorded, simulate},
+    switchboard::{is_found, recorded},
 };
 
 fn threads() -> usize {
@@ -35,13 +35,13 @@ fn the_texts_of_the_state_machines_defects_are_in_its_sources() {
 }
 
 #[test]
-fn the_simulation_finds_every_defect_within_its_seeds() {
+fn the_simulation_finds_every_defect() {
     // A defect may well run into an assertion of the state machine; that is a finding, not news.
     std::panic::set_hook(Box::new(|_| {}));
     let missed: Vec<_> = Fault::ALL
         .iter()
         .zip(recorded())
-        .filter(|(fault, (_, seeds))| simulate(Faults::Model(**fault), *seeds, threads()).is_none())
+        .filter(|(fault, (_, seed))| !is_found(Faults::Model(**fault), *seed, threads()))
         .map(|(fault, _)| fault)
         .collect();
     let _ = std::panic::take_hook();

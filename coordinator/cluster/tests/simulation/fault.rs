@@ -47,25 +47,25 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    /// Each, and the seeds within which it is found: about three times what it took.
+    /// Each fault with a seed that finds it. If a change moves it, the test tries other seeds and prints the one to record.
     pub(crate) const ALL: [(Self, u64); 18] = [
-        (Self::NoClaimCompare, 20),
-        (Self::ComparesRevision, 20),
-        (Self::EqualClaims, 20),
-        (Self::ReadsBeforeClaim, 20),
-        (Self::ServesBeforeLoadRecord, 170),
-        (Self::SeqReused, 640),
-        (Self::SeqSkipped, 1000),
+        (Self::NoClaimCompare, 5),
+        (Self::ComparesRevision, 3),
+        (Self::EqualClaims, 0),
+        (Self::ReadsBeforeClaim, 5),
+        (Self::ServesBeforeLoadRecord, 45),
+        (Self::SeqReused, 213),
+        (Self::SeqSkipped, 334),
         (Self::TakesIncomplete, 100),
-        (Self::NoPredecessor, 50),
-        (Self::FoldsUnacknowledged, 50),
-        (Self::CutsEarly, 30),
-        (Self::NoFoldCount, 20),
-        (Self::ProofUnderWay, 640),
+        (Self::NoPredecessor, 0),
+        (Self::FoldsUnacknowledged, 0),
+        (Self::CutsEarly, 0),
+        (Self::NoFoldCount, 1),
+        (Self::ProofUnderWay, 213),
         (Self::Loops, 20),
         (Self::OtherPartitions, 10),
         (Self::PartialPage, 10),
-        (Self::CursorOfOtherLoad, 10),
+        (Self::CursorOfOtherLoad, 0),
         (Self::OtherStoreId, 10),
     ];
 }

@@ -1,6 +1,7 @@
 //! Who talks to the coordinator: jobs under the SDK's rules, participants, operators, and strangers that keep to none.
 
 pub mod chaos;
+pub mod direct;
 pub mod group;
 pub mod job;
 pub mod message;

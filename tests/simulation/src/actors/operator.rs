@@ -80,7 +80,8 @@ async fn resolve_some(world: &Rc<World>) {
     let count = list.items.len() as u64;
     let Some(txn) = list.items.get(world.draw(|rng| rng.below(count)) as usize) else { return };
     // Mostly strangers' transactions: a job that is meddled with halts, and then tests nothing more.
-    let of_job = !txn.client_name.as_str().starts_with('r');
+    // A direct commit is prepared only briefly, so it is rarely met at all.
+    let of_job = !txn.client_name.as_str().starts_with(['r', 's']);
     if of_job && !world.draw(|rng| rng.permille(60)) {
         return;
     }

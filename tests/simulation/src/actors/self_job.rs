@@ -1,5 +1,5 @@
 //! A job without an engine: its position travels with the commit, straight from OPEN. What it does is what the SDK's runtime
-//! decides; here it is carried out against the simulated coordinator and sink.
+//! decides; here it is carried out against the simulated coordinator and sink. With a [`Destination`], it commits directly.
 
 use std::{
     cell::{Cell, RefCell},
@@ -11,12 +11,16 @@ use ratified_protocol::{ClientName, CommitRequest, Epoch, OpenAnswer, OpenReques
 use ratified_runtime::{
     RuntimeError, Slot,
     runtime::decide::{
-        Acked, Command, Course, Findings, OwnedClient, Progress, Rules, check_sink, newest_of, of_ack, of_client,
-        of_txn, plan, unfinished_of,
+        Acked, Command, Course, Findings, OwnedClient, Progress, Rules, check_sink, newest_of, of_abort, of_ack,
+        of_client, of_txn, plan, unfinished_of,
     },
 };
 
-use super::{Refused, ack_own, begin, call, client, worker::LIMIT_MS};
+use super::{
+    Refused, abort, ack_own, begin, call, client,
+    direct::{self, Destination},
+    worker::LIMIT_MS,
+};
 use crate::{
     fault::Fault,
     kernel::ProcId,
@@ -31,6 +35,8 @@ use crate::{
 pub struct SelfJob {
     number: u64,
     client: ClientName,
+    /// The sink that decides. The world's sink is then the second, staged member.
+    destination: Option<Rc<Destination>>,
     /// Why it has stopped for good; `Some(None)` = it is done.
     ended: RefCell<Option<Option<String>>>,
     has_opened: Cell<bool>,
@@ -39,7 +45,7 @@ pub struct SelfJob {
 
 /// Why an instance stopped.
 #[derive(Debug)]
-enum Stop {
+pub(super) enum Stop {
     /// A new instance may go on.
     Restart,
     /// Nobody may.
@@ -51,6 +57,7 @@ pub fn start(world: &Rc<World>, number: u64) -> Rc<SelfJob> {
     let job = Rc::new(SelfJob {
         number,
         client: client(&format!("s{number}.0")),
+        destination: (world.mix.direct && number == 0).then(Rc::default),
         ended: RefCell::default(),
         has_opened: Cell::new(false),
         zombies: RefCell::default(),
@@ -95,6 +102,9 @@ async fn run(world: &Rc<World>, job: &SelfJob) -> Result<(), Stop> {
     let opened = open(world, job).await?;
     let epoch = opened.epoch;
     let mut newest = newest_of(&opened);
+    if let Some(destination) = &job.destination {
+        direct::recover(world, destination, &opened).await?;
+    }
     finish(world, job, &opened, is_first_start).await?;
     let resumed = Progress::resumed(opened.last_committed.as_ref());
     let mut progress = resumed.map_err(|error| unfounded(world, job, &error))?;
@@ -105,7 +115,7 @@ async fn run(world: &Rc<World>, job: &SelfJob) -> Result<(), Stop> {
         newest = Some(id);
         position = interval(world, job, epoch, id, position).await?;
         let key = (job.client.clone(), id);
-        let is_decided = decide(world, &key, epoch, &progress, position).await?;
+        let is_decided = decide(world, job, &key, epoch, &progress, position).await?;
         progress.decided(&position.to_be_bytes());
         if is_decided {
             apply(world, job, &key).await?;
@@ -133,16 +143,28 @@ async fn finish(world: &Rc<World>, job: &SelfJob, opened: &OpenAnswer, is_first_
         match command {
             Command::Apply(_) if world.mix.faults.has(Fault::OpenSkipsCommitting) => {}
             Command::Apply((id, client)) => apply(world, job, &(client, id)).await?,
-            Command::Remove((id, client)) => {
-                let key = (client, id);
-                let aborted = world.sink.borrow_mut().abort(&key);
-                world.check(aborted);
-                acknowledge(world, &key, Outcome::Aborted).await?;
+            Command::Remove((id, client)) => remove(world, job, &(client, id)).await?,
+            Command::Abort((id, client)) if job.destination.is_some() => {
+                match of_abort(&client, id, world.about((&client, id), abort(opened.epoch), None).await) {
+                    Ok(Some(_)) => remove(world, job, &(client, id)).await?,
+                    Ok(None) if world.mix.faults.has(Fault::PositionFromOpen) => {
+                        apply(world, job, &(client, id)).await?
+                    }
+                    // It is committed or has a newer owner, so the position must be read again.
+                    Ok(None) | Err(_) => return Err(Stop::Restart),
+                }
             }
             other => world.fail(|| format!("{} has prepared nothing: {other:?}", job.client)),
         }
     }
     Ok(())
+}
+
+async fn remove(world: &Rc<World>, job: &SelfJob, key: &TxnKey) -> Result<(), Stop> {
+    job.destination.iter().for_each(|destination| world.check(destination.agrees(key, Outcome::Aborted)));
+    let aborted = world.sink.borrow_mut().abort(key);
+    world.check(aborted);
+    acknowledge(world, key, Outcome::Aborted).await
 }
 
 /// An owner that was overtaken while it opened finds what its successor has written, and stops; others may only for a reason.
@@ -205,12 +227,14 @@ async fn interval(world: &Rc<World>, job: &SelfJob, epoch: Epoch, id: TxnId, fro
         let row = Row { job: 100 + job.number, partition: 0, index };
         world.sink.borrow_mut().write(&(job.client.clone(), id), &[row]);
     }
+    job.destination.iter().for_each(|destination| destination.write(id, from..to));
     Ok(to)
 }
 
 /// One durable write decides and stores the position. False: a seeded fault reads on without the answer.
 async fn decide(
     world: &Rc<World>,
+    job: &SelfJob,
     key: &TxnKey,
     epoch: Epoch,
     progress: &Progress,
@@ -223,6 +247,9 @@ async fn decide(
         checkpoint_id: Some(progress.checkpoint()),
         payload: payload.map_err(|error| Stop::Halt(error.to_string()))?,
     };
+    if let Some(destination) = &job.destination {
+        return direct::commit(world, destination, key, commit).await.map(|()| true);
+    }
     let (client, id) = key;
     if world.mix.faults.has(Fault::CommitNotAwaited) {
         let answer = world.ask(&call(client, *id, TxnCall::Commit(commit))).await;
@@ -259,6 +286,7 @@ async fn apply(world: &Rc<World>, job: &SelfJob, key: &TxnKey) -> Result<(), Sto
 async fn sink_commit(world: &Rc<World>, job: &SelfJob, key: &TxnKey) -> Result<(), Stop> {
     let pause = world.draw(|rng| rng.below(8));
     world.sleep(pause).await;
+    job.destination.iter().for_each(|destination| world.check(destination.agrees(key, Outcome::Committed)));
     let committed = world.sink.borrow_mut().commit(key);
     let twice = world.sink.borrow().twice();
     if let Some(row) = twice {
@@ -316,7 +344,7 @@ pub fn finale(world: &World, job: &SelfJob) -> Result<(), String> {
                     return Err(format!("every record is visible exactly once: {row:?} is {times} times"));
                 }
             }
-            Ok(())
+            job.destination.as_ref().map_or(Ok(()), |destination| destination.has_all(world.mix.records))
         }
     }
 }

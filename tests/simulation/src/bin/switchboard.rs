@@ -25,16 +25,16 @@ fn main() -> ExitCode {
     // A defect may well run into an assertion of the state machine; that is a finding, not news.
     std::panic::set_hook(Box::new(|_| {}));
     let mut missed = 0;
-    println!("| defect | found by | seeds | steps | seen as |\n|---|---|---|---|---|");
+    println!("| defect | found by | seed | steps | seen as |\n|---|---|---|---|---|");
     for fault in Faults::all().filter(|fault| fault.name().contains(&args.only)) {
         let found = switchboard::find(fault, args.seeds, args.threads);
         missed += u32::from(found.simulation.is_none() && found.model_checking.is_none());
-        let seeds = found.simulation.as_ref().map_or_else(|| "-".to_owned(), |(seeds, _)| seeds.to_string());
+        let seed = found.simulation.as_ref().map_or_else(|| "-".to_owned(), |(seed, _)| seed.to_string());
         let steps = found.model_checking.as_ref().map_or_else(|| "-".to_owned(), |(steps, _)| steps.to_string());
         let seen = found.simulation.as_ref().or(None).map(|(_, what)| what.clone());
         let seen = seen.or(found.model_checking.as_ref().map(|(_, what)| what.clone())).unwrap_or_default();
         let seen: String = seen.split(": ").filter(|part| !part.starts_with("at ")).take(1).collect();
-        println!("| {} | {} | {seeds} | {steps} | {seen} |", fault.name(), found.by());
+        println!("| {} | {} | {seed} | {steps} | {seen} |", fault.name(), found.by());
     }
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

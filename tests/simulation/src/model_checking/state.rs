@@ -103,6 +103,11 @@ impl State {
         state
     }
 
+    /// Equal for equal states.
+    pub const fn fingerprint(&self) -> [u64; 2] {
+        self.canonical
+    }
+
     /// Whether the coordinator serves.
     pub fn is_up(&self) -> bool {
         self.machine.is_some()

@@ -9,7 +9,7 @@ pub struct CoreDefect(usize);
 impl CoreDefect {
     /// Every one of them.
     pub fn all() -> impl Iterator<Item = Self> {
-        listed().into_iter().enumerate().filter(|(_, defect)| defect.seeds.is_some()).map(|(place, _)| Self(place))
+        listed().into_iter().enumerate().filter(|(_, defect)| defect.seed.is_some()).map(|(place, _)| Self(place))
     }
 
     /// Its name.
