@@ -148,12 +148,10 @@ impl<S: TwoPhaseSink> Opening<S> {
                 return Err(RuntimeError::Contended { client: txn.client });
             }
             let recorded = one.unfinished.iter().find(|txn| txn.txn_id == id).and_then(|txn| txn.state.known());
-            let is_superseded =
-                repair.and_then(|repair| repair.adopts.as_ref()).is_some_and(|adopted| adopted.write.txn >= id);
             let is_accepted =
                 repair.is_some() || self.settings.accept_unknown_data || self.settings.accepted_through >= Some(id);
             match settlement(recorded, found) {
-                Settlement::RecordCommit if !is_superseded => {
+                Settlement::RecordCommit if !self.keeps(id) => {
                     record_commit(&self.env, self.limit, &txn).await?;
                     finished = Finished::LookAgain;
                 }

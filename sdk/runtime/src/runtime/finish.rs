@@ -167,8 +167,12 @@ impl<S: TwoPhaseSink> Opening<S> {
     async fn apply_abort(&mut self, known: &Known<'_>, key: &Key, txn: &TxnContext) -> Result<(), RuntimeError> {
         let told = known.told(key);
         let payload = told.and_then(|(_, txn)| txn.payload.as_ref());
-        // A repair may adopt a direct commit that the coordinator has aborted.
-        if !self.adopts(txn.txn_id) {
+        if self.settings.repair.is_some() {
+            // A repair may meet a direct commit that the coordinator has aborted.
+            if !self.keeps(txn.txn_id) {
+                self.remove_staged(txn).await?;
+            }
+        } else {
             let handle = payload.map(Envelope::from_payload).transpose()?.and_then(|envelope| envelope.handle);
             let handle = handle.map(|handle| decode_handle(&handle)).transpose()?;
             self.env.sink_abort(self.limit, txn, handle.as_ref()).await?;

@@ -232,10 +232,10 @@ impl<S: TwoPhaseSink> Opening<S> {
         })
     }
 
-    /// Whether a repair continues from this transaction.
-    pub(in crate::runtime) fn adopts(&self, txn: TxnId) -> bool {
+    /// Whether a repair continues from this transaction or a later one.
+    pub(in crate::runtime) fn keeps(&self, txn: TxnId) -> bool {
         let adopted = self.settings.repair.as_ref().and_then(|repair| repair.adopts.as_ref());
-        adopted.is_some_and(|adopted| adopted.write.txn == txn)
+        adopted.is_some_and(|adopted| adopted.write.txn >= txn)
     }
 
     /// Ends a decided commit without its output.
@@ -257,7 +257,7 @@ impl<S: TwoPhaseSink> Opening<S> {
         Guard::retry(&self.env, "sink.claims", self.limit, remove).await
     }
 
-    async fn remove_staged(&self, txn: &crate::TxnContext) -> Result<(), RuntimeError> {
+    pub(in crate::runtime) async fn remove_staged(&self, txn: &crate::TxnContext) -> Result<(), RuntimeError> {
         match self.env.sink_abort(self.limit, txn, None).await {
             Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
                 tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %why, "cannot remove a transaction; it may be published in part");
