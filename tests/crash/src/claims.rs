@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use ratified::{ClaimStore, Claims, ClientName, Committed, Epoch, Place, SinkCommitter, SinkError, TxnContext, TxnId};
+use ratified::{
+    ClaimStore, Claims, ClientName, Committed, Epoch, Outcome, Place, SinkCommitter, SinkError, TxnContext, TxnId,
+};
 
 use crate::{control::Control, job::OUT};
 
@@ -28,6 +30,10 @@ impl<C: SinkCommitter> SinkCommitter for TracedCommitter<C> {
 
     async fn abort(&self, txn: &TxnContext, handle: Option<&C::Handle>) -> Result<(), SinkError> {
         self.inner.abort(txn, handle).await
+    }
+
+    async fn settle(&self, txn: &TxnContext, handle: &C::Handle) -> Result<Option<Outcome>, SinkError> {
+        self.inner.settle(txn, handle).await
     }
 
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {

@@ -26,7 +26,7 @@ pub use self::{
     life::{Ended, Life},
     plan::Draw,
     point::KillPoint,
-    sabotage::{DrilledCommitter, DrilledSink, DrilledWriter, Hooks, Sabotage},
+    sabotage::{DrilledCommitter, DrilledSink, DrilledWriter, Hooks, Lost, Sabotage},
 };
 
 /// A number from the environment, such as `TEST_SEED`, or the default.

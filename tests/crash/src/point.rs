@@ -20,7 +20,7 @@ impl KillPoint {
     pub const PRE_COMMITTED: Self = Self::new("pre-committed", "after pre_commit");
     /// The coordinator holds it; the checkpoint is not complete.
     pub const PREPARED: Self = Self::new("prepared", "prepared");
-    /// The local transaction of a half message is committed; the coordinator has not heard of it.
+    /// A half message's local transaction or a direct commit is committed; the coordinator has not heard of it.
     pub const LOCALLY_COMMITTED: Self = Self::new("local", "committed locally, message undecided");
     /// The commit is decided; the sink has not heard of it.
     pub const DECIDED: Self = Self::new("decided", "decided, before sink.commit");

@@ -2,13 +2,17 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU32, Ordering},
+    },
 };
 
 use async_trait::async_trait;
 use clap::ValueEnum;
 use ratified::{
-    Capabilities, Committed, RecordSize, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext, TxnId,
+    Capabilities, Committed, Decider, Outcome, RecordSize, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink,
+    TxnContext, TxnId,
     author::{Wrapped, Wrapper},
 };
 use serde::{Deserialize, Serialize};
@@ -28,6 +32,21 @@ pub enum Sabotage {
     /// Report a repeated commit as a new one.
     #[value(skip)]
     Unaware,
+    /// Settle every direct commit as aborted.
+    #[value(skip)]
+    PresumesAbort,
+    /// Settle every direct commit as committed.
+    #[value(skip)]
+    PresumesCommit,
+}
+
+/// The part of a direct commit that does not arrive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Lost {
+    /// The destination never commits.
+    Request,
+    /// The destination commits, and the job gets an error.
+    Response,
 }
 
 /// A sink under a [`Control`]. Its calls are kill points, such as `out.commit`, and it reports replayed commits.
@@ -46,12 +65,21 @@ pub type DrilledCommitter<S> = <DrilledSink<S> as TwoPhaseSink>::Committer;
 impl<S: TwoPhaseSink> DrilledSink<S> {
     /// Wraps a job's output sink.
     pub fn new(inner: S, control: Arc<Control>, sabotage: Option<Sabotage>) -> Self {
-        Self::of_part(OUT, inner, control, sabotage)
+        Self::of_part(OUT, inner, control, sabotage, None)
     }
 
-    pub(crate) fn of_part(part: &'static str, inner: S, control: Arc<Control>, sabotage: Option<Sabotage>) -> Self {
-        let (begun, committer) = Default::default();
-        Self { inner: Wrapped::new(inner, Hooks { part, control, sabotage, begun, committer }), tracer: None }
+    pub(crate) fn of_part(
+        part: &'static str,
+        inner: S,
+        control: Arc<Control>,
+        sabotage: Option<Sabotage>,
+        loses: Option<Lost>,
+    ) -> Self {
+        let (decisions, begun, committer) = Default::default();
+        Self {
+            inner: Wrapped::new(inner, Hooks { part, control, sabotage, loses, decisions, begun, committer }),
+            tracer: None,
+        }
     }
 
     pub(crate) fn tracing_claims(self, tracer: Option<Arc<Control>>) -> Self {
@@ -78,6 +106,10 @@ impl<S: TwoPhaseSink> TwoPhaseSink for DrilledSink<S> {
         self.inner.writer().await
     }
 
+    async fn direct_writer(&self) -> Result<Option<Decider<Self::Writer>>, SinkError> {
+        self.inner.direct_writer().await
+    }
+
     async fn committer(&self) -> Result<Self::Committer, SinkError> {
         Ok(TracedCommitter { inner: self.inner.committer().await?, tracer: self.tracer.clone() })
     }
@@ -88,6 +120,8 @@ pub struct Hooks<S: TwoPhaseSink> {
     part: &'static str,
     control: Arc<Control>,
     sabotage: Option<Sabotage>,
+    loses: Option<Lost>,
+    decisions: AtomicU32,
     /// A commit of any other transaction was left behind by an earlier process.
     begun: Mutex<BTreeSet<TxnId>>,
     /// Set only in an eager sink.
@@ -135,6 +169,31 @@ impl<S: TwoPhaseSink> Wrapper<S> for Hooks<S> {
             let _ = committer.commit(txn, handle).await?;
         }
         Ok(())
+    }
+
+    async fn decide(&self, inner: &mut S::Writer, txn: &TxnContext, handle: &S::Handle) -> Result<(), SinkError> {
+        // Every other commit is lost, so that the job makes progress.
+        let lost = self.loses.filter(|_| self.decisions.fetch_add(1, Ordering::Relaxed).is_multiple_of(2));
+        if lost != Some(Lost::Request) {
+            inner.decide(txn, handle).await?;
+        }
+        lost.map_or(Ok(()), |lost| Err(SinkError::indeterminate(format!("the commit lost its {lost:?}"))))
+    }
+
+    async fn settle(
+        &self,
+        inner: &S::Committer,
+        txn: &TxnContext,
+        handle: &S::Handle,
+    ) -> Result<Option<Outcome>, SinkError> {
+        self.pass("settle");
+        let outcome = inner.settle(txn, handle).await?;
+        self.pass("settled");
+        Ok(match self.sabotage {
+            Some(Sabotage::PresumesAbort) => Some(Outcome::Aborted),
+            Some(Sabotage::PresumesCommit) => Some(Outcome::Committed),
+            _ => outcome,
+        })
     }
 
     async fn commit(&self, inner: &S::Committer, txn: &TxnContext, handle: &S::Handle) -> Result<Committed, SinkError> {

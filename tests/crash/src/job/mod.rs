@@ -22,7 +22,7 @@ use ratified::{
 use self::input::{Counts, Numbers};
 pub use self::{
     input::Row,
-    spec::{Api, COPY, Connector, JobSpec, LETTERS, OUT, PostgresMode},
+    spec::{Api, COPY, Connector, JobSpec, KafkaMode, LETTERS, OUT, PostgresMode},
 };
 use crate::{Control, DrilledSink};
 
@@ -236,7 +236,8 @@ impl Workload {
     pub fn drilled<S: TwoPhaseSink>(&self, part: &'static str, sink: S) -> DrilledSink<S> {
         let sabotage = self.spec.sabotage.as_ref().filter(|(broken, _)| broken == part);
         let tracer = (self.spec.traces_claims && part == OUT).then(|| self.control.clone());
-        DrilledSink::of_part(part, sink, self.control.clone(), sabotage.map(|(_, how)| *how)).tracing_claims(tracer)
+        DrilledSink::of_part(part, sink, self.control.clone(), sabotage.map(|(_, how)| *how), self.spec.loses)
+            .tracing_claims(tracer)
     }
 
     /// The builder of a `JobSink` or an `EngineSink`.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::Sabotage;
+use crate::{Lost, Sabotage};
 
 /// The job's output.
 pub const OUT: &str = "out";
@@ -55,6 +55,8 @@ pub enum Connector {
         /// The target database's URL.
         target: String,
     },
+    /// The SQLite example, a one-trait sink with a write-ahead spool.
+    Sqlite,
     /// A local Delta table.
     Delta,
     /// An Iceberg table in the REST catalog at a URL.
@@ -63,13 +65,24 @@ pub enum Connector {
     Kafka {
         /// The bootstrap servers.
         brokers: String,
-        /// Whether rows are staged in a directory instead of a topic.
-        stages_in_files: bool,
+        /// How the sink writes.
+        mode: KafkaMode,
     },
     /// A topic in a local log.
     LocalTopic,
     /// A topic in NATS at a URL.
     Nats(String),
+}
+
+/// How the Kafka sink writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KafkaMode {
+    /// The default, with which `Job::named` commits directly.
+    Direct,
+    /// Staged in a topic.
+    Topic,
+    /// Staged in a directory.
+    Files,
 }
 
 /// How the PostgreSQL sink writes.
@@ -79,8 +92,12 @@ pub enum PostgresMode {
     Prepared,
     /// Appends, staged in the ledger.
     Ledger,
-    /// Upserts.
+    /// Upserts, staged in prepared transactions.
     Keyed,
+    /// Appends with the default settings, with which `Job::named` commits directly.
+    Direct,
+    /// Upserts with the default settings.
+    DirectKeyed,
 }
 
 /// A job. Any field may change between two of its processes.
@@ -118,6 +135,8 @@ pub struct JobSpec {
     pub accepts_unknown: bool,
     /// A part whose sink is broken on purpose.
     pub sabotage: Option<(String, Sabotage)>,
+    /// What every other direct commit loses.
+    pub loses: Option<Lost>,
     /// The directory of an embedded coordinator, which replaces `url` and `pending`.
     pub state_dir: Option<PathBuf>,
     /// The command line of a `Job::named`, such as `run` or `accept --yes`. Without one, the job calls `run`.
@@ -149,6 +168,7 @@ impl JobSpec {
             timeout_ms: None,
             accepts_unknown: false,
             sabotage: None,
+            loses: None,
             state_dir: None,
             arguments: None,
             traces_claims: false,

@@ -36,6 +36,11 @@ pub(crate) trait Destination {
     /// Steps of the output sink that a job must pass, in their order. The last one is inside the commit.
     fn steps(&self) -> &[&str];
 
+    /// Whether a `Job::named` commits directly.
+    fn decides(&self) -> bool {
+        false
+    }
+
     /// Creates the tables or topics of a new job.
     fn create(&self, _job: &JobSpec) {}
 
@@ -177,6 +182,10 @@ pub(crate) struct Case<'a, D> {
 }
 
 impl<D: Destination> Case<'_, D> {
+    pub(crate) fn is_direct(&self) -> bool {
+        self.harness.destination.decides() && matches!(self.job.api, Api::Named | Api::Stateful)
+    }
+
     /// Adds input for this many transactions.
     pub(crate) fn extend(&mut self, txns: u64) {
         let first = self.job.records;

@@ -23,7 +23,7 @@ pub(crate) type Step = (String, u32);
 /// The steps at which a change happens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Steps {
-    /// Before the decision, and inside the connector's commit.
+    /// Before the decision, and inside or directly after the connector's commit.
     Main,
     /// The first pass of each point, and every listing of the claim records.
     Every,
@@ -34,6 +34,11 @@ impl Steps {
     pub(crate) fn affordable() -> Self {
         if from_environment("TEST_STRIDE", 0) == 1 { Self::Every } else { Self::Main }
     }
+}
+
+/// Whether this run can afford the slow cases that mostly repeat others.
+pub(crate) fn is_campaign() -> bool {
+    Steps::affordable() == Steps::Every
 }
 
 pub(crate) fn steps_of(trace: &[String]) -> Vec<Step> {
@@ -122,6 +127,9 @@ impl<D: Destination> Case<'_, D> {
     fn steps(&mut self, steps: Steps) -> Checked<Vec<Step>> {
         if steps == Steps::Every {
             return Ok(steps_of(&self.commit(1)?).into_iter().filter(is_new).collect());
+        }
+        if self.is_direct() {
+            return Ok(["prepared", "local"].map(|point| (point.to_owned(), 1)).into());
         }
         let inside = self.harness.destination.steps().last().unwrap_or(&"out.commit");
         Ok(["pre-committed", inside].map(|point| (point.to_owned(), 1)).into())
@@ -243,7 +251,11 @@ impl<D: Destination> Case<'_, D> {
     /// The destination fails over at each step to a replica that lacks a whole commit, or that stopped at the same step.
     fn restore_while_running(&mut self, steps: Steps) -> Checked<&mut Self> {
         let is_complete = steps == Steps::Every && self.harness.destination.backs_up_staged_data();
-        let points = if steps == Steps::Every { self.steps(steps)? } else { vec![("decided".to_owned(), 1)] };
+        let points = if steps == Steps::Every {
+            self.steps(steps)?
+        } else {
+            vec![(if self.is_direct() { "prepared" } else { "decided" }.to_owned(), 1)]
+        };
         for (point, nth) in points {
             if is_complete {
                 self.extend(2);

@@ -2,11 +2,12 @@
 
 use ratified_crash::{
     check::parse_rows,
-    job::{Api, Connector, JobSpec, LETTERS, OUT, Row},
+    job::{Api, Connector, JobSpec, KafkaMode, LETTERS, OUT, Row},
 };
 use ratified_servers::{
     Kafka,
     process::{PATIENCE, wait_for},
+    tally,
 };
 use rdkafka::{
     ClientConfig, Message as _, Offset, TopicPartitionList,
@@ -17,18 +18,18 @@ use rdkafka::{
 };
 
 use crate::{
-    case::{Checked, Destination, Harness, backup, block_on},
-    changes::{Steps, copy_dir},
+    case::{Checked, Destination, Fault, Harness, backup, block_on},
+    changes::{copy_dir, is_campaign},
 };
 
 struct Topics {
     server: Kafka,
-    stages_in_files: bool,
+    mode: KafkaMode,
 }
 
 impl Topics {
-    fn start(stages_in_files: bool) -> Harness<Self> {
-        Harness::new(Self { server: Kafka::shared(), stages_in_files })
+    fn start(mode: KafkaMode) -> Harness<Self> {
+        Harness::new(Self { server: Kafka::shared(), mode })
     }
 
     fn consumer(&self, isolation: &str) -> BaseConsumer {
@@ -41,11 +42,25 @@ impl Topics {
 
 impl Destination for Topics {
     fn connector(&self) -> Connector {
-        Connector::Kafka { brokers: self.server.brokers(), stages_in_files: self.stages_in_files }
+        Connector::Kafka { brokers: self.server.brokers(), mode: self.mode }
     }
 
     fn steps(&self) -> &[&str] {
+        if self.decides() {
+            return &[];
+        }
         &["out.Begin", "out.Stage", "out.Prepare", "out.Prepared", "out.Show", "out.Shown", "out.End"]
+    }
+
+    fn decides(&self) -> bool {
+        self.mode == KafkaMode::Direct
+    }
+
+    fn crash(&mut self, meanwhile: &mut dyn FnMut()) {
+        self.server.kill(0);
+        tally::fault("SIGKILL Kafka");
+        meanwhile();
+        self.server.start_again(0);
     }
 
     fn create(&self, job: &JobSpec) {
@@ -58,7 +73,7 @@ impl Destination for Topics {
 
     /// Only a campaign starts a broker for itself.
     fn can_restore(&self) -> bool {
-        Steps::affordable() == Steps::Every
+        is_campaign()
     }
 
     /// A backup while the job runs would cost another start of the broker.
@@ -110,24 +125,45 @@ impl Destination for Topics {
 }
 
 #[test]
-fn a_named_job_that_stages_in_a_topic_survives_kills_everywhere() -> Checked {
-    Topics::start(false).kill_everywhere(Api::Named)
+fn a_named_job_that_stages_in_a_topic_survives_kills() -> Checked {
+    Topics::start(KafkaMode::Topic).kill_affordably(Api::Named)
 }
 
 #[test]
 fn a_named_job_that_stages_in_files_survives_kills() -> Checked {
-    Topics::start(true).kill_each(&[Api::Named])
+    Topics::start(KafkaMode::Files).kill_each(&[Api::Named])
+}
+
+fn survive_changes(mode: KafkaMode) -> Checked {
+    let server = if is_campaign() { Kafka::start() } else { Kafka::shared() };
+    Harness::new(Topics { server, mode }).survives_changes()
 }
 
 #[test]
 fn a_job_survives_changes() -> Checked {
-    let server = if Steps::affordable() == Steps::Every { Kafka::start() } else { Kafka::shared() };
-    Harness::new(Topics { server, stages_in_files: false }).survives_changes()
+    survive_changes(KafkaMode::Direct)?;
+    if is_campaign() { survive_changes(KafkaMode::Topic) } else { Ok(()) }
+}
+
+#[test]
+fn direct_commits_survive_kills_of_job_and_coordinator_and_lost_responses() -> Checked {
+    let mut harness = Topics::start(KafkaMode::Direct);
+    harness.strike_direct_steps(&[Fault::KillJob, Fault::KillCoordinator, Fault::Zombie])?;
+    harness.lose_direct_commits()
+}
+
+#[test]
+fn direct_commits_survive_kills_of_the_broker() -> Checked {
+    let mut harness = Harness::new(Topics { server: Kafka::start(), mode: KafkaMode::Direct });
+    if is_campaign() {
+        return harness.strike_direct_steps(&[Fault::KillServer, Fault::KillJobAndServer]);
+    }
+    harness.strike_direct_steps(&[Fault::KillServer])
 }
 
 #[test]
 fn the_other_apis_survive_kills() -> Checked {
-    let mut harness = Topics::start(false);
+    let mut harness = Topics::start(KafkaMode::Topic);
     harness.kill_each(&[Api::Engine, Api::HalfTakeover])?;
     harness.kill_composite()?;
     harness.catches_broken_sinks();

@@ -117,6 +117,6 @@ fn jobs_survive_kills_and_changes_with_delta() -> Checked {
 fn a_named_job_survives_kills_and_changes_with_iceberg() -> Checked {
     let mut harness = Harness::new(Lake::start(Some(IcebergCatalog::apache())));
     harness.catches_broken_sinks();
-    harness.kill_everywhere(Api::Named)?;
+    harness.kill_affordably(Api::Named)?;
     harness.survives_changes()
 }

@@ -7,6 +7,7 @@
 mod case;
 mod changes;
 mod commands;
+mod direct;
 mod scenarios;
 
 mod files;
@@ -14,4 +15,5 @@ mod kafka;
 mod lake;
 mod objects;
 mod postgres;
+mod sqlite;
 mod topics;

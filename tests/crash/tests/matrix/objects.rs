@@ -5,7 +5,10 @@ use ratified_crash::{
     job::{Api, Connector, JobSpec, LETTERS, OUT, Row},
 };
 
-use crate::case::{Checked, Destination, Fault, Harness, block_on};
+use crate::{
+    case::{Checked, Destination, Fault, Harness, block_on},
+    changes::is_campaign,
+};
 
 const CLAIMS: &str = "/_ratified/.claims/";
 
@@ -150,16 +153,18 @@ mod s3 {
     fn every_api_survives_kills_and_a_job_survives_changes() -> Checked {
         let mut harness = Bucket::start();
         harness.catches_broken_sinks();
-        harness.kill_everywhere(Api::Named)?;
+        harness.kill_affordably(Api::Named)?;
         harness.kill_each(&[Api::Engine, Api::Half])?;
-        harness.kill_composite()?;
+        if is_campaign() {
+            harness.kill_composite()?;
+        }
         harness.survives_changes()
     }
 
     #[test]
     fn jobs_survive_kills_of_the_store() -> Checked {
         let mut harness = Bucket::start();
-        for api in [Api::Named, Api::Engine] {
+        for api in [Api::Named].into_iter().chain(is_campaign().then_some(Api::Engine)) {
             let mut case = harness.case(api);
             for point in ["out.PutPart", "decided", "out.Reveal.1"] {
                 case.strike(point, 2, None, Fault::KillServer)?;

@@ -8,7 +8,7 @@ use ratified_servers::{Postgres, tally};
 
 use crate::{
     case::{Checked, Destination, Fault, Harness, backup},
-    changes::copy_dir,
+    changes::{copy_dir, is_campaign},
 };
 
 /// SIGKILL loses nothing that the kernel has, so syncing would only cost time.
@@ -31,7 +31,12 @@ struct Tables {
 
 impl Tables {
     fn start(mode: PostgresMode) -> Self {
-        Self { server: Postgres::start_with(&[NO_FSYNC]), mode }
+        let can_prepare = if is_direct(mode) { "0" } else { "100" };
+        Self { server: Postgres::start_with(&[NO_FSYNC, ("max_prepared_transactions", can_prepare)]), mode }
+    }
+
+    fn is_keyed(&self) -> bool {
+        matches!(self.mode, PostgresMode::Keyed | PostgresMode::DirectKeyed)
     }
 
     fn rows(&self, job: &JobSpec, query: &str) -> Vec<Row> {
@@ -39,6 +44,10 @@ impl Tables {
         let columns = text.lines().map(|line| line.split_once('|').unwrap());
         columns.map(|(n, value)| Row { n: n.parse().unwrap(), value: value.parse().unwrap() }).collect()
     }
+}
+
+fn is_direct(mode: PostgresMode) -> bool {
+    matches!(mode, PostgresMode::Direct | PostgresMode::DirectKeyed)
 }
 
 fn in_schema(server: &Postgres, job: &JobSpec, statements: &str) -> String {
@@ -52,6 +61,7 @@ impl Destination for Tables {
 
     fn steps(&self) -> &[&str] {
         match self.mode {
+            mode if is_direct(mode) => &[],
             PostgresMode::Ledger => {
                 &["out.Begin", "out.Copy", "out.Prepare", "out.Prepared", "out.Commit", "out.Moved"]
             }
@@ -59,18 +69,22 @@ impl Destination for Tables {
         }
     }
 
+    fn decides(&self) -> bool {
+        is_direct(self.mode)
+    }
+
     fn create(&self, job: &JobSpec) {
         let columns =
             "seq bigint GENERATED ALWAYS AS IDENTITY, key bigint, n bigint, value float8 CHECK (value <> 'NaN')";
         let tables = ["out_even", "out_odd", "letters_even", "letters_odd"];
         let tables = tables.map(|table| format!("CREATE TABLE {table} ({columns});")).concat();
-        let keyed = if self.mode == PostgresMode::Keyed { KEYED } else { "" };
+        let keyed = if self.is_keyed() { KEYED } else { "" };
         in_schema(&self.server, job, &format!("CREATE SCHEMA {}; {tables} {keyed}", job.name));
     }
 
     fn read(&self, job: &JobSpec, part: &str) -> Vec<Row> {
         let both = format!("SELECT n, value FROM (TABLE {part}_even UNION ALL TABLE {part}_odd) AS rows");
-        if self.mode != PostgresMode::Keyed || part != OUT {
+        if !self.is_keyed() || part != OUT {
             return self.rows(job, &format!("{both} ORDER BY seq"));
         }
         let newest = "SELECT * FROM upserts WHERE n IN (SELECT max(n) FROM upserts GROUP BY n % 20) ORDER BY n";
@@ -142,38 +156,67 @@ appends!(prepared: Prepared, ledger: Ledger);
 
 fn kill_jobs(mode: PostgresMode) -> Checked {
     let mut harness = Harness::new(Tables::start(mode));
-    harness.kill_everywhere(Api::Named)?;
+    harness.kill_affordably(Api::Named)?;
     harness.kill_each(&[Api::Engine, Api::Half])?;
-    harness.kill_composite()?;
+    if is_campaign() {
+        harness.kill_composite()?;
+    }
     harness.catches_broken_sinks();
     Ok(())
+}
+
+/// Outside a campaign, each staging gets one of the two APIs.
+fn apis(mode: PostgresMode) -> &'static [Api] {
+    match mode {
+        _ if is_campaign() => &[Api::Named, Api::Engine],
+        PostgresMode::Prepared => &[Api::Named],
+        _ => &[Api::Engine],
+    }
 }
 
 fn kill_the_server(mode: PostgresMode) -> Checked {
     let mut harness = Harness::new(Tables::start(mode));
     let faults = [Fault::KillJob, Fault::KillServer, Fault::KillJobAndServer];
-    for (api, seed) in [(Api::Named, 500), (Api::Engine, 600)] {
-        let mut case = harness.case(api);
+    for (api, seed) in apis(mode).iter().zip([500, 600]) {
+        let mut case = harness.case(*api);
         case.strike("recovery:out.Fence", 1, None, Fault::KillServer)?;
         case.strike_at_steps(Fault::KillServer)?.verify()?;
-        harness.case(api).strike_at_random(&faults, 5, seed)?.verify()?;
+        harness.case(*api).strike_at_random(&faults, 5, seed)?.verify()?;
     }
-    harness.case(Api::Named).strike_at_steps(Fault::KillJobAndServer)?.verify()
+    if is_campaign() { harness.case(Api::Named).strike_at_steps(Fault::KillJobAndServer)?.verify() } else { Ok(()) }
 }
 
 fn wake_zombies(mode: PostgresMode) -> Checked {
     let mut harness = Harness::new(Tables::start(mode));
-    harness.case(Api::Named).strike_at_steps(Fault::Zombie)?.verify()?;
-    harness.case(Api::Engine).strike_at_steps(Fault::Zombie)?.verify()
+    apis(mode).iter().try_for_each(|api| harness.case(*api).strike_at_steps(Fault::Zombie)?.verify())
 }
 
 #[test]
 fn keyed_writes_survive_kills() -> Checked {
     let mut harness = Harness::new(Tables::start(PostgresMode::Keyed));
-    harness.kill_everywhere(Api::Named)?;
-    harness.kill_each(&[Api::New])?;
+    harness.kill_each(&[Api::Named, Api::New])?;
     harness.catches(OUT, Sabotage::Forgetful);
+    Harness::new(Tables::start(PostgresMode::DirectKeyed)).kill_everywhere(Api::Named)
+}
+
+#[test]
+fn direct_commits_survive_kills_of_job_and_coordinator_and_lost_responses() -> Checked {
+    let mut harness = Harness::new(Tables::start(PostgresMode::Direct));
+    harness.strike_direct_steps(&[Fault::KillJob, Fault::KillCoordinator, Fault::Zombie])?;
+    harness.lose_direct_commits()?;
+    harness.kill_composite()?;
+    harness.catches_presumed_outcomes();
     Ok(())
+}
+
+#[test]
+fn direct_commits_survive_kills_of_the_server() -> Checked {
+    Harness::new(Tables::start(PostgresMode::Direct)).strike_direct_steps(&[Fault::KillServer, Fault::KillJobAndServer])
+}
+
+#[test]
+fn direct_commits_survive_changes() -> Checked {
+    Harness::new(Tables::start(PostgresMode::Direct)).survives_changes()
 }
 
 /// Each source transaction appends to a table without a key, where a duplicate would stay, and updates a keyed total.
@@ -189,6 +232,10 @@ impl Destination for Mirror {
 
     fn steps(&self) -> &[&str] {
         &[]
+    }
+
+    fn decides(&self) -> bool {
+        true
     }
 
     fn create(&self, job: &JobSpec) {
@@ -230,7 +277,7 @@ impl Destination for Mirror {
 #[test]
 fn a_mirror_survives_kills_in_its_snapshot_and_its_stream() -> Checked {
     let source = Postgres::start_with(&[NO_FSYNC, ("wal_level", "logical")]);
-    let mut harness = Harness::new(Mirror { source, target: Tables::start(PostgresMode::Prepared) });
+    let mut harness = Harness::new(Mirror { source, target: Tables::start(PostgresMode::Direct) });
     harness.kill_everywhere(Api::Named)?;
     harness.catches(LETTERS, Sabotage::Forgetful);
     Ok(())

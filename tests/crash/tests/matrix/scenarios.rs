@@ -12,7 +12,7 @@ use ratified_servers::tally;
 
 use crate::{
     case::{Case, Checked, Destination, Fault, Harness},
-    changes::steps_of,
+    changes::{is_campaign, steps_of},
 };
 
 /// The runtime's points that every API passes.
@@ -33,6 +33,7 @@ impl<D: Destination> Case<'_, D> {
     /// The commit steps of the runtime and of the API, and one inside the connector's commit.
     fn main_points(&self) -> Vec<String> {
         let of_api: &[&str] = match self.job.api {
+            _ if self.is_direct() => &["prepared", "local", "letters.commit"],
             Api::Named | Api::Stateful => &["letters.commit"],
             Api::New => &[],
             Api::Engine => &["prepared", "stored"],
@@ -92,7 +93,9 @@ impl<D: Destination> Case<'_, D> {
     /// a new case, these are the job's first transactions.
     pub(crate) fn kill_in_recovery(&mut self) -> Checked<&mut Self> {
         let mut covered = Vec::new();
-        for (first, call) in [("pre-committed", "out.abort"), ("decided", "out.commit")] {
+        let staged = [("pre-committed", "out.abort"), ("decided", "out.commit")];
+        let direct = [("prepared", "out.abort"), ("local", "out.commit")];
+        for (first, call) in if self.is_direct() { direct } else { staged } {
             self.kill_at(first, 1)?;
             // The next process must not run out of input, or its successor would have nothing to recover.
             self.extend(2);
@@ -125,10 +128,12 @@ impl<D: Destination> Case<'_, D> {
         Ok(self)
     }
 
-    /// Checks that the sink told repeated commits from new ones.
+    /// Checks that the sink told repeated commits from new ones. Only its own process makes a direct commit.
     fn check_replays(&mut self) -> Checked {
-        let has_both = [Committed::Now, Committed::Already].iter().all(|how| self.replays.contains(how));
-        self.require(has_both, || format!("commits after a restart returned only {:?}", self.replays))
+        let has = [Committed::Now, Committed::Already].map(|how| self.replays.contains(&how));
+        self.require(has == [!self.is_direct(), true], || {
+            format!("commits after a restart returned only {:?}", self.replays)
+        })
     }
 }
 
@@ -138,6 +143,11 @@ impl<D: Destination> Harness<D> {
         let mut case = self.case(api);
         case.kill_in_recovery()?.kill_while_running()?.verify()?;
         case.check_replays()
+    }
+
+    /// Kills a slow job everywhere in a campaign, and otherwise at its main points.
+    pub(crate) fn kill_affordably(&mut self, api: Api) -> Checked {
+        if is_campaign() { self.kill_everywhere(api) } else { self.kill_each(&[api]) }
     }
 
     /// Kills a job of each API at its main points.

@@ -4,13 +4,14 @@ use std::{sync::Arc, time::Duration};
 
 use ratified::{
     BoxError, Cause,
+    direct::{Direct, Spool},
     job::Job,
     topic::{
         LocalLog, Topic, TopicSink,
         nats::{Durability, NatsLog},
     },
 };
-use ratified_crash::job::{BUFFER_BYTES, Connector, LETTERS, OUT, PostgresMode, Row, Workload, by_parity};
+use ratified_crash::job::{BUFFER_BYTES, Connector, KafkaMode, LETTERS, OUT, PostgresMode, Row, Workload, by_parity};
 use ratified_delta::DeltaTable;
 use ratified_iceberg::IcebergTable;
 use ratified_kafka::{Brokers, KafkaJsonSink, KafkaSink};
@@ -28,6 +29,7 @@ use ratified_postgres::{
     cdc::{CdcSource, Change, Value},
 };
 use serde::Serialize;
+use sqlite_sink::SqliteSink;
 
 /// The Kafka sink sends staged rows before `pre_commit` once it holds this many bytes.
 const KAFKA_PIECE_BYTES: usize = 256 * 1024;
@@ -41,6 +43,7 @@ pub(crate) async fn run(job: Workload) -> Result<(), BoxError> {
         Connector::S3(endpoint) => job.run(async |job, part| objects(job, part, Some(endpoint))).await,
         Connector::Postgres(url, mode) => job.run(async |job, part| postgres(job, part, url, *mode)).await,
         Connector::Mirror { source, target } => mirror(&job, source, target).await,
+        Connector::Sqlite => job.run(async |job, part| sqlite(job, part)).await,
         Connector::Delta => {
             let table = |part| DeltaTable::at(job.spec.dir.join(part).display().to_string());
             job.run(async |job, part| Ok(lake(job, part, table(part)))).await
@@ -50,9 +53,7 @@ pub(crate) async fn run(job: Workload) -> Result<(), BoxError> {
             let staging = |part| job.spec.dir.join(part).display().to_string();
             job.run(async |job, part| Ok(lake(job, part, table(part)).staging_prefix(staging(part)))).await
         }
-        Connector::Kafka { brokers, stages_in_files } => {
-            job.run(async |job, part| kafka(job, part, brokers, *stages_in_files)).await
-        }
+        Connector::Kafka { brokers, mode } => job.run(async |job, part| kafka(job, part, brokers, *mode)).await,
         Connector::LocalTopic => job.run(async |job, part| topic(job, part, None).await).await,
         Connector::Nats(url) => job.run(async |job, part| topic(job, part, Some(url)).await).await,
     }
@@ -106,7 +107,9 @@ fn postgres(
     let (database, pass) = (Database::new(url)?.timeout(Duration::from_secs(20))?, job.steps(part));
     let sink = PostgresSink::builder(database, [table("even")?, table("odd")?]).name(part).buffer_bytes(16);
     let sink = match mode {
-        PostgresMode::Keyed if part == OUT => sink.upsert(["key"]),
+        PostgresMode::Keyed if part == OUT => sink.upsert(["key"]).staging(Staging::Prepared),
+        PostgresMode::DirectKeyed if part == OUT => sink.upsert(["key"]),
+        PostgresMode::Direct | PostgresMode::DirectKeyed => sink,
         PostgresMode::Ledger => sink.staging(Staging::Ledger),
         _ => sink.staging(Staging::Prepared),
     };
@@ -124,7 +127,14 @@ async fn mirror(job: &Workload, source: &str, target: &str) -> Result<(), BoxErr
         }
         Ok(change.clone())
     });
-    job.finish_named(changes.sink(sink), postgres(job, LETTERS, target, PostgresMode::Prepared)?).await
+    job.finish_named(changes.sink(sink), postgres(job, LETTERS, target, PostgresMode::Direct)?).await
+}
+
+/// SQLite stores NaN as null, which the column does not allow.
+fn sqlite(job: &Workload, part: &'static str) -> Result<Direct<SqliteSink<Row>>, BoxError> {
+    let row = |row: &Row| vec![row.n.cast_signed().into(), row.value.into()];
+    let sink = SqliteSink::open(job.spec.dir.join("output.db"), part, row)?;
+    Ok(Direct::new(sink).write_ahead(Spool::directory(job.spec.dir.join("staged"))))
 }
 
 /// NaN becomes null, which the column does not allow.
@@ -151,18 +161,18 @@ fn lake<F: TableFormat>(job: &Workload, part: &'static str, table: F) -> LakeSin
         .on_step(move |step| pass(&step))
 }
 
-fn kafka(
-    job: &Workload,
-    part: &'static str,
-    brokers: &str,
-    stages_in_files: bool,
-) -> Result<KafkaJsonSink<Row>, BoxError> {
+fn kafka(job: &Workload, part: &'static str, brokers: &str, mode: KafkaMode) -> Result<KafkaJsonSink<Row>, BoxError> {
     use ratified_kafka::Staging::{Directory, Topic};
-    let staging = if stages_in_files { Directory(job.spec.dir.join("staged").join(part)) } else { Topic };
+    let staging = match mode {
+        KafkaMode::Direct => None,
+        KafkaMode::Topic => Some(Topic),
+        KafkaMode::Files => Some(Directory(job.spec.dir.join("staged").join(part))),
+    };
     let (brokers, pass) = (Brokers::new(brokers)?.set("reconnect.backoff.max.ms", "200")?, job.steps(part));
     let sink = KafkaSink::json(brokers, &job.spec.location(part))
         .key(|row: &Row| vec![0; if row.n % 10 == 1 { KAFKA_PIECE_BYTES } else { 1 }])
-        .options(|options| options.name(part).staging(staging).on_step(move |step| pass(&step)));
+        .options(|options| options.name(part).on_step(move |step| pass(&step)))
+        .options(|options| staging.into_iter().fold(options, |options, staging| options.staging(staging)));
     Ok(sink.build()?)
 }
 
