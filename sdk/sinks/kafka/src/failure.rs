@@ -59,7 +59,7 @@ fn remedy(code: Code) -> Option<&'static str> {
             "grant the job's principal the ACL for this operation (see docs/connectors/kafka.md)"
         }
         Code::MessageSizeTooLarge | Code::MessageBatchTooLarge => {
-            "raise the topic's max.message.bytes, or restore the compression.type that the rows were staged with"
+            "raise the topic's max.message.bytes, or restore the compression.type that the rows were checked with"
         }
         Code::InvalidTimestamp => {
             "raise the topic's message.timestamp.before.max.ms or message.timestamp.after.max.ms, and check the clocks"

@@ -9,9 +9,11 @@
 //! # let _ = (sink, order); Ok(()) }
 //! ```
 //!
-//! Brokers abort a Kafka transaction after `transaction.timeout.ms`, so a sink that holds one open across a checkpoint
-//! loses rows in a long outage. [`KafkaSink`] [stages](Staging) rows outside any Kafka transaction. After the commit
-//! decision, one short Kafka transaction publishes them.
+//! In a job, [`KafkaSink`] writes each checkpoint's rows and a commit marker in one Kafka transaction, whose commit is the
+//! decision. If the brokers abort it after `transaction.timeout.ms`, the job reads the checkpoint again.
+//!
+//! An engine cannot read a completed checkpoint again, so there the sink [stages](Staging) rows outside any Kafka
+//! transaction. After the commit decision, one short Kafka transaction publishes them:
 //!
 //! | Call | Effect |
 //! |---|---|

@@ -357,7 +357,7 @@ fn properties(id: usize, node: &Node, controllers: &[u16], data: &Path) -> Strin
          default.replication.factor={replicas}\nmin.insync.replicas={in_sync}\n\
          offsets.topic.num.partitions=1\noffsets.topic.replication.factor={replicas}\n\
          transaction.state.log.num.partitions=1\ntransaction.state.log.replication.factor={replicas}\n\
-         transaction.state.log.min.isr={in_sync}\n\
+         transaction.state.log.min.isr={in_sync}\ntransaction.abort.timed.out.transaction.cleanup.interval.ms=500\n\
          group.initial.rebalance.delay.ms=0\ngroup.min.session.timeout.ms=1000\n\
          broker.heartbeat.interval.ms=250\nbroker.session.timeout.ms=3000\n\
          num.network.threads=1\nnum.io.threads=2\nbackground.threads=2\n\

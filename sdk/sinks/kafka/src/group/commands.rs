@@ -173,7 +173,8 @@ fn newer_group(group: &str) -> String {
 
 /// The partitions of a source's split that the group has committed after `since`.
 fn group_partitions(roster: &Roster, settings: &Settings, since: Option<CommitTime>) -> Vec<(Partition, ClientName)> {
-    let newer = roster.partitions(&settings.topics).filter(|(_, _, last)| last.has_position() && Some(last.at) > since);
+    let newer =
+        roster.partitions(&settings.topics).filter(|(_, _, last)| last.has_position() && last.may_follow(since));
     let own = newer.filter(|((_, number), ..)| settings.split.contains(*number));
     own.map(|(partition, client, _)| (partition, client.clone())).collect()
 }

@@ -1,10 +1,11 @@
 //! The clients that a job name has at the coordinator, as a `KafkaSource` and as a `KafkaGroup`.
 //!
-//! Each kind has its own positions. A job may run only if the other kind has not committed since.
+//! Each kind has its own positions. A job may run only if the other kind has not committed since. A prepared transaction
+//! counts as a commit, because its destination may have committed it.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ratified_runtime::{ApiError, ClientName, ClientQuery, CoordinatorApi, TxnId, protocol::WallTime};
+use ratified_runtime::{ApiError, ClientName, ClientQuery, CoordinatorApi, TxnId, TxnState, protocol::WallTime};
 
 use super::plan::{PLAN_SUFFIX, client_name};
 use crate::source::{offsets::Partition, topics::MOVED};
@@ -17,7 +18,9 @@ const TOPIC_CHARS: usize = 40;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LastCommit {
-    pub(crate) at: CommitTime,
+    at: Option<CommitTime>,
+    /// Whether the client has a prepared transaction. Only opening the client with its sink finds the outcome.
+    is_unsettled: bool,
     /// The position as text.
     description: Option<String>,
 }
@@ -25,7 +28,11 @@ pub(crate) struct LastCommit {
 impl LastCommit {
     /// A reset leaves a commit without a position.
     pub(crate) fn has_position(&self) -> bool {
-        self.description.is_some()
+        self.description.is_some() || self.is_unsettled
+    }
+
+    pub(crate) fn may_follow(&self, time: Option<CommitTime>) -> bool {
+        self.at > time || self.is_unsettled
     }
 }
 
@@ -42,8 +49,10 @@ impl Roster {
         loop {
             let page = api.clients(&query).await?;
             clients.extend(page.items.into_iter().filter_map(|item| {
-                let last = item.last_committed?;
-                Some((item.client_name, LastCommit { at: (last.end_time, last.txn_id), description: last.position }))
+                let (is_unsettled, last) = (item.count(TxnState::Prepared) > 0, item.last_committed);
+                let at = last.as_ref().map(|last| (last.end_time, last.txn_id));
+                let commit = LastCommit { at, is_unsettled, description: last.and_then(|last| last.position) };
+                (at.is_some() || is_unsettled).then_some((item.client_name, commit))
             }));
             query.page_token = page.next_page_token;
             if query.page_token.is_none() {
@@ -53,7 +62,7 @@ impl Roster {
     }
 
     pub(crate) fn last_commit(&self, client: &str) -> Option<CommitTime> {
-        Some(self.clients.get(&client.parse::<ClientName>().ok()?)?.at)
+        self.clients.get(&client.parse::<ClientName>().ok()?)?.at
     }
 
     pub(crate) fn plan_commit(&self, topic: &str) -> Option<CommitTime> {
@@ -97,10 +106,10 @@ impl Roster {
     /// The [`sources`](Self::sources) that have committed after the group, or whose takeover was interrupted. A takeover
     /// marks them as moved, then commits the partitions, and then the plans.
     pub(crate) fn newer_sources(&self, topics: &[Arc<str>]) -> Vec<ClientName> {
-        let (plan, partitions) = (self.newest_plan(), self.partitions(topics).map(|(_, _, last)| last.at).max());
+        let (plan, partitions) = (self.newest_plan(), self.partitions(topics).filter_map(|(_, _, last)| last.at).max());
         let is_newer = |last: &LastCommit| {
-            let Some(text) = &last.description else { return false };
-            Some(last.at) > plan && (text.contains(MOVED) || Some(last.at) > partitions)
+            let Some(text) = &last.description else { return last.is_unsettled };
+            last.may_follow(plan) && (text.contains(MOVED) || last.may_follow(partitions))
         };
         self.sources(topics).filter(|(_, last)| is_newer(last)).map(|(client, _)| client.clone()).collect()
     }
@@ -108,7 +117,7 @@ impl Roster {
     fn newest_plan(&self) -> Option<CommitTime> {
         let (prefix, suffix) = (format!("{}.", self.group), format!("-{PLAN_SUFFIX}"));
         let is_plan = |name: &str| name.starts_with(&prefix) && name.ends_with(&suffix);
-        self.clients.iter().filter(|(client, _)| is_plan(client.as_str())).map(|(_, last)| last.at).max()
+        self.clients.iter().filter(|(client, _)| is_plan(client.as_str())).filter_map(|(_, last)| last.at).max()
     }
 }
 

@@ -98,8 +98,8 @@ impl ClaimLog {
         }
         while reader.partitions(&topic)?.is_none() {
             // A broker may not know a new topic yet.
-            if !settings.has_own_topics.load(Ordering::Relaxed) || began.elapsed() > PROPAGATION {
-                settings.has_own_topics.store(false, Ordering::Relaxed);
+            if !settings.has_marker_topic.load(Ordering::Relaxed) || began.elapsed() > PROPAGATION {
+                settings.has_marker_topic.store(false, Ordering::Relaxed);
                 self.has_seen_topic.store(false, Ordering::Relaxed);
                 return Ok(None);
             }
@@ -135,7 +135,7 @@ impl ClaimLog {
     }
 
     /// Saves a fetch if this process has written the next record. Does not block.
-    fn written(&self, offset: i64, key: &str, value: Option<&[u8]>) {
+    pub(super) fn written(&self, offset: i64, key: &str, value: Option<&[u8]>) {
         if let Ok(mut records) = self.records.try_lock()
             && records.read_to == offset
         {
@@ -207,7 +207,7 @@ impl ClaimStore for MarkerClaims {
     }
 
     async fn delete(&self, key: &str) -> Result<(), SinkError> {
-        if !self.committer.settings.has_own_topics.load(Ordering::Relaxed) && self.get(key).await?.is_none() {
+        if !self.committer.settings.has_marker_topic.load(Ordering::Relaxed) && self.get(key).await?.is_none() {
             return Ok(());
         }
         self.write(key, None).await

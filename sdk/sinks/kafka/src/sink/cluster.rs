@@ -52,14 +52,18 @@ struct Found {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OwnTopics {
     CheckOnly,
-    Create,
+    CreateMarkers,
+    /// Includes the staging topic, unless rows are staged in files.
+    CreateAll,
 }
 
 /// Checks every topic, and rejects settings that could lose rows after a decision.
 pub(super) async fn open(settings: &Settings, plain: Arc<Plain>, own: OwnTopics) -> Result<Layout, SinkError> {
     let admin = Admin::connect(&settings.brokers)?;
     admin.reach(settings.brokers.clone(), settings.markers(), plain).await?;
-    let (mut markers, stages_in_topic) = (admin.look(&settings.markers()).await?, settings.staging == Staging::Topic);
+    let mut markers = admin.look(&settings.markers()).await?;
+    // A job that commits directly may have no ACL for the staging topic.
+    let stages_in_topic = settings.staging.as_ref().map_or(own == OwnTopics::CreateAll, |set| *set == Staging::Topic);
     let mut staging = if stages_in_topic { admin.look(&settings.staging_topic()).await? } else { None };
     let (mut partitions, mut broker) = (BTreeMap::new(), 0);
     for topic in &settings.topics {
@@ -67,10 +71,10 @@ pub(super) async fn open(settings: &Settings, plain: Arc<Plain>, own: OwnTopics)
         partitions.insert(topic.as_str(), found.partitions);
         broker = found.broker;
     }
-    if own == OwnTopics::Create && markers.is_none() {
+    if own != OwnTopics::CheckOnly && markers.is_none() {
         markers = Some(admin.own_topic(&settings.markers(), Plan::markers).await?);
     }
-    if own == OwnTopics::Create && stages_in_topic && staging.is_none() {
+    if own == OwnTopics::CreateAll && stages_in_topic && staging.is_none() {
         let plan = |brokers| Plan::staging(brokers, settings.min_retention);
         staging = Some(admin.own_topic(&settings.staging_topic(), plan).await?);
     }
@@ -110,7 +114,8 @@ pub(super) async fn open(settings: &Settings, plain: Arc<Plain>, own: OwnTopics)
             settings.transaction_timeout
         )));
     }
-    settings.has_own_topics.store(markers.is_some() && staging.is_some() == stages_in_topic, Ordering::Relaxed);
+    settings.has_marker_topic.store(markers.is_some(), Ordering::Relaxed);
+    settings.has_staging_topic.store(staging.is_some(), Ordering::Relaxed);
     Ok(Layout { targets, longest })
 }
 

@@ -12,7 +12,7 @@ use std::{
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    Claims, ClientName, Committed, Epoch, SinkCommitter, SinkError, TxnContext, TxnId,
+    Claims, ClientName, Committed, Epoch, Outcome, SinkCommitter, SinkError, TxnContext, TxnId,
     author::{blocking, lost},
 };
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
@@ -41,18 +41,18 @@ const ATTEMPTS: u32 = 6;
 /// The shortest wait after somebody else has committed for the same owner.
 const LEAST_WAIT: Duration = Duration::from_millis(20);
 /// How long a list waits for unfinished Kafka transactions before it ends those of its own client.
-const GLANCE: Duration = Duration::from_secs(2);
+pub(super) const GLANCE: Duration = Duration::from_secs(2);
 /// Owners for which connections are kept. Those of others are closed when they are not in use.
 const MAX_LINKS: usize = 32;
 
 type Links = BTreeMap<ClientName, Arc<AsyncMutex<Link>>>;
 
-/// Publishes or discards staged rows: sequentially for one client, concurrently for different clients.
+/// Publishes or discards staged rows, and settles direct commits: sequentially for one client, concurrently for different clients.
 #[derive(Clone)]
 pub struct KafkaCommitter {
     pub(super) settings: Arc<Settings>,
-    layout: Arc<Layout>,
-    plain: Arc<SharedPlain>,
+    pub(super) layout: Arc<Layout>,
+    pub(super) plain: Arc<SharedPlain>,
     links: Arc<Mutex<Links>>,
     sweeper: Arc<Sweeper>,
     /// Set for a runtime that keeps claims. Only that one verifies each commit, and has commands that resolve a loss.
@@ -75,14 +75,11 @@ impl SinkCommitter for KafkaCommitter {
     /// [`SinkError::Rejected`] if the staged rows are lost or a topic rejects them. A deleted topic is a temporary
     /// error.
     async fn commit(&self, txn: &TxnContext, handle: &KafkaHandle) -> Result<Committed, SinkError> {
-        let settings = &self.settings;
-        if handle.sink != *settings.name {
-            let (theirs, ours) = (&handle.sink, &settings.name);
-            return Err(SinkError::unusable(format!(
-                "{} was staged by the Kafka sink named {theirs}, but this sink is named {ours}; restore the name",
-                txn.txn_id
-            )));
+        self.check_name(txn, handle)?;
+        if let Some(marker) = &handle.direct {
+            return self.confirm(txn, marker).await;
         }
+        let settings = &self.settings;
         let shape = Shape::of(handle, &settings.pace, settings.transaction_timeout, self.layout.longest);
         let began = Instant::now();
         let mut link = self.link(&txn.client).await;
@@ -135,11 +132,21 @@ impl SinkCommitter for KafkaCommitter {
     /// [`SinkError::Rejected`] if the marker says that the rows are visible.
     async fn abort(&self, txn: &TxnContext, handle: Option<&KafkaHandle>) -> Result<(), SinkError> {
         self.settings.step(KafkaStep::Abort);
+        let direct = handle.and_then(|handle| handle.direct.as_ref());
         let mut link = self.link(&txn.client).await;
-        let shape = Shape::least(self.settings.transaction_timeout);
-        if !link.is_ready(&shape) {
+        if link.is_lent() {
+            // A direct writer has fenced all others, and rolls its own transactions back.
+            drop(link);
+            link = self.look(&txn.client).await?;
+        } else if !direct.is_some_and(|marker| link.has_passed(marker))
+            && !link.is_ready(&Shape::least(self.settings.transaction_timeout))
+        {
+            let shape = self.idle_shape(&link.owner);
             link = self.renew(link, shape).await?;
         }
+        let may_have_rows = link.log.known.open_ids().contains(&txn.txn_id)
+            || self.settings.noted.contains(&link.owner, txn.txn_id)
+            || (direct.is_none() && self.settings.has_staging_topic.load(Ordering::Relaxed));
         if link.log.known.is_committed(txn.txn_id) {
             return Err(SinkError::unusable(format!(
                 "cannot abort {} of {}: its marker in {} shows that it is already published. Continuing would duplicate \
@@ -162,13 +169,24 @@ impl SinkCommitter for KafkaCommitter {
                 let path = spool::path(root, &link.owner, txn.txn_id);
                 blocking(move || spool::remove(&path)).await?;
             }
-            _ => self.sweeper.rows_are_done(link.owner.partition()).await,
+            _ if may_have_rows => self.sweeper.rows_are_done(link.owner.partition()).await,
+            _ => {}
         }
         self.settings.step(KafkaStep::Aborted);
         Ok(())
     }
 
-    /// Lists the transactions that were begun and neither committed nor aborted.
+    /// Initializes the client's transactional id if the transaction may still be open, and then reads the marker.
+    ///
+    /// # Errors
+    /// [`SinkError::Rejected`] if the handle belongs to another cluster, prefix or sink name.
+    async fn settle(&self, txn: &TxnContext, handle: &KafkaHandle) -> Result<Option<Outcome>, SinkError> {
+        let Some(marker) = &handle.direct else { return Ok(None) };
+        self.check_name(txn, handle)?;
+        self.settle_direct(txn, marker).await.map(Some)
+    }
+
+    /// Lists the staged transactions that were begun and neither committed nor aborted.
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
         Ok(self.look(client).await?.log.known.open_ids())
     }
@@ -183,20 +201,23 @@ impl SinkCommitter for KafkaCommitter {
         if handle.is_some_and(|handle| handle.sink != *self.settings.name) {
             return Ok(());
         }
-        let mut link = self.look(&txn.client).await?;
-        link.verified = Outputs::default();
-        let known = &link.log.known;
-        let is_proved = match handle {
-            Some(handle) => known.verdict(txn.txn_id, handle.noted_at, false) == Verdict::Committed,
-            None => known.is_committed(txn.txn_id),
+        let (mut link, is_proved) = match handle {
+            Some(KafkaHandle { direct: Some(marker), .. }) => self.recall_commit(txn, marker).await?,
+            _ => {
+                let link = self.look(&txn.client).await?;
+                let known = &link.log.known;
+                let is_proved = match handle {
+                    Some(handle) => known.verdict(txn.txn_id, handle.noted_at, false) == Verdict::Committed,
+                    None => known.is_committed(txn.txn_id),
+                };
+                (link, is_proved)
+            }
         };
+        link.verified = Outputs::default();
         if !is_proved && handle.is_none_or(|handle| handle.rows == 0) {
             return Ok(());
         } else if !is_proved {
-            let (markers, txn_id, client) = (self.settings.markers(), txn.txn_id, &txn.client);
-            return Err(SinkError::lost(format!(
-                "Kafka topic {markers} has no marker for commit {txn_id} of {client}"
-            )));
+            return Err(self.no_marker(txn));
         }
         let settings = self.settings.clone();
         blocking(move || {
@@ -210,7 +231,8 @@ impl SinkCommitter for KafkaCommitter {
     /// Fences the client's other committers and ends their open Kafka transaction.
     async fn fence(&self, client: &ClientName, _: Epoch) -> Result<(), SinkError> {
         let link = self.link(client).await;
-        self.renew(link, Shape::least(self.settings.transaction_timeout)).await.map(drop)
+        let shape = self.idle_shape(&link.owner);
+        self.renew(link, shape).await.map(drop)
     }
 
     fn claims(&self, client: &ClientName) -> Vec<Claims> {
@@ -229,9 +251,45 @@ impl KafkaCommitter {
         Self { settings, layout, plain, links: Arc::default(), sweeper, guards_outputs: Arc::default() }
     }
 
+    fn check_name(&self, txn: &TxnContext, handle: &KafkaHandle) -> Result<(), SinkError> {
+        let (theirs, ours) = (handle.sink.as_str(), &*self.settings.name);
+        if theirs == ours {
+            return Ok(());
+        }
+        Err(SinkError::unusable(format!(
+            "{} was staged by the Kafka sink named {theirs}, but this sink is named {ours}; restore the name",
+            txn.txn_id
+        )))
+    }
+
+    pub(super) fn no_marker(&self, txn: &TxnContext) -> SinkError {
+        let (markers, txn_id, client) = (self.settings.markers(), txn.txn_id, &txn.client);
+        SinkError::lost(format!("Kafka topic {markers} has no marker for commit {txn_id} of {client}"))
+    }
+
+    pub(super) fn current_layout(&self) -> Arc<Layout> {
+        self.settings.layout().unwrap_or_else(|| self.layout.clone())
+    }
+
+    /// The producer that a direct writer needs.
+    pub(super) fn direct_shape(&self, owner: &Owner) -> Shape {
+        let settings = &self.settings;
+        let timeout = settings.owners.expiries(owner, |expiries| expiries.timeout(settings.transaction_timeout));
+        Shape::for_targets(&self.current_layout().targets, timeout)
+    }
+
+    /// The producer to fence with. A job's direct writer then takes it, and need not fence again.
+    pub(super) fn idle_shape(&self, owner: &Owner) -> Shape {
+        if self.settings.staging.is_none() && self.guards_outputs.load(Ordering::Relaxed) {
+            return self.direct_shape(owner);
+        }
+        Shape::least(self.settings.transaction_timeout)
+    }
+
     pub(super) async fn create_topics(&self) -> Result<(), SinkError> {
-        if !self.settings.has_own_topics.load(Ordering::Relaxed) {
-            self.settings.keep_layout(cluster::open(&self.settings, self.plain.get()?, OwnTopics::Create).await?);
+        if !self.settings.has_marker_topic.load(Ordering::Relaxed) {
+            self.settings
+                .keep_layout(cluster::open(&self.settings, self.plain.get()?, OwnTopics::CreateMarkers).await?);
         }
         Ok(())
     }
@@ -287,7 +345,7 @@ impl KafkaCommitter {
         let (shown, mut link) =
             blocking(move || Ok((link.show(&settings, &context, &handle, timestamps, guards), link))).await?;
         match shown {
-            Ok(Reached::End | Reached::Unfinished) => {}
+            Ok(Reached::End | Reached::Unfinished | Reached::Undecided) => {}
             Ok(Reached::HiddenMarker(offset)) => {
                 link = self.write_receipt(link, offset).await.map_err(indeterminate)?
             }
@@ -318,7 +376,7 @@ impl KafkaCommitter {
         .await
     }
 
-    async fn link(&self, client: &ClientName) -> OwnedMutexGuard<Link> {
+    pub(super) async fn link(&self, client: &ClientName) -> OwnedMutexGuard<Link> {
         let link = {
             let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
             if links.len() >= MAX_LINKS && !links.contains_key(client) {
@@ -331,8 +389,13 @@ impl KafkaCommitter {
     }
 
     /// Fences others, and reads what they have done.
-    async fn renew(&self, mut link: OwnedMutexGuard<Link>, shape: Shape) -> Result<OwnedMutexGuard<Link>, SinkError> {
+    pub(super) async fn renew(
+        &self,
+        mut link: OwnedMutexGuard<Link>,
+        shape: Shape,
+    ) -> Result<OwnedMutexGuard<Link>, SinkError> {
         self.create_topics().await?;
+        self.settings.owners.has_fenced(&link);
         let settings = self.settings.clone();
         let link = blocking(move || link.fence(&settings, shape).map(|()| link)).await?;
         self.read_markers(link, patience(&self.settings)).await
@@ -348,15 +411,15 @@ impl KafkaCommitter {
         blocking(move || link.read_markers(&settings, Until::Barrier(barrier), patience).map(|_| link)).await
     }
 
-    /// What is known of a client now. Changes nothing in the cluster, unless a commit of the client stays unfinished.
-    async fn look(&self, client: &ClientName) -> Result<OwnedMutexGuard<Link>, SinkError> {
+    /// What is known of a client now. Changes nothing in the cluster, unless a staged commit of the client stays unfinished.
+    pub(super) async fn look(&self, client: &ClientName) -> Result<OwnedMutexGuard<Link>, SinkError> {
         let (mut link, mut blocked_at) = (self.link(client).await, None);
         loop {
             let settings = self.settings.clone();
             let read;
             (read, link) = blocking(move || Ok((link.catch_up(&settings), link))).await?;
             match read? {
-                Reached::End => return Ok(link),
+                Reached::End | Reached::Undecided => return Ok(link),
                 _ if blocked_at.get_or_insert_with(Instant::now).elapsed() < GLANCE => {
                     tokio::time::sleep(LOOK_AGAIN).await;
                 }

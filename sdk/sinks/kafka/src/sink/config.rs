@@ -19,6 +19,7 @@ use super::{
     limits::Pace,
     markers::{Noted, Owner},
     names::{self, DEFAULT_PREFIX, MAIN},
+    session::Owners,
     sweep::Ends,
 };
 use crate::connection::{Brokers, KafkaError};
@@ -41,7 +42,7 @@ pub const DEFAULT_SWEEP_EVERY: Duration = Duration::from_secs(60);
 pub const MAX_SWEEP_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
 const MAX_MIN_RETENTION: Duration = Duration::from_secs(10 * 366 * 24 * 60 * 60);
 
-/// Where rows wait for the decision.
+/// Where rows wait for the decision, unless a job commits directly. See [`KafkaSinkBuilder::staging`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Staging {
     /// In the topic `<prefix>.staging`. The job can restart on any host; rows cross the network three times.
@@ -51,7 +52,7 @@ pub enum Staging {
     Directory(PathBuf),
 }
 
-/// A step of the sink, for crash tests.
+/// A step of the sink, for crash tests. A direct writer passes them too, and `Show` precedes its first record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 #[cfg_attr(not(feature = "drill"), allow(unreachable_pub, reason = "public only under the `drill` feature"))]
@@ -84,7 +85,8 @@ type Watch = Arc<dyn Fn(KafkaStep) + Send + Sync>;
 pub(super) struct Settings {
     pub(super) brokers: Brokers,
     pub(super) topics: Vec<String>,
-    pub(super) staging: Staging,
+    /// `None` if the program has chosen none.
+    pub(super) staging: Option<Staging>,
     pub(super) name: Arc<str>,
     pub(super) prefix: Arc<str>,
     pub(super) max_transaction_bytes: u64,
@@ -96,8 +98,11 @@ pub(super) struct Settings {
     pub(super) sweep_every: Duration,
     pub(super) strict_timestamps: bool,
     pub(super) replication_warning: Once,
-    /// Whether the marker and staging topics were last seen to exist.
-    pub(super) has_own_topics: AtomicBool,
+    /// Whether the marker topic was last seen to exist.
+    pub(super) has_marker_topic: AtomicBool,
+    /// Whether the last check of the cluster has included the staging topic.
+    pub(super) has_staging_topic: AtomicBool,
+    pub(super) owners: Owners,
     pub(super) claim_logs: ClaimLogs,
     /// Users may recreate a topic of dead letters, so that is no loss.
     pub(super) is_dead_letters: bool,
@@ -138,8 +143,8 @@ impl Settings {
     /// The directory of staged files, if that is where new rows go.
     pub(super) fn directory(&self) -> Option<&Path> {
         match &self.staging {
-            Staging::Topic => None,
-            Staging::Directory(root) => Some(root),
+            None | Some(Staging::Topic) => None,
+            Some(Staging::Directory(root)) => Some(root),
         }
     }
 
@@ -176,7 +181,7 @@ impl KafkaSink {
         let settings = Settings {
             brokers,
             topics: topics.into_iter().map(Into::into).collect(),
-            staging: Staging::Topic,
+            staging: None,
             name: MAIN.into(),
             prefix: DEFAULT_PREFIX.into(),
             max_transaction_bytes: DEFAULT_MAX_TRANSACTION_BYTES,
@@ -188,7 +193,9 @@ impl KafkaSink {
             sweep_every: DEFAULT_SWEEP_EVERY,
             strict_timestamps: false,
             replication_warning: Once::new(),
-            has_own_topics: AtomicBool::new(false),
+            has_marker_topic: AtomicBool::new(false),
+            has_staging_topic: AtomicBool::new(false),
+            owners: Owners::default(),
             claim_logs: ClaimLogs::default(),
             is_dead_letters: false,
             layout: Mutex::default(),
@@ -210,10 +217,13 @@ impl IntoSink for KafkaSinkBuilder {
 }
 
 impl KafkaSinkBuilder {
-    /// Sets where rows are staged. Default: [`Staging::Topic`]. Transactions staged before a change are still finished.
+    /// Stages rows until the commit decision. Transactions from before a change are still finished.
+    ///
+    /// Without this call, `Job::named` writes rows once, in a Kafka transaction that stays open for the checkpoint. Engines,
+    /// half messages, dead letters and later members of a `Composite` then use [`Staging::Topic`].
     #[must_use]
     pub fn staging(mut self, staging: Staging) -> Self {
-        self.settings.staging = staging;
+        self.settings.staging = Some(staging);
         self
     }
 
@@ -233,7 +243,7 @@ impl KafkaSinkBuilder {
         self
     }
 
-    /// Limits the bytes that one transaction stages, 1..=[`MAX_TRANSACTION_BYTES`]. A job checkpoints early to stay
+    /// Limits the bytes that one transaction writes, 1..=[`MAX_TRANSACTION_BYTES`]. A job checkpoints early to stay
     /// within it.
     #[must_use]
     pub fn max_transaction_bytes(mut self, bytes: u64) -> Self {
@@ -241,9 +251,9 @@ impl KafkaSinkBuilder {
         self
     }
 
-    /// Sets the timeout of the publishing Kafka transaction, 1 s..=[`MAX_TRANSACTION_TIMEOUT`]. A job that dies during
-    /// a commit blocks consumers of its topics for this long, unless it restarts. Large transactions get more time
-    /// automatically.
+    /// Sets the timeout of Kafka transactions, 1 s..=[`MAX_TRANSACTION_TIMEOUT`]. A killed job blocks consumers of its
+    /// topics for this long, unless it restarts. A job that commits directly checkpoints after a third of it. Transactions
+    /// that cannot be shortened get more time automatically.
     #[must_use]
     pub fn transaction_timeout(mut self, timeout: Duration) -> Self {
         self.settings.transaction_timeout = timeout;

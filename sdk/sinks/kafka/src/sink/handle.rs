@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use ratified_runtime::author::Version;
+use ratified_runtime::author::{Version, VersionUpTo};
 use serde::{Deserialize, Serialize};
 
-/// The location and checksum of a transaction's staged rows. Complete after `pre_commit`.
+/// The location of a transaction's staged rows, or of its marker if it commits directly. Complete after `pre_commit`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KafkaHandle {
-    version: Version<1>,
+    /// 2 for a direct commit, which earlier releases must reject.
+    version: VersionUpTo<2>,
     /// The sink's name among those of its client.
     pub(super) sink: String,
     /// Where the markers note that it was begun.
@@ -30,6 +31,18 @@ pub struct KafkaHandle {
     /// The greatest age of a timestamp that each topic accepted at staging, where it has a limit.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) max_age_ms: BTreeMap<String, i64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) direct: Option<DirectMarker>,
+}
+
+/// Where the outcome of a direct commit is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct DirectMarker {
+    pub(super) topic: String,
+    /// The topic's id, or the cluster's on brokers without topic ids.
+    pub(super) topic_id: String,
+    /// The marker's offset, from `pre_commit` on.
+    pub(super) offset: Option<i64>,
 }
 
 /// Where rows are staged.
@@ -45,7 +58,7 @@ pub(super) enum Staged {
 impl KafkaHandle {
     pub(super) fn new(sink: &str, noted_at: i64) -> Self {
         Self {
-            version: Version,
+            version: VersionUpTo::default(),
             sink: sink.to_owned(),
             noted_at,
             targets: Vec::new(),
@@ -57,15 +70,20 @@ impl KafkaHandle {
             staged: None,
             row_format: Version,
             max_age_ms: BTreeMap::new(),
+            direct: None,
         }
     }
 
-    /// Returns the number of staged rows, after `pre_commit`.
+    pub(super) fn direct(sink: &str, marker: DirectMarker) -> Self {
+        Self { version: VersionUpTo::LATEST, direct: Some(marker), ..Self::new(sink, 0) }
+    }
+
+    /// Returns the number of rows, after `pre_commit`.
     pub fn rows(&self) -> u64 {
         self.rows
     }
 
-    /// Returns the size of the staged rows, after `pre_commit`.
+    /// Returns the size of the rows, after `pre_commit`.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -74,6 +92,16 @@ impl KafkaHandle {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_direct_handle_has_a_version_that_earlier_releases_reject() {
+        let marker = DirectMarker { topic: "ratified.markers".to_owned(), topic_id: "T".to_owned(), offset: Some(7) };
+        let handle = KafkaHandle::direct("main", marker);
+        let json = serde_json::to_string(&handle).unwrap();
+        assert!(json.starts_with(r#"{"version":2,"#), "{json}");
+        assert!(json.ends_with(r#""direct":{"topic":"ratified.markers","topic_id":"T","offset":7}}"#), "{json}");
+        assert_eq!(serde_json::from_str::<KafkaHandle>(&json).unwrap(), handle);
+    }
 
     #[test]
     fn a_handle_is_read_back_and_other_versions_are_refused() {
@@ -92,7 +120,7 @@ mod tests {
         let expected = r#"{"version":1,"sink":"main","noted_at":4,"targets":["orders"],"rows":2,"bytes":80,"crc32":5,"longest_bytes":170,"batch_bytes":1000,"staged":{"topic":{"topic":"ratified.staging","partition":3,"first":7,"last":9}}}"#;
         assert_eq!(json, expected);
         assert_eq!(serde_json::from_str::<KafkaHandle>(&json).unwrap(), handle);
-        assert!(serde_json::from_str::<KafkaHandle>(&json.replace(":1,", ":2,")).is_err());
+        assert!(serde_json::from_str::<KafkaHandle>(&json.replace(":1,", ":3,")).is_err());
         let with = |field: &str| serde_json::from_str::<KafkaHandle>(&json.replacen('{', &format!("{{{field},"), 1));
         assert_eq!(with(r#""row_format":1,"added":true"#).unwrap(), handle);
         assert!(with(r#""row_format":2"#).unwrap_err().to_string().contains("version 2"));

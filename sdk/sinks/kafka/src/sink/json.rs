@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 use bytes::Bytes;
 use ratified_runtime::{
-    Capabilities, Cause, SinkError, SinkWriter, TwoPhaseSink, TxnContext, WriterCapabilities,
+    Capabilities, Cause, Decider, SinkError, SinkWriter, TwoPhaseSink, TxnContext, WriterCapabilities,
     author::json_line,
     job::{IntoSink, SinkContext},
 };
@@ -98,6 +98,11 @@ impl<T: Serialize + Send + 'static> TwoPhaseSink for KafkaJsonSink<T> {
         Ok(KafkaJsonWriter { writer: self.sink.writer().await?, topic: self.topic.clone(), key: self.key.clone() })
     }
 
+    async fn direct_writer(&self) -> Result<Option<Decider<Self::Writer>>, SinkError> {
+        let wrap = |writer| KafkaJsonWriter { writer, topic: self.topic.clone(), key: self.key.clone() };
+        Ok(self.sink.direct_writer().await?.map(|decider| decider.map(wrap)))
+    }
+
     async fn committer(&self) -> Result<KafkaCommitter, SinkError> {
         self.sink.committer().await
     }
@@ -160,6 +165,10 @@ impl<T: Serialize + Send + 'static> SinkWriter for KafkaJsonWriter<T> {
 
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut KafkaHandle) -> Result<(), SinkError> {
         self.writer.pre_commit(txn, handle).await
+    }
+
+    async fn decide(&mut self, txn: &TxnContext, handle: &KafkaHandle) -> Result<(), SinkError> {
+        self.writer.decide(txn, handle).await
     }
 
     fn staged_bytes(&self) -> u64 {

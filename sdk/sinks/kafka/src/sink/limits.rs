@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use super::handle::KafkaHandle;
+use super::{handle::KafkaHandle, routing::SharedTarget};
 
 /// Bytes per second that a cluster is thought to take until it was measured.
 const ASSUMED_BYTES_PER_S: u64 = 8 * 1024 * 1024;
@@ -15,6 +15,9 @@ const LEAST_MEASURED_BYTES: u64 = 1024 * 1024;
 const MARGIN: u32 = 2;
 /// The longest batch, unless a topic takes less: librdkafka's own bound, below Kafka's for topics.
 const BATCH_BYTES: usize = 1_000_000;
+
+/// The limit of message.max.bytes in librdkafka.
+const MAX_RECORD_BYTES: usize = 1_000_000_000;
 
 /// How fast rows are shown.
 #[derive(Debug, Default)]
@@ -74,6 +77,15 @@ impl Shape {
     /// For no rows at all.
     pub(super) fn least(transaction_timeout: Duration) -> Self {
         Self { transaction_timeout, batch_bytes: BATCH_BYTES, record_bytes: BATCH_BYTES }
+    }
+
+    /// For any rows that these topics accept.
+    pub(super) fn for_targets(targets: &[SharedTarget], transaction_timeout: Duration) -> Self {
+        targets.iter().map(SharedTarget::known).fold(Self::least(transaction_timeout), |shape, target| Self {
+            batch_bytes: shape.batch_bytes.min(target.max_message_bytes.max(1)),
+            record_bytes: shape.record_bytes.max(target.max_record_bytes()).min(MAX_RECORD_BYTES),
+            ..shape
+        })
     }
 
     /// For the rows of this handle; no transaction lasts longer than `longest`.

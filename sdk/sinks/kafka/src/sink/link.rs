@@ -1,18 +1,22 @@
 //! What a committer holds for one owner: its producer of Kafka transactions, a reader, and what is known of its transactions.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Weak,
+    time::{Duration, Instant},
+};
 
 use ratified_runtime::{SinkError, TxnContext};
 
 use super::{
     config::{KafkaStep, Settings},
-    handle::KafkaHandle,
+    handle::{DirectMarker, KafkaHandle},
     limits::Shape,
     marker_log::{MarkerLog, Reached, Until},
     markers::Owner,
     outputs::Outputs,
     publish::{Publication, Timestamps},
     reader::{Reader, Stop},
+    session::Chain,
     transactional::Transactional,
 };
 use crate::failure::told;
@@ -29,6 +33,10 @@ pub(super) struct Link {
     /// The evidence that the last `verify_committed` confirmed. The next marker carries over only this, so that a loss
     /// which an operator has accepted does not return.
     pub(super) verified: Outputs,
+    /// Alive while a direct writer has the producer.
+    pub(super) lease: Weak<()>,
+    /// The producer of a dropped direct writer. It has no open transaction.
+    pub(super) spare: Option<Chain>,
     reader: Option<Reader>,
     producer: Option<Transactional>,
     /// A producer that must not be used until the markers have been read.
@@ -38,7 +46,16 @@ pub(super) struct Link {
 impl Link {
     pub(super) fn new(owner: Owner) -> Self {
         let log = MarkerLog::new(owner.clone());
-        Self { log, owner, verified: Outputs::default(), reader: None, producer: None, unproven: None }
+        Self {
+            log,
+            owner,
+            verified: Outputs::default(),
+            lease: Weak::new(),
+            spare: None,
+            reader: None,
+            producer: None,
+            unproven: None,
+        }
     }
 
     /// Whether it can show rows of this shape at once.
@@ -46,10 +63,29 @@ impl Link {
         self.producer.as_ref().is_some_and(|producer| producer.shape().covers(shape))
     }
 
+    /// The shape of the producer, if it is ready.
+    pub(super) fn shape(&self) -> Option<Shape> {
+        self.producer.as_ref().map(Transactional::shape)
+    }
+
+    pub(super) fn take_producer(&mut self) -> Option<Transactional> {
+        self.producer.take()
+    }
+
+    /// Whether the producer is with a direct writer, or waits for the next one.
+    pub(super) fn is_lent(&self) -> bool {
+        self.spare.is_some() || self.lease.strong_count() > 0
+    }
+
+    /// Whether reading has passed this marker, which it does only once the marker's Kafka transaction has ended.
+    pub(super) fn has_passed(&self, marker: &DirectMarker) -> bool {
+        marker.offset.is_some_and(|offset| offset < self.log.known.read_to())
+    }
+
     /// Fences whoever else commits for this owner, and ends what they have left. What they have done must be
     /// [read](Self::read_markers) then.
     pub(super) fn fence(&mut self, settings: &Settings, shape: Shape) -> Result<(), SinkError> {
-        (self.producer, self.unproven) = (None, None);
+        (self.producer, self.unproven, self.spare, self.lease) = (None, None, None, Weak::new());
         settings.step(KafkaStep::Fence);
         let id = settings.transactional_id(&self.owner);
         self.unproven = Some(Transactional::open(&settings.brokers, &id, settings.markers(), shape)?);
@@ -85,6 +121,14 @@ impl Link {
         self.read_markers(settings, Until::End(end), patience(settings))
     }
 
+    /// See [`MarkerLog::read_rest`].
+    pub(super) fn read_rest(&mut self, settings: &Settings) -> Result<(), SinkError> {
+        let reader = self.reader.take().map_or_else(|| Reader::open(&settings.brokers), Ok)?;
+        self.log.read_rest(settings, &reader).map_err(Stop::into_error)?;
+        self.reader = Some(reader);
+        Ok(())
+    }
+
     /// Shows the rows of a transaction that is known not to be visible: by one Kafka transaction, with the proof.
     pub(super) fn show(
         &mut self,
@@ -110,7 +154,7 @@ impl Link {
                 // The brokers have given it up: the next attempt is given more time.
                 settings.pace.note(handle.bytes, took.saturating_mul(2));
             }
-            producer.give_up();
+            producer.roll_back();
             return Err(stop);
         }
         settings.pace.note(handle.bytes, took);

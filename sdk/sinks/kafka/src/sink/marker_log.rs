@@ -3,6 +3,9 @@
 //! Owners share partitions, and a `read_committed` consumer stops at the first open Kafka transaction, even a dead
 //! neighbour's. The records after it are then read uncommitted. An own marker counts there only if a receipt follows it,
 //! which its committer writes once the brokers have acknowledged the commit.
+//!
+//! A direct commit's marker stays open while the job prepares, or until its timeout after a kill. A read to the end stops
+//! before such a marker, and does not wait.
 
 use std::{
     collections::BTreeSet,
@@ -17,6 +20,7 @@ use rdkafka::message::{BorrowedMessage, Message as _};
 use super::{
     config::Settings,
     markers::{Known, Owner},
+    proof::Marker,
     reader::{Reader, Stop},
 };
 
@@ -45,11 +49,17 @@ pub(super) enum Reached {
     HiddenMarker(i64),
     /// A read to the end has met a marker whose Kafka transaction may still be open.
     Unfinished,
+    /// A read has stopped before the marker of a direct commit whose Kafka transaction may still be open.
+    Undecided,
 }
 
 pub(super) struct MarkerLog {
     owner: Owner,
     pub(super) known: Known,
+    /// The first offset that consumers could not see, as of the last read to the end.
+    pub(super) first_open: i64,
+    /// Whether the last read to the end was [`Reached::Undecided`].
+    pub(super) is_undecided: bool,
     read_at: Instant,
     /// Exists while an open transaction is being bypassed.
     uncommitted: Option<Reader>,
@@ -58,7 +68,8 @@ pub(super) struct MarkerLog {
 
 impl MarkerLog {
     pub(super) fn new(owner: Owner) -> Self {
-        Self { owner, known: Known::default(), read_at: Instant::now(), uncommitted: None, was_blocked: false }
+        let (known, read_at) = (Known::default(), Instant::now());
+        Self { owner, known, first_open: 0, is_undecided: false, read_at, uncommitted: None, was_blocked: false }
     }
 
     pub(super) fn read(
@@ -74,7 +85,9 @@ impl MarkerLog {
             self.known = Known::default();
         }
         if let Until::End(end) = until {
-            return self.read_to_end(settings, reader, end);
+            let reached = self.read_to_end(settings, reader, end)?;
+            self.is_undecided = reached == Reached::Undecided;
+            return Ok(reached);
         }
         loop {
             if !mem::take(&mut self.was_blocked) {
@@ -89,7 +102,11 @@ impl MarkerLog {
             let (_, first_open) = reader.ends((&settings.markers(), self.owner.partition()))?;
             let reached = match until {
                 Until::Committed { offset: Some(offset), .. } if first_open < offset => Reached::HiddenMarker(offset),
-                Until::Barrier(end) if first_open <= end && self.read_uncommitted(settings, end + 1)? => Reached::End,
+                Until::Barrier(end)
+                    if first_open <= end && self.read_uncommitted(settings, end + 1)? == Reached::End =>
+                {
+                    Reached::End
+                }
                 _ => continue,
             };
             self.was_blocked = true;
@@ -106,10 +123,22 @@ impl MarkerLog {
             return Ok(Reached::End);
         }
         let (_, first_open) = reader.ends(partition)?;
+        self.first_open = first_open;
         let stable = first_open.min(end);
         reader.read_range(partition, from..stable, |message| Ok(take(&mut self.known, &self.owner, message)?))?;
         self.known.passed(stable);
-        Ok(if stable == end || self.read_uncommitted(settings, end)? { Reached::End } else { Reached::Unfinished })
+        if stable == end { Ok(Reached::End) } else { self.read_uncommitted(settings, end) }
+    }
+
+    /// Reads until the broker reports the end. During a read to a fixed offset, compaction can remove a marker in favour of
+    /// a later one, so only this read proves that a transaction has no marker.
+    pub(super) fn read_rest(&mut self, settings: &Settings, reader: &Reader) -> Result<(), Stop> {
+        let (markers, from) = (settings.markers(), self.known.read_to());
+        let partition = (markers.as_str(), self.owner.partition());
+        if from == 0 || reader.ends(partition)?.1 <= from {
+            return Ok(());
+        }
+        reader.read_range(partition, from..i64::MAX, |message| Ok(take(&mut self.known, &self.owner, message)?))
     }
 
     fn read_committed(
@@ -129,25 +158,18 @@ impl MarkerLog {
         })
     }
 
-    /// Returns false, and learns nothing, if an own marker has no receipt: its Kafka transaction may have been aborted.
-    fn read_uncommitted(&mut self, settings: &Settings, end: i64) -> Result<bool, Stop> {
+    fn read_uncommitted(&mut self, settings: &Settings, end: i64) -> Result<Reached, Stop> {
         let reader = self.uncommitted.take().map_or_else(|| Reader::uncommitted(&settings.brokers), Ok)?;
-        let (owner, receipt) = (&self.owner, self.owner.receipt());
-        let (mut known, mut unconfirmed) = (self.known.clone(), BTreeSet::new());
-        reader.read_range((&settings.markers(), owner.partition()), known.read_to()..end, |message| {
-            take(&mut known, owner, message)?;
-            if message.key() == Some(owner.as_str().as_bytes()) {
-                unconfirmed.insert(message.offset().to_string().into_bytes());
-            } else if message.key() == Some(receipt.as_bytes()) {
-                unconfirmed.remove(message.payload().unwrap_or_default());
+        let (markers, mut tail) = (settings.markers(), Vec::new());
+        reader.read_range((&markers, self.owner.partition()), self.known.read_to()..end, |message| {
+            if let Some(key) = message.key().filter(|key| key.starts_with(self.owner.as_str().as_bytes())) {
+                tail.push((message.offset(), key.to_vec(), message.payload().map(<[u8]>::to_vec)));
             }
             Ok(())
         })?;
         self.uncommitted = Some(reader);
-        if unconfirmed.is_empty() {
-            self.known = known;
-        }
-        Ok(unconfirmed.is_empty())
+        let taken = take_tail(&mut self.known, &self.owner, &tail, end);
+        taken.map_err(|why| SinkError::unusable(format!("Kafka topic {markers}: {why}")).into())
     }
 
     /// Searches the markers that are not compacted yet. They can still prove an old commit of 35a2bae, which kept no range.
@@ -166,6 +188,36 @@ impl MarkerLog {
     }
 }
 
+/// An offset, a key and a value.
+type Record = (i64, Vec<u8>, Option<Vec<u8>>);
+
+/// Takes the records that were read uncommitted up to `end`. A marker without a receipt may have been aborted.
+fn take_tail(known: &mut Known, owner: &Owner, tail: &[Record], end: i64) -> Result<Reached, String> {
+    let receipt = owner.receipt().into_bytes();
+    let receipts = tail.iter().filter(|(_, key, _)| *key == receipt);
+    let confirmed: BTreeSet<i64> =
+        receipts.filter_map(|(.., value)| serde_json::from_slice(value.as_deref()?).ok()).collect();
+    let is_unconfirmed = |(offset, key, _): &Record| key == owner.as_str().as_bytes() && !confirmed.contains(offset);
+    let is_direct = |(.., value): &Record| {
+        serde_json::from_slice::<Marker>(value.as_deref().unwrap_or_default()).is_ok_and(|marker| marker.is_direct)
+    };
+    // The tombstones in a staged commit's Kafka transaction look like those outside it.
+    if tail.iter().any(|record| is_unconfirmed(record) && !is_direct(record)) {
+        return Ok(Reached::Unfinished);
+    }
+    for record @ (offset, key, value) in tail {
+        if !is_unconfirmed(record) {
+            known.take(owner, *offset, Some(key), value.as_deref())?;
+        } else if confirmed.last().is_none_or(|last| last < offset) {
+            // A later commit would have ended this transaction, and would list it if it had committed.
+            known.passed(*offset);
+            return Ok(Reached::Undecided);
+        }
+    }
+    known.passed(end);
+    Ok(Reached::End)
+}
+
 fn take(known: &mut Known, owner: &Owner, message: &BorrowedMessage<'_>) -> Result<(), SinkError> {
     let taken = known.take(owner, message.offset(), message.key(), message.payload());
     taken.map_err(|why| SinkError::unusable(format!("Kafka topic {}: {why}", message.topic())))
@@ -173,4 +225,30 @@ fn take(known: &mut Known, owner: &Owner, message: &BorrowedMessage<'_>) -> Resu
 
 fn stop_if(is_done: bool) -> ControlFlow<()> {
     if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hidden_marker_counts_only_with_its_receipt_or_a_confirmed_successor() {
+        let owner = Owner::new(&"a".parse().unwrap(), "main");
+        let ids: [TxnId; 2] = [1, 2].map(|n| format!("0190f2c4-7a61-7c3e-9d0a-{n:012x}").parse().unwrap());
+        let record = |offset, marker: Marker| (offset, b"a".to_vec(), serde_json::to_vec(&marker).ok());
+        let [first, second] = ids.map(|id| Marker::default().with(id));
+        let receipt = |of: i64| (9, b"a!".to_vec(), Some(of.to_string().into_bytes()));
+        let (direct, later) = (record(3, first.clone().direct()), record(6, second.direct()));
+        for (tail, expected) in [
+            (vec![direct.clone()], (Reached::Undecided, vec![], 3)),
+            (vec![direct.clone(), receipt(3)], (Reached::End, vec![ids[0]], 10)),
+            (vec![direct.clone(), later.clone(), receipt(3)], (Reached::Undecided, vec![ids[0]], 6)),
+            (vec![direct, later, receipt(6)], (Reached::End, vec![ids[1]], 10)),
+            (vec![record(3, first)], (Reached::Unfinished, vec![], 0)),
+        ] {
+            let mut known = Known::default();
+            let reached = take_tail(&mut known, &owner, &tail, 10).unwrap();
+            assert_eq!((reached, known.committed_ids(), known.read_to()), expected);
+        }
+    }
 }

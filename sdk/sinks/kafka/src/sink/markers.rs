@@ -6,10 +6,10 @@
 //! | `<owner> <txnId>` | where its staged rows begin at the earliest: begun, and not ended | by `begin`; removed by the same Kafka transaction, or by `abort` |
 //! | `<owner> .` | nothing | before reading, so that reading knows where to end |
 //! | `<owner>!<txnId>` | `1`: aborted | by `abort`, before it removes the note; pruned by a commit |
-//! | `<owner>!` | a receipt: the offset of a committed marker | if an open Kafka transaction hides that marker |
+//! | `<owner>!` | a receipt: the offset of a committed marker | after a direct commit, or if an open Kafka transaction hides that marker |
 //! | `<owner>#<key>` | a [claim](super::claims) | by the runtime |
 //!
-//! Other keys without a space are ignored, also by 35a2bae.
+//! A direct commit writes no note. Other keys without a space are ignored, also by 35a2bae.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +17,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use ratified_runtime::{ClientName, TxnId};
+use ratified_runtime::{ClientName, Outcome, TxnId};
 
 use super::{
     outputs::Outputs,
@@ -143,6 +143,30 @@ impl Known {
         &self.marker.outputs
     }
 
+    pub(super) fn marker(&self) -> &Marker {
+        &self.marker
+    }
+
+    pub(super) fn is_aborted(&self, txn_id: TxnId) -> bool {
+        self.aborted.contains(&txn_id)
+    }
+
+    /// The outcome of a direct commit whose Kafka transaction has ended. `None` if it is too old to be known.
+    pub(super) fn direct_outcome(&self, txn_id: TxnId) -> Option<Outcome> {
+        if self.is_committed(txn_id) {
+            Some(Outcome::Committed)
+        } else if self.is_aborted(txn_id) || self.marker.would_list(txn_id) {
+            Some(Outcome::Aborted)
+        } else {
+            self.marker.range_contains(txn_id).then_some(Outcome::Committed)
+        }
+    }
+
+    /// The abort records that the next commit deletes.
+    pub(super) fn surplus_aborts(&self) -> Vec<TxnId> {
+        self.aborted.iter().rev().skip(KEPT_ABORTS).copied().collect()
+    }
+
     pub(super) fn aborted_ids(&self) -> Vec<TxnId> {
         self.aborted.iter().copied().collect()
     }
@@ -217,7 +241,7 @@ impl Known {
 
     /// The marker that a commit writes, and the abort records that it deletes.
     pub(super) fn marker_with(&self, txn_id: TxnId) -> (Marker, Vec<TxnId>) {
-        let pruned: Vec<_> = self.aborted.iter().rev().skip(KEPT_ABORTS).copied().collect();
+        let pruned = self.surplus_aborts();
         (self.marker.with(txn_id).pruning(&pruned), pruned)
     }
 
@@ -334,6 +358,16 @@ mod tests {
         commit(&mut known, 9000);
         assert_eq!(known.aborted.len(), KEPT_ABORTS);
         (0..3000).step_by(5).for_each(|n| assert_eq!(known.verdict(id(n), 1, false), Verdict::Ended, "{n}"));
+    }
+
+    #[test]
+    fn a_direct_commit_that_has_left_the_list_is_never_reported_as_aborted() {
+        let mut known = Known::default();
+        known.aborted(id(5));
+        (2..200).filter(|n| ![5, 190].contains(n)).for_each(|n| commit(&mut known, n));
+        let (committed, aborted) = (Some(Outcome::Committed), Some(Outcome::Aborted));
+        let outcomes = [1, 2, 5, 190, 199, 200].map(|n| known.direct_outcome(id(n)));
+        assert_eq!(outcomes, [None, committed, aborted, aborted, committed, aborted]);
     }
 
     #[test]

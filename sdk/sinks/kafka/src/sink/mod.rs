@@ -5,6 +5,8 @@ mod cluster;
 mod codec;
 mod committer;
 mod config;
+mod direct;
+mod expiry;
 mod handle;
 mod json;
 mod limits;
@@ -20,6 +22,8 @@ mod publish;
 mod reader;
 mod record;
 mod routing;
+mod session;
+mod settle;
 mod spool;
 mod sweep;
 mod topics;
@@ -33,11 +37,12 @@ use std::{
 };
 
 use async_trait::async_trait;
-use ratified_runtime::{Capabilities, CheckpointHint, SinkError, TwoPhaseSink};
+use ratified_runtime::{Capabilities, CheckpointHint, Decider, SinkError, TwoPhaseSink};
 
 use self::{
     cluster::{Layout, OwnTopics},
     config::Settings,
+    direct::DirectWriter,
     plain::SharedPlain,
     sweep::Sweeper,
 };
@@ -90,6 +95,16 @@ impl KafkaSink {
     async fn look(&self, own: OwnTopics) -> Result<Arc<Layout>, SinkError> {
         Ok(self.settings.keep_layout(cluster::open(&self.settings, self.plain.get()?, own).await?))
     }
+
+    fn committer_with(&self, layout: Arc<Layout>) -> KafkaCommitter {
+        KafkaCommitter::new(self.settings.clone(), layout, self.plain.clone(), self.sweeper.clone())
+    }
+
+    fn destination(&self) -> String {
+        let Settings { topics, brokers, .. } = &*self.settings;
+        let noun = if topics.len() == 1 { "topic" } else { "topics" };
+        format!("Kafka {noun} {} at {}", topics.join(", "), brokers.sorted_servers())
+    }
 }
 
 #[async_trait]
@@ -100,12 +115,9 @@ impl TwoPhaseSink for KafkaSink {
     type Committer = KafkaCommitter;
 
     fn capabilities(&self) -> Capabilities {
-        let Settings { topics, brokers, .. } = &*self.settings;
-        let noun = if topics.len() == 1 { "topic" } else { "topics" };
-        let destination = format!("Kafka {noun} {} at {}", topics.join(", "), brokers.sorted_servers());
         // Each commit takes several round trips, and consumers expect records soon.
         let hint = CheckpointHint::default().records(500_000).interval(Duration::from_secs(1));
-        Capabilities::default().place(self.settings.place()).destination(destination).checkpoint_hint(hint)
+        Capabilities::default().place(self.settings.place()).destination(self.destination()).checkpoint_hint(hint)
     }
 
     ratified_runtime::deprecated_flags!(sink);
@@ -115,17 +127,35 @@ impl TwoPhaseSink for KafkaSink {
     /// # Errors
     /// [`SinkError::Rejected`] names the topic that is missing, or whose settings would lose rows.
     async fn writer(&self) -> Result<KafkaWriter, SinkError> {
-        let layout = match self.settings.layout() {
-            Some(layout) if self.settings.has_own_topics.load(Ordering::Relaxed) => layout,
-            _ => self.look(OwnTopics::Create).await?,
+        let settings = &self.settings;
+        let can_stage = settings.directory().is_some() || settings.has_staging_topic.load(Ordering::Relaxed);
+        let layout = match settings.layout() {
+            Some(layout) if can_stage && settings.has_marker_topic.load(Ordering::Relaxed) => layout,
+            _ => self.look(OwnTopics::CreateAll).await?,
         };
-        Ok(KafkaWriter::new(self.settings.clone(), layout, self.plain.clone()))
+        Ok(KafkaWriter::new(settings.clone(), layout, self.plain.clone(), None))
+    }
+
+    /// Returns a writer unless the program has chosen a [`Staging`]. It does not use the staging topic.
+    ///
+    /// # Errors
+    /// As [`writer`](Self::writer).
+    async fn direct_writer(&self) -> Result<Option<Decider<KafkaWriter>>, SinkError> {
+        if self.settings.staging.is_some() {
+            return Ok(None);
+        }
+        let layout = match self.settings.layout() {
+            Some(layout) if self.settings.has_marker_topic.load(Ordering::Relaxed) => layout,
+            _ => self.look(OwnTopics::CreateMarkers).await?,
+        };
+        let direct = DirectWriter::new(self.committer_with(layout.clone()));
+        let writer = KafkaWriter::new(self.settings.clone(), layout, self.plain.clone(), Some(direct));
+        Ok(Some(Decider::new(writer, self.destination())))
     }
 
     /// # Errors
     /// As [`writer`](Self::writer).
     async fn committer(&self) -> Result<KafkaCommitter, SinkError> {
-        let layout = self.look(OwnTopics::CheckOnly).await?;
-        Ok(KafkaCommitter::new(self.settings.clone(), layout, self.plain.clone(), self.sweeper.clone()))
+        Ok(self.committer_with(self.look(OwnTopics::CheckOnly).await?))
     }
 }

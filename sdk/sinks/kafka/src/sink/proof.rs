@@ -30,18 +30,34 @@ pub(super) struct Marker {
     aborts_pruned_to: Option<TxnId>,
     #[serde(default, skip_serializing_if = "Outputs::is_empty")]
     pub(super) outputs: Outputs,
+    /// A direct commit has written it. Its Kafka transaction may stay open for long, so readers do not wait for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_direct: bool,
 }
 
 impl Marker {
     /// The marker after one more commit.
     pub(super) fn with(&self, txn_id: TxnId) -> Self {
-        let mut next = self.clone();
+        let mut next = Self { is_direct: false, ..self.clone() };
         next.committed.push_back(txn_id);
         next.lowest = Some(self.lowest.map_or(txn_id, |lowest| lowest.min(txn_id)));
         while next.committed.len() > KEPT_COMMITS {
             next.highest_unlisted = next.highest_unlisted.max(next.committed.pop_front());
         }
         next
+    }
+
+    pub(super) fn direct(self) -> Self {
+        Self { is_direct: true, ..self }
+    }
+
+    /// Whether the transaction is so new that the list would name it if it had committed.
+    pub(super) fn would_list(&self, txn_id: TxnId) -> bool {
+        match self.highest_unlisted {
+            Some(highest) => txn_id > highest,
+            // 35a2bae may have dropped the range.
+            None => self.committed.len() < KEPT_COMMITS || self.committed.iter().any(|listed| *listed < txn_id),
+        }
     }
 
     pub(super) fn pruning(mut self, aborts: &[TxnId]) -> Self {

@@ -159,6 +159,13 @@ impl Reader {
         ffi::topic_id(consumer.client(), topic, leader, self.timeout).map_err(failed)
     }
 
+    /// The topic's id, or the cluster's on brokers without topic ids.
+    pub(super) fn identity(&self, topic: &str) -> Result<String, SinkError> {
+        let consumer = self.consumer()?;
+        let id = self.topic_id(topic)?.or_else(|| consumer.client().fetch_cluster_id(self.timeout));
+        id.ok_or_else(|| SinkError::determinate("the Kafka brokers did not report their cluster id"))
+    }
+
     /// Gives `each` the records in a range of offsets, and possibly the next one. No open transaction may hide any.
     pub(super) fn read_range(
         &self,

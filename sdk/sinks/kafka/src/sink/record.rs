@@ -120,6 +120,17 @@ impl KafkaRecord {
         Some(())
     }
 
+    /// The bytes that `stage` appends. A direct writer counts the same.
+    pub(super) fn row_bytes(&self) -> usize {
+        LENGTH_BYTES + self.staged_bytes()
+    }
+
+    pub(super) fn as_row(&self, partition: i32) -> Row<'_> {
+        let headers = self.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())).collect();
+        let (key, value) = (self.key.as_deref(), self.value.as_deref());
+        Row { target: 0, partition, timestamp_ms: self.timestamp_ms, key, value, headers }
+    }
+
     fn staged_bytes(&self) -> usize {
         let length = |bytes: &Option<Bytes>| LENGTH_BYTES + bytes.as_ref().map_or(0, Bytes::len);
         let headers = self.headers.iter().map(|(name, value)| LENGTH_BYTES + name.len() + length(value));

@@ -1,6 +1,7 @@
 //! Validates records and chooses their partitions, with topic metadata that is kept up to date.
 
 use std::{
+    collections::{BTreeMap, btree_map::Entry},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU32, Ordering},
@@ -10,13 +11,62 @@ use std::{
 
 use ratified_runtime::{SinkError, author::blocking};
 
-use super::{cluster, plain::SharedPlain, record::KafkaRecord, topics::Target};
+use super::{
+    cluster::{self, Layout},
+    plain::SharedPlain,
+    record::{KafkaRecord, now_ms},
+    topics::Target,
+};
 use crate::connection::Brokers;
 
 /// The age at which a topic's metadata is fetched again before it is used.
 const MAX_AGE: Duration = Duration::from_secs(1);
 /// Staging continues with the known partitions if no broker responds within this time.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Routes one batch of records.
+pub(super) struct Router<'a> {
+    layout: &'a Layout,
+    plain: &'a SharedPlain,
+    brokers: &'a Brokers,
+    now_ms: i64,
+    targets: BTreeMap<usize, Arc<Target>>,
+}
+
+impl<'a> Router<'a> {
+    pub(super) fn new(layout: &'a Layout, plain: &'a SharedPlain, brokers: &'a Brokers) -> Self {
+        Self { layout, plain, brokers, now_ms: now_ms(), targets: BTreeMap::new() }
+    }
+
+    /// Checks the batch's record of this number. Returns its topic's index, that topic and its partition.
+    pub(super) async fn route(
+        &mut self,
+        record: &KafkaRecord,
+        number: usize,
+    ) -> Result<(usize, &Target, i32), SinkError> {
+        let (index, shared) = find_target(self.layout, record)?;
+        let target = match self.targets.entry(index) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(Box::pin(shared.counted(self.plain)).await?),
+        };
+        let mut partition = shared.route(target, record, self.now_ms);
+        if partition.is_err() {
+            *target = Box::pin(shared.described(self.brokers)).await?;
+            partition = shared.route(target, record, self.now_ms);
+        }
+        Ok((index, &**target, partition.map_err(|error| error.at_record(number))?))
+    }
+}
+
+pub(super) fn find_target<'a>(
+    layout: &'a Layout,
+    record: &KafkaRecord,
+) -> Result<(usize, &'a SharedTarget), SinkError> {
+    let topic = &*record.topic;
+    layout.targets.iter().enumerate().find(|(_, target)| target.name == topic).ok_or_else(|| {
+        SinkError::unusable(format!("{topic:?} is not one of this sink's topics; add it in KafkaSink::builder"))
+    })
+}
 
 /// An output topic, shared by all writers of a sink.
 #[derive(Debug)]
@@ -66,10 +116,15 @@ impl SharedTarget {
     /// The topic with its current settings. A record must not become a dead letter over a limit that was since raised.
     pub(super) async fn described(&self, brokers: &Brokers) -> Result<Arc<Target>, SinkError> {
         if self.state().described_at.elapsed() >= MAX_AGE {
-            let target = Arc::new(cluster::describe(brokers, &self.name).await?);
-            *self.state() = State { target, counted_at: Instant::now(), described_at: Instant::now() };
+            self.refresh(brokers).await?;
         }
         Ok(self.known())
+    }
+
+    pub(super) async fn refresh(&self, brokers: &Brokers) -> Result<(), SinkError> {
+        let target = Arc::new(cluster::describe(brokers, &self.name).await?);
+        *self.state() = State { target, counted_at: Instant::now(), described_at: Instant::now() };
+        Ok(())
     }
 
     /// Checks a record and returns its partition.

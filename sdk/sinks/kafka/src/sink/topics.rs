@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use rdkafka::ClientConfig;
 
 use super::{
-    codec::Codec,
+    codec::{Codec, MAX_UNCOMPRESSED_BYTES},
     markers::PARTITIONS,
     partition,
     record::{KafkaRecord, MAX_HEADERS},
@@ -172,6 +172,11 @@ impl Target {
             before_ms: bound("message.timestamp.before.max.ms"),
             after_ms: bound("message.timestamp.after.max.ms"),
         }
+    }
+
+    /// The size before compression of the largest record that can pass `check`.
+    pub(super) fn max_record_bytes(&self) -> usize {
+        self.max_message_bytes + self.codec.map_or(0, |_| MAX_UNCOMPRESSED_BYTES)
     }
 
     /// Checks a record's own content, which the broker would otherwise reject after the decision.

@@ -15,10 +15,13 @@ use rdkafka::{
     producer::{BaseProducer, BaseRecord, Producer as _, ProducerContext},
 };
 
-use super::{limits::Shape, record::Row};
+use super::{
+    limits::Shape,
+    record::{KafkaRecord, Row},
+};
 use crate::{
     connection::Brokers,
-    ends::connect_early,
+    ends::{connect_early, partitions_of},
     events::{Events, close},
     failure::{code_of, passing, told},
     ffi::{self, KeyValue},
@@ -159,6 +162,7 @@ impl Transactional {
 
     pub(super) fn begin(&mut self, is_spread: bool) -> Result<(), DriverError> {
         self.is_spread = is_spread;
+        *self.open_producer()?.context().delivered() = Delivered::default();
         self.open_producer()?.begin_transaction()
     }
 
@@ -187,6 +191,27 @@ impl Transactional {
 
     fn open_producer(&self) -> Result<&BaseProducer<Reports>, DriverError> {
         self.producer.as_deref().ok_or(DriverError::Canceled)
+    }
+
+    /// Fetches a topic's metadata, so that the producer knows all its partitions. Returns their number.
+    pub(super) fn partitions(&self, topic: &str) -> Result<i32, DriverError> {
+        let partitions = partitions_of(self.open_producer()?.client(), topic, self.timeout)?;
+        partitions.ok_or(DriverError::MetadataFetch(Code::UnknownTopicOrPartition))
+    }
+
+    /// Sends records to one partition, in order.
+    pub(super) fn send_records(&mut self, to: (&str, i32), records: &[&KafkaRecord]) -> Result<(), DriverError> {
+        let is_plain = |record: &KafkaRecord| record.timestamp_ms.is_none() && record.headers.is_empty();
+        for run in records.chunk_by(|one, next| is_plain(one) && is_plain(next)) {
+            match run {
+                [record] if !is_plain(record) => self.send_row(to.0, &record.as_row(to.1))?,
+                _ => {
+                    let rows = run.iter().map(|record| (record.key.as_deref(), record.value.as_deref()));
+                    self.send_batch(to, &rows.collect::<Vec<_>>())?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Sends a staged row to its topic.
@@ -274,18 +299,19 @@ impl Transactional {
         self.open_producer()?.commit_transaction(self.timeout)
     }
 
-    /// Gives up the transaction, so that it holds up no reader. What fails here is done by whoever is opened next.
-    pub(super) fn give_up(self) {
-        let Ok(producer) = self.open_producer() else { return };
+    /// Aborts the transaction, so that it blocks no consumer. Returns `false` if that is left to the next producer.
+    pub(super) fn roll_back(&self) -> bool {
+        let Ok(producer) = self.open_producer() else { return false };
         let began = Instant::now();
         // Each call goes on with the last one; in between, the reports of what is not sent any more must be taken.
         while let Err(error) = producer.abort_transaction(STEP_OF_GIVING_UP) {
             let goes_on = matches!(&error, DriverError::Transaction(why) if why.is_retriable());
             if !goes_on || began.elapsed() > GIVING_UP.min(self.timeout) {
                 tracing::debug!(error = told(&error), "cannot abort a Kafka transaction; the next committer will");
-                return;
+                return false;
             }
             producer.poll(POLL);
         }
+        producer.in_flight_count() == 0
     }
 }

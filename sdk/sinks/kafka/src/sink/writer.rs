@@ -1,10 +1,6 @@
-//! Stages rows where no reader of their topics sees them.
+//! The sink's writer, which stages rows where consumers do not see them, or passes them to a [`DirectWriter`].
 
-use std::{
-    collections::{BTreeMap, btree_map::Entry},
-    fmt, mem,
-    sync::Arc,
-};
+use std::{fmt, mem, sync::Arc};
 
 use async_trait::async_trait;
 use ratified_runtime::{
@@ -15,12 +11,13 @@ use ratified_runtime::{
 use super::{
     cluster::Layout,
     config::{KafkaStep, Settings},
+    direct::DirectWriter,
     handle::{KafkaHandle, Staged},
     limits,
     markers::Owner,
     plain::{Flight, Plain, SharedPlain},
     record::{KafkaRecord, now_ms},
-    routing::SharedTarget,
+    routing::{Router, find_target},
     spool::{self, Spool},
     topics::Target,
 };
@@ -31,7 +28,7 @@ const PIECE_BYTES: usize = 256 * 1024;
 /// The most bytes of a record of staged rows: every topic takes it.
 const MAX_PIECE_BYTES: usize = 512 * 1024;
 
-/// Stages one transaction at a time. After a failed or cancelled `write` or `pre_commit`, every later call for that
+/// Writes one transaction at a time. After a failed or cancelled `write` or `pre_commit`, every later call for that
 /// transaction fails.
 pub struct KafkaWriter {
     settings: Arc<Settings>,
@@ -41,6 +38,8 @@ pub struct KafkaWriter {
     staged_bytes: u64,
     /// Of the open transaction.
     open_bytes: u64,
+    /// Takes all calls, if the job commits directly.
+    direct: Option<DirectWriter>,
 }
 
 impl fmt::Debug for KafkaWriter {
@@ -74,6 +73,9 @@ impl SinkWriter for KafkaWriter {
     /// [`SinkError::Retry`] if the brokers are unreachable.
     async fn begin(&mut self, txn: &TxnContext) -> Result<KafkaHandle, SinkError> {
         self.settings.step(KafkaStep::Begin);
+        if let Some(direct) = &mut self.direct {
+            return direct.begin(txn).await;
+        }
         let owner = self.settings.owner(&txn.client);
         let markers = self.settings.markers();
         let to = (markers.as_str(), owner.partition());
@@ -112,6 +114,9 @@ impl SinkWriter for KafkaWriter {
         _: &mut KafkaHandle,
         records: &mut Vec<KafkaRecord>,
     ) -> Result<(), SinkError> {
+        if let Some(direct) = &mut self.direct {
+            return direct.write(txn, records).await;
+        }
         let open = self.current.take_open(txn).map_err(of_the_sink)?;
         let written = self.stage(open, records).await.map_err(indeterminate);
         self.current.put(written.map(Stage::Open)).map_err(of_the_sink)
@@ -124,12 +129,18 @@ impl SinkWriter for KafkaWriter {
     }
 
     fn is_full(&self) -> bool {
+        if let Some(direct) = &self.direct {
+            return direct.is_full();
+        }
         let with_margin = self.open_bytes.saturating_add(self.open_bytes / 4);
         with_margin >= self.settings.max_transaction_bytes
             || self.settings.pace.time_for(with_margin) > self.layout.longest
     }
 
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut KafkaHandle) -> Result<(), SinkError> {
+        if let Some(direct) = &mut self.direct {
+            return direct.pre_commit(txn, handle).await;
+        }
         let prepared = match self.current.take(txn).map_err(of_the_sink)? {
             Stage::Open(open) => self.seal(open).await,
             Stage::Prepared(prepared) => Ok(prepared),
@@ -140,18 +151,33 @@ impl SinkWriter for KafkaWriter {
         self.current.put(prepared.map(Stage::Prepared)).map_err(of_the_sink)
     }
 
+    async fn decide(&mut self, txn: &TxnContext, _: &KafkaHandle) -> Result<(), SinkError> {
+        match &mut self.direct {
+            Some(direct) => direct.decide(txn).await,
+            None => Err(SinkError::unusable("this Kafka writer stages its rows; decide needs one from direct_writer")),
+        }
+    }
+
     fn staged_bytes(&self) -> u64 {
-        self.staged_bytes
+        self.direct.as_ref().map_or(self.staged_bytes, |direct| direct.written_bytes)
     }
 }
 
 impl KafkaWriter {
-    pub(super) fn new(settings: Arc<Settings>, layout: Arc<Layout>, plain: Arc<SharedPlain>) -> Self {
-        Self { settings, layout, plain, current: Current::default(), staged_bytes: 0, open_bytes: 0 }
+    pub(super) fn new(
+        settings: Arc<Settings>,
+        layout: Arc<Layout>,
+        plain: Arc<SharedPlain>,
+        direct: Option<DirectWriter>,
+    ) -> Self {
+        Self { settings, layout, plain, current: Current::default(), staged_bytes: 0, open_bytes: 0, direct }
     }
 
     /// Ends the open transaction with this error.
     pub(super) fn fail(&mut self, txn: &TxnContext, error: SinkError) -> Result<(), SinkError> {
+        if let Some(direct) = &mut self.direct {
+            return direct.fail(txn, error);
+        }
         self.current.take_open(txn).map_err(of_the_sink)?;
         self.current.put(Err(error))
     }
@@ -188,19 +214,11 @@ impl KafkaWriter {
     }
 
     async fn stage(&mut self, mut open: Box<Open>, records: &[KafkaRecord]) -> Result<Box<Open>, SinkError> {
-        let (now_ms, max_bytes, mut targets) = (now_ms(), self.settings.max_transaction_bytes, BTreeMap::new());
+        let max_bytes = self.settings.max_transaction_bytes;
+        let mut router = Router::new(&self.layout, &self.plain, &self.settings.brokers);
         for (number, record) in records.iter().enumerate() {
-            let (index, shared) = find_target(&self.layout, record)?;
-            let target = match targets.entry(index) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => new.insert(shared.counted(&self.plain).await?),
-            };
-            let mut partition = shared.route(target, record, now_ms);
-            if partition.is_err() {
-                *target = shared.described(&self.settings.brokers).await?;
-                partition = shared.route(target, record, now_ms);
-            }
-            let staged = partition.and_then(|partition| open.push((index, target), record, partition));
+            let (index, target, partition) = router.route(record, number).await?;
+            let staged = open.push((index, target), record, partition);
             let staged = staged.map_err(|error| error.at_record(number))? as u64;
             (self.staged_bytes, self.open_bytes) = (self.staged_bytes.saturating_add(staged), open.handle.bytes);
             if open.handle.bytes > max_bytes {
@@ -294,14 +312,7 @@ impl Open {
     }
 }
 
-fn find_target<'a>(layout: &'a Layout, record: &KafkaRecord) -> Result<(usize, &'a SharedTarget), SinkError> {
-    let topic = &*record.topic;
-    layout.targets.iter().enumerate().find(|(_, target)| target.name == topic).ok_or_else(|| {
-        SinkError::unusable(format!("{topic:?} is not one of this sink's topics; add it in KafkaSink::builder"))
-    })
-}
-
-fn too_large(record_bytes: u64, max_bytes: u64) -> SinkError {
+pub(super) fn too_large(record_bytes: u64, max_bytes: u64) -> SinkError {
     let limit = format!("exceeds max_transaction_bytes ({max_bytes})");
     if record_bytes > max_bytes {
         return SinkError::invalid_record(format!(
@@ -311,6 +322,6 @@ fn too_large(record_bytes: u64, max_bytes: u64) -> SinkError {
     SinkError::capacity(format!("the transaction {limit}; checkpoint more often or raise the limit"))
 }
 
-fn of_the_sink(error: SinkError) -> SinkError {
+pub(super) fn of_the_sink(error: SinkError) -> SinkError {
     error.or_scope(ErrorScope::Sink)
 }

@@ -1,4 +1,4 @@
-//! The sink keeps the contract of a two-phase sink, however it stages.
+//! The sink keeps the contract of a two-phase sink, however it stages, and that of a direct commit.
 
 use std::sync::{
     Arc,
@@ -6,8 +6,8 @@ use std::sync::{
 };
 
 use async_trait::async_trait;
-use ratified::testkit::{BEHAVIOURS, HarnessError, Medium, SinkHarness, run_all};
-use ratified_kafka::{KafkaRecord, KafkaSink, Staging};
+use ratified::testkit::{BEHAVIOURS, DIRECT_CHECKS, HarnessError, Medium, SinkHarness, run_all, run_direct};
+use ratified_kafka::{KafkaRecord, KafkaSink, KafkaStep, Staging};
 use tempfile::TempDir;
 
 use crate::site::{Cluster, Judge};
@@ -19,6 +19,9 @@ struct Setup {
     judge: Judge,
     /// In files, not in a topic.
     in_files: bool,
+    is_direct: bool,
+    /// From the beginning of a Kafka transaction until its commit is requested.
+    is_open: Arc<AtomicBool>,
     prefix: &'static str,
     /// The topic of the check that runs.
     topic: std::sync::Mutex<Arc<str>>,
@@ -43,8 +46,13 @@ impl SinkHarness for Setup {
     }
 
     async fn instance(&self, at: &Place) -> Result<KafkaSink, HarnessError> {
-        let staging = if self.in_files { Staging::Directory(at.dir.path().to_owned()) } else { Staging::Topic };
-        Ok(self.cluster.sink(&at.topic).staging(staging).prefix(self.prefix).build()?)
+        let is_open = self.is_open.clone();
+        let sink = self.cluster.sink(&at.topic).prefix(self.prefix).on_step(move |step| {
+            if matches!(step, KafkaStep::Show | KafkaStep::End) {
+                is_open.store(step == KafkaStep::Show, Ordering::SeqCst);
+            }
+        });
+        Ok(if self.in_files { sink.staging(Staging::Directory(at.dir.path().to_owned())) } else { sink }.build()?)
     }
 
     fn record(&self, number: u64) -> KafkaRecord {
@@ -52,7 +60,9 @@ impl SinkHarness for Setup {
     }
 
     async fn visible(&self, at: &Place) -> Result<Vec<u64>, HarnessError> {
-        self.judge.read(&at.topic).iter().map(|value| Ok(value.parse()?)).collect()
+        let is_open = self.is_direct && self.is_open.load(Ordering::SeqCst);
+        let values = if is_open { self.judge.read_beside_open(&at.topic) } else { self.judge.read(&at.topic) };
+        values.iter().map(|value| Ok(value.parse()?)).collect()
     }
 
     async fn break_medium(&self, _: &Place) -> Result<Medium, HarnessError> {
@@ -69,11 +79,24 @@ impl SinkHarness for Setup {
     }
 }
 
-/// The two ways are checked at once, apart from each other.
-async fn passes_the_testkit(in_files: bool, prefix: &'static str) {
+fn setup(in_files: bool, prefix: &'static str) -> Setup {
     let cluster = Cluster::shared();
     let (judge, topic) = (Judge::new(&cluster.brokers), std::sync::Mutex::new("".into()));
-    let setup = Setup { cluster, judge, in_files, prefix, topic, is_broken: AtomicBool::new(false) };
+    Setup {
+        cluster,
+        judge,
+        in_files,
+        is_direct: false,
+        is_open: Arc::default(),
+        prefix,
+        topic,
+        is_broken: AtomicBool::new(false),
+    }
+}
+
+/// The two ways are checked at once, apart from each other.
+async fn passes_the_testkit(in_files: bool, prefix: &'static str) {
+    let setup = setup(in_files, prefix);
     let report = run_all(&setup).await;
     report.assert();
     let held: Vec<_> = BEHAVIOURS.iter().filter(|check| !in_files || **check != BREAKING).copied().collect();
@@ -88,4 +111,13 @@ async fn the_sink_passes_the_testkit_with_rows_in_a_topic() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_sink_passes_the_testkit_with_rows_in_files() {
     passes_the_testkit(true, "contract-files").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_sink_passes_the_testkit_with_direct_commits() {
+    let report = run_direct(&Setup { is_direct: true, ..setup(false, "ratified") }).await;
+    report.assert();
+    // That check takes its record before the record's topic exists. The module `direct` tests rejections.
+    let checks = DIRECT_CHECKS.iter().filter(|check| **check != "invalid_record_is_rejected_before_decide");
+    assert_eq!(report.held, Vec::from_iter(checks.copied()));
 }

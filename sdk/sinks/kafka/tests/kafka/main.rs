@@ -6,6 +6,7 @@ mod commands;
 mod continuity;
 mod contract;
 mod damage;
+mod direct;
 mod exit;
 mod faults;
 mod group;

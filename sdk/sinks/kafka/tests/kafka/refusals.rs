@@ -15,7 +15,7 @@ async fn topics_that_would_lose_rows_are_refused_at_open() {
     let topic = cluster.topic("open", 1, &[]);
     let with = |prefix: &str| KafkaSink::builder(cluster.reached(), [topic.as_str()]).prefix(prefix).build().unwrap();
     cluster.server().create_topic("short.staging", 16, &[("retention.ms", "60000")]);
-    let told = refusal(&with("short")).await;
+    let told = permanent(with("short").writer().await);
     assert!(
         told.starts_with(
             "Kafka topic short.staging cannot be used: its retention.ms is 60000, less than the 604800000"

@@ -29,7 +29,7 @@ use crate::{
 
 const WORKER: &str = "KAFKA_SCALING_WORKER";
 /// Points of the runtime, and the sink's step inside its Kafka transaction.
-const FAULT_POINTS: [&str; 5] = ["Decided", "End", "PreCommitted", "Applied", "Begun"];
+const FAULT_POINTS: [&str; 7] = ["LocallyCommitted", "End", "Prepared", "Decided", "PreCommitted", "Applied", "Begun"];
 
 #[derive(Clone, Serialize, Deserialize)]
 struct Setup {

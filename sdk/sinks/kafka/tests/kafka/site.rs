@@ -185,16 +185,31 @@ impl Judge {
         self.all.fetch_watermarks(topic, partition, PATIENCE).unwrap().0
     }
 
+    /// Waits until consumers can read the first partition up to this offset.
+    pub(crate) fn await_stable(&self, topic: &str, offset: i64) {
+        let end = || self.committed.fetch_watermarks(topic, 0, PATIENCE).ok().filter(|(_, end)| *end >= offset);
+        wait_for("a transaction to end", end);
+    }
+
     /// The values of the first partition, once no transaction is open in it.
     pub(crate) fn read(&self, topic: &str) -> Vec<String> {
-        let text = |record: &OwnedMessage| String::from_utf8(record.payload().unwrap_or_default().to_vec()).unwrap();
         self.records(topic, 0).iter().map(text).collect()
+    }
+
+    /// As `read`, but an open transaction is left open.
+    pub(crate) fn read_beside_open(&self, topic: &str) -> Vec<String> {
+        let (_, end) = self.committed.fetch_watermarks(topic, 0, PATIENCE).unwrap();
+        self.records_below(topic, 0, end).iter().map(text).collect()
     }
 
     pub(crate) fn records(&self, topic: &str, partition: i32) -> Vec<OwnedMessage> {
         let end = |consumer: &BaseConsumer| consumer.fetch_watermarks(topic, partition, PATIENCE).ok();
         let (_, end) =
             wait_for("transactions to end", || end(&self.committed).filter(|stable| Some(*stable) == end(&self.all)));
+        self.records_below(topic, partition, end)
+    }
+
+    fn records_below(&self, topic: &str, partition: i32, end: i64) -> Vec<OwnedMessage> {
         let mut values = Vec::new();
         if end == 0 {
             return values;
@@ -212,6 +227,10 @@ impl Judge {
         self.committed.unassign().unwrap();
         values
     }
+}
+
+fn text(record: &OwnedMessage) -> String {
+    String::from_utf8(record.payload().unwrap_or_default().to_vec()).unwrap()
 }
 
 /// Runs it on this thread, which it may block.

@@ -1,0 +1,177 @@
+//! Writes rows and their marker in one Kafka transaction, whose commit decides the job's transaction.
+
+use std::mem;
+
+use ratified_runtime::{
+    ErrorScope, SinkError, TxnContext,
+    author::{Current, Stage, blocking},
+};
+
+use super::{
+    KafkaCommitter,
+    config::KafkaStep,
+    handle::{DirectMarker, KafkaHandle},
+    record::KafkaRecord,
+    routing::Router,
+    session::{Route, Session, closed},
+    writer::{of_the_sink, too_large},
+};
+use crate::failure::indeterminate;
+
+/// A job checkpoints when a transaction has used this part of its timeout. The rest is for the commit.
+const TIMEOUT_DIVISOR: u32 = 3;
+
+pub(super) struct DirectWriter {
+    committer: KafkaCommitter,
+    /// Opened by the first `begin`, which names the client. A cancelled call drops it.
+    session: Option<Session>,
+    current: Current<KafkaHandle, KafkaHandle>,
+    open_bytes: u64,
+    pub(super) written_bytes: u64,
+    /// The largest record that the session's producer accepts.
+    max_record_bytes: usize,
+}
+
+impl DirectWriter {
+    pub(super) fn new(committer: KafkaCommitter) -> Self {
+        let current = Current::default();
+        Self { committer, session: None, current, open_bytes: 0, written_bytes: 0, max_record_bytes: 0 }
+    }
+
+    pub(super) async fn begin(&mut self, txn: &TxnContext) -> Result<KafkaHandle, SinkError> {
+        let settings = &self.committer.settings;
+        let owner = settings.owner(&txn.client);
+        let shape = self.committer.direct_shape(&owner);
+        let ready = self.session.take().filter(|session| session.is_ready(&owner, shape));
+        let session = match ready {
+            Some(session) => session,
+            None => Session::open(&self.committer, &txn.client).await.map_err(of_the_sink)?,
+        };
+        let marker = DirectMarker { topic: settings.markers(), topic_id: session.markers_id(), offset: None };
+        let handle = KafkaHandle::direct(&settings.name, marker);
+        (self.session, self.open_bytes, self.max_record_bytes) = (Some(session), 0, shape.record_bytes);
+        self.current.begin(txn, handle.clone());
+        Ok(handle)
+    }
+
+    pub(super) async fn write(&mut self, txn: &TxnContext, records: &mut Vec<KafkaRecord>) -> Result<(), SinkError> {
+        let handle = self.current.take_open(txn).map_err(of_the_sink)?;
+        let written = self.send(handle, records).await.map_err(indeterminate);
+        self.current.put(written.map(Stage::Open))
+    }
+
+    /// Ends the open transaction with this error.
+    pub(super) fn fail(&mut self, txn: &TxnContext, error: SinkError) -> Result<(), SinkError> {
+        self.current.take_open(txn).map_err(of_the_sink)?;
+        self.current.put(Err(error))
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        let settings = &self.committer.settings;
+        self.open_bytes.saturating_add(self.open_bytes / 4) >= settings.max_transaction_bytes
+            || self.session.as_ref().is_some_and(|open| open.age() >= settings.transaction_timeout / TIMEOUT_DIVISOR)
+    }
+
+    pub(super) async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut KafkaHandle) -> Result<(), SinkError> {
+        let prepared = match self.current.take(txn).map_err(of_the_sink)? {
+            Stage::Open(open) => self.seal(txn, open).await.map_err(indeterminate),
+            Stage::Prepared(prepared) => Ok(prepared),
+        };
+        if let Ok(prepared) = &prepared {
+            handle.clone_from(prepared);
+        }
+        self.current.put(prepared.map(Stage::Prepared))
+    }
+
+    pub(super) async fn decide(&mut self, txn: &TxnContext) -> Result<(), SinkError> {
+        let Stage::Prepared(KafkaHandle { direct: Some(DirectMarker { offset: Some(offset), .. }), .. }) =
+            self.current.take(txn).map_err(of_the_sink)?
+        else {
+            return Err(SinkError::unusable(format!("{} has no marker; call pre_commit before decide", txn.txn_id)));
+        };
+        let pruned = self.in_session(Session::commit).await?;
+        let (committer, owner) = (&self.committer, self.committer.settings.owner(&txn.client));
+        // Without the receipt, readers of the marker wait for the open transactions of other clients.
+        let tidy = async {
+            committer.note(&owner, &owner.receipt(), Some(offset.to_string().as_bytes())).await?;
+            for txn_id in pruned {
+                committer.note(&owner, &owner.abort_record(txn_id), None).await?;
+            }
+            Ok::<_, SinkError>(())
+        };
+        if let Err(error) = tidy.await {
+            tracing::debug!(client = %txn.client, %error, "cannot write the receipt of a commit");
+        }
+        committer.settings.step(KafkaStep::Shown);
+        Ok(())
+    }
+
+    async fn send(
+        &mut self,
+        mut handle: KafkaHandle,
+        records: &mut Vec<KafkaRecord>,
+    ) -> Result<KafkaHandle, SinkError> {
+        if records.is_empty() {
+            return Ok(handle);
+        }
+        let routes = self.route(&mut handle, records).await?;
+        let batch = mem::take(records);
+        let sent;
+        (sent, *records) = self.in_session(move |session| Ok((session.send(&batch, &routes), batch))).await?;
+        self.refresh_if_rejected(sent).await?;
+        self.written_bytes = self.written_bytes.saturating_add(handle.bytes - self.open_bytes);
+        self.open_bytes = handle.bytes;
+        Ok(handle)
+    }
+
+    async fn route(&mut self, handle: &mut KafkaHandle, records: &[KafkaRecord]) -> Result<Vec<Route>, SinkError> {
+        let KafkaCommitter { settings, layout, plain, .. } = &self.committer;
+        let (mut router, mut routes) =
+            (Router::new(layout, plain, &settings.brokers), Vec::with_capacity(records.len()));
+        for (number, record) in records.iter().enumerate() {
+            let (target, _, partition) = router.route(record, number).await.map_err(of_the_sink)?;
+            let bytes = record.row_bytes() as u64;
+            (handle.rows, handle.bytes) = (handle.rows + 1, handle.bytes.saturating_add(bytes));
+            if handle.bytes > settings.max_transaction_bytes {
+                return Err(too_large(bytes, settings.max_transaction_bytes).at_record(number));
+            }
+            if record.wire_bytes() > self.max_record_bytes {
+                let topic = &record.topic;
+                let why = format!("max.message.bytes of Kafka topic {topic} was raised, which needs a new producer");
+                return Err(SinkError::indeterminate(why));
+            }
+            routes.push(Route { target, partition });
+        }
+        Ok(routes)
+    }
+
+    async fn seal(&mut self, txn: &TxnContext, mut handle: KafkaHandle) -> Result<KafkaHandle, SinkError> {
+        self.committer.settings.step(KafkaStep::Prepare);
+        let txn_id = txn.txn_id;
+        let added = self.in_session(move |session| session.add_marker(txn_id)).await;
+        let offset = self.refresh_if_rejected(added).await?;
+        handle.direct.iter_mut().for_each(|marker| marker.offset = Some(offset));
+        self.committer.settings.step(KafkaStep::Prepared);
+        Ok(handle)
+    }
+
+    async fn in_session<T: Send + 'static>(
+        &mut self,
+        call: impl FnOnce(&mut Session) -> Result<T, SinkError> + Send + 'static,
+    ) -> Result<T, SinkError> {
+        let mut session = self.session.take().ok_or_else(closed)?;
+        let (result, session) = blocking(move || Ok((call(&mut session), session))).await?;
+        self.session = Some(session);
+        result
+    }
+
+    /// A broker rejects a checked record if its topic has changed. With the new settings, one pass finds all such records.
+    async fn refresh_if_rejected<T>(&mut self, result: Result<T, SinkError>) -> Result<T, SinkError> {
+        if result.as_ref().is_err_and(|error| error.scope() == ErrorScope::Unknown) {
+            for target in &self.committer.current_layout().targets {
+                target.refresh(&self.committer.settings.brokers).await.map_err(of_the_sink)?;
+            }
+        }
+        result
+    }
+}

@@ -1,0 +1,296 @@
+//! A direct writer's Kafka transactions.
+//!
+//! A session takes the producer that has fenced the owner's other producers, and the marker that was read afterwards. Any
+//! other commit must fence the session first, so it extends that marker without reading it again.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    thread,
+    time::{Duration, Instant},
+};
+
+use ratified_runtime::{ClientName, SinkError, TxnId, author::blocking};
+use rdkafka::error::{KafkaError as DriverError, RDKafkaErrorCode as Code};
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
+
+use super::{
+    KafkaCommitter,
+    config::{KafkaStep, Settings},
+    expiry::Expiries,
+    limits::Shape,
+    link::Link,
+    markers::Owner,
+    outputs::Outputs,
+    proof::Marker,
+    reader::Reader,
+    record::KafkaRecord,
+    transactional::Transactional,
+};
+use crate::failure::{code_of, describe, passing};
+
+/// What a sink remembers of its owners across writers and restarts of a job.
+#[derive(Default)]
+pub(super) struct Owners(Mutex<BTreeMap<Owner, Remembered>>);
+
+#[derive(Default)]
+struct Remembered {
+    /// The link that has fenced last.
+    link: Weak<AsyncMutex<Link>>,
+    expiries: Expiries,
+}
+
+impl Owners {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<Owner, Remembered>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn has_fenced(&self, link: &OwnedMutexGuard<Link>) {
+        let mut all = self.all();
+        all.retain(|_, one| one.link.strong_count() > 0 || one.expiries != Expiries::default());
+        all.entry(link.owner.clone()).or_default().link = Arc::downgrade(OwnedMutexGuard::mutex(link));
+    }
+
+    fn link(&self, owner: &Owner) -> Option<Arc<AsyncMutex<Link>>> {
+        self.all().get(owner)?.link.upgrade()
+    }
+
+    pub(super) fn expiries<T>(&self, owner: &Owner, with: impl FnOnce(&mut Expiries) -> T) -> T {
+        with(&mut self.all().entry(owner.clone()).or_default().expiries)
+    }
+}
+
+/// The part of a session that outlives its writer. A search for dead letters uses many writers.
+pub(super) struct Chain {
+    producer: Transactional,
+    /// The marker of the last commit.
+    marker: Marker,
+    /// The identity of the marker topic.
+    markers_id: String,
+    /// The number of partitions that the producer knows in each topic.
+    partitions: BTreeMap<String, i32>,
+}
+
+/// A record's topic and partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Route {
+    /// An index into the sink's topics.
+    pub(super) target: usize,
+    pub(super) partition: i32,
+}
+
+/// A Kafka transaction. The brokers learn of it, and start its timeout, with its first record.
+struct Open {
+    began: Instant,
+    written: BTreeMap<usize, BTreeSet<i32>>,
+    marker: Option<Marker>,
+}
+
+/// Only `open` is asynchronous; the other calls block. Dropping a session rolls its transaction back.
+pub(super) struct Session {
+    settings: Arc<Settings>,
+    pub(super) owner: Owner,
+    link: Arc<AsyncMutex<Link>>,
+    /// The link refers to this until it fences again.
+    lease: Arc<()>,
+    chain: Option<Chain>,
+    reader: Arc<Reader>,
+    /// The abort records that the next commit makes obsolete.
+    pruned: Vec<TxnId>,
+    /// The brokers' limit for a transaction timeout.
+    longest: Duration,
+    is_spread: bool,
+    open: Option<Open>,
+    has_failed: bool,
+}
+
+impl Session {
+    pub(super) async fn open(committer: &KafkaCommitter, client: &ClientName) -> Result<Self, SinkError> {
+        let (settings, layout) = (committer.settings.clone(), committer.current_layout());
+        let mut link = match settings.owners.link(&settings.owner(client)) {
+            Some(link) => link.lock_owned().await,
+            None => committer.link(client).await,
+        };
+        let shape = committer.direct_shape(&link.owner);
+        let spare = link.spare.take().filter(|spare| spare.producer.shape() == shape);
+        if spare.is_none() && link.shape() != Some(shape) {
+            link = committer.renew(link, shape).await?;
+        }
+        blocking(move || {
+            let reader = settings.claim_logs.of(&settings, &link.owner)?.reader();
+            let chain = spare.map_or_else(|| Chain::take_from(&mut link, &settings, &reader), Ok)?;
+            let lease = Arc::new(());
+            link.lease = Arc::downgrade(&lease);
+            Ok(Self {
+                owner: link.owner.clone(),
+                pruned: link.log.known.surplus_aborts(),
+                link: OwnedMutexGuard::mutex(&link).clone(),
+                longest: layout.longest,
+                is_spread: !matches!(&layout.targets[..], [only] if only.known().partitions == 1),
+                chain: Some(chain),
+                open: None,
+                has_failed: false,
+                settings,
+                lease,
+                reader,
+            })
+        })
+        .await
+    }
+
+    /// Whether it can run the owner's next transaction. Does not block.
+    pub(super) fn is_ready(&self, owner: &Owner, shape: Shape) -> bool {
+        let has_shape = self.chain.as_ref().is_some_and(|chain| chain.producer.shape() == shape);
+        self.owner == *owner && has_shape && self.open.is_none() && !self.has_failed
+    }
+
+    pub(super) fn markers_id(&self) -> String {
+        self.chain.as_ref().map(|chain| chain.markers_id.clone()).unwrap_or_default()
+    }
+
+    /// For how long the brokers have had the transaction. Does not block.
+    pub(super) fn age(&self) -> Duration {
+        self.open.as_ref().map_or(Duration::ZERO, |open| open.began.elapsed())
+    }
+
+    /// Queues the records. The order within each partition is kept.
+    pub(super) fn send(&mut self, records: &[KafkaRecord], routes: &[Route]) -> Result<(), SinkError> {
+        self.settings.step(KafkaStep::Stage);
+        let sent = self.try_send(records, routes);
+        sent.map_err(|error| self.failure(error))
+    }
+
+    fn try_send(&mut self, records: &[KafkaRecord], routes: &[Route]) -> Result<(), DriverError> {
+        let settings = self.settings.clone();
+        let (chain, open) = self.begin()?;
+        let mut partitions = BTreeMap::<_, Vec<_>>::new();
+        records.iter().zip(routes).for_each(|(record, route)| partitions.entry(*route).or_default().push(record));
+        for (Route { target, partition }, records) in partitions {
+            let topic = settings.topics.get(target).ok_or(DriverError::MessageProduction(Code::UnknownTopic))?;
+            if chain.partitions.get(topic).is_none_or(|count| partition >= *count) {
+                chain.partitions.insert(topic.clone(), chain.producer.partitions(topic)?);
+            }
+            open.written.entry(target).or_default().insert(partition);
+            chain.producer.send_records((topic, partition), &records)?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the rows, adds the marker, and returns the marker's offset.
+    pub(super) fn add_marker(&mut self, txn_id: TxnId) -> Result<i64, SinkError> {
+        let flushed = self.begin().and_then(|(chain, _)| chain.producer.flush());
+        flushed.map_err(|error| self.failure(error))?;
+        let (chain, open) = self.chain.as_mut().zip(self.open.as_mut()).ok_or_else(closed)?;
+        let mut marker = chain.marker.with(txn_id).pruning(&self.pruned).direct();
+        for (target, partitions) in &open.written {
+            marker.outputs.record(&self.reader, self.settings.topics.get(*target).ok_or_else(closed)?, partitions)?;
+        }
+        let value = serde_json::to_vec(&marker).map_err(SinkError::unusable)?;
+        open.marker = Some(marker);
+        let sent = chain.producer.send_marker(self.owner.partition(), self.owner.as_str(), Some(&value));
+        let sent = sent.and_then(|()| chain.producer.flush()).map(|()| chain.producer.take_marker_offset());
+        let offset = sent.map_err(|error| self.failure(error))?;
+        let offset = offset.ok_or_else(|| SinkError::indeterminate("Kafka did not report the offset of a marker"))?;
+        self.settings.claim_logs.of(&self.settings, &self.owner)?.written(offset, self.owner.as_str(), None);
+        Ok(offset)
+    }
+
+    /// Commits the transaction. Returns the abort records that may now be deleted.
+    pub(super) fn commit(&mut self) -> Result<Vec<TxnId>, SinkError> {
+        let marker = self.open.as_mut().and_then(|open| open.marker.take());
+        let (chain, marker) = self.chain.as_mut().zip(marker).ok_or_else(closed)?;
+        self.settings.step(KafkaStep::End);
+        if let Err(error) = chain.producer.end() {
+            self.has_failed = true;
+            return Err(self.unless_expired(passing("commit the Kafka transaction", &error)));
+        }
+        chain.marker = marker;
+        let (age, configured) = (self.age(), self.settings.transaction_timeout);
+        self.open = None;
+        self.settings.owners.expiries(&self.owner, |expiries| expiries.committed(age, configured));
+        Ok(mem::take(&mut self.pruned))
+    }
+
+    fn begin(&mut self) -> Result<(&mut Chain, &mut Open), DriverError> {
+        let chain = self.chain.as_mut().ok_or(DriverError::Canceled)?;
+        if self.open.is_none() {
+            self.settings.step(KafkaStep::Show);
+            chain.producer.begin(self.is_spread)?;
+        }
+        let new = || Open { began: Instant::now(), written: BTreeMap::new(), marker: None };
+        Ok((chain, self.open.get_or_insert_with(new)))
+    }
+
+    fn failure(&mut self, error: DriverError) -> SinkError {
+        self.has_failed = true;
+        let Some(chain) = &self.chain else { return closed() };
+        let (error, topic) = chain.producer.explain(error);
+        let is_output = topic.as_ref().is_none_or(|topic| self.settings.topics.contains(topic));
+        let doing = format!("write to Kafka topic {}", topic.unwrap_or_else(|| self.settings.topics.join(" or ")));
+        match code_of(&error) {
+            // The broker rejects a whole batch, so the job must search for the record.
+            Some(Code::InvalidRecord | Code::InvalidTimestamp | Code::MessageSizeTooLarge) if is_output => {
+                SinkError::rejected(describe(&doing, &error))
+            }
+            _ => self.unless_expired(passing(&doing, &error)),
+        }
+    }
+
+    fn unless_expired(&self, error: SinkError) -> SinkError {
+        let timeout = self.chain.as_ref().map_or(Duration::MAX, |chain| chain.producer.shape().transaction_timeout);
+        let age = self.age();
+        if age < timeout || !matches!(error, SinkError::Retry { .. }) {
+            return error;
+        }
+        let fact = format!("a Kafka transaction was open for {age:.1?}, longer than its timeout of {timeout:.1?}");
+        if self.settings.owners.expiries(&self.owner, |expiries| expiries.expired(age, timeout, self.longest)) {
+            return SinkError::indeterminate(format!("{fact}: {error}"));
+        }
+        SinkError::capacity(format!(
+            "{fact}; raise transaction_timeout and the brokers' transaction.max.timeout.ms, or choose Staging::Topic"
+        ))
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        let Some(chain) = self.chain.take() else { return };
+        let is_open = self.open.is_some();
+        // `abort` waits for this lock. If it cannot be taken, `abort` ends the transaction by fencing.
+        let link = self.link.clone().try_lock_owned().ok();
+        let is_reusable =
+            !self.has_failed && link.as_ref().is_some_and(|link| link.lease.ptr_eq(&Arc::downgrade(&self.lease)));
+        let roll_back = move || {
+            if (!is_open || chain.producer.roll_back())
+                && is_reusable
+                && let Some(mut link) = link
+            {
+                link.spare = Some(chain);
+            }
+        };
+        if is_open {
+            let _ = thread::Builder::new().name("ratified-kafka-abort".to_owned()).spawn(roll_back);
+        } else {
+            roll_back();
+        }
+    }
+}
+
+impl Chain {
+    fn take_from(link: &mut Link, settings: &Settings, reader: &Reader) -> Result<Self, SinkError> {
+        let mut marker = link.log.known.marker().clone();
+        // The job checks the last commit itself. A loss that an operator has accepted must not return in the next marker.
+        marker.outputs = match mem::take(&mut marker.outputs).verify(reader, &settings.topics) {
+            Err(error) if error.is_lost() => Outputs::default(),
+            verified => verified?,
+        };
+        let markers_id = reader.identity(&settings.markers())?;
+        let producer = link.take_producer().ok_or_else(closed)?;
+        Ok(Self { producer, marker, markers_id, partitions: BTreeMap::new() })
+    }
+}
+
+pub(super) fn closed() -> SinkError {
+    SinkError::indeterminate("the Kafka transaction has ended after an earlier failure")
+}

@@ -1,0 +1,122 @@
+//! The committer's part in direct commits. It publishes nothing, and only reads outcomes from the marker topic.
+
+use std::time::{Duration, Instant};
+
+use ratified_runtime::{Committed, Outcome, SinkError, TxnContext, author::blocking};
+use tokio::sync::OwnedMutexGuard;
+
+use super::{KafkaCommitter, committer::GLANCE, handle::DirectMarker, link::Link};
+
+/// The brokers end a committed transaction within a few milliseconds of their response.
+const POLL: Duration = Duration::from_millis(2);
+
+impl KafkaCommitter {
+    /// Ends the transaction unless it has ended, and reads its outcome.
+    pub(super) async fn settle_direct(&self, txn: &TxnContext, marker: &DirectMarker) -> Result<Outcome, SinkError> {
+        self.check_location(txn, marker).await?;
+        let mut link = self.look(&txn.client).await?;
+        // A needless fence would cost the client's current owner a checkpoint.
+        if !link.has_passed(marker) {
+            let shape = self.idle_shape(&link.owner);
+            link = self.renew(link, shape).await?;
+        }
+        let link = self.read_rest(link).await?;
+        let (known, txn_id) = (&link.log.known, txn.txn_id);
+        match known.direct_outcome(txn_id).filter(|_| marker.offset.is_none() || link.has_passed(marker)) {
+            Some(Outcome::Aborted) if !known.is_aborted(txn_id) => {
+                // Later, the marker's range would count the transaction as committed.
+                self.note(&link.owner, &link.owner.abort_record(txn_id), Some(b"1")).await?;
+                Ok(Outcome::Aborted)
+            }
+            Some(outcome) => Ok(outcome),
+            None => Err(SinkError::lost(format!(
+                "Kafka topic {} no longer has the outcome of {txn_id} of {}",
+                marker.topic, txn.client
+            ))),
+        }
+    }
+
+    pub(super) async fn confirm(&self, txn: &TxnContext, marker: &DirectMarker) -> Result<Committed, SinkError> {
+        match self.find_commit(txn, marker).await? {
+            (_, true) => Ok(Committed::Already),
+            (_, false) => Err(self.no_marker(txn)),
+        }
+    }
+
+    /// As `find_commit`, but with one request if the marker was read before. A job calls this inside each checkpoint.
+    pub(super) async fn recall_commit(
+        &self,
+        txn: &TxnContext,
+        marker: &DirectMarker,
+    ) -> Result<(OwnedMutexGuard<Link>, bool), SinkError> {
+        let link = self.link(&txn.client).await;
+        if link.log.known.is_committed(txn.txn_id) {
+            let (settings, owner) = (self.settings.clone(), link.owner.clone());
+            let end = blocking(move || settings.claim_logs.of(&settings, &owner)?.end(&settings)).await?;
+            if end >= Some(link.log.known.read_to()) {
+                return Ok((link, true));
+            }
+        }
+        drop(link);
+        self.find_commit(txn, marker).await
+    }
+
+    /// Whether the transaction has committed. Fences nothing, and waits for no other transaction.
+    async fn find_commit(
+        &self,
+        txn: &TxnContext,
+        marker: &DirectMarker,
+    ) -> Result<(OwnedMutexGuard<Link>, bool), SinkError> {
+        let is_committed = |link: &Link| link.log.known.direct_outcome(txn.txn_id) == Some(Outcome::Committed);
+        let began = Instant::now();
+        loop {
+            let (link, is_late) = (self.look(&txn.client).await?, began.elapsed() > GLANCE);
+            if is_committed(&link) {
+                // A receipt can precede the moment at which consumers see the rows.
+                if is_late || marker.offset != Some(link.log.first_open) {
+                    return Ok((link, true));
+                }
+            } else if !link.log.is_undecided || link.has_passed(marker) {
+                let link = self.read_rest(link).await?;
+                let found = is_committed(&link);
+                return Ok((link, found));
+            } else if is_late {
+                return Err(SinkError::determinate(format!(
+                    "an open Kafka transaction in {} hides the marker of {}",
+                    marker.topic, txn.txn_id
+                )));
+            }
+            drop(link);
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    async fn read_rest(&self, mut link: OwnedMutexGuard<Link>) -> Result<OwnedMutexGuard<Link>, SinkError> {
+        let settings = self.settings.clone();
+        blocking(move || link.read_rest(&settings).map(|()| link)).await
+    }
+
+    /// Another marker topic lacks the marker whatever the outcome was.
+    async fn check_location(&self, txn: &TxnContext, marker: &DirectMarker) -> Result<(), SinkError> {
+        let (settings, markers) = (self.settings.clone(), self.settings.markers());
+        let (txn_id, DirectMarker { topic, topic_id, .. }) = (txn.txn_id, marker);
+        if *topic != markers {
+            return Err(SinkError::unusable(format!(
+                "the outcome of {txn_id} is in Kafka topic {topic}, but this sink uses {markers}; restore its prefix"
+            )));
+        }
+        let owner = settings.owner(&txn.client);
+        let found = blocking(move || {
+            let log = settings.claim_logs.of(&settings, &owner)?;
+            log.end(&settings)?.map(|_| log.reader().identity(&markers)).transpose()
+        });
+        if found.await?.as_ref() == Some(topic_id) {
+            return Ok(());
+        }
+        Err(SinkError::lost(format!(
+            "the outcome of {txn_id} is in Kafka topic {topic} with id {topic_id}, which the brokers {} do not have: the \
+             topic was recreated, or this is another cluster",
+            self.settings.brokers.sorted_servers()
+        )))
+    }
+}

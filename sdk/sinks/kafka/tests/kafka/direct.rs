@@ -1,0 +1,295 @@
+//! Jobs whose Kafka transaction is the decision.
+
+use std::{
+    sync::{Arc, Barrier, Once},
+    thread,
+    time::{Duration, Instant},
+};
+
+use async_trait::async_trait;
+use ratified::{
+    Cause, Committed, Outcome, Point, SinkCommitter as _, SinkError, SinkWriter as _, TwoPhaseSink as _, TxnContext,
+    job::{CustomSource, DeadLetter, Job, JobSource, Read, Source, SourceCapabilities},
+};
+use ratified_kafka::{KafkaHandle, KafkaRecord, KafkaSink, KafkaSinkBuilder, KafkaWriter, Staging};
+use ratified_servers::kafka::{Operation, Resource};
+use rdkafka::{Message as _, message::Headers as _};
+
+use crate::{
+    commands::{Numbers, Running, stop_of},
+    group::Fixture,
+    hosted::as_user,
+    site::{Cluster, Judge, PATIENCE, block_on, client, permanent, txn, txn_of},
+};
+
+impl Fixture {
+    fn job_with<J: JobSource<Value = u64>>(
+        &self,
+        source: J,
+        options: impl FnOnce(KafkaSinkBuilder) -> KafkaSinkBuilder,
+    ) -> Numbers<J> {
+        let sink = KafkaSink::json(self.cluster.reached(), &self.output).options(options);
+        Job::named(&self.job).source(source).sink(sink).coordinator(self.url()).stop_on_signals(false)
+    }
+}
+
+/// Runs the job until it first reaches the point. The result wakes it, and waits for its end.
+fn freeze<J: JobSource>(job: Numbers<J>, at: Point) -> impl FnOnce() {
+    let (barrier, once, stop) = (Arc::new(Barrier::new(2)), Once::new(), job.stop_handle());
+    let (waiting, (frozen, is_frozen)) = (barrier.clone(), std::sync::mpsc::channel());
+    let hook = move |point| {
+        if point == at {
+            once.call_once(|| {
+                frozen.send(()).unwrap();
+                waiting.wait();
+            });
+        }
+    };
+    let running = job.sink_options(|options| options.on_point(hook)).run();
+    let running = thread::spawn(move || drop(block_on(running)));
+    is_frozen.recv_timeout(PATIENCE).unwrap();
+    move || {
+        stop.stop();
+        barrier.wait();
+        running.join().unwrap();
+    }
+}
+
+async fn writer_of(sink: &KafkaSink) -> KafkaWriter {
+    sink.direct_writer().await.unwrap().unwrap().writer
+}
+
+async fn prepare(writer: &mut KafkaWriter, txn: &TxnContext, topic: &str, value: &'static str) -> KafkaHandle {
+    let mut handle = writer.begin(txn).await.unwrap();
+    writer.write(txn, &mut handle, vec![KafkaRecord::new(topic, value)]).await.unwrap();
+    writer.pre_commit(txn, &mut handle).await.unwrap();
+    handle
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_job_writes_its_rows_in_order_without_a_staging_topic_or_acls_for_it() {
+    let (site, team) = (Fixture::new(1).await, format!("direct{}", std::process::id()));
+    let allow = |resource, name: &str, operations: &[_]| site.cluster.server().allow(&team, resource, name, operations);
+    let markers = [Operation::Read, Operation::Write, Operation::Create, Operation::DescribeConfigs];
+    allow(Resource::Topic, &format!("{team}.markers"), &markers);
+    allow(Resource::TransactionalId, &format!("{team}."), &[Operation::Write]);
+    allow(Resource::Group, "ratified", &[Operation::Read]);
+    allow(Resource::Topic, &site.output, &[Operation::Write, Operation::DescribeConfigs]);
+    // The broker applies metadata in order, so it has the ACLs once it has a later topic.
+    site.cluster.topic("after-acl", 1, &[]);
+    for numbers in [0..4, 4..7] {
+        site.put(0, numbers);
+        let topic = site.output.clone();
+        let record = move |n: u64| {
+            let record = KafkaRecord::new(topic.as_str(), n.to_string());
+            if n % 3 == 2 { record.header("h", "x") } else { record }
+        };
+        let sink = KafkaSink::builder(as_user(&site.cluster, &team), [&site.output]).prefix(&team);
+        let job = Job::named(&site.job).source(site.source().until_end().json::<u64>()).map(record).sink(sink);
+        job.coordinator(site.url()).run().await.unwrap();
+    }
+    assert_eq!(site.cluster.visible(&site.output), ["0", "1", "2", "3", "4", "5", "6"]);
+    let records = Judge::new(&site.cluster.brokers).records(&site.output, 0);
+    let headers = records.iter().map(|record| record.headers().map_or(0, |headers| headers.count()));
+    assert_eq!(Vec::from_iter(headers), [0, 0, 1, 0, 0, 1, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_successor_finishes_a_frozen_owners_checkpoint_also_after_a_change_of_staging() {
+    let site = Fixture::new(1).await;
+    site.plain().run().await.unwrap();
+    let job = |stages| {
+        let options = |sink: KafkaSinkBuilder| if stages { sink.staging(Staging::Topic) } else { sink };
+        site.job_with(site.source().until_end().json(), options)
+    };
+    // The point, whether the owner and its successor stage, and the records that the successor reads.
+    let cases = [
+        (Point::PreCommitted, false, false, 2),
+        (Point::Prepared, false, false, 2),
+        (Point::LocallyCommitted, false, true, 0),
+        (Point::Decided, true, false, 0),
+    ];
+    for (first, (point, stages, successor_stages, reread)) in (0..).step_by(2).zip(cases) {
+        site.put(0, first..first + 2);
+        let wake = freeze(job(stages).checkpoint_interval(PATIENCE), point);
+        assert_eq!(job(successor_stages).run().await.unwrap().records_in, reread, "{point:?}");
+        wake();
+        site.expect_output(first + 2);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_source_does_not_start_over_while_a_groups_first_commit_is_unsettled() {
+    let site = Fixture::new(1).await;
+    site.put(0, 0..2);
+    let wake = freeze(site.grouped(), Point::LocallyCommitted);
+    let error = stop_of(site.plain()).await;
+    assert!(error.contains("has run as a KafkaGroup"), "{error}");
+    wake();
+    site.run_group(2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_checkpoint_interval_and_a_stale_owners_fence_do_not_stop_the_output() {
+    let site = Fixture::new(1).await;
+    let job = site.job_with(site.source().json(), |sink| sink.transaction_timeout(Duration::from_secs(3)));
+    let running = Running::start(job.checkpoint_interval(Duration::from_secs(3600)));
+    site.put(0, 0..2);
+    site.expect_output(2);
+    let stale = txn_of(site.job.parse().unwrap(), 1);
+    writer_of(&KafkaSink::builder(site.cluster.reached(), [&site.output]).build().unwrap())
+        .await
+        .begin(&stale)
+        .await
+        .unwrap();
+    site.put(0, 2..4);
+    site.expect_output(4);
+    let log = running.stop().await;
+    assert!(log.contains("resuming from the last commit"), "{log}");
+}
+
+/// The numbers 0 and 1 in one source transaction, with a pause between them.
+struct Slow {
+    next: u64,
+    attempts: u32,
+    pause: Arc<dyn Fn(u32) + Send + Sync>,
+}
+
+#[async_trait]
+impl Source for Slow {
+    type Record = u64;
+    type Position = u64;
+
+    async fn seek(&mut self, position: Option<&u64>) -> Result<(), Cause> {
+        self.next = position.copied().unwrap_or(0);
+        Ok(())
+    }
+
+    async fn read(&mut self, _: usize) -> Result<Read<u64>, Cause> {
+        if self.next == 2 {
+            return Ok(Read::End);
+        } else if self.next == 1 {
+            self.attempts += 1;
+            let (pause, attempts) = (self.pause.clone(), self.attempts);
+            tokio::task::spawn_blocking(move || pause(attempts)).await.unwrap();
+        }
+        self.next += 1;
+        Ok(Read::Records(vec![self.next - 1]))
+    }
+
+    fn position(&self) -> u64 {
+        self.next
+    }
+
+    fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities::default().can_rewind(true).has_boundaries(true)
+    }
+
+    fn at_boundary(&self) -> bool {
+        self.next != 1
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_source_transaction_that_outlasts_the_timeout_is_read_again_with_a_longer_one() {
+    let site = Fixture::new(1).await;
+    let (judge, topic) = (Judge::new(&site.cluster.brokers), site.output.clone());
+    let pause = Arc::new(move |attempt| match attempt {
+        // Each attempt leaves a row and an abort marker.
+        1 | 2 => judge.await_stable(&topic, i64::from(attempt) * 2),
+        // As long as the brokers need to abort a transaction with the configured timeout.
+        _ => thread::sleep(Duration::from_secs(2)),
+    });
+    let source = CustomSource::new(Slow { next: 0, attempts: 0, pause });
+    let job = site.job_with(source, |sink| sink.transaction_timeout(Duration::from_secs(1)));
+    let summary = tokio::time::timeout(PATIENCE * 2, job.run()).await.unwrap().unwrap();
+    assert!(summary.restarts >= 2, "{summary}");
+    assert_eq!(site.cluster.visible(&site.output), ["0", "1"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_that_only_the_broker_rejects_becomes_a_dead_letter() {
+    let site = Fixture::new(1).await;
+    let rejects = site.cluster.topic("rejects", 1, &[]);
+    let key = |n: &u64| vec![0; if *n == 100 { 2000 } else { 1 }];
+    let sink = KafkaSink::json(site.cluster.reached(), &site.output).key(key);
+    let job = Job::named(&site.job).source(site.source().json::<u64>()).sink(sink).coordinator(site.url());
+    let job = job.dead_letters(KafkaSink::json(site.cluster.reached(), &rejects)).stop_on_signals(false);
+    let running = Running::start(job.checkpoint_interval(Duration::from_millis(200)));
+    site.put(0, 0..1);
+    site.expect_output(1);
+    site.cluster.configure(&site.output, &[("max.message.bytes", "1000")]).await;
+    [1..20, 100..101, 20..40].into_iter().for_each(|numbers| site.put(0, numbers));
+    site.expect_output(40);
+    running.stop().await;
+    let content = |text: &String| serde_json::from_str::<DeadLetter>(text).unwrap().content;
+    assert_eq!(Vec::from_iter(site.cluster.visible(&rejects).iter().map(content)), ["100"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_owner_blocks_consumers_until_its_timeout_and_can_never_commit() {
+    let (cluster, timeout) = (Cluster::shared(), Duration::from_secs(4));
+    let topic = cluster.topic("blocked", 1, &[]);
+    let sink = cluster.sink(&topic).transaction_timeout(timeout).build().unwrap();
+    let (mut writer, committer) = (writer_of(&sink).await, sink.committer().await.unwrap());
+    let (mut handle, began) = (writer.begin(&txn(1)).await.unwrap(), Instant::now());
+    writer.write(&txn(1), &mut handle, vec![KafkaRecord::new(topic.as_str(), "dead")]).await.unwrap();
+    let prepared = writer.pre_commit(&txn(1), &mut handle).await;
+    cluster.put(&topic, 0, "key", "other");
+    assert_eq!(cluster.visible(&topic), ["other"]);
+    // A lower bound, which a slow machine cannot break.
+    assert!(began.elapsed() >= timeout);
+    let decided = prepared.and(writer.decide(&txn(1), &handle).await);
+    assert!(matches!(decided, Err(SinkError::Retry { .. })), "{decided:?}");
+    drop(writer);
+    assert_eq!(committer.settle(&txn(1), &handle).await.unwrap(), Some(Outcome::Aborted));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn outcomes_survive_a_neighbours_open_transaction_and_compaction_but_not_another_marker_topic() {
+    let cluster = Cluster::shared();
+    let (topic, other) = (cluster.topic("outcomes", 1, &[]), cluster.topic("neighbour", 1, &[]));
+    let with_prefix = |prefix: &str| {
+        let sink = KafkaSink::builder(cluster.reached(), [&topic, &other]).prefix(prefix);
+        sink.transaction_timeout(Duration::from_secs(900)).build().unwrap()
+    };
+    let (sink, markers) = (with_prefix(&topic), format!("{topic}.markers"));
+    let partition = sink.partition_of(&client());
+    let mut clients = (0..).map(|n| format!("neighbour.{n}").parse().unwrap());
+    let open = txn_of(clients.find(|client| sink.partition_of(client) == partition).unwrap(), 1);
+    let mut neighbour = writer_of(&sink).await;
+    let held = prepare(&mut neighbour, &open, &other, "held").await;
+
+    let (committer, mut handles) = (sink.committer().await.unwrap(), Vec::new());
+    committer.fence(&client(), txn(1).epoch).await.unwrap();
+    for (n, value) in (1..).zip(["aborted", "2", "3", "aborted"]) {
+        let mut writer = writer_of(&sink).await;
+        let handle = prepare(&mut writer, &txn(n), &topic, value).await;
+        if value == "aborted" {
+            drop(writer);
+            committer.abort(&txn(n), Some(&handle)).await.unwrap();
+        } else {
+            writer.decide(&txn(n), &handle).await.unwrap();
+            assert_eq!(committer.commit(&txn(n), &handle).await.unwrap(), Committed::Already);
+        }
+        handles.push(handle);
+    }
+    let fresh = async || with_prefix(&topic).committer().await.unwrap();
+    assert_eq!(fresh().await.list_visible(&client()).await.unwrap().unwrap(), [2, 3].map(|n| txn(n).txn_id));
+    neighbour.decide(&open, &held).await.unwrap();
+
+    cluster.compact(&markers, partition, client().as_str()).await;
+    let committer = fresh().await;
+    for (n, handle) in (1..).zip(&handles) {
+        let expected = if n == 2 || n == 3 { Outcome::Committed } else { Outcome::Aborted };
+        assert_eq!(committer.settle(&txn(n), handle).await.unwrap(), Some(expected), "{n}");
+    }
+    assert_eq!(cluster.visible(&topic), ["2", "3"]);
+
+    let error = permanent(with_prefix("elsewhere").committer().await.unwrap().settle(&txn(2), &handles[1]).await);
+    assert!(error.contains("restore its prefix"), "{error}");
+    cluster.delete_topic(&markers).await;
+    cluster.server().create_topic(&markers, 16, &[("cleanup.policy", "compact")]);
+    let error = permanent(fresh().await.settle(&txn(2), &handles[1]).await);
+    assert!(error.contains("was recreated, or this is another cluster"), "{error}");
+}
