@@ -197,7 +197,7 @@ impl<S: DirectSink> Direct<S> {
         match error {
             SinkError::Rejected(cause) if !cause.is_lost() => SinkError::unusable(format!(
                 "cannot apply the decided commit {} to {}: {cause}. Its records stay in the spool; fix the cause and \
-                 restart. Direct::trial finds rejected records before the decision",
+                 restart. To reject records before the decision, validate them in write or flush and set trial(true)",
                 txn.txn_id,
                 self.place()
             )),
