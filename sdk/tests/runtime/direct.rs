@@ -351,6 +351,34 @@ async fn a_command_settles_before_its_preview_and_a_dry_run_does_not() {
 }
 
 #[tokio::test]
+async fn a_commit_whose_dead_letters_are_lost_with_the_coordinator_is_accepted_without_duplicates() {
+    let mut shop = Shop::crashed(Fate::HeldAfter).await;
+    shop.world.stop_coordinator().await;
+    fs::remove_dir_all(shop.world.dir.path().join("data")).unwrap();
+    shop.world.start_coordinator().await;
+    shop.letters.lose_staged();
+    (0..2).for_each(|_| shop.letters.fail("commit", ratified::SinkError::lost("the spool is missing")));
+    assert_eq!(advised(&shop.job().run().await.unwrap_err())[0], RETURN);
+    let error = shop.job().execute(RETURN, CommandOptions::default()).await.unwrap_err();
+    assert_eq!(advised(&error), [Command::Seek(SeekTarget::Start), Command::Accept], "{error}");
+    shop.execute(Command::Accept).await;
+    shop.job().run().await.unwrap();
+    assert_eq!(shop.database.rows(), sums(INPUTS));
+    assert_eq!(shop.letters.visible(), ["3 is invalid", "23 is invalid"]);
+}
+
+#[tokio::test]
+async fn a_new_start_needs_no_pending_commit() {
+    let shop = Shop::crashed(Fate::HeldAfter).await;
+    (0..2).for_each(|_| shop.letters.fail("commit", ratified::SinkError::lost("the spool is missing")));
+    shop.job().run().await.unwrap_err();
+    shop.execute(Command::Seek(SeekTarget::Start)).await;
+    shop.letters.forgive();
+    shop.job().run().await.unwrap();
+    assert_eq!(shop.database.rows(), [sums(20), sums(INPUTS)].concat());
+}
+
+#[tokio::test]
 async fn a_backup_has_the_state_for_either_outcome() {
     let shop = Shop::crashed(Fate::HeldBefore).await;
     let file = shop.world.dir.path().join("backup");

@@ -33,6 +33,8 @@ pub(crate) struct Published {
     pub(crate) position: Vec<u8>,
     /// Otherwise it is still staged, at least in part.
     pub(crate) is_done: bool,
+    /// Whether at least one sink has published it.
+    pub(crate) is_visible: bool,
 }
 
 #[derive(Debug, Default)]
@@ -150,6 +152,8 @@ impl<C: Applier> Inspector<C> {
     ) -> Result<(), RuntimeError> {
         let newest = found.last.as_ref().map(|last| last.txn_id).max(found.undecided);
         let is_unknown = |txn: &&TxnId| guard.known().is_beyond(**txn) && Some(**txn) > newest;
+        let is_visible = |txn: &mut TxnId| visible.as_ref().is_some_and(|visible| visible.contains(txn));
+        foreign.published.extend(foreign.staged.extract_if(.., is_visible));
         if foreign.is_empty() {
             foreign.published.extend(visible.iter().flatten().filter(is_unknown));
             foreign.staged.extend(staged.iter().filter(|_| guard.claim.epoch == 0));
@@ -204,7 +208,7 @@ impl<C: Applier> Inspector<C> {
                 guard.get::<CommitValue>(Key::Commit(txn)).await?.and_then(|CommitValue { payload, .. }| {
                     let position = Envelope::from_payload(&payload).ok()?.position?;
                     let write = Lineage::after(txn, &payload).ok()?.previous?;
-                    Some(Published { write, payload, position, is_done: false })
+                    Some(Published { write, payload, position, is_done: false, is_visible: has_output })
                 });
             // The record of a direct commit is no decision.
             let is_decided = |one: &Published| staged.contains(&txn) && deciding_sink(one.payload.as_bytes()).is_none();

@@ -36,6 +36,8 @@ pub(crate) struct Repair {
     pub(crate) discards_pending: bool,
     /// The destination's commit that the job continues from.
     pub(crate) adopts: Option<Published>,
+    /// The job continues from that commit even if a part of it is lost.
+    pub(crate) accepts_loss: bool,
     /// The newest transaction in the destination's records that the operator was shown.
     pub(crate) previewed: Option<TxnId>,
     /// The newest transaction whose output was visible then.
@@ -213,16 +215,28 @@ impl<S: TwoPhaseSink> Opening<S> {
     }
 
     /// Completes a commit that the destination has only in part, before later ones are finished.
-    pub(in crate::runtime) async fn complete_last_commit(&self) -> Result<(), RuntimeError> {
+    pub(in crate::runtime) async fn complete_last_commit(&mut self) -> Result<(), RuntimeError> {
         let Some(guard) = self.env.guard() else { return Ok(()) };
-        let adopted = self.settings.repair.as_ref().and_then(|repair| repair.adopts.as_ref());
+        let repair = self.settings.repair.as_ref();
+        let adopted = repair.and_then(|repair| repair.adopts.as_ref());
         if let Some(adopted) = adopted {
             guard.known().published = Some(adopted.write.clone());
         }
-        if self.is_mid_commit || adopted.is_some_and(|adopted| !adopted.is_done) {
-            Guard::retry(&self.env, "sink.commit", self.limit, || guard.complete_predecessor(&self.env)).await?;
+        if !self.is_mid_commit && adopted.is_none_or(|adopted| adopted.is_done) {
+            return Ok(());
         }
-        Ok(())
+        match Guard::retry(&self.env, "sink.commit", self.limit, || guard.complete_predecessor(&self.env)).await {
+            Err(error) if error.is_loss() && repair.is_some_and(|repair| repair.accepts_loss) => {
+                tracing::warn!(client = %guard.client, %error, "continuing without the lost part of the last commit");
+                (guard.known().published, self.lineage.previous) = (None, None);
+                Ok(())
+            }
+            // The advice for `sink.commit` is the command that has just failed.
+            Err(RuntimeError::Sink { error, .. }) if error.is_lost() && adopted.is_some() => {
+                Err(RuntimeError::Sink { call: "sink.complete", error })
+            }
+            completed => completed,
+        }
     }
 
     /// Whether a repair drops a decided commit without trying to publish it.

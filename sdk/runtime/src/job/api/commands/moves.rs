@@ -40,6 +40,7 @@ fn repair<J: JobSource>(part: &Part<J>, discards_pending: bool, adopts: Option<P
         adopts,
         previewed: part.found.newest_record,
         previewed_output: part.found.newest_visible,
+        accepts_loss: false,
     })
 }
 
@@ -58,7 +59,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
                 Command::Reset => Some(plan_reset(part)),
                 _ if part.source.is_none() => plan_doubt(part, moves.iter().flatten().any(|planned| planned.repeats))?,
                 Command::Seek(target) => self.plan_seek(part, target).await?,
-                _ => self.plan_accept(part).await?,
+                _ => self.plan_accept(inspector, part).await?,
             };
             self.report.changes.extend(planned.iter().map(|planned| format!("{}: {}", part.client, planned.effect)));
             moves.push(planned);
@@ -137,7 +138,30 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         Ok(resolving(part, planned, is_start))
     }
 
-    async fn plan_accept(&mut self, part: &mut Part<J>) -> Result<Option<Move>, JobError> {
+    /// Continues after a commit that only the destination knows, and that some of the job's sinks may never get.
+    async fn plan_partial_commit(
+        &mut self,
+        inspector: &InspectorOf<S>,
+        part: &mut Part<J>,
+    ) -> Result<Option<Move>, JobError> {
+        let mut planned = match self.plan_return(inspector, part, true).await {
+            Err(JobError::Command(_)) => None,
+            planned => planned?,
+        };
+        let Some(Move { effect, repair: Some(repair), .. }) = &mut planned else { return Ok(None) };
+        repair.accepts_loss = repair.adopts.as_ref().is_some_and(|last| last.is_visible && !last.is_done);
+        let place = effect.trim_start_matches("seek: ");
+        *effect = format!("accept: {place}, without any of that commit's dead letters or other output that is lost");
+        let is_partial = repair.accepts_loss;
+        Ok(planned.filter(|_| is_partial))
+    }
+
+    async fn plan_accept(&mut self, inspector: &InspectorOf<S>, part: &mut Part<J>) -> Result<Option<Move>, JobError> {
+        if matches!(part.found.problem, Some(RuntimeError::SinkAhead { .. }))
+            && let Some(planned) = self.plan_partial_commit(inspector, part).await?
+        {
+            return Ok(Some(planned));
+        }
         // A job meets the destination first, so no error has named a loss of input yet.
         let asks_source = part.source.is_some() && part.found.problem.is_none();
         let committed = if asks_source { part.position()? } else { None };
@@ -277,7 +301,9 @@ fn unchanged<J: JobSource>(part: &Part<J>) -> Vec<u8> {
 fn resolving<J: JobSource>(part: &Part<J>, planned: Option<Move>, starts_over: bool) -> Option<Move> {
     let Some(problem) = &part.found.problem else {
         if !part.found.has_other_store {
-            return planned;
+            // Pending commits may have lost their data, and a new start does not need them.
+            let repair = repair(part, true, None).filter(|_| starts_over && part.found.pending > 0);
+            return planned.map(|planned| Move { repair: planned.repair.or(repair), ..planned });
         }
         let effect = "accepts the restored or replaced coordinator, which agrees with the destination".to_owned();
         let planned = planned.unwrap_or_else(|| Move::new(unchanged(part), effect, None));
