@@ -1,11 +1,11 @@
 //! An exactly-once sink and a source for PostgreSQL tables.
 //!
-//! [`PostgresSink`] writes to several tables per transaction with COPY, using one of two [`Staging`] methods. Readers
-//! see all rows of a transaction at once. Transactions of different clients become visible in any order.
+//! [`PostgresSink`] writes to several tables per transaction with COPY. A job commits that transaction directly, on a
+//! server with default settings. Engines and half messages use one of two [`Staging`] methods. Readers see all rows of
+//! a transaction at once. Transactions of different clients become visible in any order.
 //!
-//! Each transaction includes a marker row, because the server cannot otherwise distinguish a committed prepared
-//! transaction from a lost one. A new owner fences older ones by raising the client's epoch in a control table and
-//! terminating their sessions.
+//! Each transaction includes a marker row, which proves its commit after a crash. A new owner fences older ones by
+//! raising the client's epoch in a control table and terminating their sessions.
 //!
 //! The feature `cdc` adds a logical replication source in the module `cdc`.
 //!

@@ -44,6 +44,8 @@ pub(crate) struct Failure {
 enum Why {
     Server(Box<Error>),
     Timeout(Duration),
+    /// A pooler has moved the connection to another server.
+    Moved,
     /// A setup problem that no retry fixes.
     Permanent(String),
 }
@@ -62,6 +64,12 @@ impl Failure {
         }
     }
 
+    /// A prelude divides by zero on another server than the first, and cannot set `READ WRITE` on a standby.
+    pub(super) fn of_prelude(self) -> Self {
+        let has_moved = self.is(&SqlState::DIVISION_BY_ZERO) || self.is(&SqlState::FEATURE_NOT_SUPPORTED);
+        if has_moved { Self { why: Why::Moved, ..self } } else { self }
+    }
+
     pub(crate) fn timeout(doing: &str, after: Duration) -> Self {
         Self { doing: doing.to_owned(), why: Why::Timeout(after) }
     }
@@ -73,7 +81,7 @@ impl Failure {
     pub(crate) fn db_error(&self) -> Option<&DbError> {
         match &self.why {
             Why::Server(error) => error.as_db_error(),
-            Why::Timeout(_) | Why::Permanent(_) => None,
+            Why::Timeout(_) | Why::Moved | Why::Permanent(_) => None,
         }
     }
 
@@ -85,6 +93,7 @@ impl Failure {
     pub(crate) fn certainty(&self) -> Option<Certainty> {
         match &self.why {
             Why::Timeout(_) => Some(Certainty::Indeterminate),
+            Why::Moved => Some(Certainty::Determinate),
             Why::Permanent(_) => None,
             // Without an SQLSTATE it is the connection that failed, or a bad configuration of it.
             // Two sessions that change one catalog row at once get an internal error.
@@ -128,6 +137,7 @@ impl std::fmt::Display for Failure {
             Why::Timeout(after) => {
                 write!(f, "{}: no response within {after:?}; check the server, or raise Database::timeout", self.doing)
             }
+            Why::Moved => write!(f, "{}: the server behind the pooler has restarted or changed", self.doing),
             Why::Permanent(why) => write!(f, "{}: {why}", self.doing),
             Why::Server(error) => write!(f, "{}: {}", self.doing, text_of(error)),
         }

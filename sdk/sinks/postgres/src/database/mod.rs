@@ -73,7 +73,7 @@ pub enum PostgresError {
 
 /// The address, credentials and TLS settings of a database. Cheap to clone.
 ///
-/// The source and decision rows work through transaction poolers. The sink needs a direct connection or a session pool.
+/// Transaction poolers work, except for change capture and [`Staging::Prepared`](crate::Staging::Prepared).
 #[derive(Clone)]
 pub struct Database {
     pub(crate) config: Config,

@@ -1,7 +1,12 @@
 //! One connection, and the calls on it, each within its time.
 
-use std::future::Future;
+use std::{
+    future::Future,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
+use bytes::BytesMut;
+use futures_util::future::join3;
 use tokio::{task::JoinHandle, time::timeout};
 use tokio_postgres::{
     Client, Error, NoTls, Row,
@@ -23,6 +28,9 @@ pub(crate) struct Session {
     client: Client,
     connection: JoinHandle<()>,
     timeout: std::time::Duration,
+    /// The statements that begin each transaction; empty if calls run as they are.
+    prelude: String,
+    is_in_transaction: AtomicBool,
 }
 
 impl Drop for Session {
@@ -51,7 +59,13 @@ impl Session {
             Ok((client, tokio::spawn(watch(connection))))
         };
         match timeout(database.timeout, connect).await {
-            Ok(Ok((client, connection))) => Ok(Self { client, connection, timeout: database.timeout }),
+            Ok(Ok((client, connection))) => Ok(Self {
+                client,
+                connection,
+                timeout: database.timeout,
+                prelude: String::new(),
+                is_in_transaction: AtomicBool::new(false),
+            }),
             Ok(Err(error)) => Err(Failure::of_connect(doing, error)),
             Err(_) => Err(Failure::timeout(doing, database.timeout)),
         }
@@ -88,19 +102,58 @@ impl Session {
         }
     }
 
-    /// All rows of a query.
-    pub(crate) async fn query(&self, doing: &str, sql: &str, values: Values<'_>) -> Result<Vec<Row>, Failure> {
-        self.within(doing, self.client.query(sql, values)).await
+    /// Adds statements to the start of every later transaction. The first must be `BEGIN`.
+    ///
+    /// A transaction pooler keeps no session state, so settings are `SET LOCAL` here. From now on, a call outside
+    /// [`begin`](Self::begin) gets a transaction of its own, and such calls must not overlap.
+    pub(crate) fn extend_prelude(&mut self, statements: &str) {
+        self.prelude += statements;
+        self.prelude += "; ";
     }
 
-    /// All rows of a query, without a named statement that a pooler's server session would keep.
+    /// Begins a transaction with the prelude and these statements.
+    pub(crate) async fn begin(&self, statements: &str) -> Result<(), Failure> {
+        self.is_in_transaction.store(true, Ordering::Relaxed);
+        let statements = format!("{}{statements}", self.prelude);
+        self.within("begin", self.client.batch_execute(&statements)).await.map_err(Failure::of_prelude)
+    }
+
+    /// Runs statements without the prelude, after which no transaction is open: `COMMIT`, or `COMMIT PREPARED`.
+    pub(crate) async fn end(&self, doing: &str, statements: &str) -> Result<(), Failure> {
+        self.within(doing, self.client.batch_execute(statements)).await?;
+        self.is_in_transaction.store(false, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(crate) fn is_in_transaction(&self) -> bool {
+        self.is_in_transaction.load(Ordering::Relaxed)
+    }
+
+    /// Runs a call in the open transaction, or in one of its own. Either takes one round trip.
+    async fn call<T>(&self, doing: &str, call: impl Future<Output = Result<T, Error>>) -> Result<T, Failure> {
+        if self.prelude.is_empty() || self.is_in_transaction() {
+            return self.within(doing, call).await;
+        }
+        // The driver sends requests in the order in which they are first polled. After an error, END rolls back.
+        let all = Box::pin(join3(self.client.batch_execute(&self.prelude), call, self.client.batch_execute("END")));
+        let (begun, result, ended) = self.within(doing, async { Ok(all.await) }).await?;
+        begun.map_err(|error| Failure::new(doing, error).of_prelude())?;
+        result.and_then(|value| ended.map(|()| value)).map_err(|error| Failure::new(doing, error))
+    }
+
+    /// All rows of a query.
+    pub(crate) async fn query(&self, doing: &str, sql: &str, values: Values<'_>) -> Result<Vec<Row>, Failure> {
+        self.query_typed(doing, sql, &with_types(values)).await
+    }
+
+    /// All rows of a query. No call here leaves a named statement, which a pooler's server session would keep.
     pub(crate) async fn query_typed(
         &self,
         doing: &str,
         sql: &str,
         values: TypedValues<'_>,
     ) -> Result<Vec<Row>, Failure> {
-        self.within(doing, self.client.query_typed(sql, values)).await
+        self.call(doing, self.client.query_typed(sql, values)).await
     }
 
     /// The same for a query that returns one row.
@@ -118,23 +171,34 @@ impl Session {
 
     /// The row of a query that has exactly one.
     pub(crate) async fn query_one(&self, doing: &str, sql: &str, values: Values<'_>) -> Result<Row, Failure> {
-        self.within(doing, self.client.query_one(sql, values)).await
+        self.query_typed_one(doing, sql, &with_types(values)).await
     }
 
     /// The row of a query that has at most one.
     pub(crate) async fn query_opt(&self, doing: &str, sql: &str, values: Values<'_>) -> Result<Option<Row>, Failure> {
-        self.within(doing, self.client.query_opt(sql, values)).await
+        Ok(self.query(doing, sql, values).await?.pop())
     }
 
     /// How many rows a statement has changed.
     pub(crate) async fn execute(&self, doing: &str, sql: &str, values: Values<'_>) -> Result<u64, Failure> {
-        self.within(doing, self.client.execute(sql, values)).await
+        self.call(doing, self.client.execute_typed(sql, &with_types(values))).await
     }
 
     /// Runs statements without parameters.
     pub(crate) async fn run(&self, doing: &str, statements: &str) -> Result<(), Failure> {
-        self.within(doing, self.client.batch_execute(statements)).await
+        self.call(doing, self.client.batch_execute(statements)).await
     }
+}
+
+/// Pairs each value with the type that it converts to. Asking the server would need a named statement.
+fn with_types<'a>(values: Values<'a>) -> Vec<(&'a (dyn ToSql + Sync), Type)> {
+    const TYPES: [Type; 8] =
+        [Type::TEXT, Type::UUID, Type::TEXT_ARRAY, Type::INT8, Type::INT4, Type::FLOAT8, Type::BOOL, Type::OID_ARRAY];
+    let type_of = |value: &(dyn ToSql + Sync)| {
+        // For any other value, the driver reports the mismatch.
+        TYPES.into_iter().find(|kind| value.to_sql_checked(kind, &mut BytesMut::new()).is_ok()).unwrap_or(Type::TEXT)
+    };
+    values.iter().map(|value| (*value, type_of(*value))).collect()
 }
 
 async fn watch(connection: impl Future<Output = Result<(), Error>>) {

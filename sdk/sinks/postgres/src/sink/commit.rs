@@ -27,7 +27,7 @@ pub(super) async fn prepare<E: From<Failure>>(
     marked.and(recorded)?;
     let gid = Gid::new(&settings.sink, *database, &txn.client, txn.txn_id);
     settings.step(PostgresStep::Prepare);
-    session.run("prepare", &format!("PREPARE TRANSACTION {}", literal(gid.as_str()))).await.map_err(classify)?;
+    session.end("prepare", &format!("PREPARE TRANSACTION {}", literal(gid.as_str()))).await.map_err(classify)?;
     // If the transaction had failed, the server rolls it back without an error.
     if is_prepared(connected, settings, txn).await? {
         return Ok(());
@@ -44,8 +44,9 @@ pub(super) async fn commit(
 ) -> Result<Committed, SinkError> {
     let Connected { session, database, .. } = connected;
     let gid = Gid::new(&settings.sink, *database, &txn.client, txn.txn_id);
+    connected.dedicate(settings).await?;
     settings.step(PostgresStep::Commit);
-    match session.run("commit the prepared transaction", &format!("COMMIT PREPARED {}", literal(gid.as_str()))).await {
+    match session.end("commit the prepared transaction", &format!("COMMIT PREPARED {}", literal(gid.as_str()))).await {
         Ok(()) => {
             settings.step(PostgresStep::Committed);
             Ok(Committed::Now)
@@ -82,8 +83,9 @@ pub(super) async fn abort(connected: &Connected, settings: &Settings, txn: &TxnC
     if !is_prepared(connected, settings, txn).await? {
         return Ok(());
     }
+    connected.dedicate(settings).await?;
     match session
-        .run("roll back the prepared transaction", &format!("ROLLBACK PREPARED {}", literal(gid.as_str())))
+        .end("roll back the prepared transaction", &format!("ROLLBACK PREPARED {}", literal(gid.as_str())))
         .await
     {
         // Another committer was faster.

@@ -1,4 +1,4 @@
-//! Makes staged rows visible, or removes them, whichever way they were staged.
+//! Publishes, removes or settles a transaction, whichever way it was written.
 
 use std::{
     collections::BTreeSet,
@@ -10,8 +10,9 @@ use std::{
 };
 
 use async_trait::async_trait;
-use futures_util::future::join;
-use ratified_runtime::{Claims, ClientName, Committed, Epoch, Place, SinkCommitter, SinkError, TxnContext, TxnId};
+use ratified_runtime::{
+    Claims, ClientName, Committed, Epoch, Place, SinkCommitter, SinkError, TxnContext, TxnId, protocol::Outcome,
+};
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::{
@@ -19,8 +20,8 @@ use super::{
     commit,
     config::{PostgresStep, Settings},
     connect::{COMMITTER, Connected, connect},
-    control, fence,
-    handle::{PostgresHandle, Staging},
+    control, direct, fence,
+    handle::{Method, PostgresHandle, Staging},
     identity::{self, Displaced},
     ledger, markers,
     seen::SeenCommits,
@@ -90,6 +91,17 @@ impl PostgresCommitter {
         Ok(Lease { state, connected })
     }
 
+    fn check_name(&self, txn: &TxnContext, handle: &PostgresHandle) -> Result<(), SinkError> {
+        let (theirs, ours) = (&handle.sink, self.settings.sink.as_str());
+        if theirs == ours {
+            return Ok(());
+        }
+        Err(SinkError::rejected(format!(
+            "{} was staged by the sink {theirs}, not {ours}; use the old name until it is committed",
+            txn.txn_id
+        )))
+    }
+
     async fn prune_sometimes(&self, connected: &Connected, txn: &TxnContext) {
         if !self.commits.fetch_add(1, Ordering::Relaxed).is_multiple_of(PRUNE_EVERY) {
             return;
@@ -113,24 +125,18 @@ impl SinkCommitter for PostgresCommitter {
     /// staged nor marked, or if the server lacks an earlier commit.
     async fn commit(&self, txn: &TxnContext, handle: &PostgresHandle) -> Result<Committed, SinkError> {
         let settings = &self.settings;
-        if handle.sink != settings.sink.as_str() {
-            let (theirs, ours) = (&handle.sink, settings.sink.as_str());
-            return Err(SinkError::rejected(format!(
-                "{} was staged by the sink {theirs}, not {ours}; use the old \
-                 name until it is committed",
-                txn.txn_id
-            )));
-        }
+        self.check_name(txn, handle)?;
         let mut lease = self.lease().await?;
         for earlier in lease.seen().unconfirmed(&txn.client) {
             markers::verify_seen(lease.session(), settings, &txn.client, earlier).await?;
         }
         lease.seen().confirm(&txn.client);
-        let committed = match handle.staging {
-            Staging::Prepared => commit::commit(&lease.connected, settings, txn).await?,
-            Staging::Ledger => ledger::commit(lease.session(), settings, txn).await?,
+        let committed = match handle.method {
+            Method::Direct { .. } => direct::confirm(lease.session(), settings, txn).await?,
+            Method::Staged(Staging::Prepared) => commit::commit(&lease.connected, settings, txn).await?,
+            Method::Staged(Staging::Ledger) => ledger::commit(lease.session(), settings, txn).await?,
         };
-        if committed == Committed::Now {
+        if committed == Committed::Now || handle.is_direct() {
             lease.seen().published(&txn.client, txn.txn_id);
             self.prune_sometimes(&lease.connected, txn).await;
         } else {
@@ -142,8 +148,14 @@ impl SinkCommitter for PostgresCommitter {
 
     /// # Errors
     /// [`SinkError::Rejected`] if the marker says that somebody else has committed it.
-    async fn abort(&self, txn: &TxnContext, _: Option<&PostgresHandle>) -> Result<(), SinkError> {
+    async fn abort(&self, txn: &TxnContext, handle: Option<&PostgresHandle>) -> Result<(), SinkError> {
         let settings = &self.settings;
+        if handle.is_some_and(PostgresHandle::is_direct) {
+            // Nothing is staged, and `settle` has compared the marker with the coordinator's outcome.
+            settings.step(PostgresStep::Abort);
+            settings.step(PostgresStep::Aborted);
+            return Ok(());
+        }
         let lease = self.lease().await?;
         settings.step(PostgresStep::Abort);
         commit::abort(&lease.connected, settings, txn).await?;
@@ -159,6 +171,19 @@ impl SinkCommitter for PostgresCommitter {
         settings.step(PostgresStep::Aborted);
         lease.release();
         Ok(())
+    }
+
+    /// Ends the client's open transactions up to the caller's epoch, and then reads the marker.
+    ///
+    /// # Errors
+    /// [`SinkError::Rejected`] if a missing marker proves nothing: this is another database, or it may have been pruned.
+    async fn settle(&self, txn: &TxnContext, handle: &PostgresHandle) -> Result<Option<Outcome>, SinkError> {
+        let Method::Direct { origin } = &handle.method else { return Ok(None) };
+        self.check_name(txn, handle)?;
+        let lease = self.lease().await?;
+        let outcome = direct::settle(&lease.connected, &self.settings, txn, origin).await?;
+        lease.release();
+        Ok(Some(outcome))
     }
 
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
@@ -184,9 +209,8 @@ impl SinkCommitter for PostgresCommitter {
             return Ok(());
         }
         let mut lease = self.lease().await?;
-        let marker = markers::verify(lease.session(), settings, txn);
-        let (marker, displaced) = join(marker, Displaced::since(&lease.connected, settings, txn)).await;
-        let (marker, displaced) = (marker?, displaced?);
+        let marker = markers::verify(lease.session(), settings, txn).await?;
+        let displaced = Displaced::since(&lease.connected, settings, txn).await?;
         lease.seen().found(&txn.client, marker);
         lease.release();
         // A job drops the handle when an operator accepts a loss.

@@ -43,11 +43,11 @@ pub enum PostgresStep {
     Begin,
     /// Rows are about to be sent.
     Copy,
-    /// Before the staged rows are made durable.
+    /// Before the staged rows are made durable, or a direct transaction gets its marker.
     Prepare,
-    /// After the staged rows are durable.
+    /// After the staged rows are durable, or a direct transaction has its marker.
     Prepared,
-    /// A decided transaction is about to be made visible.
+    /// A transaction is about to be made visible. For a direct commit, this is the decision.
     Commit,
     /// In [`Staging::Ledger`], the rows have been moved, and this is about to be committed.
     Moved,
@@ -73,9 +73,12 @@ type Watch = Arc<dyn Fn(PostgresStep) + Send + Sync>;
 pub(super) struct Settings {
     pub(super) database: Database,
     pub(super) sink: SinkId,
+    /// A direct writer keeps [`Staging::Prepared`], which also writes straight to the target tables.
     pub(super) staging: Staging,
-    /// Use [`Staging::Ledger`] if the server cannot prepare transactions.
-    pub(super) may_fall_back: bool,
+    /// Otherwise a job commits directly, and a staging writer takes what the server supports.
+    pub(super) has_chosen_staging: bool,
+    /// Set in the settings of a direct writer.
+    pub(super) is_direct: bool,
     /// Empty for a mirror, whose records name their tables.
     pub(super) tables: Vec<Table>,
     /// The publication of a mirror.
@@ -103,7 +106,8 @@ impl Settings {
             database,
             sink: SinkId::main(),
             staging: Staging::Prepared,
-            may_fall_back: false,
+            has_chosen_staging: false,
+            is_direct: false,
             tables,
             mirrored: None,
             guards_tables: true,
@@ -120,6 +124,10 @@ impl Settings {
             skip_warning: Arc::new(Once::new()),
             watch: None,
         }
+    }
+
+    pub(super) fn direct(self, is_direct: bool) -> Self {
+        Self { is_direct, ..self }
     }
 
     pub(super) fn is_mirror(&self) -> bool {
@@ -176,12 +184,10 @@ impl<R: Serialize> PostgresSink<R> {
     /// A sink that writes each field of a struct or map to the column of the same name. Other columns get their
     /// defaults. `name` is `table` or `schema.table`, case-sensitive and without quotes.
     ///
-    /// A field without a column, or of a type that its column cannot hold, stops the job. If the server has
-    /// `max_prepared_transactions = 0`, an appending sink uses the slower [`Staging::Ledger`].
+    /// A field without a column, or of a type that its column cannot hold, stops the job.
     pub fn table(database: &Database, name: &str) -> PostgresSinkBuilder<R> {
         let (schema, name) = name.split_once('.').map_or((None, name), |(schema, name)| (Some(schema), name));
-        let settings =
-            Settings { may_fall_back: true, ..Settings::new(database.clone(), vec![Table::named(schema, name)]) };
+        let settings = Settings::new(database.clone(), vec![Table::named(schema, name)]);
         PostgresSinkBuilder { settings, name: None, mapping: Mapping::by_name() }
     }
 }
@@ -200,7 +206,8 @@ impl<R> PostgresSinkBuilder<R> {
     /// Inserts each record, or updates the row with the same key. Columns that the record does not fill keep their
     /// values. The key needs a unique index and NOT NULL columns. Applies to all of the sink's tables.
     ///
-    /// Keyed writes need [`Staging::Prepared`] and a job; engines and half messages may commit out of order.
+    /// Keyed writes need a job, which commits directly or uses [`Staging::Prepared`]. Engines and half messages may commit
+    /// out of order.
     #[must_use]
     pub fn upsert(mut self, key: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let key: Vec<String> = key.into_iter().map(Into::into).collect();
@@ -240,10 +247,13 @@ impl<R> PostgresSinkBuilder<R> {
         self
     }
 
-    /// The staging method. Default: [`Staging::Prepared`]. Pending transactions of the other method are still finished.
+    /// Stages rows by this method, and never commits directly. Pending transactions of other methods are still finished.
+    ///
+    /// By default, `Job::named` commits directly. Other users of the sink get [`Staging::Prepared`], or the slower
+    /// [`Staging::Ledger`] if the server or a pooler does not support prepared transactions.
     #[must_use]
     pub fn staging(mut self, staging: Staging) -> Self {
-        (self.settings.staging, self.settings.may_fall_back) = (staging, false);
+        (self.settings.staging, self.settings.has_chosen_staging) = (staging, true);
         self
     }
 
@@ -305,7 +315,6 @@ impl<R> PostgresSinkBuilder<R> {
         settings.sink = self.name.as_deref().map_or(Ok(SinkId::main()), SinkId::parse)?;
         settings.tables.iter().try_for_each(Table::check)?;
         let is_keyed = settings.is_keyed();
-        settings.may_fall_back &= !is_keyed;
         settings.schema = checked_name("schema", std::mem::take(&mut settings.schema))?;
         let is_within = |value: usize, max: usize| (1..=max).contains(&value);
         let kept_for = settings.keep_markers_for;
@@ -315,7 +324,11 @@ impl<R> PostgresSinkBuilder<R> {
             (is_within(settings.max_row_bytes, MAX_ROW_BYTES), "max_row_bytes", "1..=67108864"),
             (settings.keep_markers > 0, "the number of kept markers", "at least 1"),
             (kept_for <= MAX_KEEP_MARKERS_FOR, "the time that markers are kept", "at most a hundred years"),
-            (!is_keyed || settings.staging == Staging::Prepared, "the staging of keyed writes", "Staging::Prepared"),
+            (
+                !is_keyed || settings.staging == Staging::Prepared,
+                "the staging of keyed writes",
+                "Staging::Prepared, or unset for a direct commit",
+            ),
             (is_keyed || self.mapping.is_delete.is_none(), "delete_when", "combined with upsert or insert_or_ignore"),
         ] {
             if !is_taken {

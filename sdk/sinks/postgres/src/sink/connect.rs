@@ -1,24 +1,25 @@
-//! Connections as the sink needs them: with the server's settings that it relies on.
+//! The sink's connections. Their settings last for one transaction, so that transaction poolers work.
 
-use tokio_postgres::types::Oid;
+use ratified_runtime::SinkError;
+use tokio::sync::OnceCell;
+use tokio_postgres::{Error, Row, types::Oid};
 
 use super::{config::Settings, handle::Staging};
 use crate::database::{Failure, Session};
-use ratified_runtime::SinkError;
 
 /// What committers are called in `pg_stat_activity`, except while they move rows; no newer owner ends them.
 pub(super) const COMMITTER: &str = "ratified-committer";
-/// What a writer is called before its first transaction.
+/// What a writer is called between transactions.
 pub(super) const WRITER: &str = "ratified-writer";
 
-/// Settings of a role or a database that would end a session while a transaction waits for its next records, or would
-/// lose what was told to be committed. Some are unknown to older servers.
-const SAFE: &str = "SELECT set_config(name, '0', false) FROM pg_settings \
-     WHERE name IN ('idle_in_transaction_session_timeout', 'idle_session_timeout', 'transaction_timeout'); \
-     SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'";
-
-const STATE: &str = "SELECT (SELECT oid FROM pg_database WHERE datname = current_database()), pg_is_in_recovery(), \
-     current_setting('max_prepared_transactions')::int > 0, has_function_privilege('pg_control_system()', 'EXECUTE')";
+const DOING: &str = "set up the session";
+const DIRECT_COMMIT: &str = "commit directly: leave the staging unset, and use Job::named or direct_commit(true)";
+/// A commit that the server has acknowledged must survive its crash.
+const DURABLE: &str = "coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on')";
+const STARTED: &str = "(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::int8";
+const STATE: &str = "(SELECT oid FROM pg_database WHERE datname = current_database()), pg_is_in_recovery(), \
+     current_setting('max_prepared_transactions')::int > 0, has_function_privilege('pg_control_system()', 'EXECUTE'), \
+     current_setting('transaction_timeout', true) IS NOT NULL";
 const SYSTEM: &str = "SELECT system_identifier FROM pg_control_system()";
 
 /// A session and the database it has reached.
@@ -28,48 +29,111 @@ pub(super) struct Connected {
     pub(super) database: Oid,
     /// The cluster's system identifier; zero if the role may not read it.
     pub(super) system: i64,
-    pub(super) can_prepare: bool,
+    can_prepare: bool,
+    dedicated: OnceCell<()>,
 }
 
-/// Connects, and checks that the server can do what is asked of it.
-pub(super) async fn connect(settings: &Settings, application: &str) -> Result<Connected, SinkError> {
-    let (connected, is_standby) = reach(settings, application).await.map_err(Failure::into_determinate)?;
-    if is_standby {
-        return Err(SinkError::determinate("the server is a standby: connect to the primary"));
+struct State {
+    database: Oid,
+    is_standby: bool,
+    can_prepare: bool,
+    may_read_system: bool,
+    /// PostgreSQL 17 and later.
+    has_transaction_timeout: bool,
+    started_us: i64,
+}
+
+impl State {
+    fn of(row: &Row) -> Result<Self, Error> {
+        Ok(Self {
+            database: row.try_get(0)?,
+            is_standby: row.try_get(1)?,
+            can_prepare: row.try_get(2)?,
+            may_read_system: row.try_get(3)?,
+            has_transaction_timeout: row.try_get(4)?,
+            started_us: row.try_get(5)?,
+        })
     }
-    if !connected.can_prepare && settings.staging == Staging::Prepared && !settings.may_fall_back {
-        let alternative = if settings.is_keyed() { "" } else { ", or use Staging::Ledger, which does not need it" };
-        return Err(SinkError::rejected(format!(
-            "the server has max_prepared_transactions = 0 and cannot prepare transactions; raise it (ALTER SYSTEM \
-             SET max_prepared_transactions = 64), and restart the server{alternative}"
-        )));
+}
+
+/// Connects to a primary, and checks that it supports the staging that the program has chosen.
+pub(super) async fn connect(settings: &Settings, application: &str) -> Result<Connected, SinkError> {
+    let connected = reach(settings, application).await.map_err(Failure::into_determinate)?;
+    let connected =
+        connected.ok_or_else(|| SinkError::determinate("the server is a standby: connect to the primary"))?;
+    if settings.has_chosen_staging && settings.staging == Staging::Prepared {
+        connected.require_prepared(settings).await?;
     }
     Ok(connected)
 }
 
-async fn reach(settings: &Settings, application: &str) -> Result<(Connected, bool), Failure> {
-    let session = Session::connect(&settings.database, application).await?;
-    session.require_dedicated(&settings.database).await?;
-    let doing = "set up the session";
+/// Returns `None` for a standby.
+async fn reach(settings: &Settings, application: &str) -> Result<Option<Connected>, Failure> {
+    let mut session = Session::connect(&settings.database, application).await?;
+    let timeout = session.timeout_ms();
     // A writer's COPY lasts from one checkpoint to the next and has no limit; waiting for a lock has.
-    let statement = if application == WRITER { 0 } else { session.timeout_ms() };
+    let statement = if application == WRITER { 0 } else { timeout };
     // The server must time out before the client does, for the error to name the blocking transaction.
-    let lock = if settings.is_keyed() { session.timeout_ms().div_ceil(2) } else { session.timeout_ms() };
+    let lock = if settings.is_keyed() { timeout.div_ceil(2) } else { timeout };
     // JIT would take far longer to compile the catalog queries than they take to run.
-    let limits = format!(
-        "SET lock_timeout = {lock}; SET statement_timeout = {statement}; SET client_min_messages = warning; \
-         SET default_transaction_read_only = off; SET jit = off; SET quote_all_identifiers = off; \
-         SET default_transaction_isolation = 'read committed'"
-    );
-    session.run(doing, &limits).await?;
-    session.run(doing, SAFE).await?;
-    let row = session.query_one(doing, STATE, &[]).await?;
-    let read = |error| Failure::new(doing, error);
-    let database = row.try_get::<_, Oid>(0).map_err(read)?;
-    let (is_standby, can_prepare) = (row.try_get(1).map_err(read)?, row.try_get(2).map_err(read)?);
-    let mut system = 0;
-    if row.try_get(3).map_err(read)? {
-        system = session.query_typed_one(doing, SYSTEM, &[]).await?.try_get(0).map_err(read)?;
+    session.extend_prelude(&format!(
+        "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = {statement}; \
+         SET LOCAL lock_timeout = {lock}; SET LOCAL idle_in_transaction_session_timeout = {timeout}; \
+         SET LOCAL client_min_messages = warning; SET LOCAL jit = off; SET LOCAL quote_all_identifiers = off"
+    ));
+    let read = |error| Failure::new(DOING, error);
+    let state =
+        State::of(&session.query_one(DOING, &format!("SELECT {STATE}, {STARTED}"), &[]).await?).map_err(read)?;
+    if state.is_standby {
+        return Ok(None);
     }
-    Ok((Connected { session, database, system, can_prepare }, is_standby))
+    if state.has_transaction_timeout {
+        session.extend_prelude("SET LOCAL transaction_timeout = 0");
+    }
+    // A pooler can hide a failover. The division then fails, and the new connection repeats its checks.
+    session.extend_prelude(&format!(
+        "SET TRANSACTION READ WRITE; SELECT set_config('synchronous_commit', {DURABLE}, true), 1 / ({STARTED} = {})::int",
+        state.started_us
+    ));
+    let mut system = 0;
+    if state.may_read_system {
+        system = session.query_one(DOING, SYSTEM, &[]).await?.try_get(0).map_err(read)?;
+    }
+    let State { database, can_prepare, .. } = state;
+    Ok(Some(Connected { session, database, system, can_prepare, dedicated: OnceCell::new() }))
+}
+
+impl Connected {
+    /// Fails unless this connection can prepare transactions.
+    pub(super) async fn require_prepared(&self, settings: &Settings) -> Result<(), SinkError> {
+        if self.can_prepare {
+            return self.dedicate(settings).await;
+        }
+        let ledger = if settings.is_keyed() { "" } else { ", or use Staging::Ledger, which does not need it" };
+        Err(SinkError::rejected(format!(
+            "the server has max_prepared_transactions = 0 and cannot prepare transactions; raise it (ALTER SYSTEM \
+             SET max_prepared_transactions = 64), and restart the server{ledger}. A job's first sink can also \
+             {DIRECT_COMMIT}"
+        )))
+    }
+
+    /// `COMMIT PREPARED` cannot run in a transaction, so it needs session settings, and a session that nobody shares.
+    pub(super) async fn dedicate(&self, settings: &Settings) -> Result<(), SinkError> {
+        let set = || async {
+            self.session.require_dedicated(&settings.database).await?;
+            let statements = format!(
+                "SET statement_timeout = {}; SET default_transaction_read_only = off; \
+                 SELECT set_config('synchronous_commit', {DURABLE}, false)",
+                self.session.timeout_ms()
+            );
+            self.session.end(DOING, &statements).await
+        };
+        self.dedicated.get_or_try_init(set).await.map(drop).map_err(|failure: Failure| match failure.certainty() {
+            Some(_) => failure.into_determinate(),
+            None => SinkError::rejected(format!(
+                "cannot use prepared transactions: {failure}. Once none is pending, a job's first sink can also \
+                 {DIRECT_COMMIT}"
+            )),
+        })
+    }
 }

@@ -20,11 +20,14 @@ pub(crate) const DDL_LOCK: i64 = 0x7261_7469_6669_6564;
 /// * `staged`: pending [`Staging::Ledger`](super::Staging::Ledger) transactions, whose rows are in `staged_...` tables.
 ///   Rows with id 0 hold each client's claims, and the identity of its tables.
 pub fn control_tables(schema: &str) -> String {
+    format!("CREATE SCHEMA IF NOT EXISTS {};\n{}", identifier(schema), tables_in(schema))
+}
+
+fn tables_in(schema: &str) -> String {
     let schema = identifier(schema);
     let key = "sink text COLLATE \"C\" NOT NULL, client text COLLATE \"C\" NOT NULL";
     format!(
-        "CREATE SCHEMA IF NOT EXISTS {schema};
-CREATE TABLE IF NOT EXISTS {schema}.marker ({key}, txn_id uuid NOT NULL, checkpoint numeric(20),
+        "CREATE TABLE IF NOT EXISTS {schema}.marker ({key}, txn_id uuid NOT NULL, checkpoint numeric(20),
     written_at timestamptz NOT NULL DEFAULT now(), seen_at timestamptz, PRIMARY KEY (sink, client, txn_id));
 CREATE INDEX IF NOT EXISTS marker_unseen ON {schema}.marker (sink, client) WHERE seen_at IS NULL;
 CREATE TABLE IF NOT EXISTS {schema}.owner ({key}, epoch numeric(20) NOT NULL,
@@ -96,17 +99,25 @@ async fn check_destination(session: &Session, settings: &Settings) -> Result<(),
 }
 
 async fn create(session: &Session, settings: &Settings) -> Result<(), SinkError> {
-    let schema = &settings.schema;
+    let (schema, doing) = (&settings.schema, format!("create the control tables in schema {:?}", settings.schema));
+    let query = "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1), quote_ident(current_user)";
+    let row = session.query_one(&doing, query, &[schema]).await.map_err(Failure::into_determinate)?;
+    let read = |error| Failure::new(&doing, error);
+    let (has_schema, role): (bool, String) = (row.try_get(0).map_err(read)?, row.try_get(1).map_err(read)?);
+    // CREATE SCHEMA IF NOT EXISTS needs a privilege on the database even if the schema exists.
+    let tables = if has_schema { tables_in(schema) } else { control_tables(schema) };
     // One string of statements is one transaction; the lock ends with it.
-    let statements = format!("SELECT pg_advisory_xact_lock({DDL_LOCK}); {}", control_tables(schema));
-    session.run(&format!("create schema {schema:?}"), &statements).await.map_err(|failure| {
-        if failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) {
-            return SinkError::rejected(format!(
-                "{failure}: cannot create the control tables; run the SQL from \
-                 ratified_postgres::control_tables({schema:?}) as a role with CREATE privilege"
-            ));
+    session.run(&doing, &format!("SELECT pg_advisory_xact_lock({DDL_LOCK}); {tables}")).await.map_err(|failure| {
+        if !failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) {
+            return failure.into_determinate();
         }
-        failure.into_determinate()
+        let schema = identifier(schema);
+        let remedy = if has_schema {
+            format!("GRANT USAGE, CREATE ON SCHEMA {schema} TO {role};")
+        } else {
+            format!("CREATE SCHEMA {schema} AUTHORIZATION {role};")
+        };
+        SinkError::rejected(format!("{failure}. Run this as an administrator: {remedy}"))
     })
 }
 
@@ -149,12 +160,13 @@ const OWN_TABLE: &str = "SELECT c.relkind = 'r' AND EXISTS (SELECT FROM pg_index
 /// be: an outcome would meet it behind the decision.
 async fn check(session: &Session, settings: &Settings) -> Result<(), SinkError> {
     let (doing, schema) = ("check the control tables", identifier(&settings.schema));
-    let query = "SELECT has_schema_privilege($1, 'USAGE')";
+    let query = "SELECT has_schema_privilege($1, 'USAGE'), quote_ident(current_user)";
     let row = session.query_one(doing, query, &[&settings.schema]).await.map_err(Failure::into_determinate)?;
     let read = |error| SinkError::from(Failure::new(doing, error));
+    let role: String = row.try_get(1).map_err(read)?;
     if !row.try_get::<_, bool>(0).map_err(read)? {
         return Err(SinkError::rejected(format!(
-            "the role may not use schema {schema}: GRANT USAGE ON SCHEMA {schema} to it"
+            "the role may not use schema {schema}: GRANT USAGE ON SCHEMA {schema} TO {role}"
         )));
     }
     for own in &OWN {
@@ -167,6 +179,7 @@ async fn check(session: &Session, settings: &Settings) -> Result<(), SinkError> 
             (row.try_get(3).map_err(read)?, row.try_get(4).map_err(read)?);
         let has = has.unwrap_or_default();
         let format: Option<String> = row.try_get(5).map_err(read)?;
+        let name = settings.own(table);
         let why = if let Some(format) = format.filter(|format| format != "1") {
             format!("has format {format}, but this release supports only format 1; upgrade this job")
         } else if !is_table.map_err(read)? || has != *columns {
@@ -175,15 +188,15 @@ async fn check(session: &Session, settings: &Settings) -> Result<(), SinkError> 
                  schema for the sink"
             )
         } else if !is_logged.map_err(read)? {
-            "is unlogged: a server crash would lose the proof of commits: ALTER TABLE ... SET LOGGED".to_owned()
+            format!("is unlogged: a server crash would lose the proof of commits: ALTER TABLE {name} SET LOGGED")
         } else if is_secured.map_err(read)? {
-            "has row security for this role: ALTER TABLE ... DISABLE ROW LEVEL SECURITY".to_owned()
+            format!("has row security for this role: ALTER TABLE {name} DISABLE ROW LEVEL SECURITY")
         } else if let Some(lacks) = lacks {
-            format!("lacks a permission: GRANT {lacks} on it to this role")
+            format!("lacks a permission: GRANT {lacks} ON {name} TO {role}")
         } else {
             continue;
         };
-        return Err(SinkError::rejected(format!("control table {} {why}", settings.own(table))));
+        return Err(SinkError::rejected(format!("control table {name} {why}")));
     }
     Ok(())
 }

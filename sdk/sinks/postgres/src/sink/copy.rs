@@ -3,7 +3,11 @@
 use std::{collections::BTreeMap, pin::Pin, time::Duration};
 
 use bytes::Bytes;
-use futures_util::{SinkExt as _, StreamExt as _, future::join, stream::FuturesOrdered};
+use futures_util::{
+    SinkExt as _, StreamExt as _,
+    future::{join, join3},
+    stream::FuturesOrdered,
+};
 use ratified_runtime::{SinkError, TxnContext, TxnId};
 use tokio::time::{Instant, sleep};
 use tokio_postgres::{CopyInSink, Statement};
@@ -11,14 +15,13 @@ use tokio_postgres::{CopyInSink, Statement};
 use super::{
     commit,
     config::Settings,
-    connect::{Connected, WRITER},
-    fence,
-    handle::Staging,
+    connect::Connected,
+    direct, fence,
+    handle::{Method, PostgresHandle, Staging},
     ledger,
-    names::session_name,
     text::TextArray,
 };
-use crate::database::{Failure, Session, literal};
+use crate::database::{Failure, Session};
 
 /// How long one call of `begin` waits for the previous commit.
 const COMMIT_WAIT: Duration = Duration::from_secs(2);
@@ -28,7 +31,6 @@ const PIPELINE_DEPTH: usize = 256;
 
 pub(super) struct Line {
     pub(super) connected: Connected,
-    name: String,
     statements: BTreeMap<String, Statement>,
     /// Statements to pipeline ahead of the next COPY, which saves their round trip.
     queued: Option<String>,
@@ -37,11 +39,16 @@ pub(super) struct Line {
 
 impl Line {
     pub(super) fn new(connected: Connected) -> Self {
-        Self { connected, name: WRITER.to_owned(), statements: BTreeMap::new(), queued: None, copying: None }
+        Self { connected, statements: BTreeMap::new(), queued: None, copying: None }
     }
 
     pub(super) fn session(&self) -> &Session {
         &self.connected.session
+    }
+
+    /// Whether another transaction can begin. A direct one that was never decided must end with its connection.
+    pub(super) fn is_idle(&self) -> bool {
+        self.session().is_open() && !self.session().is_in_transaction()
     }
 
     /// The runtime has normally waited already, but a wrapping sink may hide from it that this is necessary.
@@ -51,7 +58,7 @@ impl Line {
         txn: &TxnContext,
         last: Option<TxnId>,
     ) -> Result<(), SinkError> {
-        let Some(last) = last else { return Ok(()) };
+        let Some(last) = last.filter(|_| !settings.is_direct) else { return Ok(()) };
         let (last, deadline) = (TxnContext::new(txn.client.clone(), last, txn.epoch), Instant::now() + COMMIT_WAIT);
         while Instant::now() < deadline {
             let is_pending = match settings.staging {
@@ -67,15 +74,25 @@ impl Line {
     }
 
     /// Begins a database transaction, unless a newer owner has fenced this one.
-    pub(super) async fn begin(&mut self, settings: &Settings, txn: &TxnContext) -> Result<(), SinkError> {
-        if settings.is_keyed() {
-            // A plan for a nearly empty table becomes slow as the table grows.
-            self.statements.clear();
-        }
-        self.set_name(session_name(&settings.sink, &txn.client, txn.epoch)).await.map_err(Failure::into_determinate)?;
-        let begun = self.session().run("begin", "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE").await;
+    pub(super) async fn begin(&self, settings: &Settings, txn: &TxnContext) -> Result<PostgresHandle, SinkError> {
+        let method = async {
+            if !settings.is_direct {
+                return Ok(Method::Staged(settings.staging));
+            }
+            direct::origin(&self.connected, settings).await.map(|origin| Method::Direct { origin })
+        };
+        // The name must precede the check of the epoch: a newer owner finds the session by it.
+        let begun = fence::begin_as_owner(self.session(), settings, txn, 0);
+        let (begun, owned, method) = join3(begun, fence::check_owner(self.session(), settings, txn), method).await;
         begun.map_err(Failure::into_determinate)?;
-        fence::check_owner(self.session(), settings, txn).await
+        owned?;
+        Ok(PostgresHandle::new(settings.sink.as_str(), method.map_err(Failure::into_determinate)?))
+    }
+
+    /// Must precede the end of the transaction, because a pooler then lends the server session to others. A plan for a
+    /// nearly empty table would also become slow as the table grows.
+    pub(super) fn close_statements(&mut self) {
+        self.statements.clear();
     }
 
     /// Pipelines statements, each with its rows as parameters. Returns the number of rows that each one changed, or
@@ -100,15 +117,6 @@ impl Line {
             }
         }
         Ok(counts)
-    }
-
-    /// Must precede the check of the owner's epoch: a newer owner finds the session by this name.
-    async fn set_name(&mut self, name: String) -> Result<(), Failure> {
-        if self.name != name {
-            self.session().run("name the session", &format!("SET application_name = {}", literal(&name))).await?;
-            self.name = name;
-        }
-        Ok(())
     }
 
     pub(super) fn queue(&mut self, statements: String) {

@@ -6,11 +6,30 @@ use ratified_runtime::{ClientName, Epoch, SinkError, TxnContext};
 use tokio::time::{Instant, sleep};
 use tokio_postgres::types::Type;
 
-use super::{config::Settings, control, names::session_prefix};
-use crate::database::{Failure, Session, TypedValues};
+use super::{
+    config::Settings,
+    control,
+    names::{session_name, session_prefix},
+};
+use crate::database::{Failure, Session, TypedValues, literal};
 
 /// How often it is looked whether an ended session has gone.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
+
+/// Begins a transaction under the owner's name, by which a newer owner finds and ends it. The server ends it too, once it
+/// has been idle for this long; 0 means never.
+pub(super) async fn begin_as_owner(
+    session: &Session,
+    settings: &Settings,
+    txn: &TxnContext,
+    idle_timeout_ms: u128,
+) -> Result<(), Failure> {
+    let name = literal(&session_name(&settings.sink, &txn.client, txn.epoch));
+    let local = format!(
+        "SET LOCAL application_name = {name}; SET LOCAL idle_in_transaction_session_timeout = {idle_timeout_ms}"
+    );
+    session.begin(&local).await
+}
 
 /// Refuses a writer that a newer owner has fenced. Part of its transaction of the database, and after it has told its
 /// name: whoever raises the epoch later finds its session.
@@ -60,7 +79,8 @@ pub(super) async fn forget(session: &Session, settings: &Settings, client: &Clie
     await_older(session, settings, client, Epoch::new(u64::MAX)).await
 }
 
-async fn await_older(
+/// Ends the transactions of sessions with a smaller epoch.
+pub(super) async fn await_older(
     session: &Session,
     settings: &Settings,
     client: &ClientName,

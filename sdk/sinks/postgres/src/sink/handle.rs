@@ -1,9 +1,9 @@
 //! What another process needs to finish a transaction of rows.
 
-use ratified_runtime::author::Version;
+use ratified_runtime::author::VersionUpTo;
 use serde::{Deserialize, Serialize};
 
-/// How rows are kept invisible until the commit.
+/// How rows are kept invisible until the commit, if the sink does not commit directly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Staging {
@@ -15,23 +15,75 @@ pub enum Staging {
     Ledger,
 }
 
-/// Describes a staged transaction. Its rows are found by client and transaction id.
+/// Describes a transaction. Its rows, or its marker, are found by client and transaction id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Stored", into = "Stored")]
 pub struct PostgresHandle {
-    version: Version<1>,
     pub(super) sink: String,
-    pub(super) staging: Staging,
+    pub(super) method: Method,
     pub(super) rows: u64,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Method {
+    Staged(Staging),
+    /// The origin identifies the cluster, database and table that hold the marker.
+    Direct {
+        origin: String,
+    },
+}
+
+/// Version 1 has a staging. Version 2 has an origin, and earlier releases reject it.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    version: VersionUpTo<2>,
+    sink: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    staging: Option<Staging>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    origin: Option<String>,
+    rows: u64,
+}
+
+impl From<PostgresHandle> for Stored {
+    fn from(PostgresHandle { sink, method, rows }: PostgresHandle) -> Self {
+        let (version, staging, origin) = match method {
+            Method::Staged(staging) => (1, Some(staging), None),
+            Method::Direct { origin } => (2, None, Some(origin)),
+        };
+        Self { version: VersionUpTo::clamped(version), sink, staging, origin, rows }
+    }
+}
+
+impl TryFrom<Stored> for PostgresHandle {
+    type Error = &'static str;
+
+    fn try_from(Stored { version, sink, staging, origin, rows }: Stored) -> Result<Self, Self::Error> {
+        let method = match (version.get(), staging, origin) {
+            (1, Some(staging), _) => Method::Staged(staging),
+            (2, None, Some(origin)) => Method::Direct { origin },
+            _ => return Err("a PostgreSQL handle needs `staging` in version 1, and `origin` instead in version 2"),
+        };
+        Ok(Self { sink, method, rows })
+    }
+}
+
 impl PostgresHandle {
-    pub(super) fn new(sink: &str, staging: Staging) -> Self {
-        Self { version: Version, sink: sink.to_owned(), staging, rows: 0 }
+    pub(super) fn new(sink: &str, method: Method) -> Self {
+        Self { sink: sink.to_owned(), method, rows: 0 }
     }
 
-    /// How it was staged.
+    /// How it was staged. A [direct commit](Self::is_direct) stages nothing, and returns [`Staging::Prepared`].
     pub fn staging(&self) -> Staging {
-        self.staging
+        match self.method {
+            Method::Staged(staging) => staging,
+            Method::Direct { .. } => Staging::Prepared,
+        }
+    }
+
+    /// Whether it is an ordinary transaction, whose `COMMIT` is the decision.
+    pub fn is_direct(&self) -> bool {
+        matches!(self.method, Method::Direct { .. })
     }
 
     /// How many rows it has; known from `pre_commit` on.
@@ -47,13 +99,24 @@ mod tests {
     #[test]
     fn a_handle_is_read_back_and_other_versions_are_refused() {
         for (staging, code) in [(Staging::Prepared, "prepared"), (Staging::Ledger, "ledger")] {
-            let handle = PostgresHandle { rows: 7, ..PostgresHandle::new("main", staging) };
+            let handle = PostgresHandle { rows: 7, ..PostgresHandle::new("main", Method::Staged(staging)) };
             let json = serde_json::to_string(&handle).unwrap();
             assert_eq!(json, format!("{{\"version\":1,\"sink\":\"main\",\"staging\":\"{code}\",\"rows\":7}}"));
             assert_eq!(serde_json::from_str::<PostgresHandle>(&json).unwrap(), handle);
             for wrong in [json.replace(":1,", ":2,"), json.replace(code, "guessed")] {
                 assert!(serde_json::from_str::<PostgresHandle>(&wrong).is_err(), "{wrong}");
             }
+        }
+    }
+
+    #[test]
+    fn a_direct_handle_has_a_version_of_its_own() {
+        let handle = PostgresHandle::new("main", Method::Direct { origin: "7 5 9".to_owned() });
+        let json = serde_json::to_string(&handle).unwrap();
+        assert_eq!(json, r#"{"version":2,"sink":"main","origin":"7 5 9","rows":0}"#);
+        assert_eq!(serde_json::from_str::<PostgresHandle>(&json).unwrap(), handle);
+        for version in [":1,", ":3,"] {
+            assert!(serde_json::from_str::<PostgresHandle>(&json.replace(":2,", version)).is_err(), "{version}");
         }
     }
 }

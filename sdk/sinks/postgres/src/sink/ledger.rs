@@ -9,11 +9,10 @@ use serde::{Deserialize, Serialize};
 use super::{
     config::{PostgresStep, Settings},
     control::{self, or_empty},
-    markers,
-    names::session_name,
+    fence, markers,
     targets::Target,
 };
-use crate::database::{Failure, Session, literal};
+use crate::database::{Failure, Session};
 
 /// Rows of one table, within a range of row numbers that may also hold rows of other tables.
 #[derive(Debug, Default)]
@@ -109,14 +108,14 @@ pub(super) async fn is_staged(session: &Session, settings: &Settings, txn: &TxnC
 /// Moves the staged rows to their targets and notes that, all at one instant; or finds the note.
 pub(super) async fn commit(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<Committed, SinkError> {
     settings.step(PostgresStep::Commit);
-    begin(session, settings, txn).await?;
+    fence::begin_as_owner(session, settings, txn, session.timeout_ms()).await?;
     let is_new = markers::write_if_missing(session, settings, txn).await;
     if !is_new.map_err(|failure| if control::is_missing(&failure) { lost(settings, txn) } else { failure.into() })? {
-        session.run("end", "ROLLBACK").await?;
+        session.end("end", "ROLLBACK").await?;
         return Ok(Committed::Already);
     }
     let Some((id, parts)) = take_note(session, settings, txn).await? else {
-        session.run("end", "ROLLBACK").await?;
+        session.end("end", "ROLLBACK").await?;
         return Err(lost(settings, txn));
     };
     for part in &parts {
@@ -125,7 +124,7 @@ pub(super) async fn commit(session: &Session, settings: &Settings, txn: &TxnCont
         check_complete(session, settings, id, part, moved).await?;
     }
     settings.step(PostgresStep::Moved);
-    session.run("commit", "COMMIT").await.map_err(|failure| with_remedy(failure, settings, id, &parts))?;
+    session.end("commit", "COMMIT").await.map_err(|failure| with_remedy(failure, settings, id, &parts))?;
     settings.step(PostgresStep::Committed);
     Ok(Committed::Now)
 }
@@ -144,14 +143,14 @@ pub(super) async fn abort(session: &Session, settings: &Settings, txn: &TxnConte
     if !is_staged(session, settings, txn).await? {
         return Ok(());
     }
-    begin(session, settings, txn).await?;
+    fence::begin_as_owner(session, settings, txn, session.timeout_ms()).await?;
     if let Some((id, parts)) = take_note(session, settings, txn).await? {
         for part in &parts {
             let delete = format!("DELETE FROM {} WHERE ratified_id = $1", settings.own(&part.stage));
             session.execute("remove staged rows", &delete, &[&id]).await?;
         }
     }
-    Ok(session.run("commit", "COMMIT").await?)
+    Ok(session.end("commit", "COMMIT").await?)
 }
 
 /// The ids of this sink and client that are staged.
@@ -160,18 +159,6 @@ pub(super) async fn list(session: &Session, settings: &Settings, client: &Client
     let (doing, sink) = ("list staged transactions", settings.sink.as_str());
     let rows = or_empty(session.query(doing, &query, &[&sink, &client.as_str()]).await)?;
     rows.iter().map(|row| markers::id_of(row, doing, &settings.own("staged"))).collect()
-}
-
-/// Begins a transaction of the database that ends an outcome. An owner that is suspended in the middle of it holds locks:
-/// a newer one finds its session by its name, as those of writers, and if it comes too early the server ends it in time.
-async fn begin(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), Failure> {
-    let name = literal(&session_name(&settings.sink, &txn.client, txn.epoch));
-    let statements = format!(
-        "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL application_name = {name}; \
-         SET LOCAL idle_in_transaction_session_timeout = {}",
-        session.timeout_ms()
-    );
-    session.run("begin", &statements).await
 }
 
 /// Takes the note of what is staged away; nobody else can then move the same rows.

@@ -4,7 +4,11 @@ use ratified_runtime::{ClientName, CommitOrder, MAX_VISIBLE, SinkError, TxnConte
 use tokio_postgres::{Row, types::Type};
 use uuid::Uuid;
 
-use super::{config::Settings, control::or_empty};
+use super::{
+    config::Settings,
+    control::or_empty,
+    notes::{Kind, NOT_STAGED},
+};
 use crate::database::{Failure, Session, TypedValues};
 
 const FIND_COMMIT: &str = "find the last commit marker";
@@ -47,6 +51,21 @@ pub(super) async fn is_there(session: &Session, settings: &Settings, txn: &TxnCo
     let query = format!("SELECT 1 FROM {} WHERE sink = $1 AND client = $2 AND txn_id = $3", settings.own("marker"));
     let (sink, client, txn_id) = (settings.sink.as_str(), txn.client.as_str(), txn.txn_id.as_uuid());
     Ok(or_empty(session.query_opt("look for the marker", &query, &[&sink, &client, &txn_id]).await)?.is_some())
+}
+
+/// Rewrites a marker unchanged, so that the commit of the open transaction flushes and replicates all earlier WAL.
+pub(super) async fn touch(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), Failure> {
+    let table = settings.own("marker");
+    let update = format!("UPDATE {table} SET seen_at = seen_at WHERE sink = $1 AND client = $2 AND txn_id = $3");
+    let (sink, client, txn_id) = (settings.sink.as_str(), txn.client.as_str(), txn.txn_id.as_uuid());
+    session.execute("confirm the marker", &update, &[&sink, &client, &txn_id]).await.map(drop)
+}
+
+/// Whether pruning has reached this transaction, so that a missing marker does not prove an abort.
+pub(super) async fn may_be_pruned(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<bool, Failure> {
+    let query = format!("SELECT FROM {} WHERE sink = $1 AND txn_id >= $2 LIMIT 1", settings.own("staged"));
+    let (note, txn_id) = (Kind::Pruned.of(settings, &txn.client), txn.txn_id.as_uuid());
+    Ok(session.query_opt("find the pruned markers", &query, &[&note, &txn_id]).await?.is_some())
 }
 
 /// Returns the marker that proves this commit. A newer one is proof too, because only it allows this one to be pruned.
@@ -92,8 +111,11 @@ async fn proof(
 }
 
 pub(super) async fn forget(session: &Session, settings: &Settings, client: &ClientName) -> Result<(), Failure> {
-    let delete = format!("DELETE FROM {} WHERE sink = $1 AND client = $2", settings.own("marker"));
-    or_empty(session.execute("remove the markers", &delete, &[&settings.sink.as_str(), &client.as_str()]).await)
+    let (markers, notes, note) = (settings.own("marker"), settings.own("staged"), Kind::Pruned.of(settings, client));
+    let delete = format!(
+        "WITH note AS (DELETE FROM {notes} WHERE sink = $3) DELETE FROM {markers} WHERE sink = $1 AND client = $2"
+    );
+    or_empty(session.execute("remove the markers", &delete, &[&settings.sink.as_str(), &client.as_str(), &note]).await)
         .map(drop)
 }
 
@@ -117,8 +139,8 @@ pub(super) fn id_of(row: &Row, doing: &str, table: &str) -> Result<TxnId, SinkEr
 }
 
 /// Removes markers that nobody can ask for any longer. One that is seen for the first time is stamped: when it was written
-/// says nothing about when it was committed. Tells how many were removed.
-pub(super) async fn prune(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<u64, Failure> {
+/// says nothing about when it was committed. Records the newest one that it removes.
+pub(super) async fn prune(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), Failure> {
     let client = txn.client.as_str();
     let (table, doing, sink) = (settings.own("marker"), "remove old markers", settings.sink.as_str());
     let stamp = format!("UPDATE {table} SET seen_at = now() WHERE sink = $1 AND client = $2 AND seen_at IS NULL");
@@ -128,12 +150,17 @@ pub(super) async fn prune(session: &Session, settings: &Settings, txn: &TxnConte
         CommitOrder::Concurrent => ("seen_at", settings.keep_markers.max(MIN_KEPT_CONCURRENT)),
         _ => ("txn_id", settings.keep_markers),
     };
+    let (notes, note) = (settings.own("staged"), Kind::Pruned.of(settings, &txn.client));
     let remove = format!(
-        "DELETE FROM {table} WHERE sink = $1 AND client = $2 AND txn_id IN (SELECT txn_id FROM {table} \
+        "WITH removed AS (DELETE FROM {table} WHERE sink = $1 AND client = $2 AND txn_id IN (SELECT txn_id FROM {table} \
          WHERE sink = $1 AND client = $2 AND seen_at <= now() - $3 * interval '1 second' \
          AND {age} < (SELECT {age} FROM {table} WHERE sink = $1 AND client = $2 \
-                       ORDER BY {age} DESC OFFSET $4 LIMIT 1) ORDER BY txn_id LIMIT $5)"
+                       ORDER BY {age} DESC OFFSET $4 LIMIT 1) ORDER BY txn_id LIMIT $5) RETURNING txn_id), \
+         newest AS (SELECT txn_id FROM removed ORDER BY txn_id DESC LIMIT 1), \
+         outdated AS (DELETE FROM {notes} WHERE sink = $6 AND txn_id < (TABLE newest)) \
+         INSERT INTO {notes} (sink, client, txn_id, parts, id, staged_at) \
+         SELECT $6, '', txn_id, '', {NOT_STAGED} FROM newest ON CONFLICT DO NOTHING"
     );
     let (seconds, behind) = (settings.keep_markers_for.as_secs_f64(), i64::from(kept) - 1);
-    session.execute(doing, &remove, &[&sink, &client, &seconds, &behind, &MAX_REMOVED]).await
+    session.execute(doing, &remove, &[&sink, &client, &seconds, &behind, &MAX_REMOVED, &note]).await.map(drop)
 }

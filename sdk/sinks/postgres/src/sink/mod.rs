@@ -10,6 +10,7 @@ mod config;
 mod connect;
 mod control;
 mod copy;
+mod direct;
 mod encode;
 mod fence;
 mod fitness;
@@ -36,7 +37,7 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 
 use self::{config::Settings, encode::Mapping};
-use ratified_runtime::{Capabilities, CheckpointHint, SinkError, TwoPhaseSink};
+use ratified_runtime::{Capabilities, CheckpointHint, Decider, SinkError, TwoPhaseSink};
 
 pub use self::config::PostgresStep;
 pub(crate) use self::control::DDL_LOCK;
@@ -77,6 +78,14 @@ impl<R> fmt::Debug for PostgresSink<R> {
     }
 }
 
+impl<R> PostgresSink<R> {
+    fn destination(&self) -> String {
+        let names: Vec<_> = self.settings.tables.iter().map(Table::unquoted).collect();
+        let noun = if names.len() == 1 { "table" } else { "tables" };
+        format!("{noun} {} in {}", names.join(", "), self.settings.database.address())
+    }
+}
+
 #[async_trait]
 impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
     type Record = R;
@@ -85,12 +94,9 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
     type Committer = PostgresCommitter;
 
     fn capabilities(&self) -> Capabilities {
-        let Settings { database, tables, .. } = &*self.settings;
-        let names: Vec<_> = tables.iter().map(Table::unquoted).collect();
-        let noun = if names.len() == 1 { "table" } else { "tables" };
         Capabilities::default()
-            .place(database.place(self.settings.sink.as_str()))
-            .destination(format!("{noun} {} in {}", names.join(", "), database.address()))
+            .place(self.settings.database.place(self.settings.sink.as_str()))
+            .destination(self.destination())
             .ordered(self.settings.is_keyed())
             .checkpoint_hint(CheckpointHint::default().records(CHECKPOINT_ROWS))
     }
@@ -100,7 +106,13 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
     /// # Errors
     /// [`SinkError::Rejected`] names the table that is missing, may not be written or lacks a column.
     async fn writer(&self) -> Result<PostgresWriter<R>, SinkError> {
-        PostgresWriter::open(self.settings.clone(), self.mapping.clone()).await
+        PostgresWriter::staging(self.settings.clone(), self.mapping.clone()).await
+    }
+
+    /// Returns `None` if the program has chosen a [`Staging`], or appends to a table with row security.
+    async fn direct_writer(&self) -> Result<Option<Decider<PostgresWriter<R>>>, SinkError> {
+        let writer = PostgresWriter::direct(&self.settings, self.mapping.clone()).await?;
+        Ok(writer.map(|writer| Decider::new(writer, self.destination())))
     }
 
     /// # Errors

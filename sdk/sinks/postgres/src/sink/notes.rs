@@ -16,6 +16,8 @@ pub(super) enum Kind {
     Claims,
     /// The tables that have received rows, as of the transaction in `txn_id`.
     Tables,
+    /// The newest marker that was pruned, in `txn_id`.
+    Pruned,
 }
 
 impl Kind {
@@ -24,6 +26,7 @@ impl Kind {
         let kind = match self {
             Self::Claims => "claims",
             Self::Tables => "tables",
+            Self::Pruned => "pruned",
         };
         format!("{kind}:{}:{client}", settings.sink.as_str())
     }

@@ -1,4 +1,4 @@
-//! Stages records: COPY into a database transaction that `pre_commit` prepares, or commits to staging tables.
+//! Writes records to a database transaction, which is committed directly, prepared, or committed to staging tables.
 
 use std::{fmt, sync::Arc};
 
@@ -12,9 +12,10 @@ use super::{
     blame::Fault,
     catalog::Fingerprint,
     config::{PostgresStep, Settings},
-    connect::{WRITER, connect},
+    connect::{Connected, WRITER, connect},
     control,
     copy::Line,
+    direct,
     encode::{Encoder, Mapping},
     handle::{PostgresHandle, Staging},
     identity::FilledTables,
@@ -29,6 +30,7 @@ pub struct PostgresWriter<R> {
     settings: Arc<Settings>,
     targets: Arc<Targets>,
     filled: FilledTables,
+    /// Between `pre_commit` and `decide`, it holds the open transaction of a direct writer.
     idle: Option<Line>,
     current: Current<Box<Transaction>, u64>,
     last_staged: Option<TxnId>,
@@ -53,7 +55,7 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
     async fn begin(&mut self, txn: &TxnContext) -> Result<PostgresHandle, SinkError> {
         self.current.clear();
         self.settings.step(PostgresStep::Begin);
-        let line = match self.idle.take().filter(|line| line.session().is_open()) {
+        let line = match self.idle.take().filter(Line::is_idle) {
             Some(line) => line,
             None => Line::new(connect(&self.settings, WRITER).await?),
         };
@@ -69,10 +71,11 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
         {
             line.await_commit(&self.settings, txn, self.last_staged).await?;
         }
+        let handle = line.begin(&self.settings, txn).await?;
         let open =
             Transaction::begin(line, txn, self.settings.clone(), self.targets.clone(), self.filled.clone()).await?;
         self.current.begin(txn, Box::new(open));
-        Ok(PostgresHandle::new(self.settings.sink.as_str(), self.settings.staging))
+        Ok(handle)
     }
 
     async fn write(
@@ -124,7 +127,8 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
         let mut tables = self.targets.tables.iter().map(|target| &target.behaviour);
         let reads =
             tables.any(|table| table.has_foreign_keys || table.has_triggers || (is_ledger && table.has_unique_keys));
-        WriterCapabilities::default().can_undo(true).reads_earlier_commits(reads)
+        // A direct commit is visible before the next transaction begins.
+        WriterCapabilities::default().can_undo(true).reads_earlier_commits(reads && !self.settings.is_direct)
     }
 
     ratified_runtime::deprecated_flags!(writer);
@@ -144,23 +148,55 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
         Ok(())
     }
 
+    async fn decide(&mut self, txn: &TxnContext, _: &PostgresHandle) -> Result<(), SinkError> {
+        let is_marked = matches!(self.current.take(txn)?, Stage::Prepared(_)) && self.settings.is_direct;
+        let line = self.idle.take().filter(|_| is_marked).ok_or_else(|| direct::not_marked(txn))?;
+        direct::decide(line.session(), &self.settings).await?;
+        self.idle = Some(line);
+        Ok(())
+    }
+
     fn staged_bytes(&self) -> u64 {
         self.staged_bytes
     }
 }
 
 impl<R: Send + 'static> PostgresWriter<R> {
-    pub(super) async fn open(mut settings: Arc<Settings>, mapping: Arc<Mapping<R>>) -> Result<Self, SinkError> {
+    pub(super) async fn staging(mut settings: Arc<Settings>, mapping: Arc<Mapping<R>>) -> Result<Self, SinkError> {
         let connected = connect(&settings, WRITER).await?;
-        control::ensure(&connected.session, &settings).await?;
-        if settings.may_fall_back && !connected.can_prepare {
-            settings.fallback_warning.call_once(|| {
-                tracing::warn!(
-                    "max_prepared_transactions is 0, so rows pass through staging tables; raise it for speed"
-                );
-            });
-            Arc::make_mut(&mut settings).staging = Staging::Ledger;
+        if !settings.has_chosen_staging {
+            match connected.require_prepared(&settings).await {
+                Err(SinkError::Rejected(cause)) if !settings.is_keyed() => {
+                    // Dead letters are few, so their speed does not matter.
+                    if settings.guards_tables {
+                        settings.fallback_warning.call_once(|| {
+                            tracing::warn!(%cause, "rows pass through staging tables, which is slow");
+                        });
+                    }
+                    Arc::make_mut(&mut settings).staging = Staging::Ledger;
+                }
+                checked => checked?,
+            }
         }
+        Self::open(connected, settings, mapping).await
+    }
+
+    /// Returns `None` if the sink must stage.
+    pub(super) async fn direct(settings: &Settings, mapping: Arc<Mapping<R>>) -> Result<Option<Self>, SinkError> {
+        if settings.has_chosen_staging {
+            return Ok(None);
+        }
+        let connected = connect(settings, WRITER).await?;
+        if !settings.is_keyed()
+            && direct::has_row_security(&connected.session, settings).await.map_err(Failure::into_determinate)?
+        {
+            return Ok(None);
+        }
+        Self::open(connected, Arc::new(settings.clone().direct(true)), mapping).await.map(Some)
+    }
+
+    async fn open(connected: Connected, settings: Arc<Settings>, mapping: Arc<Mapping<R>>) -> Result<Self, SinkError> {
+        control::ensure(&connected.session, &settings).await?;
         let (encoder, targets) = Encoder::open(&connected.session, &settings, mapping).await?;
         let names: Vec<_> = targets.tables.iter().map(|target| target.table.clone()).collect();
         let filled = FilledTables::among(&connected.session, &names).await?;

@@ -11,7 +11,7 @@ mod writer;
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use ratified_runtime::{Capabilities, Cause, CheckpointHint, SinkError, TwoPhaseSink};
+use ratified_runtime::{Capabilities, Cause, CheckpointHint, Decider, SinkError, TwoPhaseSink};
 
 pub(super) use self::target::{check_target, keep_losses};
 pub use self::writer::MirrorWriter;
@@ -76,12 +76,22 @@ impl MirrorSink {
         self
     }
 
-    fn settings(&self) -> Result<Arc<Settings>, SinkError> {
+    fn destination(&self) -> String {
+        format!("the tables of publication {} in {}", self.publication.name(), self.target.address())
+    }
+
+    async fn open_writer(&self, is_direct: bool) -> Result<MirrorWriter, SinkError> {
+        let (publication, policy) = (self.publication.clone(), self.policy.clone());
+        let settings = Arc::new(self.settings()?.direct(is_direct));
+        MirrorWriter::open(plan::Planner { settings, publication, policy }).await
+    }
+
+    fn settings(&self) -> Result<Settings, SinkError> {
         let mut settings = Settings::new(self.target.clone(), Vec::new());
         settings.mirrored = Some(self.publication.clone());
         settings.sink = SinkId::parse(&self.name).map_err(SinkError::unusable)?;
         settings.schema = checked_name("schema", &self.schema).map_err(SinkError::unusable)?;
-        Ok(Arc::new(settings))
+        Ok(settings)
     }
 }
 
@@ -94,10 +104,9 @@ impl TwoPhaseSink for MirrorSink {
 
     fn capabilities(&self) -> Capabilities {
         let hint = CheckpointHint::default().interval(Duration::from_secs(1));
-        let destination = format!("the tables of publication {} in {}", self.publication.name(), self.target.address());
         Capabilities::default()
             .place(self.target.place(&self.name))
-            .destination(destination)
+            .destination(self.destination())
             .ordered(true)
             .checkpoint_hint(hint)
     }
@@ -105,12 +114,15 @@ impl TwoPhaseSink for MirrorSink {
     ratified_runtime::deprecated_flags!(sink);
 
     async fn writer(&self) -> Result<MirrorWriter, SinkError> {
-        let (publication, policy) = (self.publication.clone(), self.policy.clone());
-        MirrorWriter::open(plan::Planner { settings: self.settings()?, publication, policy }).await
+        self.open_writer(false).await
+    }
+
+    async fn direct_writer(&self) -> Result<Option<Decider<MirrorWriter>>, SinkError> {
+        Ok(Some(Decider::new(self.open_writer(true).await?, self.destination())))
     }
 
     async fn committer(&self) -> Result<PostgresCommitter, SinkError> {
-        PostgresCommitter::open(self.settings()?).await
+        PostgresCommitter::open(Arc::new(self.settings()?)).await
     }
 }
 

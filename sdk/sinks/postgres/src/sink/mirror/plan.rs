@@ -220,7 +220,7 @@ impl Plan {
 
     async fn apply(&self, line: &mut Line, is_truncated: bool, batches: [Bytes; 4]) -> Result<(), Failure> {
         if is_truncated {
-            // TRUNCATE would block readers for as long as the transaction is prepared.
+            // TRUNCATE would block readers until the transaction commits.
             line.queue(format!("DELETE FROM {}", self.own_rows));
         }
         let (Statements { copy, delete, update, replace }, [deletes, updates, replacements, inserts]) =

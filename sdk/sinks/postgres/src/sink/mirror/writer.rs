@@ -1,4 +1,4 @@
-//! Stages a mirror's changes in a prepared transaction: the snapshot by COPY, and the stream in windows of net changes.
+//! Writes a mirror's changes to one transaction: the snapshot by COPY, and the stream in windows of net changes.
 
 use std::{collections::HashMap, fmt, sync::Arc};
 
@@ -16,10 +16,11 @@ use super::{
 use crate::{
     cdc::{Change, Operation, TableSchema},
     sink::{
-        PostgresHandle, Staging, commit,
+        PostgresHandle, commit,
         connect::{WRITER, connect},
         control,
         copy::Line,
+        direct,
         identity::FilledTables,
         writer::ends_the_transaction,
     },
@@ -29,9 +30,11 @@ use crate::{
 const WINDOW_BYTES: usize = 8 * 1024 * 1024;
 
 /// The source's text formats, and plans that look up a batch by index unless it covers much of the table.
-const SESSION: &str = "SET DateStyle = ISO; SET IntervalStyle = postgres; SET TimeZone = UTC; SET extra_float_digits = 3; \
-     SET lc_monetary = 'C'; SET xmloption = content; SET array_nulls = on; SET search_path = pg_catalog; \
-     SET plan_cache_mode = force_custom_plan; SET random_page_cost = 0.1; SET work_mem = '32MB'";
+const SETTINGS: &str = "SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = postgres; SET LOCAL TimeZone = UTC; \
+     SET LOCAL extra_float_digits = 3; SET LOCAL lc_monetary = 'C'; SET LOCAL xmloption = content; \
+     SET LOCAL array_nulls = on; SET LOCAL search_path = pg_catalog; SET LOCAL plan_cache_mode = force_custom_plan; \
+     SET LOCAL random_page_cost = 0.1; SET LOCAL work_mem = '32MB'";
+const AS_REPLICA: &str = "SET LOCAL session_replication_role = replica";
 
 /// The writer of a [`MirrorSink`](super::MirrorSink).
 pub struct MirrorWriter {
@@ -84,15 +87,15 @@ impl SinkWriter for MirrorWriter {
 
     async fn begin(&mut self, txn: &TxnContext) -> Result<PostgresHandle, SinkError> {
         self.current.clear();
-        let mut connection = match self.idle.take().filter(|connection| connection.line.session().is_open()) {
+        let connection = match self.idle.take().filter(|connection| connection.line.is_idle()) {
             Some(connection) => connection,
             None => Connection::open(self.planner.clone()).await?,
         };
         let settings = &self.planner.settings;
         connection.line.await_commit(settings, txn, self.last_staged).await?;
-        connection.line.begin(settings, txn).await?;
+        let handle = connection.line.begin(settings, txn).await?;
         self.current.begin(txn, connection);
-        Ok(PostgresHandle::new(settings.sink.as_str(), Staging::Prepared))
+        Ok(handle)
     }
 
     async fn write(
@@ -127,6 +130,15 @@ impl SinkWriter for MirrorWriter {
         self.put_back(Ok(Stage::Prepared(())))
     }
 
+    async fn decide(&mut self, txn: &TxnContext, _: &PostgresHandle) -> Result<(), SinkError> {
+        let settings = &self.planner.settings;
+        let is_marked = matches!(self.current.take(txn)?, Stage::Prepared(())) && settings.is_direct;
+        let connection = self.idle.take().filter(|_| is_marked).ok_or_else(|| direct::not_marked(txn))?;
+        direct::decide(connection.line.session(), settings).await?;
+        self.idle = Some(connection);
+        Ok(())
+    }
+
     fn staged_bytes(&self) -> u64 {
         self.staged_bytes
     }
@@ -151,13 +163,18 @@ fn address(version: &Arc<TableSchema>) -> usize {
 
 impl Connection {
     async fn open(planner: Arc<Planner>) -> Result<Box<Self>, SinkError> {
-        let (line, doing) = (Line::new(connect(&planner.settings, WRITER).await?), "set up the session");
-        line.session().run(doing, SESSION).await?;
-        match line.session().run(doing, "SET session_replication_role = replica").await {
+        let mut connected = connect(&planner.settings, WRITER).await?;
+        if !planner.settings.is_direct {
+            connected.require_prepared(&planner.settings).await?;
+        }
+        connected.session.extend_prelude(SETTINGS);
+        match connected.session.run("set up the session", AS_REPLICA).await {
+            Ok(()) => connected.session.extend_prelude(AS_REPLICA),
             // Each plan checks whether its table needs the setting.
             Err(failure) if failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) => {}
-            set => set?,
+            Err(failure) => return Err(failure.into()),
         }
+        let line = Line::new(connected);
         let (plans, by_version, window_bytes, copying, snapshot_rows, has_begun_snapshot) = Default::default();
         Ok(Box::new(Self {
             planner,
@@ -256,6 +273,11 @@ impl Connection {
         for plan in self.plans.iter().filter(|plan| plan.is_used) {
             filled.add(&plan.table.quoted());
         }
-        commit::prepare(&self.line.connected, &self.planner.settings, txn, filled, SinkError::from).await
+        self.line.close_statements();
+        let (connected, settings) = (&self.line.connected, &self.planner.settings);
+        if settings.is_direct {
+            return direct::mark(connected, settings, txn, filled, SinkError::from).await;
+        }
+        commit::prepare(connected, settings, txn, filled, SinkError::from).await
     }
 }

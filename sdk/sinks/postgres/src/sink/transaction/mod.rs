@@ -17,6 +17,7 @@ use super::{
     config::{PostgresStep, Settings},
     connect::{WRITER, connect},
     copy::Line,
+    direct,
     encode::Encoder,
     handle::Staging,
     identity::FilledTables,
@@ -59,14 +60,14 @@ pub(super) struct Transaction {
 }
 
 impl Transaction {
+    /// Starts writing to the transaction that the line has begun.
     pub(super) async fn begin(
-        mut line: Line,
+        line: Line,
         txn: &TxnContext,
         settings: Arc<Settings>,
         targets: Arc<Targets>,
         filled: FilledTables,
     ) -> Result<Self, SinkError> {
-        line.begin(&settings, txn).await?;
         let (session, client) = (line.session(), txn.client.clone());
         if settings.maps_by_name() || settings.is_keyed() {
             locks::check_other_members(session, &targets, txn).await?;
@@ -207,16 +208,20 @@ impl Transaction {
         Fault::check_skipped((self.rows - first).saturating_sub(stored), target, &self.settings)
     }
 
-    /// Makes the rows durable, and still invisible.
+    /// Checks the rows, and makes them durable unless the commit is direct. They stay invisible.
     pub(super) async fn pre_commit(&mut self, txn: &TxnContext) -> Result<(), Fault> {
         self.end_trial().await?;
         self.flush().await?;
         self.finish_copy().await?;
+        self.line.close_statements();
         self.check_types().await?;
         if let Some(id) = self.stage_id {
             return self.commit_staged(txn, id).await;
         }
         let classify = |failure| Fault::of(failure, &self.targets.tables);
+        if self.settings.is_direct {
+            return direct::mark(&self.line.connected, &self.settings, txn, &self.filled, classify).await;
+        }
         commit::prepare(&self.line.connected, &self.settings, txn, &self.filled, classify).await
     }
 
@@ -244,7 +249,7 @@ impl Transaction {
         ledger::note_staged(session, &self.settings, txn, id, &parts).await?;
         self.filled.record(&self.line.connected, &self.settings, txn).await?;
         self.settings.step(PostgresStep::Prepare);
-        session.run("commit the staged rows", "COMMIT").await?;
+        session.end("commit the staged rows", "COMMIT").await?;
         if ledger::is_staged(session, &self.settings, txn).await? {
             return Ok(());
         }

@@ -1,0 +1,119 @@
+//! Direct commit: rows and marker share an ordinary transaction, whose `COMMIT` is the job's decision.
+
+use futures_util::future::join3;
+use ratified_runtime::{Committed, Epoch, SinkError, TxnContext, protocol::Outcome};
+
+use super::{
+    config::{PostgresStep, Settings},
+    connect::Connected,
+    fence,
+    identity::FilledTables,
+    markers,
+};
+use crate::database::{Failure, Session};
+
+/// Identifies the marker table. A physical replica has the same origin, and a restored dump has another.
+pub(super) async fn origin(connected: &Connected, settings: &Settings) -> Result<String, Failure> {
+    let (doing, Connected { session, system, .. }) = ("identify the marker table", connected);
+    let query =
+        "SELECT concat($1, ' ', oid, ' ', to_regclass($2)::oid) FROM pg_database WHERE datname = current_database()";
+    let row = session.query_one(doing, query, &[system, &settings.own("marker")]).await?;
+    row.try_get(0).map_err(|error| Failure::new(doing, error))
+}
+
+/// Whether row security applies to a target table. COPY does not support it, but a ledger does.
+pub(super) async fn has_row_security(session: &Session, settings: &Settings) -> Result<bool, Failure> {
+    let names: Vec<_> = settings.tables.iter().map(super::Table::quoted).collect();
+    let query = "SELECT FROM unnest($1) AS name WHERE row_security_active(to_regclass(name)) LIMIT 1";
+    Ok(session.query_opt("check the target tables for row security", query, &[&names]).await?.is_some())
+}
+
+/// Checks deferred constraints and adds the marker, so that only an outage can fail the commit.
+pub(super) async fn mark<E: From<Failure>>(
+    connected: &Connected,
+    settings: &Settings,
+    txn: &TxnContext,
+    filled: &FilledTables,
+    classify: impl FnOnce(Failure) -> E,
+) -> Result<(), E> {
+    settings.step(PostgresStep::Prepare);
+    let (checked, marked, recorded) = join3(
+        connected.session.run("check deferred constraints", "SET CONSTRAINTS ALL IMMEDIATE"),
+        markers::write(&connected.session, settings, txn),
+        filled.record(connected, settings, txn),
+    )
+    .await;
+    checked.map_err(classify)?;
+    Ok(marked.and(recorded)?)
+}
+
+/// Commits the marked transaction.
+pub(super) async fn decide(session: &Session, settings: &Settings) -> Result<(), SinkError> {
+    settings.step(PostgresStep::Commit);
+    // In a failed transaction, COMMIT alone would roll back without an error.
+    session.end("commit", "SELECT 'decide'; COMMIT").await?;
+    settings.step(PostgresStep::Committed);
+    Ok(())
+}
+
+pub(super) fn not_marked(txn: &TxnContext) -> SinkError {
+    SinkError::unusable(format!("cannot decide {}: use a direct writer, and call pre_commit first", txn.txn_id))
+}
+
+/// Finds the marker of a transaction that the job has decided.
+pub(super) async fn confirm(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<Committed, SinkError> {
+    if markers::is_there(session, settings, txn).await? {
+        return Ok(Committed::Already);
+    }
+    Err(SinkError::lost(format!(
+        "commit {} of {} is missing from {} in {}: the database was restored, has failed over to a standby that \
+         lagged, or is another one",
+        txn.txn_id,
+        txn.client,
+        settings.own("marker"),
+        settings.database.address()
+    )))
+}
+
+/// Ends the transaction if it is still open, and returns its outcome.
+pub(super) async fn settle(
+    connected: &Connected,
+    settings: &Settings,
+    txn: &TxnContext,
+    written_in: &str,
+) -> Result<Outcome, SinkError> {
+    let (session, TxnContext { client, txn_id, .. }) = (&connected.session, txn);
+    if origin(connected, settings).await? != written_in {
+        // A copy of the marker still proves the commit, but its absence here proves nothing.
+        if markers::is_there(session, settings, txn).await? {
+            return Ok(Outcome::Committed);
+        }
+        return Err(SinkError::unusable(format!(
+            "the outcome of {txn_id} of {client} is unknown, because it was written to another database or control \
+             schema than {} in {}. Run the job once more with its earlier URL and schema. If this database is a \
+             complete copy of that one, run `accept`",
+            settings.own("marker"),
+            settings.database.address()
+        )));
+    }
+    // The caller's own epoch is included: a connection that it has lost may still be open at the server.
+    fence::await_older(session, settings, client, Epoch::new(txn.epoch.as_u64().saturating_add(1))).await?;
+    fence::begin_as_owner(session, settings, txn, session.timeout_ms()).await?;
+    // The unique key waits for a transaction that holds this marker. A SELECT would miss it.
+    if !markers::write_if_missing(session, settings, txn).await? {
+        // A session that was ended while it waited for a synchronous standby leaves its commit unreplicated.
+        markers::touch(session, settings, txn).await?;
+        session.end("confirm the commit", "COMMIT").await?;
+        return Ok(Outcome::Committed);
+    }
+    let may_be_pruned = markers::may_be_pruned(session, settings, txn).await?;
+    session.end("roll back the trial marker", "ROLLBACK").await?;
+    if may_be_pruned {
+        return Err(SinkError::unusable(format!(
+            "the outcome of {txn_id} of {client} is unknown, because markers of its age were pruned from {}. The \
+             database has newer commits than the coordinator; run `seek --to destination`",
+            settings.own("marker")
+        )));
+    }
+    Ok(Outcome::Aborted)
+}
