@@ -31,7 +31,7 @@ use super::{
     proof::Marker,
     publish::{ORIGINAL_TIMESTAMP_HEADER, Timestamps},
     reader::Stop,
-    spool,
+    spool::{self, SpoolFile},
     sweep::Sweeper,
 };
 use crate::failure::indeterminate;
@@ -167,7 +167,7 @@ impl SinkCommitter for KafkaCommitter {
             (Some(handle), _) if handle.staged.is_some() => self.forget(handle).await?,
             (_, Some(root)) => {
                 let path = spool::path(root, &link.owner, txn.txn_id);
-                blocking(move || spool::remove(&path)).await?;
+                blocking(move || SpoolFile::remove(&path)).await?;
             }
             _ if may_have_rows => self.sweeper.rows_are_done(link.owner.partition()).await,
             _ => {}
@@ -434,7 +434,7 @@ impl KafkaCommitter {
         match &handle.staged {
             Some(Staged::File { path }) => {
                 let path = path.clone();
-                blocking(move || spool::remove(path.as_ref())).await
+                blocking(move || SpoolFile::remove(path.as_ref())).await
             }
             Some(Staged::Topic { topic, partition, .. }) if *topic == self.settings.staging_topic() => {
                 self.sweeper.rows_are_done(*partition).await;

@@ -18,7 +18,7 @@ use super::{
     plain::{Flight, Plain, SharedPlain},
     record::{KafkaRecord, now_ms},
     routing::{Router, find_target},
-    spool::{self, Spool},
+    spool::{self, SpoolFile},
     topics::Target,
 };
 use crate::failure::indeterminate;
@@ -61,7 +61,7 @@ struct Open {
 
 enum To {
     Topic { plain: Arc<Plain>, topic: String, partition: i32, key: Vec<u8>, flight: Arc<Flight>, begin: i64 },
-    File(Spool),
+    File(SpoolFile),
 }
 
 #[async_trait]
@@ -190,7 +190,7 @@ impl KafkaWriter {
         begin: i64,
     ) -> Result<To, SinkError> {
         if let Some(root) = self.settings.directory() {
-            return Ok(To::File(Spool::begin(root, spool::path(root, owner, txn.txn_id)).await?));
+            return Ok(To::File(SpoolFile::create(root, spool::path(root, owner, txn.txn_id)).await?));
         }
         let (topic, key) = (self.settings.staging_topic(), owner.note(txn.txn_id).into_bytes());
         Ok(To::Topic { plain, topic, partition: owner.partition(), key, flight: Arc::default(), begin })
@@ -250,7 +250,11 @@ impl KafkaWriter {
                 }
                 offsets.map(|(first, last)| Staged::Topic { topic, partition, first, last })
             }
-            To::File(spool) => Some(Staged::File { path: spool.seal().await? }),
+            To::File(spool) => {
+                spool.seal().await?;
+                // The builder has checked that the root is Unicode.
+                Some(Staged::File { path: spool.path().to_string_lossy().into_owned() })
+            }
         };
         self.settings.step(KafkaStep::Prepared);
         Ok(handle)
