@@ -26,7 +26,7 @@ fn run(dir: &Path, database: &str, coordinator: &str, args: &[&str]) -> (bool, S
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_row_is_in_the_database_once_and_rows_that_are_none_are_in_the_other_table() {
-    let (dir, server) = (tempfile::tempdir().unwrap(), Postgres::start());
+    let (dir, server) = (tempfile::tempdir().unwrap(), Postgres::start_with(&[("max_prepared_transactions", "0")]));
     let coordinator = Coordinator::start(Config::local(dir.path().join("coordinator"))).await.unwrap();
     let (url, database) = (coordinator.base_url(), server.url());
     for table in TABLES {

@@ -14,7 +14,7 @@ struct Args {
     /// URL of the source database. It needs wal_level = logical
     #[arg(env = "SOURCE_URL", hide_env_values = true)]
     source: String,
-    /// URL of the target database. It needs max_prepared_transactions > 0
+    /// URL of the target database
     #[arg(env = "TARGET_URL", hide_env_values = true)]
     target: String,
     /// An existing publication in the source database
@@ -44,7 +44,7 @@ struct Args {
     /// Serve Prometheus metrics on this address
     #[arg(long, value_name = "ADDRESS")]
     metrics: Option<SocketAddr>,
-    /// Drop the replication slot, finish the target's prepared transactions and exit. The job cannot resume afterwards
+    /// Drop the replication slot, finish the target's pending transactions and exit. The job cannot resume afterwards
     #[arg(long)]
     retire: bool,
 }
@@ -97,6 +97,6 @@ async fn main() -> anyhow::Result<ExitCode> {
         return Ok(job.run_command(command).await);
     }
     let reset = job.execute(Command::Reset, CommandOptions::default().reason("--retire")).await;
-    reset.context("prepared transactions may still hold locks in the target; fix the cause and repeat --retire")?;
+    reset.context("cannot finish the pending transactions in the target; fix the cause and repeat --retire")?;
     Ok(ExitCode::SUCCESS)
 }

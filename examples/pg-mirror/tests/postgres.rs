@@ -40,7 +40,7 @@ fn one_command_line_starts_and_resumes_each_program() {
 
 const MIRROR: &str = env!("CARGO_BIN_EXE_pg-mirror");
 const TABLE: &str = "CREATE TABLE t (id int PRIMARY KEY)";
-const PREPARED: &str = "SELECT count(*) FROM pg_prepared_xacts";
+const LOCKS: &str = "SELECT count(*) FROM pg_locks WHERE relation = 't'::regclass";
 
 /// A mirror's source, directory and command line.
 struct Mirror {
@@ -127,12 +127,12 @@ fn a_failover_of_the_target_stops_the_mirror_and_its_errors_lead_to_a_new_snapsh
 }
 
 #[test]
-fn retiring_a_killed_mirror_leaves_no_prepared_transaction() {
-    let target = Postgres::start_with(&[("fsync", "off")]);
+fn a_killed_mirror_holds_no_locks_and_can_be_retired() {
+    let target = Postgres::start_with(&[("fsync", "off"), ("max_prepared_transactions", "0")]);
     target.sql(TABLE);
     let mirror = Mirror::new(target.url());
     mirror.run("--until-caught-up", 0);
-    // Holds the next PREPARE until the job is dead.
+    // Holds the next transaction until the job is dead.
     target.sql(
         "CREATE TABLE hold AS SELECT 1; CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS \
          $$ BEGIN WHILE EXISTS (SELECT FROM public.hold) LOOP PERFORM pg_sleep(0.05); END LOOP; RETURN NULL; END $$; \
@@ -142,13 +142,14 @@ fn retiring_a_killed_mirror_leaves_no_prepared_transaction() {
     mirror.source.sql("INSERT INTO t VALUES (2)");
     let job = mirror.start();
     until(|| target.sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'") == "1");
+    assert_ne!(target.sql(LOCKS), "0");
     drop(job);
     target.sql("DELETE FROM hold");
-    until(|| target.sql(PREPARED) == "1");
+    until(|| target.sql(LOCKS) == "0");
 
     mirror.run("--retire reset", 2);
     assert!(mirror.run("--retire", 0).contains("slot pg_mirror was dropped"));
-    assert_eq!([target.sql(PREPARED), mirror.source.sql("SELECT count(*) FROM pg_replication_slots")], ["0", "0"]);
+    assert_eq!([ids(&target), mirror.source.sql("SELECT count(*) FROM pg_replication_slots")], ["{1}", "0"]);
     target.sql("TRUNCATE t");
     mirror.run("--until-caught-up", 0);
     assert_eq!(ids(&target), "{1,2}");

@@ -35,6 +35,8 @@ pub struct Postgres {
 
 /// The name of the superuser.
 pub const SUPERUSER: &str = "tester";
+/// An ordinary role that a [`Pooler`] admits. Tests create it themselves.
+pub const JOB_ROLE: &str = "job";
 
 impl Postgres {
     /// Whether the programs are there to start one.
@@ -285,14 +287,15 @@ impl Postgres {
     }
 
     /// Starts PgBouncer in front of the server, with additional settings such as `pool_mode`. Its password for
-    /// [`SUPERUSER`] is `secret`.
+    /// [`SUPERUSER`] and [`JOB_ROLE`] is `secret`.
     ///
     /// # Panics
     /// When PgBouncer is not installed, or does not start.
     pub fn pooler(&self, settings: &str) -> Pooler {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, lasting_port()));
         let (port, server_port) = (address.port(), self.port);
-        fs::write(self.dir().join("users"), format!("\"{SUPERUSER}\" \"secret\"\n")).unwrap();
+        fs::write(self.dir().join("users"), format!("\"{SUPERUSER}\" \"secret\"\n\"{JOB_ROLE}\" \"secret\"\n"))
+            .unwrap();
         let config = format!(
             "[databases]\npostgres = host=127.0.0.1 port={server_port}\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
              listen_port = {port}\nunix_socket_dir =\nauth_type = md5\nauth_file = users\n{settings}\n"
@@ -420,7 +423,12 @@ pub struct Pooler {
 impl Pooler {
     /// The URL of the pooled database.
     pub fn url(&self) -> String {
-        format!("postgresql://{SUPERUSER}:secret@{}/postgres?sslmode=disable", self.address)
+        self.url_as(SUPERUSER)
+    }
+
+    /// The same for another role.
+    pub fn url_as(&self, role: &str) -> String {
+        format!("postgresql://{role}:secret@{}/postgres?sslmode=disable", self.address)
     }
 }
 

@@ -64,7 +64,7 @@ impl Failure {
         }
     }
 
-    /// A prelude divides by zero on another server than the first, and cannot set `READ WRITE` on a standby.
+    /// A prelude divides by zero on another server than the first, and cannot allow writes on a standby.
     pub(super) fn of_prelude(self) -> Self {
         let has_moved = self.is(&SqlState::DIVISION_BY_ZERO) || self.is(&SqlState::FEATURE_NOT_SUPPORTED);
         if has_moved { Self { why: Why::Moved, ..self } } else { self }

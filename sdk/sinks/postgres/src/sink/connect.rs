@@ -92,7 +92,8 @@ async fn reach(settings: &Settings, application: &str) -> Result<Option<Connecte
     }
     // A pooler can hide a failover. The division then fails, and the new connection repeats its checks.
     session.extend_prelude(&format!(
-        "SET TRANSACTION READ WRITE; SELECT set_config('synchronous_commit', {DURABLE}, true), 1 / ({STARTED} = {})::int",
+        "SET LOCAL transaction_read_only = off; \
+         SELECT set_config('synchronous_commit', {DURABLE}, true), 1 / ({STARTED} = {})::int",
         state.started_us
     ));
     let mut system = 0;

@@ -4,10 +4,11 @@ use std::sync::{Arc, LazyLock};
 
 use async_trait::async_trait;
 use ratified::testkit::{
-    BEHAVIOURS, CANCELLATION_CHECKS, HarnessError, KILL_CHECKS, KillHarness, Medium, OPTIONAL_METHOD_CHECKS,
-    SinkHarness, run_all, run_cancellations, run_kills, run_optional_methods,
+    BEHAVIOURS, CANCELLATION_CHECKS, DIRECT_CHECKS, DIRECT_KILL_CHECKS, HarnessError, KILL_CHECKS, KillHarness, Medium,
+    OPTIONAL_METHOD_CHECKS, SinkHarness, run_all, run_cancellations, run_direct, run_direct_kills, run_kills,
+    run_optional_methods,
 };
-use ratified_postgres::{Database, PostgresSink, Staging, Table};
+use ratified_postgres::{Database, PostgresSink, PostgresSinkBuilder, Staging, Table};
 use ratified_servers::Postgres;
 use tokio::sync::OnceCell;
 use tokio_postgres::{Client, NoTls};
@@ -19,7 +20,8 @@ struct Setup {
     server: LazyLock<Arc<Postgres>>,
     /// One connection for all reads: starting psql for each would take most of the time.
     reader: OnceCell<Client>,
-    staging: Staging,
+    /// `None` commits directly.
+    staging: Option<Staging>,
     /// Send each row at once, every second number to another table.
     scattered: bool,
 }
@@ -85,14 +87,15 @@ impl KillHarness for Setup {
     async fn instance_at(&self, (url, name): (String, String)) -> Result<PostgresSink<Number>, HarnessError> {
         let tables = [Table::new("low", ["n"])?.in_schema(&name)?, Table::new("high", ["n"])?.in_schema(&name)?];
         let builder = PostgresSink::builder(Database::new(&url)?, tables).name(&name).schema("own");
-        let builder = builder.staging(self.staging);
+        let builder = self.staging.into_iter().fold(builder, PostgresSinkBuilder::staging);
         Ok(if self.scattered { builder.buffer_bytes(1) } else { builder }.build()?)
     }
 }
 
 async fn interrupt(staging: Staging) {
     let start = || Arc::new(Postgres::start_with(&[("fsync", "off")]));
-    let setup = Setup { server: LazyLock::new(start), reader: OnceCell::new(), staging, scattered: false };
+    let setup =
+        Setup { server: LazyLock::new(start), reader: OnceCell::new(), staging: Some(staging), scattered: false };
     let kills = run_kills(&setup).await;
     assert_eq!(kills.held, KILL_CHECKS, "{kills}");
     let cancellations = run_cancellations(&setup).await;
@@ -111,9 +114,19 @@ async fn the_sink_with_a_ledger_survives_kills_and_cancellations() {
     interrupt(Staging::Ledger).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_sink_that_commits_directly_passes_the_testkit_on_a_default_server() {
+    let start = || Arc::new(Postgres::start_with(&[("fsync", "off"), ("max_prepared_transactions", "0")]));
+    let setup = Setup { server: LazyLock::new(start), reader: OnceCell::new(), staging: None, scattered: false };
+    let kills = run_direct_kills(&setup).await;
+    assert_eq!(kills.held, DIRECT_KILL_CHECKS, "{kills}");
+    let report = run_direct(&setup).await;
+    assert_eq!(report.held, DIRECT_CHECKS, "{report}");
+}
+
 async fn check(staging: Staging, scattered: bool) {
-    let setup =
-        Setup { server: LazyLock::new(|| Arc::new(Postgres::start())), reader: OnceCell::new(), staging, scattered };
+    let start = || Arc::new(Postgres::start_with(&[("fsync", "off")]));
+    let setup = Setup { server: LazyLock::new(start), reader: OnceCell::new(), staging: Some(staging), scattered };
     println!("{}", setup.server.version());
     let report = run_all(&setup).await;
     report.assert();

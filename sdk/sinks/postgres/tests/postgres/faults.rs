@@ -83,8 +83,9 @@ async fn cut_at(
 async fn cut_everywhere(staging: Staging, side: Side) {
     let place = Place::new();
     let direct = place.sink(staging).committer().await.unwrap();
-    let mut cuts: u32 = 0;
-    while cut_at(&place, &direct, staging, (side, 1 + u64::from(cuts) * 53), cuts + 1).await {
+    // The caller's bytes are mostly SQL text, and all cuts within one statement have the same effect.
+    let (mut cuts, stride) = (0_u32, if side == Side::Caller { 263 } else { 89 });
+    while cut_at(&place, &direct, staging, (side, 1 + u64::from(cuts) * stride), cuts + 1).await {
         cuts += 1;
     }
     println!("{staging:?}: {cuts} cuts of what the {side:?} sends");

@@ -23,16 +23,7 @@ async fn begun(place: &Place, staging: Staging, txn: &TxnContext) -> PostgresWri
     writer
 }
 
-/// Waits until the server has seen that a session has ended or been made.
-async fn writing_sessions(place: &Place, expected: usize) {
-    let count = "SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'ratified:%'";
-    for _ in 0..1000 {
-        if place.server.sql(count) == expected.to_string() {
-            return;
-        }
-    }
-    panic!("not {expected} writing sessions");
-}
+const WRITING_SESSIONS: &str = "SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'ratified:%'";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_of_older_owners_are_gone_when_the_fence_returns_and_others_go_on() {
@@ -46,15 +37,11 @@ async fn sessions_of_older_owners_are_gone_when_the_fence_returns_and_others_go_
         let mut neighbour = of_epoch(txn(5), 1);
         neighbour.client = "shop.sink.00".parse().unwrap();
         let mut of_neighbour = begun(&place, staging, &neighbour).await;
-        writing_sessions(&place, 5).await;
+        assert_eq!(place.server.sql(WRITING_SESSIONS), "4");
 
         committer.fence(&client(), Epoch::new(2)).await.unwrap();
 
-        // The idle one that has prepared, and the one in the middle of its transaction.
-        assert_eq!(
-            place.server.sql("SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'ratified:%'"),
-            "3"
-        );
+        assert_eq!(place.server.sql(WRITING_SESSIONS), "3");
         let handle = &mut kept.clone();
         assert!(old.pre_commit(&of_epoch(txn(2), 1), handle).await.is_err());
         of_its_own.pre_commit(&of_epoch(txn(3), 2), handle).await.unwrap();

@@ -3,6 +3,7 @@
 mod by_name;
 mod constraints;
 mod continuity;
+mod direct;
 mod invariant;
 mod keyed;
 mod operations;

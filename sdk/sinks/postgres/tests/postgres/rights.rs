@@ -53,14 +53,15 @@ async fn each_right_on_the_sinks_own_tables_that_is_missing_is_told_at_open() {
         ] {
             for right in rights.split(' ') {
                 place.server.sql(&format!("REVOKE {right} ON own.{table} FROM job"));
-                let expected =
-                    format!("control table \"own\".\"{table}\" lacks a permission: GRANT {right} on it to this role");
+                let expected = format!(
+                    "control table \"own\".\"{table}\" lacks a permission: GRANT {right} ON \"own\".\"{table}\" TO job"
+                );
                 assert_eq!(refusal(&place, staging, "low").await, expected, "{staging:?}");
-                place.server.sql(&format!("GRANT {right} ON own.{table} TO job"));
+                place.server.sql(expected.rsplit_once(": ").unwrap().1);
             }
         }
         place.server.sql("REVOKE USAGE ON SCHEMA own FROM job");
-        let expected = "the role may not use schema \"own\": GRANT USAGE ON SCHEMA \"own\" to it";
+        let expected = "the role may not use schema \"own\": GRANT USAGE ON SCHEMA \"own\" TO job";
         assert_eq!(refusal(&place, staging, "low").await, expected, "{staging:?}");
         place.server.sql("GRANT USAGE ON SCHEMA own TO job; ALTER TABLE own.marker SET UNLOGGED");
         assert!(refusal(&place, staging, "low").await.contains("\"own\".\"marker\" is unlogged"), "{staging:?}");
@@ -228,12 +229,10 @@ async fn a_role_that_may_not_make_the_sinks_tables_is_told_what_to_have_made() {
         place.name
     ));
     let told = refusal(&place, Staging::Prepared, "low").await;
-    assert!(told.starts_with("create schema \"own\": ERROR: permission denied for database postgres"), "{told}");
-    assert!(
-        told.ends_with(
-            "cannot create the control tables; run the SQL from \
-             ratified_postgres::control_tables(\"own\") as a role with CREATE privilege"
-        ),
-        "{told}"
-    );
+    assert!(told.contains("ERROR: permission denied for database postgres"), "{told}");
+    assert!(told.ends_with(": CREATE SCHEMA \"own\" AUTHORIZATION job;"), "{told}");
+    place.server.sql("CREATE SCHEMA own");
+    let told = refusal(&place, Staging::Prepared, "low").await;
+    place.server.sql(told.split_once("as an administrator: ").unwrap().1);
+    assert_eq!(refusal(&place, Staging::Prepared, "low").await, "");
 }

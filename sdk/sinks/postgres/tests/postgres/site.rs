@@ -110,6 +110,17 @@ pub(crate) async fn stage(writer: &mut PostgresWriter<Number>, txn: &TxnContext,
     handle
 }
 
+/// Waits until a query returns this text.
+pub(crate) async fn until(server: &Postgres, query: &str, expected: &str) {
+    for _ in 0..3000 {
+        if server.sql(query) == expected {
+            return;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(40)).await;
+    }
+    panic!("{query} returns {}, not {expected}", server.sql(query));
+}
+
 /// The text of an error that must be a loss.
 #[track_caller]
 pub(crate) fn loss<T: std::fmt::Debug>(result: Result<T, SinkError>) -> String {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ratified::job::{Command, CommandOptions, Job, JobBuilder};
 use ratified_coordinator::{Config, Coordinator, Handle};
 use ratified_postgres::{Database, MirrorSink, cdc::CdcSource};
-use ratified_servers::Postgres;
+use ratified_servers::{Postgres, postgres::JOB_ROLE};
 use tempfile::TempDir;
 
 use super::reader::*;
@@ -78,6 +78,36 @@ async fn assert_mirrors(schema: &str, publication: &str, changes: &[&str]) {
     for sql in [publication].iter().chain(changes) {
         mirror.assert_equal_after(sql).await;
     }
+}
+
+#[tokio::test]
+async fn an_ordinary_role_mirrors_through_a_transaction_pooler_and_a_job_can_also_prepare() {
+    let (source, dir) =
+        (server(&format!("{TABLE} INSERT INTO t VALUES (1, 'a'), (2, 'b')")), tempfile::tempdir().unwrap());
+    let mut target = Postgres::start_with(&[("fsync", "off"), ("max_prepared_transactions", "0")]);
+    target.sql(&format!(
+        "CREATE TABLE t (id int PRIMARY KEY, v text); CREATE ROLE {JOB_ROLE} LOGIN; \
+         CREATE SCHEMA ratified AUTHORIZATION {JOB_ROLE}; GRANT SELECT, INSERT, UPDATE, DELETE ON t TO {JOB_ROLE}"
+    ));
+    let coordinator = Coordinator::start(Config::local(dir.path())).await.unwrap();
+    let run = async |url: String, is_direct: bool| {
+        let changes = super::reader::source(&source).until_caught_up(true);
+        let sink = MirrorSink::new(&Database::new(&url).unwrap(), &changes);
+        let job = Job::named("mirror").source(changes).sink(sink).coordinator(coordinator.base_url());
+        let job = job.sink_options(move |options| options.direct_commit(is_direct)).stop_on_signals(false);
+        Box::pin(job.run()).await.unwrap();
+    };
+    let pooler = target.pooler("pool_mode = transaction");
+    for change in ["", "UPDATE t SET v = 'c' WHERE id = 1; DELETE FROM t WHERE id = 2; INSERT INTO t VALUES (3, 'd')"] {
+        source.sql(change);
+        run(pooler.url_as(JOB_ROLE), true).await;
+        assert_eq!(target.checksum("t"), source.checksum("t"));
+    }
+    target.set("max_prepared_transactions", "4");
+    target.crash();
+    source.sql("UPDATE t SET id = -id");
+    run(target.url(), false).await;
+    assert_eq!(target.checksum("t"), source.checksum("t"));
 }
 
 #[tokio::test]

@@ -106,20 +106,18 @@ async fn absent_fields_get_defaults_and_dead_letters_share_the_database_with_or_
         (6, Some("lost"), json!({"a": 4})),
     ];
     let records = records.map(|(id, state, rest)| Sparse { id, state, rest });
-    for limit in ["0", "64"] {
-        let mut shop = Shop::start_with(&[("fsync", "off"), ("max_prepared_transactions", limit)]).await;
+    let mut shop = Shop::start().await;
+    for staging in [None, Some(Staging::Ledger)] {
         for size in [1, 100] {
             shop.create(
                 "CREATE TABLE t (n serial, \"Order \"\"Id\"\"\" int, a int, b int, state text NOT NULL DEFAULT 'new')",
             );
-            assert_eq!(shop.load(shop.table(), &records, size).await, Ok(2), "{limit}, {size}");
+            let sink = staging.into_iter().fold(shop.table(), PostgresSinkBuilder::staging);
+            assert_eq!(shop.load(sink, &records, size).await, Ok(2), "{staging:?}, {size}");
             let rows = shop.server.sql("SELECT \"Order \"\"Id\"\"\", a, b, state FROM t ORDER BY n");
             assert_eq!(rows, "1||1|new\n2|2|3|paid\n4|||new\n6|4||lost");
             let reasons = shop.server.sql("SELECT reason FROM letters");
             assert!(reasons.contains("\"t\", column a: \"x\"") && !reasons.contains("line"), "{reasons}");
-        }
-        if limit == "0" {
-            assert_fails(shop.load(shop.table().upsert(["n"]), &records, 1).await, "ALTER SYSTEM");
         }
     }
 }

@@ -7,7 +7,7 @@ use ratified_postgres::PostgresSource;
 use super::*;
 
 /// Each has a job and a table of that name.
-const MODES: [&str; 3] = ["prepared", "ledger", "upsert"];
+const MODES: [&str; 4] = ["prepared", "ledger", "upsert", "direct"];
 
 #[derive(Debug, Serialize)]
 struct Id {
@@ -25,6 +25,7 @@ fn job(
     let source = PostgresSource::new(shop.database(), "TABLE input", "id", |row| Ok(Id { id: row.get(0) })).unwrap();
     let sink = PostgresSink::table(&Database::new(url).unwrap(), table);
     let sink = match mode {
+        "prepared" => sink.staging(Staging::Prepared),
         "ledger" => sink.staging(Staging::Ledger),
         "upsert" => sink.upsert(["id"]),
         _ => sink,
@@ -44,7 +45,7 @@ fn ids(server: &Postgres) -> String {
 async fn write(shop: &Shop, id: i32, target: &Postgres, expected: &str) {
     shop.server.sql(&format!("INSERT INTO input VALUES ({id})"));
     for _ in 0..1200 {
-        if ids(target) == [expected; 3].join("|") {
+        if ids(target) == [expected; 4].join("|") {
             return;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -88,9 +89,9 @@ async fn a_failover_to_a_lagging_standby_stops_a_running_job() {
         shop.server.sql("INSERT INTO input VALUES (3)");
     })
     .await;
-    assert_eq!(ids(&standby), "{1}|{1}|{1}", "{errors:?}");
+    assert_eq!(ids(&standby), ["{1}"; 4].join("|"), "{errors:?}");
     follow(&shop, &url, &errors).await;
-    assert_eq!(ids(&standby), "{1,2,3}|{1,2,3}|{1,2,3}");
+    assert_eq!(ids(&standby), ["{1,2,3}"; 4].join("|"));
     assert_eq!(standby.sql("SELECT gid FROM pg_prepared_xacts; SELECT txn_id FROM ratified.staged WHERE id > 0"), "");
 }
 
@@ -105,9 +106,9 @@ async fn a_recreated_table_stops_a_running_job_and_another_table_does_not() {
     })
     .await;
     assert!(errors.iter().all(|error| error.contains("was dropped or recreated")), "{errors:?}");
-    assert_eq!(ids(server), "{}|{}|{}");
+    assert_eq!(ids(server), ["{}"; 4].join("|"));
     follow(&shop, &url, &errors).await;
-    assert_eq!(ids(server), "{1,2}|{1,2}|{1,2}");
+    assert_eq!(ids(server), ["{1,2}"; 4].join("|"));
 
     server.sql("DROP TABLE prepared; INSERT INTO input VALUES (3)");
     let summary = job(&shop, &url, "prepared", "later", false).run().await.unwrap().to_string();
