@@ -1,6 +1,6 @@
 //! The programs that `compare-kafka` runs.
 //!
-//! `kafka_rows ratified|librdkafka|verify BROKERS TOPIC ROWS [COORDINATOR [STAGING_DIRECTORY]]`
+//! `kafka_rows ratified|checkpoints|librdkafka|verify BROKERS TOPIC ROWS [COORDINATOR [topic|STAGING_DIRECTORY]]`
 
 use std::{
     env,
@@ -33,10 +33,12 @@ fn main() -> Result<(), BoxError> {
         return Err("run this through compare-kafka".into());
     };
     match (mode.as_str(), rest) {
-        ("ratified", [coordinator, directory @ ..]) => {
-            let staging = directory.first().map_or(Staging::Topic, |path| Staging::Directory(path.into()));
+        ("ratified", [coordinator, staging @ ..]) => {
+            let staging =
+                staging.first().map(|to| if to == "topic" { Staging::Topic } else { Staging::Directory(to.into()) });
             ratified(brokers, topic, rows.parse()?, coordinator, staging)
         }
+        ("checkpoints", [coordinator]) => checkpoints(brokers, topic, rows.parse()?, coordinator),
         ("librdkafka", []) => librdkafka(brokers, topic, rows.parse()?),
         ("verify", []) => verify(brokers, topic, rows.parse()?),
         _ => Err(format!("unknown mode {mode}, or wrong arguments for it").into()),
@@ -48,16 +50,41 @@ fn row(id: u64) -> String {
 }
 
 #[tokio::main]
-async fn ratified(brokers: &str, topic: &str, rows: u64, coordinator: &str, staging: Staging) -> Result<(), BoxError> {
+async fn ratified(
+    brokers: &str,
+    topic: &str,
+    rows: u64,
+    coordinator: &str,
+    staging: Option<Staging>,
+) -> Result<(), BoxError> {
     let name: Arc<str> = topic.into();
-    Job::named(topic)
+    let sink = KafkaSink::builder(Brokers::new(brokers)?, [topic]);
+    let summary = Job::named(topic)
         .source(CustomSource::new(Ids(0..rows)))
         .map(move |id| KafkaRecord::new(name.clone(), row(id)))
-        .sink(KafkaSink::builder(Brokers::new(brokers)?, [topic]).staging(staging))
+        .sink(staging.into_iter().fold(sink, |sink, staging| sink.staging(staging)))
         .coordinator(coordinator)
         .run()
         .await?;
+    if summary.restarts > 0 {
+        return Err(format!("the job restarted, so its time is not comparable: {summary}").into());
+    }
     Ok(())
+}
+
+/// Commits each row in a checkpoint of its own.
+#[tokio::main]
+async fn checkpoints(brokers: &str, topic: &str, rows: u64, coordinator: &str) -> Result<(), BoxError> {
+    let name: Arc<str> = topic.into();
+    let summary = Job::named(topic)
+        .source(CustomSource::new(Ids(0..rows)))
+        .map(move |id| KafkaRecord::new(name.clone(), row(id)))
+        .sink(KafkaSink::builder(Brokers::new(brokers)?, [topic]))
+        .coordinator(coordinator)
+        .checkpoint_records(1)
+        .run()
+        .await?;
+    if summary.commits < rows { Err(format!("expected {rows} commits: {summary}").into()) } else { Ok(()) }
 }
 
 struct Ids(Range<u64>);

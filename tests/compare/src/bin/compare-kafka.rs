@@ -1,4 +1,4 @@
-//! Rows into Kafka: a job with each kind of staging against librdkafka's own transactions.
+//! Rows into Kafka: a job at its defaults, and with each kind of staging, against librdkafka's own transactions.
 
 use std::{cell::Cell, process::Command};
 
@@ -10,8 +10,10 @@ use ratified_servers::Kafka;
 const SETTINGS: [&str; 4] =
     ["num.network.threads=3", "num.io.threads=8", "background.threads=10", "log.segment.delete.delay.ms=0"];
 
+const CHECKPOINTS: u32 = 200;
+
 fn main() -> Result<()> {
-    let options = Options::with_parts(&["topic", "directory"]);
+    let options = Options::with_parts(&["direct", "checkpoints", "topic", "directory"]);
     let rows = options.rows.unwrap_or(10_000_000);
     let program = release_bin("ratified-tests", "kafka_rows", &["kafka"])?;
     ensure!(Kafka::install(), "cannot install Kafka; it needs Java and Maven");
@@ -31,15 +33,27 @@ fn main() -> Result<()> {
     run("ratified", rows, &[url])?;
 
     let mut report = Report::default();
-    for (staging, args, target) in [("topic", &[url][..], 0.75), ("directory", &[url, &directory], 0.9)] {
-        if options.runs(staging) {
+    for (part, args, target) in
+        [("direct", &[url][..], 0.95), ("topic", &[url, "topic"], 0.75), ("directory", &[url, &directory], 0.9)]
+    {
+        if options.runs(part) {
             let [ours, theirs] = interleave(
                 options.rounds,
-                [(staging, &mut || run("ratified", rows, args)), ("librdkafka", &mut || run("librdkafka", rows, &[]))],
+                [(part, &mut || run("ratified", rows, args)), ("librdkafka", &mut || run("librdkafka", rows, &[]))],
             )?;
-            report.at_least(&format!("{staging} staging against librdkafka"), theirs.seconds / ours.seconds, target);
-            report.at_most(&format!("{staging} staging, peak MiB"), ours.peak_mib, 64.0);
+            report.at_least(&format!("{part} against librdkafka"), theirs.seconds / ours.seconds, target);
+            for (rows, sample) in [(rows, ours), (rows / 10, run("ratified", rows / 10, args)?)] {
+                report.at_most(&format!("{part}, peak MiB at {rows} rows"), sample.peak_mib, 64.0);
+            }
         }
+    }
+    if options.runs("checkpoints") {
+        let commit = |count: u32| run("checkpoints", count.into(), &[url]);
+        let [many, one] = interleave(
+            options.rounds,
+            [("many checkpoints", &mut || commit(CHECKPOINTS + 1)), ("one checkpoint", &mut || commit(1))],
+        )?;
+        println!("one more checkpoint: {:.1} ms", (many.seconds - one.seconds) * 1000.0 / f64::from(CHECKPOINTS));
     }
     report.finish()
 }
