@@ -8,7 +8,7 @@ use std::{
 };
 
 use ratified::{ClientName, Committed, SinkCommitter as _, SinkError, TwoPhaseSink as _, TxnContext};
-use ratified_kafka::{KafkaSink, KafkaStep, Staging};
+use ratified_kafka::{KafkaCommitter, KafkaSink, KafkaStep, Staging};
 use ratified_servers::{cutter::Side, tally};
 use tempfile::TempDir;
 
@@ -55,13 +55,28 @@ async fn carry_out(sink: &KafkaSink, txn: &TxnContext, topic: &str, at: KafkaSte
     Some(value)
 }
 
+/// A committer whose timeouts are shorter than the outage.
+async fn impatient(cluster: &Cluster, topic: &str) -> KafkaCommitter {
+    let short = Duration::from_secs(2);
+    let sink = KafkaSink::builder(reach(&cluster.brokers).timeout(short).unwrap(), [topic]).name(topic);
+    let sink = sink.transaction_timeout(short).build().unwrap();
+    // On a slow machine so short a time may be too short.
+    loop {
+        if let Ok(committer) = sink.committer().await {
+            return committer;
+        }
+    }
+}
+
 #[test]
-fn a_broker_that_is_killed_at_any_step_loses_and_doubles_nothing() {
+fn a_broker_that_is_killed_at_any_step_and_outlasts_every_timeout_loses_and_doubles_nothing() {
     let (cluster, dir) = (Cluster::start(), TempDir::new().unwrap());
     let topic = cluster.topic("killed", 1, &[]);
     let first = cluster.sink(&topic).build().unwrap();
-    // Makes the topics that all of them need.
-    block_on(first.writer()).unwrap();
+    // This also creates the topics that all clients need.
+    let away = cluster.topic("away", 1, &[]);
+    let waiting = block_on(stage(&cluster.sink(&away).build().unwrap(), &txn(1), &away, &["1", "2"]));
+    let impatient = block_on(impatient(&cluster, &away));
     // One death is enough for all steps: at each of them a client stands still until the broker is back, or this test has failed.
     let gate = Arc::new(RwLock::new(()));
     let closed = gate.write().unwrap();
@@ -84,6 +99,10 @@ fn a_broker_that_is_killed_at_any_step_loses_and_doubles_nothing() {
     let mut server = cluster.harm();
     server.kill(0);
     tally::fault("SIGKILL kafka");
+    for _ in 0..2 {
+        let error = block_on(impatient.commit(&txn(1), &waiting)).unwrap_err();
+        assert!(matches!(error, SinkError::Retry { .. }), "{error}");
+    }
     server.start_again(0);
     drop((server, closed));
 
@@ -92,31 +111,8 @@ fn a_broker_that_is_killed_at_any_step_loses_and_doubles_nothing() {
     expected.sort_unstable();
     visible.sort_unstable();
     assert_eq!(visible, expected);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn brokers_that_are_away_for_longer_than_any_timeout_lose_nothing() {
-    let cluster = Cluster::start();
-    let topic = cluster.topic("away", 1, &[]);
-    let handle = stage(&cluster.sink(&topic).build().unwrap(), &txn(1), &topic, &["1", "2"]).await;
-    let short = Duration::from_secs(2);
-    let sink = KafkaSink::builder(reach(&cluster.brokers).timeout(short).unwrap(), [topic.as_str()]).name(&topic);
-    let sink = sink.transaction_timeout(short).build().unwrap();
-    // On a slow machine so short a time may be too short.
-    let committer = loop {
-        if let Ok(committer) = sink.committer().await {
-            break committer;
-        }
-    };
-    cluster.harm().kill(0);
-    for _ in 0..2 {
-        let error = committer.commit(&txn(1), &handle).await.unwrap_err();
-        assert!(matches!(error, SinkError::Retry { .. }), "{error}");
-    }
-    cluster.harm().start_again(0);
-    let patient = cluster.sink(&topic).build().unwrap();
-    assert_eq!(commit_until_told(&patient, &txn(1), &handle).await, Committed::Now);
-    assert_eq!(cluster.visible(&topic), ["1", "2"]);
+    assert_eq!(block_on(commit_until_told(&cluster.sink(&away).build().unwrap(), &txn(1), &waiting)), Committed::Now);
+    assert_eq!(cluster.visible(&away), ["1", "2"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
