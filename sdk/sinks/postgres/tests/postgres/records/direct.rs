@@ -7,7 +7,10 @@ use std::sync::{
 };
 
 use futures_util::future::join;
-use ratified::{Point, job::JobBuilder};
+use ratified::{
+    Point,
+    job::{DeadLetterBudget, JobBuilder},
+};
 use ratified_postgres::PostgresSource;
 use ratified_servers::postgres::JOB_ROLE;
 use tokio::task::block_in_place;
@@ -72,7 +75,7 @@ async fn an_ordinary_role_appends_upserts_and_deletes_on_a_default_server_with_a
     assert_eq!(state, [""; 0]);
 }
 
-/// Two clients each write one key, and then the other's.
+/// Two clients each write one key, then the other's, and then one of its own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_that_share_keys_retry_a_deadlock_and_store_each_key_once() {
     let mut shop = Shop::start_with(&DEFAULT_SERVER).await;
@@ -89,13 +92,18 @@ async fn clients_that_share_keys_retry_a_deadlock_and_store_each_key_once() {
         let run = |name: &str, sales: &[(i32, i32)]| {
             let sink = if is_upsert { shop.table().upsert(["id"]) } else { shop.table() };
             let job = job(&shop, &format!("{name}-{}", shop.round), sink, sales);
-            let job = job.checkpoint_interval(Duration::from_secs(600));
+            let job =
+                job.checkpoint_interval(Duration::from_secs(600)).dead_letter_budget(DeadLetterBudget::unlimited());
             Box::pin(job.dead_letters(PostgresSink::table(&shop.database(), "letters")).run())
         };
-        let (left, right) = join(run("left", &[(1, 1), (2, 2)]), run("right", &[(2, 1), (1, 2)])).await;
+        let (left, right) = join(run("left", &[(1, 1), (2, 2), (3, 0)]), run("right", &[(2, 1), (1, 2), (4, 0)])).await;
         let (left, right) = (left.unwrap(), right.unwrap());
         assert!(left.restarts + right.restarts > 0, "there was no deadlock");
-        assert!(["(1,1) (2,2)", "(1,2) (2,1)"].contains(&shop.rows().as_str()), "{}", shop.rows());
+        assert!(
+            ["(1,1) (2,2) (3,0) (4,0)", "(1,2) (2,1) (3,0) (4,0)"].contains(&shop.rows().as_str()),
+            "{}",
+            shop.rows()
+        );
         assert_eq!(shop.server.sql("SELECT count(*) FROM letters"), if is_upsert { "0" } else { "2" });
     }
 }
