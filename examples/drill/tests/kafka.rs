@@ -32,7 +32,7 @@ mod kafka {
         let told = drill(&args, 1);
         assert!(told.contains("NOT exactly once; seed 165"), "{told}");
         let lost = numbers(&told, "lost");
-        assert!(lost[0] > lost[1] && lost[1] > 0, "the second commit is lost in the topic only: {told}");
+        assert!(lost[0] > 0 && lost[1] == 0, "PostgreSQL commits directly, so only the topic loses rows: {told}");
         note_kills(2);
     }
 
