@@ -194,7 +194,7 @@ impl Announcements {
 
 impl Model for Announcements {
     type State = World;
-    /// A process, and whether it is told to stop.
+    /// A process, and whether it receives a stop request.
     type Action = (usize, bool);
 
     fn init_states(&self) -> Vec<World> {
