@@ -1,10 +1,13 @@
 //! The input's options and format.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Result, anyhow, bail, ensure};
 use ratified::{
-    job::{FileSource, FileSourceError, JobError, Read, Source},
+    job::{FileSource, FileSourceError, JobError, OnRewrite, Read, Source, TextEncoding},
     prelude::*,
 };
 use serde_json::value::RawValue;
@@ -27,12 +30,41 @@ pub(crate) struct Input {
     /// The number of lines above the CSV header [default: detected]
     #[arg(long)]
     skip_lines: Option<u64>,
+    /// The CSV has no header. Its columns are named column_1, column_2 and so on
+    #[arg(long)]
+    no_header: bool,
+    /// The names of the columns of a CSV without a header, separated by commas
+    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
+    columns: Vec<String>,
+    /// The encoding, such as windows-1252 or shift_jis [default: UTF-8, or UTF-16 with a byte order mark]
+    #[arg(long)]
+    encoding: Option<TextEncoding>,
     /// The most lines in a CSV record. With 1, an unmatched quote rejects only its own line
     #[arg(long)]
     max_record_lines: Option<u64>,
     /// Leave a last line without a line end for the next run, because the file is still being written
     #[arg(long)]
     require_line_end: bool,
+    /// In a directory: wait until a file has been unchanged for this long, and then take a last line without a line end as
+    /// complete [default: leave it for a run at least 60 seconds later]
+    #[arg(long, value_name = "SECONDS")]
+    settle_time: Option<u32>,
+    /// In a directory: what it means when a loaded file is replaced or overwritten
+    #[arg(long, default_value = "detect")]
+    on_rewrite: Rewrite,
+    /// In a directory: record an unreadable file in _rejected, and continue with the others
+    #[arg(long)]
+    set_aside_bad_files: bool,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Rewrite {
+    /// Load a different file in full, continue a longer copy, and stop if it is unclear
+    Detect,
+    /// Each version is a new delivery, and is loaded in full once it has settled
+    ReadAgain,
+    /// Each version must start with the previous one
+    Resume,
 }
 
 fn delimiter(text: &str) -> Result<u8> {
@@ -49,11 +81,29 @@ impl Input {
         csv = self.delimiter.into_iter().fold(csv, CsvSource::delimiter);
         csv = self.skip_lines.into_iter().fold(csv, CsvSource::skip_lines);
         csv = self.max_record_lines.into_iter().fold(csv, CsvSource::max_record_lines);
+        csv = self.encoding.into_iter().fold(csv, CsvSource::encoding);
+        if self.no_header || !self.columns.is_empty() {
+            csv = csv.column_names(&self.columns);
+        }
         csv.max_record_bytes(MAX_RECORD_BYTES).require_line_end(self.require_line_end).into()
     }
 
     pub(crate) fn json(&self) -> FileSource<Record<Box<RawValue>>> {
-        JsonLinesSource::new(&self.path).max_line_bytes(MAX_RECORD_BYTES).require_line_end(self.require_line_end).into()
+        let json = self.encoding.into_iter().fold(JsonLinesSource::new(&self.path), JsonLinesSource::encoding);
+        json.max_line_bytes(MAX_RECORD_BYTES).require_line_end(self.require_line_end).into()
+    }
+
+    pub(crate) fn directory<T>(&self, files: FileSource<T>) -> DirectorySource<T> {
+        let source = DirectorySource::new(files).set_aside_bad_files(self.set_aside_bad_files).on_rewrite(
+            match self.on_rewrite {
+                Rewrite::Detect => OnRewrite::Detect,
+                Rewrite::ReadAgain => OnRewrite::ReadAgain,
+                Rewrite::Resume => OnRewrite::Resume,
+            },
+        );
+        self.settle_time
+            .into_iter()
+            .fold(source, |source, seconds| source.settle_time(Duration::from_secs(seconds.into())))
     }
 
     /// Decides by the first line, and then by the extension.
@@ -63,14 +113,20 @@ impl Input {
             is_plain || !self.path.exists(),
             "{path} cannot be read again after a restart; save it to a file first"
         );
-        let mut lines =
-            DirectorySource::new(LineSource::new(&self.path).skip_blank_lines(true)).settle_time(Default::default());
+        // The job reports a bad file or a wrong encoding when it gets there.
+        let lines =
+            LineSource::new(&self.path).skip_blank_lines(true).encoding(self.encoding.unwrap_or(TextEncoding::UTF_8));
+        let mut lines = DirectorySource::new(lines).settle_time(Duration::ZERO).set_aside_bad_files(true);
+        let mut has_bad_file = false;
         lines.seek(None).await.map_err(|cause| anyhow!("{}", cause.as_error()))?;
         let first = loop {
             match lines.read(1).await.map_err(|cause| anyhow!("{}", cause.as_error()))? {
+                Read::Records(records) if records.iter().all(|record| record.content().is_empty()) => {
+                    has_bad_file = true
+                }
                 Read::Records(mut records) => break records.remove(0),
                 Read::Idle => {}
-                Read::End if is_plain => return Ok(false),
+                Read::End if is_plain || has_bad_file => return Ok(false),
                 Read::End => bail!("no file with content matches {path}; check the glob"),
             }
         };
@@ -124,7 +180,17 @@ pub(crate) fn explain(error: &anyhow::Error) -> String {
         Some(FileSourceError::StrayQuote { .. }) => {
             format!("{error:#}\nflags: --max-record-lines 1, --no-quoting")
         }
-        Some(FileSourceError::Header { .. }) => format!("{error:#}\nflags: --skip-lines N, --delimiter CHAR"),
+        Some(FileSourceError::Header { .. }) => {
+            format!(
+                "{error:#}\nflags: --skip-lines N, --delimiter CHAR, --no-header, --columns NAMES. With --skip-lines 0, line 1 is the header"
+            )
+        }
+        Some(FileSourceError::Encoding { .. } | FileSourceError::NotText { .. }) => {
+            format!("{error:#}\nflag: --encoding NAME")
+        }
+        Some(FileSourceError::Replaced { .. } | FileSourceError::Redelivered { .. }) => {
+            format!("{error:#}\nflags: --on-rewrite read-again, --on-rewrite resume")
+        }
         _ => format!("{error:#}"),
     }
 }

@@ -78,7 +78,7 @@ async fn read<V: Value>(args: &Args, open: Open<V>) -> Result<ExitCode> {
     if args.input.path.is_file() {
         return write(args, || open(&args.input)).await;
     }
-    write(args, || DirectorySource::new(open(&args.input)).index_dir(args.output_dir.join("_state/files"))).await
+    write(args, || args.input.directory(open(&args.input)).index_dir(args.output_dir.join("_state/files"))).await
 }
 
 async fn write<V: Value, S>(args: &Args, source: impl Fn() -> S) -> Result<ExitCode>

@@ -1,22 +1,19 @@
 //! An exactly-once SQLite sink.
 
-use std::{
-    path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::path::{Path, PathBuf};
+use std::{sync::Mutex, time::Duration};
 
 use async_trait::async_trait;
-use ratified::{
-    SinkError,
-    direct::{DirectSink, Marker},
-};
+use ratified::SinkError;
+use ratified::direct::{DirectSink, Marker};
 use rusqlite::{Connection, Error, ErrorCode, OpenFlags, OptionalExtension, params_from_iter, types::Value};
 
 /// Inserts each record as a row of an existing table.
 pub struct SqliteSink<R> {
     path: PathBuf,
     table: String,
+    markers: String,
+    check: String,
     row: fn(&R) -> Vec<Value>,
     reader: Mutex<Connection>,
 }
@@ -25,11 +22,17 @@ impl<R> SqliteSink<R> {
     /// Opens an existing database. `row` returns one value per column of the table.
     pub fn open(path: impl AsRef<Path>, table: &str, row: fn(&R) -> Vec<Value>) -> Result<Self, SinkError> {
         let path = path.as_ref().canonicalize()?;
+        let [table, markers, tag] = ["", "_markers", "_tag"].map(|end| format!("`{}{end}`", table.replace('`', "``")));
         // In WAL mode, reading a marker does not wait for an open transaction.
-        let setup = "PRAGMA journal_mode = WAL;
-                     CREATE TABLE IF NOT EXISTS ratified_markers (key TEXT PRIMARY KEY, value TEXT NOT NULL)";
-        let reader = Mutex::new(connect(&path, setup).map_err(classify)?);
-        Ok(Self { path, table: format!("\"{}\"", table.replace('"', "\"\"")), row, reader })
+        let db = connect(&path, "PRAGMA journal_mode = WAL").map_err(classify)?;
+        // This empty index is dropped with the table. Without it, the markers describe rows that are gone.
+        let check = format!("SELECT 1 FROM {table} INDEXED BY {tag} WHERE 1 = 2 LIMIT 0");
+        let reset = format!(
+            "BEGIN IMMEDIATE; CREATE INDEX {tag} ON {table} (0 + 0) WHERE 1 = 2; DROP TABLE IF EXISTS {markers};
+             CREATE TABLE {markers} (key TEXT PRIMARY KEY, value TEXT NOT NULL); COMMIT"
+        );
+        db.execute_batch(&check).or_else(|_| db.execute_batch(&reset)).map_err(classify)?;
+        Ok(Self { path, table, markers, check, row, reader: Mutex::new(db) })
     }
 }
 
@@ -43,7 +46,7 @@ impl<R: Send + Sync + 'static> DirectSink for SqliteSink<R> {
     }
 
     async fn begin(&self, _key: &str) -> Result<Connection, SinkError> {
-        connect(&self.path, "PRAGMA synchronous = FULL; BEGIN IMMEDIATE").map_err(classify)
+        connect(&self.path, &format!("PRAGMA synchronous = FULL; BEGIN IMMEDIATE; {}", self.check)).map_err(classify)
     }
 
     async fn write(&self, db: &mut Connection, records: &[R]) -> Result<(), SinkError> {
@@ -57,12 +60,11 @@ impl<R: Send + Sync + 'static> DirectSink for SqliteSink<R> {
     }
 
     async fn commit(&self, db: Connection, marker: Marker<'_>) -> Result<(), SinkError> {
-        let Marker { key, previous, value, .. } = marker;
+        let (Marker { key, previous, value, .. }, table) = (marker, &self.markers);
+        let update = format!("UPDATE {table} SET value = ? WHERE key = ? AND value = ?");
         let changed = match previous {
-            None => db.execute("INSERT OR IGNORE INTO ratified_markers VALUES (?, ?)", [key, value]),
-            Some(old) => {
-                db.execute("UPDATE ratified_markers SET value = ? WHERE key = ? AND value = ?", [value, key, old])
-            }
+            None => db.execute(&format!("INSERT OR IGNORE INTO {table} VALUES (?, ?)"), [key, value]),
+            Some(old) => db.execute(&update, [value, key, old]),
         };
         if changed.map_err(classify)? != 1 {
             return Err(marker.conflict());
@@ -71,17 +73,16 @@ impl<R: Send + Sync + 'static> DirectSink for SqliteSink<R> {
     }
 
     async fn marker(&self, key: &str) -> Result<Option<String>, SinkError> {
-        let db = self.reader.lock().unwrap_or_else(PoisonError::into_inner);
-        let value = db.query_row("SELECT value FROM ratified_markers WHERE key = ?", [key], |row| row.get(0));
-        value.optional().map_err(classify)
+        let db = self.reader.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let sql = format!("SELECT value FROM {} WHERE key = ?", self.markers);
+        db.query_row(&sql, [key], |row| row.get(0)).optional().map_err(classify)
     }
 }
 
 fn connect(path: &Path, setup: &str) -> Result<Connection, Error> {
     let db = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
     db.busy_timeout(Duration::from_secs(1))?;
-    db.execute_batch(setup)?;
-    Ok(db)
+    db.execute_batch(setup).map(|()| db)
 }
 
 fn classify(error: Error) -> SinkError {

@@ -32,6 +32,7 @@ pub mod transport;
 #[cfg(not(feature = "simulation"))]
 #[allow(unreachable_pub, reason = "public only under the `simulation` feature")]
 mod transport;
+pub mod value;
 
 /// The file and composite sinks. Sinks that need a driver are separate crates, such as `ratified-postgres`.
 pub mod sinks {

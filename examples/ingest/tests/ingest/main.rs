@@ -1,6 +1,7 @@
 //! The program as a user runs it, and file jobs whose output is checked by pyarrow and DuckDB.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a failure here is a failed test")]
 
+mod deliveries;
 mod partitions;
 
 use std::{

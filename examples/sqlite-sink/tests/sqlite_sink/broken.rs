@@ -65,7 +65,8 @@ impl SinkHarness for Harness {
     async fn fresh(&self) -> Result<Database, HarnessError> {
         let database = Database::new();
         if *self == Self::NoUniqueKey {
-            database.execute("CREATE TABLE ratified_markers (key, value)");
+            database.sink("numbers");
+            database.execute("DROP TABLE numbers_markers; CREATE TABLE numbers_markers (key, value)");
         }
         Ok(database)
     }

@@ -117,9 +117,9 @@ async fn a_frozen_copy_cannot_commit_after_another_has_started() {
 async fn a_restored_database_stops_the_job_until_it_seeks_to_the_destination() {
     let db = Database::new();
     plain(&db, "state", 2).run().await.unwrap();
-    db.execute("CREATE TABLE backup AS SELECT * FROM ratified_markers");
+    db.execute("CREATE TABLE backup AS SELECT * FROM numbers_markers");
     plain(&db, "state", 4).run().await.unwrap();
-    db.execute("DELETE FROM numbers WHERE n > 2; REPLACE INTO ratified_markers SELECT * FROM backup");
+    db.execute("DELETE FROM numbers WHERE n > 2; REPLACE INTO numbers_markers SELECT * FROM backup");
 
     let error = plain(&db, "state", 6).run().await.unwrap_err().to_string();
     assert!(error.contains("was restored"), "{error}");
@@ -139,4 +139,19 @@ async fn a_reset_job_starts_over() {
     plain(&db, "state", 2).execute(Command::Reset, CommandOptions::default()).await.unwrap();
     plain(&db, "new", 3).run().await.unwrap();
     assert_eq!(db.rows("numbers"), [1, 2, 1, 2, 3]);
+}
+
+#[tokio::test]
+async fn a_recreated_table_stops_the_job_until_it_seeks_to_the_start() {
+    let db = Database::new();
+    plain(&db, "state", 2).run().await.unwrap();
+    let opened_before = plain(&db, "state", 4);
+    db.execute("DROP TABLE numbers; CREATE TABLE numbers (n)");
+    opened_before.run().await.unwrap_err();
+    let error = plain(&db, "state", 4).run().await.unwrap_err().to_string();
+    assert!(error.contains("seek --to start") && db.rows("numbers").is_empty(), "{error}");
+
+    plain(&db, "state", 4).execute(Command::Seek(SeekTarget::Start), CommandOptions::default()).await.unwrap();
+    plain(&db, "state", 4).run().await.unwrap();
+    assert_eq!(db.rows("numbers"), up_to(4));
 }

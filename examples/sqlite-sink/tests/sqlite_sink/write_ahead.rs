@@ -178,7 +178,7 @@ async fn pruning_bounds_the_marker_and_never_lets_a_commit_repeat() {
     }
     let committer = sink.committer().await.unwrap();
     assert_eq!(committer.list_visible(&txn(1).client).await.unwrap().unwrap().len(), 64);
-    assert!(db.select("SELECT length(value) FROM ratified_markers")[0] < 2000);
+    assert!(db.select("SELECT length(value) FROM numbers_markers")[0] < 2000);
     committer.verify_committed(&txn(1), Some(&first)).await.unwrap();
     assert_eq!(committer.settle(&txn(65), &handles[63]).await.unwrap(), Some(Outcome::Committed));
     committer.settle(&txn(64), &handles[62]).await.unwrap_err();

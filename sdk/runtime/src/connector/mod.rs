@@ -2,6 +2,7 @@
 
 mod capabilities;
 mod claims;
+mod own_files;
 mod relocation;
 mod sink;
 mod size;
@@ -11,6 +12,7 @@ mod wrapper;
 pub use self::{
     capabilities::{Capabilities, SourceCapabilities, WriterCapabilities},
     claims::{ClaimStore, Claims},
+    own_files::OwnFiles,
     relocation::{LagProbe, Relocate, Relocation},
     sink::{
         CommitOrder, Committed, Decider, MAX_VISIBLE, Place, SinkCommitter, SinkWriter, Slot, TwoPhaseSink, TxnContext,

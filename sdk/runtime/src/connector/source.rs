@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{LagProbe, RecordSize, Relocate, Relocation, SourceCapabilities};
+use super::{LagProbe, OwnFiles, RecordSize, Relocate, Relocation, SourceCapabilities};
 use crate::{error::Cause, job::DeadLetter};
 
 /// The result of [`Source::read`].
@@ -33,6 +33,8 @@ pub struct SourceProgress {
     pub lag_records: Option<u64>,
     /// The age of the last record read; zero once the source has caught up.
     pub lag_time: Option<Duration>,
+    /// The files whose end is not read yet, because it may be incomplete.
+    pub waiting_files: Option<u64>,
 }
 
 impl SourceProgress {
@@ -68,6 +70,13 @@ impl SourceProgress {
     #[must_use]
     pub fn lag_time(mut self, age: impl Into<Option<Duration>>) -> Self {
         self.lag_time = age.into();
+        self
+    }
+
+    /// Sets `waiting_files`.
+    #[must_use]
+    pub fn waiting_files(mut self, count: impl Into<Option<u64>>) -> Self {
+        self.waiting_files = count.into();
         self
     }
 }
@@ -200,6 +209,12 @@ pub trait Source: Send + 'static {
     async fn acknowledge(&mut self, position: &Self::Position) -> Result<(), Cause> {
         let _ = position;
         Ok(())
+    }
+
+    /// Receives the files that the job itself writes, before any other call. A source that lists files must leave them
+    /// out, and a wrapper must forward this. The default does nothing.
+    fn exclude(&mut self, own: &OwnFiles) {
+        let _ = own;
     }
 
     /// Measures the lag from the last commit, also while the sink blocks the job. It is called once, before the first

@@ -30,7 +30,7 @@ pub use self::{
 #[cfg(feature = "csv")]
 pub use crate::connectors::file::source::csv::*;
 pub use crate::{
-    connector::{LagProbe, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
+    connector::{LagProbe, OwnFiles, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
     connectors::{
         channel::{ChannelError, ChannelSender, ChannelSource, channel},
         file::source::*,

@@ -74,6 +74,8 @@ pub struct JobReport<P> {
     pub replays: u64,
     /// The recovery performed at startup.
     pub opened: OpenReport,
+    /// See [`SourceProgress::waiting_files`].
+    pub waiting_files: u64,
     /// Why it ended.
     pub ended: Ended,
 }

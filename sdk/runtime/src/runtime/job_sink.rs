@@ -310,6 +310,12 @@ impl<S: TwoPhaseSink> JobSink<S> {
         self.intervals.leave::<()>(Err(error.clone())).await.err().unwrap_or(error)
     }
 
+    /// The rows of a second copy make this one's look like duplicates. Returns the error that names that copy.
+    pub(crate) async fn displacement(&mut self) -> Option<RuntimeError> {
+        let env = &self.intervals.env;
+        Box::pin(env.guard()?.displacement(env)).await
+    }
+
     /// As [`Self::flush_commits`], with a future that is `Send` even if records are not `Sync`.
     pub(crate) async fn drain(&mut self) -> Result<(), RuntimeError> {
         self.intervals.env.status.until_fewer_than(1).await

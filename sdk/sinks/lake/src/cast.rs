@@ -3,11 +3,13 @@
 use std::{fmt::Display, sync::Arc};
 
 use arrow_array::{
-    Array, ArrayRef, ListArray, MapArray, RecordBatch, StructArray, cast::AsArray as _, new_null_array,
-    types::Decimal128Type,
+    Array, ArrayRef, ListArray, MapArray, RecordBatch, StructArray,
+    cast::AsArray as _,
+    new_null_array,
+    types::{Decimal128Type, Int64Type},
 };
 use arrow_cast::{CastOptions, can_cast_types, cast_with_options};
-use arrow_schema::{DataType, Fields, SchemaRef};
+use arrow_schema::{DataType, Fields, SchemaRef, TimeUnit};
 use arrow_select::concat::concat;
 use ratified_runtime::SinkError;
 
@@ -75,6 +77,12 @@ fn cast(array: &ArrayRef, wanted: &DataType, path: &str) -> Result<ArrayRef, Sin
             }
             Ok(array.clone())
         }
+        (found, _) if let Some(ratio) = finer_by(found, wanted).filter(|_| are_similar(found, wanted)) => {
+            // Arrow would round a time before 1970 up.
+            let counts = convert(array, &DataType::Int64)?;
+            let cut = counts.as_primitive::<Int64Type>().unary::<_, Int64Type>(|count| count.div_euclid(ratio));
+            convert(&(Arc::new(cut) as ArrayRef), wanted)
+        }
         (found, _) if are_similar(found, wanted) && can_cast_types(found, wanted) => {
             let converted = convert(array, wanted)?;
             if found.is_primitive() && convert(&converted, found)?.to_data() != array.to_data() {
@@ -91,6 +99,18 @@ fn cast(array: &ArrayRef, wanted: &DataType, path: &str) -> Result<ArrayRef, Sin
 /// A sliced list or map still holds the values of other rows, which must not be validated.
 fn compact(array: &ArrayRef) -> Result<ArrayRef, SinkError> {
     concat(&[array, &array.slice(0, 0)]).map_err(SinkError::unusable)
+}
+
+/// Tables store microseconds, so a clock's nanoseconds are cut.
+fn finer_by(found: &DataType, wanted: &DataType) -> Option<i64> {
+    use DataType::{Time64, Timestamp};
+    use TimeUnit::{Microsecond, Nanosecond};
+
+    let is_cut = matches!(
+        (found, wanted),
+        (Timestamp(Nanosecond, _) | Time64(Nanosecond), Timestamp(Microsecond, _) | Time64(Microsecond))
+    );
+    is_cut.then_some(1000)
 }
 
 fn are_similar(found: &DataType, wanted: &DataType) -> bool {
@@ -114,9 +134,7 @@ fn invalid_value(path: &str, error: impl Display) -> SinkError {
 
 #[cfg(test)]
 mod tests {
-    use arrow_array::{
-        Decimal128Array, Float64Array, Int64Array, StringArray, TimestampNanosecondArray, UInt64Array, types::Int64Type,
-    };
+    use arrow_array::{Decimal128Array, Float64Array, Int64Array, StringArray, TimestampNanosecondArray, UInt64Array};
     use arrow_schema::{Field, Schema, TimeUnit::Microsecond};
     use ratified_runtime::ErrorScope::{self, Record, Sink};
 
@@ -132,8 +150,9 @@ mod tests {
     #[test]
     fn a_changed_value_rejects_the_record_and_a_wrong_type_stops_the_job() {
         let nanos = |value| TimestampNanosecondArray::from(vec![value]);
-        assert_eq!(failure(nanos(1000), DataType::Timestamp(Microsecond, None)), None);
-        assert_eq!(failure(nanos(1001), DataType::Timestamp(Microsecond, None)), Some(Record));
+        let times = Arc::new(TimestampNanosecondArray::from(vec![1999, -1])) as ArrayRef;
+        let cut = cast(&times, &DataType::Timestamp(Microsecond, None), "a").unwrap();
+        assert_eq!(cut.to_data().buffer::<i64>(0), [1, -1]);
         assert_eq!(failure(nanos(1000), DataType::Timestamp(Microsecond, Some("UTC".into()))), Some(Sink));
         assert_eq!(failure(UInt64Array::from(vec![u64::MAX]), DataType::Int64), Some(Record));
         assert_eq!(failure(Float64Array::from(vec![0.1]), DataType::Float32), Some(Record));

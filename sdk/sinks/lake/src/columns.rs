@@ -2,43 +2,97 @@
 
 use std::sync::Arc;
 
-use arrow_schema::{DataType, Field, FieldRef, Fields};
+use arrow_schema::{DataType, Field, FieldRef, Fields, SchemaRef};
 use parquet::arrow::PARQUET_FIELD_ID_META_KEY;
+use ratified_object_store::arrow::UNDECLARED_UNIT;
+use ratified_runtime::SinkError;
 
 /// The field metadata that identifies a column across renames, in Iceberg and in Delta Lake.
 const IDENTITY_KEYS: [&str; 2] = [PARQUET_FIELD_ID_META_KEY, "delta.columnMapping.physicalName"];
 
-/// The table's columns, with the declared types that give a record's value its meaning: the unit of an integer time, and
+const UNIT_REMEDY: &str = "as microseconds, that is a time near 1970. Declare the unit with column_type, as in \
+                           column_type(\"at\", DataType::Timestamp(TimeUnit::Millisecond, None))";
+
+/// The types that the program has declared. They give a record's value its meaning: the unit of an integer time, and
 /// whether text is a UUID. The table does not record them.
-pub(crate) fn as_declared(table: &Fields, declared: &Fields) -> Fields {
-    let column = |field: &FieldRef| match declared.find(field.name()) {
-        Some((_, declared)) => with_declared_type(field, declared.data_type()),
-        None => field.clone(),
-    };
-    table.iter().map(column).collect()
+#[derive(Clone, Copy)]
+pub(crate) struct Declared<'a> {
+    pub(crate) schema: Option<&'a SchemaRef>,
+    /// By the path of the column.
+    pub(crate) columns: &'a [(String, DataType)],
 }
 
-fn with_declared_type(field: &Field, declared: &DataType) -> FieldRef {
-    use DataType as T;
+impl Declared<'_> {
+    /// The table's columns, as records supply them.
+    pub(crate) fn apply(self, table: &Fields) -> Result<Fields, SinkError> {
+        if let Some((path, _)) = self.columns.iter().find(|(path, _)| !has_path(table, path)) {
+            return Err(SinkError::unusable(format!("the table has no column {path:?}; correct column_type")));
+        }
+        Ok(self.fields(table, self.schema.map(|schema| schema.fields()), ""))
+    }
 
-    let data_type = match (field.data_type(), declared) {
-        (_, T::Dictionary(_, values)) => return with_declared_type(field, values),
-        (T::Struct(fields), T::Struct(declared)) => T::Struct(as_declared(fields, declared)),
-        (T::List(item), T::List(declared) | T::LargeList(declared) | T::FixedSizeList(declared, _)) => {
-            T::List(with_declared_type(item, declared.data_type()))
-        }
-        // Libraries name a map's key and value differently, so they are matched by position.
-        (T::Map(entry, sorted), T::Map(declared, _)) => {
-            let pairs = children(entry).iter().zip(children(declared));
-            let pair = pairs.map(|(field, declared)| with_declared_type(field, declared.data_type())).collect();
-            T::Map(Arc::new(Field::clone(entry).with_data_type(T::Struct(pair))), *sorted)
-        }
-        (T::Timestamp(_, zone), T::Timestamp(unit, _)) => T::Timestamp(*unit, zone.clone()),
-        (T::Binary | T::LargeBinary, T::FixedSizeBinary(_)) => declared.clone(),
-        (stored, _) if stored.is_temporal() && declared.is_temporal() => declared.clone(),
-        (stored, _) => stored.clone(),
-    };
-    Arc::new(field.clone().with_data_type(data_type))
+    fn fields(self, table: &Fields, declared: Option<&Fields>, prefix: &str) -> Fields {
+        let column = |field: &FieldRef| {
+            let path = format!("{prefix}{}", field.name());
+            let own = self.columns.iter().rfind(|(name, _)| *name == path).map(|(_, kind)| kind);
+            self.field(field, own.or_else(|| Some(declared?.find(field.name())?.1.data_type())), &path)
+        };
+        table.iter().map(column).collect()
+    }
+
+    fn field(self, field: &Field, declared: Option<&DataType>, path: &str) -> FieldRef {
+        use DataType as T;
+
+        let data_type = match (field.data_type(), declared) {
+            (_, Some(T::Dictionary(_, values))) => return self.field(field, Some(values), path),
+            (T::Struct(fields), Some(T::Struct(declared))) => {
+                T::Struct(self.fields(fields, Some(declared), &format!("{path}.")))
+            }
+            (T::Struct(fields), _) => T::Struct(self.fields(fields, None, &format!("{path}."))),
+            (T::List(item), Some(T::List(declared) | T::LargeList(declared) | T::FixedSizeList(declared, _))) => {
+                T::List(self.field(item, Some(declared.data_type()), path))
+            }
+            (T::List(item), _) => T::List(self.field(item, None, path)),
+            // Libraries name a map's key and value differently, so they are matched by position.
+            (T::Map(entry, sorted), _) => {
+                let declared = if let Some(T::Map(declared, _)) = declared { children(declared) } else { &[] };
+                let child = |(index, field): (usize, &FieldRef)| {
+                    self.field(
+                        field,
+                        declared.get(index).map(|declared| declared.data_type()),
+                        &format!("{path}.{}", field.name()),
+                    )
+                };
+                let pair = children(entry).iter().enumerate().map(child).collect();
+                T::Map(Arc::new(Field::clone(entry).with_data_type(T::Struct(pair))), *sorted)
+            }
+            (T::Timestamp(_, zone), Some(T::Timestamp(unit, _))) => T::Timestamp(*unit, zone.clone()),
+            (T::Binary | T::LargeBinary, Some(declared @ T::FixedSizeBinary(_))) => declared.clone(),
+            (stored, Some(declared)) if stored.is_temporal() && declared.is_temporal() => declared.clone(),
+            (T::Timestamp(..), _) => {
+                let mut metadata = field.metadata().clone();
+                metadata.insert(UNDECLARED_UNIT.to_owned(), UNIT_REMEDY.to_owned());
+                return Arc::new(field.clone().with_metadata(metadata));
+            }
+            (stored, _) => stored.clone(),
+        };
+        Arc::new(field.clone().with_data_type(data_type))
+    }
+}
+
+/// A path does not name the element of a list or the entries of a map.
+fn has_path(fields: &[FieldRef], path: &str) -> bool {
+    fields.iter().any(|field| match path.strip_prefix(field.name().as_str()) {
+        Some("") => true,
+        rest => rest.and_then(|rest| rest.strip_prefix('.')).is_some_and(|rest| has_path(named_children(field), rest)),
+    })
+}
+
+fn named_children(field: &Field) -> &[FieldRef] {
+    match field.data_type() {
+        DataType::List(item) | DataType::Map(item, _) => named_children(item),
+        _ => children(field),
+    }
 }
 
 /// The first name that both schemas have, but for different columns.

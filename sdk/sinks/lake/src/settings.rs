@@ -6,13 +6,14 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use arrow_schema::SchemaRef;
+use arrow_schema::{DataType, SchemaRef};
 use object_store::path::Path;
 use parquet::basic::Compression;
-use ratified_runtime::{ErrorScope, Place, SinkError};
+use ratified_runtime::{Cause, ErrorScope, Place, SinkError};
 use tokio::sync::{Mutex, OnceCell};
 
 use crate::{
+    columns::Declared,
     format::{Table, TableFormat},
     hooks::Hooks,
 };
@@ -25,10 +26,15 @@ pub(crate) const MIN_MEMORY_BYTES: usize = 4 << 20;
 /// After an idle period, the schema and the credentials from a catalog may be out of date.
 pub(crate) const MAX_TABLE_AGE: Duration = Duration::from_secs(5);
 
+type Derive = fn(&[(&str, DataType)]) -> Result<SchemaRef, Cause>;
+
 #[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) name: String,
     pub(crate) create: Option<Result<SchemaRef, SinkError>>,
+    /// Set if `create` comes from the record type.
+    pub(crate) derive: Option<Derive>,
+    pub(crate) column_types: Vec<(String, DataType)>,
     pub(crate) partition_by: Vec<String>,
     pub(crate) table_id: Option<String>,
     pub(crate) staging_prefix: Option<String>,
@@ -46,6 +52,8 @@ impl Default for Settings {
         Self {
             name: DEFAULT_NAME.to_owned(),
             create: None,
+            derive: None,
+            column_types: Vec::new(),
             partition_by: Vec::new(),
             table_id: None,
             staging_prefix: None,
@@ -61,6 +69,17 @@ impl Default for Settings {
 }
 
 impl Settings {
+    pub(crate) fn declared(&self) -> Declared<'_> {
+        Declared { schema: self.create.as_ref().and_then(|schema| schema.as_ref().ok()), columns: &self.column_types }
+    }
+
+    pub(crate) fn derive_schema(&mut self) {
+        let declared: Vec<_> = self.column_types.iter().map(|(name, kind)| (name.as_str(), kind.clone())).collect();
+        if let Some(derive) = self.derive {
+            self.create = Some(derive(&declared).map_err(SinkError::Rejected));
+        }
+    }
+
     fn validate(&self) -> Result<(), String> {
         let Self { name, memory_bytes, .. } = self;
         if !(1..=64).contains(&name.len()) || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-".contains(&b)) {

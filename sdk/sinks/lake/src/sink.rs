@@ -3,18 +3,18 @@
 use std::{any::Any, fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use arrow_array::RecordBatch;
-use arrow_schema::{Schema, SchemaRef};
+use arrow_schema::{DataType, Schema, SchemaRef};
 use async_trait::async_trait;
 use parquet::basic::Compression;
-use ratified_object_store::arrow::{schema_of, to_record_batch};
+use ratified_object_store::arrow::{schema_with, to_record_batch};
 use ratified_runtime::{Capabilities, CheckpointHint, RecordSize, SinkError, TwoPhaseSink};
 use serde::{Serialize, de::DeserializeOwned};
 
 #[cfg(feature = "drill")]
 use crate::hooks::{Request, Step};
 use crate::{
-    LakeCommitter, LakeHandle, LakeWriter, cast::cast_batch, columns::as_declared, format::TableFormat,
-    partitions::memory_size, settings::Target, writer::Convert,
+    LakeCommitter, LakeHandle, LakeWriter, cast::cast_batch, format::TableFormat, partitions::memory_size,
+    settings::Target, writer::Convert,
 };
 
 /// Uncompressed, which typically fills a few files.
@@ -37,19 +37,17 @@ impl<F: TableFormat, R: Serialize> LakeSink<F, R> {
     pub fn records(table: impl Into<F>) -> Self {
         Self::new(table.into(), |schema, declared, records| {
             let convert = |schema: &SchemaRef| to_record_batch(schema, records).map_err(SinkError::Rejected);
-            Ok(vec![match declared.map(|declared| as_declared(schema.fields(), declared.fields())) {
-                Some(fields) if fields != *schema.fields() => {
-                    cast_batch(&convert(&Arc::new(Schema::new(fields)))?, schema)?
-                }
-                _ => convert(schema)?,
+            Ok(vec![match declared.apply(schema.fields())? {
+                fields if fields == *schema.fields() => convert(schema)?,
+                fields => cast_batch(&convert(&Arc::new(Schema::new(fields)))?, schema)?,
             }])
         })
     }
 }
 
 impl<F: TableFormat> LakeSink<F, RecordBatch> {
-    /// Writes Arrow batches, matching columns by name and converting similar types if no value changes. A batch is one
-    /// record, so one invalid row rejects all of it.
+    /// Writes Arrow batches, matching columns by name and converting similar types if no value changes. Times are cut
+    /// to microseconds. A batch is one record, so one invalid row rejects all of it.
     pub fn batches(table: impl Into<F>) -> Self {
         Self::new(table.into(), |schema, _, batches| {
             let cast = |(index, batch)| cast_batch(batch, schema).map_err(|error| error.at_record(index));
@@ -63,13 +61,24 @@ impl<F: TableFormat, R> LakeSink<F, R> {
         Self { target: Target::new(Arc::new(table)), convert, writers: Arc::default(), format: PhantomData }
     }
 
-    /// Creates the table from the fields of `R` if it does not exist. serde describes dates and decimals as strings; use
-    /// [`create_table_with`](Self::create_table_with) to give them their own types.
+    /// Creates the table from the fields of `R` if it does not exist, including dates, times and decimals. See
+    /// [`schema_of`](ratified_object_store::arrow::schema_of).
     pub fn create_table(mut self) -> Self
     where
         R: DeserializeOwned,
     {
-        self.target.settings.create = Some(schema_of::<R>().map_err(SinkError::Rejected));
+        self.target.settings.derive = Some(schema_with::<R>);
+        self.target.settings.derive_schema();
+        self
+    }
+
+    /// Declares the type of one field of serde records. A nested field is named as in `address.zip`.
+    ///
+    /// [`create_table`](Self::create_table) gives the column this type. In an existing table, it states the unit of an
+    /// integer time, or with `FixedSizeBinary(16)` that text is a UUID.
+    pub fn column_type(mut self, name: impl Into<String>, data_type: DataType) -> Self {
+        self.target.settings.column_types.push((name.into(), data_type));
+        self.target.settings.derive_schema();
         self
     }
 
@@ -78,7 +87,7 @@ impl<F: TableFormat, R> LakeSink<F, R> {
     /// Tables store microseconds. The times in serde records are read in this schema's units and converted, even if the
     /// table exists.
     pub fn create_table_with(mut self, schema: SchemaRef) -> Self {
-        self.target.settings.create = Some(Ok(schema));
+        (self.target.settings.create, self.target.settings.derive) = (Some(Ok(schema)), None);
         self
     }
 

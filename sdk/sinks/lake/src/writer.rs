@@ -28,8 +28,8 @@ const PENDING_BYTES_PER_PARTITION: usize = 1 << 20;
 const COMMIT_BYTES_PER_FILE: usize = 16 << 10;
 const MAX_PARTITIONS: usize = 100_000;
 
-/// Takes the table's schema, and the one that the sink would create it with.
-pub(crate) type Convert<R> = fn(&SchemaRef, Option<&SchemaRef>, &[R]) -> Result<Vec<RecordBatch>, SinkError>;
+/// Takes the table's schema, and the program's declarations.
+pub(crate) type Convert<R> = fn(&SchemaRef, crate::columns::Declared<'_>, &[R]) -> Result<Vec<RecordBatch>, SinkError>;
 
 /// The writer of a [`LakeSink`](crate::LakeSink).
 pub struct LakeWriter<R> {
@@ -168,7 +168,7 @@ impl<R> LakeWriter<R> {
         if records.is_empty() {
             return Ok(Vec::new());
         }
-        let declared = self.target.settings.create.as_ref().and_then(|schema| schema.as_ref().ok());
+        let declared = self.target.settings.declared();
         let batches =
             (self.convert)(&self.layout.schema(), declared, records)?.into_iter().filter(|batch| batch.num_rows() > 0);
         batches.map(|batch| partitions.assign(&*self.layout, batch)).collect()

@@ -3,7 +3,7 @@
 use std::{fmt, mem, sync::Arc};
 
 use arrow_array::RecordBatch;
-use arrow_schema::{ArrowError, SchemaRef};
+use arrow_schema::{ArrowError, DataType, SchemaRef};
 use bytes::Bytes;
 use parquet::{
     arrow::{ArrowSchemaConverter, ArrowWriter},
@@ -16,7 +16,7 @@ use parquet::{
 };
 
 use super::{
-    arrow::{conform, schema_of, to_record_batch},
+    arrow::{conform, schema_of, schema_with, to_record_batch},
     format::{Encoder, Format, misconfigured, scoped},
 };
 use ratified_runtime::{Cause, CheckpointHint, ErrorScope, RecordSize, SinkError};
@@ -71,12 +71,24 @@ impl<R: Serialize> Parquet<R> {
     /// Writes a struct's fields as columns, with the schema that [`schema_of`] derives.
     ///
     /// # Errors
-    /// The type does not reveal its columns; use [`with_schema`](Self::with_schema).
+    /// A field does not reveal its type; use [`from_type_with`](Self::from_type_with).
     pub fn from_type() -> Result<Self, SinkError>
     where
         R: DeserializeOwned,
     {
         schema_of::<R>().map(Self::with_schema).map_err(SinkError::Rejected)
+    }
+
+    /// Like [`from_type`](Self::from_type), with declared types for some fields, such as
+    /// `&[("amount", DataType::Decimal128(12, 2))]`. See [`schema_with`].
+    ///
+    /// # Errors
+    /// A declared field does not exist, or another one does not reveal its type.
+    pub fn from_type_with(declared: &[(&str, DataType)]) -> Result<Self, SinkError>
+    where
+        R: DeserializeOwned,
+    {
+        schema_with::<R>(declared).map(Self::with_schema).map_err(SinkError::Rejected)
     }
 
     /// Writes each field to the column of the same name, by the rules of [`to_record_batch`].

@@ -8,8 +8,8 @@ use crate::{
     connector::TwoPhaseSink,
     error::Cause,
     job::{
-        DeadLetterBudget, JobError, JobReport, Progress, Rejection, Source, StateStore, Step, StopHandle, Transform,
-        config::JobConfig, driver::Driver, progress::Reporter, rejects::Transformation,
+        DeadLetterBudget, JobError, JobReport, OwnFiles, Progress, Rejection, Source, StateStore, Step, StopHandle,
+        Transform, config::JobConfig, driver::Driver, progress::Reporter, rejects::Transformation,
     },
     runtime::JobSinkBuilder,
 };
@@ -156,7 +156,8 @@ impl<Src: Source, T, S: TwoPhaseSink> Job<Src, T, S> {
     /// # Errors
     /// See [`JobError`]. Uncommitted output is removed, and the next run resumes from the last commit.
     pub async fn run(self) -> Result<JobReport<Src::Position>, JobError> {
-        let Self { client, source, transformation, sink, config, reporter, stop, .. } = self;
+        let Self { client, mut source, transformation, sink, config, reporter, stop, .. } = self;
+        source.exclude(&OwnFiles::new(std::slice::from_ref(&client), &sink.sink.capabilities(), None));
         if transformation.handler.is_some() && source.capabilities().has_boundaries {
             return Err(JobError::HandlerWithBoundaries);
         }

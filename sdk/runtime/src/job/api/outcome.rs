@@ -27,6 +27,8 @@ pub struct Summary {
     pub commits: u64,
     /// Temporary failures after which the job reopened.
     pub restarts: u64,
+    /// Files of a directory whose end was left for a later run, because it may be incomplete. Do not remove them yet.
+    pub waiting_files: u64,
     /// Whether the run started from an earlier run's commit.
     pub resumed: bool,
     /// Why the run ended.
@@ -51,6 +53,7 @@ impl Summary {
             dead_letters,
             commits,
             restarts,
+            waiting_files: 0,
             resumed,
             ended,
             elapsed,
@@ -78,6 +81,9 @@ impl fmt::Display for Summary {
         }
         if let Some(EarlierDestination { destination, position }) = &self.earlier_destination {
             write!(f, "; the output up to {} is in {}", Escaped(position), Escaped(destination))?;
+        }
+        if self.waiting_files > 0 {
+            write!(f, "; waiting for the rest of {}, run it again later", count(self.waiting_files, "file"))?;
         }
         if self.restarts > 0 {
             write!(f, "; recovered from {}", count(self.restarts, "temporary failure"))?;

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     connector::TwoPhaseSink,
     job::{
-        Ended, JobError, Progress, RetryPolicy, Source,
+        Ended, JobError, OwnFiles, Progress, RetryPolicy, Source,
         config::JobConfig,
         driver::Driver,
         progress::Reporter,
@@ -121,7 +121,8 @@ impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
         change(&mut self.summary.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    async fn run_split(self: Arc<Self>, source: J::Source, split: Option<Split>) -> Result<(), JobError> {
+    async fn run_split(self: Arc<Self>, mut source: J::Source, split: Option<Split>) -> Result<(), JobError> {
+        source.exclude(&self.own_files());
         let (is_bounded, is_whole_job) = (source.capabilities().is_bounded, split.is_none());
         self.has_boundaries.fetch_or(source.capabilities().has_boundaries, Relaxed);
         let mut counted = Counted { supervisor: self.supervisor(source, split), splits: &self };
@@ -129,11 +130,17 @@ impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
         self.update(|summary| {
             summary.has_unread_input |=
                 is_bounded && report.as_ref().is_none_or(|report| report.ended == Ended::Stopped);
+            summary.waiting_files += report.as_ref().map_or(0, |report| report.waiting_files);
             if let Some(report) = report.filter(|_| is_whole_job) {
                 summary.report = Some(Arc::new(report));
             }
         });
         Ok(())
+    }
+
+    pub(super) fn own_files(&self) -> OwnFiles {
+        let clients: Vec<_> = redrive_client(&self.name).into_iter().chain([self.name.clone()]).collect();
+        OwnFiles::new(&clients, &self.sinks.capabilities(), self.context.state_dir.as_deref())
     }
 
     pub(super) fn sink_builder(&self, split: Option<&Split>) -> JobSinkBuilder<JobSinks<S>> {

@@ -111,7 +111,9 @@ impl<'d, Src: Source, S: TwoPhaseSink> Checkpointer<'d, Src, S> {
 
     /// Aborts the open checkpoint after an error.
     pub(super) async fn abandon(mut self, error: JobError) -> JobError {
-        let error = match error {
+        let blames_rows = matches!(error, JobError::Rejected(_) | JobError::TooManyRejected { .. });
+        let displaced = if blames_rows { self.runtime.displacement().await } else { None };
+        let error = match displaced.map_or(error, JobError::Runtime) {
             JobError::Runtime(error) => self.runtime.fail(error).await.into(),
             JobError::Rejected(rejection) => {
                 self.runtime.fail(rejection.error.clone()).await;
@@ -147,6 +149,18 @@ impl<'d, Src: Source, S: TwoPhaseSink> Checkpointer<'d, Src, S> {
         self.runtime.close().await?;
         self.reporter.report(Totals::default(), progress, self.state.bytes(), true);
         let Totals { records_in, records_out, rejected, commits, .. } = self.committed;
-        Ok(JobReport { resumed_from, position, records_in, records_out, rejected, commits, replays, opened, ended })
+        let waiting_files = progress.waiting_files.unwrap_or(0);
+        Ok(JobReport {
+            resumed_from,
+            position,
+            records_in,
+            records_out,
+            rejected,
+            commits,
+            replays,
+            opened,
+            waiting_files,
+            ended,
+        })
     }
 }

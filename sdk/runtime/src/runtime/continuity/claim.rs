@@ -116,9 +116,14 @@ impl Guard {
         if blames_rows || !matches!(error, RuntimeError::Sink { error: SinkError::Rejected(_), .. }) {
             return error;
         }
-        let Ok(Ok(lists)) = timeout(GRACE, self.list()).await else { return error };
+        self.displacement(env).await.unwrap_or(error)
+    }
+
+    /// The error that names another copy of the job, if one is writing to the destination.
+    pub(crate) async fn displacement<C: Applier>(&self, env: &Env<C>) -> Option<RuntimeError> {
+        let lists = timeout(GRACE, self.list()).await.ok()?.ok()?;
         let has_rival = lists.iter().flat_map(Records::claims).any(|claim| claim.rivals(self.claim));
-        if has_rival || !self.foreign_commits(&lists).is_empty() { self.fenced(env, &lists).await } else { error }
+        if has_rival || !self.foreign_commits(&lists).is_empty() { Some(self.fenced(env, &lists).await) } else { None }
     }
 
     fn is_intact(&self, lists: &[Records]) -> bool {

@@ -54,11 +54,11 @@ impl KafkaMessage {
     /// Deserializes the value from JSON. A tombstone is read as `null`, which an `Option` accepts.
     ///
     /// # Errors
-    /// The value is not JSON, or does not match `T`.
+    /// The value is not JSON, does not match `T`, or has a number that `T` would [change](ratified_runtime::value::from_json).
     pub fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, serde_json::Error> {
         let value = self.value.as_deref().unwrap_or(b"null");
         // Validating the whole text once is faster than validating each string.
-        str::from_utf8(value).map_or_else(|_| serde_json::from_slice(value), serde_json::from_str)
+        str::from_utf8(value).map_or_else(|_| serde_json::from_slice(value), ratified_runtime::value::from_json)
     }
 
     /// Copies the key, value, headers and timestamp into a record for `topic`. The partition is chosen again.

@@ -44,7 +44,7 @@ macro_rules! tests {
             continuity::records, continuity::restored_table, continuity::recreated_table, continuity::another_table);
         $crate::suite::tests!($fixture, false, readers_see_the_values_that_were_written:
             data::types_and_statistics, data::batches_by_name, data::file_sizes, data::invalid_settings,
-            values::declared_types, values::characters);
+            values::declared_types, values::undeclared_units, values::characters);
         $crate::suite::tests!($fixture, false, memory_is_bounded: data::large_partitions, data::many_partitions);
         $crate::suite::tests!($fixture, false, works_under_every_driver:
             drivers::composite_job_with_dead_letters, drivers::rescaled_engine);

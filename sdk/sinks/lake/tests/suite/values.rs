@@ -47,10 +47,40 @@ pub(crate) async fn declared_types<X: Fixture>(lake: &Lake<X>) {
     }
     assert_eq!(lake.tool.lines(), vec![Vec::from_iter(cases.iter().map(|case| case.3)).join(","); 2]);
     stage(&open(), vec![json!({})]).await.unwrap();
-    for bad in [json!({"ns": 1}), json!({"s": SECONDS * 1000}), json!({"day": "24-01-02"}), json!({"day": 20_240_102})]
-    {
+    for bad in [
+        json!({"uuid": "customer-unknown"}),
+        json!({"s": SECONDS * 1000}),
+        json!({"day": "24-01-02"}),
+        json!({"day": 20_240_102}),
+    ] {
         assert_eq!(stage(&open(), vec![bad]).await.unwrap_err().scope(), ErrorScope::Record);
     }
+}
+
+pub(crate) async fn undeclared_units<X: Fixture>(lake: &Lake<X>) {
+    let millis = || vec![json!({"at": 1_767_225_600_000_i64})];
+    append(&sink(lake, vec![("at", Timestamp(Microsecond, None))]), vec![json!({"at": 1})]).await;
+    let existing = || LakeSink::<X::Format, Value>::records(lake.table());
+    let error = stage(&existing(), millis()).await.unwrap_err();
+    assert!(error.scope() == ErrorScope::Record && error.to_string().contains("column_type"), "{error}");
+    assert_eq!(stage(&existing().column_type("typo", Utf8), millis()).await.unwrap_err().scope(), ErrorScope::Sink);
+    append(&existing().column_type("at", Timestamp(Millisecond, None)), millis()).await;
+    append(
+        &existing().column_type("at", Timestamp(Nanosecond, None)),
+        vec![json!({"at": "2026-01-02 00:00:00.000001999"})],
+    )
+    .await;
+    append(&existing(), vec![json!({"at": 0}), json!({"at": 1_767_398_400_000_000_i64})]).await;
+    let mut lines = lake.tool.lines();
+    lines.sort();
+    let expected = [
+        "1970-01-01 00:00:00",
+        "1970-01-01 00:00:00.000001",
+        "2026-01-01 00:00:00",
+        "2026-01-02 00:00:00.000001",
+        "2026-01-03 00:00:00",
+    ];
+    assert_eq!(lines, expected);
 }
 
 pub(crate) async fn characters<X: Fixture>(lake: &Lake<X>) {

@@ -1,15 +1,16 @@
-//! Checks values on their way into `serde_arrow`, which would drop unknown fields, round floats and truncate decimals
-//! and times.
+//! Checks values on their way into `serde_arrow`, which would drop unknown fields, round floats and truncate decimals.
 
 use std::{cell::Cell, fmt::Display};
 
 use arrow_schema::{DataType, Field, FieldRef};
+use ratified_runtime::value::is_rounded_float;
 use serde::{
     Serialize, Serializer,
     ser::{Error, Impossible, SerializeMap, SerializeSeq, SerializeStruct, SerializeTuple, SerializeTupleStruct},
 };
 
 use super::{
+    UNDECLARED_UNIT,
     exact::{fits_f32, fits_mantissa, fits_scale, fits_unit, plain_decimal},
     temporal::Temporal,
 };
@@ -118,6 +119,11 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
     fn serialize_i128(self, value: i128) -> Result<S::Ok, S::Error> {
         if let Some(temporal) = Temporal::of(self.column.data_type()) {
             let units = temporal.count(value).map_err(|remedy| self.column.invalid::<S::Error>(value, &remedy))?;
+            if temporal.is_near_1970(units)
+                && let Some(remedy) = self.column.field.metadata().get(UNDECLARED_UNIT)
+            {
+                return Err(self.column.invalid(value, remedy));
+            }
             return self.inner.serialize_i64(units);
         }
         match (self.column.data_type(), i64::try_from(value), u64::try_from(value)) {
@@ -161,6 +167,9 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
             DataType::Float64 => self.inner.serialize_f64(value),
             DataType::Float32 if fits_f32(value) => self.inner.serialize_f64(value),
             DataType::Float32 => self.column.inexact(value),
+            DataType::Decimal128(..) if is_rounded_float(value) => {
+                Err(self.column.invalid(value, "this float has lost digits, so use a decimal type or a string"))
+            }
             DataType::Decimal128(..) => self.serialize_str(&value.to_string()),
             _ => self.column.wrong_kind("a float"),
         }
@@ -187,8 +196,10 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
                 };
             }
             Duration(unit) => fits_unit(value, *unit),
-            FixedSizeBinary(16) if value.len() != 16 => {
-                return self.inner.serialize_bytes(uuid::Uuid::try_parse(value).map_err(Error::custom)?.as_bytes());
+            FixedSizeBinary(16) => {
+                let uuid =
+                    uuid::Uuid::try_parse(value).map_err(|_| self.column.invalid::<S::Error>(value, "use a UUID"))?;
+                return self.inner.serialize_bytes(uuid.as_bytes());
             }
             kind if is_binary(kind) => true,
             kind => {

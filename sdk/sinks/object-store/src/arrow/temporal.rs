@@ -1,14 +1,28 @@
 //! Converts text and integers to the values of date, time and timestamp columns. Ambiguous text is rejected.
 
-use std::ops::{Range, RangeInclusive};
+use std::{ops::Range, sync::LazyLock};
 
 use arrow_schema::{DataType, TimeUnit};
+use chrono::{
+    NaiveDate, Timelike as _,
+    format::{Item, Parsed, StrftimeItems, parse_and_remainder},
+};
 
 /// Times are computed in nanoseconds.
 const SECOND: i128 = 1_000_000_000;
 const DAY: i128 = 86_400 * SECOND;
 /// The years 1 to 9999, which SQL engines and Python can read.
 const YEARS: Range<i128> = -719_162 * DAY..2_932_897 * DAY;
+
+/// Milliseconds up to the year 5138 are in this range when taken for microseconds.
+const NEAR_1970: i128 = 100_000_000 * SECOND;
+
+type Format = LazyLock<Vec<Item<'static>>>;
+
+static DATE: Format = LazyLock::new(|| StrftimeItems::new("%Y-%m-%d").collect());
+static MINUTES: Format = LazyLock::new(|| StrftimeItems::new("%H:%M").collect());
+static SECONDS: Format = LazyLock::new(|| StrftimeItems::new(":%S%.f").collect());
+static OFFSET: Format = LazyLock::new(|| StrftimeItems::new("%#z").collect());
 
 /// The type of a date, time or timestamp column.
 #[derive(Clone, Copy)]
@@ -59,9 +73,15 @@ impl Temporal {
         valid.ok_or_else(|| format!("the column counts {} since {rule}", self.unit_name))
     }
 
-    /// Parses ISO 8601 or SQL text. The error is the remedy.
+    /// Whether this is a timestamp within about three years of 1970. Zero is the same in every unit.
+    pub(super) fn is_near_1970(self, units: i64) -> bool {
+        matches!(self.kind, Kind::Local | Kind::Instant)
+            && (1..NEAR_1970).contains(&(i128::from(units) * self.unit).abs())
+    }
+
+    /// Parses ISO 8601 or SQL text, and cuts it to the column's unit. The error is the remedy.
     pub(super) fn parse(self, text: &str) -> Result<i64, String> {
-        let mut text = Text(text.trim().as_bytes());
+        let mut text = Text(text.trim());
         let (time, form) = match self.kind {
             Kind::Date => (text.date(), "date, such as 2024-01-31"),
             Kind::Time => (text.time(), "time, such as 13:04:05"),
@@ -69,62 +89,38 @@ impl Temporal {
             Kind::Instant => (text.instant(), "timestamp with Z or an offset, such as 2024-01-31 13:04:05+02:00"),
         };
         let time = time.filter(|_| text.0.is_empty()).ok_or_else(|| format!("use a valid {form}"))?;
-        if time % self.unit != 0 {
-            return Err(format!("round the value to {}", self.unit_name));
-        }
-        self.count(time / self.unit)
+        self.count(time.div_euclid(self.unit))
     }
 }
 
 /// The input that remains to be parsed.
-struct Text<'a>(&'a [u8]);
+struct Text<'a>(&'a str);
 
 impl Text<'_> {
-    /// Consumes the next byte if it is one of these.
-    fn take(&mut self, any_of: &[u8]) -> Option<u8> {
-        let (first, rest) = self.0.split_first().filter(|(first, _)| any_of.contains(first))?;
-        self.0 = rest;
-        Some(*first)
-    }
-
-    fn number(&mut self, width: RangeInclusive<usize>, valid: RangeInclusive<i32>) -> Option<i32> {
-        let length = self.0.iter().take(*width.end()).take_while(|byte| byte.is_ascii_digit()).count();
-        let (digits, rest) = self.0.split_at_checked(length)?;
-        self.0 = rest;
-        let value = digits.iter().fold(0, |value, digit| value * 10 + i32::from(digit - b'0'));
-        (width.contains(&length) && valid.contains(&value)).then_some(value)
+    fn take(&mut self, format: &Format, parsed: &mut Parsed) -> Option<()> {
+        self.0 = parse_and_remainder(parsed, self.0, format.iter()).ok()?;
+        Some(())
     }
 
     fn date(&mut self) -> Option<i128> {
-        let year = self.number(4..=4, 1..=9999)?;
-        self.take(b"-")?;
-        let month = self.number(1..=2, 1..=12)?;
-        self.take(b"-")?;
-        let first = first_day(year, month);
-        let day = self.number(1..=2, 1..=first_day(year, month + 1) - first)?;
-        Some(i128::from(first + day - 1) * DAY)
-    }
-
-    fn time(&mut self) -> Option<i128> {
-        let hour = self.number(1..=2, 0..=23)?;
-        self.take(b":")?;
-        let mut time = i128::from(hour * 60 + self.number(2..=2, 0..=59)?) * 60 * SECOND;
-        if self.take(b":").is_some() {
-            // A leap second becomes the next second, as in PostgreSQL.
-            time += i128::from(self.number(2..=2, 0..=60)?) * SECOND;
-            if self.take(b".").is_some() {
-                time += self.fraction()?;
-            }
+        // chrono would read 24-01-02 as a day in the year 24.
+        if !matches!(self.0.as_bytes(), [b'0'..=b'9', _, _, _, b'-', ..]) || self.0.find('-') != Some(4) {
+            return None;
         }
-        Some(time)
+        let mut parsed = Parsed::new();
+        self.take(&DATE, &mut parsed)?;
+        Some(i128::from((parsed.to_naive_date().ok()? - NaiveDate::default()).num_days()) * DAY)
     }
 
-    fn fraction(&mut self) -> Option<i128> {
-        let before = self.0.len();
-        let value = self.number(1..=9, 0..=i32::MAX)?;
-        let nanoseconds = (before - self.0.len()..9).fold(value, |value, _| value * 10);
-        while self.take(b"0").is_some() {}
-        Some(nanoseconds.into())
+    /// A leap second becomes the next second, as in PostgreSQL.
+    fn time(&mut self) -> Option<i128> {
+        let mut parsed = Parsed::new();
+        self.take(&MINUTES, &mut parsed)?;
+        if self.0.starts_with(':') {
+            self.take(&SECONDS, &mut parsed)?;
+        }
+        let time = parsed.to_naive_time().ok()?;
+        Some(i128::from(time.num_seconds_from_midnight()) * SECOND + i128::from(time.nanosecond()))
     }
 
     fn local(&mut self) -> Option<i128> {
@@ -132,32 +128,23 @@ impl Text<'_> {
         if self.0.is_empty() {
             return Some(date);
         }
-        self.take(b"Tt ")?;
+        self.0 = self.0.strip_prefix(['T', 't', ' '])?;
         Some(date + self.time()?)
     }
 
     fn instant(&mut self) -> Option<i128> {
         let local = self.local()?;
-        self.take(b" ");
-        if self.0.eq_ignore_ascii_case(b"Z") || self.0.eq_ignore_ascii_case(b"UTC") {
-            self.0 = &[];
+        if self.0.trim_start().eq_ignore_ascii_case("UTC") {
+            self.0 = "";
             return Some(local);
         }
-        let sign = if self.take(b"+-")? == b'+' { 1 } else { -1 };
-        let mut offset = self.number(2..=2, 0..=23)? * 3600;
-        for seconds in [60, 1] {
-            if !self.0.is_empty() {
-                self.take(b":");
-                offset += self.number(2..=2, 0..=59)? * seconds;
-            }
+        let (sign, mut parsed) = (if self.0.contains('-') { -1 } else { 1 }, Parsed::new());
+        self.take(&OFFSET, &mut parsed)?;
+        // chrono does not read an offset's seconds, which PostgreSQL prints for times before time zones existed.
+        if self.0.starts_with(':') {
+            self.take(&SECONDS, &mut parsed)?;
         }
-        Some(local - i128::from(sign * offset) * SECOND)
+        let offset = parsed.to_fixed_offset().ok()?.local_minus_utc();
+        Some(local - (i128::from(offset) + sign * i128::from(parsed.second().unwrap_or(0))) * SECOND)
     }
-}
-
-/// The days from 1970 to the start of a month. Month 13 is the next January.
-fn first_day(year: i32, month: i32) -> i32 {
-    // Counting from March puts the leap day at the end of the year.
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 - 719_468
 }

@@ -1,7 +1,10 @@
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use arrow_cast::display::array_value_to_string;
-use arrow_schema::{DataType::*, TimeUnit};
+use arrow_schema::{
+    DataType::{self, *},
+    Schema, TimeUnit,
+};
 use ratified_runtime::{ErrorScope, SinkError};
 use serde::Deserialize;
 use serde_json::json;
@@ -39,7 +42,8 @@ fn a_value_is_stored_exactly_or_rejected() {
         (stored(Int8, 127_u128), "127"),
         (stored(Binary, [1_u8, 255]), "01ff"),
         (stored(Date32, "2024-03-04"), "2024-03-04"),
-        (stored(millis(), "2024-03-04T05:06:07.123000"), "2024-03-04T05:06:07.123"),
+        (stored(millis(), "2024-03-04T05:06:07.1239"), "2024-03-04T05:06:07.123"),
+        (stored(millis(), "1969-12-31T23:59:59.9999"), "1969-12-31T23:59:59.999"),
     ] {
         assert_eq!(result.as_deref(), Ok(expected));
     }
@@ -57,7 +61,8 @@ fn a_value_is_stored_exactly_or_rejected() {
         stored(Float64, (1_i64 << 53) + 1),
         stored(Int8, 128),
         stored(Int8, None::<i8>),
-        stored(millis(), "2024-03-04T05:06:07.1234"),
+        stored(Decimal128(38, 2), 1.234_567_890_123_456_8e16),
+        stored(FixedSizeBinary(16), "customer-unknown"),
         stored(millis(), "2024-03-04T05:06:07+02:00"),
         stored(DataType::new_list(Float32, false), vec![16_777_217]),
     ];
@@ -99,7 +104,48 @@ fn a_derived_schema_holds_its_type() {
     let orders = vec![Order { id: u64::MAX, note: None, sizes: vec![Size::Large, Size::Small], tags }];
     let batch = to_record_batch(&schema_of::<Order>().unwrap(), &orders).unwrap();
     assert_eq!(serde_arrow::from_record_batch::<Vec<Order>>(&batch).unwrap(), orders);
+    #[derive(Deserialize)]
+    #[allow(dead_code, reason = "only its type is used")]
+    struct Nested {
+        lists: Option<Vec<Option<(u8, f32)>>>,
+        map: BTreeMap<i16, Vec<String>>,
+    }
+    // Earlier releases derived their schemas with `serde_arrow`.
+    let options = serde_arrow::schema::TracingOptions::new()
+        .map_as_struct(false)
+        .sequence_as_large_list(false)
+        .strings_as_large_utf8(false);
+    let earlier: Vec<arrow_schema::FieldRef> = serde_arrow::schema::SchemaLike::from_type::<Nested>(options).unwrap();
+    assert_eq!(schema_of::<Nested>().unwrap().fields().to_vec(), earlier);
     assert!(schema_of::<serde_json::Value>().unwrap_err().to_string().contains("Parquet::with_schema"));
+}
+
+#[test]
+fn times_and_decimals_are_derived_and_any_other_field_can_be_declared() {
+    #[derive(Deserialize)]
+    #[allow(dead_code, reason = "only its type is used")]
+    struct Payment {
+        pair: (uuid::Uuid, chrono::DateTime<chrono::Utc>, Option<chrono::NaiveDate>),
+        local: BTreeMap<uuid::Uuid, chrono::NaiveDateTime>,
+        items: Vec<Item>,
+    }
+    #[derive(Deserialize)]
+    #[allow(dead_code, reason = "only its type is used")]
+    struct Item {
+        price: rust_decimal::Decimal,
+        tax: Option<rust_decimal::Decimal>,
+        extra: serde_json::Value,
+    }
+    let error = schema_of::<Payment>().unwrap_err().to_string();
+    assert!(error.contains(r#"declare one with column_type("items.extra", ..)"#), "{error}");
+    let schema = schema_with::<Payment>(&[("items.extra", Utf8), ("items.tax", Decimal128(9, 2))]).unwrap();
+    let leaves = schema.flattened_fields().into_iter().filter(|field| !field.data_type().is_nested());
+    let time = |zone: Option<&str>| Timestamp(TimeUnit::Microsecond, zone.map(Into::into));
+    let expected = [Utf8, time(Some("UTC")), Date32, Utf8, time(None), Decimal128(38, 18), Decimal128(9, 2), Utf8];
+    assert_eq!(Vec::from_iter(leaves.map(|field| field.data_type().clone())), expected);
+    assert!(
+        schema_with::<Item>(&[("extra", Utf8), ("typo", Utf8)]).unwrap_err().to_string().contains(r#"no field "typo""#)
+    );
 }
 
 #[test]
@@ -153,7 +199,7 @@ fn implausible_dates_and_times_are_rejected() {
         (Date64, json!([1, "0000-01-01"])),
         (Time32(TimeUnit::Second), json!([-1, 86_400, "24:00", "23:59:60", "01:00 PM", "01:02.5"])),
         (Timestamp(TimeUnit::Second, None), json!(["24-01-02T03:04:05", 1_704_164_645_000_i64])),
-        (Timestamp(TimeUnit::Nanosecond, None), json!(["9999-01-01", "2024-01-02 03:04:05.0000000001"])),
+        (Timestamp(TimeUnit::Nanosecond, None), json!(["9999-01-01", "+024-01-02", "2024-01-02 03"])),
     ] {
         for value in values.as_array().unwrap() {
             assert_eq!(stored(kind.clone(), value), Err(ErrorScope::Record), "{value}");

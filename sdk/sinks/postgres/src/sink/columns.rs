@@ -3,7 +3,7 @@
 use ratified_runtime::SinkError;
 use tokio_postgres::{Error, Row};
 
-use super::table::Table;
+use super::{encode::exact::Coercion, table::Table};
 use crate::database::{Failure, Session, identifier};
 
 /// The Rust values that a type accepts besides strings.
@@ -47,6 +47,7 @@ pub(super) struct Column {
     pub(super) cast_type: String,
     /// Of the elements, if it is an array.
     pub(super) kind: Kind,
+    pub(super) coercion: Coercion,
     /// Separates the elements, if it is an array.
     pub(super) delimiter: Option<u8>,
     pub(super) is_not_null: bool,
@@ -82,6 +83,7 @@ impl Column {
             base_type: row.try_get("base_type")?,
             cast_type: row.try_get("cast_type")?,
             kind: Kind::of(scalar, category),
+            coercion: Coercion::of(row.try_get("cast_type")?),
             delimiter,
             is_not_null: is("is_not_null")?,
             has_default: is("has_default")?,

@@ -92,6 +92,7 @@ pub(super) struct Settings {
     pub(super) keep_markers_for: Duration,
     pub(super) allows_skipped_rows: Option<bool>,
     pub(super) trusts_column_types: bool,
+    pub(super) coerces_values: bool,
     /// By table and column, a hash of the first row whose value was rejected.
     pub(super) excused_rows: Arc<Mutex<BTreeMap<(String, String), u64>>>,
     pub(super) fallback_warning: Arc<Once>,
@@ -118,6 +119,7 @@ impl Settings {
             keep_markers_for: DEFAULT_KEEP_MARKERS_FOR,
             allows_skipped_rows: None,
             trusts_column_types: false,
+            coerces_values: false,
             excused_rows: Arc::default(),
             fallback_warning: Arc::new(Once::new()),
             has_screen_failed: Arc::default(),
@@ -244,6 +246,14 @@ impl<R> PostgresSinkBuilder<R> {
     #[must_use]
     pub fn trust_column_types(mut self, trusts: bool) -> Self {
         self.settings.trusts_column_types = trusts;
+        self
+    }
+
+    /// Lets the server change the fields of serde records as it does in SQL: `numeric(10,2)` rounds, `date` drops a time,
+    /// and `timestamp` ignores an offset. By default such a record is rejected.
+    #[must_use]
+    pub fn coerce_values(mut self, coerces: bool) -> Self {
+        self.settings.coerces_values = coerces;
         self
     }
 

@@ -1,4 +1,4 @@
-//! The text of a file, which may be compressed.
+//! The text of a file, which may be compressed or in another encoding.
 
 use std::{
     fs::File,
@@ -8,31 +8,44 @@ use std::{
 };
 
 use super::{
-    compressed::{Codec, CompressedFile},
+    decoded::{Codec, DecodedFile, START_BYTES},
+    encoding::{self, Census, TextEncoding},
     watched::{CHUNK_BYTES, WatchedFile},
 };
 
 #[derive(Debug)]
 pub(super) enum Content {
     Plain(WatchedFile),
-    Compressed(CompressedFile),
+    Decoded(Box<DecodedFile>),
 }
 
 impl Content {
-    pub(super) fn open(path: &Path, follow: bool) -> io::Result<Self> {
+    pub(super) fn open(path: &Path, declared: Option<TextEncoding>, follow: bool) -> io::Result<Self> {
         let mut start = Vec::new();
-        File::open(path)?.take(4).read_to_end(&mut start)?;
-        match Codec::detect(path, &start) {
-            Some(codec) => CompressedFile::open(path, codec, follow).map(Self::Compressed),
-            None => WatchedFile::open(path).map(Self::Plain),
+        File::open(path)?.take(START_BYTES).read_to_end(&mut start)?;
+        match (Codec::detect(path, &start), encoding::to_convert(&start, declared)) {
+            (None, None) => WatchedFile::open(path).map(Self::Plain),
+            (codec, _) => Ok(Self::Decoded(Box::new(DecodedFile::open(path, codec, declared, follow)?))),
         }
+    }
+
+    /// Counts the lines of the whole file that are UTF-8 or not, before any conversion. `None` if that is pointless,
+    /// because the file is declared as UTF-8 or is UTF-16.
+    pub(super) fn census(&self, path: &Path, declared: Option<TextEncoding>) -> io::Result<Option<Census>> {
+        Ok(match self {
+            Self::Decoded(file) if file.is_truncated || file.encoding.is_some_and(encoding::is_utf16) => None,
+            Self::Decoded(file) if file.encoding.is_some() => Some(Census::of(file.decompressed()?)?),
+            _ if declared.is_some() => None,
+            Self::Decoded(file) => Some(file.census),
+            Self::Plain(_) => Some(Census::of(File::open(path)?)?),
+        })
     }
 
     /// The length of the text at the last check.
     pub(super) fn length(&self) -> u64 {
         match self {
             Self::Plain(file) => file.length(),
-            Self::Compressed(file) => file.length(),
+            Self::Decoded(file) => file.length(),
         }
     }
 
@@ -49,7 +62,7 @@ impl Content {
                 let read = file.read(offset, length, buffer)?;
                 Ok(file.is_intact(read < length && !follow)?.then_some(read))
             }
-            Self::Compressed(file) => {
+            Self::Decoded(file) => {
                 let read = file.read(offset, length, buffer)?;
                 Ok(file.is_intact(read < length)?.then_some(read))
             }
@@ -60,7 +73,7 @@ impl Content {
     pub(super) fn scan(&mut self, range: Range<u64>, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
         match self {
             Self::Plain(file) => file.scan(range, visit),
-            Self::Compressed(file) => range.clone().step_by(CHUNK_BYTES).try_for_each(|offset| {
+            Self::Decoded(file) => range.clone().step_by(CHUNK_BYTES).try_for_each(|offset| {
                 let mut chunk = Vec::new();
                 file.read(offset, (range.end - offset).min(CHUNK_BYTES as u64) as usize, &mut chunk)?;
                 visit(&chunk);

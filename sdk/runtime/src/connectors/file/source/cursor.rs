@@ -58,24 +58,24 @@ impl<R: Reader> Cursor<R> {
         to: Option<FilePosition>,
         open: impl FnOnce(Input) -> Result<R, FileSourceError> + Send + 'static,
     ) -> Result<(), Cause> {
+        let (path, tail) = (self.path.clone(), self.tail);
+        let open = move || {
+            let mut reader = open(Input::open(&path, tail)?)?;
+            to.map_or(Ok(()), |to| reader.input().seek(&to)).map(|()| reader)
+        };
         self.seek_with(to, open, |reader, to| reader.input().seek(to)).await
     }
 
+    /// `open` returns a new reader at the position, and `seek` moves an open one there.
     pub(super) async fn seek_with(
         &mut self,
         to: Option<FilePosition>,
-        open: impl FnOnce(Input) -> Result<R, FileSourceError> + Send + 'static,
+        open: impl FnOnce() -> Result<R, FileSourceError> + Send + 'static,
         seek: fn(&mut R, &FilePosition) -> Result<(), FileSourceError>,
     ) -> Result<(), Cause> {
-        let (path, tail, kept) = (self.path.clone(), self.tail, self.reader.take().filter(|_| to.is_some()));
-        let mut reader = self
-            .thread
-            .run(move || {
-                let mut reader = kept.map_or_else(|| open(Input::open(&path, tail)?), Ok)?;
-                to.map_or(Ok(()), |to| seek(&mut reader, &to))?;
-                Ok(reader)
-            })
-            .await?;
+        let kept = self.reader.take().zip(to);
+        let moved = move || kept.map_or_else(open, |(mut reader, to)| seek(&mut reader, &to).map(|()| reader));
+        let mut reader = self.thread.run(moved).await?;
         self.position = to.unwrap_or_else(|| reader.input().position());
         self.length = self.reader.insert(reader).input().length();
         Ok(())
@@ -125,7 +125,8 @@ macro_rules! cursor_methods {
         }
 
         fn lag_probe(&self) -> Option<std::sync::Arc<dyn $crate::job::LagProbe<FilePosition>>> {
-            Some(std::sync::Arc::new($crate::connectors::file::source::relocate::FileLag(self.cursor.path.clone())))
+            let (path, encoding) = (self.cursor.path.clone(), self.cursor.tail.encoding);
+            Some(std::sync::Arc::new($crate::connectors::file::source::relocate::FileLag(path, encoding)))
         }
 
         fn describe(&self, position: &FilePosition) -> String {
@@ -137,7 +138,7 @@ pub(super) use cursor_methods;
 
 /// Reads a batch, and returns the position after its last record. Each `step` appends up to the given number of records
 /// and stops directly after the last; it appends none at the end of the file.
-pub(super) fn fill<R: Reader, T>(
+pub(super) fn fill<R: Reader + ?Sized, T>(
     reader: &mut R,
     start: FilePosition,
     max_records: usize,
@@ -145,7 +146,7 @@ pub(super) fn fill<R: Reader, T>(
 ) -> Result<(Vec<T>, FilePosition), FileSourceError> {
     let (mut records, mut position) = (Vec::with_capacity(max_records.min(4096)), start);
     reader.input().poll();
-    while records.len() < max_records && position.offset.saturating_sub(start.offset) < MAX_BATCH_BYTES {
+    while records.len() < max_records && position.offset.abs_diff(start.offset) < MAX_BATCH_BYTES {
         let before = records.len();
         step(reader, max_records - before, &mut records)?;
         if records.len() == before {

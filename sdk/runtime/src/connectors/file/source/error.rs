@@ -39,6 +39,15 @@ pub enum FileSourceError {
         /// How to convert it.
         advice: &'static str,
     },
+    /// Much of the file is not in the expected encoding.
+    #[error("{}: {why}", path.display())]
+    #[non_exhaustive]
+    Encoding {
+        /// The file.
+        path: PathBuf,
+        /// The cause and the remedy.
+        why: &'static str,
+    },
     /// The file was edited, truncated or replaced, during a run or between runs.
     #[error("{}: the file changed after its first {} bytes ({} lines) were read, and only appends are allowed; restore it, or read the new file under a new client name", path.display(), at.offset, at.lines)]
     Changed {
@@ -62,7 +71,7 @@ pub enum FileSourceError {
         path: PathBuf,
     },
     /// The header lacks a required column.
-    #[error("{}: the header has no column {column:?}; it has {found}. Fix the header, or set rename_column, delimiter or skip_lines", path.display())]
+    #[error("{}: the header has no column {column:?}; it has {found}. Fix the header, or set rename_column, delimiter or skip_lines. If the file has no header, set has_header(false)", path.display())]
     Column {
         /// The file.
         path: PathBuf,
@@ -110,9 +119,18 @@ pub enum FileSourceError {
         line: u64,
     },
     /// A file of a directory was overwritten with other content after it was read.
-    #[error("{}: the file changed after {lines} lines were read, and only appends are allowed; restore it, or give it a new name to read it from the start", path.display())]
+    #[error("{}: the file changed after {lines} lines were read, and only appends are allowed. If it was truncated, any lines after those are lost. Restore it, give it a new name to read it from the start, or set on_rewrite(OnRewrite::ReadAgain) if each version is a new delivery", path.display())]
     #[non_exhaustive]
     Replaced {
+        /// The file.
+        path: PathBuf,
+        /// The number of lines that had been read.
+        lines: u64,
+    },
+    /// A file of a directory was replaced by one with the same first records, which may or may not be new.
+    #[error("{}: the file was replaced after {lines} lines were read, by one that starts with the same records. If all its records are new, give it a new name or set on_rewrite(OnRewrite::ReadAgain). If it is a longer copy, set on_rewrite(OnRewrite::Resume). If it was edited, restore it", path.display())]
+    #[non_exhaustive]
+    Redelivered {
         /// The file.
         path: PathBuf,
         /// The number of lines that had been read.
@@ -154,6 +172,23 @@ impl FileSourceError {
             }
             Self::Grown { .. } => Cause::new(self).with_remedy("To continue at another line, use `seek --to LINE`"),
             _ => Cause::new(self),
+        }
+    }
+
+    /// Whether the path no longer holds the content that was read, which may have moved elsewhere.
+    pub(super) fn is_moved(&self) -> bool {
+        matches!(self, Self::Changed { .. })
+            || matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
+    }
+
+    /// Whether one file's content or permissions are at fault, so that other files can be read.
+    pub(super) fn is_of_one_file(&self) -> bool {
+        match self {
+            Self::Io { source, .. } => {
+                source.raw_os_error().is_none() || source.kind() == io::ErrorKind::PermissionDenied
+            }
+            Self::Changed { .. } | Self::Removed { .. } | Self::Index { .. } | Self::Interrupted { .. } => false,
+            _ => true,
         }
     }
 

@@ -6,6 +6,7 @@ use super::FileSourceError;
 
 const UNPACK: &str = "unpack it first";
 const TO_UTF8: &str = "convert it to UTF-8 first, with iconv for example";
+const UNMARKED: &str = "convert it to UTF-8 first, or set encoding to utf-16le or utf-16be";
 
 /// How such a file begins, and what it is. The longer of two with the same start comes first.
 const FORMATS: [(&[u8], &str, &str); 11] = [
@@ -39,7 +40,7 @@ pub(super) fn check(path: &Path, start: &[u8]) -> Result<(), FileSourceError> {
 fn unmarked_utf16(start: &[u8]) -> Option<(&'static str, &'static str)> {
     let chars = start.get(..2 * UTF16_CHARS)?.as_chunks::<2>().0;
     if chars.iter().all(|[first, second]| *first != 0 && *second == 0) {
-        return Some(("UTF-16 (little-endian)", TO_UTF8));
+        return Some(("UTF-16 (little-endian)", UNMARKED));
     }
-    chars.iter().all(|[first, second]| *first == 0 && *second != 0).then_some(("UTF-16 (big-endian)", TO_UTF8))
+    chars.iter().all(|[first, second]| *first == 0 && *second != 0).then_some(("UTF-16 (big-endian)", UNMARKED))
 }

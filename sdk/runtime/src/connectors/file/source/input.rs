@@ -1,22 +1,28 @@
 //! Buffered bytes of a file, with the position of those consumed.
 
-use std::{collections::BTreeSet, fs, path::Path, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashSet},
+    fs,
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
 
 use memchr::{memchr, memchr2, memchr2_iter};
 
 use super::{
-    FilePosition, FileSourceError,
+    FilePosition, FileSourceError, TextEncoding,
     content::Content,
     error::failed,
     format,
     run::{Accepted, Run},
-    watched::{CHUNK_BYTES, PROGRESS_BYTES, Prefix},
+    watched::{CHUNK_BYTES, PROGRESS_BYTES, Prefix, Stamp},
 };
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const MAX_EARLY_ENDS: usize = 16 * 1024;
 
-/// How the end of the file is treated.
+/// How a file is decoded, and how its end is treated.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Tail {
     pub(super) follow: bool,
@@ -25,6 +31,29 @@ pub(super) struct Tail {
     pub(super) settle: Duration,
     /// The file is opened again if it has grown, so an incomplete line is not an error.
     pub(super) is_revisited: bool,
+    pub(super) encoding: Option<TextEncoding>,
+}
+
+impl Tail {
+    /// Whether a file is an edited version of its backup, rather than a log that was rotated: most of its first lines are
+    /// in both. A file that is declared to grow is taken for a log.
+    pub(super) fn is_edit(self, path: &Path, backup: &Path) -> bool {
+        if self.follow || self.require_line_end {
+            return false;
+        }
+        let (Ok(file), Ok(backup)) = (Input::open(path, self), Input::open(backup, self)) else { return false };
+        let lines = |input: &'_ Input| {
+            input
+                .ahead()
+                .split(|byte| *byte == b'\n')
+                .skip(1)
+                .filter(|line| !line.is_empty())
+                .map(crc32fast::hash)
+                .collect::<Vec<_>>()
+        };
+        let (lines, old) = (lines(&file), lines(&backup).into_iter().collect::<HashSet<_>>());
+        2 * lines.iter().filter(|line| old.contains(line)).count() > lines.len()
+    }
 }
 
 /// Counts line ends across chunks; `\r\n` is one.
@@ -81,7 +110,7 @@ impl Input {
         let mut input = Self {
             path: path.into(),
             limit: None,
-            file: Content::open(path, tail.follow).map_err(failed(path))?,
+            file: Content::open(path, tail.encoding, tail.follow).map_err(failed(path))?,
             tail,
             buffer: Vec::new(),
             start: 0,
@@ -162,8 +191,59 @@ impl Input {
         self.taken.length >= self.length() && !self.is_truncated()
     }
 
-    fn is_truncated(&self) -> bool {
-        matches!(&self.file, Content::Compressed(file) if file.is_truncated)
+    pub(super) fn is_truncated(&self) -> bool {
+        matches!(&self.file, Content::Decoded(file) if file.is_truncated)
+    }
+
+    pub(super) fn is_compressed(&self) -> bool {
+        matches!(&self.file, Content::Decoded(file) if file.codec.is_some())
+    }
+
+    /// The file's metadata at the last check.
+    pub(super) fn stamp(&self) -> Stamp {
+        match &self.file {
+            Content::Plain(file) => file.stamp(),
+            Content::Decoded(file) => file.stamp(),
+        }
+    }
+
+    /// Rejects a file that is evidently in another encoding, so that none of it is committed. Call it at the start.
+    pub(super) fn check_encoding(&mut self) -> Result<(), FileSourceError> {
+        let is_marked = self.text_start > 0;
+        let census = if is_marked {
+            None
+        } else {
+            self.file.census(&self.path, self.tail.encoding).map_err(failed(&self.path))?
+        };
+        let why = match (census, self.tail.encoding) {
+            (Some(census), None) if census.is_legacy() => {
+                "this is not UTF-8 text, but another encoding such as Windows-1252; set encoding, or convert the file with \
+                 iconv. If only some lines are damaged, set encoding to UTF-8"
+            }
+            (Some(census), Some(_)) if census.is_utf8() => {
+                "this is UTF-8 text, but the source declares another encoding; remove that setting, or give the file a \
+                 byte order mark"
+            }
+            _ => return Ok(()),
+        };
+        Err(FileSourceError::Encoding { path: self.path().to_owned(), why })
+    }
+
+    /// The checksum of the next line that is not empty, or of its start if it is long. `None` if it is incomplete.
+    pub(super) fn first_line(&mut self) -> Option<u32> {
+        const MAX_BYTES: usize = 1024;
+        while self.ahead().len() < 2 * MAX_BYTES && self.more().ok()? {}
+        let text = self.ahead().trim_ascii_start();
+        let length = memchr2(b'\n', b'\r', text).unwrap_or(usize::MAX).min(MAX_BYTES);
+        text.get(..length).map(crc32fast::hash)
+    }
+
+    /// Consumes the rest of the file, and returns its end.
+    pub(super) fn skip_all(&mut self) -> Result<FilePosition, FileSourceError> {
+        while self.peek()?.is_some() {
+            self.take(self.ahead().len());
+        }
+        Ok(self.position())
     }
 
     /// Hides everything from an offset on, and returns the previous limit.
@@ -300,8 +380,12 @@ impl Input {
         if self.limit.is_some() || self.tail.follow || self.tail.require_line_end {
             return Ok(self.limit.is_some());
         }
-        let Content::Plain(file) = &self.file else { return Ok(true) };
-        match file.has_grown(self.tail.settle).map_err(failed(&self.path))? {
+        let has_grown = match &self.file {
+            Content::Decoded(file) if file.codec.is_some() => return Ok(true),
+            Content::Decoded(file) => file.has_grown(self.tail.settle),
+            Content::Plain(file) => file.has_grown(self.tail.settle),
+        };
+        match has_grown.map_err(failed(&self.path))? {
             true if !self.tail.is_revisited => Err(FileSourceError::StillWritten { path: self.path().to_owned() }),
             has_grown => Ok(!has_grown),
         }

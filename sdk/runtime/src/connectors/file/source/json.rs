@@ -5,10 +5,11 @@ use std::{marker::PhantomData, path::PathBuf};
 use async_trait::async_trait;
 use serde::de::DeserializeOwned;
 
-use super::{FileSource, LineSource, record::file_record_methods};
+use super::{FileSource, LineSource, TextEncoding, record::file_record_methods};
 use crate::{
     beginning::beginning,
     job::{JobError, JobSource, Runner},
+    value::{Json, LongNumbers, from_json},
 };
 
 /// serde's message may repeat a whole value.
@@ -34,6 +35,12 @@ impl<T> JsonLinesSource<T> {
         Self { lines: self.lines.max_line_bytes(bytes), ..self }
     }
 
+    /// See [`LineSource::encoding`].
+    #[must_use]
+    pub fn encoding(self, encoding: TextEncoding) -> Self {
+        Self { lines: self.lines.encoding(encoding), ..self }
+    }
+
     /// See [`LineSource::follow`].
     #[must_use]
     pub fn follow(self, follow: bool) -> Self {
@@ -48,15 +55,20 @@ impl<T> JsonLinesSource<T> {
 }
 
 fn parse<T: DeserializeOwned>(line: &str) -> Result<T, String> {
-    serde_json::from_str(line).map_err(|error| {
+    from_json(line).map_err(|error| {
         // Tracking the path is slow, so it is done only for a line that has failed.
-        let tracked = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_str(line));
-        let reason = match tracked.err().filter(|_| error.is_data()) {
-            Some(error) => error.to_string(),
+        let plain = || serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_str(line)).err();
+        let exact = || serde_path_to_error::deserialize::<_, T>(Json::new(line, &LongNumbers::default())).err();
+        let reason = match error.is_data().then(|| plain().or_else(exact)).flatten() {
+            Some(tracked) => at_path(tracked.path(), &error),
             None => format!("invalid JSON: {error}"),
         };
         beginning(&reason, MAX_REASON_BYTES).replace(" at line 1 column ", " at column ")
     })
+}
+
+fn at_path(path: &serde_path_to_error::Path, error: &serde_json::Error) -> String {
+    if path.iter().next().is_some() { format!("{path}: {error}") } else { error.to_string() }
 }
 
 impl<T: DeserializeOwned + 'static> From<JsonLinesSource<T>> for FileSource<T> {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    FilePosition, FileRecord, FileSourceError, MAX_BAD_BYTES,
+    FilePosition, FileRecord, FileSourceError, MAX_BAD_BYTES, TextEncoding,
     cursor::fill,
     error::failed,
     input::{Input, Tail},
@@ -18,13 +18,15 @@ use crate::{error::Cause, job::DeadLetter};
 pub(super) async fn parse<T: Send + 'static>(
     format: Format<T>,
     origin: PathBuf,
+    encoding: Option<TextEncoding>,
     letter: &DeadLetter,
 ) -> Result<FileRecord<T>, Cause> {
     let content = letter.bytes()?;
     if content.len() == MAX_BAD_BYTES {
         return Err(Cause::invalid_record("its content was cut short; paste the whole record from the input"));
     }
-    let decoded = tokio::task::spawn_blocking(move || decode(&format, &origin, &content)).await.map_err(Cause::new)?;
+    let decoded =
+        tokio::task::spawn_blocking(move || decode(&format, &origin, encoding, &content)).await.map_err(Cause::new)?;
     let records = decoded.map_err(Cause::invalid_record)?;
     let count = if records.is_empty() { "no record" } else { "more than one record" };
     let [record] =
@@ -35,13 +37,14 @@ pub(super) async fn parse<T: Send + 'static>(
 fn decode<T: 'static>(
     format: &Format<T>,
     origin: &Path,
+    encoding: Option<TextEncoding>,
     content: &[u8],
 ) -> Result<Vec<FileRecord<T>>, FileSourceError> {
     let mut file = tempfile::NamedTempFile::new().map_err(failed(&std::env::temp_dir()))?;
     let (path, tail) = (file.path().to_owned(), Tail::default());
     let empty = format(Input::open(&path, tail)?).ok().filter(|decoder| !decoder.has_header());
-    let mut decoder = empty.map_or_else(|| format(Input::open(origin, tail)?), Ok)?;
-    if decoder.has_header() && decoder.input().position().lines == 0 {
+    let mut decoder = empty.map_or_else(|| format(Input::open(origin, Tail { encoding, ..tail })?), Ok)?;
+    if decoder.lacks_header() {
         return Err(FileSourceError::Header {
             path: origin.to_owned(),
             line: 1,

@@ -10,6 +10,7 @@ use thiserror::Error;
 
 use super::{
     DEFAULT_MAX_LINE_BYTES, FilePosition, FileRecord, FileSource, FileSourceError, LineReader, MAX_BAD_BYTES, RawLine,
+    TextEncoding,
     cursor::{Cursor, Reader, cursor_methods},
     input::Input,
     record::{Origin, file_record_methods},
@@ -89,6 +90,13 @@ impl LineSource {
     #[must_use]
     pub fn skip_blank_lines(mut self, skip: bool) -> Self {
         self.skip_blank_lines = skip;
+        self
+    }
+
+    /// Sets the file's encoding. A byte order mark overrides it. Default: UTF-8.
+    #[must_use]
+    pub fn encoding(mut self, encoding: TextEncoding) -> Self {
+        self.cursor.tail.encoding = Some(encoding);
         self
     }
 

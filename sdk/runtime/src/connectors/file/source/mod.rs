@@ -1,14 +1,15 @@
-//! File sources: lines, JSON Lines and CSV with a header, from one file or a directory.
+//! File sources: lines, JSON Lines and CSV, from one file or a directory.
 //!
-//! The input is a regular UTF-8 file that changes only by appends. A position carries the checksum of all bytes before it,
+//! The input is a regular text file that changes only by appends and rotation. A position carries the checksum of all bytes before it,
 //! so a resumed job rereads them and stops if they differ. Records never depend on where reading began.
 
-mod compressed;
 mod content;
 #[cfg(feature = "csv")]
 pub(crate) mod csv;
 mod cursor;
+mod decoded;
 mod directory;
+mod encoding;
 mod error;
 mod format;
 mod input;
@@ -16,9 +17,11 @@ mod json;
 mod letter;
 mod line_source;
 mod lines;
+mod log;
 mod position;
 mod record;
 mod relocate;
+mod rotated;
 mod run;
 #[cfg(test)]
 mod tests;
@@ -27,7 +30,8 @@ mod typed;
 mod watched;
 
 pub use self::{
-    directory::{DirectoryPosition, DirectorySource},
+    directory::{DirectoryPosition, DirectorySource, OnRewrite},
+    encoding::{TextEncoding, UnknownEncoding},
     error::FileSourceError,
     json::JsonLinesSource,
     line_source::{BadLine, Line, LineFault, LineSource},

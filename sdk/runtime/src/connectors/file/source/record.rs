@@ -50,6 +50,12 @@ impl<T> FileRecord<T> {
         Self { value: value.map_err(Into::into), line, origin, span }
     }
 
+    /// Stands for the rest of a file that cannot be read.
+    pub(super) fn set_aside(path: &Path, line: u64, error: &str) -> Self {
+        let reason = format!("the file is set aside from this line on, until it changes: {error}");
+        Self { value: Err(reason.into()), line, origin: Origin(Arc::new((path.into(), OnceLock::new()))), span: 0..0 }
+    }
+
     /// The parsed value, unless the record is unreadable.
     pub fn value(&self) -> Option<&T> {
         self.value.as_ref().ok()

@@ -9,8 +9,9 @@ use std::{
 use async_trait::async_trait;
 
 use super::{
-    FilePosition, FileSourceError,
+    FilePosition, FileSourceError, TextEncoding,
     cursor::fill,
+    encoding::to_convert,
     input::{Input, Tail},
     thread::FileThread,
     typed::Format,
@@ -108,25 +109,28 @@ impl<T: 'static> Located<T> {
     }
 }
 
-pub(super) struct FileLag(pub(super) PathBuf);
+pub(super) struct FileLag(pub(super) PathBuf, pub(super) Option<TextEncoding>);
 
 #[async_trait]
 impl LagProbe<FilePosition> for FileLag {
     async fn lag(&self, committed: Option<&FilePosition>) -> Result<SourceProgress, Cause> {
         let (path, offset) = (self.0.clone(), committed.map_or(0, |committed| committed.offset));
-        let lag = tokio::task::spawn_blocking(move || unread_bytes(&path, offset)).await.map_err(Cause::new)?;
+        let encoding = self.1;
+        let lag =
+            tokio::task::spawn_blocking(move || unread_bytes(&path, offset, encoding)).await.map_err(Cause::new)?;
         Ok(SourceProgress::default().lag_bytes(lag.map_err(|error| Cause::new(super::error::failed(&self.0)(error)))?))
     }
 }
 
-/// `None` for a compressed file. Blank lines at the end are no lag, since a position ends with the last record.
-fn unread_bytes(path: &Path, offset: u64) -> io::Result<Option<u64>> {
+/// `None` for a compressed or converted file. Blank lines at the end are no lag, since a position ends with the last record.
+fn unread_bytes(path: &Path, offset: u64, encoding: Option<TextEncoding>) -> io::Result<Option<u64>> {
     let (metadata, mut start, mut rest) = (fs::metadata(path)?, [0; 2], Vec::new());
     if !metadata.is_file() {
         return Ok(None);
     }
     let mut file = File::open(path)?;
-    if file.read(&mut start)? == start.len() && COMPRESSED.contains(&start) {
+    if file.read(&mut start)? == start.len() && (COMPRESSED.contains(&start) || to_convert(&start, encoding).is_some())
+    {
         return Ok(None);
     }
     file.seek(SeekFrom::Start(offset))?;

@@ -14,6 +14,7 @@ use super::{
     cursor::{Cursor, Reader, fill},
     input::{Input, Tail},
     letter,
+    log::{FirstFile, Log},
     record::file_record_methods,
     relocate::Located,
 };
@@ -29,9 +30,34 @@ pub(super) trait Decode<T>: Reader {
     /// Appends 1 to `max` records and stops directly after the last. Appends none at the end of the file.
     fn decode(&mut self, max: usize, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError>;
 
-    /// Whether records can be read only after the file's header.
+    /// Whether records can be read only after the start of their file, which has their names or their delimiter.
     fn has_header(&self) -> bool {
         false
+    }
+
+    /// Whether that start has not been written yet.
+    fn lacks_header(&self) -> bool {
+        false
+    }
+
+    /// Moves to a position. If that follows half a line that was unreadable and has since been completed, moves to the
+    /// start of that line: only a dead letter was written for it.
+    fn resume(&mut self, to: &FilePosition) -> Result<(), FileSourceError> {
+        let grown = match self.input().seek(to) {
+            Err(grown @ FileSourceError::Grown { .. }) => grown,
+            result => return result,
+        };
+        let (mut at, mut unreadable) = (FilePosition::default(), None);
+        self.input().seek(&at)?;
+        let limit = self.input().end_at(Some(to.offset));
+        while let (records, end) = fill(self, at, 1, |decoder, max, out| decoder.decode(max, out))?
+            && let Some(record) = records.first()
+        {
+            (unreadable, at) = (record.value().is_none().then_some(at), end);
+        }
+        self.input().end_at(limit);
+        self.input().forget_early_ends();
+        self.input().seek(&unreadable.filter(|_| at.offset == to.offset).ok_or(grown)?)
     }
 }
 
@@ -44,40 +70,22 @@ impl<T: 'static> Reader for Decoder<T> {
     }
 }
 
-/// Moves to a position. If that follows half a line that was unreadable and has since been completed, moves to the start
-/// of that line: only a dead letter was written for it.
-pub(super) fn resume<T: 'static>(decoder: &mut Decoder<T>, to: &FilePosition) -> Result<(), FileSourceError> {
-    let grown = match decoder.input().seek(to) {
-        Err(grown @ FileSourceError::Grown { .. }) => grown,
-        result => return result,
-    };
-    let (mut at, mut unreadable) = (FilePosition::default(), None);
-    decoder.input().seek(&at)?;
-    let limit = decoder.input().end_at(Some(to.offset));
-    while let (records, end) = fill(decoder, at, 1, |decoder, max, out| decoder.decode(max, out))?
-        && let Some(record) = records.first()
-    {
-        (unreadable, at) = (record.value().is_none().then_some(at), end);
-    }
-    decoder.input().end_at(limit);
-    decoder.input().forget_early_ends();
-    decoder.input().seek(&unreadable.filter(|_| at.offset == to.offset).ok_or(grown)?)
-}
-
 /// A file whose records keep their original content, converted from a `CsvSource`, a
 /// [`JsonLinesSource`](super::JsonLinesSource) or a [`LineSource`](super::LineSource). `Job::named` converts them itself.
 ///
-/// A last line without a line end is read only after the file has been unchanged for a second.
+/// A last line without a line end is read only after the file has been unchanged for a second. If the file is rotated
+/// to a name such as `app.log.1` or `app.log-20240304.gz`, reading continues there and then in the new file.
 pub struct FileSource<T> {
     pub(super) cursor: Cursor<Decoder<T>>,
     pub(super) format: Format<T>,
+    first_file: FirstFile,
 }
 
 impl<T: 'static> FileSource<T> {
     pub(super) fn new(path: PathBuf, tail: Tail, format: Format<T>) -> Self {
         let mut cursor = Cursor::new(path);
         cursor.tail = Tail { settle: SETTLE_TIME, ..tail };
-        Self { cursor, format }
+        Self { cursor, format, first_file: FirstFile::default() }
     }
 
     /// The file's path.
@@ -98,8 +106,9 @@ impl<T: Send + 'static> Source for FileSource<T> {
     type Position = FilePosition;
 
     async fn seek(&mut self, position: Option<&FilePosition>) -> Result<(), Cause> {
-        let format = self.format.clone();
-        self.cursor.seek_with(position.copied(), move |input| format(input), resume).await
+        let (path, tail, to) = (self.cursor.path.clone(), self.cursor.tail, position.copied());
+        let log = Log { path, tail, format: self.format.clone(), first_file: self.first_file.clone() };
+        self.cursor.seek_with(to, move || log.open(to), |decoder, to| decoder.resume(to)).await
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
@@ -116,7 +125,7 @@ impl<T: Send + 'static> Source for FileSource<T> {
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {
-        letter::parse(self.format.clone(), self.cursor.path.clone(), letter).await
+        letter::parse(self.format.clone(), self.cursor.path.clone(), self.cursor.tail.encoding, letter).await
     }
 
     super::cursor::cursor_methods!();

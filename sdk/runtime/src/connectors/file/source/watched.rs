@@ -23,7 +23,7 @@ const CLOCK_TICK: Duration = Duration::from_millis(20);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stamp {
     length: u64,
-    modified: Option<SystemTime>,
+    pub(super) modified: Option<SystemTime>,
     inode: (u64, u64),
     /// Unlike `modified`, `cp -p` and `rsync` cannot preserve this.
     changed: (i64, i64),
@@ -116,6 +116,10 @@ impl WatchedFile {
     /// The length at the last check.
     pub(super) fn length(&self) -> u64 {
         self.stamp.length
+    }
+
+    pub(super) fn stamp(&self) -> Stamp {
+        self.stamp
     }
 
     /// Whether the file has grown since it was opened. Waits until its last write is `settle` old.

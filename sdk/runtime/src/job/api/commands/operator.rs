@@ -77,7 +77,8 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
     ) -> Result<bool, JobError> {
         let name = splits.name.clone();
         let mut parts = Vec::new();
-        for (source, split) in sources {
+        for (mut source, split) in sources {
+            source.exclude(&splits.own_files());
             let client = split.as_ref().map_or(&name, |split| &split.client).clone();
             parts.push(Part { client, split, source: Some(source), found: Inspection::default() });
         }

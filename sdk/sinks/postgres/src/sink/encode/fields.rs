@@ -55,7 +55,7 @@ impl Fields {
             self.row.push(b'\t');
         }
         self.order.push(index);
-        let written = Cell::new(&mut self.row, column.kind, column.delimiter).write(value);
+        let written = Cell::new(&mut self.row, column.kind, column.delimiter).checking(column.coercion).write(value);
         written.map_err(|problem| in_field(problem, column, is_type::<T, serde_json::Value>()))
     }
 

@@ -1,5 +1,6 @@
 //! Turns a record into a row, and chooses its target.
 
+pub(super) mod exact;
 mod fields;
 mod layouts;
 mod value;
@@ -76,7 +77,13 @@ impl<R: 'static> Encoder<R> {
         }
         let mut targets = Targets::find(session, settings, &tables).await?;
         let fields = match tables.first().filter(|_| settings.maps_by_name()) {
-            Some(table) => Fields::new(Column::read_all(session, table).await?, table.key.clone()),
+            Some(table) => {
+                let mut columns = Column::read_all(session, table).await?;
+                if settings.coerces_values {
+                    columns.iter_mut().for_each(|column| column.coercion = exact::Coercion::None);
+                }
+                Fields::new(columns, table.key.clone())
+            }
             None => Fields::default(),
         };
         let mut encoder = Self { mapping, tables, deletes, fields, layouts: Layouts::default() };

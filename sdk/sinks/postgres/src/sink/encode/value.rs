@@ -8,13 +8,14 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use ratified_runtime::author::json_line;
+use ratified_runtime::{author::json_line, value::is_rounded_float};
 use serde::{
     Serialize, Serializer,
     de::DeserializeOwned,
     ser::{Error as _, Impossible, SerializeSeq, SerializeTuple},
 };
 
+use super::exact::Coercion;
 use crate::sink::{columns::Kind, text};
 
 const JULIAN_DAY_OF_1970: u64 = 2_440_588;
@@ -66,12 +67,29 @@ pub(super) struct Cell<'a> {
     /// Set if the column is an array.
     delimiter: Option<u8>,
     is_element: bool,
+    coercion: Coercion,
 }
 
 impl<'a> Cell<'a> {
     #[inline]
     pub(super) fn new(out: &'a mut Vec<u8>, kind: Kind, delimiter: Option<u8>) -> Self {
-        Self { out, kind, delimiter, is_element: false }
+        Self { out, kind, delimiter, is_element: false, coercion: Coercion::None }
+    }
+
+    /// Rejects the values that this coercion would change.
+    #[inline]
+    pub(super) fn checking(self, coercion: Coercion) -> Self {
+        Self { coercion, ..self }
+    }
+
+    #[inline]
+    fn check(&self, text: &str) -> Result<(), Problem> {
+        let Some(change) = self.coercion.change(text).filter(|_| self.delimiter.is_some() == self.is_element) else {
+            return Ok(());
+        };
+        Err(Problem::Invalid(format!(
+            "the column cannot hold {text:.100}, and would {change}; change the value or the column, or set coerce_values(true)"
+        )))
     }
 
     /// The kind of this value. A whole array may be given as a string, but as no other scalar.
@@ -133,15 +151,30 @@ impl<'a> Cell<'a> {
         if !matches!(self.kind(), Kind::Integer | Kind::Number | Kind::Text) {
             return Err(Problem::Unexpected("an integer"));
         }
-        self.out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
+        let mut buffer = itoa::Buffer::new();
+        let text = buffer.format(value);
+        self.check(text)?;
+        self.out.extend_from_slice(text.as_bytes());
         Ok(())
     }
 
-    fn float(&mut self, value: impl Display) -> Result<(), Problem> {
-        match self.kind() {
-            Kind::Number | Kind::Text => write!(self.out, "{value}").map_err(Problem::custom),
-            _ => Err(Problem::Unexpected("a floating-point number")),
+    fn float(&mut self, value: impl Display + Into<f64> + Copy) -> Result<(), Problem> {
+        if !matches!(self.kind(), Kind::Number | Kind::Text) {
+            return Err(Problem::Unexpected("a floating-point number"));
         }
+        let (start, wide) = (self.out.len(), value.into());
+        write!(self.out, "{value}").map_err(Problem::custom)?;
+        if !matches!(self.coercion, Coercion::Numeric(_)) {
+            return Ok(());
+        }
+        if is_rounded_float(wide) {
+            return Err(Problem::Invalid(format!("the float {value} has lost digits; use a decimal type or a string")));
+        }
+        // Arithmetic leaves noise after 15 digits, as in 0.1 + 0.2.
+        let text = str::from_utf8(self.out.get(start..).unwrap_or_default()).unwrap_or_default();
+        self.check(text).or_else(|changed| {
+            if wide.abs() < 1e9 { self.check(&format!("{wide:.14e}")).map_err(|_| changed) } else { Err(changed) }
+        })
     }
 }
 
@@ -197,7 +230,7 @@ impl<'a> Serializer for &'a mut Cell<'_> {
         match self.kind() {
             Kind::Json => Err(Problem::Unexpected("a string")),
             Kind::Bytes => self.serialize_bytes(value.as_bytes()),
-            _ => self.text(value.as_bytes()),
+            _ => self.check(value).and_then(|()| self.text(value.as_bytes())),
         }
     }
 
@@ -248,7 +281,10 @@ impl<'a> Serializer for &'a mut Cell<'_> {
         }
         self.out.push(b'{');
         Ok(Array {
-            element: Cell { is_element: true, ..Cell::new(self.out, self.kind, self.delimiter) },
+            element: Cell {
+                is_element: true,
+                ..Cell::new(self.out, self.kind, self.delimiter).checking(self.coercion)
+            },
             separator: None,
         })
     }

@@ -12,6 +12,9 @@ use super::{
 use crate::connectors::file::source::{FilePosition, FileSourceError, input::Input};
 
 const SAMPLE_ROWS: usize = 20;
+/// A preamble is recognized within this many rows.
+const PREAMBLE_ROWS: usize = 100;
+const MAX_SAMPLE_BYTES: u64 = 1024 * 1024;
 const OTHER_DELIMITERS: [u8; 3] = [b'\t', b';', b'|'];
 
 #[derive(Debug)]
@@ -31,6 +34,14 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
+    fn of(records: &Records, line: u64, end: FilePosition) -> Self {
+        Self {
+            line,
+            end,
+            cells: records.fields.iter().map(|cell| String::from_utf8_lossy(cell).into_owned()).collect(),
+        }
+    }
+
     pub(super) fn filled(&self) -> usize {
         self.cells.iter().filter(|cell| !cell.trim().is_empty()).count()
     }
@@ -51,6 +62,7 @@ struct Search<'a> {
     start: FilePosition,
     settings: &'a Settings,
     expected: Expected<'a>,
+    shape: Shape,
 }
 
 /// Reads from the start of the file to the end of the header. `None` if there is no header yet.
@@ -68,7 +80,7 @@ pub(super) fn read(input: &mut Input, settings: &Settings, shape: Shape) -> Resu
     }
     let delimiter = settings.delimiter.or(declared_delimiter(input)?);
     let start = input.position();
-    Search { input, start, settings, expected: Expected::new(settings, shape) }.run(delimiter)
+    Search { input, start, settings, expected: Expected::new(settings, shape), shape }.run(delimiter)
 }
 
 /// Consumes Excel's `sep=;` line.
@@ -80,6 +92,9 @@ fn declared_delimiter(input: &mut Input) -> Result<Option<u8>, FileSourceError> 
 
 impl Search<'_> {
     fn run(&mut self, configured: Option<u8>) -> Result<Option<Header>, FileSourceError> {
+        if self.settings.has_header == Some(false) {
+            return self.without_header(configured);
+        }
         if self.settings.infer_header && self.expected.count() == 0 {
             return self.infer(configured);
         }
@@ -111,7 +126,83 @@ impl Search<'_> {
         if !is_known {
             self.check_title(&sample.rows)?;
         }
+        if self.expected.count() == 0 {
+            self.check_table(first.line, delimiter)?;
+        }
         self.accept(first, delimiter, self.is_padded(first))
+    }
+
+    /// Binds the declared names to the columns of the first rows.
+    fn without_header(&mut self, configured: Option<u8>) -> Result<Option<Header>, FileSourceError> {
+        let fields = || self.shape.fields().iter().map(|&field| field.to_owned()).collect();
+        let mut names =
+            if self.settings.column_names.is_empty() { fields() } else { self.settings.column_names.clone() };
+        let mut best = (b',', 0, 0);
+        for delimiter in configured.map_or([b',', b'\t', b';', b'|'].to_vec(), |configured| vec![configured]) {
+            let (width, rows) = infer::usual_width(&self.rows(delimiter, SAMPLE_ROWS)?);
+            let rank = |width, rows| (width == names.len(), width > 1, rows);
+            if best.1 == 0 || rank(width, rows) > rank(best.1, best.2) {
+                best = (delimiter, width, rows);
+            }
+        }
+        self.input.seek(&self.start)?;
+        let ((delimiter, width, _), line) = (best, self.start.lines + 1);
+        if width == 0 && (self.input.tail.follow || self.input.ahead().trim_ascii().is_empty()) {
+            return Ok(None);
+        }
+        if delimiter == b';' && configured.is_none() && !self.settings.infer_header {
+            let why = "its columns appear to be separated by ';'; set delimiter(b';'), and decimal_comma(true) if 1,5 means 1.5";
+            return Err(unusable(self.input.path(), line, why));
+        }
+        if names.is_empty() {
+            names = (1..=width).map(|number| format!("column_{number}")).collect();
+        } else if width != names.len() && width > 0 {
+            let (count, listed) = (names.len(), columns::list(names.iter()));
+            let why = format!(
+                "the rows have {width} columns, but there are {count} names ({listed}); set column_names or delimiter"
+            );
+            return Err(unusable(self.input.path(), line, &why));
+        }
+        if self.rows(delimiter, 1)?.first().is_some_and(|row| row.cells == names) {
+            return Err(unusable(self.input.path(), line, "it is a header, but none is expected; set skip_lines(1)"));
+        }
+        self.accept(&Candidate { line, end: self.start, cells: names }, delimiter, false)
+    }
+
+    /// Rejects a header that is evidently data, or the start of a preamble above the real table.
+    fn check_table(&mut self, line: u64, delimiter: u8) -> Result<(), FileSourceError> {
+        if self.settings.skip_lines.is_some() {
+            return Ok(());
+        }
+        let mut rows = self.rows(delimiter, PREAMBLE_ROWS)?;
+        rows.retain(|row| row.line >= line);
+        let why = if let Some(below) = infer::line_below_preamble(&rows) {
+            format!(
+                "it looks like a title; set skip_lines({}) if the header is in line {below}, or skip_lines(0) to use it",
+                below - 1
+            )
+        } else if self.settings.has_header.is_none() && infer::starts_with_data(&rows, self.settings.infer_header) {
+            "it looks like data; set has_header(false) or column_names if the file has no header, and otherwise has_header(true)".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(unusable(self.input.path(), line, &why))
+    }
+
+    /// The first rows that are well formed.
+    fn rows(&mut self, delimiter: u8, limit: usize) -> Result<Vec<Candidate>, FileSourceError> {
+        self.input.seek(&self.start)?;
+        let (mut records, mut rows) =
+            (Records::new(delimiter, self.settings.trim.unwrap_or(false), self.settings.limits), Vec::new());
+        while rows.len() < limit && self.input.position().offset - self.start.offset < MAX_SAMPLE_BYTES {
+            match records.next(self.input) {
+                Ok(Some(framed)) if framed.fault.is_some() || framed.misquoted.is_some() => {}
+                Ok(Some(framed)) => rows.push(Candidate::of(&records, framed.line, self.input.position())),
+                Err(error @ (FileSourceError::Io { .. } | FileSourceError::Changed { .. })) => return Err(error),
+                Ok(None) | Err(_) => break,
+            }
+        }
+        Ok(rows)
     }
 
     fn check_title(&self, rows: &[Candidate]) -> Result<(), FileSourceError> {
@@ -154,17 +245,10 @@ impl Search<'_> {
         }
         let (path, line) = (self.input.path(), row.line);
         if row.cells.iter().any(|name| name.contains([char::REPLACEMENT_CHARACTER, '\0'])) {
-            return Err(unusable(
-                path,
-                line,
-                "it is not UTF-8 text; convert the file to UTF-8, with iconv for example",
-            ));
+            return Err(unusable(path, line, "it is not UTF-8 text; set encoding, or convert the file to UTF-8"));
         }
-        if self.settings.skip_lines.is_none() && infer::is_data(&row.cells) {
-            let why =
-                format!("it looks like data; add a line of column names, or set skip_lines({}) to use it", line - 1);
-            return Err(unusable(path, line, &why));
-        }
+        self.check_table(line, delimiter)?;
+        let path = self.input.path();
         if titles.iter().any(|title| title.filled() > 0) {
             tracing::warn!(path = %path.display(), header_line = line, "skipping title rows; set skip_lines to override this");
         }
@@ -224,8 +308,7 @@ impl Search<'_> {
                 let why = framed.fault.map(|fault| fault.to_string()).or(misquoted);
                 sample.error = why.map(|why| unusable(self.input.path(), framed.line, &why));
             }
-            let cells = records.fields.iter().map(|cell| String::from_utf8_lossy(cell).into_owned()).collect();
-            let row = Candidate { line: framed.line, end: self.input.position(), cells };
+            let row = Candidate::of(&records, framed.line, self.input.position());
             sample.is_match = self.expected.matches(&row.cells) >= self.expected.count().clamp(1, 2)
                 && sample.rows.iter().all(|above| above.filled() < row.filled());
             sample.rows.push(row);

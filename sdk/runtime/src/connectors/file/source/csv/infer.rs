@@ -24,14 +24,36 @@ pub(super) fn header_index(rows: &[Candidate]) -> usize {
     rows.iter().enumerate().find(is_below_title).map_or_else(first, |(index, _)| index)
 }
 
-/// The line of a wider table that follows the first rows after a blank line, as in a bank statement.
+/// The header of a table that follows the first rows and does not fit them, as in a bank statement.
 pub(super) fn line_below_preamble(rows: &[Candidate]) -> Option<u64> {
-    let width = rows.first()?.cells.len();
-    let (above, table) = rows.split_at(rows.iter().position(|row| row.filled() > width)?);
-    let (last, header) = (above.last()?, table.first()?);
-    let is_apart = last.filled() == 0 || last.line + 1 < header.line;
-    let is_table = 2 * matching(table) > table.len().max(2) && !header.cells.iter().any(|cell| is_number(cell));
-    (is_apart && is_table).then_some(header.line)
+    let first = rows.first()?;
+    let is_header = |index: &usize| {
+        let (above, table) = rows.split_at(*index);
+        let (Some(last), Some(header)) = (above.last(), table.first()) else { return false };
+        let (is_apart, width) = (last.filled() == 0 || last.line + 1 < header.line, header.filled());
+        let is_wider = above.iter().all(|row| row.filled() < width);
+        let has_values = table.iter().skip(1).flat_map(|row| &row.cells).any(|cell| kind(cell).is_some());
+        let is_other_table = if is_apart {
+            is_wider || (has_values && header.cells.len() != first.cells.len())
+        } else {
+            is_wider && has_values
+        };
+        width > 1
+            && is_other_table
+            && header.cells.iter().all(|cell| kind(cell).is_none())
+            && 2 * matching(table) > table.len().max(2)
+    };
+    (1..rows.len()).find(is_header).and_then(|index| Some(rows.get(index)?.line))
+}
+
+/// The most common number of fields, and the number of rows that have it.
+pub(super) fn usual_width(rows: &[Candidate]) -> (usize, usize) {
+    let count = |width| rows.iter().filter(|row| row.cells.len() == width).count();
+    rows.iter()
+        .rev()
+        .map(|row| (row.cells.len(), count(row.cells.len())))
+        .max_by_key(|(_, rows)| *rows)
+        .unwrap_or((0, 0))
 }
 
 /// Ranks the rows as one delimiter splits them; greater is better.
@@ -50,9 +72,58 @@ fn is_number(cell: &str) -> bool {
     cell.contains(|c: char| c.is_ascii_digit()) && cell.trim().parse::<f64>().is_ok()
 }
 
-/// Whether a row is more likely data than names. Years are common as the names of later columns.
-pub(super) fn is_data(cells: &[String]) -> bool {
-    cells.iter().enumerate().any(|(index, cell)| is_number(cell) && (index == 0 || cell.contains('.')))
+/// The kinds of value that a column name rarely is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Year,
+    Number,
+    DateOrTime,
+    Uuid,
+    Email,
+    Boolean,
+}
+
+fn kind(cell: &str) -> Option<Kind> {
+    let (cell, is_digit) = (cell.trim(), |c: char| c.is_ascii_digit());
+    let is_time_part = |c: char| is_digit(c) || "-/.:+ TZ".contains(c);
+    Some(match cell {
+        _ if cell.parse::<u16>().is_ok_and(|year| (1800..=2200).contains(&year)) => Kind::Year,
+        _ if is_number(cell) || is_number(&cell.replacen(',', ".", 1)) => Kind::Number,
+        _ if cell.starts_with(is_digit)
+            && cell.split(['-', '/', '.', ':']).count() > 2
+            && cell.chars().all(is_time_part) =>
+        {
+            Kind::DateOrTime
+        }
+        _ if cell.len() == 36 && uuid::Uuid::try_parse(cell).is_ok() => Kind::Uuid,
+        _ if cell.split_once('@').is_some_and(|(user, host)| !user.is_empty() && host.contains('.'))
+            && !cell.contains(' ') =>
+        {
+            Kind::Email
+        }
+        _ if cell.eq_ignore_ascii_case("true") || cell.eq_ignore_ascii_case("false") => Kind::Boolean,
+        _ => return None,
+    })
+}
+
+/// Whether the first row is data: one of its cells is the same kind of value as most of those below it. Years, dates and
+/// a count from 1 are common as the names of later columns, above numbers.
+///
+/// With `is_wary`, a number in the first column or a fraction in any suffices.
+pub(super) fn starts_with_data(rows: &[Candidate], is_wary: bool) -> bool {
+    let Some((first, below)) = rows.split_first() else { return false };
+    let integers: Vec<_> = first.cells.iter().skip(1).filter_map(|cell| cell.trim().parse::<u32>().ok()).collect();
+    let is_count = integers.len() > 1
+        && integers.iter().zip(integers.first().map_or(0, |first| (*first).min(1))..).all(|(a, b)| *a == b);
+    first.cells.iter().enumerate().any(|(index, cell)| {
+        let Some(own) = kind(cell).filter(|_| index == 0 || !is_count) else { return false };
+        let values: Vec<_> =
+            below.iter().filter_map(|row| row.cells.get(index)).filter(|cell| !cell.trim().is_empty()).collect();
+        let is_alike = |other: Option<Kind>| other == Some(own) || (own == Kind::Number && other == Some(Kind::Year));
+        (is_wary && is_number(cell) && (index == 0 || cell.contains('.')))
+            || (below.is_empty() && index == 0 && own != Kind::Year)
+            || 2 * values.iter().filter(|value| is_alike(kind(value))).count() > values.len()
+    })
 }
 
 /// Names an unnamed column after its number, and numbers repeated names.

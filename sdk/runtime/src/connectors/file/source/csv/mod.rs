@@ -1,4 +1,4 @@
-//! CSV with a header as the source of a job.
+//! CSV as the source of a job.
 
 mod columns;
 mod header;
@@ -21,7 +21,7 @@ use thiserror::Error;
 
 use self::{reader::RowReader, record::Limits, shape::Shape};
 use super::{
-    FilePosition, FileSource,
+    FilePosition, FileSource, TextEncoding,
     cursor::{Cursor, cursor_methods},
     record::file_record_methods,
 };
@@ -103,7 +103,7 @@ pub enum RowFault {
     },
 }
 
-/// Reads a CSV file with a header (RFC 4180), returning each row as a `T` or a [`BadRow`].
+/// Reads a CSV file (RFC 4180), returning each row as a `T` or a [`BadRow`].
 ///
 /// Struct fields match columns by name, ignoring case, spaces, `_` and `-`. Tuples and vectors match by position. Empty
 /// lines are skipped. A problem that is not confined to one row, such as a missing column, the wrong delimiter or an
@@ -119,6 +119,8 @@ pub struct CsvSource<T> {
 #[derive(Debug, Clone, Default)]
 struct Settings {
     delimiter: Option<u8>,
+    has_header: Option<bool>,
+    column_names: Vec<String>,
     skip_lines: Option<u64>,
     trim: Option<bool>,
     decimal_comma: bool,
@@ -151,6 +153,24 @@ impl<T> CsvSource<T> {
     pub fn infer_header(mut self, infer: bool) -> Self {
         self.settings.infer_header = infer;
         self
+    }
+
+    /// Declares whether the first row has the column names. By default it must, and the source stops if that row is
+    /// evidently data.
+    ///
+    /// Without a header, a struct's fields match the columns in order, and a map gets the keys `column_1`, `column_2` and so
+    /// on. [`column_names`](Self::column_names) overrides both.
+    #[must_use]
+    pub fn has_header(mut self, has_header: bool) -> Self {
+        self.settings.has_header = Some(has_header);
+        self
+    }
+
+    /// Names the columns of a file without a header, in order. To replace a header instead, add `skip_lines(1)`.
+    #[must_use]
+    pub fn column_names(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.settings.column_names = names.into_iter().map(Into::into).collect();
+        self.has_header(false)
     }
 
     /// Reads `1,5` as 1.5 in numeric fields. A number with a point, which may group thousands, is then a bad row.
@@ -227,6 +247,13 @@ impl<T> CsvSource<T> {
     #[must_use]
     pub fn max_record_lines(mut self, lines: u64) -> Self {
         self.settings.limits.lines = lines.max(1);
+        self
+    }
+
+    /// Sets the file's encoding. A byte order mark overrides it. Default: UTF-8.
+    #[must_use]
+    pub fn encoding(mut self, encoding: TextEncoding) -> Self {
+        self.cursor.tail.encoding = Some(encoding);
         self
     }
 

@@ -43,6 +43,10 @@ impl<T: DeserializeOwned> Decode<T> for RowReader {
         true
     }
 
+    fn lacks_header(&self) -> bool {
+        self.header.is_none()
+    }
+
     fn decode(&mut self, max: usize, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError> {
         let origin = Origin::new(&self.input);
         let accepted = self.plain_rows(max, |value, line, _| out.push(origin.record(value, line)))?;

@@ -1,10 +1,10 @@
 //! Deserializes the cells of a row.
 //!
-//! Apart from hexadecimal integers and [`Inference`], every row that the `csv` crate's deserializer accepts gives the same
-//! value here. That one cannot name the column of a custom error, distinguish a missing column from a bad value, or read
+//! Apart from hexadecimal integers and numbers that it would change, every row that the `csv` crate's deserializer accepts
+//! gives the same value here. That one cannot name the column of a custom error, distinguish a missing column from a bad value, or read
 //! a spreadsheet's `TRUE`.
 
-use std::{borrow::Cow, fmt, str::FromStr};
+use std::{borrow::Cow, cell::Cell, fmt, str::FromStr};
 
 use serde::{
     Deserializer,
@@ -19,7 +19,10 @@ use super::{
     RowFault,
     columns::{Column, Mismatch, quote},
 };
-use crate::beginning::beginning;
+use crate::{
+    beginning::beginning,
+    value::{Digits, LongNumbers, is_decimal, is_float, parse_float, visit_text, with_long_numbers},
+};
 
 /// A type's own message may repeat the whole value.
 const MAX_MESSAGE_BYTES: usize = 1000;
@@ -70,13 +73,21 @@ pub(super) fn deserialize<T: DeserializeOwned>(
     decimal_comma: bool,
 ) -> Result<T, RowError> {
     let is_present = |field: &String| columns.iter().any(|column| column.field.as_ref() == Some(field));
-    let attempt = |inference| {
-        let mut row = Cells { columns, cells, next_key: 0, next: 0, decimal_comma, inference, has_inferred: false };
-        (T::deserialize(&mut row), row.has_inferred)
+    let has_inferred = Cell::new(false);
+    let attempt = |numbers: Option<&LongNumbers>| {
+        T::deserialize(&mut Cells {
+            columns,
+            cells,
+            next_key: 0,
+            next: 0,
+            decimal_comma,
+            numbers,
+            has_inferred: &has_inferred,
+        })
     };
-    let result = match attempt(Inference::Lossless) {
-        (Err(_), true) => infer_again(|inference| attempt(inference).0),
-        (result, _) => result,
+    let result = match with_long_numbers(|numbers| attempt(Some(numbers))) {
+        Err(error) if has_inferred.get() => attempt(None).map_err(|_| mixed_types(error)),
+        result => result,
     };
     result.map_err(|error| match error {
         // A hand-written `Deserialize` may report an empty cell this way.
@@ -87,39 +98,24 @@ pub(super) fn deserialize<T: DeserializeOwned>(
     })
 }
 
-/// How a cell is presented to a type that does not state what it expects, such as a flattened field or a JSON value.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Inference {
-    /// As a number or boolean, unless that would change it.
-    Lossless,
-    /// As a number or boolean whenever it parses.
-    Eager,
-    Text,
-}
-
 #[cold]
-fn infer_again<T>(attempt: impl Fn(Inference) -> Result<T, RowError>) -> Result<T, RowError> {
-    attempt(Inference::Eager).or_else(|error| attempt(Inference::Text).map_err(|_| error)).map_err(
-        |error| match error {
-            // Every cell is a valid string, so the row is not at fault.
-            RowError::Value(why) if why.starts_with("invalid type") && why.ends_with("expected a string") => {
-                RowError::Header(Mismatch::Ambiguous(format!(
-                    "a flattened struct cannot mix text and numbers ({why}); move its fields into the row type"
-                )))
-            }
-            error => error,
-        },
-    )
+fn mixed_types(error: RowError) -> RowError {
+    match error {
+        // Every cell is a valid string, so the row is not at fault.
+        RowError::Value(why) if why.starts_with("invalid type") && why.ends_with("expected a string") => {
+            RowError::Header(Mismatch::Ambiguous(format!(
+                "a flattened struct cannot mix text and numbers ({why}); move its fields into the row type"
+            )))
+        }
+        error => error,
+    }
 }
 
 /// Whether a number would lose part of this text, as with a postcode, a phone number, a long id or the name `Nan`.
-fn is_changed_as_number(text: &str) -> bool {
-    const F64_DIGITS: usize = 17;
-    let mantissa = text.split(['e', 'E']).next().unwrap_or(text).trim_start_matches(['-', '0', '.']);
-    let is_long = mantissa.bytes().filter(u8::is_ascii_digit).count() > F64_DIGITS;
+fn is_changed_as_number(text: &str, number: f64) -> bool {
     matches!(text.as_bytes(), [b'+', ..] | [b'0', b'0'..=b'9', ..])
-        || text.parse::<f64>().is_ok_and(|number| !number.is_finite())
-        || (is_long && text.parse::<u64>().is_err() && text.parse::<i64>().is_err())
+        || !number.is_finite()
+        || !(text.parse::<u64>().is_ok() || text.parse::<i64>().is_ok() || is_float(text))
 }
 
 struct Cells<'de> {
@@ -128,8 +124,10 @@ struct Cells<'de> {
     next_key: usize,
     next: usize,
     decimal_comma: bool,
-    inference: Inference,
-    has_inferred: bool,
+    /// For a type that does not state what it expects, such as a flattened field or a JSON value. With `None`, such a
+    /// type gets every cell as text.
+    numbers: Option<&'de LongNumbers>,
+    has_inferred: &'de Cell<bool>,
 }
 
 impl<'de> Cells<'de> {
@@ -154,6 +152,14 @@ impl<'de> Cells<'de> {
             text if text.contains('.') => Err(RowError::custom("with decimal_comma, a number cannot contain a point")),
             text => Ok(text.replace(',', ".").into()),
         }
+    }
+
+    fn decimal<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, RowError> {
+        let text = self.take_number()?;
+        if text.contains(',') {
+            return Err(bad_number("a decimal", &text, "it contains a comma"));
+        }
+        visit_text(visitor, &text)
     }
 
     #[inline]
@@ -186,11 +192,8 @@ macro_rules! integers {
 macro_rules! floats {
     ($($method:ident $visit:ident),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RowError> {
-            if let Some(value) = self.take_plain() {
-                return visitor.$visit(value);
-            }
             let text = self.take_number()?;
-            visitor.$visit(text.parse().map_err(|error| bad_number("a number", &text, error))?)
+            visitor.$visit(parse_float(&text).map_err(|error| bad_number("a number", &text, error))?)
         }
     )*};
 }
@@ -220,7 +223,7 @@ impl<'de> Deserializer<'de> for &mut Cells<'de> {
     methods! {
         self, visitor;
         deserialize_char() => visitor.visit_char(self.take()?.parse().map_err(RowError::custom)?);
-        deserialize_str() => visitor.visit_borrowed_str(self.take()?);
+        deserialize_str() => if is_decimal::<V>() { self.decimal(visitor) } else { visitor.visit_borrowed_str(self.take()?) };
         deserialize_string() => visitor.visit_str(self.take()?);
         deserialize_identifier() => visitor.visit_str(self.take()?);
         deserialize_bytes() => visitor.visit_borrowed_bytes(self.take()?.as_bytes());
@@ -256,10 +259,24 @@ impl<'de> Deserializer<'de> for &mut Cells<'de> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RowError> {
+        if is_decimal::<V>() {
+            return self.decimal(visitor);
+        }
         let text = self.take()?;
-        self.has_inferred = true;
-        if self.inference == Inference::Text || (self.inference == Inference::Lossless && is_changed_as_number(text)) {
+        self.has_inferred.set(true);
+        let Some(numbers) = self.numbers else { return visitor.visit_str(text) };
+        if let Ok(flag) = text.parse() {
+            return visitor.visit_bool(flag);
+        }
+        self.next -= 1;
+        let number = self.take_number().ok().filter(|_| text == text.trim());
+        let Some((float, number)) = number.and_then(|number| Some((number.parse::<f64>().ok()?, number))) else {
             return visitor.visit_str(text);
+        };
+        if is_changed_as_number(&number, float) && numbers.next_is_text() {
+            // A decimal type needs the point.
+            let is_long = Digits::of(&number).is_some() && !is_float(&number);
+            return visitor.visit_str(if is_long { &number } else { text });
         }
         macro_rules! first_that_parses {
             ($($visit:ident),*) => {$(
@@ -268,12 +285,8 @@ impl<'de> Deserializer<'de> for &mut Cells<'de> {
                 }
             )*};
         }
-        first_that_parses!(visit_bool, visit_u64, visit_i64, visit_u128, visit_i128);
-        self.next -= 1;
-        match self.take_number().ok().and_then(|number| number.parse().ok()) {
-            Some(number) if text == text.trim() => visitor.visit_f64(number),
-            _ => visitor.visit_str(text),
-        }
+        first_that_parses!(visit_u64, visit_i64);
+        visitor.visit_f64(float)
     }
 }
 

@@ -11,10 +11,13 @@ use std::{
 };
 
 use super::position::{Entry, Page, hash};
-use crate::{author::sync_dir, job::FileSourceError};
+use crate::{
+    author::{VersionUpTo, sync_dir},
+    job::FileSourceError,
+};
 
 /// Keeps a position below 8 KiB.
-const PAGE_FILES: usize = 128;
+const PAGE_FILES: usize = 96;
 
 #[derive(Debug)]
 pub(super) struct Index {
@@ -52,7 +55,7 @@ impl Index {
                 why: format!("{error}; set index_dir to a writable, persistent directory"),
             })?);
         }
-        page.files = page.files.clone().with(entry);
+        (page.version, page.files) = (VersionUpTo::LATEST, page.files.clone().with(entry));
         Ok(())
     }
 

@@ -8,7 +8,10 @@ use std::{
 
 use glob::{MatchOptions, Pattern};
 
-use crate::connectors::file::source::{FileSourceError, error::failed};
+use crate::{
+    connector::OwnFiles,
+    connectors::file::source::{FileSourceError, error::failed},
+};
 
 /// Writers rename such files when they are complete, and they would then be read twice.
 const TEMPORARY_SUFFIXES: [&str; 6] = [".tmp", ".part", ".partial", ".filepart", ".crdownload", "._COPYING_"];
@@ -42,19 +45,20 @@ impl Selection {
         Ok(Self { root: if root.as_os_str().is_empty() { ".".into() } else { root.to_owned() }, pattern, levels })
     }
 
-    /// Visits each file with its path relative to the root, in no particular order.
+    /// Visits each file with its path relative to the root and whether it is selected, in no particular order. Of the
+    /// other files in the same directories, it visits those that are wanted.
     pub(super) fn list(
         &self,
-        excluded: Option<&Path>,
-        mut visit: impl FnMut(String, &Metadata),
+        own: &OwnFiles,
+        is_wanted: impl Fn(&str) -> bool,
+        mut visit: impl FnMut(String, &Metadata, bool),
     ) -> Result<(), FileSourceError> {
-        let mut dirs = vec![(String::new(), self.root.clone())];
-        while let Some((prefix, dir)) = dirs.pop() {
-            if !prefix.is_empty()
-                && excluded.is_some_and(|excluded| dir.canonicalize().is_ok_and(|dir| dir == excluded))
-            {
-                continue;
-            }
+        let root = self.root.canonicalize().map_err(failed(&self.root))?;
+        let (own, mut dirs) = (own.around(&root), vec![(String::new(), root)]);
+        // A glob with an extension may pick input out of a sink's directory.
+        let takes_any_type = self.levels.last().is_none_or(|level| !level.as_str().contains('.'));
+        while let Some((prefix, real_dir)) = dirs.pop() {
+            let dir = if prefix.is_empty() { self.root.clone() } else { self.root.join(&prefix) };
             let entries = match fs::read_dir(&dir) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound && !prefix.is_empty() => continue,
                 entries => entries.map_err(failed(&dir))?,
@@ -63,28 +67,37 @@ impl Selection {
                 let entry = entry.map_err(failed(&dir))?;
                 let (path, name) = (entry.path(), format!("{prefix}{}", entry.file_name().to_string_lossy()));
                 let (as_dir, as_file) = (self.selects(&name, true), self.selects(&name, false));
-                if !(as_dir || as_file) {
+                let as_neighbour = !as_file
+                    && entry.file_name().to_str().is_some_and(|own| !self.is_ignored(own, false))
+                    && is_wanted(&name);
+                if !(as_dir || as_file || as_neighbour) {
                     continue;
                 }
                 let metadata = match fs::metadata(&path) {
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                    Err(error) if error.kind() == io::ErrorKind::NotFound || !(as_dir || as_file) => continue,
                     metadata => metadata.map_err(failed(&path))?,
                 };
-                let is_wanted = if metadata.is_dir() { as_dir } else { as_file && metadata.is_file() };
+                let is_listed =
+                    if metadata.is_dir() { as_dir } else { (as_file || as_neighbour) && metadata.is_file() };
                 let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
-                if !is_wanted || (is_link && self.is_alias(&path, metadata.is_dir())) {
+                let real = is_link
+                    .then(|| path.canonicalize().ok())
+                    .flatten()
+                    .unwrap_or_else(|| real_dir.join(entry.file_name()));
+                let is_own = own.contains(&real) || (takes_any_type && own.is_in_output(&real));
+                if !is_listed || is_own || (is_link && self.is_alias(&path, metadata.is_dir())) {
                     continue;
                 }
                 if entry.file_name().to_str().is_none() {
                     return Err(invalid(&path, "the name is not UTF-8; rename it".to_owned()));
                 }
-                if metadata.is_dir() { dirs.push((name + "/", path)) } else { visit(name, &metadata) }
+                if metadata.is_dir() { dirs.push((name + "/", real)) } else { visit(name, &metadata, as_file) }
             }
         }
         Ok(())
     }
 
-    fn selects(&self, name: &str, is_dir: bool) -> bool {
+    pub(super) fn selects(&self, name: &str, is_dir: bool) -> bool {
         let depth = name.split('/').count();
         if (1..).zip(name.split('/')).any(|(at, level)| self.is_ignored(level, is_dir || at < depth)) {
             return false;

@@ -1,11 +1,17 @@
 //! A directory or glob as the source of a job.
 
+mod files;
 mod finished;
 mod index;
+mod journal;
 mod listing;
+mod opening;
+mod plan;
 mod position;
 mod reader;
 mod relocate;
+mod rewrite;
+mod successors;
 
 use std::{
     fmt,
@@ -16,32 +22,32 @@ use std::{
 
 use async_trait::async_trait;
 
-pub use self::position::DirectoryPosition;
 use self::reader::DirectoryReader;
+pub use self::{position::DirectoryPosition, rewrite::OnRewrite};
 use super::{
     FileRecord, FileSource, FileSourceError,
     input::Tail,
     letter,
     record::{describe, file_record_methods},
     thread::FileThread,
-    typed::{Format, SETTLE_TIME},
+    typed::Format,
 };
 use crate::{
     error::Cause,
     job::{
-        DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities,
-        SourceProgress,
+        DeadLetter, JobError, JobSource, LagProbe, OwnFiles, Read, Relocate, Relocation, Runner, Source,
+        SourceCapabilities, SourceProgress,
     },
 };
 
-/// A job that follows a directory can afford to wait for a stalled upload.
-const FOLLOW_SETTLE_TIME: Duration = Duration::from_secs(30);
+/// An upload may stall for this long in the middle of a line.
+const SETTLE_TIME: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Reads every file of a directory tree or glob once, including files that arrive late and lines that are appended.
 ///
-/// Each listing is read in the order of names. Finished files may be renamed or removed, but a copy under a new name is
-/// read again. Hidden names, markers such as `_SUCCESS` and temporary names such as `*.tmp` are ignored.
+/// Each listing is read in the order of names. Files may be renamed, rotated, compressed in place and, once finished,
+/// removed. Hidden names, markers such as `_SUCCESS`, temporary names such as `*.tmp` and the job's own files are ignored.
 ///
 /// ```
 /// # use ratified::job::{DirectorySource, JsonLinesSource};
@@ -61,36 +67,64 @@ pub struct DirectorySource<T> {
 struct Settings {
     path: PathBuf,
     tail: Tail,
-    settle_time: Duration,
+    /// A job that does not follow waits for files to settle only if this is set.
+    settle_time: Option<Duration>,
+    on_rewrite: OnRewrite,
+    sets_aside: bool,
     poll_interval: Duration,
     index_dir: Option<PathBuf>,
-    /// The canonical path of the job's state directory, which is never read.
-    state_dir: Option<PathBuf>,
+    own: OwnFiles,
     accepted_loss: Option<String>,
+}
+
+impl Settings {
+    fn settle_time(&self) -> Duration {
+        self.settle_time.unwrap_or(SETTLE_TIME)
+    }
 }
 
 impl<T> DirectorySource<T> {
     /// Takes a file source whose path is a directory or a glob, and applies its options to each file. With
     /// `follow(true)`, the job waits for more files.
     pub fn new(files: impl Into<FileSource<T>>) -> Self {
-        let FileSource { cursor, format } = files.into();
+        let FileSource { cursor, format, .. } = files.into();
         let settings = Settings {
             path: cursor.path,
             tail: cursor.tail,
-            settle_time: if cursor.tail.follow { FOLLOW_SETTLE_TIME } else { SETTLE_TIME },
+            settle_time: None,
+            on_rewrite: OnRewrite::default(),
+            sets_aside: false,
             poll_interval: POLL_INTERVAL,
             index_dir: None,
-            state_dir: None,
+            own: OwnFiles::default(),
             accepted_loss: None,
         };
         Self { settings, format, position: DirectoryPosition::default(), reader: None, thread: FileThread::default() }
     }
 
     /// Sets how long a file must be unchanged before a last line without a line end is a record, and before truncated
-    /// compression is an error. Default: 1 second, or 30 when following.
+    /// compression is an error. The job waits that long.
+    ///
+    /// The default is a minute. Without `follow`, the job then does not wait: it leaves the line for its next run, and
+    /// counts the file in [`Summary::waiting_files`](crate::job::Summary::waiting_files).
     #[must_use]
     pub fn settle_time(mut self, time: Duration) -> Self {
-        self.settings.settle_time = time;
+        self.settings.settle_time = Some(time);
+        self
+    }
+
+    /// Sets what happens when a file that was read is replaced or overwritten.
+    #[must_use]
+    pub fn on_rewrite(mut self, rule: OnRewrite) -> Self {
+        self.settings.on_rewrite = rule;
+        self
+    }
+
+    /// Turns a file that cannot be read, such as a corrupt archive or a CSV file with the wrong header, into one unreadable
+    /// record and continues with the next. The rest of that file is read once it changes. By default the job stops.
+    #[must_use]
+    pub fn set_aside_bad_files(mut self, sets_aside: bool) -> Self {
+        self.settings.sets_aside = sets_aside;
         self
     }
 
@@ -101,7 +135,7 @@ impl<T> DirectorySource<T> {
         self
     }
 
-    /// Sets the persistent directory that lists the finished files once there are more than 128. Jobs may share it.
+    /// Sets the persistent directory that lists the finished files once there are more than 96. Jobs may share it.
     /// Default: `files` in the job's `state_dir` if it has one, otherwise `.ratified` in the input directory.
     #[must_use]
     pub fn index_dir(mut self, dir: impl Into<PathBuf>) -> Self {
@@ -170,6 +204,10 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
         }
     }
 
+    fn exclude(&mut self, own: &OwnFiles) {
+        self.settings.own = own.clone();
+    }
+
     fn lag_probe(&self) -> Option<Arc<dyn LagProbe<DirectoryPosition>>> {
         Some(Arc::new(relocate::DirectoryLag(self.settings.clone())))
     }
@@ -191,7 +229,7 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {
         let file = letter.position.rsplit_once(" line ").map_or(&*letter.position, |(file, _)| file);
-        letter::parse(self.format.clone(), file.into(), letter).await
+        letter::parse(self.format.clone(), file.into(), self.settings.tail.encoding, letter).await
     }
 
     async fn acknowledge(&mut self, position: &DirectoryPosition) -> Result<(), Cause> {
@@ -201,7 +239,11 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
 }
 
 fn with_skip(error: Cause) -> Cause {
-    if relocate::is_bad_file(&error) { error.with_remedy("To set this file aside, use `skip`") } else { error }
+    if relocate::is_bad_file(&error) {
+        error.with_remedy("To continue with the other files, set set_aside_bad_files(true), or use `skip`")
+    } else {
+        error
+    }
 }
 
 #[async_trait]
@@ -213,7 +255,6 @@ impl<T: Send + 'static> JobSource for DirectorySource<T> {
 
     async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
         self.settings.index_dir = self.settings.index_dir.or_else(|| Some(job.state_dir()?.join("files")));
-        self.settings.state_dir = job.state_dir().and_then(|dir| dir.canonicalize().ok());
         job.run(self).await
     }
 }

@@ -5,17 +5,24 @@ use std::{fmt, sync::Arc};
 use serde::{Deserialize, Serialize};
 use siphasher::sip128::SipHasher13;
 
-use crate::{author::Version, job::FilePosition};
+use crate::{author::VersionUpTo, job::FilePosition};
 
 /// The position of a [`DirectorySource`](super::DirectorySource): the files that were read, and the place in the current
 /// one. Its size does not depend on the number of files.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirectoryPosition {
-    version: Version<1>,
-    /// The number of finished visits. A file is visited again when it changes.
+    pub(super) version: VersionUpTo<2>,
+    /// The number of finished steps. Most visit a file, which happens again when it changes.
     pub(super) visits: u64,
     pub(super) finished: Page,
     pub(super) current: Option<Current>,
+}
+
+impl DirectoryPosition {
+    /// Also raises the version, because earlier releases would ignore the traits.
+    pub(super) fn set_current(&mut self, current: Option<Current>) {
+        (self.version, self.current) = (VersionUpTo::LATEST, current);
+    }
 }
 
 impl fmt::Debug for DirectoryPosition {
@@ -36,19 +43,41 @@ pub(super) struct Current {
     /// Recognizes the file after a rename.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) identity: Option<u32>,
+    #[serde(default)]
+    pub(super) traits: Traits,
+}
+
+/// What distinguishes a file from the next one under its name. Each is 0 if unknown, as in version 1.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Traits {
+    /// A hash of the inode number.
+    pub(super) inode: u32,
+    /// In nanoseconds since 1970.
+    pub(super) modified: u64,
+    /// A hash of the first record.
+    pub(super) first: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum State {
+    Read,
+    /// The file ends with part of a record.
+    Incomplete,
+    /// The file has left its name.
+    Gone,
 }
 
 /// The latest finished files. A full page moves to the index directory, under the hash of its content.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Page {
-    version: Version<1>,
+    pub(super) version: VersionUpTo<2>,
     pub(super) previous: Option<u128>,
     pub(super) files: Entries,
 }
 
 impl Page {
     pub(super) fn after(previous: u128) -> Self {
-        Self { previous: Some(previous), ..Self::default() }
+        Self { version: VersionUpTo::LATEST, previous: Some(previous), files: Entries::default() }
     }
 }
 
@@ -89,19 +118,41 @@ pub(super) struct Entry {
     /// The hash of the file's metadata. If it differs, the file is verified and read from `end`.
     pub(super) stamp: u64,
     pub(super) end: FilePosition,
+    pub(super) traits: Traits,
+    pub(super) state: State,
 }
 
-type StoredEntry = (u128, u64, u64, u64, u32);
+/// Version 1 has the first five values.
+#[derive(Serialize, Deserialize)]
+struct StoredEntry(
+    u128,
+    u64,
+    u64,
+    u64,
+    u32,
+    #[serde(default)] u32,
+    #[serde(default)] u64,
+    #[serde(default)] u32,
+    #[serde(default)] u8,
+);
 
 impl From<StoredEntry> for Entry {
-    fn from((name, stamp, offset, lines, crc32): StoredEntry) -> Self {
-        Self { name, stamp, end: FilePosition { offset, lines, crc32 } }
+    fn from(StoredEntry(name, stamp, offset, lines, crc32, inode, modified, first, state): StoredEntry) -> Self {
+        let state =
+            [State::Incomplete, State::Gone].into_iter().find(|known| *known as u8 == state).unwrap_or(State::Read);
+        Self {
+            name,
+            stamp,
+            end: FilePosition { offset, lines, crc32 },
+            traits: Traits { inode, modified, first },
+            state,
+        }
     }
 }
 
 impl From<Entry> for StoredEntry {
-    fn from(Entry { name, stamp, end }: Entry) -> Self {
-        (name, stamp, end.offset, end.lines, end.crc32)
+    fn from(Entry { name, stamp, end, traits, state }: Entry) -> Self {
+        Self(name, stamp, end.offset, end.lines, end.crc32, traits.inode, traits.modified, traits.first, state as u8)
     }
 }
 

@@ -1,64 +1,47 @@
 //! Visits the new and changed files of a directory, one at a time. Blocks.
 
-use std::{
-    collections::{BTreeSet, VecDeque},
-    fs::{self, Metadata},
-    io,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use super::{
     Settings,
-    finished::{self, Finished, identity, incomplete},
+    files::Files,
+    finished::{Finished, identity, incomplete, removed},
     index::Index,
-    listing::Selection,
-    position::{Current, DirectoryPosition, Entry, hash},
+    journal::{Journal, Step, Visit},
+    opening::{unread, visit_of},
+    plan::{Planner, Queued},
+    position::{Current, DirectoryPosition, Entry, State, hash},
+    rewrite::OnRewrite,
 };
 use crate::{
     connector::{Read, SourceProgress},
     connectors::file::source::{
-        FilePosition, FileRecord, FileSourceError,
+        FileRecord, FileSourceError,
         cursor::fill,
-        error::failed,
-        input::{Input, Tail},
-        typed::{Decoder, Format, resume},
-        watched::Stamp,
+        typed::{Decoder, Format},
     },
 };
 
 /// A read returns after this long among files without records, so that the job can checkpoint or stop.
 const MAX_READ_TIME: Duration = Duration::from_millis(500);
-
-/// One pass over the unread part of a file.
-#[derive(Debug, Clone)]
-struct Visit {
-    start: Current,
-    stamp: u64,
-    /// The size on disk.
-    size: u64,
-    /// The file was modified recently, so its end may be incomplete.
-    is_fresh: bool,
-    outcome: Option<Entry>,
-}
+const MAX_NAMED_FILES: usize = 10;
 
 pub(super) struct DirectoryReader<T> {
-    settings: Settings,
-    format: Format<T>,
-    selection: Selection,
+    files: Files<T>,
     index: Index,
     pub(super) position: DirectoryPosition,
-    /// The unacknowledged visits, numbered from `first_visit`. After a seek they are repeated exactly, whichever files
-    /// have arrived or grown since.
-    journal: VecDeque<Visit>,
-    first_visit: u64,
+    journal: Journal,
     /// The finished files as of the end of the journal.
     finished: Finished,
-    /// The names and sizes of the files to visit, last first.
-    queue: Vec<(String, u64)>,
-    /// Files whose last record was incomplete at their latest visit.
-    unfinished: BTreeSet<String>,
+    planner: Planner,
+    /// The files to visit, the first one last.
+    pub(super) queue: Vec<Queued>,
+    waiting: Vec<String>,
+    is_settling: bool,
     next_listing: Instant,
     decoder: Option<Decoder<T>>,
+    /// A batch of the current file has failed, so its records before the error are read one by one.
+    is_stepping: bool,
     total_bytes: u64,
     queued_bytes: u64,
     bytes_read: u64,
@@ -70,30 +53,47 @@ impl<T: 'static> DirectoryReader<T> {
         format: Format<T>,
         position: DirectoryPosition,
     ) -> Result<Self, FileSourceError> {
-        let selection = Selection::new(&settings.path)?;
-        let index = Index::of(&settings, &selection);
-        let mut reader = Self {
-            finished: Finished::new(index.load(&position.finished)?),
-            first_visit: position.visits,
-            settings,
-            format,
-            selection,
+        let files = Files::new(settings, format)?;
+        let index = Index::of(&files.settings, &files.selection);
+        let finished = Finished::new(index.load(&position.finished)?);
+        let (survey, mut journal) = (files.survey(&finished, false)?, Journal::starting_at(position.visits));
+        if survey.changed.is_empty() && position == DirectoryPosition::default() {
+            tracing::warn!(path = %files.settings.path.display(), "no files match");
+        }
+        let others =
+            survey.changed.iter().filter(|file| position.current.as_ref().is_none_or(|own| own.name != file.name));
+        let queued_bytes = others.map(|file| file.size).sum();
+        if let Some(start) = position.current.clone() {
+            let (reached, stamp) = (start.at, start.identity.map_or(0, removed));
+            journal.push(Step::Visit(Visit {
+                start,
+                reached,
+                stamp,
+                size: 0,
+                is_fresh: false,
+                outcome: None,
+                failure: None,
+            }));
+        }
+        let (planner, queue, waiting, is_settling, decoder, is_stepping, bytes_read) = Default::default();
+        let (next_listing, total_bytes) = (Instant::now(), survey.total_bytes);
+        Ok(Self {
+            files,
             index,
             position,
-            journal: VecDeque::new(),
-            queue: Vec::new(),
-            unfinished: BTreeSet::new(),
-            next_listing: Instant::now(),
-            decoder: None,
-            total_bytes: 0,
-            queued_bytes: 0,
-            bytes_read: 0,
-        };
-        reader.list()?;
-        if reader.queue.is_empty() && reader.position == DirectoryPosition::default() {
-            tracing::warn!(path = %reader.settings.path.display(), "no files match");
-        }
-        Ok(reader)
+            journal,
+            finished,
+            planner,
+            queue,
+            waiting,
+            is_settling,
+            next_listing,
+            decoder,
+            is_stepping,
+            total_bytes,
+            queued_bytes,
+            bytes_read,
+        })
     }
 
     /// Returns false if the position lies outside the journal.
@@ -101,16 +101,13 @@ impl<T: 'static> DirectoryReader<T> {
         let is_same_file = to.visits == self.position.visits;
         let at = to.current.as_ref().filter(|_| is_same_file).map(|current| current.at);
         // If this fails, the next read opens the file again and reports why.
-        self.decoder.take_if(|decoder| at.is_none_or(|at| resume(decoder, &at).is_err()));
+        self.decoder.take_if(|decoder| at.is_none_or(|at| decoder.resume(&at).is_err()));
         self.position = to.clone();
-        let finished = self.journal.len() - usize::from(self.journal.back().is_some_and(|last| last.outcome.is_none()));
-        (self.first_visit..=self.first_visit + finished as u64).contains(&to.visits)
+        self.journal.covers(to.visits) && (to.current.is_none() || self.visit().is_some())
     }
 
     pub(super) fn acknowledge(&mut self, visits: u64) {
-        while self.first_visit < visits.min(self.position.visits) && self.journal.pop_front().is_some() {
-            self.first_visit += 1;
-        }
+        self.journal.forget_before(visits.min(self.position.visits));
     }
 
     pub(super) fn progress(&self) -> SourceProgress {
@@ -123,218 +120,256 @@ impl<T: 'static> DirectoryReader<T> {
             .bytes_read(self.bytes_read)
             .total_bytes(self.total_bytes)
             .lag_bytes(self.queued_bytes + unread)
+            .waiting_files(self.waiting.len() as u64)
     }
 
     pub(super) fn read(&mut self, max_records: usize) -> Result<Read<FileRecord<T>>, FileSourceError> {
         let started = Instant::now();
         while started.elapsed() < MAX_READ_TIME {
-            let Some(mut current) = self.next_file() else {
+            let Some(current) = self.next_file()? else {
+                if !self.queue.is_empty() {
+                    continue;
+                }
                 if Instant::now() < self.next_listing {
                     break;
                 }
-                let is_waiting = self.list()?;
-                if self.queue.is_empty() {
-                    return Ok(if is_waiting || self.settings.tail.follow { Read::Idle } else { Read::End });
+                if self.list()? {
+                    continue;
                 }
-                continue;
+                return Ok(self.end());
             };
-            match self.read_file(&mut current, max_records.max(1)) {
-                Ok(records) if records.is_empty() => {}
-                Ok(records) => {
-                    self.position.current = Some(current);
-                    return Ok(Read::Records(records));
-                }
-                Err(FileSourceError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-                    self.check_removed(&current)?
-                }
-                Err(FileSourceError::Changed { path, at }) => {
-                    return Err(FileSourceError::Replaced { path, lines: at.lines });
-                }
-                Err(error) => return Err(error),
+            let records = self.advance(current, max_records.max(1))?;
+            if !records.is_empty() {
+                return Ok(Read::Records(records));
             }
-            self.finish(current)?;
         }
         Ok(Read::Idle)
     }
 
-    /// The files that wait to be read, the first one last.
-    pub(super) fn queue(&mut self) -> &mut Vec<(String, u64)> {
-        &mut self.queue
+    fn is_patient(&self) -> bool {
+        self.files.settings.tail.follow || (self.is_settling && self.files.settings.settle_time.is_some())
+    }
+
+    fn end(&self) -> Read<FileRecord<T>> {
+        if self.is_patient() {
+            return Read::Idle;
+        }
+        for file in self.waiting.iter().take(MAX_NAMED_FILES) {
+            tracing::warn!(
+                file,
+                "waiting for the rest of this file; a later run reads it once it is complete{}",
+                if self.files.settings.tail.require_line_end {
+                    ""
+                } else {
+                    ", or has been unchanged for the settle time"
+                }
+            );
+        }
+        Read::End
+    }
+
+    /// Lists until no file moves meanwhile.
+    pub(super) fn list_settled(&mut self) -> Result<(), FileSourceError> {
+        while self.list()? && self.queue.is_empty() {
+            self.apply_entries()?;
+        }
+        self.apply_entries()
+    }
+
+    /// Queues the new and changed files. Returns whether there is anything to do.
+    fn list(&mut self) -> Result<bool, FileSourceError> {
+        let plan = self.planner.plan(&self.files, &self.finished)?;
+        let has_work = plan.is_stale || !plan.queue.is_empty() || !plan.entries.is_empty();
+        if !plan.entries.is_empty() {
+            plan.entries.iter().for_each(|entry| self.finished.insert(*entry));
+            self.journal.push(Step::Entries(plan.entries));
+        }
+        self.queued_bytes = plan.queue.iter().map(|(file, _)| file.size).sum();
+        (self.queue, self.waiting, self.is_settling) = (plan.queue, plan.waiting, plan.is_settling);
+        if !plan.is_stale {
+            self.total_bytes = plan.total_bytes;
+            self.next_listing =
+                Instant::now() + if self.is_patient() { self.files.settings.poll_interval } else { Duration::ZERO };
+        }
+        Ok(has_work)
     }
 
     /// Reads the current and the queued files without keeping their records. Stops at a file that fails, and returns it.
     pub(super) fn pass_queue(&mut self) -> Result<Option<(Current, FileSourceError)>, FileSourceError> {
-        while let Some(mut current) = self.next_file() {
-            let start = current.clone();
-            loop {
-                match self.read_file(&mut current, 4096) {
-                    Ok(records) if records.is_empty() => break,
-                    Ok(_) => {}
-                    Err(FileSourceError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => break,
-                    Err(error) => return Ok(Some((start, error))),
+        loop {
+            let next = self.queue.last().map(|(file, _)| unread(file, &self.finished));
+            let (start, mut result) = match self.next_file() {
+                Ok(Some(current)) => (current, Ok(())),
+                Ok(None) if self.queue.is_empty() => return Ok(None),
+                Ok(None) => continue,
+                Err(error) => {
+                    return next
+                        .filter(|_| error.is_of_one_file())
+                        .map(|file| Some((file, error.clone())))
+                        .ok_or(error);
                 }
+            };
+            let (visits, mut current) = (self.position.visits, Some(start.clone()));
+            while let Some(file) = current.filter(|_| result.is_ok() && self.position.visits == visits) {
+                result = self.advance(file, 4096).map(drop);
+                current = self.position.current.clone();
             }
-            self.finish(current)?;
+            if let Err(error) = result {
+                return Ok(Some((start, error)));
+            }
         }
-        Ok(None)
+    }
+
+    /// Whether the rest of the current file is gone.
+    pub(super) fn has_lost_current(&mut self) -> bool {
+        let current = self.position.current.clone();
+        current.is_some_and(|current| matches!(self.advance(current, 1), Err(FileSourceError::Removed { .. })))
     }
 
     /// Takes a file as read in its present state. Once it changes, it is read again from `file.at`.
-    pub(super) fn set_aside(&mut self, file: &Current) -> Result<(), FileSourceError> {
-        let stamp = match fs::metadata(self.selection.root.join(&file.name)) {
-            Ok(metadata) => finished::stamp(&metadata),
-            Err(_) => file.identity.map_or(0, finished::removed),
-        };
-        self.index.add(&mut self.position.finished, Entry { name: hash(&file.name), stamp, end: file.at })?;
+    pub(super) fn set_aside(&mut self, file: &Current, is_lost: bool) -> Result<(), FileSourceError> {
+        self.apply_entries()?;
+        let (mut stamp, mut traits) = (file.identity.map_or(0, removed), file.traits);
+        if let Some(present) = self.files.stat(&file.name)?.filter(|_| !is_lost) {
+            (stamp, traits) = (present.stamp, present.traits);
+        }
+        let entry = Entry { name: hash(&file.name), stamp, end: file.at, traits, state: State::Read };
+        self.finished.insert(entry);
+        self.index.add(&mut self.position.finished, entry)?;
         self.position.current.take_if(|current| current.name == file.name);
         self.position.visits += 1;
-        (self.first_visit, self.decoder) = (self.position.visits, None);
-        self.journal.clear();
+        (self.journal, self.decoder) = (Journal::starting_at(self.position.visits), None);
         Ok(())
     }
 
-    fn slot(&self) -> usize {
-        (self.position.visits - self.first_visit) as usize
-    }
-
     fn visit(&self) -> Option<&Visit> {
-        self.journal.get(self.slot())
+        self.journal.visit(self.position.visits)
     }
 
-    fn next_file(&mut self) -> Option<Current> {
-        self.position.current.clone().or_else(|| self.visit().map(|visit| visit.start.clone())).or_else(|| {
-            let (name, size) = self.queue.pop()?;
-            self.queued_bytes -= size;
-            let (at, identity) = self.finished.get(&name).map(|entry| (entry.end, identity(entry.stamp))).unzip();
-            Some(Current { name, at: at.unwrap_or_default(), length: 0, identity })
-        })
-    }
-
-    /// Queues the new and changed files. Returns whether any other file has an incomplete end that may still be written.
-    fn list(&mut self) -> Result<bool, FileSourceError> {
-        let (mut queue, mut total_bytes, mut is_waiting) = (Vec::new(), 0, false);
-        self.selection.list(self.settings.state_dir.as_deref(), |name, metadata| {
-            total_bytes += metadata.len();
-            let (stamp, is_fresh) = self.stamp(metadata);
-            match self.finished.get(&name).map(|entry| entry.stamp) {
-                _ if self.position.current.as_ref().is_some_and(|current| current.name == name) => {}
-                Some(known) if known == stamp => {}
-                Some(known) if known == incomplete(stamp) && is_fresh => is_waiting = true,
-                _ => queue.push((name, metadata.len())),
-            }
-        })?;
-        self.unfinished.retain(|name| {
-            let exists = self.selection.root.join(name).exists();
-            if !exists {
-                tracing::warn!(file = name, "a file was removed before its last record was complete");
-            }
-            exists
-        });
-        queue.sort_unstable_by(|a, b| b.cmp(a));
-        self.queued_bytes = queue.iter().map(|(_, size)| size).sum();
-        (self.queue, self.total_bytes) = (queue, total_bytes);
-        if is_waiting || self.settings.tail.follow {
-            self.next_listing = Instant::now() + self.settings.poll_interval;
+    fn apply_entries(&mut self) -> Result<(), FileSourceError> {
+        while let Some(Step::Entries(entries)) = self.journal.get(self.position.visits) {
+            entries.iter().try_for_each(|entry| self.index.add(&mut self.position.finished, *entry))?;
+            self.position.visits += 1;
         }
-        Ok(is_waiting)
+        Ok(())
     }
 
-    fn stamp(&self, metadata: &Metadata) -> (u64, bool) {
-        (finished::stamp(metadata), Stamp::of(metadata).age() < self.settings.settle_time)
+    /// Continues or repeats a visit, or starts the next. `None` also if the next file has moved since it was listed.
+    fn next_file(&mut self) -> Result<Option<Current>, FileSourceError> {
+        self.apply_entries()?;
+        if let Some(current) = self.position.current.clone().or_else(|| Some(self.visit()?.start.clone())) {
+            return Ok(Some(current));
+        }
+        let Some((file, refusal)) = self.queue.pop() else { return Ok(None) };
+        self.queued_bytes -= file.size;
+        let visit = match refusal.map_or_else(|| self.files.begin(&file, &self.finished), Err) {
+            Ok(Some((visit, decoder))) => {
+                self.decoder = Some(decoder);
+                visit
+            }
+            Err(error) if error.is_of_one_file() && self.files.settings.sets_aside => {
+                let visit = visit_of(&file, unread(&file, &self.finished));
+                Visit { failure: Some(error.to_string()), ..visit }
+            }
+            Err(error) if !error.is_moved() => return Err(error),
+            moved => {
+                if matches!(moved, Err(FileSourceError::Changed { .. })) {
+                    self.planner.overwritten.insert(file.name);
+                } else if self.finished.ends(identity(file.stamp)).is_empty() {
+                    tracing::warn!(file = file.name, "a file was removed or renamed before it was read");
+                }
+                self.next_listing = Instant::now();
+                return Ok(None);
+            }
+        };
+        let current = visit.start.clone();
+        self.journal.push(Step::Visit(visit));
+        Ok(Some(current))
+    }
+
+    /// Reads a batch, or finishes the visit.
+    fn advance(&mut self, mut current: Current, max: usize) -> Result<Vec<FileRecord<T>>, FileSourceError> {
+        loop {
+            let error = match self.read_file(&mut current, if self.is_stepping { 1 } else { max }) {
+                Ok(records) if records.is_empty() => return self.finish(current),
+                Ok(records) => {
+                    self.position.set_current(Some(current));
+                    return Ok(records);
+                }
+                Err(error) => error,
+            };
+            match self.journal.visit_mut(self.position.visits) {
+                _ if error.is_moved() => {}
+                Some(visit)
+                    if error.is_of_one_file() && self.files.settings.sets_aside && visit.reached == current.at =>
+                {
+                    visit.failure = std::mem::replace(&mut self.is_stepping, true).then(|| error.to_string());
+                }
+                _ => return Err(error),
+            }
+        }
     }
 
     fn read_file(&mut self, current: &mut Current, max: usize) -> Result<Vec<FileRecord<T>>, FileSourceError> {
-        if self.visit().and_then(|visit| visit.outcome).is_some_and(|outcome| outcome.end == current.at) {
+        let Some(visit) = self.journal.visit_mut(self.position.visits) else { return Ok(Vec::new()) };
+        // A restart after the last record leaves any changes to the next listing.
+        let is_complete = visit.size == 0 && current.at.offset >= current.length;
+        if visit.reached == current.at && (is_complete || visit.outcome.is_some() || visit.failure.is_some()) {
             return Ok(Vec::new());
         }
-        let Some(mut decoder) = self.decoder.take().map_or_else(|| self.open_file(current), |open| Ok(Some(open)))?
-        else {
-            return Ok(Vec::new());
+        let decoder =
+            self.decoder.take().map_or_else(|| self.files.find(current, visit, &self.finished), |open| Ok(Some(open)));
+        let Some(mut decoder) = decoder? else {
+            let has_returned_more = visit.reached != current.at;
+            return self.check_gone(current, has_returned_more).map(|()| Vec::new());
         };
         let (records, end) = fill(&mut decoder, current.at, max, |decoder, max, out| decoder.decode(max, out))?;
         self.bytes_read += end.offset.saturating_sub(current.at.offset);
-        (current.at, self.decoder) = (end, Some(decoder));
-        if let Some(Visit { start, .. }) = self.visit() {
-            (current.length, current.identity) = (start.length, start.identity);
+        (*current, self.decoder) = (Current { at: end, ..visit.start.clone() }, Some(decoder));
+        if end.offset >= visit.reached.offset {
+            visit.reached = end;
         }
         Ok(records)
     }
 
-    /// `None` for a fresh file that is shorter than before, as while it is uploaded again.
-    fn open_file(&mut self, current: &mut Current) -> Result<Option<Decoder<T>>, FileSourceError> {
-        let path = self.selection.root.join(&current.name);
-        // Taken before reading, so that any later write causes another visit.
-        let metadata = fs::metadata(&path).map_err(failed(&path))?;
-        let (stamp, is_fresh) =
-            self.visit().map_or_else(|| self.stamp(&metadata), |visit| (visit.stamp, visit.is_fresh));
-        let tail = Tail { follow: is_fresh, settle: Duration::ZERO, is_revisited: true, ..self.settings.tail };
-        let mut decoder = (self.format)(Input::open(&path, tail)?)?;
-        let length = decoder.input().length();
-        if let Some(visit) = self.visit() {
-            decoder.input().end_at(visit.outcome.map(|outcome| outcome.end.offset));
-        } else {
-            // The file may have been read further under another name.
-            let offset = current.at.offset;
-            for end in self.finished.ends(identity(stamp)).into_iter().filter(|end| end.offset > offset) {
-                match resume(&mut (self.format)(Input::open(&path, tail)?)?, &end) {
-                    Err(FileSourceError::Changed { .. }) => continue,
-                    verified => verified?,
-                }
-                current.at = end;
-                break;
-            }
-            let start = Current { length, identity: Some(identity(stamp)), ..current.clone() };
-            self.journal.push_back(Visit { start, stamp, size: metadata.len(), is_fresh, outcome: None });
-            if is_fresh && length < current.at.offset {
-                return Ok(None);
-            }
+    /// Fails if records were lost with the content of the current file.
+    fn check_gone(&self, current: &Current, has_returned_more: bool) -> Result<(), FileSourceError> {
+        let (path, lines, settings) = (self.files.path(&current.name), current.at.lines, &self.files.settings);
+        let is_same =
+            self.files.stat(&current.name)?.is_some_and(|file| file.is(current.identity.unwrap_or(0), current.traits));
+        if is_same && settings.on_rewrite != OnRewrite::ReadAgain {
+            // The next listing waits for an upload that has started again, or reports the change.
+            return if has_returned_more { Err(FileSourceError::Replaced { path, lines }) } else { Ok(()) };
         }
-        if current.at.offset > 0 {
-            resume(&mut decoder, &current.at)?;
-        }
-        Ok(Some(decoder))
-    }
-
-    fn check_removed(&self, current: &Current) -> Result<(), FileSourceError> {
-        let (path, lines) = (self.selection.root.join(&current.name), current.at.lines);
         let (position, is_partial) = (format!("{}:{lines}", current.name), current.at.offset < current.length);
-        if is_partial && self.settings.accepted_loss.as_ref() != Some(&position) {
+        if is_partial && settings.accepted_loss.as_ref() != Some(&position) {
             return Err(FileSourceError::Removed { path, position });
         }
-        if is_partial || current.at == FilePosition::default() {
+        if is_partial {
             tracing::warn!(path = %path.display(), lines, "a file was removed before it was read to its end");
         }
         Ok(())
     }
 
-    fn finish(&mut self, current: Current) -> Result<(), FileSourceError> {
-        let (slot, name, end) = (self.slot(), hash(&current.name), current.at);
-        let is_whole = self.decoder.take().is_some_and(|mut decoder| decoder.input().is_exhausted());
-        if slot == self.journal.len() {
-            let stamp = current.identity.map_or(0, finished::removed);
-            self.journal.push_back(Visit { start: current, stamp, size: 0, is_fresh: false, outcome: None });
-        }
-        let Some(visit) = self.journal.get_mut(slot) else { return Ok(()) };
+    /// Returns the dead letter of a file that was set aside.
+    fn finish(&mut self, current: Current) -> Result<Vec<FileRecord<T>>, FileSourceError> {
+        let is_whole = self.decoder.take().is_none_or(|mut decoder| decoder.input().is_exhausted());
+        let Some(visit) = self.journal.visit_mut(self.position.visits) else { return Ok(Vec::new()) };
         let entry = *visit.outcome.get_or_insert_with(|| {
             // Without records, the header of a fresh file has not been validated yet.
-            let is_final = !visit.is_fresh || (is_whole && end.offset > 0);
-            if is_final && !is_whole && self.settings.tail.require_line_end {
-                tracing::warn!(
-                    file = visit.start.name,
-                    "the last record lacks a line end; leaving it until the file grows"
-                );
-            }
-            if is_whole || visit.size == 0 {
-                self.unfinished.remove(&visit.start.name);
-            } else {
-                self.unfinished.insert(visit.start.name.clone());
-            }
-            let entry = Entry { name, stamp: if is_final { visit.stamp } else { incomplete(visit.stamp) }, end };
+            let is_final = !visit.is_fresh || (is_whole && current.at.offset > 0) || visit.failure.is_some();
+            let stamp = if is_final { visit.stamp } else { incomplete(visit.stamp) };
+            let state = if is_whole { State::Read } else { State::Incomplete };
+            let entry = Entry { name: hash(&current.name), stamp, end: current.at, traits: visit.start.traits, state };
             self.finished.insert(entry);
             entry
         });
+        let letter = visit
+            .failure
+            .as_ref()
+            .map(|why| FileRecord::set_aside(&self.files.path(&current.name), current.at.lines + 1, why));
         self.index.add(&mut self.position.finished, entry)?;
-        (self.position.visits, self.position.current) = (self.position.visits + 1, None);
-        Ok(())
+        (self.position.visits, self.position.current, self.is_stepping) = (self.position.visits + 1, None, false);
+        Ok(letter.into_iter().collect())
     }
 }

@@ -1,11 +1,15 @@
 //! Moves a directory's position for an operator, and measures its lag. Blocks.
 
-use std::{fs, time::SystemTime};
+use std::time::SystemTime;
 
 use async_trait::async_trait;
 
 use super::{
-    DirectoryPosition, Settings, finished, index::Index, listing::Selection, position::hash, reader::DirectoryReader,
+    DirectoryPosition, Settings, finished,
+    index::Index,
+    listing::Selection,
+    position::{Current, State, hash},
+    reader::DirectoryReader,
 };
 use crate::{
     connectors::file::source::{FileSourceError, thread::FileThread, typed::Format},
@@ -15,9 +19,7 @@ use crate::{
 
 /// Whether a read failed because of one file's content or permissions.
 pub(super) fn is_bad_file(error: &Cause) -> bool {
-    let is_of_file =
-        |error: &FileSourceError| !matches!(error, FileSourceError::Index { .. } | FileSourceError::Interrupted { .. });
-    !error.is_temporary() && !error.is_lost() && error.as_error().downcast_ref().is_some_and(is_of_file)
+    error.as_error().downcast_ref().is_some_and(FileSourceError::is_of_one_file)
 }
 
 pub(super) fn relocate<T: 'static>(
@@ -26,57 +28,78 @@ pub(super) fn relocate<T: 'static>(
     request: &Relocate,
     committed: Option<DirectoryPosition>,
 ) -> Result<Option<Relocation<DirectoryPosition>>, FileSourceError> {
+    let settings = Settings { sets_aside: false, ..settings.clone() };
     let open = |position| DirectoryReader::open(settings.clone(), format.clone(), position);
-    let (root, from) = (Selection::new(&settings.path)?.root, committed.clone().unwrap_or_default());
+    let from = committed.clone().unwrap_or_default();
     let (file, effect) = match request {
         Relocate::Start => return Ok(committed.map(|_| Relocation::back(None, "reads all files again"))),
         Relocate::End => {
-            let (position, files) = pass_all(open(from)?)?;
+            let mut reader = open(from)?;
+            let is_partial = reader.position.current.as_ref().is_some_and(|file| file.at.offset < file.length);
+            let files = usize::from(is_partial) + pass_all(&mut reader, |_| true)?.0;
             return Ok((files > 0)
-                .then(|| Relocation::forward(position, format!("skips the unread records of {files} files"))));
+                .then(|| Relocation::forward(reader.position, format!("skips the unread records of {files} files"))));
         }
-        Relocate::Time(time) => return since(open(DirectoryPosition::default())?, &root, *time).map(Some),
+        Relocate::Time(time) => {
+            let (mut reader, since) =
+                (open(DirectoryPosition::default())?, time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
+            let (older, newer) = pass_all(&mut reader, |modified| u128::from(modified) < since.as_nanos())?;
+            let effect =
+                format!("reads the {newer} files modified since then from their start, and skips {older} older ones");
+            return Ok(Some(Relocation::back(reader.position, effect)));
+        }
         Relocate::PastLoss => {
-            let is_lost =
-                |file: &&super::position::Current| file.at.offset < file.length && !root.join(&file.name).exists();
-            let Some(file) = from.current.as_ref().filter(is_lost) else { return Ok(None) };
+            let is_lost = open(from.clone())?.has_lost_current();
+            let Some(file) = from.current.as_ref().filter(|_| is_lost) else { return Ok(None) };
             (file.clone(), format!("gives up the removed file {} after line {}", file.name, file.at.lines))
         }
         Relocate::PastFailure => {
-            let Some((file, error)) = open(from.clone())?.pass_queue()? else { return Ok(None) };
+            let Some((file, error)) = first_failure(open(from.clone())?)? else { return Ok(None) };
             let effect = format!("sets {} aside after line {}, until it changes: {error}", file.name, file.at.lines);
             (file, effect)
         }
         Relocate::At(_) => return Ok(None),
     };
     let mut reader = open(from)?;
-    reader.set_aside(&file)?;
+    if *request == Relocate::PastFailure && reader.position.current.is_none() {
+        // The file may have inherited its position from another name.
+        reader.list_settled()?;
+    }
+    reader.set_aside(&file, *request == Relocate::PastLoss)?;
     Ok(Some(Relocation::forward(reader.position, effect)))
 }
 
-/// Takes all queued files as read, also those that fail. Returns the position and their number.
-fn pass_all<T: 'static>(mut reader: DirectoryReader<T>) -> Result<(DirectoryPosition, usize), FileSourceError> {
-    let files = reader.queue().len() + usize::from(reader.position.current.is_some());
-    while let Some((file, _)) = reader.pass_queue()? {
-        reader.set_aside(&file)?;
+fn first_failure<T: 'static>(
+    mut reader: DirectoryReader<T>,
+) -> Result<Option<(Current, FileSourceError)>, FileSourceError> {
+    // A visit may find a file overwritten, which the listing after it reports.
+    for _ in 0..2 {
+        if let Some(failure) = reader.pass_queue()? {
+            return Ok(Some(failure).filter(|(_, error)| error.is_of_one_file()));
+        }
+        reader.list_settled()?;
     }
-    Ok((reader.position, files))
+    reader.pass_queue()
 }
 
-fn since<T: 'static>(
-    mut reader: DirectoryReader<T>,
-    root: &std::path::Path,
-    time: SystemTime,
-) -> Result<Relocation<DirectoryPosition>, FileSourceError> {
-    let all = reader.queue().len();
-    reader
-        .queue()
-        .retain(|(name, _)| fs::metadata(root.join(name)).and_then(|file| file.modified()).is_ok_and(|at| at < time));
-    let (position, older) = pass_all(reader)?;
-    Ok(Relocation::back(
-        position,
-        format!("reads the {} files modified since then from their start, and skips {older} older ones", all - older),
-    ))
+/// Takes the files with these modification times as read, also those that fail. Returns their number, and that of the others.
+fn pass_all<T: 'static>(
+    reader: &mut DirectoryReader<T>,
+    is_passed: impl Fn(u64) -> bool,
+) -> Result<(usize, usize), FileSourceError> {
+    let mut counts = Vec::new();
+    for round in 0..3 {
+        if round > 0 {
+            reader.list_settled()?;
+            let listed = reader.queue.len();
+            reader.queue.retain(|(file, _)| is_passed(file.traits.modified));
+            counts.push((reader.queue.len(), listed - reader.queue.len()));
+        }
+        while let Some((file, error)) = reader.pass_queue()? {
+            reader.set_aside(&file, matches!(error, FileSourceError::Removed { .. }))?;
+        }
+    }
+    Ok(counts.first().copied().unwrap_or_default())
 }
 
 pub(super) struct DirectoryLag(pub(super) Settings);
@@ -93,13 +116,17 @@ impl LagProbe<DirectoryPosition> for DirectoryLag {
 fn unread_bytes(settings: &Settings, position: &DirectoryPosition) -> Result<u64, FileSourceError> {
     let selection = Selection::new(&settings.path)?;
     let (entries, mut bytes) = (Index::of(settings, &selection).load(&position.finished)?, 0);
-    selection.list(settings.state_dir.as_deref(), |name, metadata| {
-        let entry = entries.get(&hash(&name));
-        let current = position.current.as_ref().filter(|current| current.name == name);
-        if current.is_some() || entry.is_none_or(|entry| entry.stamp != finished::stamp(metadata)) {
-            let read = current.map(|current| current.at).or(entry.map(|entry| entry.end)).unwrap_or_default();
-            bytes += metadata.len().saturating_sub(read.offset);
-        }
-    })?;
+    selection.list(
+        &settings.own,
+        |_| false,
+        |name, metadata, _| {
+            let entry = entries.get(&hash(&name)).filter(|entry| entry.state != State::Gone);
+            let current = position.current.as_ref().filter(|current| current.name == name);
+            if current.is_some() || entry.is_none_or(|entry| entry.stamp != finished::stamp(metadata)) {
+                let read = current.map(|current| current.at).or(entry.map(|entry| entry.end)).unwrap_or_default();
+                bytes += metadata.len().saturating_sub(read.offset);
+            }
+        },
+    )?;
     Ok(bytes)
 }

@@ -5,18 +5,18 @@ use std::{path::Path, time::Duration};
 use super::*;
 use crate::job::{decode_position, encode_position};
 
-fn source(path: &Path) -> DirectorySource<String> {
+pub(super) fn source(path: &Path) -> DirectorySource<String> {
     DirectorySource::new(LineSource::new(path)).settle_time(Duration::ZERO)
 }
 
-fn put(dir: &TempDir, name: &str, content: &str) {
+pub(super) fn put(dir: &TempDir, name: &str, content: &str) {
     let path = dir.path().join(name);
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, content).unwrap();
 }
 
 /// Reads to the end from a stored position, updates it, and returns the concatenated lines.
-async fn run(mut source: DirectorySource<String>, stored: &mut Option<Vec<u8>>) -> Result<String, String> {
+pub(super) async fn run(mut source: DirectorySource<String>, stored: &mut Option<Vec<u8>>) -> Result<String, String> {
     let (from, mut text) = (stored.as_deref().map(|bytes| decode_position(bytes).unwrap()), String::new());
     source.seek(from.as_ref()).await.map_err(|error| error.to_string())?;
     loop {
@@ -65,7 +65,7 @@ async fn late_and_grown_files_are_found_among_many_and_finished_ones_may_be_remo
     put(&dir, "1003", "1003\n");
     assert_eq!(run(source(dir.path()), &mut stored).await.unwrap(), "late+grown");
     put(&dir, "1001", "1001\n");
-    assert_eq!(run(source(dir.path()), &mut stored).await.unwrap(), "");
+    assert_eq!(run(source(dir.path()), &mut stored).await.unwrap(), "1001");
     put(&dir, "1004", "other content\n");
     assert!(run(source(dir.path()), &mut stored).await.unwrap_err().contains("1004: the file changed"));
     fs::remove_dir_all(dir.path().join(".ratified")).unwrap();
@@ -132,7 +132,7 @@ async fn a_renamed_file_is_not_read_again_but_another_with_the_same_content_is()
     assert_eq!(run(source(dir.path()), &mut finished).await.unwrap(), "ab");
     let after = |index: usize| encode_position(&all[index].1).ok();
     assert_eq!(run(source(dir.path()), &mut after(1)).await.unwrap(), "ab");
-    assert_eq!(run(source(dir.path()).accept_loss("input:1"), &mut after(0)).await.unwrap(), "bab");
+    assert_eq!(run(source(dir.path()), &mut after(0)).await.unwrap(), "bab");
     append(&dir.path().join("done/moved"), "c\n");
     assert_eq!(run(source(dir.path()), &mut finished).await.unwrap(), "c");
     fs::rename(dir.path().join("done/moved"), path).unwrap();
@@ -178,8 +178,23 @@ async fn version_1_resumes_and_a_newer_version_is_rejected() {
     put(&dir, "a", "1\n2\n");
     put(&dir, "b", "1\n3\n");
     let position: DirectoryPosition = serde_json::from_str(POSITION).unwrap();
-    assert_eq!(serde_json::to_string(&position).unwrap(), POSITION);
     assert_eq!(run(source(dir.path()), &mut encode_position(&position).ok()).await.unwrap(), "32");
-    let newer = serde_json::from_str::<DirectoryPosition>(&POSITION.replacen(":1,", ":2,", 1));
-    assert!(newer.unwrap_err().to_string().starts_with("version 2 is not known"));
+    let newer = serde_json::from_str::<DirectoryPosition>(&POSITION.replacen(":1,", ":3,", 1));
+    assert!(newer.unwrap_err().to_string().starts_with("version 3 is not supported"));
+}
+
+#[tokio::test]
+async fn version_2_resumes() {
+    const POSITION: &str = concat!(
+        r#"{"version":2,"visits":2,"finished":{"version":2,"previous":null,"files":"#,
+        r#"[[127343387764488123791650712457196598855,0,2,1,1733426259,7,8,9,2]]},"current":{"name":"b","#,
+        r#""at":{"offset":2,"lines":1,"crc32":1733426259},"length":4,"traits":{"inode":1,"modified":2,"first":3}}}"#
+    );
+    let dir = TempDir::new().unwrap();
+    put(&dir, "a", "1\n2\n");
+    put(&dir, "b", "1\n3\n");
+    let position: DirectoryPosition = serde_json::from_str(POSITION).unwrap();
+    assert_eq!(serde_json::to_string(&position).unwrap(), POSITION);
+    // The earlier file named `a` is gone.
+    assert_eq!(run(source(dir.path()), &mut encode_position(&position).ok()).await.unwrap(), "312");
 }

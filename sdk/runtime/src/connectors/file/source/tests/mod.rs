@@ -9,11 +9,15 @@ mod changes;
 #[cfg(all(feature = "gzip", feature = "zstd"))]
 mod compression;
 #[cfg(feature = "csv")]
+mod deliveries;
+#[cfg(feature = "csv")]
 mod dialects;
 mod directories;
 mod records;
 #[cfg(feature = "csv")]
 mod restarts;
+#[cfg(feature = "gzip")]
+mod rotation;
 #[cfg(feature = "csv")]
 mod rows;
 
@@ -177,8 +181,6 @@ async fn what_is_no_utf8_text_is_refused_by_its_name() {
     let utf16 = |text: &str, to_bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(to_bytes).collect::<Vec<u8>>();
     let export = "id,name\r\n1,anna\r\n";
     for (content, found) in [
-        (utf16(&format!("\u{feff}{export}"), u16::to_le_bytes), "this is UTF-16 (little-endian), not UTF-8 text"),
-        (utf16(&format!("\u{feff}{export}"), u16::to_be_bytes), "this is UTF-16 (big-endian), not UTF-8 text"),
         (utf16(export, u16::to_le_bytes), "this is UTF-16 (little-endian), not UTF-8 text; convert it to UTF-8 first"),
         (utf16(export, u16::to_be_bytes), "this is UTF-16 (big-endian), not UTF-8 text"),
         (b"\xff\xfe\0\0i\0\0\0".to_vec(), "this is UTF-32 (little-endian), not UTF-8 text"),

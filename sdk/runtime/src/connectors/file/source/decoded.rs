@@ -1,6 +1,6 @@
-//! gzip and zstd files, read at offsets of their text.
+//! Compressed files and files in other encodings, read at offsets of their UTF-8 text.
 //!
-//! Their checksums come last, so a file is decompressed once to verify it before any record is read.
+//! The checksums of gzip and zstd come last, so a file is decoded once to verify it before any record is read.
 
 use std::{
     fmt,
@@ -8,10 +8,18 @@ use std::{
     io::{self, Read, Seek as _, SeekFrom, Write as _},
     path::{Path, PathBuf},
     sync::{Mutex, PoisonError},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
-use super::watched::{CHUNK_BYTES, PAUSE_FACTOR, PROGRESS_BYTES, Prefix, Stamp};
+use encoding_rs::Encoding;
+
+use super::{
+    encoding::{self, Census, Converter, TextEncoding},
+    watched::{CHUNK_BYTES, PAUSE_FACTOR, PROGRESS_BYTES, Prefix, Stamp},
+};
+
+/// Enough to recognize a format.
+pub(super) const START_BYTES: u64 = 16;
 
 /// Up to this offset, going back decompresses the file again. Beyond it, going back also starts a [`Spool`].
 const MAX_RESTART_BYTES: u64 = 256 * 1024;
@@ -49,22 +57,19 @@ impl Codec {
     /// Decides by the first four bytes, or by the extension if they are not written yet.
     pub(super) fn detect(path: &Path, start: &[u8]) -> Option<Self> {
         let is_named = |codec: &Self| start.len() < 4 && path.extension().is_some_and(|found| found == codec.extension);
-        CODECS.iter().copied().find(|codec| (codec.is_signature)(start) || is_named(codec))
-    }
-
-    fn explain(self, error: io::Error) -> io::Error {
-        let why = match error.kind() {
-            _ if error.raw_os_error().is_some() => return error,
-            io::ErrorKind::UnexpectedEof => "is truncated; run again when the file is complete".to_owned(),
-            _ => format!("cannot be decompressed ({error}); restore the file"),
-        };
-        io::Error::new(error.kind(), format!("the {} data {why}", self.name))
+        CODECS.iter().copied().find(|codec| (codec.is_signature)(start.get(..4).unwrap_or(start)) || is_named(codec))
     }
 }
 
-pub(super) struct CompressedFile {
+pub(super) struct DecodedFile {
     path: PathBuf,
-    codec: Codec,
+    pub(super) codec: Option<Codec>,
+    declared: Option<TextEncoding>,
+    /// The encoding that is converted.
+    pub(super) encoding: Option<&'static Encoding>,
+    /// Of the text at the last check.
+    pub(super) census: Census,
+    opened: Stamp,
     /// A truncated file is waited for.
     follow: bool,
     pub(super) is_truncated: bool,
@@ -77,20 +82,30 @@ pub(super) struct CompressedFile {
     spool: Option<Spool>,
 }
 
-impl fmt::Debug for CompressedFile {
+impl fmt::Debug for DecodedFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CompressedFile").field("path", &self.path).finish_non_exhaustive()
+        f.debug_struct("DecodedFile").field("path", &self.path).finish_non_exhaustive()
     }
 }
 
-impl CompressedFile {
-    pub(super) fn open(path: &Path, codec: Codec, follow: bool) -> io::Result<Self> {
+impl DecodedFile {
+    pub(super) fn open(
+        path: &Path,
+        codec: Option<Codec>,
+        declared: Option<TextEncoding>,
+        follow: bool,
+    ) -> io::Result<Self> {
+        let stamp = Stamp::of(&fs::metadata(path)?);
         let mut file = Self {
             path: path.to_owned(),
             codec,
+            declared,
+            encoding: None,
+            census: Census::default(),
+            opened: stamp,
             follow,
             is_truncated: false,
-            stamp: Stamp::of(&fs::metadata(path)?),
+            stamp,
             verified: Prefix::default(),
             next_check: Instant::now(),
             decoder: Mutex::new(Box::new(io::empty())),
@@ -103,6 +118,26 @@ impl CompressedFile {
 
     pub(super) fn length(&self) -> u64 {
         self.verified.length
+    }
+
+    pub(super) fn stamp(&self) -> Stamp {
+        self.stamp
+    }
+
+    /// Whether the file has grown since it was opened. Waits until its last write is `settle` old.
+    pub(super) fn has_grown(&self, settle: Duration) -> io::Result<bool> {
+        std::thread::sleep(settle.saturating_sub(self.stamp.age()));
+        Ok(Stamp::of(&fs::metadata(&self.path)?).extends(&self.opened))
+    }
+
+    fn explain(&self, error: io::Error) -> io::Error {
+        let why = match error.kind() {
+            _ if error.raw_os_error().is_some() => return error,
+            io::ErrorKind::UnexpectedEof => "is truncated; run again when the file is complete".to_owned(),
+            _ => format!("cannot be decompressed ({error}); restore the file"),
+        };
+        let name = self.codec.map(|codec| codec.name).or(self.encoding.map(Encoding::name)).unwrap_or("text");
+        io::Error::new(error.kind(), format!("the {name} data {why}"))
     }
 
     /// Whether the text still starts with the verified bytes. An append is checked once those have been read.
@@ -119,7 +154,10 @@ impl CompressedFile {
     /// Decompresses the whole file. Returns whether it starts with the bytes verified before.
     fn verify(&mut self) -> io::Result<bool> {
         let (started, mut text, mut decoder) = (Instant::now(), Prefix::default(), self.new_decoder()?);
-        self.measure((&mut decoder).take(self.verified.length), &mut text)?;
+        self.census = Census::default();
+        // Data that ends before the verified length belongs to another file.
+        let start = self.measure((&mut decoder).take(self.verified.length), &mut text);
+        start.or_else(|error| if error.raw_os_error().is_some() { Err(error) } else { Ok(()) })?;
         if text != self.verified {
             return Ok(false);
         }
@@ -128,7 +166,7 @@ impl CompressedFile {
         match rest {
             Ok(()) => self.verified = text,
             Err(error) if self.follow && error.kind() == io::ErrorKind::UnexpectedEof => {
-                tracing::warn!(path = %self.path.display(), "waiting for the rest of a compressed file");
+                tracing::warn!(path = %self.path.display(), "waiting for the rest of a truncated file");
             }
             Err(error) => return Err(error),
         }
@@ -136,10 +174,11 @@ impl CompressedFile {
         self.restart().map(|()| true)
     }
 
-    fn measure(&self, mut decoder: impl Read, text: &mut Prefix) -> io::Result<()> {
+    fn measure(&mut self, mut decoder: impl Read, text: &mut Prefix) -> io::Result<()> {
         let mut chunk = vec![0; CHUNK_BYTES];
-        while let read @ 1.. = decoder.read(&mut chunk).map_err(|error| self.codec.explain(error))? {
+        while let read @ 1.. = decoder.read(&mut chunk).map_err(|error| self.explain(error))? {
             text.extend(chunk.split_at(read).0);
+            self.census.add(chunk.split_at(read).0);
             if text.length >= PROGRESS_BYTES && text.length % PROGRESS_BYTES < read as u64 {
                 tracing::info!(path = %self.path.display(), done = text.length, "verifying a compressed file");
             }
@@ -147,8 +186,27 @@ impl CompressedFile {
         Ok(())
     }
 
-    fn new_decoder(&self) -> io::Result<Decoder> {
-        (self.codec.decoder)(File::open(&self.path)?)
+    /// The bytes before any conversion of their encoding.
+    pub(super) fn decompressed(&self) -> io::Result<Decoder> {
+        let file = File::open(&self.path)?;
+        match self.codec {
+            Some(codec) => (codec.decoder)(file),
+            None => Ok(Box::new(file)),
+        }
+    }
+
+    fn new_decoder(&mut self) -> io::Result<Decoder> {
+        let (mut bytes, mut start) = (self.decompressed()?, Vec::new());
+        if (&mut bytes).take(START_BYTES).read_to_end(&mut start).is_err() {
+            // The caller meets the error again.
+            return self.decompressed();
+        }
+        self.encoding = encoding::to_convert(&start, self.declared);
+        let bytes = io::Cursor::new(start).chain(bytes);
+        Ok(match self.encoding {
+            Some(encoding) => Box::new(Converter::new(bytes, encoding)),
+            None => Box::new(bytes),
+        })
     }
 
     fn restart(&mut self) -> io::Result<()> {
@@ -181,9 +239,9 @@ impl CompressedFile {
     fn decode(&mut self, until: u64, buffer: &mut Vec<u8>) -> io::Result<()> {
         let start = buffer.len();
         buffer.resize(start + until.saturating_sub(self.decoded) as usize, 0);
-        let (decoder, new) =
-            (self.decoder.get_mut().unwrap_or_else(PoisonError::into_inner), buffer.split_at_mut(start).1);
-        decoder.read_exact(new).map_err(|error| self.codec.explain(error))?;
+        let new = buffer.split_at_mut(start).1;
+        let decoded = self.decoder.get_mut().unwrap_or_else(PoisonError::into_inner).read_exact(new);
+        decoded.map_err(|error| self.explain(error))?;
         // Without temporary disk space, going back is only slower.
         self.spool.take_if(|spool| spool.write(self.decoded, new).is_err());
         self.decoded += new.len() as u64;

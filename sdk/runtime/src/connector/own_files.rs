@@ -1,0 +1,68 @@
+//! The files that a job writes, so that its source can leave them out.
+
+use std::path::{Path, PathBuf};
+
+use ratified_protocol::ClientName;
+
+use super::Capabilities;
+use crate::author::client_checksum;
+
+/// What a job keeps in its state directory. Input may lie beside it.
+const STATE_NAMES: [&str; 8] = ["coordinator", "files", "lock", "pending", "state", "token", "tokens.toml", "url"];
+/// A file name has a transaction id before the client's checksum.
+const TXN_ID_CHARS: usize = 36;
+
+/// The output, dead letters and state of a job, as far as they are local files. See
+/// [`Source::exclude`](super::Source::exclude).
+#[derive(Debug, Clone, Default)]
+pub struct OwnFiles {
+    /// The parts of file names that identify the job's clients.
+    marks: Vec<String>,
+    output: Vec<PathBuf>,
+    state: Vec<PathBuf>,
+}
+
+impl OwnFiles {
+    pub(crate) fn new(clients: &[ClientName], sink: &Capabilities, state_dir: Option<&Path>) -> Self {
+        let places = sink.places.iter().map(ToString::to_string).chain(sink.destinations.iter().cloned());
+        let state = state_dir
+            .into_iter()
+            .flat_map(|dir| STATE_NAMES.map(|name| dir.join(name)).into_iter().chain([dir.to_owned()]));
+        Self {
+            marks: clients.iter().map(|client| format!("-{:08x}", client_checksum(client))).collect(),
+            output: places.filter_map(|place| place.strip_prefix("directory ").map(PathBuf::from)).collect(),
+            state: state.collect(),
+        }
+    }
+
+    /// Resolves the paths that exist now, and drops those that contain the input's own directory.
+    pub(crate) fn around(&self, canonical_input: &Path) -> Self {
+        let resolve = |paths: &[PathBuf]| {
+            paths
+                .iter()
+                .filter_map(|path| path.canonicalize().ok())
+                .filter(|path| !canonical_input.starts_with(path))
+                .collect()
+        };
+        Self { marks: self.marks.clone(), output: resolve(&self.output), state: resolve(&self.state) }
+    }
+
+    /// Whether the job has written the file or directory at this canonical path. The directory of a sink may also hold
+    /// input, which the built-in sinks' file names tell apart.
+    pub fn contains(&self, canonical: &Path) -> bool {
+        let name = canonical.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        let follows_txn_id = |(at, _): (usize, &str)| {
+            at.checked_sub(TXN_ID_CHARS)
+                .and_then(|start| name.get(start..at))
+                .is_some_and(|id| uuid::Uuid::try_parse(id).is_ok())
+        };
+        self.marks.iter().any(|mark| name.match_indices(mark.as_str()).any(follows_txn_id))
+            || self.state.iter().any(|state| canonical.starts_with(state))
+            || (name.ends_with(".parquet") && self.is_in_output(canonical))
+    }
+
+    /// Whether this canonical path is in the directory of one of the job's sinks.
+    pub fn is_in_output(&self, canonical: &Path) -> bool {
+        self.output.iter().any(|output| canonical.starts_with(output))
+    }
+}

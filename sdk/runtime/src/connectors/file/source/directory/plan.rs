@@ -1,0 +1,275 @@
+//! Turns a listing into the work that it implies: files to visit, and changes to the list of finished files. Blocks.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use super::{
+    files::{Files, Survey},
+    finished::{Finished, Found, identity},
+    position::{Entry, State, hash},
+    rewrite::{Content, OnRewrite, Verdict},
+    successors::{Arrivals, Departed, is_compressed},
+};
+use crate::connectors::file::source::{FilePosition, FileSourceError, log::TRUNCATION_WARNING, rotated};
+
+/// A file to visit, or the error that its visit raises.
+pub(super) type Queued = (Found, Option<FileSourceError>);
+
+#[derive(Default)]
+pub(super) struct Plan {
+    /// They take effect together, before any visit.
+    pub(super) entries: Vec<Entry>,
+    /// The first file last.
+    pub(super) queue: Vec<Queued>,
+    /// The files whose last record, or all of whose content, is left for later.
+    pub(super) waiting: Vec<String>,
+    pub(super) is_settling: bool,
+    /// Files moved during the listing, so another must follow at once.
+    pub(super) is_stale: bool,
+    pub(super) total_bytes: u64,
+}
+
+/// What one listing passes on to the next.
+#[derive(Default)]
+pub(super) struct Planner {
+    /// The names whose content did not start as it was read.
+    pub(super) overwritten: BTreeSet<String>,
+    /// The stamps of files that only repeat another.
+    copies: HashMap<String, u64>,
+    /// The names of incomplete files, for the warning about their removal.
+    incomplete: HashMap<u128, String>,
+}
+
+/// One listing while it is being explained.
+struct Draft<'a, T> {
+    files: &'a Files<T>,
+    finished: &'a Finished,
+    arrivals: Arrivals<'a, T>,
+    plan: Plan,
+    /// The entries of the files that take a name.
+    successors: Vec<Entry>,
+    /// The files that are not visited this time.
+    held: HashSet<&'a str>,
+    refused: HashMap<&'a str, FileSourceError>,
+}
+
+impl Planner {
+    pub(super) fn plan<T: 'static>(&mut self, files: &Files<T>, finished: &Finished) -> Result<Plan, FileSourceError> {
+        for name in std::mem::take(&mut self.overwritten) {
+            if let Some((file, entry)) = files.stat(&name)?.zip(finished.get(&name))
+                && file.stamp != entry.stamp
+                && !files.holds(&file, &entry.end)?
+            {
+                self.overwritten.insert(name);
+            }
+        }
+        // A listing can miss a file that is being renamed, so only a second one confirms a departure.
+        let mut survey = files.survey(finished, false)?;
+        let before: HashSet<_> = self.departed(files, finished, &survey).iter().map(|old| old.entry.name).collect();
+        if !before.is_empty() {
+            (survey, self.copies) = (files.survey(finished, true)?, HashMap::new());
+        }
+        let departed = self.departed(files, finished, &survey);
+        let holders: HashSet<_> = departed.iter().filter_map(|old| Some(&*old.holder?.name)).collect();
+        let is_new = |file: &&Found| holders.contains(&*file.name) || finished.get(&file.name).is_none();
+        let new: Vec<_> = survey.changed.iter().filter(is_new).collect();
+        let arrivals = Arrivals::new(files, finished, if departed.is_empty() { Vec::new() } else { new.clone() });
+        let (plan, successors, held, refused) = Default::default();
+        let mut draft = Draft { files, finished, arrivals, plan, successors, held, refused };
+
+        let unexplained = draft.follow(&departed)?;
+        if !self.hold_copies(&mut draft, &new, &departed.iter().map(|old| old.entry.name).collect())? {
+            return Ok(Plan { is_stale: true, ..Plan::default() });
+        }
+        for old in unexplained {
+            if !before.contains(&old.entry.name) {
+                draft.held.extend(old.holder.map(|file| &*file.name));
+                draft.plan.is_stale = true;
+            } else if draft.is_gone(old)? {
+                draft.retire(old)?;
+                if old.entry.state == State::Incomplete && !(old.is_overwritten && old.entry.end.offset == 0) {
+                    let (file, lines) = (self.incomplete.get(&old.entry.name), old.entry.end.lines);
+                    tracing::warn!(file, lines, "a file was removed before its last record was complete");
+                }
+            }
+        }
+        self.incomplete = survey.incomplete.iter().map(|name| (hash(name), name.clone())).collect();
+        Ok(draft.finish(&survey))
+    }
+
+    fn departed<'a, T>(&self, files: &Files<T>, finished: &Finished, survey: &'a Survey) -> Vec<Departed<'a>> {
+        let replaced = survey.changed.iter().filter_map(|file| {
+            let entry = finished.get(&file.name)?;
+            let is_same = file.is(identity(entry.stamp), entry.traits);
+            // A file of which nothing was read may have been copied and truncated without any sign.
+            let is_overwritten = is_same && (entry.end.offset == 0 || self.overwritten.contains(&file.name));
+            let is_redelivered =
+                files.settings.on_rewrite == OnRewrite::ReadAgain && file.traits.modified != entry.traits.modified;
+            (!is_same || is_overwritten || is_redelivered).then_some(Departed {
+                entry,
+                holder: Some(file),
+                is_overwritten,
+            })
+        });
+        let absent = survey.absent.iter().map(|entry| Departed { entry: *entry, holder: None, is_overwritten: false });
+        absent.chain(replaced).collect()
+    }
+
+    /// Holds back the files that repeat a log or a file that is being compressed. They continue it once it is gone.
+    /// Returns false if an original has been truncated or has moved since the listing.
+    fn hold_copies<'a, T: 'static>(
+        &mut self,
+        draft: &mut Draft<'a, T>,
+        new: &[&'a Found],
+        departed: &HashSet<u128>,
+    ) -> Result<bool, FileSourceError> {
+        let (files, known) = (draft.files, std::mem::take(&mut self.copies));
+        for file in new.iter().filter(|file| file.is_selected && !draft.arrivals.taken.contains(&*file.name)) {
+            let mut is_copy = known.get(&file.name) == Some(&file.stamp);
+            for origin in rotated::origins(&file.name) {
+                let entry = draft.finished.get(origin);
+                if is_copy || !(entry.is_some() || files.selection.selects(origin, false)) {
+                    continue;
+                }
+                let Some(original) = files.stat(origin)? else {
+                    // It was there when it was listed, so it has just been compressed or renamed.
+                    draft.plan.is_stale |= entry.is_some_and(|entry| !departed.contains(&entry.name));
+                    continue;
+                };
+                if (is_compressed(file) || file.created >= original.created) && !draft.arrivals.is_spoken_for(file)? {
+                    is_copy = files.end(file).map_or(Ok(false), |end| files.holds(&original, &end))?;
+                }
+                if let Some(entry) = entry.filter(|entry| !is_copy && original.is(identity(entry.stamp), entry.traits))
+                    && entry.stamp != original.stamp
+                    && !self.overwritten.contains(origin)
+                    && !files.holds(&original, &entry.end)?
+                {
+                    self.overwritten.insert(origin.to_owned());
+                    return Ok(false);
+                }
+            }
+            if is_copy {
+                draft.held.insert(&file.name);
+                self.copies.extend((!file.is_fresh).then(|| (file.name.clone(), file.stamp)));
+            }
+        }
+        Ok(!draft.plan.is_stale)
+    }
+}
+
+impl<'a, T: 'static> Draft<'a, T> {
+    /// Passes the position of each departed file to its successor. Returns those that have none.
+    fn follow<'d>(&mut self, departed: &'d [Departed<'a>]) -> Result<Vec<&'d Departed<'a>>, FileSourceError> {
+        let (mut copied, mut unexplained, mut followed) = (Vec::new(), Vec::new(), Vec::new());
+        for old in departed {
+            // A file that is only renamed out of the glob, such as to `a.csv.done`, is finished.
+            let is_part =
+                |file: &&Found| file.is_selected || old.holder.is_some() || rotated::logs(&file.name).next().is_some();
+            match self.arrivals.renamed(&old.entry)?.filter(is_part) {
+                Some(file) => followed.push(self.succeed(old, file, old.entry.end)),
+                None => copied.push(old),
+            }
+        }
+        for old in copied {
+            let Some((file, end)) = self.arrivals.copied(old)? else {
+                unexplained.push(old);
+                continue;
+            };
+            if let Some(path) = old.holder.filter(|_| old.is_overwritten).map(|log| self.files.path(&log.name)) {
+                if self.files.settings.tail.is_edit(&path, &self.files.path(&file.name)) {
+                    self.held.insert(&file.name);
+                    unexplained.push(old);
+                    continue;
+                }
+                tracing::warn!(path = %path.display(), "{TRUNCATION_WARNING}");
+            }
+            followed.push(self.succeed(old, file, end));
+        }
+        followed.into_iter().try_for_each(|old| self.retire(old))?;
+        Ok(unexplained)
+    }
+
+    fn succeed<'d>(&mut self, old: &'d Departed<'a>, file: &'a Found, end: FilePosition) -> &'d Departed<'a> {
+        self.arrivals.taken.insert(&file.name);
+        self.successors.push(file.entry(end, old.entry.traits.first));
+        old
+    }
+
+    /// Frees a name, so that its next file is read in full.
+    fn retire(&mut self, old: &Departed<'a>) -> Result<(), FileSourceError> {
+        self.plan.entries.push(Entry { state: State::Gone, ..old.entry });
+        for file in self.arrivals.unseen_generations(old)? {
+            self.arrivals.taken.insert(&file.name);
+            self.successors.push(file.entry(FilePosition::default(), 0));
+        }
+        Ok(())
+    }
+
+    /// Whether a file without a successor is gone for good. Otherwise its name continues it, waits, or is refused.
+    fn is_gone(&mut self, old: &Departed<'a>) -> Result<bool, FileSourceError> {
+        let is_explained = |file: &&Found| self.arrivals.taken.contains(&*file.name) || self.held.contains(&*file.name);
+        let Some(file) = old.holder.filter(|file| file.is_selected && !is_explained(file)) else { return Ok(true) };
+        let (rule, path, lines) = (self.files.settings.on_rewrite, self.files.path(&file.name), old.entry.end.lines);
+        if rule == OnRewrite::ReadAgain && file.is_fresh {
+            return Ok(false);
+        }
+        let error = match self.files.outline(file, &file.name) {
+            Ok((length, first)) => {
+                let content = Content { starts_as_read: self.files.holds(file, &old.entry.end)?, length, first };
+                match rule.judge(&old.entry, file, content) {
+                    verdict @ (Verdict::New | Verdict::Continue) => return Ok(verdict == Verdict::New),
+                    Verdict::Wait => None,
+                    Verdict::Overwritten => Some(FileSourceError::Replaced { path, lines }),
+                    Verdict::Ambiguous => Some(FileSourceError::Redelivered { path, lines }),
+                }
+            }
+            Err(error) if error.is_moved() => None,
+            Err(error) => Some(error),
+        };
+        if let Some(error) = error {
+            self.refused.insert(&file.name, error);
+        } else {
+            self.held.insert(&file.name);
+            self.plan.waiting.push(file.name.clone());
+            self.plan.is_settling = true;
+        }
+        Ok(false)
+    }
+
+    fn finish(self, survey: &Survey) -> Plan {
+        let Self { files, finished, arrivals, mut plan, successors, held, mut refused } = self;
+        let retired: HashSet<_> = plan.entries.iter().map(|entry| entry.name).collect();
+        for file in survey.changed.iter().filter(|file| !held.contains(&*file.name)) {
+            let last = finished.last(&file.name);
+            let gone = last.filter(|last| last.state == State::Gone || retired.contains(&last.name));
+            if !(file.is_selected || arrivals.taken.contains(&*file.name) || last.is_some() != gone.is_some()) {
+                continue;
+            }
+            if files.settings.on_rewrite == OnRewrite::ReadAgain && file.is_fresh {
+                plan.waiting.push(file.name.clone());
+                plan.is_settling = true;
+                continue;
+            }
+            // The earlier file may turn up under another name.
+            if let Some(gone) = gone.filter(|gone| gone.end.offset > 0 && identity(gone.stamp) != identity(file.stamp))
+            {
+                let name = hash([gone.name, gone.stamp.into()].map(u128::to_le_bytes).concat());
+                plan.entries.push(Entry { name, state: State::Gone, ..gone });
+            }
+            // The new file must be known even if it is rotated before its visit.
+            if retired.contains(&hash(&file.name)) {
+                plan.entries.push(file.entry(FilePosition::default(), 0));
+            }
+            plan.queue.push((file.clone(), refused.remove(&*file.name)));
+        }
+        plan.entries.extend(successors);
+        let names: HashSet<_> = survey.changed.iter().map(|file| &*file.name).collect();
+        // The generations of a log precede it, oldest first.
+        plan.queue.sort_by_cached_key(|(file, _)| {
+            let log = rotated::logs(&file.name).find(|log| names.contains(log) || finished.last(log).is_some());
+            let age = log.map(|_| rotated::age_key(&file.name, file.traits.modified));
+            std::cmp::Reverse((log.unwrap_or(&file.name).to_owned(), age.is_none(), age))
+        });
+        plan.waiting.extend(survey.incomplete.iter().cloned());
+        Plan { is_settling: plan.is_settling || survey.is_settling, total_bytes: survey.total_bytes, ..plan }
+    }
+}

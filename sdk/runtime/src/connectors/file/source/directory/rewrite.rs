@@ -1,0 +1,106 @@
+//! Decides what it means when a name holds another file or other content than was read.
+
+use super::{
+    finished::{Found, identity},
+    position::Entry,
+};
+
+/// What a [`DirectorySource`](super::DirectorySource) does when a file that it has read is replaced or overwritten.
+///
+/// With every setting, it follows renamed, rotated and compressed files. If it has seen that a file was removed, it reads
+/// the next file of that name in full.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OnRewrite {
+    /// A different file is read in full, and a longer copy is continued. A file that is overwritten in place, or that
+    /// could be either, is an error.
+    #[default]
+    Detect,
+    /// Every write is a new delivery, even if it has the same records. A file is read once it has
+    /// [settled](super::DirectorySource::settle_time), so appending to it later repeats its records.
+    ReadAgain,
+    /// The new content must start with the old, as when `rsync` updates a log. Anything else is an error.
+    Resume,
+}
+
+/// The present content under a name.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Content {
+    pub(super) starts_as_read: bool,
+    pub(super) length: u64,
+    pub(super) first: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Continue,
+    New,
+    /// The same content may be on its way again.
+    Wait,
+    Overwritten,
+    Ambiguous,
+}
+
+impl OnRewrite {
+    pub(super) fn judge(self, old: &Entry, file: &Found, content: Content) -> Verdict {
+        let (is_in_place, has_inode) =
+            (file.is(identity(old.stamp), old.traits), file.traits.inode == old.traits.inode);
+        let may_start_alike = content.first == old.traits.first || content.first == 0 || old.traits.first == 0;
+        match self {
+            _ if old.end.offset == 0 => Verdict::New,
+            Self::ReadAgain if file.traits.modified != old.traits.modified || !content.starts_as_read => Verdict::New,
+            // A reused inode means that the old file was removed first, or that it was replaced twice.
+            Self::Detect if content.starts_as_read && has_inode && !is_in_place && content.length > old.end.offset => {
+                Verdict::Ambiguous
+            }
+            _ if content.starts_as_read => Verdict::Continue,
+            _ if file.is_fresh && content.length < old.end.offset && may_start_alike => Verdict::Wait,
+            _ if is_in_place || self == Self::Resume => Verdict::Overwritten,
+            // An editor writes the new version beside the old one.
+            _ if !has_inode && content.first != 0 && content.first == old.traits.first => Verdict::Ambiguous,
+            _ => Verdict::New,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use super::{
+        super::position::{State, Traits},
+        OnRewrite::*,
+        Verdict::*,
+        *,
+    };
+    use crate::job::FilePosition;
+
+    #[test]
+    fn each_kind_of_rewrite_has_one_verdict_per_setting() {
+        let (end, traits) =
+            (FilePosition { offset: 10, lines: 1, crc32: 0 }, Traits { inode: 1, modified: 1, first: 7 });
+        let old = Entry { name: 0, stamp: 1 << 32, end, traits, state: State::Read };
+        for (what, identity, inode, starts_as_read, length, first, expected) in [
+            ("another file", 2, 1, false, 20, 8, [New, New, Overwritten]),
+            ("a longer copy", 2, 2, true, 20, 7, [Continue, New, Continue]),
+            ("the same content", 2, 1, true, 10, 7, [Continue, New, Continue]),
+            ("removed, and recreated with the same start", 2, 1, true, 20, 7, [Ambiguous, New, Continue]),
+            ("edited", 2, 2, false, 20, 7, [Ambiguous, New, Overwritten]),
+            ("overwritten", 1, 1, false, 20, 8, [Overwritten, New, Overwritten]),
+            ("an upload that has just started", 1, 1, false, 0, 0, [Wait, New, Wait]),
+        ] {
+            let (traits, created) = (Traits { inode, modified: 2, first: 0 }, Some(SystemTime::UNIX_EPOCH));
+            let file = Found {
+                name: String::new(),
+                size: 0,
+                stamp: identity << 32,
+                traits,
+                created,
+                is_fresh: true,
+                is_selected: true,
+            };
+            let content = Content { starts_as_read, length, first };
+            assert_eq!([Detect, ReadAgain, Resume].map(|rule| rule.judge(&old, &file, content)), expected, "{what}");
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Finds where the content of a file went after it has left its name. Blocks.
+
+use std::collections::{HashMap, HashSet};
+
+use super::{
+    files::Files,
+    finished::{Finished, Found, identity},
+    position::{Entry, hash},
+};
+use crate::connectors::file::source::{FilePosition, FileSourceError, rotated};
+
+const SECOND: u64 = 1_000_000_000;
+
+/// A file that was read, and that its name no longer holds.
+pub(super) struct Departed<'a> {
+    pub(super) entry: Entry,
+    /// The file that has its name now.
+    pub(super) holder: Option<&'a Found>,
+    /// The holder is the same file, with other content.
+    pub(super) is_overwritten: bool,
+}
+
+/// The files that are new under their names. Each can succeed one departed file.
+pub(super) struct Arrivals<'a, T> {
+    files: &'a Files<T>,
+    finished: &'a Finished,
+    by_inode: HashMap<u32, Vec<&'a Found>>,
+    by_identity: HashMap<u32, Vec<&'a Found>>,
+    /// By the hash of each name that they may have had, oldest first.
+    by_origin: HashMap<u128, Vec<&'a Found>>,
+    /// The compressed files by their modification time, which survives both a rename and compression.
+    by_modified: HashMap<u64, Vec<&'a Found>>,
+    /// The compressed generations of logs. Their first records are read only when needed.
+    archives: Vec<&'a Found>,
+    by_first_record: HashMap<u32, Vec<&'a Found>>,
+    pub(super) taken: HashSet<&'a str>,
+}
+
+impl<'a, T: 'static> Arrivals<'a, T> {
+    pub(super) fn new(files: &'a Files<T>, finished: &'a Finished, mut found: Vec<&'a Found>) -> Self {
+        let (by_inode, by_identity, by_origin, by_modified, archives, by_first_record, taken) = Default::default();
+        let mut arrivals =
+            Self { files, finished, by_inode, by_identity, by_origin, by_modified, archives, by_first_record, taken };
+        found.sort_by_cached_key(|file| rotated::age_key(&file.name, file.traits.modified));
+        for file in found {
+            arrivals.by_identity.entry(identity(file.stamp)).or_default().push(file);
+            if file.created.is_none() {
+                arrivals.by_inode.entry(file.traits.inode).or_default().push(file);
+            }
+            for origin in rotated::origins(&file.name) {
+                arrivals.by_origin.entry(hash(origin)).or_default().push(file);
+            }
+            if is_compressed(file) {
+                arrivals.by_modified.entry(file.traits.modified).or_default().push(file);
+            }
+            if is_compressed(file) && rotated::logs(&file.name).next().is_some() {
+                arrivals.archives.push(file);
+            }
+        }
+        arrivals
+    }
+
+    /// The same file under a new name.
+    pub(super) fn renamed(&self, old: &Entry) -> Result<Option<&'a Found>, FileSourceError> {
+        let same = self.by_identity.get(&identity(old.stamp)).into_iter().chain(self.by_inode.get(&old.traits.inode));
+        for file in same.flatten().filter(|file| hash(&file.name) != old.name && !self.taken.contains(&*file.name)) {
+            if self.files.holds(file, &old.end)? {
+                return Ok(Some(file));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The compressed form of a file, or the copy of one that was then truncated, with the position to continue from.
+    pub(super) fn copied(&mut self, old: &Departed<'_>) -> Result<Option<(&'a Found, FilePosition)>, FileSourceError> {
+        let Entry { name, end, traits, .. } = old.entry;
+        if end.offset == 0 {
+            return Ok(None);
+        }
+        // Compressors keep the modification time, some only to the second.
+        let is_recent = |file: &Found| file.traits.modified / SECOND >= traits.modified / SECOND;
+        // With delayed compression, `app.log.1` becomes `app.log.2.gz`.
+        for file in self.archives.extract_if(.., |file| is_recent(file)) {
+            let plain = rotated::uncompressed(&file.name).unwrap_or_default();
+            let first = self.files.outline(file, plain).map_or(0, |(_, first)| first);
+            self.by_first_record.entry(first).or_default().push(file);
+        }
+        let alike = self.by_first_record.get(&traits.first).filter(|_| traits.first != 0);
+        for file in
+            self.by_origin.get(&name).into_iter().chain(alike).chain(self.by_modified.get(&traits.modified)).flatten()
+        {
+            if !is_recent(file) || !(old.is_overwritten || is_compressed(file)) || self.is_spoken_for(file)? {
+                continue;
+            }
+            if self.files.holds(file, &end)? {
+                return Ok(Some((file, end)));
+            }
+            // The job may have read the lines that were written between the copy and the truncation.
+            let plain = rotated::uncompressed(&file.name).unwrap_or(&file.name);
+            let is_shorter = |(length, first)| length < end.offset && first == traits.first && first != 0;
+            if old.is_overwritten && self.files.outline(file, plain).is_ok_and(is_shorter) {
+                return Ok(self.files.end(file).map(|end| (*file, end)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The generations of a log that were started and rotated after it was last read, and that the glob leaves out.
+    pub(super) fn unseen_generations(&self, old: &Departed<'_>) -> Result<Vec<&'a Found>, FileSourceError> {
+        let (Entry { name, end, traits, .. }, mut unseen) = (old.entry, Vec::new());
+        for file in self.by_origin.get(&name).into_iter().flatten().filter(|file| !file.is_selected) {
+            let is_newer = traits.modified > 0 && file.traits.modified >= traits.modified + u64::from(end.offset > 0);
+            let is_generation = rotated::logs(&file.name).any(|log| hash(log) == name);
+            let is_being_compressed =
+                rotated::uncompressed(&file.name).is_some_and(|plain| self.files.path(plain).exists());
+            if !is_newer || !is_generation || is_being_compressed || self.is_spoken_for(file)? {
+                continue;
+            }
+            // A copy repeats the log until that is truncated.
+            if !old.holder.zip(self.files.end(file)).map_or(Ok(false), |(log, end)| self.files.holds(log, &end))? {
+                unseen.push(*file);
+            }
+        }
+        Ok(unseen)
+    }
+
+    /// Whether a file is a successor already, or was read under another name.
+    pub(super) fn is_spoken_for(&self, file: &Found) -> Result<bool, FileSourceError> {
+        if self.taken.contains(&*file.name) {
+            return Ok(true);
+        }
+        for end in self.finished.ends(identity(file.stamp)) {
+            if self.files.holds(file, &end)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+pub(super) fn is_compressed(file: &Found) -> bool {
+    rotated::uncompressed(&file.name).is_some()
+}

@@ -1,0 +1,229 @@
+//! Follows one file through rotation.
+//!
+//! A position identifies its file by content. If the path no longer holds that content, reading continues in the rotated
+//! file that does, and then in each newer one.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use super::{
+    FilePosition, FileRecord, FileSourceError,
+    cursor::Reader,
+    error::failed,
+    input::{Input, Tail},
+    rotated,
+    typed::{Decode, Decoder, Format},
+    watched::Stamp,
+};
+
+pub(super) const TRUNCATION_WARNING: &str = "the log was copied and truncated; lines written between the copy and the \
+                                             truncation are lost unless they were read in time. Rotate by renaming instead";
+
+/// How far the first file was read before it was rotated. The start of a file does not identify it.
+pub(super) type FirstFile = Arc<Mutex<Option<FilePosition>>>;
+
+pub(super) struct Log<T> {
+    pub(super) path: PathBuf,
+    pub(super) tail: Tail,
+    pub(super) format: Format<T>,
+    pub(super) first_file: FirstFile,
+}
+
+pub(super) struct LogReader<T> {
+    log: Log<T>,
+    file: Decoder<T>,
+    /// The position before the file's first record.
+    start: FilePosition,
+    /// The hash of that record's line.
+    first_line: Option<u32>,
+    /// This rotated file was read to its end, so it may be removed.
+    is_exhausted: bool,
+}
+
+impl<T: 'static> Log<T> {
+    /// Opens the generation that holds this position, or the oldest one that was read.
+    pub(super) fn open(self, to: Option<FilePosition>) -> Result<Decoder<T>, FileSourceError> {
+        let first_file = *self.first_file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reader = match to.or(first_file) {
+            Some(at) => self.find(&at, None)?,
+            None => {
+                let mut input = Input::open(&self.path, self.tail)?;
+                input.check_encoding()?;
+                self.reader(input)?
+            }
+        };
+        if to.is_none() && first_file.is_some() {
+            let start = reader.start;
+            reader.file.resume(&start)?;
+        }
+        Ok(Box::new(reader))
+    }
+
+    fn reader(&self, input: Input) -> Result<LogReader<T>, FileSourceError> {
+        let mut file = (self.format)(input)?;
+        let (start, first_line) = (file.input().position(), file.input().first_line());
+        let log = Self {
+            path: self.path.clone(),
+            tail: self.tail,
+            format: self.format.clone(),
+            first_file: self.first_file.clone(),
+        };
+        Ok(LogReader { log, file, start, first_line, is_exhausted: false })
+    }
+
+    fn reader_at(&self, path: &Path, at: &FilePosition) -> Result<LogReader<T>, FileSourceError> {
+        let mut reader = self.reader(Input::open(path, self.tail)?)?;
+        reader.file.resume(at).map(|()| reader)
+    }
+
+    /// `first_line` recognizes a copy that is shorter than what was read from the original.
+    fn find(&self, at: &FilePosition, first_line: Option<u32>) -> Result<LogReader<T>, FileSourceError> {
+        let error = match self.reader_at(&self.path, at) {
+            Err(error) if error.is_moved() && at.offset > 0 => error,
+            found => return found,
+        };
+        let Ok(generations) = self.generations() else { return Err(error) };
+        let mut found = generations.iter().rev().find_map(|(path, _)| self.reader_at(path, at).ok());
+        if let (None, Some(_), Some((newest, _))) = (&found, first_line, generations.last()) {
+            found = Input::open(newest, self.tail).and_then(|input| self.reader(input)).ok();
+            found.take_if(|copy| copy.first_line != first_line || copy.file.input().length() >= at.offset);
+            found.iter_mut().try_for_each(|copy| copy.file.input().skip_all().map(drop))?;
+        }
+        let Some(mut found) = found else { return Err(error) };
+        let rotated = found.file.input().shared_path();
+        if self.tail.is_edit(&self.path, &rotated) {
+            return Err(error);
+        }
+        let created = |path: &Path| fs::metadata(path).and_then(|metadata| metadata.created()).ok();
+        if !found.file.input().is_compressed() && created(&self.path).is_some_and(|log| Some(log) < created(&rotated)) {
+            tracing::warn!(path = %self.path.display(), "{TRUNCATION_WARNING}");
+        }
+        Ok(found)
+    }
+
+    /// The rotated files, oldest first. A file that is being compressed counts once.
+    fn generations(&self) -> io::Result<Vec<(PathBuf, Stamp)>> {
+        let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let (own, mut found) = (self.path.file_name().unwrap_or_default(), Vec::new());
+        for entry in fs::read_dir(dir)? {
+            let Ok(name) = entry?.file_name().into_string() else { continue };
+            if rotated::logs(&name).any(|log| log == own)
+                && !rotated::uncompressed(&name).is_some_and(|plain| dir.join(plain).exists())
+                && let Ok(metadata) = fs::metadata(dir.join(&name))
+            {
+                found.push((rotated::age_key(&name, metadata.modified()?), Stamp::of(&metadata)));
+            }
+        }
+        found.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        Ok(found.into_iter().map(|((.., name), stamp)| (self.path.with_file_name(name), stamp)).collect())
+    }
+}
+
+impl<T: 'static> LogReader<T> {
+    fn is_rotated(&mut self) -> bool {
+        self.file.input().path() != self.log.path
+    }
+
+    /// Reads from this generation, wherever it has moved.
+    fn decode_here(&mut self, max: usize, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError> {
+        let at = self.file.input().position();
+        if self.first_line.is_none() {
+            self.first_line = self.file.input().first_line();
+        }
+        match self.file.decode(max, out) {
+            Err(error) if error.is_moved() => match self.log.find(&at, self.first_line) {
+                Ok(found) => *self = found,
+                Err(_) if self.is_exhausted => return Ok(()),
+                Err(_) => return Err(error),
+            },
+            done => return done,
+        }
+        self.log.first_file.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(at);
+        self.file.decode(max, out)
+    }
+
+    /// The next generation that has a record. Until there is one, the writer may still append to this one.
+    fn next_generation(&mut self) -> Result<Option<(Self, Vec<FileRecord<T>>)>, FileSourceError> {
+        let own = self.file.input().stamp();
+        let listed = || self.log.generations().map_err(failed(&self.log.path));
+        let generations = listed()?;
+        // This generation may have been compressed or removed.
+        let index = generations.iter().position(|(_, found)| found.inode() == own.inode());
+        let newer = index.map_or_else(
+            || generations.partition_point(|(_, found)| found.modified <= own.modified),
+            |index| index + 1,
+        );
+        for path in generations.iter().skip(newer).map(|(path, _)| path).chain([&self.log.path]) {
+            let mut first = Vec::new();
+            let opened = Input::open(path, self.log.tail).and_then(|input| self.log.reader(input));
+            match opened.and_then(|mut next| next.file.decode(1, &mut first).map(|()| next)) {
+                _ if listed()? != generations => break,
+                Ok(next) if !first.is_empty() => return Ok(Some((next, first))),
+                Err(error) if !error.is_moved() => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// A rotated file will not be completed, so the rest of it is an unreadable record.
+    fn take_fragment(&mut self, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError> {
+        let input = self.file.input();
+        if input.is_exhausted() {
+            return Ok(());
+        }
+        let (at, length) = (input.position(), input.length());
+        let limit = input.end_at(Some(length));
+        let line = input.take_line(super::MAX_BAD_BYTES)?;
+        input.end_at(limit);
+        let reason = || Err("the line was incomplete when its file was rotated".to_owned());
+        out.extend(line.map(|line| FileRecord::single(reason(), input, at.lines + 1, line.text)));
+        Ok(())
+    }
+}
+
+impl<T: 'static> Reader for LogReader<T> {
+    fn input(&mut self) -> &mut Input {
+        self.file.input()
+    }
+}
+
+impl<T: 'static> Decode<T> for LogReader<T> {
+    fn decode(&mut self, max: usize, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError> {
+        let before = out.len();
+        self.decode_here(max, out)?;
+        if out.len() > before || !self.is_rotated() {
+            return Ok(());
+        }
+        self.is_exhausted = self.file.input().is_exhausted();
+        let inode = self.file.input().stamp().inode();
+        let Some((next, first)) = self.next_generation()? else { return Ok(()) };
+        self.file.input().poll();
+        self.decode_here(max, out)?;
+        if out.len() > before || self.file.input().stamp().inode() != inode {
+            return Ok(());
+        }
+        self.take_fragment(out)?;
+        if out.len() == before {
+            let end = self.file.input().position();
+            self.log.first_file.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(end);
+            *self = next;
+            out.extend(first);
+        }
+        Ok(())
+    }
+
+    fn resume(&mut self, to: &FilePosition) -> Result<(), FileSourceError> {
+        let first_file = *self.log.first_file.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(end) = first_file.filter(|_| to.offset <= self.start.offset) {
+            *self = self.log.find(&end, None)?;
+        }
+        match self.file.resume(to) {
+            Err(error) if error.is_moved() => self.log.find(to, None).map(|found| *self = found),
+            done => done,
+        }
+    }
+}

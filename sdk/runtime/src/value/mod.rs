@@ -1,0 +1,18 @@
+//! Reads numbers without changing them, for authors of sources and sinks.
+//!
+//! serde passes a number with a fraction as an `f64` unless its target asks for text. That would round decimals and untyped
+//! values. The built-in sources instead give a decimal type its digits, and report a number that its target cannot hold.
+
+mod attempts;
+mod json;
+mod number;
+#[cfg(test)]
+mod tests;
+
+#[cfg(feature = "csv")]
+pub(crate) use self::number::{Digits, is_float};
+pub use self::{
+    attempts::{LongNumbers, with_long_numbers},
+    json::{Json, from_json},
+    number::{is_decimal, is_rounded_float, parse_float, visit_text},
+};

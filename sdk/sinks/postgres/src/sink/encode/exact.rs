@@ -1,0 +1,94 @@
+//! Finds the values that PostgreSQL accepts but changes.
+
+/// How a column's type changes values when it parses them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(in crate::sink) enum Coercion {
+    #[default]
+    None,
+    /// `numeric`, which rounds to its scale if it has one.
+    Numeric(Option<i16>),
+    /// `date`, which drops a time.
+    Date,
+    /// `timestamp` and `time`, which drop an offset.
+    Local,
+}
+
+impl Coercion {
+    /// Takes the type as `format_type` prints it.
+    pub(in crate::sink) fn of(type_name: &str) -> Self {
+        match type_name.trim_end_matches("[]") {
+            "date" => Self::Date,
+            name if name.ends_with(" without time zone") => Self::Local,
+            name if name == "numeric" || name.starts_with("numeric(") => {
+                Self::Numeric(name.split_once(',').and_then(|(_, scale)| scale.trim_end_matches(')').parse().ok()))
+            }
+            _ => Self::None,
+        }
+    }
+
+    /// What the server would do to this text. Text that it cannot parse is left for the server to reject.
+    #[inline]
+    pub(super) fn change(self, text: &str) -> Option<String> {
+        match self {
+            Self::None | Self::Numeric(None) => None,
+            Self::Numeric(Some(scale)) => {
+                (decimal_places(text.trim())? > scale.into()).then(|| format!("round it to {scale} decimal places"))
+            }
+            Self::Date => has_nonzero_digit(split_clock(text)?.0).then(|| "drop its time".to_owned()),
+            Self::Local => has_nonzero_digit(split_clock(text)?.1).then(|| "ignore its offset".to_owned()),
+        }
+    }
+}
+
+/// The place of the last digit that is not zero. `None` for zero, and for text that is not a number.
+fn decimal_places(text: &str) -> Option<i64> {
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    if !mantissa.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'-' | b'+')) {
+        return None;
+    }
+    let last = mantissa.bytes().rposition(|byte| matches!(byte, b'1'..=b'9'))? as i64;
+    let point = mantissa.find('.').unwrap_or(mantissa.len()) as i64;
+    (last - point + i64::from(last < point)).checked_sub(exponent.parse().ok()?)
+}
+
+/// The time of day in a text, and the numeric offset that follows it.
+fn split_clock(text: &str) -> Option<(&str, &str)> {
+    let hours = text.get(..text.find(':')?)?.trim_end_matches(|c: char| c.is_ascii_digit()).len();
+    let rest = text.get(hours..)?;
+    let (clock, rest) =
+        rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != ':' && c != '.').unwrap_or(rest.len()));
+    Some((clock, rest.trim_start().strip_prefix(['+', '-']).and_then(|offset| offset.split(' ').next()).unwrap_or("")))
+}
+
+fn has_nonzero_digit(text: &str) -> bool {
+    text.bytes().any(|byte| matches!(byte, b'1'..=b'9'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_values_that_would_change_are_reported() {
+        for (column, kept, changed) in [
+            (
+                "numeric(10,2)",
+                &["1.25", "-1.2500", "100", "125e-2", "0.000", "NaN", "x.123"][..],
+                &["1.005", "1e-3"][..],
+            ),
+            ("numeric(5,-2)[]", &["1200", "0"], &["1250", "1200.5"]),
+            ("numeric", &["1.00000000000000000001"], &[]),
+            ("date", &["2024-01-31", "2024-01-31T00:00:00Z"], &["2024-01-31 10:00", "2024-01-31T00:00:00.5"]),
+            (
+                "timestamp(3) without time zone",
+                &["2024-01-31", "2024-01-31T10:00:00.5Z", "2024-01-31 10:00+00:00", "Wed Jan 31 10:00:00 2024"],
+                &["2024-01-31T10:00:00+02:00", "2024-01-31 10:00 -0530"],
+            ),
+            ("timestamp with time zone", &["2024-01-31T10:00:00+02:00"], &[]),
+        ] {
+            let change = |text: &&str| Coercion::of(column).change(text);
+            assert_eq!(kept.iter().find(|text| change(text).is_some()), None, "{column}");
+            assert_eq!(changed.iter().find(|text| change(text).is_none()), None, "{column}");
+        }
+    }
+}
