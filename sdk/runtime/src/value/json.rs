@@ -62,7 +62,7 @@ fn needs_care(word: &str) -> bool {
         return false;
     }
     let digits = Digits::of(word);
-    digits != word.parse().ok().and_then(Digits::of_float)
+    word.parse().is_ok_and(|float| Digits::of_float(float).iter().any(|shortest| *shortest != digits))
         || parse_float::<f32>(word).is_err()
         || digits.is_some_and(|digits| !digits.fits_rust_decimal())
 }

@@ -35,9 +35,10 @@ impl Digits {
         Some(Self { significant: significant.to_owned(), scale })
     }
 
-    /// The shortest digits that identify a finite float.
-    pub(super) fn of_float(value: f64) -> Option<Self> {
-        Self::of(&format!("{value:e}"))
+    /// The shortest digits that identify a finite float, as Rust and as `serde_json` print them. They break ties
+    /// differently, and sinks use both.
+    pub(super) fn of_float(value: f64) -> [Option<Self>; 2] {
+        [format!("{value:e}"), serde_json::Value::from(value).to_string()].map(|text| Self::of(&text))
     }
 
     /// That crate has a mantissa of 96 bits, and rounds anything longer.
@@ -57,12 +58,13 @@ pub(crate) fn is_float(text: &str) -> bool {
     let precision = digits.significant.len().saturating_sub(1);
     let may_be_noise = digits.scale >= NOISE_SCALE && (F64_DIGITS..MAX_PRINTED_DIGITS).contains(&precision);
     let digits = Some(digits);
-    digits == Digits::of_float(float) || (may_be_noise && digits == Digits::of(&format!("{float:.precision$e}")))
+    let [rust, json] = Digits::of_float(float).map(|shortest| shortest == digits);
+    (rust && json) || (may_be_noise && (rust || json || digits == Digits::of(&format!("{float:.precision$e}"))))
 }
 
 /// Whether a float is so large and so long that it is the rounded form of another number. A decimal column rejects it.
 pub fn is_rounded_float(value: f64) -> bool {
-    let is_long = || Digits::of_float(value).is_some_and(|digits| digits.significant.len() > F64_DIGITS);
+    let is_long = || Digits::of(&format!("{value:e}")).is_some_and(|digits| digits.significant.len() > F64_DIGITS);
     value.abs() >= (1_u64 << f64::MANTISSA_DIGITS) as f64 && is_long()
 }
 

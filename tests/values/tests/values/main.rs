@@ -36,6 +36,11 @@ enum Record {
     Untyped(Value),
 }
 
+/// Change capture never splits a transaction, so a row that its sink rejects stops the job.
+fn is_in_source(source: &str, case: &Case) -> bool {
+    source != "cdc" || case.fits != Fits::Record
+}
+
 fn write_inputs(servers: &Servers, cases: &[Case]) {
     let (mut csv, mut json) = (format!("id,{}\n", COLUMNS.join(",")), String::new());
     let mut sql =
@@ -47,7 +52,9 @@ fn write_inputs(servers: &Servers, cases: &[Case]) {
         };
         csv += &format!("{id},{}\n", COLUMNS.map(cell).join(","));
         json += &format!("{{\"id\":{id},\"{}\":{}}}\n", case.column, case.json());
-        sql += &format!("INSERT INTO input (id, {}) VALUES ({id}, $${}$$);", case.column, case.text);
+        if is_in_source("cdc", case) {
+            sql += &format!("INSERT INTO input (id, {}) VALUES ({id}, $${}$$);", case.column, case.text);
+        }
     }
     fs::write(servers.path("input.csv"), csv).unwrap();
     fs::write(servers.path("input.jsonl"), json).unwrap();
@@ -78,7 +85,7 @@ async fn load(servers: &Servers, source: &str, output: &Output) -> u64 {
         }
         _ => {
             let source = CdcSource::new(&servers.database(), "input", &output.name).unwrap().until_caught_up(true);
-            run!(job.source(source).try_map(|change| Ok(Record::Typed(change.after().unwrap().deserialize()?))))
+            run!(job.source(source).parse(|change| Ok(Record::Typed(change.after().unwrap().deserialize()?))))
         }
     }
 }
@@ -118,9 +125,10 @@ async fn every_value_arrives_exactly_or_is_a_dead_letter() {
             (_, "files" | "kafka") => Fits::Record,
             _ => Fits::Column,
         };
-        let missing = (0..cases.len()).filter(|id| cases[*id].fits >= needed && !exact.contains(id));
+        let inputs = Vec::from_iter((0..cases.len()).filter(|id| is_in_source(source, &cases[*id])));
+        let missing = inputs.iter().copied().filter(|id| cases[*id].fits >= needed && !exact.contains(id));
         let texts = |ids: Vec<usize>| Vec::from_iter(ids.into_iter().map(|id| cases[id].text.as_str()));
         assert_eq!((texts(changed), texts(missing.collect())), (vec![], vec![]), "{name}: changed and missing values");
-        assert_eq!(exact.len() + *letters as usize, cases.len(), "{name}");
+        assert_eq!(exact.len() + *letters as usize, inputs.len(), "{name}");
     }
 }

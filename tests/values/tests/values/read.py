@@ -42,8 +42,10 @@ MEANING = {
 
 
 def is_as_meant(row, column, text):
-    stored = {name: MEANING[name](value) for name, value in row.items() if name != "id" and value is not None}
-    return stored == {column: MEANING[column](text)}
+    stored = {name: value for name, value in row.items() if name != "id" and value is not None}
+    if stored == {column: text}:
+        return True
+    return list(stored) == [column] and MEANING[column](stored[column]) == MEANING[column](text)
 
 
 cases, outputs = json.loads(pathlib.Path(sys.argv[1]).read_text())

@@ -34,10 +34,10 @@ impl Content {
     pub(super) fn census(&self, path: &Path, declared: Option<TextEncoding>) -> io::Result<Option<Census>> {
         Ok(match self {
             Self::Decoded(file) if file.is_truncated || file.encoding.is_some_and(encoding::is_utf16) => None,
-            Self::Decoded(file) if file.encoding.is_some() => Some(Census::of(file.decompressed()?)?),
+            Self::Decoded(file) if file.encoding.is_some() => Some(Census::of(path, file.decompressed()?)?),
             _ if declared.is_some() => None,
             Self::Decoded(file) => Some(file.census),
-            Self::Plain(_) => Some(Census::of(File::open(path)?)?),
+            Self::Plain(_) => Some(Census::of(path, File::open(path)?)?),
         })
     }
 

@@ -225,6 +225,9 @@ impl DecodedFile {
             Some(spool) if self.decoded - offset <= SPOOL_BYTES => spool.read(offset, end.min(self.decoded), buffer)?,
             _ => {
                 self.spool = (offset > MAX_RESTART_BYTES).then(tempfile::tempfile).and_then(Result::ok).map(Spool);
+                if !self.is_intact(false)? {
+                    return Err(io::Error::new(io::ErrorKind::NotFound, "another file has taken its name"));
+                }
                 self.restart()?;
             }
         }

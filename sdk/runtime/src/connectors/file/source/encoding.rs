@@ -9,7 +9,10 @@ use std::{
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 use thiserror::Error;
 
-use super::{format, watched::CHUNK_BYTES};
+use super::{
+    format,
+    watched::{CHUNK_BYTES, PROGRESS_BYTES},
+};
 
 /// Replaces a malformed sequence. It is not UTF-8, so its record is unreadable rather than changed.
 const MALFORMED: u8 = 0xff;
@@ -108,14 +111,19 @@ pub(super) struct Census {
 
 impl Census {
     /// Reads until the result is certain.
-    pub(super) fn of(input: impl Read) -> io::Result<Self> {
+    pub(super) fn of(path: &Path, input: impl Read) -> io::Result<Self> {
         let (mut census, mut input) = (Self::default(), BufReader::with_capacity(CHUNK_BYTES, input));
+        let mut done = 0;
         while !census.is_decided()
             && let chunk @ [_, ..] = input.fill_buf()?
         {
             let length = chunk.len();
             census.add(chunk);
             input.consume(length);
+            done += length as u64;
+            if done >= PROGRESS_BYTES && done % PROGRESS_BYTES < length as u64 {
+                tracing::info!(path = %path.display(), done, "checking the encoding of a file");
+            }
         }
         Ok(census)
     }

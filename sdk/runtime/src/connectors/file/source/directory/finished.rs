@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::position::{Entry, State, Traits, hash};
-use crate::connectors::file::source::{FilePosition, watched::Stamp};
+use crate::connectors::file::source::{FilePosition, rotated, watched::Stamp};
 
 pub(super) struct Finished {
     by_name: HashMap<u128, Entry>,
@@ -90,6 +90,12 @@ impl Found {
     /// with every write, so the inode must do.
     pub(super) fn is(&self, known: u32, traits: Traits) -> bool {
         identity(self.stamp) == known || (self.created.is_none() && [0, self.traits.inode].contains(&traits.inode))
+    }
+
+    /// Whether this may be a current log of which nothing was read. No checksum would reveal that it was copied and
+    /// truncated.
+    pub(super) fn is_unread_log(&self, entry: &Entry) -> bool {
+        entry.end.offset == 0 && self.is_selected && rotated::origins(&self.name).next().is_none()
     }
 
     /// An entry that makes the next visit read this file from `end`.

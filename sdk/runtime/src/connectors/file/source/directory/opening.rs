@@ -30,7 +30,7 @@ pub(super) fn unread(file: &Found, finished: &Finished) -> Current {
 }
 
 impl<T: 'static> Files<T> {
-    /// Starts to read a listed file. `None` if its name has passed to another file since.
+    /// Starts to read a listed file. `None` if it may have been rotated since.
     pub(super) fn begin(
         &self,
         listed: &Found,
@@ -56,6 +56,12 @@ impl<T: 'static> Files<T> {
         }
         let mut decoder = self.open(&file.name, file.is_fresh, start.at.offset == 0)?;
         (start.length, start.traits.first) = (decoder.input().length(), first_record(&file.name, decoder.input()));
+        let is_as_noted = |noted: Traits| {
+            noted.first == start.traits.first && (noted.first != 0 || noted.modified == file.traits.modified)
+        };
+        if finished.get(&file.name).is_some_and(|entry| file.is_unread_log(&entry) && !is_as_noted(entry.traits)) {
+            return Ok(None);
+        }
         if start.length < start.at.offset {
             return Err(FileSourceError::Changed { path: self.path(&file.name), at: start.at });
         }
@@ -66,12 +72,7 @@ impl<T: 'static> Files<T> {
     }
 
     /// Opens a partly read file at `current`, under whichever name it has now. `None` if its content is gone.
-    pub(super) fn find(
-        &self,
-        current: &Current,
-        visit: &mut Visit,
-        finished: &Finished,
-    ) -> Result<Option<Decoder<T>>, FileSourceError> {
+    pub(super) fn find(&self, current: &Current, visit: &mut Visit) -> Result<Option<Decoder<T>>, FileSourceError> {
         let known = current.identity.unwrap_or(0);
         let (holder, is_same) = (self.stat(&current.name)?, |file: &Found| file.is(known, current.traits));
         let holder = holder.filter(|file| {
@@ -89,14 +90,13 @@ impl<T: 'static> Files<T> {
             let is_rotated = rotated::logs(&file.name).any(|log| rotated::logs(&current.name).any(|own| own == log));
             let is_archive =
                 is_compressed(file) && (is_related || is_rotated || file.traits.modified == current.traits.modified);
-            let is_copy = is_archive || (is_truncated && is_related);
+            let is_copy =
+                (is_archive || (holder.is_some() && is_related)) && file.traits.is_as_recent_as(current.traits);
             let is_renamed =
                 identity(file.stamp) == known || (file.created.is_none() && file.traits.inode == current.traits.inode);
-            file.name != current.name
-                && (is_renamed
-                    || (is_copy && visit.reached.offset > 0 && finished.ends(identity(file.stamp)).is_empty()))
+            file.name != current.name && (is_renamed || (is_copy && visit.reached.offset > 0))
         };
-        let mut others = self.survey(finished, true)?.changed;
+        let mut others = self.survey(&Finished::new(Default::default()), true)?.changed;
         others.retain(is_successor);
         others.sort_by_cached_key(|file| (identity(file.stamp) != known, std::cmp::Reverse(file.traits.modified)));
         others.extend(holder.filter(|_| !is_truncated));

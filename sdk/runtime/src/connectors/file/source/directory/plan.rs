@@ -100,8 +100,7 @@ impl Planner {
         let replaced = survey.changed.iter().filter_map(|file| {
             let entry = finished.get(&file.name)?;
             let is_same = file.is(identity(entry.stamp), entry.traits);
-            // A file of which nothing was read may have been copied and truncated without any sign.
-            let is_overwritten = is_same && (entry.end.offset == 0 || self.overwritten.contains(&file.name));
+            let is_overwritten = is_same && (file.is_unread_log(&entry) || self.overwritten.contains(&file.name));
             let is_redelivered =
                 files.settings.on_rewrite == OnRewrite::ReadAgain && file.traits.modified != entry.traits.modified;
             (!is_same || is_overwritten || is_redelivered).then_some(Departed {
@@ -174,7 +173,9 @@ impl<'a, T: 'static> Draft<'a, T> {
                 unexplained.push(old);
                 continue;
             };
-            if let Some(path) = old.holder.filter(|_| old.is_overwritten).map(|log| self.files.path(&log.name)) {
+            if let Some(path) =
+                old.holder.filter(|_| old.is_overwritten || !is_compressed(file)).map(|log| self.files.path(&log.name))
+            {
                 if self.files.settings.tail.is_edit(&path, &self.files.path(&file.name)) {
                     self.held.insert(&file.name);
                     unexplained.push(old);
@@ -256,8 +257,9 @@ impl<'a, T: 'static> Draft<'a, T> {
                 plan.entries.push(Entry { name, state: State::Gone, ..gone });
             }
             // The new file must be known even if it is rotated before its visit.
-            if retired.contains(&hash(&file.name)) {
-                plan.entries.push(file.entry(FilePosition::default(), 0));
+            if retired.contains(&hash(&file.name)) && !arrivals.taken.contains(&*file.name) {
+                let first = files.outline(file, &file.name).map_or(0, |(_, first)| first);
+                plan.entries.push(file.entry(FilePosition::default(), first));
             }
             plan.queue.push((file.clone(), refused.remove(&*file.name)));
         }

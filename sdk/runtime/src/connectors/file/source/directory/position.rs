@@ -58,6 +58,14 @@ pub(super) struct Traits {
     pub(super) first: u32,
 }
 
+impl Traits {
+    /// Whether this file can be a copy of the other. Compressors keep the modification time, some only to the second.
+    pub(super) fn is_as_recent_as(self, original: Self) -> bool {
+        const SECOND: u64 = 1_000_000_000;
+        self.modified / SECOND >= original.modified / SECOND
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
     Read,

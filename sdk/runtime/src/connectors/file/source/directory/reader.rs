@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::{
     Settings,
     files::Files,
-    finished::{Finished, identity, incomplete, removed},
+    finished::{Finished, incomplete, removed},
     index::Index,
     journal::{Journal, Step, Visit},
     opening::{unread, visit_of},
@@ -275,10 +275,11 @@ impl<T: 'static> DirectoryReader<T> {
             moved => {
                 if matches!(moved, Err(FileSourceError::Changed { .. })) {
                     self.planner.overwritten.insert(file.name);
-                } else if self.finished.ends(identity(file.stamp)).is_empty() {
+                } else if self.finished.last(&file.name).is_none() && !self.files.path(&file.name).exists() {
                     tracing::warn!(file = file.name, "a file was removed or renamed before it was read");
                 }
-                self.next_listing = Instant::now();
+                // The rest of the listing may be out of order now.
+                (self.queue, self.queued_bytes, self.next_listing) = (Vec::new(), 0, Instant::now());
                 return Ok(None);
             }
         };
@@ -317,8 +318,7 @@ impl<T: 'static> DirectoryReader<T> {
         if visit.reached == current.at && (is_complete || visit.outcome.is_some() || visit.failure.is_some()) {
             return Ok(Vec::new());
         }
-        let decoder =
-            self.decoder.take().map_or_else(|| self.files.find(current, visit, &self.finished), |open| Ok(Some(open)));
+        let decoder = self.decoder.take().map_or_else(|| self.files.find(current, visit), |open| Ok(Some(open)));
         let Some(mut decoder) = decoder? else {
             let has_returned_more = visit.reached != current.at;
             return self.check_gone(current, has_returned_more).map(|()| Vec::new());

@@ -9,8 +9,6 @@ use super::{
 };
 use crate::connectors::file::source::{FilePosition, FileSourceError, rotated};
 
-const SECOND: u64 = 1_000_000_000;
-
 /// A file that was read, and that its name no longer holds.
 pub(super) struct Departed<'a> {
     pub(super) entry: Entry,
@@ -74,11 +72,13 @@ impl<'a, T: 'static> Arrivals<'a, T> {
     /// The compressed form of a file, or the copy of one that was then truncated, with the position to continue from.
     pub(super) fn copied(&mut self, old: &Departed<'_>) -> Result<Option<(&'a Found, FilePosition)>, FileSourceError> {
         let Entry { name, end, traits, .. } = old.entry;
+        let same_time = self.by_modified.get(&traits.modified);
         if end.offset == 0 {
-            return Ok(None);
+            // Any content would match, so only the time can tell.
+            let mut archives = same_time.into_iter().flatten().filter(|file| !self.taken.contains(&*file.name));
+            return Ok(archives.find(|_| !old.is_overwritten).map(|file| (*file, end)));
         }
-        // Compressors keep the modification time, some only to the second.
-        let is_recent = |file: &Found| file.traits.modified / SECOND >= traits.modified / SECOND;
+        let is_recent = |file: &Found| file.traits.is_as_recent_as(traits);
         // With delayed compression, `app.log.1` becomes `app.log.2.gz`.
         for file in self.archives.extract_if(.., |file| is_recent(file)) {
             let plain = rotated::uncompressed(&file.name).unwrap_or_default();
@@ -86,10 +86,9 @@ impl<'a, T: 'static> Arrivals<'a, T> {
             self.by_first_record.entry(first).or_default().push(file);
         }
         let alike = self.by_first_record.get(&traits.first).filter(|_| traits.first != 0);
-        for file in
-            self.by_origin.get(&name).into_iter().chain(alike).chain(self.by_modified.get(&traits.modified)).flatten()
-        {
-            if !is_recent(file) || !(old.is_overwritten || is_compressed(file)) || self.is_spoken_for(file)? {
+        for file in self.by_origin.get(&name).into_iter().chain(alike).chain(same_time).flatten() {
+            let is_replaced = || old.holder.map_or(Ok(false), |log| self.files.holds(log, &end).map(|holds| !holds));
+            if !is_recent(file) || self.is_spoken_for(file)? || !(is_compressed(file) || is_replaced()?) {
                 continue;
             }
             if self.files.holds(file, &end)? {
