@@ -106,8 +106,8 @@ impl Input {
             .fold(source, |source, seconds| source.settle_time(Duration::from_secs(seconds.into())))
     }
 
-    /// Decides by the first line, and then by the extension.
-    pub(crate) async fn is_json(&self) -> Result<bool> {
+    /// Decides by the first line, and then by the extension. `None` if the input has no content.
+    pub(crate) async fn is_json(&self) -> Result<Option<bool>> {
         let (path, is_plain) = (self.path.display(), self.path.is_file() || self.path.is_dir());
         ensure!(
             is_plain || !self.path.exists(),
@@ -126,8 +126,7 @@ impl Input {
                 }
                 Read::Records(mut records) => break records.remove(0),
                 Read::Idle => {}
-                Read::End if is_plain || has_bad_file => return Ok(false),
-                Read::End => bail!("no file with content matches {path}; check the glob"),
+                Read::End => return Ok(has_bad_file.then_some(false)),
             }
         };
         let name = first.path().to_string_lossy().to_lowercase();
@@ -138,8 +137,8 @@ impl Input {
                     "{path} is a JSON document, not JSON Lines; convert it with `jq -c .`, or `jq -c '.[]'` for an array"
                 )
             }
-            ([b'{', ..], _) | (_, "jsonl" | "ndjson" | "json") => Ok(true),
-            _ => Ok(false),
+            ([b'{', ..], _) | (_, "jsonl" | "ndjson" | "json") => Ok(Some(true)),
+            _ => Ok(Some(false)),
         }
     }
 
@@ -172,7 +171,7 @@ pub(crate) fn explain(error: &anyhow::Error) -> String {
         Some(JobError::Source(cause)) => cause.as_error().downcast_ref(),
         _ => None,
     };
-    match cause {
+    let message = match cause {
         Some(FileSourceError::Changed { path, .. }) => format!("{}: {OTHER_INPUT}", path.display()),
         Some(FileSourceError::Grown { .. } | FileSourceError::StillWritten { .. }) => {
             format!("{error:#}\nflag: --require-line-end")
@@ -192,5 +191,6 @@ pub(crate) fn explain(error: &anyhow::Error) -> String {
             format!("{error:#}\nflags: --on-rewrite read-again, --on-rewrite resume")
         }
         _ => format!("{error:#}"),
-    }
+    };
+    message.replace("set set_aside_bad_files(true)", "pass --set-aside-bad-files")
 }

@@ -66,9 +66,22 @@ async fn main() -> ExitCode {
 }
 
 async fn ingest(args: &Args) -> Result<ExitCode> {
-    let (is_json, out) = (args.input.is_json().await?, &args.output_dir);
+    let (path, out) = (&args.input.path, &args.output_dir);
+    // A log is empty just after its rotation, while the rotated file may have unread records.
+    let (found, marker) = (args.input.is_json().await?, out.join("_state/is-json"));
+    let is_json = found.unwrap_or_else(|| marker.exists());
+    ensure!(
+        found.is_some() || path.exists() || out.join("_state").exists(),
+        "no file with content matches {}; check the glob",
+        path.display()
+    );
     fs::create_dir_all(out).with_context(|| format!("cannot create the directory {}", out.display()))?;
     ensure!(!args.input.contains(out), "the output would be read as input; choose an OUTPUT_DIR outside INPUT");
+    if is_json && !marker.exists() {
+        fs::create_dir_all(out.join("_state"))
+            .and_then(|()| fs::write(&marker, ""))
+            .context("cannot write to OUTPUT_DIR")?;
+    }
     if is_json { read(args, Input::json).await } else { read(args, Input::csv).await }
 }
 

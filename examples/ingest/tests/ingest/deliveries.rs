@@ -155,12 +155,28 @@ fn a_stalled_upload_and_a_corrupt_file_are_reported_and_hold_up_nothing() {
         .unwrap()
         .set_modified(SystemTime::UNIX_EPOCH)
         .unwrap();
-    assert!(ingest(&dir, "*.csv out").unwrap_err().contains("set_aside_bad_files"));
+    assert!(ingest(&dir, "*.csv out").unwrap_err().contains("--set-aside-bad-files"));
     let report = ingest(&dir, "*.csv out --set-aside-bad-files").unwrap();
     assert!(report.contains("1 dead letter") && report.contains("waiting for the rest of 1 file"), "{report}");
     fs::write(dir.path().join("b.csv"), "id\n1\n1250").unwrap();
     ingest(&dir, "*.csv out --settle-time 0").unwrap();
     assert_eq!(ids(&dir), [1, 7, 1250]);
+}
+
+#[test]
+fn json_lines_are_never_read_as_csv() {
+    for path in ["a.log", "*.log"] {
+        let dir = input("a.log", "{\"id\":\"1\"}\n");
+        ingest(&dir, &format!("{path} out")).unwrap();
+        fs::write(dir.path().join("a.log"), "{\"id\":\"1\"}\n{\"id\":\"2\"}\n").unwrap();
+        fs::rename(dir.path().join("a.log"), dir.path().join("a.log.1")).unwrap();
+        fs::write(dir.path().join("a.log"), "").unwrap();
+        ingest(&dir, &format!("{path} out")).unwrap();
+        assert_eq!(ids(&dir), [1, 2]);
+    }
+    let dir = input("a.in", "id\n1\n");
+    fs::write(dir.path().join("b.in"), "{\"id\":2}\n{\"id\":3}\n").unwrap();
+    assert!(ingest(&dir, "*.in out").unwrap_err().contains("it is JSON"));
 }
 
 #[tokio::test]

@@ -10,6 +10,8 @@ const F64_DIGITS: usize = 15;
 const NOISE_SCALE: i64 = 9;
 /// The exact value of an `f64` has fewer.
 const MAX_PRINTED_DIGITS: usize = 800;
+/// From here on, floats are more than a cent apart.
+const CENTS_LIMIT: f64 = (1_u64 << 46) as f64;
 const RUST_DECIMAL_SCALE: i64 = 28;
 
 /// A number in decimal notation, without leading and trailing zeros. Equal numbers have equal digits.
@@ -62,10 +64,10 @@ pub(crate) fn is_float(text: &str) -> bool {
     (rust && json) || (may_be_noise && (rust || json || digits == Digits::of(&format!("{float:.precision$e}"))))
 }
 
-/// Whether a float is so large and so long that it is the rounded form of another number. A decimal column rejects it.
+/// Whether a float is so large and so long that it may be the rounded form of another number. A decimal column rejects it.
 pub fn is_rounded_float(value: f64) -> bool {
     let is_long = || Digits::of(&format!("{value:e}")).is_some_and(|digits| digits.significant.len() > F64_DIGITS);
-    value.abs() >= (1_u64 << f64::MANTISSA_DIGITS) as f64 && is_long()
+    value.abs() >= CENTS_LIMIT && is_long()
 }
 
 /// Parses the nearest float.

@@ -63,7 +63,11 @@ fn printed_floats_and_digits_in_strings_stay_as_they_were() {
     let text =
         r#"[0.10000000000000001, -122.419415999999998, 5e-324, 1e20, 18446744073709551615, "12345678901234567.89"]"#;
     assert_eq!(from_json::<Value>(text).unwrap(), json!([0.1, -122.419416, 5e-324, 1e20, u64::MAX, LONG]));
-    assert!(is_rounded_float(LONG.parse().unwrap()) && !is_rounded_float(1e30) && !is_rounded_float(0.1 + 0.2));
+    assert!(
+        is_rounded_float("90071992547409.93".parse().unwrap())
+            && !is_rounded_float(1e30)
+            && !is_rounded_float(0.1 + 0.2)
+    );
 }
 
 #[test]

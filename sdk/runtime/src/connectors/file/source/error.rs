@@ -57,7 +57,7 @@ pub enum FileSourceError {
         at: FilePosition,
     },
     /// A last line without a line end was read as a record, and has since been extended.
-    #[error("{}: the last line was read without a line end and now continues at byte {offset}, so an incomplete record may have been committed; correct it in the sink, cut the line back to that byte, and set follow(true) or require_line_end(true)", path.display())]
+    #[error("{}: the last line was read without a line end and now continues at byte {offset}, so an incomplete record may have been committed; correct it in the sink, and set follow(true) or require_line_end(true) to prevent this", path.display())]
     Grown {
         /// The file.
         path: PathBuf,
@@ -170,7 +170,9 @@ impl FileSourceError {
             Self::Changed { .. } => {
                 Cause::new(self).with_remedy("To read the new file from its start, use `seek --to start`")
             }
-            Self::Grown { .. } => Cause::new(self).with_remedy("To continue at another line, use `seek --to LINE`"),
+            Self::Grown { .. } => {
+                Cause::new(self).with_remedy("To continue, cut the line back to that byte, or use `seek --to LINE`")
+            }
             _ => Cause::new(self),
         }
     }

@@ -238,6 +238,17 @@ impl Input {
         text.get(..length).map(crc32fast::hash)
     }
 
+    /// Consumes the rest of a line of which a part was read. `None` if it is still incomplete.
+    pub(super) fn finish_line(&mut self) -> Result<Option<FilePosition>, FileSourceError> {
+        while self.peek()?.is_some() {
+            if let Some(length) = memchr2(b'\n', b'\r', self.ahead()) {
+                return self.take_with_line_end(length).map(|()| Some(self.position()));
+            }
+            self.take(self.ahead().len());
+        }
+        Ok(None)
+    }
+
     /// Consumes the rest of the file, and returns its end.
     pub(super) fn skip_all(&mut self) -> Result<FilePosition, FileSourceError> {
         while self.peek()?.is_some() {

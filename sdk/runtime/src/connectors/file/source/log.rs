@@ -7,6 +7,7 @@ use std::{
     fs, io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
+    time::Duration,
 };
 
 use super::{
@@ -21,6 +22,9 @@ use super::{
 
 pub(super) const TRUNCATION_WARNING: &str = "the log was copied and truncated; lines written between the copy and the \
                                              truncation are lost unless they were read in time. Rotate by renaming instead";
+
+/// A writer that has not reopened the log yet still appends to the rotated file.
+const ROTATION_WAIT: Duration = Duration::from_secs(5);
 
 /// How far the first file was read before it was rotated. The start of a file does not identify it.
 pub(super) type FirstFile = Arc<Mutex<Option<FilePosition>>>;
@@ -41,6 +45,8 @@ pub(super) struct LogReader<T> {
     first_line: Option<u32>,
     /// This rotated file was read to its end, so it may be removed.
     is_exhausted: bool,
+    /// The generation before this one, and its length when it was left.
+    previous: Option<(fs::File, u64)>,
 }
 
 impl<T: 'static> Log<T> {
@@ -71,7 +77,7 @@ impl<T: 'static> Log<T> {
             format: self.format.clone(),
             first_file: self.first_file.clone(),
         };
-        Ok(LogReader { log, file, start, first_line, is_exhausted: false })
+        Ok(LogReader { log, file, start, first_line, is_exhausted: false, previous: None })
     }
 
     fn reader_at(&self, path: &Path, at: &FilePosition) -> Result<LogReader<T>, FileSourceError> {
@@ -92,7 +98,13 @@ impl<T: 'static> Log<T> {
             found.take_if(|copy| copy.first_line != first_line || copy.file.input().length() >= at.offset);
             found.iter_mut().try_for_each(|copy| copy.file.input().skip_all().map(drop))?;
         }
-        let Some(mut found) = found else { return Err(error) };
+        let Some(mut found) = found else {
+            if let Some((oldest, _)) = generations.first() {
+                let (path, oldest) = (self.path.display(), oldest.display());
+                tracing::warn!(%path, %oldest, "no rotated file has the lines that were read last. Starting over reads only the log itself, so load any unread rotated files separately");
+            }
+            return Err(error);
+        };
         let rotated = found.file.input().shared_path();
         if self.tail.is_edit(&self.path, &rotated) {
             return Err(error);
@@ -145,8 +157,8 @@ impl<T: 'static> LogReader<T> {
         self.file.decode(max, out)
     }
 
-    /// The next generation that has a record. Until there is one, the writer may still append to this one.
-    fn next_generation(&mut self) -> Result<Option<(Self, Vec<FileRecord<T>>)>, FileSourceError> {
+    /// The next generation that has a record, and that record. Until there is one, the writer may still append to this one.
+    fn next_generation(&mut self) -> Result<Option<(Self, FileRecord<T>)>, FileSourceError> {
         let own = self.file.input().stamp();
         let listed = || self.log.generations().map_err(failed(&self.log.path));
         let generations = listed()?;
@@ -161,12 +173,22 @@ impl<T: 'static> LogReader<T> {
             let opened = Input::open(path, self.log.tail).and_then(|input| self.log.reader(input));
             match opened.and_then(|mut next| next.file.decode(1, &mut first).map(|()| next)) {
                 _ if listed()? != generations => break,
-                Ok(next) if !first.is_empty() => return Ok(Some((next, first))),
+                Ok(next) if !first.is_empty() => return Ok(first.pop().map(|record| (next, record))),
                 Err(error) if !error.is_moved() => return Err(error),
                 _ => {}
             }
         }
         Ok(None)
+    }
+
+    /// A position covers one file, so lines that reach the previous one late cannot be read.
+    fn check_previous(&mut self) -> Result<(), FileSourceError> {
+        let has_grown = |(file, length): &mut (fs::File, u64)| file.metadata().is_ok_and(|now| now.len() > *length);
+        let Some((_, length)) = self.previous.take_if(has_grown) else { return Ok(()) };
+        Err(failed(&self.log.path)(io::Error::other(format!(
+            "the rotated file grew beyond {length} bytes after the job had left it, and those lines were not read; copy \
+             them to the log. Read a log with several writers through DirectorySource"
+        ))))
     }
 
     /// A rotated file will not be completed, so the rest of it is an unreadable record.
@@ -195,8 +217,11 @@ impl<T: 'static> Decode<T> for LogReader<T> {
     fn decode(&mut self, max: usize, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError> {
         let before = out.len();
         self.decode_here(max, out)?;
-        if out.len() > before || !self.is_rotated() {
+        if out.len() > before {
             return Ok(());
+        }
+        if !self.is_rotated() || (self.log.tail.follow && self.file.input().stamp().age() < ROTATION_WAIT) {
+            return self.check_previous();
         }
         self.is_exhausted = self.file.input().is_exhausted();
         let inode = self.file.input().stamp().inode();
@@ -210,8 +235,12 @@ impl<T: 'static> Decode<T> for LogReader<T> {
         if out.len() == before {
             let end = self.file.input().position();
             self.log.first_file.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(end);
-            *self = next;
-            out.extend(first);
+            let left = self.file.input();
+            let previous = fs::File::open(left.path())
+                .ok()
+                .filter(|file| file.metadata().is_ok_and(|now| Stamp::of(&now).inode() == inode));
+            *self = Self { previous: previous.map(|file| (file, left.stamp().length)), ..next };
+            out.push(first);
         }
         Ok(())
     }

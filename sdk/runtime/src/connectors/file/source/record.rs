@@ -50,9 +50,8 @@ impl<T> FileRecord<T> {
         Self { value: value.map_err(Into::into), line, origin, span }
     }
 
-    /// Stands for the rest of a file that cannot be read.
-    pub(super) fn set_aside(path: &Path, line: u64, error: &str) -> Self {
-        let reason = format!("the file is set aside from this line on, until it changes: {error}");
+    /// Stands for a part of a file that cannot be read.
+    pub(super) fn set_aside(path: &Path, line: u64, reason: &str) -> Self {
         Self { value: Err(reason.into()), line, origin: Origin(Arc::new((path.into(), OnceLock::new()))), span: 0..0 }
     }
 

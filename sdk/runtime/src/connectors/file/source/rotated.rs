@@ -2,13 +2,19 @@
 
 use std::cmp::Reverse;
 
+const COMPRESSED: [&str; 3] = [".gz", ".zst", ".zstd"];
 const SEPARATORS: [char; 3] = ['.', '-', '_'];
 /// A larger suffix is a date, where greater means newer.
 const MAX_GENERATION: u32 = 9999;
 
 /// The name without the extension of a compression format, if it has one.
 pub(super) fn uncompressed(name: &str) -> Option<&str> {
-    [".gz", ".zst", ".zstd"].iter().find_map(|extension| name.strip_suffix(extension))
+    COMPRESSED.iter().find_map(|extension| name.strip_suffix(extension))
+}
+
+/// The names of the archives from which this file may have been unpacked.
+pub(super) fn archives(name: &str) -> impl Iterator<Item = String> {
+    COMPRESSED.iter().map(move |extension| format!("{name}{extension}"))
 }
 
 /// The names of which this may be an older generation, shortest first: `app.log` for `app.log.1` and

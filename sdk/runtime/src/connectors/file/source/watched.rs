@@ -22,7 +22,7 @@ const CLOCK_TICK: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stamp {
-    length: u64,
+    pub(super) length: u64,
     pub(super) modified: Option<SystemTime>,
     inode: (u64, u64),
     /// Unlike `modified`, `cp -p` and `rsync` cannot preserve this.

@@ -29,7 +29,7 @@ pub(super) struct Header {
 /// A non-blank row that may be the header.
 pub(super) struct Candidate {
     pub(super) line: u64,
-    end: FilePosition,
+    pub(super) end: FilePosition,
     pub(super) cells: Vec<String>,
 }
 
@@ -176,7 +176,7 @@ impl Search<'_> {
         }
         let mut rows = self.rows(delimiter, PREAMBLE_ROWS)?;
         rows.retain(|row| row.line >= line);
-        let why = if let Some(below) = infer::line_below_preamble(&rows) {
+        let why = if let Some(below) = infer::line_below_preamble(&rows, self.settings.infer_header) {
             format!(
                 "it looks like a title; set skip_lines({}) if the header is in line {below}, or skip_lines(0) to use it",
                 below - 1
@@ -206,7 +206,7 @@ impl Search<'_> {
     }
 
     fn check_title(&self, rows: &[Candidate]) -> Result<(), FileSourceError> {
-        let line = line_below_title(rows).or_else(|| infer::line_below_preamble(rows));
+        let line = infer::line_below_preamble(rows, self.settings.infer_header).or_else(|| line_below_title(rows));
         let (None, Some(first), Some(line)) = (self.settings.skip_lines, rows.first(), line) else {
             return Ok(());
         };
@@ -218,6 +218,9 @@ impl Search<'_> {
     }
 
     fn infer(&mut self, configured: Option<u8>) -> Result<Option<Header>, FileSourceError> {
+        if self.input.ahead().trim_ascii_start().starts_with(b"{\"") && configured.is_none() {
+            return Err(unusable(self.input.path(), 1, "it is JSON; select the CSV files with a glob such as '*.csv'"));
+        }
         let mut delimiter = configured.unwrap_or(b',');
         let (mut best, mut others) = (self.sample(delimiter, true)?, Vec::new());
         for other in OTHER_DELIMITERS.into_iter().filter(|_| configured.is_none()) {

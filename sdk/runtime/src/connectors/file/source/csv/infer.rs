@@ -24,24 +24,28 @@ pub(super) fn header_index(rows: &[Candidate]) -> usize {
     rows.iter().enumerate().find(is_below_title).map_or_else(first, |(index, _)| index)
 }
 
-/// The header of a table that follows the first rows and does not fit them, as in a bank statement.
-pub(super) fn line_below_preamble(rows: &[Candidate]) -> Option<u64> {
+/// The header of a table that follows the first rows and does not fit them, as in a bank statement. With `is_wary`, it may
+/// have as many fields as they do.
+pub(super) fn line_below_preamble(rows: &[Candidate], is_wary: bool) -> Option<u64> {
     let first = rows.first()?;
+    let is_value = |row: &Candidate, column: usize| row.cells.get(column).is_some_and(|cell| kind(cell).is_some());
     let is_header = |index: &usize| {
         let (above, table) = rows.split_at(*index);
-        let (Some(last), Some(header)) = (above.last(), table.first()) else { return false };
-        let (is_apart, width) = (last.filled() == 0 || last.line + 1 < header.line, header.filled());
-        let is_wider = above.iter().all(|row| row.filled() < width);
-        let has_values = table.iter().skip(1).flat_map(|row| &row.cells).any(|cell| kind(cell).is_some());
-        let is_other_table = if is_apart {
-            is_wider || (has_values && header.cells.len() != first.cells.len())
-        } else {
-            is_wider && has_values
+        let (Some(last), Some((header, body))) = (above.last(), table.split_first()) else { return false };
+        let columns = || 0..header.cells.len();
+        if header.filled() < 2 || header.cells == first.cells || columns().any(|column| is_value(header, column)) {
+            return false;
+        }
+        let has_values = |rows: &[Candidate], column| rows.iter().any(|row| is_value(row, column));
+        let is_apart = last.filled() == 0 || last.end.lines + 1 < header.line;
+        let is_wider = above.iter().all(|row| row.filled() < header.filled());
+        let is_other_table = match (is_apart, header.cells.len() != first.cells.len()) {
+            (true, _) if is_wider => true,
+            (true, false) => is_wary && columns().any(|column| has_values(body, column) && !has_values(above, column)),
+            (false, false) if !is_wary => false,
+            _ => (is_apart || is_wider) && columns().any(|column| has_values(body, column)),
         };
-        width > 1
-            && is_other_table
-            && header.cells.iter().all(|cell| kind(cell).is_none())
-            && 2 * matching(table) > table.len().max(2)
+        is_other_table && 2 * matching(table) > table.len().max(2)
     };
     (1..rows.len()).find(is_header).and_then(|index| Some(rows.get(index)?.line))
 }
@@ -88,7 +92,7 @@ fn kind(cell: &str) -> Option<Kind> {
     let is_time_part = |c: char| is_digit(c) || "-/.:+ TZ".contains(c);
     Some(match cell {
         _ if cell.parse::<u16>().is_ok_and(|year| (1800..=2200).contains(&year)) => Kind::Year,
-        _ if is_number(cell) || is_number(&cell.replacen(',', ".", 1)) => Kind::Number,
+        _ if is_number(&cell.trim_matches(['$', '€', '£', '¥', '%', ' ']).replace(',', "")) => Kind::Number,
         _ if cell.starts_with(is_digit)
             && cell.split(['-', '/', '.', ':']).count() > 2
             && cell.chars().all(is_time_part) =>

@@ -101,6 +101,12 @@ impl<T: 'static> Files<T> {
         }
     }
 
+    /// The end of a line that was taken as complete at this position, and has been continued since.
+    pub(super) fn end_of_grown_line(&self, name: &str, at: &FilePosition) -> Option<FilePosition> {
+        let mut input = self.input(name, false).ok()?;
+        matches!(input.seek(at), Err(FileSourceError::Grown { .. })).then(|| input.finish_line().ok())??
+    }
+
     /// The end of a file's text, or `None` if it is unreadable.
     pub(super) fn end(&self, file: &Found) -> Option<FilePosition> {
         self.input(&file.name, file.is_fresh).and_then(|mut input| input.skip_all()).ok()

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use super::position::{Current, Entry};
-use crate::connectors::file::source::FilePosition;
+use crate::connectors::file::source::{FilePosition, FileSourceError};
 
 /// One pass over the unread part of a file.
 #[derive(Debug, Clone)]
@@ -18,11 +18,19 @@ pub(super) struct Visit {
     /// The file was modified recently, so its end may be incomplete.
     pub(super) is_fresh: bool,
     pub(super) outcome: Option<Entry>,
-    /// Why the rest of the file was set aside.
-    pub(super) failure: Option<String>,
+    /// The line from which the file was set aside, and why.
+    pub(super) failure: Option<(u64, String)>,
+}
+
+impl Visit {
+    pub(super) fn fail(&mut self, error: &FileSourceError) {
+        let why = format!("the file is set aside from this line on, until it is changed or touched: {error}");
+        self.failure = Some((self.reached.lines + 1, why));
+    }
 }
 
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "nearly all steps are visits")]
 pub(super) enum Step {
     Visit(Visit),
     /// Files have moved or disappeared.

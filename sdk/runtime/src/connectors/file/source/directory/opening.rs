@@ -11,7 +11,7 @@ use super::{
 use crate::connectors::file::source::{FileSourceError, rotated, typed::Decoder};
 
 /// A visit that has not read anything yet.
-pub(super) fn visit_of(file: &Found, start: Current) -> Visit {
+fn visit_of(file: &Found, start: Current) -> Visit {
     Visit {
         reached: start.at,
         start,
@@ -69,6 +69,19 @@ impl<T: 'static> Files<T> {
             decoder.resume(&start.at)?;
         }
         Ok(now()?.map(|_| (visit_of(&file, start), decoder)))
+    }
+
+    /// A visit that only reports why a file cannot be read.
+    pub(super) fn failed_visit(&self, file: &Found, finished: &Finished, error: &FileSourceError) -> Visit {
+        let start = unread(file, finished);
+        let Some(at) = self.end_of_grown_line(&file.name, &start.at) else {
+            let mut visit = visit_of(file, start);
+            visit.fail(error);
+            return visit;
+        };
+        // The next visit reads the lines after it.
+        let (stamp, failure) = (removed(identity(file.stamp)), Some((start.at.lines, error.to_string())));
+        Visit { stamp, failure, ..visit_of(file, Current { at, ..start }) }
     }
 
     /// Opens a partly read file at `current`, under whichever name it has now. `None` if its content is gone.

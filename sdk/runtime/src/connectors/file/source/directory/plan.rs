@@ -12,7 +12,7 @@ use super::{
 use crate::connectors::file::source::{FilePosition, FileSourceError, log::TRUNCATION_WARNING, rotated};
 
 /// A file to visit, or the error that its visit raises.
-pub(super) type Queued = (Found, Option<FileSourceError>);
+pub(super) type Queued = (Found, Option<Box<FileSourceError>>);
 
 #[derive(Default)]
 pub(super) struct Plan {
@@ -146,6 +146,16 @@ impl Planner {
                     return Ok(false);
                 }
             }
+            for archive in rotated::archives(&file.name).filter(|archive| draft.finished.get(archive).is_some()) {
+                // Unpacking sets the archive's time only at its end.
+                let archive =
+                    files.stat(&archive)?.filter(|archive| file.is_fresh || archive.traits.is_as_old_as(file.traits));
+                if !is_copy && let Some((archive, end)) = archive.and_then(|archive| Some((archive, files.end(file)?)))
+                {
+                    is_copy = files.holds(&archive, &end)?;
+                    draft.plan.is_settling |= is_copy && !archive.traits.is_as_old_as(file.traits);
+                }
+            }
             if is_copy {
                 draft.held.insert(&file.name);
                 self.copies.extend((!file.is_fresh).then(|| (file.name.clone(), file.stamp)));
@@ -217,7 +227,14 @@ impl<'a, T: 'static> Draft<'a, T> {
             Ok((length, first)) => {
                 let content = Content { starts_as_read: self.files.holds(file, &old.entry.end)?, length, first };
                 match rule.judge(&old.entry, file, content) {
-                    verdict @ (Verdict::New | Verdict::Continue) => return Ok(verdict == Verdict::New),
+                    Verdict::Continue => return Ok(false),
+                    Verdict::New => {
+                        if lines > 0 && self.arrivals.has_generations(&old.entry) {
+                            let path = path.display();
+                            tracing::warn!(%path, lines, "the rotated file is gone, with any lines that were not read yet");
+                        }
+                        return Ok(true);
+                    }
                     Verdict::Wait => None,
                     Verdict::Overwritten => Some(FileSourceError::Replaced { path, lines }),
                     Verdict::Ambiguous => Some(FileSourceError::Redelivered { path, lines }),
@@ -261,14 +278,14 @@ impl<'a, T: 'static> Draft<'a, T> {
                 let first = files.outline(file, &file.name).map_or(0, |(_, first)| first);
                 plan.entries.push(file.entry(FilePosition::default(), first));
             }
-            plan.queue.push((file.clone(), refused.remove(&*file.name)));
+            plan.queue.push((file.clone(), refused.remove(&*file.name).map(Box::new)));
         }
         plan.entries.extend(successors);
         let names: HashSet<_> = survey.changed.iter().map(|file| &*file.name).collect();
         // The generations of a log precede it, oldest first.
         plan.queue.sort_by_cached_key(|(file, _)| {
             let log = rotated::logs(&file.name).find(|log| names.contains(log) || finished.last(log).is_some());
-            let age = log.map(|_| rotated::age_key(&file.name, file.traits.modified));
+            let age = log.map(|_| Box::new(rotated::age_key(&file.name, file.traits.modified)));
             std::cmp::Reverse((log.unwrap_or(&file.name).to_owned(), age.is_none(), age))
         });
         plan.waiting.extend(survey.incomplete.iter().cloned());

@@ -64,6 +64,10 @@ impl Traits {
         const SECOND: u64 = 1_000_000_000;
         self.modified / SECOND >= original.modified / SECOND
     }
+
+    pub(super) fn is_as_old_as(self, other: Self) -> bool {
+        self.is_as_recent_as(other) && other.is_as_recent_as(self)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use super::{
     finished::{Finished, incomplete, removed},
     index::Index,
     journal::{Journal, Step, Visit},
-    opening::{unread, visit_of},
+    opening::unread,
     plan::{Planner, Queued},
     position::{Current, DirectoryPosition, Entry, State, hash},
     rewrite::OnRewrite,
@@ -226,14 +226,17 @@ impl<T: 'static> DirectoryReader<T> {
         current.is_some_and(|current| matches!(self.advance(current, 1), Err(FileSourceError::Removed { .. })))
     }
 
-    /// Takes a file as read in its present state. Once it changes, it is read again from `file.at`.
+    /// Takes a file as read in its present state. Once it changes, it is read again from `file.at`. A line that was
+    /// continued after it had been read is passed instead.
     pub(super) fn set_aside(&mut self, file: &Current, is_lost: bool) -> Result<(), FileSourceError> {
         self.apply_entries()?;
         let (mut stamp, mut traits) = (file.identity.map_or(0, removed), file.traits);
-        if let Some(present) = self.files.stat(&file.name)?.filter(|_| !is_lost) {
+        let line_end = self.files.end_of_grown_line(&file.name, &file.at);
+        if let Some(present) = self.files.stat(&file.name)?.filter(|_| !is_lost && line_end.is_none()) {
             (stamp, traits) = (present.stamp, present.traits);
         }
-        let entry = Entry { name: hash(&file.name), stamp, end: file.at, traits, state: State::Read };
+        let entry =
+            Entry { name: hash(&file.name), stamp, end: line_end.unwrap_or(file.at), traits, state: State::Read };
         self.finished.insert(entry);
         self.index.add(&mut self.position.finished, entry)?;
         self.position.current.take_if(|current| current.name == file.name);
@@ -262,14 +265,13 @@ impl<T: 'static> DirectoryReader<T> {
         }
         let Some((file, refusal)) = self.queue.pop() else { return Ok(None) };
         self.queued_bytes -= file.size;
-        let visit = match refusal.map_or_else(|| self.files.begin(&file, &self.finished), Err) {
+        let visit = match refusal.map_or_else(|| self.files.begin(&file, &self.finished), |error| Err(*error)) {
             Ok(Some((visit, decoder))) => {
                 self.decoder = Some(decoder);
                 visit
             }
             Err(error) if error.is_of_one_file() && self.files.settings.sets_aside => {
-                let visit = visit_of(&file, unread(&file, &self.finished));
-                Visit { failure: Some(error.to_string()), ..visit }
+                self.files.failed_visit(&file, &self.finished, &error)
             }
             Err(error) if !error.is_moved() => return Err(error),
             moved => {
@@ -304,7 +306,9 @@ impl<T: 'static> DirectoryReader<T> {
                 Some(visit)
                     if error.is_of_one_file() && self.files.settings.sets_aside && visit.reached == current.at =>
                 {
-                    visit.failure = std::mem::replace(&mut self.is_stepping, true).then(|| error.to_string());
+                    if std::mem::replace(&mut self.is_stepping, true) {
+                        visit.fail(&error);
+                    }
                 }
                 _ => return Err(error),
             }
@@ -367,7 +371,7 @@ impl<T: 'static> DirectoryReader<T> {
         let letter = visit
             .failure
             .as_ref()
-            .map(|why| FileRecord::set_aside(&self.files.path(&current.name), current.at.lines + 1, why));
+            .map(|(line, why)| FileRecord::set_aside(&self.files.path(&current.name), *line, why));
         self.index.add(&mut self.position.finished, entry)?;
         (self.position.visits, self.position.current, self.is_stepping) = (self.position.visits + 1, None, false);
         Ok(letter.into_iter().collect())

@@ -55,7 +55,11 @@ pub(super) fn relocate<T: 'static>(
         }
         Relocate::PastFailure => {
             let Some((file, error)) = first_failure(open(from.clone())?)? else { return Ok(None) };
-            let effect = format!("sets {} aside after line {}, until it changes: {error}", file.name, file.at.lines);
+            let (name, line) = (&file.name, file.at.lines);
+            let effect = match error {
+                FileSourceError::Grown { .. } => format!("continues {name} after line {line}: {error}"),
+                _ => format!("sets {name} aside after line {line}, until it changes: {error}"),
+            };
             (file, effect)
         }
         Relocate::At(_) => return Ok(None),

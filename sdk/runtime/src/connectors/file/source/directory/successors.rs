@@ -26,6 +26,8 @@ pub(super) struct Arrivals<'a, T> {
     by_identity: HashMap<u32, Vec<&'a Found>>,
     /// By the hash of each name that they may have had, oldest first.
     by_origin: HashMap<u128, Vec<&'a Found>>,
+    /// By the hash of a finished archive that they may have been unpacked from.
+    by_archive: HashMap<u128, &'a Found>,
     /// The compressed files by their modification time, which survives both a rename and compression.
     by_modified: HashMap<u64, Vec<&'a Found>>,
     /// The compressed generations of logs. Their first records are read only when needed.
@@ -36,9 +38,20 @@ pub(super) struct Arrivals<'a, T> {
 
 impl<'a, T: 'static> Arrivals<'a, T> {
     pub(super) fn new(files: &'a Files<T>, finished: &'a Finished, mut found: Vec<&'a Found>) -> Self {
-        let (by_inode, by_identity, by_origin, by_modified, archives, by_first_record, taken) = Default::default();
-        let mut arrivals =
-            Self { files, finished, by_inode, by_identity, by_origin, by_modified, archives, by_first_record, taken };
+        let (by_inode, by_identity, by_origin, by_archive, by_modified, archives, by_first_record, taken) =
+            Default::default();
+        let mut arrivals = Self {
+            files,
+            finished,
+            by_inode,
+            by_identity,
+            by_origin,
+            by_archive,
+            by_modified,
+            archives,
+            by_first_record,
+            taken,
+        };
         found.sort_by_cached_key(|file| rotated::age_key(&file.name, file.traits.modified));
         for file in found {
             arrivals.by_identity.entry(identity(file.stamp)).or_default().push(file);
@@ -47,6 +60,9 @@ impl<'a, T: 'static> Arrivals<'a, T> {
             }
             for origin in rotated::origins(&file.name) {
                 arrivals.by_origin.entry(hash(origin)).or_default().push(file);
+            }
+            for archive in rotated::archives(&file.name).filter(|archive| finished.get(archive).is_some()) {
+                arrivals.by_archive.insert(hash(archive), file);
             }
             if is_compressed(file) {
                 arrivals.by_modified.entry(file.traits.modified).or_default().push(file);
@@ -69,7 +85,7 @@ impl<'a, T: 'static> Arrivals<'a, T> {
         Ok(None)
     }
 
-    /// The compressed form of a file, or the copy of one that was then truncated, with the position to continue from.
+    /// The compressed or unpacked form of a file, or the copy of one that was then truncated, with the position to continue from.
     pub(super) fn copied(&mut self, old: &Departed<'_>) -> Result<Option<(&'a Found, FilePosition)>, FileSourceError> {
         let Entry { name, end, traits, .. } = old.entry;
         let same_time = self.by_modified.get(&traits.modified);
@@ -77,6 +93,11 @@ impl<'a, T: 'static> Arrivals<'a, T> {
             // Any content would match, so only the time can tell.
             let mut archives = same_time.into_iter().flatten().filter(|file| !self.taken.contains(&*file.name));
             return Ok(archives.find(|_| !old.is_overwritten).map(|file| (*file, end)));
+        }
+        if let Some(file) = self.by_archive.get(&name).filter(|file| file.traits.is_as_old_as(traits))
+            && self.files.holds(file, &end)?
+        {
+            return Ok(Some((file, end)));
         }
         let is_recent = |file: &Found| file.traits.is_as_recent_as(traits);
         // With delayed compression, `app.log.1` becomes `app.log.2.gz`.
@@ -121,6 +142,11 @@ impl<'a, T: 'static> Arrivals<'a, T> {
             }
         }
         Ok(unseen)
+    }
+
+    /// Whether older generations of this name have arrived.
+    pub(super) fn has_generations(&self, old: &Entry) -> bool {
+        self.by_origin.get(&old.name).into_iter().flatten().any(|file| rotated::logs(&file.name).next().is_some())
     }
 
     /// Whether a file is a successor already, or was read under another name.

@@ -63,6 +63,7 @@ async fn a_first_row_of_data_is_read_by_option_and_otherwise_stops_the_source() 
         "1,ada,100\n2,bo,200\n",
         "2024-03-04,ada,x\n2024-03-05,bo,y\n",
         "ada,100,x\nbo,200,y\n",
+        "A-1,ada,$3.50\nA-2,bo,$4.00\n",
         "x,ada@example.com,y\nz,bo@example.com,y\n",
     ] {
         for infers in [false, true] {
@@ -107,6 +108,7 @@ async fn lines_above_the_header_are_never_loaded_as_the_table() {
         "Account,Current\nPeriod,March\n",
         "Account,Current,\nPeriod,March,\n,,\n",
         "A,B,C,D\ne,f,g,h\n\n",
+        "Statement,,\nAccount,12345,\n,,\n",
         &long,
     ] {
         for infers in [false, true] {
@@ -114,6 +116,9 @@ async fn lines_above_the_header_are_never_loaded_as_the_table() {
             assert!(error.contains(&format!("set skip_lines({})", above.lines().count())), "{error}");
         }
     }
+    let same_width =
+        rows::<Map>(format!("Name,Current,Ada\nBalance,high,£100\n\n{TABLE}"), |csv| csv.infer_header(true));
+    assert!(same_width.await.unwrap_err().contains("set skip_lines(3)"));
 }
 
 #[tokio::test]
@@ -186,6 +191,19 @@ async fn half_a_line_of_a_recent_file_is_left_for_the_next_run() {
     backdate(&path);
     let mut stored = encode_position(&first.position()).ok();
     assert_eq!(run(DirectorySource::new(LineSource::new(dir.path())), &mut stored).await.unwrap(), "1250");
+
+    append(&path, "0\n7\n");
+    assert!(run(source(dir.path()), &mut stored).await.unwrap_err().contains("now continues at byte 6"));
+    let committed = stored.map(|bytes| crate::job::decode_position(&bytes).unwrap());
+    let skipped = source(dir.path()).relocate(&crate::job::Relocate::PastFailure, committed.as_ref()).await.unwrap();
+    let mut stored = encode_position(&skipped.unwrap().position.unwrap()).ok();
+    assert_eq!(run(source(dir.path()), &mut stored).await.unwrap(), "7");
+    let (records, _) =
+        read_all(&mut source(dir.path()).set_aside_bad_files(true), committed.as_ref(), 9).await.unwrap();
+    assert_eq!(
+        Vec::from_iter(records.iter().map(|record| (record.line(), record.value().is_some()))),
+        [(2, false), (3, true)]
+    );
 }
 
 #[tokio::test]

@@ -191,4 +191,24 @@ async fn a_file_that_is_compressed_in_place_is_not_read_again() {
     gzip(&dir.path().join("done"));
     fs::remove_file(dir.path().join("done")).unwrap();
     assert_eq!(run(source(dir.path()), &mut stored).await.unwrap(), "");
+    for flags in ["-dk", "-df"] {
+        assert!(
+            std::process::Command::new("gzip").arg(flags).arg(dir.path().join("done.gz")).status().unwrap().success()
+        );
+        assert_eq!(run(source(dir.path()), &mut stored).await.unwrap(), "");
+    }
+}
+
+#[tokio::test]
+async fn a_line_that_reaches_a_rotated_file_too_late_stops_the_source() {
+    let mut logger = Logger::new();
+    logger.write(false);
+    let mut source = FileSource::from(LineSource::new(logger.path("")).follow(true));
+    source.seek(None).await.unwrap();
+    source.read(9).await.unwrap();
+    logger.rotate(false);
+    logger.write(false);
+    while matches!(source.read(9).await.unwrap(), Read::Records(_)) {}
+    append(&logger.path(".1"), "late\n");
+    assert!(source.read(9).await.unwrap_err().to_string().contains("those lines were not read"));
 }
