@@ -8,12 +8,14 @@ use ratified::SinkError;
 use ratified::direct::{DirectSink, Marker};
 use rusqlite::{Connection, Error, ErrorCode, OpenFlags, OptionalExtension, params_from_iter, types::Value};
 
+const FIND_TAG: &str = "SELECT 1 FROM sqlite_schema WHERE name = ?1 || '_tag' AND tbl_name = ?1 COLLATE NOCASE";
+
 /// Inserts each record as a row of an existing table.
 pub struct SqliteSink<R> {
     path: PathBuf,
+    name: String,
     table: String,
     markers: String,
-    check: String,
     row: fn(&R) -> Vec<Value>,
     reader: Mutex<Connection>,
 }
@@ -21,18 +23,18 @@ pub struct SqliteSink<R> {
 impl<R> SqliteSink<R> {
     /// Opens an existing database. `row` returns one value per column of the table.
     pub fn open(path: impl AsRef<Path>, table: &str, row: fn(&R) -> Vec<Value>) -> Result<Self, SinkError> {
-        let path = path.as_ref().canonicalize()?;
-        let [table, markers, tag] = ["", "_markers", "_tag"].map(|end| format!("`{}{end}`", table.replace('`', "``")));
+        let (path, name) = (path.as_ref().canonicalize()?, table.to_owned());
+        let [table, markers, tag] = ["", "_markers", "_tag"].map(|end| format!("`{}{end}`", name.replace('`', "``")));
         // In WAL mode, reading a marker does not wait for an open transaction.
         let db = connect(&path, "PRAGMA journal_mode = WAL").map_err(classify)?;
         // This empty index is dropped with the table. Without it, the markers describe rows that are gone.
-        let check = format!("SELECT 1 FROM {table} INDEXED BY {tag} WHERE 1 = 2 LIMIT 0");
         let reset = format!(
-            "BEGIN IMMEDIATE; CREATE INDEX {tag} ON {table} (0 + 0) WHERE 1 = 2; DROP TABLE IF EXISTS {markers};
+            "BEGIN IMMEDIATE; CREATE INDEX {tag} ON {table} (0 + 0) WHERE 0; DROP TABLE IF EXISTS {markers};
              CREATE TABLE {markers} (key TEXT PRIMARY KEY, value TEXT NOT NULL); COMMIT"
         );
-        db.execute_batch(&check).or_else(|_| db.execute_batch(&reset)).map_err(classify)?;
-        Ok(Self { path, table, markers, check, row, reader: Mutex::new(db) })
+        let tag = || db.query_row(FIND_TAG, [&name], |_| Ok(()));
+        tag().or_else(|_| connect(&path, &reset).map(drop).or_else(|error| tag().or(Err(error)))).map_err(classify)?;
+        Ok(Self { path, name, table, markers, row, reader: Mutex::new(db) })
     }
 }
 
@@ -46,7 +48,9 @@ impl<R: Send + Sync + 'static> DirectSink for SqliteSink<R> {
     }
 
     async fn begin(&self, _key: &str) -> Result<Connection, SinkError> {
-        connect(&self.path, &format!("PRAGMA synchronous = FULL; BEGIN IMMEDIATE; {}", self.check)).map_err(classify)
+        let db = connect(&self.path, "PRAGMA synchronous = FULL; BEGIN IMMEDIATE").map_err(classify)?;
+        let tag = db.query_row(FIND_TAG, [&self.name], |_| Ok(())).optional().map_err(classify)?;
+        tag.map(|()| db).ok_or_else(|| SinkError::unusable("the table was dropped; restart the job"))
     }
 
     async fn write(&self, db: &mut Connection, records: &[R]) -> Result<(), SinkError> {
@@ -61,10 +65,9 @@ impl<R: Send + Sync + 'static> DirectSink for SqliteSink<R> {
 
     async fn commit(&self, db: Connection, marker: Marker<'_>) -> Result<(), SinkError> {
         let (Marker { key, previous, value, .. }, table) = (marker, &self.markers);
-        let update = format!("UPDATE {table} SET value = ? WHERE key = ? AND value = ?");
         let changed = match previous {
             None => db.execute(&format!("INSERT OR IGNORE INTO {table} VALUES (?, ?)"), [key, value]),
-            Some(old) => db.execute(&update, [value, key, old]),
+            Some(old) => db.execute(&format!("UPDATE {table} SET value=? WHERE key=? AND value=?"), [value, key, old]),
         };
         if changed.map_err(classify)? != 1 {
             return Err(marker.conflict());

@@ -1,6 +1,9 @@
 //! Turns a listing into the work that it implies: files to visit, and changes to the list of finished files. Blocks.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeSet, HashMap, HashSet},
+};
 
 use super::{
     files::{Files, Survey},
@@ -11,15 +14,14 @@ use super::{
 };
 use crate::connectors::file::source::{FilePosition, FileSourceError, log::TRUNCATION_WARNING, rotated};
 
-/// A file to visit, or the error that its visit raises.
-pub(super) type Queued = (Found, Option<Box<FileSourceError>>);
-
 #[derive(Default)]
 pub(super) struct Plan {
     /// They take effect together, before any visit.
     pub(super) entries: Vec<Entry>,
     /// The first file last.
-    pub(super) queue: Vec<Queued>,
+    pub(super) queue: Vec<Found>,
+    /// The errors that some of those visits raise.
+    pub(super) refused: HashMap<String, FileSourceError>,
     /// The files whose last record, or all of whose content, is left for later.
     pub(super) waiting: Vec<String>,
     pub(super) is_settling: bool,
@@ -49,7 +51,6 @@ struct Draft<'a, T> {
     successors: Vec<Entry>,
     /// The files that are not visited this time.
     held: HashSet<&'a str>,
-    refused: HashMap<&'a str, FileSourceError>,
 }
 
 impl Planner {
@@ -73,8 +74,8 @@ impl Planner {
         let is_new = |file: &&Found| holders.contains(&*file.name) || finished.get(&file.name).is_none();
         let new: Vec<_> = survey.changed.iter().filter(is_new).collect();
         let arrivals = Arrivals::new(files, finished, if departed.is_empty() { Vec::new() } else { new.clone() });
-        let (plan, successors, held, refused) = Default::default();
-        let mut draft = Draft { files, finished, arrivals, plan, successors, held, refused };
+        let (plan, successors, held) = Default::default();
+        let mut draft = Draft { files, finished, arrivals, plan, successors, held };
 
         let unexplained = draft.follow(&departed)?;
         if !self.hold_copies(&mut draft, &new, &departed.iter().map(|old| old.entry.name).collect())? {
@@ -93,7 +94,12 @@ impl Planner {
             }
         }
         self.incomplete = survey.incomplete.iter().map(|name| (hash(name), name.clone())).collect();
-        Ok(draft.finish(&survey))
+        let (plan, is_visited) = draft.finish(&survey);
+        // A listing can be large, so it becomes the queue in place.
+        let (mut queue, mut is_visited) = (survey.changed, is_visited.into_iter());
+        queue.retain(|_| is_visited.next() == Some(true));
+        sort_last_first(&mut queue, finished);
+        Ok(Plan { queue, ..plan })
     }
 
     fn departed<'a, T>(&self, files: &Files<T>, finished: &Finished, survey: &'a Survey) -> Vec<Departed<'a>> {
@@ -244,7 +250,7 @@ impl<'a, T: 'static> Draft<'a, T> {
             Err(error) => Some(error),
         };
         if let Some(error) = error {
-            self.refused.insert(&file.name, error);
+            self.plan.refused.insert(file.name.clone(), error);
         } else {
             self.held.insert(&file.name);
             self.plan.waiting.push(file.name.clone());
@@ -253,10 +259,14 @@ impl<'a, T: 'static> Draft<'a, T> {
         Ok(false)
     }
 
-    fn finish(self, survey: &Survey) -> Plan {
-        let Self { files, finished, arrivals, mut plan, successors, held, mut refused } = self;
+    /// Also returns, for each changed file, whether to visit it.
+    fn finish(self, survey: &Survey) -> (Plan, Vec<bool>) {
+        let Self { files, finished, arrivals, mut plan, successors, held } = self;
         let retired: HashSet<_> = plan.entries.iter().map(|entry| entry.name).collect();
-        for file in survey.changed.iter().filter(|file| !held.contains(&*file.name)) {
+        let mut is_visited = vec![false; survey.changed.len()];
+        for (file, is_visited) in
+            survey.changed.iter().zip(&mut is_visited).filter(|(file, _)| !held.contains(&*file.name))
+        {
             let last = finished.last(&file.name);
             let gone = last.filter(|last| last.state == State::Gone || retired.contains(&last.name));
             if !(file.is_selected || arrivals.taken.contains(&*file.name) || last.is_some() != gone.is_some()) {
@@ -278,17 +288,29 @@ impl<'a, T: 'static> Draft<'a, T> {
                 let first = files.outline(file, &file.name).map_or(0, |(_, first)| first);
                 plan.entries.push(file.entry(FilePosition::default(), first));
             }
-            plan.queue.push((file.clone(), refused.remove(&*file.name).map(Box::new)));
+            *is_visited = true;
         }
         plan.entries.extend(successors);
-        let names: HashSet<_> = survey.changed.iter().map(|file| &*file.name).collect();
-        // The generations of a log precede it, oldest first.
-        plan.queue.sort_by_cached_key(|(file, _)| {
-            let log = rotated::logs(&file.name).find(|log| names.contains(log) || finished.last(log).is_some());
-            let age = log.map(|_| Box::new(rotated::age_key(&file.name, file.traits.modified)));
-            std::cmp::Reverse((log.unwrap_or(&file.name).to_owned(), age.is_none(), age))
-        });
         plan.waiting.extend(survey.incomplete.iter().cloned());
-        Plan { is_settling: plan.is_settling || survey.is_settling, total_bytes: survey.total_bytes, ..plan }
+        (
+            Plan { is_settling: plan.is_settling || survey.is_settling, total_bytes: survey.total_bytes, ..plan },
+            is_visited,
+        )
+    }
+}
+
+/// Files are read in the order of their names, but the generations of a log precede it, oldest first.
+fn sort_last_first(queue: &mut [Found], finished: &Finished) {
+    queue.sort_unstable_by(|one, other| other.name.cmp(&one.name));
+    let is_known =
+        |log: &&str| queue.binary_search_by(|file| log.cmp(&&*file.name)).is_ok() || finished.last(log).is_some();
+    let log_of = |file: &Found| Some((file.name.clone(), rotated::logs(&file.name).find(is_known)?.to_owned()));
+    let logs: HashMap<_, _> = queue.iter().filter_map(log_of).collect();
+    if !logs.is_empty() {
+        queue.sort_by_cached_key(|file| {
+            let log = logs.get(&file.name);
+            let age = log.map(|_| rotated::age_key(&file.name, file.traits.modified));
+            Reverse((log.unwrap_or(&file.name).clone(), age.is_none(), age))
+        });
     }
 }

@@ -1,15 +1,18 @@
 //! Visits the new and changed files of a directory, one at a time. Blocks.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::HashMap,
+    time::{Duration, Instant},
+};
 
 use super::{
     Settings,
     files::Files,
-    finished::{Finished, incomplete, removed},
+    finished::{Finished, Found, incomplete, removed},
     index::Index,
     journal::{Journal, Step, Visit},
     opening::unread,
-    plan::{Planner, Queued},
+    plan::Planner,
     position::{Current, DirectoryPosition, Entry, State, hash},
     rewrite::OnRewrite,
 };
@@ -35,7 +38,8 @@ pub(super) struct DirectoryReader<T> {
     finished: Finished,
     planner: Planner,
     /// The files to visit, the first one last.
-    pub(super) queue: Vec<Queued>,
+    pub(super) queue: Vec<Found>,
+    refused: HashMap<String, FileSourceError>,
     waiting: Vec<String>,
     is_settling: bool,
     next_listing: Instant,
@@ -75,7 +79,7 @@ impl<T: 'static> DirectoryReader<T> {
                 failure: None,
             }));
         }
-        let (planner, queue, waiting, is_settling, decoder, is_stepping, bytes_read) = Default::default();
+        let (planner, queue, refused, waiting, is_settling, decoder, is_stepping, bytes_read) = Default::default();
         let (next_listing, total_bytes) = (Instant::now(), survey.total_bytes);
         Ok(Self {
             files,
@@ -85,6 +89,7 @@ impl<T: 'static> DirectoryReader<T> {
             finished,
             planner,
             queue,
+            refused,
             waiting,
             is_settling,
             next_listing,
@@ -184,8 +189,9 @@ impl<T: 'static> DirectoryReader<T> {
             plan.entries.iter().for_each(|entry| self.finished.insert(*entry));
             self.journal.push(Step::Entries(plan.entries));
         }
-        self.queued_bytes = plan.queue.iter().map(|(file, _)| file.size).sum();
-        (self.queue, self.waiting, self.is_settling) = (plan.queue, plan.waiting, plan.is_settling);
+        self.queued_bytes = plan.queue.iter().map(|file| file.size).sum();
+        (self.queue, self.refused) = (plan.queue, plan.refused);
+        (self.waiting, self.is_settling) = (plan.waiting, plan.is_settling);
         if !plan.is_stale {
             self.total_bytes = plan.total_bytes;
             self.next_listing =
@@ -197,7 +203,7 @@ impl<T: 'static> DirectoryReader<T> {
     /// Reads the current and the queued files without keeping their records. Stops at a file that fails, and returns it.
     pub(super) fn pass_queue(&mut self) -> Result<Option<(Current, FileSourceError)>, FileSourceError> {
         loop {
-            let next = self.queue.last().map(|(file, _)| unread(file, &self.finished));
+            let next = self.queue.last().map(|file| unread(file, &self.finished));
             let (start, mut result) = match self.next_file() {
                 Ok(Some(current)) => (current, Ok(())),
                 Ok(None) if self.queue.is_empty() => return Ok(None),
@@ -263,9 +269,9 @@ impl<T: 'static> DirectoryReader<T> {
         if let Some(current) = self.position.current.clone().or_else(|| Some(self.visit()?.start.clone())) {
             return Ok(Some(current));
         }
-        let Some((file, refusal)) = self.queue.pop() else { return Ok(None) };
+        let Some(file) = self.queue.pop() else { return Ok(None) };
         self.queued_bytes -= file.size;
-        let visit = match refusal.map_or_else(|| self.files.begin(&file, &self.finished), |error| Err(*error)) {
+        let visit = match self.refused.remove(&file.name).map_or_else(|| self.files.begin(&file, &self.finished), Err) {
             Ok(Some((visit, decoder))) => {
                 self.decoder = Some(decoder);
                 visit

@@ -96,7 +96,7 @@ fn pass_all<T: 'static>(
         if round > 0 {
             reader.list_settled()?;
             let listed = reader.queue.len();
-            reader.queue.retain(|(file, _)| is_passed(file.traits.modified));
+            reader.queue.retain(|file| is_passed(file.traits.modified));
             counts.push((reader.queue.len(), listed - reader.queue.len()));
         }
         while let Some((file, error)) = reader.pass_queue()? {
