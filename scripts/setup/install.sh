@@ -9,6 +9,7 @@ KAFKA_JARS="$(realpath -m "${KAFKA_JARS:-$TARGET/kafka}")"
 ICEBERG_JARS="$(realpath -m "${ICEBERG_JARS:-$TARGET/iceberg-jars}")"
 export KAFKA_JARS ICEBERG_JARS
 FLINK="$TARGET/flink-java"
+export PG18_BIN="${PG18_BIN:-$TOOLS/postgres18/bin}"
 export PATH="$PATH:$TOOLS/bin:$TOOLS/node_modules/.bin"
 
 need_packages() {
@@ -98,6 +99,14 @@ need_servers() {
   # SeaweedFS 4.18 is slow to start and can leave a request unanswered after a restart.
   need_server weed 'seaweedfs>=4.48'
   need_server nats-server 'nats-server>=2.11'
+}
+
+# Failover slots and decoding on a standby need a newer server than Debian's. Without conda-forge their tests are skipped.
+need_postgres18() {
+  [ -x "$PG18_BIN/initdb" ] || ! command -v micromamba >/dev/null 2>&1 && return 0
+  say "installing PostgreSQL 18 from conda-forge"
+  micromamba create --quiet --yes --prefix "$TOOLS/postgres18" --override-channels --channel conda-forge 'postgresql=18' \
+    >"$TOOLS/postgres18.log" 2>&1 || echo "not available, see $TOOLS/postgres18.log"
 }
 
 need_linters() {

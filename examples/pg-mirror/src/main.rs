@@ -1,9 +1,9 @@
 //! Mirrors the tables of a publication into another PostgreSQL database, exactly once.
 
-use std::{net::SocketAddr, path::PathBuf, process::ExitCode};
+use std::{net::SocketAddr, path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::Context as _;
-use clap::{CommandFactory as _, Parser, error::ErrorKind};
+use clap::{CommandFactory as _, Parser, Subcommand, error::ErrorKind};
 use ratified::{
     job::{Command, CommandOptions, JobCommand},
     prelude::*,
@@ -29,6 +29,15 @@ struct Args {
     /// URL of a shared coordinator, instead of one in the state directory
     #[arg(long)]
     coordinator: Option<String>,
+    /// Create missing tables, partitions and types in the target, and add, rename and retype its columns
+    #[arg(long)]
+    follow_schema: bool,
+    /// Drop the columns, tables and partitions that the source has dropped
+    #[arg(long)]
+    follow_drops: bool,
+    /// Keep the rows of tables and partitions that are dropped or leave the publication
+    #[arg(long, conflicts_with = "follow_drops")]
+    allow_removed_tables: bool,
     /// Add new nullable columns without a default to the target
     #[arg(long)]
     add_columns: bool,
@@ -41,6 +50,9 @@ struct Args {
     /// Continue past the change whose error gave this token
     #[arg(long, value_name = "TOKEN")]
     accept: Vec<String>,
+    /// Time after which a database that is neither responding nor working counts as failed
+    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    timeout: u64,
     /// Serve Prometheus metrics on this address
     #[arg(long, value_name = "ADDRESS")]
     metrics: Option<SocketAddr>,
@@ -49,13 +61,31 @@ struct Args {
     retire: bool,
 }
 
+#[derive(Subcommand)]
+enum MirrorCommand {
+    /// Compare every table with the source at one source commit. Exits with 1 if any differs
+    Verify {
+        /// Copy the differing tables again
+        #[arg(long)]
+        repair: bool,
+    },
+    /// Have the job copy these tables again, now or at its next start
+    Copy {
+        /// Published tables, as SCHEMA.NAME or NAME
+        #[arg(required = true)]
+        tables: Vec<String>,
+    },
+    #[command(flatten)]
+    Job(JobCommand),
+}
+
 /// Copies the tables of a publication into empty tables of the same names, and then applies every change.
 #[derive(Parser)]
 struct CommandLine {
     #[command(flatten)]
     args: Args,
     #[command(subcommand)]
-    command: Option<JobCommand>,
+    command: Option<MirrorCommand>,
 }
 
 fn parse_args() -> CommandLine {
@@ -64,11 +94,36 @@ fn parse_args() -> CommandLine {
         .unwrap_or_else(|error| CommandLine { args: Args::try_parse().unwrap_or_else(|_| error.exit()), command: None })
 }
 
+/// Prints the result for each table, and returns the names of those that differ.
+async fn verify(sink: &MirrorSink) -> anyhow::Result<Vec<String>> {
+    let verified = sink.verify(|table, left| eprintln!("{table}; tables left: {left}")).await.map_err(anyhow::Error::msg)?;
+    verified.tables.iter().filter(|table| table.difference.is_some()).for_each(|table| println!("{table}"));
+    let differing: Vec<_> = verified.differing().into_iter().map(str::to_owned).collect();
+    println!("{} of {} tables are equal", verified.tables.len() - differing.len(), verified.tables.len());
+    Ok(differing)
+}
+
+/// Returns the exit code, or `None` if the job must run to make the repair.
+async fn verify_and_repair(sink: &MirrorSink, repairs: bool) -> anyhow::Result<Option<ExitCode>> {
+    let mut differing = verify(sink).await?;
+    if !differing.is_empty() && repairs {
+        println!("copying the differing tables again");
+        if !sink.copy_again(&differing).await.map_err(anyhow::Error::msg)? {
+            return Ok(None);
+        }
+        differing = verify(sink).await?;
+    } else if !differing.is_empty() {
+        println!("to copy the differing tables again, add --repair");
+    }
+    Ok(Some(if differing.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }))
+}
+
 #[tokio::main]
 async fn main() -> anyhow::Result<ExitCode> {
     let CommandLine { args, command } = parse_args();
     tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
-    let database = Database::new(&args.source).context("source")?;
+    let connect = |url: &str| Database::new(url)?.timeout(Duration::from_secs(args.timeout));
+    let (database, target) = (connect(&args.source).context("source")?, connect(&args.target).context("target")?);
     let new_source = || CdcSource::new(&database, &args.publication, &args.name);
     if args.retire {
         if command.is_some() {
@@ -80,11 +135,29 @@ async fn main() -> anyhow::Result<ExitCode> {
         let existed = new_source()?.retire().await.map_err(anyhow::Error::msg)?;
         println!("slot {} {}", args.name, if existed { "was dropped" } else { "does not exist" });
     }
-    let source = new_source()?;
-    let source = args.accept.into_iter().fold(source, CdcSource::accept).until_caught_up(args.until_caught_up);
-    let sink = MirrorSink::new(&Database::new(&args.target).context("target")?, &source)
+    let source = args.accept.into_iter().fold(new_source()?, CdcSource::accept);
+    let mut source = source.allow_removed_tables(args.allow_removed_tables).until_caught_up(args.until_caught_up);
+    let sink = MirrorSink::new(&target, &source)
+        .follow_schema(args.follow_schema)
+        .follow_drops(args.follow_drops)
         .add_columns(args.add_columns)
         .extra_columns(args.extra_columns);
+    let command = match command {
+        Some(MirrorCommand::Verify { repair }) => {
+            if let Some(code) = Box::pin(verify_and_repair(&sink, repair)).await? {
+                return Ok(code);
+            }
+            source = source.until_caught_up(true);
+            None
+        }
+        Some(MirrorCommand::Copy { tables }) => {
+            let is_running = sink.copy_again(&tables).await.map_err(anyhow::Error::msg)?;
+            println!("the job copies these tables {}", if is_running { "now" } else { "at its next start" });
+            return Ok(ExitCode::SUCCESS);
+        }
+        Some(MirrorCommand::Job(command)) => Some(command),
+        None => None,
+    };
     let state_dir = args.state_dir.unwrap_or_else(|| format!("{}.state", args.name).into());
     let mut job = Job::named(&args.name).source(source).sink(sink).state_dir(state_dir);
     if let Some(url) = args.coordinator {

@@ -26,6 +26,7 @@ const PORT_ATTEMPTS: u32 = 5;
 /// connections are possible from this host only. It is killed when dropped; its log is printed if the test fails.
 #[derive(Debug)]
 pub struct Postgres {
+    programs: PathBuf,
     dir: TempDir,
     user: Option<User>,
     port: u16,
@@ -58,6 +59,19 @@ impl Postgres {
     /// # Panics
     /// When PostgreSQL is not installed, or does not start.
     pub fn start_with(settings: &[(&str, &str)]) -> Self {
+        Self::start_from(binaries(), settings)
+    }
+
+    /// Like [`start_with`](Self::start_with), with the PostgreSQL 18 in `PG18_BIN`. Returns `None` if there is none.
+    pub fn start_18(settings: &[(&str, &str)]) -> Option<Self> {
+        let programs = env::var_os("PG18_BIN").map(PathBuf::from).filter(|dir| dir.join("initdb").is_file());
+        if programs.is_none() {
+            eprintln!("skipped: PG18_BIN does not name the programs of PostgreSQL 18");
+        }
+        Some(Self::start_from(programs?, settings))
+    }
+
+    fn start_from(programs: PathBuf, settings: &[(&str, &str)]) -> Self {
         let dir = tempfile::Builder::new().prefix("ratified-pg-").tempdir().unwrap();
         let user = User::unprivileged(&["postgres", "nobody"]);
         if let Some(user) = user {
@@ -66,7 +80,7 @@ impl Postgres {
         let mut all: BTreeMap<_, _> = [("max_prepared_transactions", "64"), ("max_connections", "100")].into();
         all.extend(settings.iter().copied());
         let settings = all.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-        let mut postgres = Self { dir, user, port: 0, settings, child: None };
+        let mut postgres = Self { programs, dir, user, port: 0, settings, child: None };
         postgres.init();
         postgres.start_on_any_port();
         postgres
@@ -158,7 +172,7 @@ impl Postgres {
         assert!(self.child.is_none(), "stop the server first");
         let dir = tempfile::Builder::new().prefix("ratified-pg-").tempdir().unwrap();
         self.give(dir.path());
-        let other = Self { dir, user: self.user, port: lasting_port(), settings: self.settings.clone(), child: None };
+        let other = Self { programs: self.programs.clone(), dir, user: self.user, port: lasting_port(), settings: self.settings.clone(), child: None };
         copy(&self.data(), &other.data(), self.user).unwrap();
         other
     }
@@ -167,7 +181,7 @@ impl Postgres {
     pub fn standby(&self) -> Self {
         let dir = tempfile::Builder::new().prefix("ratified-pg-").tempdir().unwrap();
         self.give(dir.path());
-        let mut standby = Self { dir, user: self.user, port: 0, settings: self.settings.clone(), child: None };
+        let mut standby = Self { programs: self.programs.clone(), dir, user: self.user, port: 0, settings: self.settings.clone(), child: None };
         let mut backup = standby.command("pg_basebackup");
         backup.args(["--write-recovery-conf", "--checkpoint=fast", "--no-sync", "--no-manifest", "-d", &self.url()]);
         let output = backup.arg("-D").arg(standby.data()).output().unwrap();
@@ -321,7 +335,7 @@ impl Postgres {
     /// Makes the files of the cluster. `initdb` takes a second, and makes the same each time: what it has made once is copied.
     fn init(&self) {
         let name =
-            format!("{} {}", binaries().display(), self.version()).replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+            format!("{} {}", self.programs.display(), self.version()).replace(|c: char| !c.is_ascii_alphanumeric(), "-");
         let kept = target().join("test-clusters").join(name);
         if copy(&kept, &self.data(), self.user).is_ok() {
             return;
@@ -382,7 +396,7 @@ impl Postgres {
     }
 
     fn command(&self, program: &str) -> Command {
-        self.run(binaries().join(program))
+        self.run(self.programs.join(program))
     }
 
     fn run(&self, program: PathBuf) -> Command {

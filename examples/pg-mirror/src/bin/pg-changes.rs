@@ -19,6 +19,9 @@ struct Args {
     /// Exit after writing the changes made so far
     #[arg(long)]
     until_caught_up: bool,
+    /// Write a truncation and all rows of a table whose rows may have changed without row events, instead of stopping
+    #[arg(long)]
+    copy_tables: bool,
     /// Continue past the change whose error gave this token
     #[arg(long, value_name = "TOKEN")]
     accept: Vec<String>,
@@ -43,7 +46,7 @@ fn parse_args() -> CommandLine {
 async fn main() -> anyhow::Result<ExitCode> {
     let CommandLine { args, command } = parse_args();
     tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
-    let source = CdcSource::new(&Database::new(&args.source)?, &args.publication, &args.name)?;
+    let source = CdcSource::new(&Database::new(&args.source)?, &args.publication, &args.name)?.copy_tables(args.copy_tables);
     let source = args.accept.into_iter().fold(source, CdcSource::accept).until_caught_up(args.until_caught_up);
     let job = Job::named(&args.name).source(source).sink(FileSink::json(args.output));
     Ok(job.state_dir(format!("{}.state", args.name)).run_command(command).await)

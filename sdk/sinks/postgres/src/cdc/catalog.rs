@@ -1,96 +1,201 @@
 //! A publication as the source's catalog describes it at one moment.
+//!
+//! A mirror stores the serialized fields in its target, so they are a stored format. New ones need a default.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt, iter};
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
-use super::{Lsn, Value, types::TypeId};
+use super::{mark::Reading, types::TypeId};
 use crate::database::qualified;
 
-#[derive(Debug, Clone, Default, Deserialize)]
-pub(super) struct Catalog {
-    /// The end of the flushed WAL when the catalog was read.
-    pub(super) flushed: Lsn,
-    /// The end of all WAL, including asynchronous commits.
-    pub(super) inserted: Lsn,
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Catalog {
+    #[serde(skip_serializing)]
+    pub(super) reading: Reading,
+    #[serde(skip_serializing)]
     pub(super) database: String,
     /// Changes when the publication is recreated or its options are set.
+    #[serde(skip_serializing)]
     pub(super) version: String,
+    #[serde(skip_serializing)]
     pub(super) publishes_all: bool,
+    #[serde(skip_serializing)]
     pub(super) publishes_truncate: bool,
+    #[serde(skip_serializing)]
     pub(super) needs_identity: bool,
+    /// The server rejects updates if the replica identity has an unpublished generated column.
+    #[serde(skip_serializing)]
+    pub(super) restricts_generated: bool,
+    /// The largest OID of any enum label.
+    #[serde(skip_serializing)]
+    pub(super) last_label: u32,
     /// All member tables and their partitions, ordered by OID.
-    pub(super) tables: Vec<Table>,
+    pub(crate) tables: Vec<Table>,
+    /// The user-defined types that they use.
+    pub(crate) types: Vec<UserType>,
 }
 
 impl Catalog {
-    pub(super) fn table(&self, oid: u32) -> Option<&Table> {
+    pub(crate) fn table(&self, oid: u32) -> Option<&Table> {
         self.tables.get(self.tables.binary_search_by_key(&oid, |table| table.oid).ok()?)
     }
 
     /// The tables under whose names changes arrive.
-    pub(super) fn published(&self) -> impl Iterator<Item = &Table> {
+    pub(crate) fn published(&self) -> impl Iterator<Item = &Table> {
         self.tables.iter().filter(|table| table.is_published())
     }
 
-    /// The tables that store the rows of a published table: itself or its partitions.
-    pub(super) fn storage_of(&self, oid: u32) -> impl Iterator<Item = &Table> {
-        self.tables.iter().filter(move |table| table.published_as == oid && !table.is_partitioned)
+    /// A table, and then the member tables of which it is a partition.
+    pub(crate) fn ancestry<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = &'a Table> {
+        iter::successors(Some(table), |table| self.table(table.parent))
     }
 
-    /// The value that adding a column gave to existing rows, if a default is involved. The table must not have been
-    /// rewritten since.
-    pub(super) fn initial_value(&self, oid: u32, name: &str) -> Option<Value<'static>> {
-        let stored = || self.storage_of(oid).flat_map(|table| &table.columns).filter(|column| column.name == name);
-        let mut values = stored().filter_map(|column| column.initial.as_ref());
-        match values.next() {
-            Some(first) => values.all(|other| other == first).then(|| Value::Text(first.clone().into())),
-            None => stored().any(|column| column.has_default).then_some(Value::Null),
-        }
+    /// The tables that store the rows of a table: itself or its partitions.
+    pub(crate) fn storage_of(&self, oid: u32) -> impl Iterator<Item = &Table> {
+        let own = self.table(oid).filter(|table| !table.is_partitioned);
+        let others = if own.is_some() { &[] } else { self.tables.as_slice() };
+        let is_below = move |table: &&Table| self.ancestry(table).any(|above| above.oid == oid);
+        own.into_iter().chain(others.iter().filter(|table| !table.is_partitioned).filter(is_below))
+    }
+
+    /// The default partition that may hold rows within a partition's bound.
+    pub(crate) fn default_beside(&self, table: &Table) -> Option<&Table> {
+        let is_sibling = |other: &&Table| table.parent != 0 && other.parent == table.parent && other.oid != table.oid;
+        self.tables.iter().filter(is_sibling).find(|other| other.bound == DEFAULT_BOUND)
+    }
+
+    /// The value that adding a column gave to existing rows. The table must not have been rewritten since.
+    pub(crate) fn initial_value(&self, oid: u32, name: &str) -> Option<&str> {
+        self.storage_of(oid).find_map(|table| table.column_named(name)?.initial.as_deref())
+    }
+
+    /// A type and all types within it, if they are user-defined. A type comes after its parts.
+    pub(crate) fn types_in(&self, oid: u32) -> Vec<&UserType> {
+        let Some(found) = self.types.iter().find(|kind| kind.oid == oid) else { return Vec::new() };
+        found.parts.iter().flat_map(|part| self.types_in(*part)).chain([found]).collect()
+    }
+
+    pub(crate) fn names(&self) -> BTreeSet<(&str, &str)> {
+        self.tables.iter().map(Table::key).collect()
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub(super) struct Table {
-    pub(super) oid: u32,
-    pub(super) schema: String,
-    pub(super) name: String,
+pub(crate) const DEFAULT_BOUND: &str = "DEFAULT";
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Table {
+    pub(crate) oid: u32,
+    pub(crate) schema: String,
+    pub(crate) name: String,
+    pub(crate) published_as: u32,
+    pub(crate) is_partitioned: bool,
+    /// The member table of which this one is a partition, or zero.
+    pub(crate) parent: u32,
+    pub(crate) bound: String,
+    pub(crate) partition_key: String,
+    /// The highest column number, including those of dropped columns.
+    pub(crate) last_number: u16,
+    pub(crate) columns: Vec<Attribute>,
+    /// Constraints and unique indexes, with foreign keys first.
+    pub(crate) constraints: Vec<Constraint>,
+    /// Only the OID is certain, because the job's history lacks this table.
+    #[serde(skip)]
+    pub(crate) is_unknown: bool,
+    /// The number of the only key column, if bounds can be evaluated in another database.
+    #[serde(skip_serializing)]
+    pub(crate) partition_column: Option<u16>,
+    pub(crate) inherits: bool,
+    #[serde(skip_serializing)]
+    pub(crate) has_full_identity: bool,
+    #[serde(skip_serializing)]
+    pub(crate) has_primary_key: bool,
+    #[serde(skip_serializing)]
     pub(super) file: u32,
     /// The transaction that last altered, truncated or rewrote the table.
+    #[serde(skip_serializing)]
     pub(super) version: u32,
-    pub(super) published_as: u32,
-    pub(super) is_partitioned: bool,
+    /// The transaction that created the table.
+    #[serde(skip_serializing)]
+    pub(super) first_version: u32,
+    /// The transaction that created the TOAST table. ALTER TABLE replaces that in a rewrite; VACUUM and TRUNCATE do not.
+    #[serde(skip_serializing)]
+    pub(super) toast_version: Option<u32>,
+    #[serde(skip_serializing)]
     pub(super) is_logged: bool,
-    pub(super) has_full_identity: bool,
+    #[serde(skip_serializing)]
     pub(super) has_filter: bool,
+    /// In any publication of updates or deletes.
+    #[serde(skip_serializing)]
+    pub(super) has_column_list: bool,
+    #[serde(skip_serializing)]
     pub(super) has_row_security: bool,
     /// Changes when the table leaves the publication and returns, or gets another row filter or column list.
+    #[serde(skip_serializing)]
     pub(super) membership: String,
     /// The publication lists the table by name.
+    #[serde(skip_serializing)]
     pub(super) is_named: bool,
+    /// The table is a member in its own right, and not only as a partition.
+    #[serde(skip_serializing)]
+    pub(super) is_listed: bool,
+    /// The transaction that added the table or its schema to the publication.
+    #[serde(skip_serializing)]
+    pub(super) listed_version: Option<u32>,
+    /// The transaction that put the table into its published schema.
+    #[serde(skip_serializing)]
+    pub(super) schema_version: Option<u32>,
     /// The table has had its schema, its parent and WAL logging since it was created.
+    #[serde(skip_serializing)]
     pub(super) is_created_in_place: bool,
-    pub(super) columns: Vec<Attribute>,
 }
 
 impl Table {
-    pub(super) fn is_published(&self) -> bool {
+    pub(crate) fn is_published(&self) -> bool {
         self.published_as == self.oid
     }
 
-    pub(super) fn quoted(&self) -> String {
+    /// Whether the table is a partition whose changes arrive under the name of an ancestor.
+    pub(crate) fn is_hidden(&self) -> bool {
+        self.published_as != 0 && !self.is_published()
+    }
+
+    pub(crate) fn key(&self) -> (&str, &str) {
+        (&self.schema, &self.name)
+    }
+
+    pub(crate) fn quoted(&self) -> String {
         qualified(Some(&self.schema), &self.name)
     }
 
-    pub(super) fn published_columns(&self) -> impl Iterator<Item = &Attribute> {
+    /// The table in a FROM clause. Inheritance children are published under their own names.
+    pub(crate) fn own_rows(&self) -> String {
+        format!("{}{}", if self.is_partitioned { "" } else { "ONLY " }, self.quoted())
+    }
+
+    pub(crate) fn published_columns(&self) -> impl Iterator<Item = &Attribute> {
         self.columns.iter().filter(|column| column.is_published)
+    }
+
+    pub(crate) fn column(&self, number: u16) -> Option<&Attribute> {
+        self.columns.iter().find(|column| column.number == number)
+    }
+
+    pub(crate) fn column_named(&self, name: &str) -> Option<&Attribute> {
+        self.columns.iter().find(|column| column.name == name)
+    }
+
+    pub(crate) fn key_numbers(&self) -> BTreeSet<u16> {
+        self.columns.iter().filter(|column| column.is_key()).map(|column| column.number).collect()
     }
 
     pub(super) fn relation(&self) -> Relation {
         let columns = self.published_columns().map(|column| RelationColumn {
             name: column.name.clone(),
             type_id: column.type_id,
-            is_identity: column.is_key || self.has_full_identity,
+            is_identity: column.is_key() || self.has_full_identity,
         });
         Relation {
             oid: self.oid,
@@ -108,21 +213,81 @@ impl fmt::Display for Table {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub(super) struct Attribute {
-    pub(super) number: u16,
-    pub(super) name: String,
-    pub(super) type_id: TypeId,
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Attribute {
+    pub(crate) number: u16,
+    pub(crate) name: String,
+    pub(crate) type_id: TypeId,
+    pub(crate) type_name: String,
+    pub(crate) is_published: bool,
+    /// The column's place in the replica identity's index, or in the primary key under REPLICA IDENTITY FULL.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) key_index: Option<i32>,
+    /// The GENERATED clause.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) generated: Option<String>,
+    /// Set if it differs from the type's.
+    #[serde(skip_serializing)]
+    pub(crate) collation: Option<String>,
+    #[serde(skip_serializing)]
+    pub(crate) is_not_null: bool,
+    #[serde(skip_serializing)]
+    pub(crate) has_default: bool,
     /// The transaction that last altered the column.
+    #[serde(skip_serializing)]
     pub(super) version: u32,
-    pub(super) is_published: bool,
-    pub(super) is_key: bool,
-    pub(super) starts_null: bool,
-    pub(super) has_default: bool,
     /// The value of rows that are older than the column, unless it is NULL or the table was rewritten since.
+    #[serde(skip_serializing)]
     pub(super) initial: Option<String>,
+    #[serde(skip_serializing)]
     pub(super) can_be_large: bool,
+    #[serde(skip_serializing)]
     pub(super) is_readable: bool,
+}
+
+impl Attribute {
+    pub(crate) fn is_key(&self) -> bool {
+        self.key_index.is_some()
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Constraint {
+    pub(crate) name: String,
+    /// A digest of the definition, which renaming does not change.
+    pub(crate) identity: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct UserType {
+    pub(crate) oid: u32,
+    /// Qualified and quoted.
+    pub(crate) name: String,
+    /// Set for an enum, in sort order.
+    pub(crate) labels: Option<Vec<Label>>,
+    #[serde(skip_serializing)]
+    pub(crate) schema: String,
+    /// The names and types of a composite type's fields.
+    #[serde(skip_serializing)]
+    pub(crate) fields: Option<Vec<(String, String)>>,
+    /// Creates a domain, a range or an extension.
+    #[serde(skip_serializing)]
+    pub(crate) statement: Option<String>,
+    #[serde(skip_serializing)]
+    pub(super) parts: Vec<u32>,
+    #[serde(skip_serializing)]
+    pub(super) field_versions: Vec<u32>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Label {
+    pub(crate) oid: u32,
+    pub(crate) text: String,
+    #[serde(skip_serializing)]
+    pub(super) version: u32,
 }
 
 /// The part of a table's definition that the stream carries too.

@@ -1,39 +1,50 @@
--- Describes publication $1 as JSON. Unlike pg_publication_tables, this takes no table locks and sees one snapshot.
--- Columns that only newer servers have are read through to_jsonb.
-WITH RECURSIVE publication AS (
-  SELECT p.*, p.xmin AS version, to_jsonb(p) ->> 'pubgencols' = 's' AS has_generated FROM pg_publication AS p WHERE pubname = $1
-), listed AS (
-  SELECT c.oid, r.oid AS by_name, n.oid AS by_schema, CASE WHEN n.oid IS NULL THEN to_jsonb(r) END AS options
-  FROM publication AS p CROSS JOIN pg_class AS c
-  LEFT JOIN pg_publication_rel AS r ON r.prpubid = p.oid AND r.prrelid = c.oid
-  LEFT JOIN pg_publication_namespace AS n ON n.pnpubid = p.oid AND n.pnnspid = c.relnamespace
-  WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.oid >= 16384
-    AND (p.puballtables OR r.oid IS NOT NULL OR n.oid IS NOT NULL)
-), tree AS (
-  SELECT oid, oid AS root, 0 AS depth, by_name, by_schema, options FROM listed
-  UNION ALL
-  SELECT c.oid, root, depth + 1, NULL, NULL, NULL FROM tree JOIN pg_inherits ON inhparent = tree.oid
-  JOIN pg_class AS c ON c.oid = inhrelid AND c.relispartition
-), members AS (
-  SELECT DISTINCT ON (oid) oid, first_value(root) OVER (PARTITION BY oid ORDER BY depth DESC) AS root, by_name, by_schema, options
-  FROM tree ORDER BY oid, depth
-), tables AS (
+-- Continues members.sql, and describes the publication as JSON. $2 asks for the expressions of generated columns, which
+-- takes a lock on their tables.
+, tables AS (
   SELECT c.oid::int8, s.nspname AS schema, c.relname AS name, c.relfilenode::int8 AS file, c.xmin::text::int8 AS version,
     CASE WHEN p.pubviaroot THEN m.root::int8 WHEN c.relkind <> 'p' THEN c.oid::int8 ELSE 0 END AS published_as,
     c.relkind = 'p' AS is_partitioned, c.relkind <> 'f' AND c.relpersistence = 'p' AS is_logged,
-    c.relreplident = 'f' AS has_full_identity, m.options ->> 'prqual' IS NOT NULL AS has_filter,
+    c.relreplident = 'f' AS has_full_identity, o.options ->> 'prqual' IS NOT NULL AS has_filter,
     c.relrowsecurity AND row_security_active(c.oid) AS has_row_security,
     concat(m.by_name, ':', m.by_schema || '.' || d.xmin, ':', i.xmin) AS membership, m.by_name IS NOT NULL AS is_named,
+    m.depth = 0 AS is_listed, m.since::text::int8 AS listed_version,
+    CASE WHEN m.by_schema IS NOT NULL THEN d.xmin::text::int8 END AS schema_version,
     -- Catalog rows that CREATE TABLE wrote have the xmin and cmin of the table's system columns. SET LOGGED replaces the
     -- file, SET SCHEMA updates the dependency, and ATTACH PARTITION updates every column.
     c.relfilenode IN (0, c.oid) AND (m.by_schema IS NULL OR (d.xmin = born.xmin AND d.cmin = born.cmin) IS TRUE)
       AND (NOT c.relispartition OR a.has_original IS TRUE) AS is_created_in_place,
-    coalesce(a.columns, '[]') AS columns
+    born.xmin::text::int8 AS first_version, toast.xmin::text::int8 AS toast_version, c.relnatts AS last_number,
+    CASE WHEN m.root <> c.oid THEN i.inhparent::int8 ELSE 0 END AS parent,
+    EXISTS (SELECT FROM pg_inherits WHERE inhrelid = c.oid AND NOT inhdetachpending) AS inherits,
+    CASE WHEN m.root <> c.oid THEN pg_get_expr(c.relpartbound, 0) ELSE '' END AS bound,
+    CASE WHEN c.relkind = 'p' AND $2 THEN pg_get_partkeydef(c.oid) ELSE '' END AS partition_key,
+    -- The one key column, if a bound selects the same rows in any database.
+    (SELECT partattrs[0] FROM pg_partitioned_table JOIN pg_opclass AS class ON class.oid = partclass[0]
+     WHERE partrelid = c.oid AND partnatts = 1 AND partattrs[0] > 0 AND opcdefault AND class.oid < 16384
+       AND (partstrat = 'r' AND partcollation[0] = 0 OR partstrat = 'l' AND partcollation[0] < 16384)) AS partition_column,
+    k.indisprimary IS TRUE AS has_primary_key,
+    EXISTS (SELECT FROM pg_publication_rel AS r JOIN pg_publication AS other ON other.oid = prpubid
+            WHERE prrelid IN (c.oid, m.root) AND (other.pubupdate OR other.pubdelete)
+              AND to_jsonb(r) ->> 'prattrs' IS NOT NULL) AS has_column_list,
+    coalesce(a.columns, '[]') AS columns,
+    (SELECT coalesce(json_agg(rule ORDER BY NOT is_foreign, name), '[]') FROM (
+       SELECT conname AS name, contype = 'f' AS is_foreign, md5(concat(contype, conkey, confrelid, conbin, condeferrable,
+         CASE WHEN contype = 'f' THEN ARRAY(SELECT typcategory FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid
+                                            WHERE attrelid = c.oid AND attnum = ANY (conkey) ORDER BY attnum) END)) AS identity
+       FROM pg_constraint WHERE conrelid = c.oid AND contype IN ('c', 'f', 'p', 'u', 'x') AND conislocal AND conparentid = 0
+       UNION ALL
+       SELECT index.relname, false, md5(concat(indkey, indexprs, indpred))
+       FROM pg_index JOIN pg_class AS index ON index.oid = indexrelid
+       WHERE indrelid = c.oid AND indisunique AND NOT index.relispartition
+         AND NOT EXISTS (SELECT FROM pg_constraint WHERE conrelid = c.oid AND conindid = indexrelid AND contype <> 'f')
+     ) AS rule) AS constraints
   FROM members AS m
   CROSS JOIN publication AS p
   JOIN pg_class AS c ON c.oid = m.oid
   JOIN pg_namespace AS s ON s.oid = c.relnamespace
   JOIN pg_attribute AS born ON born.attrelid = c.oid AND born.attnum = -1
+  LEFT JOIN pg_attribute AS toast ON toast.attrelid = c.reltoastrelid AND toast.attnum = -1
+  LEFT JOIN (SELECT oid, to_jsonb(r) AS options FROM pg_publication_rel AS r) AS o ON o.oid = m.by_name AND m.by_schema IS NULL
   LEFT JOIN pg_inherits AS i ON i.inhrelid = c.oid AND c.relispartition
   LEFT JOIN pg_depend AS d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.refclassid = 'pg_namespace'::regclass
   LEFT JOIN pg_index AS k ON k.indrelid = c.oid AND k.indimmediate AND k.indisvalid
@@ -41,21 +52,53 @@ WITH RECURSIVE publication AS (
   CROSS JOIN LATERAL (
     SELECT bool_or(a.xmin = born.xmin AND a.cmin = born.cmin) AS has_original, json_agg(json_build_object(
       'number', attnum, 'name', attname, 'type_id', ARRAY[atttypid::int8, atttypmod], 'version', a.xmin::text::int8,
-      'is_published', CASE WHEN m.options ->> 'prattrs' IS NOT NULL THEN m.options -> 'prattrs' @> to_jsonb(attnum)
+      'type_name', format_type(atttypid, atttypmod),
+      'collation', CASE WHEN attcollation <> typcollation THEN attcollation::regcollation::text END,
+      'is_published', CASE WHEN o.options ->> 'prattrs' IS NOT NULL THEN o.options -> 'prattrs' @> to_jsonb(attnum)
         ELSE attgenerated = '' OR (attgenerated = 's' AND p.has_generated IS TRUE) END,
-      'is_key', (attnum = ANY ((k.indkey::int2[])[0:k.indnkeyatts - 1])) IS TRUE,
-      'starts_null', NOT (attnotnull OR atthasdef OR atthasmissing),
-      'has_default', atthasdef AND attgenerated = '', 'initial', array_to_string(attmissingval, ''),
+      'key_index', array_position((k.indkey::int2[])[0:k.indnkeyatts - 1], attnum),
+      'is_not_null', attnotnull, 'has_default', atthasdef AND attgenerated = '', 'initial', array_to_string(attmissingval, ''),
+      'generated', CASE WHEN attgenerated <> '' THEN format('GENERATED ALWAYS AS (%s) %s',
+        (SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adrelid = attrelid AND adnum = attnum AND $2),
+        CASE attgenerated WHEN 's' THEN 'STORED' ELSE 'VIRTUAL' END) END,
       'can_be_large', attlen = -1 AND c.reltoastrelid <> 0,
       'is_readable', (has_schema_privilege(s.oid, 'USAGE') AND has_column_privilege(c.oid, attnum, 'SELECT')) IS NOT FALSE
     ) ORDER BY attnum) AS columns
-    FROM pg_attribute AS a WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped
+    FROM pg_attribute AS a JOIN pg_type ON pg_type.oid = atttypid WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped
   ) AS a
+), parts (whole, part) AS (
+  -- The user-defined types that the tables use, directly or within other types.
+  SELECT 0::oid, atttypid FROM pg_attribute JOIN members ON attrelid = members.oid WHERE attnum > 0 AND atttypid >= 16384
+  UNION
+  SELECT t.oid, inside FROM parts JOIN pg_type AS t ON t.oid = part, LATERAL (
+    VALUES (typbasetype), (typelem)
+    UNION ALL SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0
+    UNION ALL SELECT CASE rngtypid WHEN t.oid THEN rngsubtype ELSE rngtypid END FROM pg_range WHERE t.oid IN (rngtypid, rngmultitypid)
+  ) AS nested (inside) WHERE inside >= 16384
+), types AS (
+  SELECT t.oid::int8, nspname AS schema, format_type(t.oid, NULL) AS name,
+    ARRAY(SELECT part::int8 FROM parts WHERE whole = t.oid ORDER BY 1) AS parts,
+    ARRAY(SELECT xmin::text::int8 FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0 ORDER BY attnum) AS field_versions,
+    CASE WHEN typtype = 'e' THEN (
+      SELECT coalesce(json_agg(json_build_object('oid', oid::int8, 'text', enumlabel, 'version', xmin::text::int8) ORDER BY enumsortorder), '[]')
+      FROM pg_enum WHERE enumtypid = t.oid) END AS labels,
+    CASE WHEN (SELECT relkind FROM pg_class WHERE oid = typrelid) = 'c' THEN (
+      SELECT coalesce(json_agg(ARRAY[attname::text, format_type(atttypid, atttypmod)] ORDER BY attnum), '[]')
+      FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0 AND NOT attisdropped) END AS fields,
+    coalesce(
+      (SELECT format('CREATE EXTENSION IF NOT EXISTS %I SCHEMA %I', extname, nspname)
+       FROM pg_depend JOIN pg_extension AS e ON e.oid = refobjid WHERE classid = 'pg_type'::regclass AND objid = t.oid AND deptype = 'e'),
+      CASE WHEN typtype = 'd' THEN format('CREATE DOMAIN %s AS %s', format_type(t.oid, NULL), format_type(typbasetype, typtypmod)) END,
+      (SELECT format('CREATE TYPE %s AS RANGE (subtype = %s, multirange_type_name = %s)',
+         format_type(t.oid, NULL), format_type(rngsubtype, NULL), format_type(rngmultitypid, NULL))
+       FROM pg_range WHERE rngtypid = t.oid)) AS statement
+  FROM pg_type AS t JOIN pg_namespace AS s ON s.oid = typnamespace WHERE t.oid IN (SELECT part FROM parts)
 )
 SELECT json_build_object(
-  'flushed', pg_current_wal_flush_lsn() - '0/0', 'inserted', pg_current_wal_insert_lsn() - '0/0',
-  'database', current_database(), 'version', concat(oid, ':', version),
+  'reading', (SELECT reading FROM reading), 'database', current_database(), 'version', concat(oid, ':', version),
   'publishes_all', pubinsert AND pubupdate AND pubdelete AND pubtruncate,
   'needs_identity', pubupdate OR pubdelete, 'publishes_truncate', pubtruncate,
-  'tables', (SELECT coalesce(json_agg(tables ORDER BY oid), '[]') FROM tables)
+  'restricts_generated', has_generated IS NOT NULL, 'last_label', (SELECT coalesce(max(oid)::int8, 0) FROM pg_enum),
+  'tables', (SELECT coalesce(json_agg(tables ORDER BY oid), '[]') FROM tables),
+  'types', (SELECT coalesce(json_agg(types ORDER BY oid), '[]') FROM types)
 )::text FROM publication

@@ -1,12 +1,12 @@
 //! Requirements on the server and the published tables. Each error gives the statement that fixes it.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use serde::Deserialize;
 
 use super::{
-    catalog::{Catalog, Table},
-    source::Settings,
+    catalog::{Attribute, Catalog, Table},
+    settings::Settings,
 };
 use crate::database::identifier;
 
@@ -19,7 +19,9 @@ pub(super) struct Server {
     pub(super) max_slots: i64,
     max_senders: i64,
     wal_level: String,
-    is_standby: bool,
+    pub(super) is_standby: bool,
+    has_feedback: bool,
+    writer_delay_ms: u64,
     keeps_all_wal: bool,
 }
 
@@ -28,9 +30,16 @@ impl Server {
          current_setting('server_version_num')::int / 10000 AS version, quote_ident(current_user) AS role, \
          slots AS max_slots, slots - (SELECT count(*) FROM pg_replication_slots) AS free_slots, \
          current_setting('max_wal_senders')::int AS max_senders, current_setting('wal_level') AS wal_level, \
+         current_setting('hot_standby_feedback')::bool AS has_feedback, \
+         (SELECT setting::int FROM pg_settings WHERE name = 'wal_writer_delay') AS writer_delay_ms, \
          pg_is_in_recovery() AS is_standby, (current_setting('max_slot_wal_keep_size', true) = '-1') IS TRUE AS keeps_all_wal \
          FROM pg_database, CAST(current_setting('max_replication_slots') AS int) AS slots \
          WHERE datname = current_database()) AS server";
+
+    /// The time within which an asynchronous commit is flushed.
+    pub(super) fn async_commit_delay(&self) -> Duration {
+        Duration::from_millis(3 * self.writer_delay_ms)
+    }
 
     pub(super) fn check(&self) -> Result<(), String> {
         let set = |name: &str, found: &str, needed: &str| {
@@ -42,8 +51,13 @@ impl Server {
             Self { version: ..14, .. } => {
                 Err(format!("the source runs PostgreSQL {}; upgrade to 14 or later", self.version))
             }
-            Self { is_standby: true, .. } => Err("the source is a standby; use the primary's URL".to_owned()),
-            Self { wal_level, .. } if wal_level != "logical" => set("wal_level", wal_level, "logical"),
+            Self { is_standby: true, version: ..16, .. } => {
+                Err("the source is a standby, which needs PostgreSQL 16 or later; use the primary's URL".to_owned())
+            }
+            Self { is_standby: true, has_feedback: false, .. } => Err("the source is a standby without hot_standby_feedback, so \
+                 vacuum on the primary would invalidate the slot; run ALTER SYSTEM SET hot_standby_feedback = on; SELECT pg_reload_conf()"
+                .to_owned()),
+            Self { wal_level, is_standby: false, .. } if wal_level != "logical" => set("wal_level", wal_level, "logical"),
             Self { max_senders: 0, .. } => set("max_wal_senders", "0", "10"),
             _ => Ok(()),
         }
@@ -51,11 +65,25 @@ impl Server {
 }
 
 fn key(table: &Table) -> BTreeSet<&str> {
-    table.columns.iter().filter(|column| column.is_key).map(|column| column.name.as_str()).collect()
+    table.columns.iter().filter(|column| column.is_key()).map(|column| column.name.as_str()).collect()
 }
 
-pub(super) fn set_full(table: &Table) -> String {
-    format!("run ALTER TABLE {} REPLICA IDENTITY FULL", table.quoted())
+/// The remedy of REPLICA IDENTITY FULL. The server then rejects updates unless every column is published.
+pub(super) fn set_full(catalog: &Catalog, table: &Table) -> String {
+    let is_stored = |column: &&Attribute| column.generated.as_ref().is_some_and(|clause| clause.ends_with("STORED"));
+    let generated = table.columns.iter().filter(|column| column.generated.is_some() && !column.is_published);
+    let obstacle = match generated.filter(|_| catalog.restricts_generated).min_by_key(is_stored) {
+        _ if table.has_column_list => "a publication has a column list for it; remove that list first".to_owned(),
+        Some(column) if is_stored(&column) => format!(
+            "generated column {:?} is not published; set publish_generated_columns = stored in all its publications first",
+            column.name
+        ),
+        Some(column) => format!("virtual column {:?} cannot be published; drop it first", column.name),
+        None => return format!("run ALTER TABLE {} REPLICA IDENTITY FULL", table.quoted()),
+    };
+    format!(
+        "table {table} needs a full replica identity, but with that the source would reject updates and deletes, because {obstacle}"
+    )
 }
 
 pub(super) fn warn(server: &Server, catalog: &Catalog) {
@@ -79,6 +107,17 @@ pub(super) fn warn(server: &Server, catalog: &Catalog) {
 /// The requirements for streaming.
 pub(super) fn check_tables(catalog: &Catalog, settings: &Settings) -> Result<(), String> {
     if settings.feeds_mirror() && !catalog.publishes_all {
+        if let Some(table) = catalog
+            .tables
+            .iter()
+            .find(|table| !table.is_partitioned && !table.has_full_identity && key(table).is_empty())
+        {
+            return Err(format!(
+                "a mirror needs every operation, and the source rejects published updates and deletes of a table without \
+                 a replica identity; add a primary key to table {table}, or {}",
+                set_full(catalog, table)
+            ));
+        }
         return Err(format!(
             "a mirror needs every operation; run ALTER PUBLICATION {} SET (publish = 'insert, update, delete, truncate')",
             identifier(&settings.publication.name)
@@ -93,14 +132,15 @@ pub(super) fn check_tables(catalog: &Catalog, settings: &Settings) -> Result<(),
             ));
         }
         if catalog.needs_identity {
-            check_identity(table, catalog.table(table.published_as).unwrap_or(table), settings.whole_rows)?;
+            check_identity(catalog, table, settings.whole_rows)?;
         }
     }
     Ok(())
 }
 
-/// The WAL holds the identity of `table`, but the stream labels it as that of `published`.
-fn check_identity(table: &Table, published: &Table, whole_rows: bool) -> Result<(), String> {
+/// The WAL holds the identity of `table`, but the stream labels it as that of the published table.
+fn check_identity(catalog: &Catalog, table: &Table, whole_rows: bool) -> Result<(), String> {
+    let published = catalog.table(table.published_as).unwrap_or(table);
     let (own_key, published_key) = (key(table), key(published));
     let is_compatible = match (table.has_full_identity, published.has_full_identity) {
         (true, is_full) => is_full || !published_key.is_empty(),
@@ -109,48 +149,56 @@ fn check_identity(table: &Table, published: &Table, whole_rows: bool) -> Result<
     if !is_compatible {
         return Err(format!(
             "partition {table} and table {published} have different replica identities; {} and {}",
-            set_full(table),
-            set_full(published)
+            set_full(catalog, table),
+            set_full(catalog, published)
         ));
     }
     if table.has_full_identity || own_key.is_empty() {
         return Ok(());
     }
-    if let Some(column) = published.columns.iter().find(|column| column.is_key && !column.is_published) {
+    if let Some(column) = published.columns.iter().find(|column| column.is_key() && !column.is_published) {
         return Err(format!(
             "key column {:?} of table {published} is not published; add it to the column list or, if it is generated, {}",
             column.name,
-            set_full(published)
+            set_full(catalog, published)
         ));
     }
-    match table.published_columns().find(|column| whole_rows && column.can_be_large && !column.is_key) {
+    match table.published_columns().find(|column| whole_rows && column.can_be_large && !column.is_key()) {
         Some(column) => Err(format!(
             "whole_rows is set, but an update of table {table} can omit a large value of column {:?}; {}",
             column.name,
-            set_full(table)
+            set_full(catalog, table)
         )),
         None => Ok(()),
     }
 }
 
-/// The additional requirements for a snapshot.
-pub(super) fn check_readable(catalog: &Catalog, role: &str) -> Result<(), String> {
+pub(super) fn check_not_empty(catalog: &Catalog) -> Result<(), String> {
     if catalog.tables.is_empty() {
         return Err("the publication has no tables; add them with ALTER PUBLICATION ... ADD TABLE".to_owned());
     }
-    for table in catalog.published() {
-        if !table.published_columns().all(|column| column.is_readable) {
-            return Err(format!(
-                "the snapshot cannot read table {table}; run GRANT USAGE ON SCHEMA {} TO {role}; GRANT SELECT ON {} TO {role}",
-                identifier(&table.schema),
-                table.quoted()
-            ));
-        }
-        if table.has_row_security {
-            return Err(format!(
-                "row-level security would hide rows of table {table} from the snapshot; run ALTER ROLE {role} BYPASSRLS"
-            ));
-        }
+    Ok(())
+}
+
+/// The additional requirements for a snapshot.
+pub(super) fn check_readable(table: &Table, role: &str) -> Result<(), String> {
+    if !table.published_columns().all(|column| column.is_readable) {
+        return Err(format!(
+            "the snapshot cannot read table {table}; run GRANT USAGE ON SCHEMA {} TO {role}; GRANT SELECT ON {} TO {role}",
+            identifier(&table.schema),
+            table.quoted()
+        ));
+    }
+    if table.has_row_security {
+        return Err(format!(
+            "row-level security would hide rows of table {table} from the snapshot; run ALTER ROLE {role} BYPASSRLS"
+        ));
     }
     Ok(())
+}
+
+/// Whether `synchronous_standby_names` lets the job's connection count as a synchronous standby.
+pub(super) fn may_be_synchronous(names: &str) -> bool {
+    let mut names = names.split(|c: char| c.is_whitespace() || matches!(c, ',' | '(' | ')' | '"'));
+    names.any(|name| name == "*" || name.eq_ignore_ascii_case(super::APPLICATION))
 }

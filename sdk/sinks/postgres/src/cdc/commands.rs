@@ -7,11 +7,14 @@ use ratified_runtime::{
 
 use super::{
     CdcPosition, Lsn,
+    known::Known,
+    memory::Memory,
     publication::Control,
+    review::Baseline,
+    settings::Settings,
     slot::{self, Slot},
-    source::Settings,
     stream::Stream,
-    tracker::Unaccepted,
+    tokens::{self, Unaccepted},
 };
 
 const REHEARSAL_BATCH: usize = 1000;
@@ -48,8 +51,17 @@ async fn accept_change(settings: &Settings, committed: &CdcPosition) -> Result<O
 async fn rehearse(settings: &Settings, committed: &CdcPosition) -> Result<(), Cause> {
     let mut settings = settings.clone();
     (settings.until_caught_up, settings.is_rehearsal) = (true, true);
-    let mut stream = Box::new(Box::pin(Stream::open(&settings, committed.clone(), Default::default())).await?);
-    while stream.read(REHEARSAL_BATCH).await? != Read::End {}
+    if settings.feeds_mirror() {
+        settings.accepted.extend_from_slice(&committed.accepted);
+        let baseline = Baseline { known: Known::decode(&committed.tables)?, ..Baseline::default() };
+        let control = Control::open(&settings.publication).await?;
+        Slot::usable(Slot::read(&control.session, &settings.slot).await?, &settings.slot)?;
+        return tokens::removed_from_mirror(&settings, &baseline, &control.catalog().await?)
+            .map_or(Ok(()), |stop| Err(Cause::new(stop)));
+    }
+    let mut memory = Memory::default();
+    let mut stream = Box::new(Box::pin(Stream::open(&settings, committed.clone(), Default::default(), &memory)).await?);
+    while Box::pin(stream.read(REHEARSAL_BATCH, &mut memory)).await? != Read::End {}
     Ok(())
 }
 

@@ -10,7 +10,9 @@ use super::{
     Change, Lsn, Operation, TableSchema,
     catalog::{Relation, RelationColumn},
     copy_text,
-    record::Commit,
+    layout::{Cell, Layout},
+    record::{Commit, Text},
+    repair::Redo,
     wire::malformed,
 };
 
@@ -26,16 +28,37 @@ pub(super) enum Event {
     /// The end of the commit record.
     Commit(Lsn),
     Row(Change),
-    Truncate(Vec<(u32, Change)>),
+    Truncate(Vec<Change>),
+    /// The row in this message is stored in a partition of its table. Decode the message again.
+    Partition {
+        root: u32,
+        partition: u32,
+    },
+    /// The name of a type as of this transaction.
+    Type(u32, String),
     /// The message needs this relation. [Define](Decoder::define) it and decode the message again.
     Undefined(Relation),
     Other,
 }
 
+/// How the rows of a relation become changes.
+pub(super) struct Definition {
+    pub(super) table: Arc<TableSchema>,
+    pub(super) layout: Layout,
+}
+
+enum State {
+    Undefined,
+    Discarded,
+    Defined(Definition),
+}
+
 pub(super) struct Decoder {
     parser: LogicalReplicationParser,
     /// The server also describes partitions whose rows it sends under their root, so relations are defined on first use.
-    relations: BTreeMap<u32, (Relation, Option<Arc<TableSchema>>)>,
+    relations: BTreeMap<u32, (Relation, State)>,
+    /// The last relation that was described since the previous row.
+    described: Option<u32>,
     pub(super) commit: Commit,
     next_index: u64,
 }
@@ -43,11 +66,16 @@ pub(super) struct Decoder {
 impl Decoder {
     pub(super) fn new() -> Self {
         let parser = LogicalReplicationParser::with_protocol_version(1);
-        Self { parser, relations: BTreeMap::new(), commit: Commit::default(), next_index: 0 }
+        Self { parser, relations: BTreeMap::new(), described: None, commit: Commit::default(), next_index: 0 }
     }
 
-    pub(super) fn define(&mut self, oid: u32, schema: TableSchema) {
-        self.relations.entry(oid).and_modify(|(_, defined)| *defined = Some(Arc::new(schema)));
+    /// Without a definition, the relation's changes are discarded.
+    pub(super) fn define(&mut self, oid: u32, definition: Option<Definition>) {
+        self.relations.entry(oid).and_modify(|(_, state)| *state = definition.map_or(State::Discarded, State::Defined));
+    }
+
+    pub(super) fn forget_definitions(&mut self) {
+        self.relations.values_mut().for_each(|(_, state)| *state = State::Undefined);
     }
 
     pub(super) fn decode(&mut self, mut data: Bytes) -> Result<Event, Cause> {
@@ -88,25 +116,37 @@ impl Decoder {
                 // ANALYZE and similar commands repeat an unchanged relation. Under FULL it may have another primary key.
                 if relation.has_full_identity || self.relations.get(relation_id).is_none_or(|(old, _)| *old != relation)
                 {
-                    self.relations.insert(*relation_id, (relation, None));
+                    self.relations.insert(*relation_id, (relation, State::Undefined));
                 }
+                self.described = Some(*relation_id);
                 Ok(Event::Other)
             }
-            Message::Type { .. } | Message::Origin { .. } => Ok(Event::Other),
+            Message::Type { type_id, namespace, type_name } => {
+                let name =
+                    if namespace.is_empty() { type_name.to_string() } else { format!("{namespace}.{type_name}") };
+                Ok(Event::Type(*type_id, name))
+            }
+            Message::Origin { .. } => Ok(Event::Other),
             _ => Err(malformed("a message outside version 1 of pgoutput")),
         }
     }
 
-    fn table(&self, oid: u32) -> Result<Result<Arc<TableSchema>, Event>, Cause> {
-        let (relation, table) = self.relations.get(&oid).ok_or_else(|| malformed(format!("unknown relation {oid}")))?;
-        Ok(table.clone().ok_or_else(|| Event::Undefined(relation.clone())))
+    /// The definition of a relation, or else the event that stands for its message.
+    fn definition(&self, oid: u32) -> Result<Result<&Definition, Event>, Cause> {
+        Ok(match self.relations.get(&oid).ok_or_else(|| malformed(format!("unknown relation {oid}")))? {
+            (relation, State::Undefined) => Err(Event::Undefined(relation.clone())),
+            (_, State::Discarded) => Err(Event::Other),
+            (_, State::Defined(definition)) => Ok(definition),
+        })
     }
 
     fn truncate(&mut self, oids: &[u32]) -> Result<Event, Cause> {
+        self.described = None;
         let mut changes = Vec::new();
         for (oid, index) in oids.iter().zip(self.next_index..) {
-            match self.table(*oid)? {
-                Ok(table) => changes.push((*oid, Change::new(table, Operation::Truncate, self.commit, index))),
+            match self.definition(*oid)? {
+                Ok(found) => changes.push(Change::new(found.table.clone(), Operation::Truncate, self.commit, index)),
+                Err(Event::Other) => {}
                 Err(undefined) => return Ok(undefined),
             }
         }
@@ -121,43 +161,69 @@ impl Decoder {
         old: Option<&TupleData>,
         new: Option<&TupleData>,
     ) -> Result<Event, Cause> {
-        let mut change = match self.table(oid)? {
-            Ok(table) => Change::new(table, operation, self.commit, self.next_index),
-            Err(undefined) => return Ok(undefined),
+        if let Some(partition) = self.described.take().filter(|described| *described != oid) {
+            return Ok(Event::Partition { root: oid, partition });
+        }
+        let definition = match self.definition(oid)? {
+            Ok(definition) => definition,
+            Err(event) => return Ok(event),
         };
-        self.next_index += 1;
+        let mut change = Change::new(definition.table.clone(), operation, self.commit, self.next_index);
         if let Some(old) = old {
-            change.before = Some(line(&change.table, old, None)?.0);
+            change.before = Some(definition.line(old, None)?.0);
         }
         if let Some(new) = new {
-            let (text, has_unchanged) = line(&change.table, new, old)?;
+            let (text, has_unchanged) = definition.line(new, old)?;
             (change.after, change.has_unchanged) = (Some(text), has_unchanged);
         }
+        self.next_index += 1;
         Ok(Event::Row(change))
     }
 }
 
-/// Encodes a tuple, taking unchanged values from `old` where it has them. Also returns whether any remain unchanged.
-fn line(table: &TableSchema, tuple: &TupleData, old: Option<&TupleData>) -> Result<(String, bool), Cause> {
-    if tuple.columns.len() != table.columns.len() {
-        return Err(malformed(format!("a row of table {table} has {} values", tuple.columns.len())));
-    }
-    let mut out = Vec::with_capacity(tuple.columns.iter().map(|value| value.as_bytes().len() + 3).sum());
-    let mut has_unchanged = false;
-    for (index, value) in tuple.columns.iter().enumerate() {
-        let old = old.and_then(|old| old.get_column(index)).filter(|old| old.data_type == b't');
-        match (value.data_type, old) {
-            (b't', _) => copy_text::encode(value.as_bytes(), &mut out),
-            (b'n', _) => out.extend_from_slice(copy_text::NULL.as_bytes()),
-            (b'u', Some(old)) => copy_text::encode(old.as_bytes(), &mut out),
-            (b'u', None) => {
-                out.extend_from_slice(copy_text::UNCHANGED.as_bytes());
-                has_unchanged = true;
-            }
-            _ => return Err(malformed("a binary value")),
+impl Definition {
+    /// Encodes a tuple, taking unchanged values from `old` where it has them. Also returns whether any remain unchanged.
+    fn line(&self, tuple: &TupleData, old: Option<&TupleData>) -> Result<(Text, bool), Cause> {
+        let Self { table, layout } = self;
+        let wrong_width = || malformed(format!("a row of table {table} has {} values", tuple.columns.len()));
+        if tuple.columns.len() != layout.width {
+            return Err(wrong_width());
         }
-        out.push(b'\t');
+        for (index, label) in &layout.ambiguous {
+            if tuple
+                .get_column(*index)
+                .is_some_and(|value| memchr::memmem::find(value.as_bytes(), label.as_bytes()).is_some())
+            {
+                return Err(Redo::of(
+                    [table.oid],
+                    &format!("table {table} uses an enum value that may have been renamed"),
+                ));
+            }
+        }
+        let mut out = Vec::with_capacity(tuple.columns.iter().map(|value| value.as_bytes().len() + 3).sum());
+        let mut has_unchanged = false;
+        for cell in &layout.cells {
+            match cell {
+                Cell::Initial(Some(text)) => copy_text::encode(text.as_bytes(), &mut out),
+                Cell::Initial(None) => out.extend_from_slice(copy_text::NULL.as_bytes()),
+                Cell::Sent(index) => {
+                    let value = tuple.get_column(*index).ok_or_else(wrong_width)?;
+                    let old = old.and_then(|old| old.get_column(*index)).filter(|old| old.data_type == b't');
+                    match (value.data_type, old) {
+                        (b't', _) => copy_text::encode(value.as_bytes(), &mut out),
+                        (b'n', _) => out.extend_from_slice(copy_text::NULL.as_bytes()),
+                        (b'u', Some(old)) => copy_text::encode(old.as_bytes(), &mut out),
+                        (b'u', None) => {
+                            out.extend_from_slice(copy_text::UNCHANGED.as_bytes());
+                            has_unchanged = true;
+                        }
+                        _ => return Err(malformed("a binary value")),
+                    }
+                }
+            }
+            out.push(b'\t');
+        }
+        out.pop();
+        Ok((Text::Owned(String::from_utf8(out).map_err(malformed)?), has_unchanged))
     }
-    out.pop();
-    Ok((String::from_utf8(out).map_err(malformed)?, has_unchanged))
 }

@@ -1,7 +1,7 @@
 //! The state of the publication at a position, and its differences from the catalog. The encoding and the digests are
 //! part of the stored format.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ratified_runtime::Cause;
@@ -18,6 +18,11 @@ const MAX_NAMED_BYTES: usize = 32 * 1024;
 /// Keeps an encoding without names within 48 KiB, which leaves space for the sink's handle in a commit's 64 KiB.
 const MAX_TABLES: usize = 1500;
 
+/// In place of a file: the stream has accounted for a new one. Only 0.2.0 writes this.
+pub(super) const EXPLAINED: u32 = 0;
+/// In place of a file: there is a new one, and the stream has not shown the truncation that would explain it.
+pub(super) const UNEXPLAINED: u32 = 1;
+
 pub(super) type Digest = [u8; 4];
 
 pub(super) fn digest(value: &impl Serialize) -> Digest {
@@ -33,7 +38,6 @@ pub(super) struct Known {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KnownTable {
     pub(super) membership: Digest,
-    /// Zero if the stream has accounted for a new file.
     pub(super) file: u32,
     /// Covers the transactions that last altered each column.
     pub(super) versions: Digest,
@@ -60,13 +64,21 @@ pub(super) fn shape(relation: &Relation) -> Digest {
 }
 
 impl KnownTable {
-    pub(super) fn joined(table: &Table) -> Self {
-        Self { membership: digest(&table.membership), file: table.file, name: table.to_string(), ..Self::default() }
+    fn joined(table: &Table) -> Self {
+        let (membership, versions) = (digest(&table.membership), Self::versions_of(table));
+        Self { membership, file: table.file, versions, name: table.to_string(), ..Self::default() }
+    }
+
+    pub(super) fn versions_of(table: &Table) -> Digest {
+        digest(&table.published_columns().map(|column| column.version).collect::<Vec<_>>())
+    }
+
+    pub(super) fn with_file(self, file: u32) -> Self {
+        Self { file, ..self }
     }
 
     pub(super) fn of(table: &Table) -> Self {
-        let versions = digest(&table.published_columns().map(|column| column.version).collect::<Vec<_>>());
-        let mut known = Self { versions, ..Self::joined(table) };
+        let mut known = Self::joined(table);
         if table.is_published() {
             known.shape = Some(shape(&table.relation()));
             known.numbers = Some(digest(&table.published_columns().map(|column| column.number).collect::<Vec<_>>()));
@@ -91,31 +103,8 @@ impl KnownTable {
         self.published().find(|column| column.name == name)
     }
 
-    pub(super) fn number_of(&self, column: &str) -> Option<u16> {
+    fn number_of(&self, column: &str) -> Option<u16> {
         self.column(column)?.number
-    }
-
-    /// The index from which a relation's columns are certain to be new, rather than renamed or newly published.
-    pub(super) fn first_added(&self, relation: &Relation, now: &Table) -> Option<usize> {
-        // Without numbers, `file` may be more recent than the stream, and so hide a rewrite.
-        self.columns.iter().find_map(|column| column.number)?;
-        // DROP EXPRESSION publishes a generated column, which keeps its values.
-        if self.unpublished().any(|old| now.published_columns().any(|column| Some(column.number) == old.number)) {
-            return None;
-        }
-        let mut sent = relation.columns.iter().peekable();
-        for old in self.published() {
-            let is_dropped = old.number.is_some_and(|number| now.columns.iter().all(|column| column.number != number));
-            if sent.next_if(|column| column.name == old.name).is_none() && !is_dropped {
-                return None;
-            }
-        }
-        Some(relation.columns.len() - sent.len())
-    }
-
-    /// After a change of the publication, a column that appears may have had values all along.
-    pub(super) fn forget_numbers(&mut self) {
-        self.columns.iter_mut().for_each(|column| column.number = None);
     }
 
     pub(super) fn adopt(&mut self, relation: &Relation) {
@@ -199,18 +188,59 @@ impl Known {
         (own.name != name && is_taken).then_some(&own.name)
     }
 
-    /// Whether the rows of a published table are in other files than at this position.
-    pub(super) fn is_rewritten(&self, oid: u32, catalog: &Catalog) -> bool {
-        catalog.storage_of(oid).any(|table| self.tables.get(&table.oid).is_some_and(|known| known.file != table.file))
+    /// Takes over membership and files from a reviewed catalog. Columns and names follow when the stream reaches them.
+    pub(super) fn follow(&mut self, catalog: &Catalog, suspects: &BTreeSet<u32>) {
+        self.version = digest(&catalog.version);
+        self.tables.retain(|oid, _| catalog.table(*oid).is_some());
+        for table in &catalog.tables {
+            let (now, known) =
+                (KnownTable::of(table), self.tables.entry(table.oid).or_insert_with(|| KnownTable::joined(table)));
+            if known.replacement(&now).is_some() {
+                known.numbers = None;
+                known.columns.iter_mut().for_each(|column| column.number = None);
+            }
+            (known.membership, known.versions) = (now.membership, now.versions);
+            known.file = if suspects.contains(&table.oid) { UNEXPLAINED } else { now.file };
+        }
     }
 
-    /// Notes that a truncation or a schema change in the stream explains a published table's new files. If transaction
-    /// `xid` created only some of them, the others were replaced again later.
-    pub(super) fn explain_files(&mut self, oid: u32, xid: Option<u32>, catalog: &Catalog) {
-        let xid = xid.filter(|xid| catalog.storage_of(oid).any(|table| table.version == *xid));
-        for table in catalog.storage_of(oid).filter(|table| xid.is_none_or(|xid| table.version == xid)) {
-            self.tables.entry(table.oid).and_modify(|known| known.file = 0);
+    /// Notes a truncation of a published table by transaction `xid`, and returns whether that explains any file. A
+    /// truncation in a subtransaction has another id, which only a lenient caller overlooks.
+    pub(super) fn explain_files(&mut self, oid: u32, xid: Option<u32>, catalog: &Catalog, is_strict: bool) -> bool {
+        let needs_match = is_strict || catalog.storage_of(oid).any(|table| Some(table.version) == xid);
+        let mut has_explained = false;
+        for table in catalog.storage_of(oid).filter(|table| !needs_match || Some(table.version) == xid) {
+            if let Some(known) = self.tables.get_mut(&table.oid).filter(|known| known.file == UNEXPLAINED) {
+                (known.file, has_explained) = (table.file, true);
+            }
         }
+        has_explained
+    }
+
+    /// The full definitions at this position: the recorded or present ones that match its digests.
+    pub(super) fn definitions(&self, recorded: Option<&Catalog>, present: &Catalog) -> Catalog {
+        let definition = |(oid, known): (&u32, &KnownTable)| {
+            let matches = |table: &&Table| {
+                let other = KnownTable::of(table);
+                (other.shape, other.numbers) == (known.shape, known.numbers)
+            };
+            let now = present.table(*oid).filter(|table| digest(&table.membership) == known.membership);
+            let found = recorded.and_then(|recorded| recorded.table(*oid)).filter(matches).or(now.filter(matches));
+            found.cloned().unwrap_or_else(|| {
+                let name = known.name.split_once('.').or(present.table(*oid).map(Table::key)).unwrap_or_default();
+                let published_as = if known.shape.is_some() { *oid } else { 0 };
+                Table {
+                    oid: *oid,
+                    schema: name.0.to_owned(),
+                    name: name.1.to_owned(),
+                    published_as,
+                    is_unknown: true,
+                    ..Table::default()
+                }
+            })
+        };
+        let types = recorded.unwrap_or(present).types.clone();
+        Catalog { tables: self.tables.iter().map(definition).collect(), types, ..Catalog::default() }
     }
 }
 

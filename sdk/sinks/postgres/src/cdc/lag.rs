@@ -12,7 +12,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{APPLICATION, CdcPosition, Lsn, slot::Slot, source::Settings};
+use super::{APPLICATION, CdcPosition, Lsn, settings::Settings, slot::Slot};
 use crate::database::{Failure, Session};
 
 const MAX_SIGHTINGS: usize = 1024;

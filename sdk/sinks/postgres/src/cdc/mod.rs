@@ -4,23 +4,34 @@
 //! overlap. A job never splits a source transaction across commits. `docs/connectors/postgresql-cdc.md` in the repository
 //! covers setup and operation.
 
-mod catalog;
+mod batch;
+pub(crate) mod catalog;
 mod checks;
 mod commands;
 mod copy_text;
 mod decoder;
 mod envelope;
+mod export;
 mod known;
 mod lag;
+mod layout;
 mod lineage;
+mod mark;
+mod memory;
+pub(crate) mod migration;
 mod monitor;
 mod position;
 mod publication;
 mod record;
+mod repair;
+mod review;
+mod settings;
 mod slot;
 mod snapshot;
 mod source;
 mod stream;
+mod task;
+mod tokens;
 mod tracker;
 mod typed;
 mod types;
@@ -33,6 +44,7 @@ pub use self::{
     record::{Change, Column, Operation, Row, TableSchema, Value},
     source::CdcSource,
 };
+pub(crate) use self::{export::Inspection, settings::MirrorLink};
 
 /// The `application_name` of the source's connections.
 const APPLICATION: &str = "ratified-cdc";

@@ -4,7 +4,7 @@ use std::{
     convert::Infallible,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -13,29 +13,53 @@ use ratified_runtime::Cause;
 use tokio::{sync::Notify, task::JoinHandle, time::sleep};
 use tokio_postgres::error::SqlState;
 
-use super::{APPLICATION, Lsn, slot::Slot, source::Settings};
+use super::{APPLICATION, Lsn, settings::Settings, slot::Slot};
 use crate::database::Session;
 
 const PERIOD: Duration = Duration::from_secs(1);
 const RETAINED: &str = "ratified_sdk_cdc_retained_wal_bytes";
 
-pub(super) struct Monitor {
+/// What the monitor has seen of the server.
+#[derive(Default)]
+pub(super) struct Signals {
     /// Notified repeatedly while the server shuts down.
-    pub(super) shutdown: Arc<Notify>,
-    wal_end: Arc<AtomicU64>,
+    pub(super) shutdown: Notify,
+    /// The job must not report a flushed position, because commits would then wait for it.
+    pub(super) abstains: AtomicBool,
+    wal_end: AtomicU64,
+}
+
+impl Signals {
+    pub(super) fn observe(&self, slot: &Slot) {
+        self.wal_end.store(slot.wal_end.0, Ordering::Relaxed);
+        if !self.abstains.swap(slot.may_be_synchronous(), Ordering::Relaxed) && slot.may_be_synchronous() {
+            tracing::info!(
+                "synchronous_standby_names matches this job; it never acts as a synchronous standby, and reconnects to \
+                 advance its slot"
+            );
+        }
+    }
+}
+
+/// The `application_name` by which others can see that the slot's job is running.
+pub(super) fn application(slot: &str) -> String {
+    format!("{APPLICATION} {slot}").chars().take(63).collect()
+}
+
+pub(super) struct Monitor {
+    pub(super) signals: Arc<Signals>,
     task: JoinHandle<()>,
 }
 
 impl Monitor {
     pub(super) fn start(settings: Settings) -> Self {
         metrics::describe_gauge!(RETAINED, "Bytes of WAL that the replication slot keeps on the source.");
-        let (shutdown, wal_end) = (Arc::new(Notify::new()), Arc::new(AtomicU64::new(0)));
-        let task = tokio::spawn(run(settings, shutdown.clone(), wal_end.clone()));
-        Self { shutdown, wal_end, task }
+        let signals = Arc::new(Signals::default());
+        Self { task: tokio::spawn(run(settings, signals.clone())), signals }
     }
 
     pub(super) fn wal_end(&self) -> Lsn {
-        Lsn(self.wal_end.load(Ordering::Relaxed))
+        Lsn(self.signals.wal_end.load(Ordering::Relaxed))
     }
 }
 
@@ -45,25 +69,25 @@ impl Drop for Monitor {
     }
 }
 
-async fn run(settings: Settings, shutdown: Arc<Notify>, wal_end: Arc<AtomicU64>) {
+async fn run(settings: Settings, signals: Arc<Signals>) {
     loop {
-        match Session::connect(&settings.publication.database, APPLICATION).await {
+        match Session::connect(&settings.publication.database, &application(&settings.slot)).await {
             Ok(session) => {
-                let Err(error) = watch(&session, &settings.slot, &wal_end).await;
+                let Err(error) = watch(&session, &settings.slot, &signals).await;
                 tracing::debug!(%error, "cannot read the replication slot");
             }
-            Err(error) if error.is(&SqlState::CANNOT_CONNECT_NOW) => shutdown.notify_waiters(),
+            Err(error) if error.is(&SqlState::CANNOT_CONNECT_NOW) => signals.shutdown.notify_waiters(),
             Err(error) => tracing::debug!(%error, "cannot read the replication slot"),
         }
         sleep(PERIOD).await;
     }
 }
 
-async fn watch(session: &Session, name: &str, wal_end: &AtomicU64) -> Result<Infallible, Cause> {
+async fn watch(session: &Session, name: &str, signals: &Signals) -> Result<Infallible, Cause> {
     loop {
         if let Some(slot) = Slot::read(session, name).await? {
             metrics::gauge!(RETAINED, "slot" => name.to_owned()).set(slot.retained_bytes);
-            wal_end.store(slot.wal_end.0, Ordering::Relaxed);
+            signals.observe(&slot);
         }
         sleep(PERIOD).await;
     }

@@ -6,6 +6,8 @@ use bytes::Bytes;
 use ratified_runtime::{Cause, author::Version};
 use serde::{Deserialize, Serialize};
 
+use super::mark::Mark;
+
 /// A position in the write-ahead log. It displays and parses as in PostgreSQL: `16/B374D848`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -45,6 +47,8 @@ pub struct CdcPosition {
     pub(super) last_commit: (Lsn, Option<i64>),
     /// The encoded state of the publication.
     pub(super) tables: Bytes,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) mark: Option<Mark>,
     /// The tokens of changes that the `accept` command has passed, until the stream has caught up with them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) accepted: Vec<String>,

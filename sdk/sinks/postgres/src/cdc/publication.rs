@@ -10,25 +10,32 @@ use tokio_postgres::{
 };
 
 use super::{
-    APPLICATION, Column, SESSION_SETTINGS, TableSchema,
+    APPLICATION, Column, Lsn, SESSION_SETTINGS, TableSchema,
     catalog::{Catalog, Relation},
     checks::Server,
+    mark::Reading,
     types::{Encoding, TypeId},
 };
 use crate::{
     Database,
-    database::{Failure, Session, identifier},
+    database::{Failure, Session, identifier, literal},
 };
 
 const DOING: &str = "read the source's catalog";
 /// Stands in for a catalog that PostgreSQL 14 lacks.
-const NO_SCHEMAS: &str = "(SELECT 0::oid AS oid, 0::oid AS pnpubid, 0::oid AS pnnspid)";
+const NO_SCHEMAS: &str = "(SELECT 0::oid AS oid, 0::oid AS pnpubid, 0::oid AS pnnspid, NULL::xid AS xmin)";
 /// Follows domains and at most one array level down to the base type.
 const TYPE: &str = "WITH RECURSIVE chain AS (SELECT $1 AS oid, NULL::text AS delimiter, 0 AS depth UNION ALL \
        SELECT CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END, \
          CASE typtype WHEN 'd' THEN delimiter ELSE typdelim::text END, depth + 1 \
        FROM chain JOIN pg_type USING (oid) WHERE typtype = 'd' OR (typoutput = 'array_out'::regproc AND delimiter IS NULL)) \
      SELECT json_build_array(format_type($1, $2), oid::int8, delimiter)::text FROM chain ORDER BY depth DESC LIMIT 1";
+/// The WAL that a stream can read.
+pub(super) const WAL_END: &str =
+    "CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END";
+/// What `format_type` returns for a type that no longer exists.
+const DROPPED_TYPE: &str = "???";
+const READING: &str = "SELECT reading::text FROM reading";
 const DATABASE: &str = "SELECT concat(extract(epoch FROM pg_postmaster_start_time()), ' ', current_database())";
 
 /// A publication in a source database.
@@ -57,10 +64,13 @@ impl Publication {
         &self.name
     }
 
-    /// The schema and name of each published table.
-    pub(crate) async fn table_names(&self) -> Result<Vec<(String, String)>, Cause> {
-        let catalog = Control::open(self).await?.catalog().await?;
-        Ok(catalog.published().map(|table| (table.schema.clone(), table.name.clone())).collect())
+    pub(crate) fn database(&self) -> &Database {
+        &self.database
+    }
+
+    /// The present definitions, as a mirror needs them.
+    pub(crate) async fn catalog(&self) -> Result<Catalog, Cause> {
+        Control::open(self).await?.for_mirror(true).catalog().await
     }
 
     /// Whether `other` is connected to the publication's own database.
@@ -86,12 +96,25 @@ fn from_json<T: DeserializeOwned>(row: &tokio_postgres::Row) -> Result<T, Cause>
     serde_json::from_str(row.try_get(0).map_err(Cause::new)?).map_err(|error| Cause::new(format!("{DOING}: {error}")))
 }
 
+/// Selects the OID and the row filter of each of these tables.
+pub(super) fn filters_query(publication: &Publication, oids: &[u32]) -> String {
+    format!(
+        "SELECT prrelid::int8, pg_get_expr(prqual, prrelid) FROM pg_publication_rel JOIN pg_publication AS p ON p.oid = prpubid \
+         WHERE pubname = {} AND prrelid = ANY (ARRAY{oids:?}::oid[])",
+        literal(&publication.name)
+    )
+}
+
 pub(super) struct Control {
     pub(super) session: Session,
     pub(super) server: Server,
-    publication: String,
-    catalog: Statement,
+    pub(super) publication: Publication,
+    is_for_mirror: bool,
+    members: String,
+    reading: Statement,
     types: HashMap<TypeId, (String, Encoding)>,
+    /// The names that the stream has given to types. The catalog may no longer have them.
+    pub(super) streamed_types: HashMap<u32, String>,
 }
 
 impl Control {
@@ -101,24 +124,71 @@ impl Control {
         session.run(DOING, SESSION_SETTINGS).await.map_err(Failure::into_cause)?;
         let server: Server = query_json(&session, Server::QUERY, &[]).await?.unwrap_or_default();
         server.check().map_err(Cause::new)?;
-        let mut sql = include_str!("catalog.sql").to_owned();
+        let mut members = include_str!("members.sql").to_owned();
         if server.version < 15 {
-            sql = sql.replace("pg_publication_namespace", NO_SCHEMAS);
+            members = members.replace("pg_publication_namespace", NO_SCHEMAS);
         }
-        let catalog = session.within(DOING, session.client().prepare(&sql)).await.map_err(Failure::into_cause)?;
-        Ok(Self { session, server, publication: publication.name.clone(), catalog, types: HashMap::new() })
+        let sql = format!("{members}{READING}");
+        let reading = session.within(DOING, session.client().prepare(&sql)).await.map_err(Failure::into_cause)?;
+        let (publication, types, streamed_types) = (publication.clone(), HashMap::new(), HashMap::new());
+        Ok(Self { session, server, publication, is_for_mirror: false, members, reading, types, streamed_types })
+    }
+
+    /// Also reads what is needed to create the tables elsewhere.
+    pub(super) fn for_mirror(self, is_for_mirror: bool) -> Self {
+        Self { is_for_mirror, ..self }
+    }
+
+    /// A query for a [`Reading`] without its `flushed`, as JSON.
+    pub(super) fn reading_query(&self) -> String {
+        format!("{}{READING}", self.members.replace("= $1", &format!("= {}", literal(&self.publication.name))))
+    }
+
+    /// This must precede the snapshot of a reading.
+    async fn flushed(&self) -> Result<Lsn, Cause> {
+        Ok(query_json(&self.session, &format!("SELECT ({WAL_END} - '0/0')::text"), &[]).await?.unwrap_or_default())
+    }
+
+    /// Costs a few hundred bytes, however large the publication is.
+    pub(super) async fn reading(&self) -> Result<Reading, Cause> {
+        let flushed = self.flushed().await?;
+        let row =
+            self.session.within(DOING, self.session.client().query_one(&self.reading, &[&self.publication.name])).await;
+        Ok(Reading { flushed, ..from_json(&row.map_err(Failure::into_cause)?)? })
     }
 
     pub(super) async fn catalog(&self) -> Result<Catalog, Cause> {
-        let row =
-            self.session.within(DOING, self.session.client().query_opt(&self.catalog, &[&self.publication])).await;
-        from_json(&row.map_err(Failure::into_cause)?.ok_or_else(|| {
-            let name = identifier(&self.publication);
+        let (flushed, sql) = (self.flushed().await?, format!("{}{}", self.members, include_str!("catalog.sql")));
+        let values: [(&(dyn ToSql + Sync), Type); 2] =
+            [(&self.publication.name, Type::NAME), (&self.is_for_mirror, Type::BOOL)];
+        let mut catalog: Catalog = query_json(&self.session, &sql, &values).await?.ok_or_else(|| {
+            let name = identifier(&self.publication.name);
             Cause::new(format!(
                 "publication {name} does not exist in the source database; correct the name, or run CREATE PUBLICATION \
                  {name} FOR TABLE ... Tables that are updated or deleted from need a primary key or REPLICA IDENTITY FULL"
             ))
-        })?)
+        })?;
+        if catalog.types.iter().any(|kind| kind.name == DROPPED_TYPE) {
+            return Err(Cause::temporary("a type was dropped while the source's catalog was being read"));
+        }
+        catalog.reading.flushed = flushed;
+        Ok(catalog)
+    }
+
+    pub(super) async fn require_slots(&self, count: i64) -> Result<(), Cause> {
+        let server: Server = query_json(&self.session, Server::QUERY, &[]).await?.unwrap_or_default();
+        if count <= server.free_slots {
+            return Ok(());
+        }
+        Err(Cause::new(format!(
+            "the source has too few free replication slots: the job needs one, and a second to start a snapshot; drop \
+             unused slots, or run ALTER SYSTEM SET max_replication_slots = {} and restart the server",
+            server.max_slots + count - server.free_slots
+        )))
+    }
+
+    pub(super) fn forget_types(&mut self) {
+        self.types.clear();
     }
 
     pub(super) async fn is_true(&self, condition: &str) -> Result<bool, Cause> {
@@ -129,20 +199,18 @@ impl Control {
     pub(super) async fn describe(&mut self, relation: &Relation, catalog: &Catalog) -> Result<TableSchema, Cause> {
         let current = catalog.table(relation.oid).map(|table| table.columns.as_slice()).unwrap_or_default();
         let is_sent = |name: &str| relation.columns.iter().any(|column| column.name == name);
-        let has_whole_key = current.iter().all(|column| !column.is_key || is_sent(&column.name));
+        let has_whole_key = current.iter().all(|column| !column.is_key() || is_sent(&column.name));
         let mut columns = Vec::new();
         for column in &relation.columns {
             let current = current.iter().find(|current| current.name == column.name);
-            let is_current_key = has_whole_key && current.is_some_and(|current| current.is_key);
+            let is_current_key = has_whole_key && current.is_some_and(|current| current.is_key());
             let (type_name, encoding) = self.find_type(column.type_id).await?;
             columns.push(Column {
                 name: column.name.clone(),
                 type_name,
                 is_identity: column.is_identity,
                 is_key: if relation.has_full_identity { is_current_key } else { column.is_identity },
-                was_null: current.is_some_and(|current| current.starts_null),
                 encoding,
-                ..Column::default()
             });
         }
         Ok(TableSchema {
@@ -151,7 +219,8 @@ impl Control {
             name: relation.name.clone(),
             columns,
             has_full_identity: relation.has_full_identity,
-            renamed_from: None,
+            oid: relation.oid,
+            migration: None,
         })
     }
 
@@ -160,7 +229,10 @@ impl Control {
             return Ok(found.clone());
         }
         let found = query_json(&self.session, TYPE, &[(&id.0, Type::OID), (&id.1, Type::INT4)]).await?;
-        let (name, base, delimiter) = found.unwrap_or_default();
+        let (mut name, base, delimiter): (String, _, _) = found.unwrap_or_default();
+        if let Some(streamed) = self.streamed_types.get(&id.0).filter(|_| name == DROPPED_TYPE) {
+            name.clone_from(streamed);
+        }
         Ok(self.types.entry(id).or_insert((name, Encoding::new(base, delimiter))).clone())
     }
 }

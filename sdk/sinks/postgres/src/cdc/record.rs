@@ -1,17 +1,29 @@
 //! The records of the source.
 
-use std::{borrow::Cow, fmt, sync::Arc};
+use std::{
+    borrow::Cow,
+    fmt,
+    ops::{Deref, Range},
+    sync::Arc,
+};
 
 use ratified_runtime::Cause;
 use serde::de::DeserializeOwned;
 
-use super::{Lsn, copy_text, typed, types::Encoding};
+use super::{
+    Lsn,
+    catalog::{Catalog, Table},
+    copy_text,
+    migration::Migration,
+    typed,
+    types::Encoding,
+};
 
 /// The kind of a [`Change`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Operation {
-    /// A row of the initial snapshot.
+    /// A row of the initial snapshot, or of a table that is copied again.
     Snapshot,
     /// A row was inserted.
     Insert,
@@ -39,8 +51,31 @@ pub struct TableSchema {
     pub columns: Vec<Column>,
     /// Whether the table has REPLICA IDENTITY FULL.
     pub has_full_identity: bool,
-    /// The table's previous `schema.name`, in the first definition after a rename.
-    pub(crate) renamed_from: Option<String>,
+    pub(crate) oid: u32,
+    /// What a mirror must apply first. Every record of the commit has it, so that no filter can remove it.
+    pub(crate) migration: Option<Arc<Migration>>,
+}
+
+impl TableSchema {
+    /// Describes a table for a record without rows.
+    pub(crate) fn of(table: &Table, catalog: &Catalog) -> Self {
+        let columns = table.published_columns().map(|column| Column {
+            name: column.name.clone(),
+            type_name: column.type_name.clone(),
+            is_identity: column.is_key() || table.has_full_identity,
+            is_key: column.is_key(),
+            encoding: Encoding::default(),
+        });
+        Self {
+            database: catalog.database.clone(),
+            schema: table.schema.clone(),
+            name: table.name.clone(),
+            columns: columns.collect(),
+            has_full_identity: table.has_full_identity,
+            oid: table.oid,
+            migration: None,
+        }
+    }
 }
 
 impl fmt::Display for TableSchema {
@@ -61,14 +96,6 @@ pub struct Column {
     pub is_identity: bool,
     /// Whether the column is part of the unique key: the identity index, or the primary key under REPLICA IDENTITY FULL.
     pub is_key: bool,
-    /// Adding the column left NULL in all existing rows.
-    pub(crate) was_null: bool,
-    /// The value in all existing rows. It holds only at the [`Operation::Alter`] that adds the column.
-    pub(crate) initial: Option<Value<'static>>,
-    /// The column's present name in the source, if it was renamed after this change.
-    pub(crate) renamed_to: Option<String>,
-    /// The source dropped the column after this change.
-    pub(crate) is_dropped: bool,
     pub(crate) encoding: Encoding,
 }
 
@@ -92,13 +119,54 @@ pub(super) struct Commit {
     pub(super) unix_micros: i64,
 }
 
+/// A row in COPY's text format.
+#[derive(Clone)]
+pub(super) enum Text {
+    Owned(String),
+    Part(Arc<String>, u32, u32),
+}
+
+impl Text {
+    pub(super) fn part(text: &Arc<String>, range: Range<usize>) -> Self {
+        match (u32::try_from(range.start), u32::try_from(range.end)) {
+            (Ok(start), Ok(end)) => Self::Part(text.clone(), start, end),
+            _ => Self::Owned(text.get(range).unwrap_or_default().to_owned()),
+        }
+    }
+}
+
+impl Deref for Text {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        match self {
+            Self::Owned(text) => text,
+            Self::Part(text, start, end) => text.get(*start as usize..*end as usize).unwrap_or_default(),
+        }
+    }
+}
+
+impl fmt::Debug for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        (**self).fmt(f)
+    }
+}
+
+impl PartialEq for Text {
+    fn eq(&self, other: &Self) -> bool {
+        **self == **other
+    }
+}
+
+impl Eq for Text {}
+
 /// One change of a published table. It serializes as Debezium's envelope.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     pub(super) table: Arc<TableSchema>,
     pub(super) operation: Operation,
-    pub(super) before: Option<String>,
-    pub(super) after: Option<String>,
+    pub(super) before: Option<Text>,
+    pub(super) after: Option<Text>,
     pub(super) has_unchanged: bool,
     pub(super) commit: Commit,
     pub(super) index: u64,
@@ -148,7 +216,7 @@ impl Change {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.before.iter().chain(&self.after).map(String::len).sum()
+        self.before.iter().chain(&self.after).map(|text| text.len()).sum()
     }
 }
 

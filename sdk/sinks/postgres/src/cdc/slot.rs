@@ -1,26 +1,29 @@
 //! The replication slot.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use ratified_runtime::Cause;
 use serde::Deserialize;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::{error::SqlState, types::Type};
 
 use super::{
-    APPLICATION, Lsn, START_OVER,
-    publication::{Control, query_json},
-    source::Settings,
+    APPLICATION, Lsn, START_OVER, checks,
+    publication::{Control, WAL_END, query_json},
+    settings::Settings,
     wire::{Connection, has_state},
 };
 use crate::database::{Failure, Session, identifier};
 
 const POLL: Duration = Duration::from_millis(10);
 const MAX_POLL: Duration = Duration::from_millis(500);
-const STATE: &str = "SELECT to_json(slot)::text FROM (SELECT active_pid, (wal_status = 'lost') IS TRUE AS is_lost, \
-       (plugin = 'pgoutput' AND database = current_database() AND NOT two_phase) IS TRUE AS is_suitable, \
-       coalesce(confirmed_flush_lsn - '0/0', 0) AS confirmed, pg_current_wal_lsn() - '0/0' AS wal_end, \
-       coalesce(pg_current_wal_lsn() - restart_lsn, 0) AS retained_bytes FROM pg_replication_slots WHERE slot_name = $1) AS slot";
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+const STATE: &str = "active_pid, (wal_status = 'lost' OR to_jsonb(slot) ->> 'conflicting' = 'true') IS TRUE AS is_lost, \
+     (plugin = 'pgoutput' AND database = current_database() AND NOT two_phase) IS TRUE AS is_suitable, \
+     (to_jsonb(slot) ->> 'failover' = 'false') IS TRUE AS lacks_failover, \
+     current_setting('synchronous_standby_names') AS synchronous_names, coalesce(confirmed_flush_lsn - '0/0', 0) AS confirmed, \
+     wal_end - '0/0' AS wal_end, coalesce(wal_end - restart_lsn, 0) AS retained_bytes";
+const PREPARED: &str = "prepared transaction";
 const OLDEST_WRITER: &str = "SELECT to_json(name)::text FROM ( \
        SELECT format('prepared transaction %L in database %I, which may belong to a stopped job', gid, database), transaction \
        FROM pg_prepared_xacts UNION ALL \
@@ -31,6 +34,8 @@ const OLDEST_WRITER: &str = "SELECT to_json(name)::text FROM ( \
 pub(super) struct Slot {
     active_pid: Option<i32>,
     is_lost: bool,
+    lacks_failover: bool,
+    synchronous_names: String,
     pub(super) is_suitable: bool,
     pub(super) confirmed: Lsn,
     pub(super) wal_end: Lsn,
@@ -39,7 +44,29 @@ pub(super) struct Slot {
 
 impl Slot {
     pub(super) async fn read(session: &Session, name: &str) -> Result<Option<Self>, Cause> {
-        query_json(session, STATE, &[(&name, Type::NAME)]).await
+        let sql = format!(
+            "SELECT to_json(state)::text FROM (SELECT {STATE} FROM pg_replication_slots AS slot, \
+             (SELECT {WAL_END}) AS wal (wal_end) WHERE slot_name = $1) AS state"
+        );
+        query_json(session, &sql, &[(&name, Type::NAME)]).await
+    }
+
+    /// Whether the source's commits would wait for a client that reports its flushed position.
+    pub(super) fn may_be_synchronous(&self) -> bool {
+        checks::may_be_synchronous(&self.synchronous_names)
+    }
+
+    /// Lets standbys synchronize the slot, on PostgreSQL 17 and later.
+    pub(super) async fn enable_failover(
+        &self,
+        name: &str,
+        control: &Control,
+        connection: &mut Connection,
+    ) -> Result<(), Cause> {
+        if self.lacks_failover && !control.server.is_standby {
+            connection.query(&format!("ALTER_REPLICATION_SLOT {} (FAILOVER true)", identifier(name))).await?;
+        }
+        Ok(())
     }
 
     /// Waits until no process streams from the slot.
@@ -66,7 +93,10 @@ impl Slot {
 
     pub(super) fn usable(slot: Option<Self>, name: &str) -> Result<Self, Cause> {
         match slot {
-            None => Err(Cause::new(format!("replication slot {name} does not exist; {START_OVER}"))),
+            None => Err(Cause::new(format!(
+                "replication slot {name} does not exist; {START_OVER}. A slot survives a failover only on PostgreSQL 17 \
+                 and later, with sync_replication_slots on the standby"
+            ))),
             Some(Self { is_lost: true, .. }) => Err(Cause::new(format!(
                 "replication slot {name} has lost its WAL (see max_slot_wal_keep_size); {START_OVER}"
             ))),
@@ -97,19 +127,78 @@ pub(super) async fn connect(settings: &Settings, control: &Control) -> Result<Co
 /// Creates a slot and returns its consistent point. The server first waits for all open writers in the cluster.
 pub(super) async fn create(
     connection: &mut Connection,
-    session: &Session,
+    control: &Control,
     name: &str,
     options: &str,
 ) -> Result<Lsn, Cause> {
-    match connection.query_one(&format!("CREATE_REPLICATION_SLOT {} {options}", identifier(name))).await {
-        Err(error) if has_state(&error, &SqlState::LOCK_NOT_AVAILABLE) => {
-            let blocker: Option<String> = query_json(session, OLDEST_WRITER, &[]).await?;
-            Err(Cause::temporary(format!(
-                "creating a replication slot timed out waiting for {}; let it finish, or raise Database::timeout",
-                blocker.as_deref().unwrap_or("an open transaction")
-            )))
+    let (pid, limit) = (connection.pid, control.publication.database.timeout / 2);
+    let command = format!("CREATE_REPLICATION_SLOT {} {options}", identifier(name));
+    let mut created = pin!(connection.query_without_limit(&command));
+    let mut blocked = (None, Instant::now());
+    loop {
+        if let Ok(row) = timeout(limit.min(REPORT_INTERVAL), &mut created).await {
+            return row?.get(1);
         }
-        created => created?.get(1),
+        if !control.is_true(&format!("EXISTS (SELECT FROM pg_stat_activity WHERE pid = {pid})")).await? {
+            return Err(Cause::temporary("the source ended the connection that was creating a replication slot"));
+        }
+        let blocker: Option<String> = query_json(&control.session, OLDEST_WRITER, &[]).await?;
+        if blocked.0.is_some() && blocked.0 != blocker {
+            blocked.1 = Instant::now();
+        }
+        // Nothing ends a prepared transaction by itself.
+        if let Some(blocker) =
+            blocker.as_ref().filter(|blocker| blocker.starts_with(PREPARED) && blocked.1.elapsed() >= limit)
+        {
+            control.is_true(&format!("pg_terminate_backend({pid})")).await?;
+            return Err(Cause::temporary(format!(
+                "creating a replication slot timed out waiting for {blocker}; start its job, or commit or roll it back"
+            )));
+        }
+        let unnamed = if control.server.is_standby {
+            "the primary; if that is idle, run SELECT pg_log_standby_snapshot() on it"
+        } else {
+            "the server to read its WAL"
+        };
+        tracing::warn!(waits_for = blocker.as_deref().unwrap_or(unnamed), "still creating a replication slot");
+        blocked.0 = blocker;
+    }
+}
+
+/// Creates the job's slot, unless a snapshot that did not finish has left it.
+pub(super) async fn ensure(settings: &Settings, control: &Control, connection: &mut Connection) -> Result<(), Cause> {
+    let (name, existing) = (&settings.slot, Slot::released(&control.session, settings).await?);
+    control.require_slots(1 + i64::from(existing.is_none())).await?;
+    if existing.is_some() {
+        if !settings.claims_slot {
+            tracing::warn!(
+                slot = name,
+                "the snapshot reuses an existing slot; no other job can resume from it afterwards"
+            );
+        }
+        return Slot::usable(existing, name).map(drop);
+    }
+    tracing::info!(slot = name, "creating the replication slot; this waits for open transactions");
+    let has_failover = control.server.version >= 17 && !control.server.is_standby;
+    let options = if has_failover { "(SNAPSHOT 'nothing', FAILOVER true)" } else { "NOEXPORT_SNAPSHOT" };
+    create(connection, control, name, &format!("LOGICAL pgoutput {options}")).await.map(drop)
+}
+
+/// Moves a slot whose connection was just closed. A failure only retains WAL until the next call.
+pub(super) async fn advance(session: &Session, settings: &Settings, lsn: Lsn) {
+    let advanced = async {
+        if Slot::released(session, settings).await?.is_none_or(|slot| slot.confirmed >= lsn) {
+            return Ok(());
+        }
+        let sql = format!("SELECT FROM pg_replication_slot_advance($1, '{lsn}')");
+        session
+            .query_typed("advance the slot", &sql, &[(&settings.slot, Type::NAME)])
+            .await
+            .map(drop)
+            .map_err(Failure::into_cause)
+    };
+    if let Err(error) = advanced.await {
+        tracing::warn!(%error, "the replication slot was not advanced");
     }
 }
 

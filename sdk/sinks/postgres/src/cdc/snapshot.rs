@@ -1,7 +1,7 @@
-//! The initial copy of all tables, as of the consistent point of a temporary slot.
+//! Copies tables as of the consistent point of a temporary slot.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeMap, HashMap, VecDeque},
     sync::Arc,
     time::Duration,
 };
@@ -14,112 +14,211 @@ use super::{
     catalog::{Catalog, Table},
     checks,
     known::Known,
-    publication::Control,
-    record::Commit,
-    slot::{self, Slot},
-    source::Settings,
+    mark::{Mark, Reading},
+    migration::{Migration, Scope},
+    publication::{Control, filters_query},
+    record::{Commit, Text},
+    settings::Settings,
+    slot,
     wire::{Connection, Received, malformed},
 };
-use crate::database::{identifier, literal};
+use crate::database::identifier;
 
 const ATTEMPTS: u32 = 5;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
+/// A transaction that sees exactly the commits before `reading.flushed`.
+pub(super) struct Frozen {
+    connection: Connection,
+    pub(super) reading: Reading,
+    pub(super) catalog: Arc<Catalog>,
+}
+
+impl Frozen {
+    /// Returns `None` if DDL came between the snapshot and the reading of the catalog.
+    pub(super) async fn begin(settings: &Settings, control: &Control) -> Result<Option<Self>, Cause> {
+        let (mut connection, name) =
+            (slot::connect(settings, control).await?, format!("ratified_snapshot_{}", uuid::Uuid::new_v4().simple()));
+        connection.query("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ").await?;
+        let flushed = slot::create(&mut connection, control, &name, "TEMPORARY LOGICAL pgoutput USE_SNAPSHOT").await?;
+        connection.query(&format!("DROP_REPLICATION_SLOT {name}")).await?;
+        // Functions such as format_type ignore the snapshot, so the definitions must still be the present ones.
+        let catalog = Arc::new(control.catalog().await?);
+        let json: String = connection.query_one(&control.reading_query()).await?.get(0)?;
+        let reading = Reading { flushed, inserted: flushed, ..serde_json::from_str(&json).map_err(malformed)? };
+        Ok((reading.fingerprint == catalog.reading.fingerprint).then_some(Self { connection, reading, catalog }))
+    }
+
+    /// Locks the tables to copy. Returns `false` if one was altered first: after a rewrite it would read as empty.
+    pub(super) async fn lock(
+        &mut self,
+        settings: &Settings,
+        control: &Control,
+        scopes: &BTreeMap<u32, Scope>,
+    ) -> Result<bool, Cause> {
+        let copied: Vec<_> = copied(&self.catalog, scopes).collect();
+        if copied.is_empty() {
+            return Ok(true);
+        }
+        check_copy(settings, control, &self.catalog, &copied).await?;
+        // Unlike LOCK TABLE, a query needs only column privileges.
+        let locks: String = copied.iter().map(|table| format!("SELECT FROM {} LIMIT 0;", table.own_rows())).collect();
+        let locked = self.connection.query(&locks).await;
+        let now = control.catalog().await?;
+        let is_copied = |table: &&Table| copied.iter().any(|copied| copied.oid == table.published_as);
+        let is_unaltered = now.types == self.catalog.types
+            && now.tables.iter().filter(is_copied).eq(self.catalog.tables.iter().filter(is_copied));
+        if is_unaltered { locked.map(|_| true) } else { Ok(false) }
+    }
+
+    pub(super) async fn export(&mut self) -> Result<String, Cause> {
+        self.connection.query_one("SELECT pg_export_snapshot()").await?.get(0)
+    }
+}
+
+fn copied<'a>(catalog: &'a Catalog, scopes: &'a BTreeMap<u32, Scope>) -> impl Iterator<Item = &'a Table> {
+    catalog.published().filter(|table| scopes.get(&table.oid).is_some_and(|scope| *scope != Scope::New))
+}
+
 pub(super) struct Snapshot {
     connection: Connection,
-    timeout: Duration,
     /// The remaining tables with their COPY statements. The first is in progress.
     tables: VecDeque<(Arc<TableSchema>, String)>,
+    /// Each table begins with a truncation, because the sink already has rows of it.
+    truncates: bool,
+    is_table_begun: bool,
+    /// The records of a batch share one allocation. That suits only a sink that keeps all of them or none.
+    shares_text: bool,
+    /// The transaction stays open after the last row, because its snapshot is exported.
+    is_kept_open: bool,
     commit: Commit,
+    index: u64,
     rows: u64,
     estimated_rows: u64,
     logged_at: Instant,
-    /// The position after the last row.
-    pub(super) end: CdcPosition,
+    /// Stands in for the rows if there are none, so that a mirror still checks its target.
+    announcement: Option<Change>,
 }
 
 impl Snapshot {
-    pub(super) async fn open(settings: &Settings) -> Result<Self, Cause> {
-        let control = Control::open(&settings.publication).await?;
-        let mut connection = slot::connect(settings, &control).await?;
-        let mut catalog = control.catalog().await?;
+    /// Creates the job's slot, and starts the copy of all tables. Also returns the state after the last row.
+    pub(super) async fn initial(settings: Settings) -> Result<(Box<Self>, CdcPosition, Arc<Catalog>), Cause> {
+        let mut control = Control::open(&settings.publication).await?.for_mirror(settings.feeds_mirror());
+        let mut connection = slot::connect(&settings, &control).await?;
+        let catalog = control.catalog().await?;
         checks::warn(&control.server, &catalog);
+        checks::check_not_empty(&catalog).and(checks::check_tables(&catalog, &settings)).map_err(Cause::new)?;
+        check_copy(&settings, &control, &catalog, &catalog.published().collect::<Vec<_>>()).await?;
+        Known::of(&catalog).encode()?;
+        slot::ensure(&settings, &control, &mut connection).await?;
         for _ in 0..ATTEMPTS {
-            check(settings, &control, &catalog).await?;
-            let tables = Known::of(&catalog).encode()?;
-            ensure_slot(settings, &control, &mut connection).await?;
-            let server = connection.query_one("IDENTIFY_SYSTEM").await?;
-            let lsn = begin(&mut connection, &control).await?;
-            // Unlike LOCK TABLE, a query needs only column privileges.
-            let locks: String =
-                catalog.published().map(|table| format!("SELECT FROM {} LIMIT 0;", scan(table))).collect();
-            connection.query(&locks).await?;
-            // A table that was rewritten before it was locked would read as empty.
-            let before = std::mem::replace(&mut catalog, control.catalog().await?);
-            if (&before.version, &before.tables) == (&catalog.version, &catalog.tables) {
-                let end = CdcPosition {
-                    system: server.get(0)?,
-                    timeline: server.get(1)?,
-                    database: control.server.database,
-                    slot: settings.slot.clone(),
-                    lsn,
-                    last_commit: (lsn, None),
-                    tables,
-                    ..CdcPosition::default()
-                };
-                return Self::start(settings, connection, control, &catalog, end).await;
+            let Some(mut frozen) = Frozen::begin(&settings, &control).await? else { continue };
+            let (catalog, lsn) = (frozen.catalog.clone(), frozen.reading.flushed);
+            checks::check_tables(&catalog, &settings).map_err(Cause::new)?;
+            let scopes: BTreeMap<_, _> = catalog.published().map(|table| (table.oid, Scope::Whole)).collect();
+            if !frozen.lock(&settings, &control, &scopes).await? {
+                continue;
             }
-            connection.query("ROLLBACK").await?;
+            let server = connection.query_one("IDENTIFY_SYSTEM").await?;
+            let end = CdcPosition {
+                system: server.get(0)?,
+                timeline: server.get(1)?,
+                database: control.server.database,
+                slot: settings.slot.clone(),
+                lsn,
+                last_commit: (lsn, None),
+                tables: Known::of(&catalog).encode()?,
+                mark: Some(Mark::of(&catalog, &frozen.reading)),
+                ..CdcPosition::default()
+            };
+            let first = Migration {
+                current: catalog.clone(),
+                is_first: true,
+                replaced: scopes.clone(),
+                ..Migration::default()
+            };
+            let migration = settings.feeds_mirror().then(|| Arc::new(first));
+            // The first streamed transaction can commit exactly at the consistent point, and must sort after the snapshot.
+            let place = (Lsn(lsn.0.saturating_sub(1)), 0);
+            let mut snapshot = Self::start(&settings, frozen, &mut control, &scopes, migration, place).await?;
+            let table = snapshot.tables.front().map(|(table, _)| table.clone()).filter(|_| settings.feeds_mirror());
+            snapshot.announcement = table.map(|table| Change::new(table, Operation::Alter, snapshot.commit, 0));
+            snapshot.truncates = false;
+            return Ok((snapshot, end, catalog));
         }
         Err(Cause::temporary(
             "published tables were altered or truncated during each attempt to start the snapshot; pause that work",
         ))
     }
 
-    async fn start(
+    /// The records get the commit LSN and the first index of `place`.
+    pub(super) async fn start(
         settings: &Settings,
-        mut connection: Connection,
-        mut control: Control,
-        catalog: &Catalog,
-        end: CdcPosition,
-    ) -> Result<Self, Cause> {
+        frozen: Frozen,
+        control: &mut Control,
+        scopes: &BTreeMap<u32, Scope>,
+        migration: Option<Arc<Migration>>,
+        (lsn, index): (Lsn, u64),
+    ) -> Result<Box<Self>, Cause> {
+        let Frozen { mut connection, catalog, .. } = frozen;
         let mut filters = HashMap::<u32, String>::new();
-        if catalog.published().any(|table| table.has_filter) {
-            let sql = format!(
-                "SELECT prrelid, pg_get_expr(prqual, prrelid) FROM pg_publication_rel \
-                 JOIN pg_publication AS p ON p.oid = prpubid WHERE pubname = {}",
-                literal(&settings.publication.name)
-            );
-            for row in connection.query(&sql).await? {
+        let filtered: Vec<_> =
+            copied(&catalog, scopes).filter(|table| table.has_filter).map(|table| table.oid).collect();
+        if !filtered.is_empty() {
+            for row in connection.query(&filters_query(&settings.publication, &filtered)).await? {
                 filters.insert(row.get(0)?, row.get(1)?);
             }
         }
-        let mut tables = VecDeque::new();
-        for table in catalog.published() {
-            let columns: Vec<_> = table.published_columns().map(|column| identifier(&column.name)).collect();
-            let filter = filters.get(&table.oid).filter(|_| table.has_filter).map_or("true", String::as_str);
-            let copy = format!("COPY (SELECT {} FROM {} WHERE {filter}) TO STDOUT", columns.join(", "), scan(table));
-            tables.push_back((Arc::new(control.describe(&table.relation(), catalog).await?), copy));
+        let (mut tables, mut oids) = (VecDeque::new(), vec!["0".to_owned()]);
+        for table in copied(&catalog, scopes) {
+            let partitions = scopes.get(&table.oid).and_then(|scope| scope.condition(table, ""));
+            let conditions: Vec<_> = filters.remove(&table.oid).into_iter().chain(partitions).collect();
+            let schema =
+                TableSchema { migration: migration.clone(), ..control.describe(&table.relation(), &catalog).await? };
+            tables.push_back((Arc::new(schema), copy_statement(table, &conditions)));
+            oids.extend(catalog.storage_of(table.oid).map(|part| part.oid.to_string()));
         }
-        let oids: Vec<_> = catalog.tables.iter().map(|table| table.oid.to_string()).collect();
         let sql = format!(
             "SELECT (extract(epoch FROM now()) * 1e6)::int8, \
-             coalesce(sum(greatest(reltuples::int8, pg_stat_get_live_tuples(oid))), 0) \
-             FROM pg_class WHERE relkind = 'r' AND oid IN ({})",
+             coalesce(sum(greatest(reltuples::int8, pg_stat_get_live_tuples(oid))), 0) FROM pg_class WHERE oid IN ({})",
             oids.join(",")
         );
         let facts = connection.query_one(&sql).await?;
-        // The first streamed transaction can commit exactly at the consistent point, and must sort after the snapshot.
-        let commit = Commit { lsn: Lsn(end.lsn.0.saturating_sub(1)), xid: None, unix_micros: facts.get(0)? };
-        let (timeout, estimated_rows, logged_at) = (settings.timeout(), facts.get(1)?, Instant::now());
-        let mut snapshot = Self { connection, timeout, tables, commit, rows: 0, estimated_rows, logged_at, end };
+        let mut snapshot = Box::new(Self {
+            connection,
+            tables,
+            truncates: migration.is_none(),
+            is_table_begun: false,
+            shares_text: migration.is_some(),
+            is_kept_open: migration.is_some_and(|migration| migration.exported.is_some()),
+            commit: Commit { lsn, xid: None, unix_micros: facts.get(0)? },
+            index,
+            rows: 0,
+            estimated_rows: facts.get(1)?,
+            logged_at: Instant::now(),
+            announcement: None,
+        });
         snapshot.start_table().await?;
         Ok(snapshot)
     }
 
     async fn start_table(&mut self) -> Result<(), Cause> {
         self.log();
-        self.connection.start(self.tables.front().map_or("COMMIT", |(_, copy)| copy)).await
+        self.is_table_begun = false;
+        match self.tables.front() {
+            Some((_, copy)) => self.connection.start(copy).await,
+            None if self.is_kept_open => Ok(()),
+            None => self.connection.start("COMMIT").await,
+        }
+    }
+
+    /// Ends a transaction that was kept open. Its snapshot cannot be imported afterwards.
+    pub(super) async fn release(mut self) -> Result<(), Cause> {
+        self.connection.query("COMMIT").await.map(drop)
+    }
+
+    pub(super) fn is_kept_open(&self) -> bool {
+        self.is_kept_open
     }
 
     fn log(&mut self) {
@@ -128,7 +227,7 @@ impl Snapshot {
             Some((table, _)) => {
                 tracing::info!(table = ?table.to_string(), rows, estimated_rows, tables_left, "copying the snapshot")
             }
-            None => tracing::info!(rows, lsn = %self.end.lsn, "the snapshot is copied"),
+            None => tracing::info!(rows, "the snapshot is copied"),
         }
         self.logged_at = Instant::now();
     }
@@ -141,84 +240,86 @@ impl Snapshot {
         self.estimated_rows.saturating_sub(self.rows)
     }
 
+    /// Reads rows of one table.
     pub(super) async fn read(&mut self, max_records: usize) -> Result<Vec<Change>, Cause> {
         if self.logged_at.elapsed() >= LOG_INTERVAL {
             self.log();
         }
-        let (mut changes, mut bytes) = (Vec::with_capacity(max_records.min(4096)), 0);
-        while let Some((table, _)) = self.tables.front().filter(|_| changes.len() < max_records && bytes < BATCH_BYTES)
-        {
-            match self.connection.reader.next_data()? {
-                Received::Data(line) => {
-                    let text = line.strip_suffix(b"\n").ok_or_else(|| malformed("a partial row"))?;
-                    let mut change = Change::new(table.clone(), Operation::Snapshot, self.commit, self.rows);
-                    change.after = Some(str::from_utf8(text).map_err(malformed)?.to_owned());
-                    changes.push(change);
-                    (bytes, self.rows) = (bytes + line.len(), self.rows + 1);
-                }
-                Received::Pending if self.connection.reader.fill(self.timeout).await? == 0 => break,
-                Received::Pending => {}
-                Received::Done => {
-                    self.tables.pop_front();
-                    self.start_table().await?;
-                }
+        while let Some(table) = self.tables.front().map(|(table, _)| table.clone()) {
+            if !std::mem::replace(&mut self.is_table_begun, true) && self.truncates {
+                return Ok(vec![self.next_change(&table, Operation::Truncate)]);
+            }
+            let (text, ends, is_done) = self.receive(max_records).await?;
+            if is_done {
+                self.tables.pop_front();
+                self.start_table().await?;
+            }
+            if !is_done || !ends.is_empty() {
+                return Ok(self.changes(&table, text, ends));
             }
         }
-        Ok(changes)
+        Ok(self.announcement.take().filter(|_| self.rows == 0).into_iter().collect())
+    }
+
+    /// Returns the text of some rows, the end of each, and whether the table is complete.
+    async fn receive(&mut self, max_records: usize) -> Result<(String, Vec<usize>, bool), Cause> {
+        let (mut text, mut ends, mut is_done) = (Vec::new(), Vec::with_capacity(max_records.min(4096)), false);
+        while !is_done && ends.len() < max_records && text.len() < BATCH_BYTES {
+            match self.connection.reader.next_data()? {
+                Received::Data(line) => {
+                    text.extend_from_slice(line.strip_suffix(b"\n").ok_or_else(|| malformed("a partial row"))?);
+                    ends.push(text.len());
+                }
+                Received::Pending if self.connection.fill_patiently("copy a table").await? == 0 => break,
+                Received::Pending => {}
+                Received::Done => is_done = true,
+            }
+        }
+        Ok((String::from_utf8(text).map_err(malformed)?, ends, is_done))
+    }
+
+    fn changes(&mut self, table: &Arc<TableSchema>, text: String, ends: Vec<usize>) -> Vec<Change> {
+        let (text, mut start) = (Arc::new(text), 0);
+        self.rows += ends.len() as u64;
+        let change = |end| {
+            let row = Text::part(&text, std::mem::replace(&mut start, end)..end);
+            let row = if self.shares_text { row } else { Text::Owned((*row).to_owned()) };
+            Change { after: Some(row), ..self.next_change(table, Operation::Snapshot) }
+        };
+        ends.into_iter().map(change).collect()
+    }
+
+    fn next_change(&mut self, table: &Arc<TableSchema>, operation: Operation) -> Change {
+        self.index += 1;
+        Change::new(table.clone(), operation, self.commit, self.index - 1)
     }
 }
 
-/// Inheritance children are published under their own names.
-fn scan(table: &Table) -> String {
-    format!("{}{}", if table.is_partitioned { "" } else { "ONLY " }, table.quoted())
+fn copy_statement(table: &Table, conditions: &[String]) -> String {
+    let columns = table.published_columns().map(|column| identifier(&column.name)).collect::<Vec<_>>().join(", ");
+    let is_plain = !table.is_partitioned && table.published_columns().all(|column| column.generated.is_none());
+    // Without a query, the server skips its executor.
+    if is_plain && conditions.is_empty() && !columns.is_empty() {
+        return format!("COPY {} ({columns}) TO STDOUT", table.quoted());
+    }
+    let conditions: String = conditions.iter().map(|condition| format!(" AND ({condition})")).collect();
+    format!("COPY (SELECT {columns} FROM {} WHERE true{conditions}) TO STDOUT", table.own_rows())
 }
 
-async fn check(settings: &Settings, control: &Control, catalog: &Catalog) -> Result<(), Cause> {
-    checks::check_tables(catalog, settings).map_err(Cause::new)?;
-    checks::check_readable(catalog, &control.server.role).map_err(Cause::new)?;
-    for published in catalog.published().filter(|table| table.has_filter && settings.feeds_mirror()) {
-        for table in catalog.storage_of(published.oid).filter(|table| !table.has_full_identity) {
+async fn check_copy(settings: &Settings, control: &Control, catalog: &Catalog, tables: &[&Table]) -> Result<(), Cause> {
+    for published in tables {
+        checks::check_readable(published, &control.server.role).map_err(Cause::new)?;
+        let is_filtered = published.has_filter && settings.feeds_mirror();
+        for table in catalog.storage_of(published.oid).filter(|table| is_filtered && !table.has_full_identity) {
             let has_large =
                 format!("SELECT pg_relation_size(reltoastrelid) > 0 FROM pg_class WHERE oid = {}", table.oid);
             if table.published_columns().any(|column| column.can_be_large) && control.is_true(&has_large).await? {
                 return Err(Cause::new(format!(
                     "table {table} has large values, which PostgreSQL omits when an update moves a row into the row filter; {}",
-                    checks::set_full(table)
+                    checks::set_full(catalog, table)
                 )));
             }
         }
     }
     Ok(())
-}
-
-async fn ensure_slot(settings: &Settings, control: &Control, connection: &mut Connection) -> Result<(), Cause> {
-    let existing = Slot::released(&control.session, settings).await?;
-    let missing = 1 + i64::from(existing.is_none()) - control.server.free_slots;
-    if missing > 0 {
-        return Err(Cause::new(format!(
-            "the source has too few free replication slots: the job needs one, and a second to start the snapshot; drop \
-             unused slots, or run ALTER SYSTEM SET max_replication_slots = {} and restart the server",
-            control.server.max_slots + missing
-        )));
-    }
-    if existing.is_some() && !settings.claims_slot {
-        tracing::warn!(
-            slot = settings.slot,
-            "the snapshot reuses an existing slot; no other job can resume from it afterwards"
-        );
-    }
-    if existing.is_some() {
-        return Slot::usable(existing, &settings.slot).map(drop);
-    }
-    tracing::info!(slot = settings.slot, "creating the replication slot; this waits for open transactions");
-    slot::create(connection, &control.session, &settings.slot, "LOGICAL pgoutput NOEXPORT_SNAPSHOT").await.map(drop)
-}
-
-/// Begins a transaction that sees exactly the commits before the returned LSN.
-async fn begin(connection: &mut Connection, control: &Control) -> Result<Lsn, Cause> {
-    let name = format!("ratified_snapshot_{}", uuid::Uuid::new_v4().simple());
-    connection.query("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ").await?;
-    let lsn = slot::create(connection, &control.session, &name, "TEMPORARY LOGICAL pgoutput USE_SNAPSHOT").await?;
-    connection.query(&format!("DROP_REPLICATION_SLOT {name}")).await?;
-    Ok(lsn)
 }

@@ -1,11 +1,8 @@
-//! The source's options, and the handover from the snapshot to the stream.
+//! The source, and its handover from the snapshot to the stream.
 
 use std::{
     fmt,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -20,46 +17,28 @@ use ratified_runtime::{
 use tokio::sync::watch;
 
 use super::{
-    CdcPosition, Change, Lsn, Publication, checks, commands, lag::WalLag, monitor::Monitor, slot, snapshot::Snapshot,
-    stream::Stream,
+    CdcPosition, Change, Lsn, MirrorLink, Publication, catalog::Catalog, checks, commands, lag::WalLag, memory::Memory,
+    monitor::Monitor, publication::Control, repair::Redo, settings::Settings, slot, snapshot::Snapshot, stream::Stream,
+    task::Task,
 };
 use crate::{Database, PostgresError, database::checked_name};
 
-#[derive(Debug, Clone)]
-pub(super) struct Settings {
-    pub(super) publication: Publication,
-    pub(super) slot: String,
-    pub(super) until_caught_up: bool,
-    pub(super) whole_rows: bool,
-    pub(super) allow_schema_changes: bool,
-    pub(super) allow_removed_tables: bool,
-    pub(super) accepted: Vec<String>,
-    /// The job commits the slot's name before the slot is created, and so can recognize another owner's.
-    pub(super) claims_slot: bool,
-    /// The stream is read only to find the change that stops it.
-    pub(super) is_rehearsal: bool,
-    feeds_mirror: Arc<AtomicBool>,
-}
-
-impl Settings {
-    pub(super) fn timeout(&self) -> Duration {
-        self.publication.database.timeout
-    }
-
-    pub(super) fn feeds_mirror(&self) -> bool {
-        self.feeds_mirror.load(Ordering::Relaxed)
-    }
-}
+/// The initial snapshot, with the position and the definitions after it.
+type Initial = (Box<Snapshot>, CdcPosition, Arc<Catalog>);
 
 enum Phase {
     /// Before `seek`, or after a failed or cancelled read.
     Closed,
     /// The position holds only the slot's name, and the next read starts the snapshot.
     Claiming,
-    Snapshot(Box<Snapshot>),
+    /// The snapshot waits for open transactions.
+    Starting(Task<Initial>),
+    Snapshot(Box<Initial>),
     /// At a boundary, from which the next read starts the stream.
     Disconnected,
     Stream(Box<Stream>),
+    /// The input has ended, and this connection advances the slot.
+    Ended(Box<Control>),
 }
 
 /// Reads a snapshot of a publication's tables, and then their changes in commit order.
@@ -67,6 +46,7 @@ pub struct CdcSource {
     settings: Settings,
     phase: Phase,
     monitor: Option<Monitor>,
+    memory: Memory,
     position: CdcPosition,
     acknowledged: Lsn,
     bytes_read: u64,
@@ -95,16 +75,18 @@ impl CdcSource {
             whole_rows: false,
             allow_schema_changes: false,
             allow_removed_tables: false,
+            copies_tables: false,
             accepted: Vec::new(),
             claims_slot: false,
             is_rehearsal: false,
-            feeds_mirror: Arc::default(),
+            mirror: MirrorLink::default(),
         };
         let (position, acknowledged) = Default::default();
         Ok(Self {
             settings,
             phase: Phase::Closed,
             monitor: None,
+            memory: Memory::default(),
             position,
             acknowledged,
             bytes_read: 0,
@@ -144,6 +126,14 @@ impl CdcSource {
         self
     }
 
+    /// Sends a table again, instead of stopping, if its rows may have changed without row events: a truncation, and then
+    /// all rows as [`Operation::Snapshot`](super::Operation::Snapshot). A mirror always does this. Default: `false`.
+    #[must_use]
+    pub fn copy_tables(mut self, enabled: bool) -> Self {
+        self.settings.copies_tables = enabled;
+        self
+    }
+
     /// Continues past the schema or publication change whose error gave this token. A later change has another token.
     /// May be called more than once. A job's `accept` command does the same without a token.
     #[must_use]
@@ -166,31 +156,39 @@ impl CdcSource {
         slot::retire(&self.settings).await
     }
 
-    /// Leaves schema changes to a mirror, which compares them with its target.
-    pub(crate) fn delegate_schema_changes(&self) {
-        self.settings.feeds_mirror.store(true, Ordering::Relaxed);
+    /// The slot's name, and the link by which a mirror takes over schema changes.
+    pub(crate) fn for_mirror(&self) -> (String, MirrorLink) {
+        (self.settings.slot.clone(), self.settings.mirror.clone())
     }
 
     async fn open_stream(&mut self) -> Result<Box<Stream>, Cause> {
-        let shutdown = self.monitor.as_ref().map(|monitor| monitor.shutdown.clone()).unwrap_or_default();
-        let mut stream = Box::new(Box::pin(Stream::open(&self.settings, self.position.clone(), shutdown)).await?);
+        let signals = self.monitor.as_ref().map(|monitor| monitor.signals.clone()).unwrap_or_default();
+        let opened = Box::pin(Stream::open(&self.settings, self.position.clone(), signals, &self.memory));
+        let mut stream = Box::new(opened.await?);
         stream.acknowledge(self.acknowledged).await;
         Ok(stream)
     }
 
-    async fn read_snapshot(&mut self, mut snapshot: Box<Snapshot>, max_records: usize) -> Result<Read<Change>, Cause> {
+    async fn await_snapshot(&mut self, mut task: Task<Initial>) -> Result<Read<Change>, Cause> {
+        let started = task.result().await?;
+        self.phase = started.map_or(Phase::Starting(task), |initial| Phase::Snapshot(Box::new(initial)));
+        Ok(Read::Idle)
+    }
+
+    async fn read_snapshot(&mut self, mut initial: Box<Initial>, max_records: usize) -> Result<Read<Change>, Cause> {
+        let snapshot = &mut initial.0;
         let changes = snapshot.read(max_records).await?;
         self.snapshot_rows.send_replace(Some(if snapshot.is_complete() { 0 } else { snapshot.estimated_remainder() }));
         if snapshot.is_complete() {
-            (self.position, self.phase) = (snapshot.end, Phase::Disconnected);
+            (self.position, self.memory.history, self.phase) = (initial.1, Some(initial.2), Phase::Disconnected);
         } else {
-            self.phase = Phase::Snapshot(snapshot);
+            self.phase = Phase::Snapshot(initial);
         }
         Ok(if changes.is_empty() { Read::Idle } else { Read::Records(changes) })
     }
 
     async fn read_stream(&mut self, mut stream: Box<Stream>, max_records: usize) -> Result<Read<Change>, Cause> {
-        match stream.read(max_records).await {
+        let error = match Box::pin(stream.read(max_records, &mut self.memory)).await {
             Ok(read) => {
                 if !stream.is_inside {
                     self.position = stream.position.clone();
@@ -198,16 +196,43 @@ impl CdcSource {
                 if self.position.lsn >= stream.tracker.horizon() {
                     self.last_commit_ms = None;
                 }
-                self.phase = Phase::Stream(stream);
-                Ok(read)
+                self.snapshot_rows.send_modify(|rows| *rows = stream.rows_to_copy().or(rows.and(Some(0))));
+                self.phase =
+                    if stream.is_spent && !stream.is_inside { Phase::Disconnected } else { Phase::Stream(stream) };
+                return Ok(read);
             }
-            Err(error) if error.is_temporary() && stream.can_reconnect(self.position.lsn) => {
-                tracing::warn!(%error, "reconnecting to the source");
-                self.phase = Phase::Disconnected;
-                Ok(Read::Idle)
+            Err(error) => error,
+        };
+        let redo = error.as_error().downcast_ref::<Redo>();
+        if let Some(Redo(doubts)) = redo {
+            self.memory.doubts.extend(doubts.clone());
+            // The job has to discard what it has read, and may not be the kind that restarts by itself.
+            if let Some(notes) = self.settings.mirror.get().filter(|_| stream.is_inside) {
+                notes.request_copies(doubts).await?;
             }
-            Err(error) => Err(error),
         }
+        if stream.is_inside || !(redo.is_some() || (error.is_temporary() && stream.can_reconnect(self.position.lsn))) {
+            return Err(error);
+        }
+        tracing::warn!(%error, "reconnecting to the source");
+        self.phase = Phase::Disconnected;
+        Ok(Read::Idle)
+    }
+
+    /// Moves the slot of a job that cannot confirm positions on its stream.
+    async fn advance_slot(&mut self) {
+        self.phase = match std::mem::replace(&mut self.phase, Phase::Closed) {
+            Phase::Stream(stream) if stream.is_due_to_close() => {
+                let (has_ended, control) = (stream.has_ended(), Box::new(stream.close()));
+                slot::advance(&control.session, &self.settings, self.acknowledged).await;
+                if has_ended { Phase::Ended(control) } else { Phase::Disconnected }
+            }
+            Phase::Ended(control) => {
+                slot::advance(&control.session, &self.settings, self.acknowledged).await;
+                Phase::Ended(control)
+            }
+            phase => phase,
+        };
     }
 }
 
@@ -226,6 +251,7 @@ impl Source for CdcSource {
         (self.phase, self.acknowledged) = (Phase::Closed, Lsn::default());
         self.position = position.cloned().unwrap_or_default();
         self.monitor = Some(Monitor::start(self.settings.clone()));
+        self.memory.restart(self.settings.mirror.get()).await?;
         let needs_snapshot = self.position.lsn == Lsn::default();
         self.phase = if needs_snapshot && self.settings.claims_slot {
             if self.position.slot != self.settings.slot {
@@ -234,7 +260,7 @@ impl Source for CdcSource {
             }
             Phase::Claiming
         } else if needs_snapshot {
-            Phase::Snapshot(Box::new(Box::pin(Snapshot::open(&self.settings)).await?))
+            Phase::Snapshot(Box::new(Box::pin(Snapshot::initial(self.settings.clone())).await?))
         } else {
             let stream = self.open_stream().await?;
             checks::warn(&stream.tracker.control.server, stream.tracker.catalog());
@@ -245,13 +271,19 @@ impl Source for CdcSource {
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Change>, Cause> {
         let max_records = max_records.max(1);
+        if self.at_boundary() && self.memory.is_holding(self.acknowledged >= self.position.lsn).await? {
+            return Ok(Read::Idle);
+        }
+        self.advance_slot().await;
         let read = match std::mem::replace(&mut self.phase, Phase::Closed) {
             Phase::Closed => {
                 return Err(Cause::new("call seek before the first read, and after a failed or cancelled one"));
             }
-            Phase::Claiming => {
-                let snapshot = Box::pin(Snapshot::open(&self.settings)).await?;
-                self.read_snapshot(Box::new(snapshot), max_records).await?
+            Phase::Claiming => self.await_snapshot(Task::spawn(Snapshot::initial(self.settings.clone()))).await?,
+            Phase::Starting(task) => self.await_snapshot(task).await?,
+            ended @ Phase::Ended(_) => {
+                self.phase = ended;
+                Read::End
             }
             Phase::Snapshot(snapshot) => self.read_snapshot(snapshot, max_records).await?,
             Phase::Stream(stream) => self.read_stream(stream, max_records).await?,
@@ -282,7 +314,7 @@ impl Source for CdcSource {
     fn at_boundary(&self) -> bool {
         match &self.phase {
             Phase::Closed | Phase::Snapshot(_) => false,
-            Phase::Claiming | Phase::Disconnected => true,
+            Phase::Claiming | Phase::Starting(_) | Phase::Disconnected | Phase::Ended(_) => true,
             Phase::Stream(stream) => !stream.is_inside,
         }
     }
@@ -303,6 +335,7 @@ impl Source for CdcSource {
         if let Phase::Stream(stream) = &mut self.phase {
             stream.acknowledge(self.acknowledged).await;
         }
+        self.advance_slot().await;
         Ok(())
     }
 
@@ -338,7 +371,7 @@ impl Source for CdcSource {
         let lag_time = self.last_commit_ms.and_then(age).unwrap_or_default();
         let progress = SourceProgress::default().bytes_read(self.bytes_read).lag_time(lag_time);
         match &self.phase {
-            Phase::Snapshot(snapshot) => progress.lag_records(snapshot.estimated_remainder()),
+            Phase::Snapshot(initial) => progress.lag_records(initial.0.estimated_remainder()),
             _ => progress.lag_bytes(
                 self.monitor.as_ref().map(|monitor| monitor.wal_end().0.saturating_sub(self.position.lsn.0)),
             ),

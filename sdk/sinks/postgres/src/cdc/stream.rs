@@ -1,104 +1,118 @@
 //! Reads transactions from the slot, and batches them so that a job can checkpoint between them.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use ratified_runtime::{Cause, job::Read};
-use tokio::{sync::Notify, time::Instant};
+use tokio::time::Instant;
+use tokio_postgres::error::SqlState;
 
 use super::{
-    BATCH_BYTES, CdcPosition, Change, Lsn, Operation, START_OVER,
-    catalog::Relation,
+    CdcPosition, Change, Lsn, Operation, START_OVER, TableSchema,
+    batch::Batch,
+    catalog::{Relation, Table},
     decoder::{Decoder, Event},
     lineage::{self, Overlap},
+    memory::Memory,
+    monitor::Signals,
     publication::Control,
     record::Commit,
+    repair::{Redo, Repair, Span},
+    settings::Settings,
     slot::{self, Slot},
-    source::Settings,
+    snapshot::Snapshot,
+    task::Task,
     tracker::Tracker,
-    wire::{Feedback, Reader, Received},
+    wire::{Connection, Feedback, Reader, Received, has_state},
 };
 use crate::database::identifier;
 
 /// A read returns after this time even if messages keep arriving.
 const MAX_READ_TIME: Duration = Duration::from_millis(100);
+/// How often a job that must not confirm positions reconnects to advance its slot.
+const ADVANCE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The reason why decoding paused.
 enum Need {
     Delivery,
     Data,
-    Horizon,
+    /// With whether the stream has passed everything before the horizon.
+    Reading(bool),
     Definition(Relation),
+    Span,
+    SpanEnd,
 }
 
-#[derive(Default)]
-struct Batch {
-    changes: Vec<Change>,
-    bytes: usize,
-    /// The number of changes before the last commit, if the batch contains one.
-    complete: Option<usize>,
-}
-
-impl Batch {
-    fn push(&mut self, change: Change) {
-        self.bytes += change.bytes();
-        self.changes.push(change);
-    }
-
-    fn take(&mut self, count: usize) -> Vec<Change> {
-        let rest = self.changes.split_off(count);
-        self.bytes = rest.iter().map(Change::bytes).sum();
-        self.complete = self.complete.filter(|complete| *complete > count).map(|complete| complete - count);
-        std::mem::replace(&mut self.changes, rest)
-    }
+enum Stage {
+    Streaming,
+    Preparing(Task<(Span, Option<Box<Snapshot>>)>),
+    Copying(Box<Snapshot>),
 }
 
 pub(super) struct Stream {
     settings: Settings,
+    signals: Arc<Signals>,
     reader: Reader,
     feedback: Feedback,
+    /// Reports the timeline of a standby, which can change while the stream continues.
+    standby: Option<Connection>,
     decoder: Decoder,
     pub(super) tracker: Tracker,
-    /// The position after the last complete transaction in the batch.
+    /// The position at the last boundary in the batch.
     pub(super) position: CdcPosition,
-    /// Part of a transaction was delivered.
+    /// Records after the last boundary were delivered.
     pub(super) is_inside: bool,
+    /// The position is ahead of the connection, which must be replaced.
+    pub(super) is_spent: bool,
     start: Lsn,
+    opened_at: Instant,
     overlap: Option<Overlap>,
     batch: Batch,
     /// A message to decode again.
     held: Option<Bytes>,
     is_in_transaction: bool,
+    last_commit: (Lsn, Option<i64>),
     acknowledged: Lsn,
     draining_since: Option<Instant>,
-    /// By table, which columns were in the replica identity of its last definition.
-    identities: HashMap<u32, Vec<bool>>,
+    stage: Stage,
+    span: Option<Span>,
+    exported: Option<Box<Snapshot>>,
 }
 
 impl Stream {
     pub(super) async fn open(
         settings: &Settings,
         mut position: CdcPosition,
-        shutdown: Arc<Notify>,
+        signals: Arc<Signals>,
+        memory: &Memory,
     ) -> Result<Self, Cause> {
-        let name = &settings.slot;
+        let (name, mut settings) = (&settings.slot, settings.clone());
         if position.slot != *name {
             return Err(Cause::new(format!(
                 "the job's position belongs to slot {}, not {name}; use that slot",
                 position.slot
             )));
         }
+        settings.accepted.extend_from_slice(&position.accepted);
         let control = Control::open(&settings.publication).await?;
-        let mut connection = slot::connect(settings, &control).await?;
+        let mut connection = slot::connect(&settings, &control).await?;
         position.timeline = lineage::verify(&mut connection, control.server.database, &position).await?;
-        Slot::usable(Slot::released(&control.session, settings).await?, name)?;
-        let tracker = Tracker::open(control, settings, &position).await?;
+        let found = Slot::usable(Slot::released(&control.session, &settings).await?, name)?;
+        signals.observe(&found);
+        if !settings.is_rehearsal {
+            found.enable_failover(name, &control, &mut connection).await?;
+        }
+        let standby = if control.server.is_standby { Some(slot::connect(&settings, &control).await?) } else { None };
+        let tracker = Tracker::open(control, &settings, &position, memory.history.as_deref()).await?;
         // Replication commands have no escape string syntax.
         let publication = identifier(&settings.publication.name).replace('\'', "''");
         let (slot, start) = (identifier(name), position.last_commit.0);
         let options = format!("proto_version '1', publication_names '{publication}'");
         connection.query(&format!("START_REPLICATION SLOT {slot} LOGICAL {start} ({options})")).await?;
-        let (reader, feedback) = Feedback::start(connection, shutdown);
+        let (reader, feedback) = Feedback::start(connection, signals.clone());
         // Nobody else can move the slot from here on.
         let confirmed = Slot::usable(Slot::read(&tracker.control.session, name).await?, name)?.confirmed;
         if confirmed > position.lsn {
@@ -109,21 +123,28 @@ impl Stream {
             )));
         }
         Ok(Self {
-            settings: settings.clone(),
+            settings,
+            signals,
             reader,
             feedback,
+            standby,
             decoder: Decoder::new(),
             tracker,
             start: position.lsn,
+            opened_at: Instant::now(),
             overlap: Overlap::new(&position, confirmed),
+            last_commit: position.last_commit,
             position,
             is_inside: false,
+            is_spent: false,
             batch: Batch::default(),
             held: None,
             is_in_transaction: false,
             acknowledged: Lsn::default(),
             draining_since: None,
-            identities: HashMap::new(),
+            stage: Stage::Streaming,
+            span: None,
+            exported: None,
         })
     }
 
@@ -132,10 +153,24 @@ impl Stream {
         // Confirming an unverified overlap would hide it from the next run.
         if self.overlap.is_none() {
             self.feedback.confirm(lsn).await;
-            if self.has_ended() {
+            if self.has_ended() && !self.signals.abstains.load(Ordering::Relaxed) {
                 Slot::await_confirmed(&self.tracker.control.session, &self.settings.slot, lsn).await;
             }
         }
+    }
+
+    /// Whether it is time to [close](Self::close) the stream, because its confirmations do not move the slot.
+    pub(super) fn is_due_to_close(&self) -> bool {
+        let is_between = !self.is_inside && self.span.is_none() && matches!(self.stage, Stage::Streaming);
+        self.signals.abstains.load(Ordering::Relaxed)
+            && is_between
+            && self.overlap.is_none()
+            && (self.has_ended() || (self.acknowledged > self.start && self.opened_at.elapsed() >= ADVANCE_INTERVAL))
+    }
+
+    /// Returns the connection that can advance the slot.
+    pub(super) fn close(self) -> Control {
+        self.tracker.control
     }
 
     /// Whether a failed stream can be replaced at once. One that made no progress may fail the same way again, and is left
@@ -144,20 +179,56 @@ impl Stream {
         !self.is_inside && (self.tracker.has_caught_up || delivered > self.start)
     }
 
-    fn has_ended(&self) -> bool {
-        self.settings.until_caught_up && self.tracker.has_caught_up
+    pub(super) fn has_ended(&self) -> bool {
+        self.settings.until_caught_up && self.tracker.has_caught_up && self.span.is_none()
     }
 
-    pub(super) async fn read(&mut self, max_records: usize) -> Result<Read<Change>, Cause> {
+    /// The estimated rows that are left of a copy.
+    pub(super) fn rows_to_copy(&self) -> Option<u64> {
+        if let Stage::Copying(snapshot) = &self.stage { Some(snapshot.estimated_remainder()) } else { None }
+    }
+
+    pub(super) async fn read(&mut self, max_records: usize, memory: &mut Memory) -> Result<Read<Change>, Cause> {
+        let changes = match &mut self.stage {
+            Stage::Streaming => {
+                self.fill(max_records, memory).await.map_err(|error| self.explain(error))?;
+                return Ok(self.deliver(max_records));
+            }
+            Stage::Preparing(task) => {
+                if let Some((span, snapshot)) = task.result().await? {
+                    self.enter(span)?;
+                    self.stage = snapshot.map_or(Stage::Streaming, Stage::Copying);
+                }
+                Vec::new()
+            }
+            Stage::Copying(snapshot) => {
+                let changes = snapshot.read(max_records).await?;
+                if snapshot.is_complete()
+                    && let Stage::Copying(snapshot) = std::mem::replace(&mut self.stage, Stage::Streaming)
+                {
+                    self.exported = Some(snapshot).filter(|snapshot| snapshot.is_kept_open());
+                }
+                changes
+            }
+        };
+        self.is_inside |= !changes.is_empty();
+        Ok(if changes.is_empty() { Read::Idle } else { Read::Records(changes) })
+    }
+
+    async fn fill(&mut self, max_records: usize, memory: &mut Memory) -> Result<(), Cause> {
         let (deadline, had_overlap) = (Instant::now() + MAX_READ_TIME, self.overlap.is_some());
-        while !self.has_ended() {
-            let continues = match self.decode_buffered(max_records)? {
+        let is_requested = !memory.doubts.is_empty() || !memory.requests().is_empty();
+        // The end of a span is delivered before anything else can fail.
+        while !self.has_ended() && !self.is_spent {
+            let continues = match self.decode_buffered(max_records, is_requested)? {
                 Need::Delivery => false,
                 Need::Data => Instant::now() < deadline && self.reader.fill(self.settings.timeout()).await? > 0,
-                // Both steps can stop the job, so complete transactions are delivered first.
-                Need::Horizon | Need::Definition(_) if self.batch.complete.is_some() => false,
-                Need::Horizon => self.advance().await?,
+                // The other steps can stop the job, so complete transactions are delivered first.
+                _ if self.batch.complete.is_some() => false,
+                Need::Reading(is_at_horizon) => self.advance(is_at_horizon).await?,
                 Need::Definition(relation) => self.define(&relation).await?,
+                Need::Span => self.prepare(memory),
+                Need::SpanEnd => self.leave(memory).await?,
             };
             if !continues {
                 break;
@@ -166,28 +237,50 @@ impl Stream {
         if had_overlap {
             self.acknowledge(self.acknowledged).await;
         }
+        Ok(())
+    }
+
+    fn deliver(&mut self, max_records: usize) -> Read<Change> {
         let count = match self.batch.complete {
             Some(complete) => {
                 self.is_inside = complete > max_records;
                 complete
             }
-            None if self.is_full(max_records) => {
+            None if self.batch.is_full(max_records) => {
                 self.is_inside = true;
-                self.batch.changes.len()
+                max_records
             }
-            None if self.has_ended() => return Ok(Read::End),
-            None => return Ok(Read::Idle),
+            None if self.has_ended() => return Read::End,
+            None => return Read::Idle,
         };
         let changes = self.batch.take(count.min(max_records));
-        Ok(if changes.is_empty() { Read::Idle } else { Read::Records(changes) })
+        if changes.is_empty() { Read::Idle } else { Read::Records(changes) }
     }
 
-    fn is_full(&self, max_records: usize) -> bool {
-        self.batch.changes.len() >= max_records || self.batch.bytes >= BATCH_BYTES
+    /// Before PostgreSQL 18, the server cannot decode changes from a time without the publication.
+    fn explain(&self, error: Cause) -> Cause {
+        if !has_state(&error, &SqlState::UNDEFINED_OBJECT) {
+            return error;
+        } else if self.tracker.can_copy() && !self.settings.is_rehearsal {
+            return Redo::of(
+                self.tracker.catalog().published().map(|table| table.oid),
+                "the publication was missing for a time",
+            );
+        }
+        Cause::new(format!(
+            "{error}. The publication was missing for a time, and the slot cannot pass that. Set copy_tables(true) to \
+             send all tables again; otherwise {START_OVER}"
+        ))
     }
 
-    fn decode_buffered(&mut self, max_records: usize) -> Result<Need, Cause> {
-        while !self.is_full(max_records) {
+    fn decode_buffered(&mut self, max_records: usize, is_requested: bool) -> Result<Need, Cause> {
+        if self.span.as_ref().is_some_and(Span::skips_stream) {
+            return Ok(Need::SpanEnd);
+        }
+        while !self.batch.is_full(max_records) {
+            if (self.tracker.needs_span || is_requested) && self.span.is_none() && !self.is_in_transaction {
+                return Ok(Need::Span);
+            }
             let data =
                 match self.held.take().map_or_else(|| self.reader.next_data(), |held| Ok(Received::Data(held)))? {
                     Received::Data(data) => data,
@@ -195,9 +288,12 @@ impl Stream {
                     Received::Done => return Err(Cause::temporary("the source ended the replication stream")),
                 };
             let event = self.decoder.decode(data.clone())?;
-            if !self.is_overlap(&event)?
-                && let Some(need) = self.apply(event)?
-            {
+            if self.is_overlap(&event)? {
+                continue;
+            } else if let Event::Partition { root, partition } = event {
+                self.tracker.check_partition(root, partition, self.span.as_ref())?;
+                self.held = Some(data);
+            } else if let Some(need) = self.apply(event)? {
                 self.held = Some(data);
                 return Ok(need);
             }
@@ -207,7 +303,7 @@ impl Stream {
 
     fn is_overlap(&mut self, event: &Event) -> Result<bool, Cause> {
         let is_passed = match (&mut self.overlap, event) {
-            (None, _) => return Ok(false),
+            (None, _) | (_, Event::Type(..)) => return Ok(false),
             (Some(overlap), Event::Begin(commit)) => overlap.is_passed(commit.lsn, Some(*commit))?,
             (Some(overlap), Event::Keepalive(lsn)) => overlap.is_passed(*lsn, None)?,
             _ => false,
@@ -216,37 +312,50 @@ impl Stream {
     }
 
     fn apply(&mut self, event: Event) -> Result<Option<Need>, Cause> {
-        let horizon = self.tracker.horizon();
+        let (horizon, span) = (self.tracker.horizon(), self.span.as_ref());
         match event {
-            Event::Other => {}
+            Event::Other | Event::Partition { .. } => {}
+            Event::Type(oid, name) => drop(self.tracker.control.streamed_types.insert(oid, name)),
             Event::Keepalive(_) if self.is_in_transaction => {}
+            Event::Keepalive(lsn) if span.is_some() => return Ok((lsn >= horizon).then_some(Need::SpanEnd)),
             Event::Keepalive(lsn) => {
                 self.position.lsn = self.position.lsn.max(lsn.min(horizon));
                 // A quiet server repeats its position. That checks the catalog, but must not hold up later messages.
                 let is_check_due = (self.tracker.is_due() && !self.tracker.is_settled) || self.settings.until_caught_up;
-                return Ok((lsn > horizon || (lsn == horizon && is_check_due)).then_some(Need::Horizon));
+                return Ok((lsn > horizon || (lsn == horizon && is_check_due)).then_some(Need::Reading(true)));
             }
+            Event::Begin(commit) if commit.lsn >= horizon && span.is_some() => return Ok(Some(Need::SpanEnd)),
             Event::Begin(commit) if commit.lsn >= horizon => {
                 self.position.lsn = self.position.lsn.max(horizon);
-                return Ok(Some(Need::Horizon));
+                return Ok(Some(Need::Reading(true)));
+            }
+            Event::Begin(commit) if !self.tracker.covers(commit) && !span.is_some_and(|span| span.is_exact) => {
+                return Ok(Some(Need::Reading(false)));
             }
             Event::Begin(_) => self.is_in_transaction = true,
             Event::Undefined(relation) => return Ok(Some(Need::Definition(relation))),
             Event::Row(change) => self.batch.push(change),
             Event::Truncate(changes) => {
-                for (oid, change) in changes {
-                    self.tracker.note_truncation(oid, change.commit.xid);
+                for change in changes {
+                    self.tracker.note_truncation(change.table.oid, change.commit.xid);
                     self.batch.push(change);
                 }
             }
             Event::Commit(end) => {
                 let commit = self.decoder.commit;
-                (self.position.lsn, self.position.last_commit) = (end, (commit.lsn, Some(commit.unix_micros)));
-                self.tracker.store(&mut self.position.tables)?;
-                (self.is_in_transaction, self.batch.complete) = (false, Some(self.batch.changes.len()));
+                (self.is_in_transaction, self.last_commit) = (false, (commit.lsn, Some(commit.unix_micros)));
+                if span.is_none() {
+                    self.mark_boundary(end)?;
+                }
             }
         }
         Ok(None)
+    }
+
+    fn mark_boundary(&mut self, lsn: Lsn) -> Result<(), Cause> {
+        (self.position.lsn, self.position.last_commit) = (lsn, self.last_commit);
+        self.batch.mark_boundary();
+        self.tracker.store(&mut self.position)
     }
 
     /// Whether the job has committed all earlier transactions. A job that stops at a schema change then leaves its target
@@ -255,44 +364,92 @@ impl Stream {
         let since = *self.draining_since.get_or_insert_with(Instant::now);
         let (lsn, time) = self.position.last_commit;
         let is_committed = self.acknowledged > lsn || (self.acknowledged == lsn && time.is_none());
-        let is_needless =
-            self.settings.is_rehearsal || (self.settings.allow_schema_changes && !self.settings.feeds_mirror());
+        let is_needless = self.settings.is_rehearsal || self.settings.allow_schema_changes;
         let is_over = is_committed || is_needless || self.is_inside || since.elapsed() >= self.settings.timeout();
         self.draining_since.take_if(|_| is_over).is_some()
     }
 
-    async fn advance(&mut self) -> Result<bool, Cause> {
-        if !self.tracker.is_due() || (self.tracker.expects_ddl() && !self.is_drained()) {
+    async fn advance(&mut self, is_at_horizon: bool) -> Result<bool, Cause> {
+        if !self.tracker.is_due() {
+            return Ok(false);
+        } else if self.span.is_some() {
+            return self.tracker.extend().await.map(|()| true);
+        } else if is_at_horizon && self.tracker.expects_stop() && !self.is_drained() {
             return Ok(false);
         }
-        let altered = self.tracker.advance().await?;
-        self.tracker.store(&mut self.position.tables)?;
+        self.tracker.advance(is_at_horizon).await?;
+        self.tracker.store(&mut self.position)?;
+        self.note_progress().await.map(|()| true)
+    }
+
+    async fn note_progress(&mut self) -> Result<(), Cause> {
         if self.tracker.has_caught_up {
             self.position.accepted.clear();
         }
-        if self.settings.feeds_mirror() {
-            let commit = Commit { lsn: self.position.lsn, xid: None, ..self.decoder.commit };
-            for (table, index) in altered.into_iter().zip(0..) {
-                self.batch.push(Change::new(Arc::new(table), Operation::Alter, commit, index));
-                self.batch.complete = Some(self.batch.changes.len());
-            }
+        if let Some(standby) = &mut self.standby {
+            self.position.timeline = standby.query_one("IDENTIFY_SYSTEM").await?.get(1)?;
         }
-        Ok(true)
+        Ok(())
     }
 
     async fn define(&mut self, relation: &Relation) -> Result<bool, Cause> {
-        let identity: Vec<_> = relation.columns.iter().map(|column| column.is_identity).collect();
-        let has_new_key = self.identities.get(&relation.oid).is_some_and(|old| *old != identity);
-        let (is_changed, feeds_mirror) = (self.tracker.is_changed(relation), self.settings.feeds_mirror());
-        if (is_changed || (has_new_key && feeds_mirror)) && !self.is_drained() {
+        if self.tracker.is_changed(relation) && !self.is_drained() {
             return Ok(false);
         }
-        let table = self.tracker.resolve(relation).await?;
-        if is_changed && feeds_mirror {
-            self.batch.push(Change::new(Arc::new(table.clone()), Operation::Alter, self.decoder.commit, 0));
-        }
-        self.identities.insert(relation.oid, identity);
-        self.decoder.define(relation.oid, table);
+        let definition = self.tracker.resolve(relation, self.span.as_ref()).await?;
+        self.decoder.define(relation.oid, definition);
         Ok(true)
+    }
+
+    /// The job goes on committing meanwhile, because a snapshot waits for its transaction if they share a cluster.
+    fn prepare(&mut self, memory: &Memory) -> bool {
+        let repair = Repair {
+            settings: self.settings.clone(),
+            baseline: self.tracker.baseline.clone(),
+            start: self.position.lsn,
+            doubts: memory.doubts.clone(),
+            requests: memory.requests(),
+        };
+        self.stage = Stage::Preparing(Task::spawn(repair.prepare()));
+        false
+    }
+
+    fn enter(&mut self, span: Span) -> Result<(), Cause> {
+        self.tracker.enter(&span)?;
+        self.decoder.forget_definitions();
+        if let Some(migration) = &span.migration {
+            let is_altered = |table: &&Table| {
+                migration.replaced.contains_key(&table.oid) || migration.previous.table(table.oid) != Some(table)
+            };
+            let mut altered: Vec<_> = span.catalog.published().filter(is_altered).collect();
+            let unnamed = Table::default();
+            if altered.is_empty() {
+                altered.push(span.catalog.published().next().unwrap_or(&unnamed));
+            }
+            let commit = Commit { lsn: self.position.lsn, xid: None, ..self.decoder.commit };
+            for (table, index) in altered.into_iter().zip(0..) {
+                let schema =
+                    TableSchema { migration: Some(migration.clone()), ..TableSchema::of(table, &span.catalog) };
+                self.batch.push(Change::new(Arc::new(schema), Operation::Alter, commit, index));
+            }
+        }
+        self.span = Some(span);
+        Ok(())
+    }
+
+    async fn leave(&mut self, memory: &mut Memory) -> Result<bool, Cause> {
+        self.tracker.leave()?;
+        self.note_progress().await?;
+        let Some(span) = self.span.take() else { return Ok(false) };
+        if span.is_exact {
+            self.last_commit = (span.end(), None);
+        }
+        self.mark_boundary(span.end().max(self.position.lsn))?;
+        self.decoder.forget_definitions();
+        // The next connection confirms the position, also if the input ends there.
+        self.is_spent = span.skips_stream();
+        self.tracker.has_caught_up &= !self.is_spent;
+        memory.finish(span.migration.as_deref(), self.exported.take());
+        Ok(false)
     }
 }

@@ -1,44 +1,39 @@
-//! Detects DDL, which the stream does not carry.
+//! Watches for DDL, which the stream does not carry.
 //!
-//! The catalog shows the present, while the stream may lag. Membership is checked before the stream advances, because a
-//! change there means that rows are missing. Definitions are compared only once the stream has reached the moment at
-//! which the catalog was read, so that all earlier rows are delivered first.
+//! The catalog shows the present, while the stream may lag. The stream passes a transaction only after a reading of the
+//! catalog that sees it. A job other than a mirror gets each row with the columns of its time, so it compares columns
+//! only once the stream has reached the moment of the reading.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use ratified_runtime::Cause;
 use tokio::time::Instant;
 
 use super::{
-    CdcPosition, Lsn, START_OVER, TableSchema,
+    CdcPosition, Lsn, TableSchema,
     catalog::{Catalog, Relation, Table},
     checks,
-    known::{Digest, Known, KnownTable, digest, shape},
+    decoder::Definition,
+    known::{Known, KnownTable, UNEXPLAINED, shape},
+    layout::Layout,
+    mark::{Mark, Reading},
     publication::Control,
-    source::Settings,
+    record::Commit,
+    repair::{self, Redo, Span},
+    review::{Baseline, Finding, Kind, Review},
+    settings::Settings,
+    tokens,
 };
 
-/// The pause between catalog reads is this multiple of a read's duration, within the bounds below.
+/// The pause between readings is this multiple of a reading's duration, within the bounds below.
 const PAUSE_FACTOR: u32 = 10;
 const MIN_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
-/// An asynchronous commit is flushed within three times `wal_writer_delay`, by default 600 ms.
-const ASYNC_COMMIT_DELAY: Duration = Duration::from_millis(600);
-/// The rows that are sampled to tell VACUUM FULL from a rewrite that changes data.
-const SAMPLE_ROWS: u32 = 1000;
 
-/// A change that stops the job until its token is accepted.
-#[derive(Debug, thiserror::Error)]
-#[error("{change}. {remedy}")]
-pub(super) struct Unaccepted {
-    pub(super) token: String,
-    pub(super) change: String,
-    remedy: String,
-}
-
+/// A reading that has been reviewed.
 #[derive(Clone)]
-struct Reading {
+struct Checked {
+    reading: Reading,
     catalog: Arc<Catalog>,
     at: Instant,
 }
@@ -46,12 +41,16 @@ struct Reading {
 pub(super) struct Tracker {
     pub(super) control: Control,
     settings: Settings,
-    known: Known,
+    pub(super) baseline: Baseline,
     is_dirty: bool,
-    latest: Reading,
+    latest: Checked,
     /// The reading whose definitions are compared next.
-    pending: Reading,
+    pending: Checked,
+    /// The fingerprint of the catalog whose definitions were compared in full.
+    compared: String,
     next_read: Instant,
+    /// The catalog has a change that the stream cannot pass without a [`Span`].
+    pub(super) needs_span: bool,
     /// The stream has reached the first reading.
     pub(super) has_caught_up: bool,
     /// All WAL up to the horizon is checked, so only new WAL needs another reading.
@@ -59,22 +58,32 @@ pub(super) struct Tracker {
 }
 
 impl Tracker {
-    pub(super) async fn open(control: Control, settings: &Settings, position: &CdcPosition) -> Result<Self, Cause> {
-        let latest = Reading { catalog: Arc::new(control.catalog().await?), at: Instant::now() };
-        let mut settings = settings.clone();
-        settings.accepted.extend_from_slice(&position.accepted);
+    /// `history` is what a mirror's target has recorded.
+    pub(super) async fn open(
+        control: Control,
+        settings: &Settings,
+        position: &CdcPosition,
+        history: Option<&Catalog>,
+    ) -> Result<Self, Cause> {
+        let (catalog, known) = (Arc::new(control.catalog().await?), Known::decode(&position.tables)?);
+        let is_mirror = settings.feeds_mirror();
+        let restored = is_mirror.then(|| Arc::new(known.definitions(history, &catalog)));
+        let latest = Checked { reading: catalog.reading.clone(), catalog, at: Instant::now() };
         let mut tracker = Self {
             control,
-            settings,
-            known: Known::decode(&position.tables)?,
+            settings: settings.clone(),
+            baseline: Baseline { known, mark: position.mark.clone(), history: restored },
             is_dirty: false,
             pending: latest.clone(),
+            compared: String::new(),
             next_read: latest.at,
-            latest,
+            latest: latest.clone(),
+            needs_span: is_mirror && history.is_none(),
             has_caught_up: false,
             is_settled: false,
         };
-        tracker.check_membership().await?;
+        checks::check_tables(&latest.catalog, settings).map_err(Cause::new)?;
+        tracker.review(latest).await?;
         Ok(tracker)
     }
 
@@ -82,235 +91,243 @@ impl Tracker {
         &self.latest.catalog
     }
 
-    /// Membership is verified for transactions that committed before this LSN.
+    /// Transactions that committed before this LSN are checked, provided that they are [covered](Self::covers).
     pub(super) fn horizon(&self) -> Lsn {
-        self.latest.catalog.flushed
+        self.latest.reading.flushed
+    }
+
+    pub(super) fn covers(&self, commit: Commit) -> bool {
+        commit.lsn < self.horizon() && commit.xid.is_none_or(|xid| self.latest.reading.sees(xid))
     }
 
     /// Updates a position's copy of the state.
-    pub(super) fn store(&mut self, stored: &mut Bytes) -> Result<(), Cause> {
+    pub(super) fn store(&mut self, position: &mut CdcPosition) -> Result<(), Cause> {
         if std::mem::take(&mut self.is_dirty) {
-            *stored = self.known.encode()?;
+            position.tables = self.baseline.known.encode()?;
         }
+        position.mark.clone_from(&self.baseline.mark);
         Ok(())
     }
 
     fn is_pending_reached(&self) -> bool {
-        self.horizon() >= self.pending.catalog.inserted || self.latest.at >= self.pending.at + ASYNC_COMMIT_DELAY
+        self.horizon() >= self.pending.reading.inserted
+            || self.latest.at >= self.pending.at + self.control.server.async_commit_delay()
     }
 
     pub(super) fn is_due(&self) -> bool {
         Instant::now() >= self.next_read
     }
 
-    /// Whether the next [`advance`](Self::advance) may stop the job or alter the target.
-    pub(super) fn expects_ddl(&self) -> bool {
+    /// Whether the next [`advance`](Self::advance) may stop the job.
+    pub(super) fn expects_stop(&self) -> bool {
         let differs = |table: &Table| {
-            let now = KnownTable::of(table);
-            self.known.tables.get(&table.oid).is_some_and(|old| {
-                (old.shape, old.numbers) != (now.shape, now.numbers) || (old.file != 0 && old.file != now.file)
-            })
+            let old = self.baseline.known.tables.get(&table.oid);
+            old.is_some_and(|old| old.file == UNEXPLAINED || old.shape != KnownTable::of(table).shape)
         };
-        self.is_pending_reached() && self.pending.catalog.tables.iter().any(differs)
+        self.needs_comparison() && self.is_pending_reached() && self.pending.catalog.tables.iter().any(differs)
     }
 
-    /// Moves the horizon once the stream has reached it. Returns the tables that were altered before it.
-    pub(super) async fn advance(&mut self) -> Result<Vec<TableSchema>, Cause> {
-        let (is_reached, at) = (self.is_pending_reached(), Instant::now());
-        self.latest = Reading { catalog: Arc::new(self.control.catalog().await?), at };
+    fn needs_comparison(&self) -> bool {
+        self.baseline.history.is_none() && self.compared != self.pending.reading.fingerprint
+    }
+
+    async fn read(&mut self) -> Result<Checked, Cause> {
+        let at = Instant::now();
+        let mut read = Checked { reading: self.control.reading().await?, at, ..self.latest.clone() };
+        // A span reads the catalog itself.
+        if read.reading.fingerprint != read.catalog.reading.fingerprint && self.baseline.history.is_none() {
+            read.catalog = Arc::new(self.control.catalog().await?);
+            read.reading = read.catalog.reading.clone();
+            self.control.forget_types();
+        }
         self.next_read = Instant::now() + (at.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
-        self.check_membership().await?;
-        self.is_settled = is_reached && self.pending.catalog.flushed == self.horizon();
-        if !is_reached {
-            return Ok(Vec::new());
-        }
-        let reached = std::mem::replace(&mut self.pending, self.latest.clone());
-        self.has_caught_up = true;
-        self.check_definitions(&reached.catalog).await
+        Ok(read)
     }
 
-    async fn check_membership(&mut self) -> Result<(), Cause> {
-        let catalog = self.latest.catalog.clone();
-        checks::check_tables(&catalog, &self.settings).map_err(Cause::new)?;
-        let (mut gaps, version) = (Vec::new(), digest(&catalog.version));
-        if std::mem::replace(&mut self.known.version, version) != version {
-            gaps.push((format!("publication {:?} was altered or replaced", self.settings.publication.name), version));
-            self.known.tables.values_mut().for_each(KnownTable::forget_numbers);
-        }
-        for table in &catalog.tables {
-            let membership = digest(&table.membership);
-            if let Some(known) = self.known.tables.get_mut(&table.oid) {
-                if std::mem::replace(&mut known.membership, membership) != membership {
-                    let gap = "left the publication and returned, or has a new parent, row filter or column list";
-                    gaps.push((format!("table {table} {gap}"), membership));
-                    known.forget_numbers();
-                }
-                continue;
+    /// Takes a new reading. `is_at_horizon` tells whether the stream has passed everything before the last one.
+    pub(super) async fn advance(&mut self, is_at_horizon: bool) -> Result<(), Cause> {
+        let (is_reached, read) = (is_at_horizon && self.is_pending_reached(), self.read().await?);
+        self.review(read).await?;
+        self.is_settled = is_reached && self.pending.reading.flushed == self.horizon();
+        if is_reached && !self.needs_span {
+            if self.needs_comparison() {
+                self.compare_definitions(&self.pending.catalog.clone())?;
             }
-            let is_empty = format!("pg_relation_size({}::oid) = 0", table.oid);
-            if table.is_named || !(table.is_created_in_place || self.control.is_true(&is_empty).await?) {
-                gaps.push((format!("table {table} joined the publication"), digest(&(table.oid, membership))));
-            }
-            self.known.tables.insert(table.oid, KnownTable::joined(table));
+            (self.pending, self.has_caught_up) = (self.latest.clone(), true);
         }
-        self.known.tables.retain(|oid, known| {
-            let is_member = catalog.table(*oid).is_some();
-            if !is_member && !self.settings.allow_removed_tables {
-                let gap =
-                    format!("table {} (OID {oid}) was dropped, detached or removed from the publication", known.name);
-                gaps.push((gap, digest(&("removed", oid, known.membership))));
+        Ok(())
+    }
+
+    /// Moves the horizon to a reading, unless that needs a span or an operator.
+    async fn review(&mut self, read: Checked) -> Result<(), Cause> {
+        if self.baseline.mark.as_ref().is_none_or(|mark| mark.fingerprint != read.reading.fingerprint) {
+            if self.baseline.history.is_some() {
+                self.needs_span = true;
+                return Ok(());
             }
-            is_member
-        });
-        self.is_dirty = true;
-        self.require_accepted(gaps)
+            let review =
+                Review { baseline: &self.baseline, catalog: &read.catalog, can_copy: self.settings.copies_tables };
+            let findings = repair::findings(&self.control, &self.settings, &review).await?;
+            let (suspects, mut stops): (Vec<_>, Vec<_>) =
+                findings.into_iter().partition(|finding| finding.kind == Kind::NewFile);
+            // A copy needs no operator, so a rehearsal leaves it out.
+            stops.retain(|finding| finding.kind == Kind::Removed || !(self.settings.is_rehearsal && self.can_copy()));
+            if self.settings.copies_tables && stops.iter().any(|finding| finding.kind == Kind::Gap) {
+                self.needs_span = true;
+                return Ok(());
+            }
+            tokens::require_accepted(&self.settings, stops.iter())?;
+            self.baseline.known.follow(&read.catalog, &suspects.iter().map(|finding| finding.oid).collect());
+            self.is_dirty = true;
+        }
+        self.baseline.mark = Some(Mark::of(&read.catalog, &read.reading));
+        self.latest = read;
+        Ok(())
     }
 
-    /// Each gap comes with a digest that no later event shares, so that a token accepts one event only.
-    fn require_accepted(&self, gaps: Vec<(String, Digest)>) -> Result<(), Cause> {
-        let (gaps, events): (Vec<_>, Vec<_>) = gaps.into_iter().unzip();
-        let Some(token) = self.unaccepted(digest(&events)).filter(|_| !gaps.is_empty()) else { return Ok(()) };
-        let remedy = format!(
-            "The stream does not carry the affected rows, so {START_OVER}. To repair only the affected tables instead, do \
-             not repeat the change in the target now: the job may have stopped before or after it. Pause writes to them, \
-             use `accept` or resume with accept({token:?}), and when the job has caught up, copy or drop them in the target"
-        );
-        Err(Cause::new(Unaccepted { token, change: gaps.join("; "), remedy }))
+    /// Adopts the state at the end of a span, before any of its records is delivered.
+    pub(super) fn enter(&mut self, span: &Span) -> Result<(), Cause> {
+        let (catalog, is_mirror) = (&span.catalog, self.baseline.history.is_some());
+        for table in catalog.published().filter(|table| !is_mirror && span.is_copied(table.oid)) {
+            self.check_shape(&table.relation(), catalog)?;
+        }
+        self.baseline.known.follow(catalog, &span.suspects);
+        for table in catalog.tables.iter().filter(|table| is_mirror || span.is_copied(table.published_as)) {
+            let file = if span.suspects.contains(&table.oid) && !span.is_copied(table.published_as) {
+                UNEXPLAINED
+            } else {
+                table.file
+            };
+            self.baseline.known.tables.insert(table.oid, KnownTable::of(table).with_file(file));
+        }
+        self.baseline.mark = Some(Mark::of(catalog, &span.reading));
+        self.baseline.history = is_mirror.then(|| catalog.clone());
+        self.latest = Checked { reading: span.reading.clone(), catalog: catalog.clone(), at: Instant::now() };
+        (self.pending, self.needs_span, self.is_dirty, self.is_settled) = (self.latest.clone(), false, true, false);
+        self.control.forget_types();
+        Ok(())
     }
 
-    fn unaccepted(&self, event: Digest) -> Option<String> {
-        Some(format!("{:08x}", u32::from_be_bytes(event))).filter(|token| !self.settings.accepted.contains(token))
+    /// Takes a new reading within a span, for a transaction that was not visible yet.
+    pub(super) async fn extend(&mut self) -> Result<(), Cause> {
+        let reading = self.read().await?.reading;
+        if reading.fingerprint != self.latest.reading.fingerprint {
+            return Err(Redo::of([0], "the source was altered again"));
+        }
+        self.latest.reading = Reading { flushed: self.horizon(), ..reading };
+        Ok(())
     }
 
-    async fn check_definitions(&mut self, reached: &Catalog) -> Result<Vec<TableSchema>, Cause> {
+    /// Ends a span. A mirror must not commit a table whose new file is still unexplained.
+    pub(super) fn leave(&mut self) -> Result<(), Cause> {
+        if self.baseline.history.is_some() {
+            self.require_explained(&self.latest.catalog.clone().tables.iter().collect::<Vec<_>>())?;
+            self.has_caught_up = true;
+        }
+        Ok(())
+    }
+
+    fn compare_definitions(&mut self, reached: &Catalog) -> Result<(), Cause> {
         // The stream may already have part of a later change, so such a table waits for the next round.
         let latest = self.latest.catalog.clone();
         let is_stable = |oid| reached.table(oid) == latest.table(oid);
         let tables: Vec<_> =
             reached.tables.iter().filter(|table| is_stable(table.oid) && is_stable(table.published_as)).collect();
-        let (mut altered, mut gaps) = (Vec::new(), Vec::new());
         for table in tables.iter().filter(|table| table.is_published()) {
-            let relation = table.relation();
-            if self.is_changed(&relation)
-                || self.known.tables.get(&table.oid).is_some_and(|known| known.numbers.is_none())
-            {
-                altered.push(self.adopt(&relation, &latest).await?);
-            }
+            self.check_shape(&table.relation(), &latest)?;
         }
-        for table in tables {
-            let now = KnownTable::of(table);
-            let Some(old) = self.known.tables.insert(table.oid, now.clone()) else { continue };
-            let mut gap = old.replacement(&now);
-            if gap.is_none() && old.file != 0 && old.file != now.file && reached.publishes_truncate {
-                gap = self.check_rewrite(table, old.versions != now.versions).await?;
-            }
-            gaps.extend(gap.map(|gap| (gap, digest(&(table.oid, now.file, now.numbers)))));
-        }
-        self.require_accepted(gaps)?;
-        Ok(altered)
-    }
-
-    /// Examines a new file that the stream does not explain. VACUUM FULL and CLUSTER keep each row's `xmin`.
-    async fn check_rewrite(&self, table: &Table, has_altered_columns: bool) -> Result<Option<String>, Cause> {
-        let (version, is_partition) = (table.version, !table.is_published());
-        // The age of a very old frozen row can wrap around.
-        let is_kept = if is_partition {
-            format!("bool_or(age(xmin) > age('{version}'::xid) OR age(xmin) < -1000000)")
-        } else {
-            format!("bool_or(xmin = '{version}'::xid) IS NOT TRUE")
-        };
-        let sample =
-            format!("SELECT {is_kept} FROM (SELECT xmin FROM ONLY {} LIMIT {SAMPLE_ROWS}) AS sample", table.quoted());
-        let is_kept = match self.control.is_true(&sample).await {
-            // The role may lack SELECT. Truncation of a partition is common enough to assume it.
-            Err(error) if !error.is_temporary() => !is_partition,
-            is_kept => is_kept?,
-        };
-        let how =
-            if is_partition { "truncated or rewritten as a single partition" } else { "rewritten by ALTER TABLE" };
-        Ok((has_altered_columns || !is_kept).then(|| format!("table {table} was {how}")))
-    }
-
-    pub(super) fn is_changed(&self, relation: &Relation) -> bool {
-        self.known.tables.get(&relation.oid).is_some_and(|known| known.shape != Some(shape(relation)))
-    }
-
-    /// Describes a relation from the stream, and applies the policy for schema changes.
-    pub(super) async fn resolve(&mut self, relation: &Relation) -> Result<TableSchema, Cause> {
-        // A commit is flushed before it is visible, so the latest reading may lack this change.
-        let catalog = if self.is_changed(relation) {
-            Arc::new(self.control.catalog().await?)
-        } else {
-            self.latest.catalog.clone()
-        };
-        self.adopt(relation, &catalog).await
-    }
-
-    async fn adopt(&mut self, relation: &Relation, catalog: &Catalog) -> Result<TableSchema, Cause> {
-        let mut schema = self.control.describe(relation, catalog).await?;
-        let Some(known) = self.known.tables.get(&relation.oid) else { return Ok(schema) };
-        let is_rewritten = self.known.is_rewritten(relation.oid, catalog);
-        for column in &mut schema.columns {
-            // A rewrite erases the evidence of a default that was dropped again.
-            column.was_null &= !is_rewritten;
-            if let (Some(number), Some(table)) = (known.number_of(&column.name), catalog.table(relation.oid)) {
-                let now = table.columns.iter().find(|now| now.number == number);
-                column.is_dropped = now.is_none();
-                column.renamed_to = now.map(|now| now.name.clone()).filter(|name| *name != column.name);
-            }
-        }
-        if !self.is_changed(relation) {
-            return Ok(schema);
-        }
-        let name = schema.to_string();
-        if let Some(reused) = self.known.reused_name(relation.oid, &name, catalog) {
-            // A mirror cannot see whether its target has followed.
-            let is_allowed = self.settings.allow_schema_changes && !self.settings.feeds_mirror();
-            self.check_policy(
-                &format!("table {reused} was renamed, and another table has its name"),
-                catalog,
-                is_allowed,
-            )?;
-        } else if known.shape.is_some() {
-            let is_allowed = self.settings.allow_schema_changes || self.settings.feeds_mirror();
-            self.check_policy(&known.difference(relation), catalog, is_allowed)?;
-            schema.renamed_from = Some(known.name.clone()).filter(|old| *old != name);
-        }
-        if is_rewritten {
-            tracing::warn!(
-                table = name,
-                "the source rewrote this table and does not send its rows again; if the change computed new values, \
-                 check that the target has the same"
-            );
-        } else if let Some(first) = catalog.table(relation.oid).and_then(|now| known.first_added(relation, now)) {
-            for column in schema.columns.iter_mut().skip(first) {
-                column.initial = catalog.initial_value(relation.oid, &column.name);
-            }
-        }
-        self.known.tables.entry(relation.oid).and_modify(|known| known.adopt(relation));
-        if is_rewritten {
-            self.known.explain_files(relation.oid, None, catalog);
-        }
+        self.require_explained(&tables)?;
+        self.baseline.known.tables.extend(tables.iter().map(|table| (table.oid, KnownTable::of(table))));
+        self.compared.clone_from(&reached.reading.fingerprint);
         self.is_dirty = true;
-        Ok(schema)
-    }
-
-    fn check_policy(&self, change: &str, catalog: &Catalog, is_allowed: bool) -> Result<(), Cause> {
-        // One token covers a whole migration: all changes up to the present schema.
-        let present: Vec<_> =
-            catalog.published().map(KnownTable::of).map(|table| (table.shape, table.versions)).collect();
-        if let Some(token) = self.unaccepted(digest(&present)).filter(|_| !is_allowed) {
-            let option = if self.settings.feeds_mirror() { "" } else { ", or set allow_schema_changes(true)" };
-            let remedy =
-                format!("Alter the target to match, and use `accept` or resume with accept({token:?}){option}");
-            return Err(Cause::new(Unaccepted { token, change: change.to_owned(), remedy }));
-        }
-        tracing::info!(change, "the source's schema changed");
         Ok(())
     }
 
-    pub(super) fn note_truncation(&mut self, oid: u32, xid: Option<u32>) {
-        self.known.explain_files(oid, xid, &self.latest.catalog);
+    fn require_explained(&self, tables: &[&Table]) -> Result<(), Cause> {
+        let is_unexplained =
+            |table: &&&Table| self.baseline.known.tables.get(&table.oid).is_some_and(|old| old.file == UNEXPLAINED);
+        let findings: Vec<_> = tables.iter().filter(is_unexplained).map(|table| Finding::new_file(table)).collect();
+        if self.settings.is_rehearsal && self.can_copy() {
+            return Ok(());
+        } else if !findings.is_empty() && self.can_copy() {
+            return Err(Cause::temporary(Redo(
+                findings.into_iter().map(|finding| (finding.oid, finding.text)).collect(),
+            )));
+        }
+        tokens::require_accepted(&self.settings, findings.iter())
+    }
+
+    pub(super) fn can_copy(&self) -> bool {
+        self.settings.copies_tables || self.baseline.history.is_some()
+    }
+
+    /// Whether a relation's columns or name are subject to the policy for schema changes.
+    pub(super) fn is_changed(&self, relation: &Relation) -> bool {
+        let known = self.baseline.known.tables.get(&relation.oid).filter(|_| self.baseline.history.is_none());
+        known.is_some_and(|known| known.shape != Some(shape(relation)))
+    }
+
+    fn check_shape(&mut self, relation: &Relation, catalog: &Catalog) -> Result<(), Cause> {
+        if !self.is_changed(relation) {
+            return Ok(());
+        }
+        let (known, name) = (&self.baseline.known, format!("{}.{}", relation.schema, relation.name));
+        if let Some(reused) = known.reused_name(relation.oid, &name, catalog) {
+            let change = format!("table {reused} was renamed, and another table has its name");
+            tokens::require_allowed(&self.settings, &change, catalog)?;
+        } else if let Some(old) = known.tables.get(&relation.oid).filter(|old| old.shape.is_some()) {
+            tokens::require_allowed(&self.settings, &old.difference(relation), catalog)?;
+        }
+        self.baseline.known.tables.entry(relation.oid).and_modify(|known| known.adopt(relation));
         self.is_dirty = true;
+        Ok(())
+    }
+
+    /// Describes a relation from the stream. `None` means that its rows are discarded.
+    pub(super) async fn resolve(
+        &mut self,
+        relation: &Relation,
+        span: Option<&Span>,
+    ) -> Result<Option<Definition>, Cause> {
+        let catalog = self.latest.catalog.clone();
+        if span.is_some_and(|span| span.is_copied(relation.oid)) {
+            return Ok(None);
+        } else if self.baseline.history.is_none() {
+            self.check_shape(relation, &catalog)?;
+            let table = Arc::new(self.control.describe(relation, &catalog).await?);
+            return Ok(Some(Definition { table, layout: Layout::unchanged(relation.columns.len()) }));
+        }
+        let Some(table) = catalog.table(relation.oid).filter(|table| table.is_published()) else { return Ok(None) };
+        let start = span.map_or(&self.baseline, |span| &span.baseline);
+        let old = start.history.as_ref().and_then(|history| history.table(table.oid)).unwrap_or(table);
+        let (layout, converted) =
+            Layout::of(relation, (old, table), &catalog, start.mark.as_ref()).ok_or_else(|| {
+                Redo::of(
+                    [table.oid],
+                    &format!("the stream has rows of table {table} with columns or a key that it no longer has"),
+                )
+            })?;
+        let migration = span.and_then(|span| span.migration.clone());
+        let table = Arc::new(TableSchema { migration, ..self.control.describe(&converted, &catalog).await? });
+        Ok(Some(Definition { table, layout }))
+    }
+
+    /// Checks that a partition whose rows arrive under `root` is accounted for. One may have come and gone unseen.
+    pub(super) fn check_partition(&self, root: u32, partition: u32, span: Option<&Span>) -> Result<(), Cause> {
+        let previous = span.and_then(|span| span.baseline.history.as_deref());
+        let mut tables =
+            [Some(self.catalog()), previous].into_iter().flatten().filter_map(|catalog| catalog.table(partition));
+        let is_copied = |oid| span.is_some_and(|span| span.is_copied(oid)) || self.catalog().table(oid).is_none();
+        let is_kept = self.settings.allow_removed_tables && self.catalog().table(partition).is_none();
+        if self.baseline.history.is_none() || is_kept || tables.any(|table| table.published_as == root) {
+            return Ok(());
+        }
+        let doubted: BTreeSet<_> = [root, partition].into_iter().filter(|oid| !is_copied(*oid)).collect();
+        if doubted.is_empty() { Ok(()) } else { Err(Redo::of(doubted, "a partition was attached and removed again")) }
+    }
+
+    pub(super) fn note_truncation(&mut self, oid: u32, xid: Option<u32>) {
+        let is_strict = self.can_copy();
+        self.is_dirty |= self.baseline.known.explain_files(oid, xid, &self.latest.catalog, is_strict);
     }
 }

@@ -7,7 +7,7 @@ use tokio_postgres::types::Type;
 use super::Value;
 
 /// A type's OID and modifier.
-pub(super) type TypeId = (u32, i32);
+pub(crate) type TypeId = (u32, i32);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Kind {

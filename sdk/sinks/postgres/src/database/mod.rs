@@ -23,13 +23,13 @@ use ratified_runtime::{Cause, Place};
 
 pub use {rustls, tokio_postgres};
 
-#[cfg(feature = "cdc")]
-pub(crate) use self::failure::of_state;
 pub(crate) use self::{
     failure::Failure,
     session::{Session, TypedValues},
     sql::{identifier, literal, qualified},
 };
+#[cfg(feature = "cdc")]
+pub(crate) use self::{failure::of_state, session::is_working};
 
 /// The default timeout of one database call.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);

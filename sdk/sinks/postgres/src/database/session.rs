@@ -1,15 +1,25 @@
 //! One connection, and the calls on it, each within its time.
 
 use std::{
-    future::Future,
-    sync::atomic::{AtomicBool, Ordering},
+    future::{Future, poll_fn},
+    pin::{Pin, pin},
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
 
 use bytes::BytesMut;
 use futures_util::future::join3;
-use tokio::{task::JoinHandle, time::timeout};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    task::JoinHandle,
+    time::timeout,
+};
 use tokio_postgres::{
-    Client, Error, NoTls, Row,
+    AsyncMessage, Client, Connection, Error, NoTls, Row,
+    error::Severity,
     types::{ToSql, Type},
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -27,7 +37,9 @@ pub(crate) type TypedValues<'a> = &'a [(&'a (dyn ToSql + Sync), Type)];
 pub(crate) struct Session {
     client: Client,
     connection: JoinHandle<()>,
-    timeout: std::time::Duration,
+    timeout: Duration,
+    /// The server process of the open transaction, if calls may last for as long as it works.
+    worker: Mutex<Option<Box<(Database, i32)>>>,
     /// The statements that begin each transaction; empty if calls run as they are.
     prelude: String,
     is_in_transaction: AtomicBool,
@@ -63,6 +75,7 @@ impl Session {
                 client,
                 connection,
                 timeout: database.timeout,
+                worker: Mutex::new(None),
                 prelude: String::new(),
                 is_in_transaction: AtomicBool::new(false),
             }),
@@ -92,14 +105,32 @@ impl Session {
         doing: &str,
         call: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Failure> {
-        match timeout(self.timeout, call).await {
-            Ok(result) => result.map_err(|error| Failure::new(doing, error)),
-            Err(_) => {
-                // Whatever the server still does is its own; this connection tells nothing more about it.
-                self.connection.abort();
-                Err(Failure::timeout(doing, self.timeout))
+        let (mut call, mut limit) = (pin!(call), Some(self.timeout));
+        while let Some(wait) = limit {
+            if let Ok(result) = timeout(wait, &mut call).await {
+                return result.map_err(|error| Failure::new(doing, error));
             }
+            let worker = self.worker.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            limit = match worker.filter(|_| wait == self.timeout) {
+                Some(worker) if is_working(&worker.0, worker.1, doing).await => Some(wait),
+                // The response may be on its way.
+                Some(_) => Some(wait / 10),
+                None => None,
+            };
         }
+        // Whatever the server still does is its own; this connection tells nothing more about it.
+        self.connection.abort();
+        Err(Failure::timeout(doing, self.timeout))
+    }
+
+    /// Lets the calls of the open transaction exceed the timeout while the server is working on them.
+    #[cfg(feature = "cdc")]
+    pub(crate) async fn allow_slow_calls(&self, database: &Database) -> Result<(), Failure> {
+        let doing = "identify the server process";
+        let row = self.query_one(doing, "SELECT pg_backend_pid()", &[]).await?;
+        let pid = row.try_get(0).map_err(|error| Failure::new(doing, error))?;
+        *self.worker.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::new((database.clone(), pid)));
+        Ok(())
     }
 
     /// Adds statements to the start of every later transaction. The first must be `BEGIN`.
@@ -118,10 +149,20 @@ impl Session {
         self.within("begin", self.client.batch_execute(&statements)).await.map_err(Failure::of_prelude)
     }
 
+    /// Like [`begin`](Self::begin), for a transaction that keeps one snapshot from now on.
+    #[cfg(feature = "cdc")]
+    pub(crate) async fn begin_repeatable_read(&self, statements: &str) -> Result<(), Failure> {
+        self.is_in_transaction.store(true, Ordering::Relaxed);
+        let statements =
+            format!("{}{statements}; SELECT", self.prelude.replacen("READ COMMITTED", "REPEATABLE READ", 1));
+        self.within("begin", self.client.batch_execute(&statements)).await.map_err(Failure::of_prelude)
+    }
+
     /// Runs statements without the prelude, after which no transaction is open: `COMMIT`, or `COMMIT PREPARED`.
     pub(crate) async fn end(&self, doing: &str, statements: &str) -> Result<(), Failure> {
         self.within(doing, self.client.batch_execute(statements)).await?;
         self.is_in_transaction.store(false, Ordering::Relaxed);
+        *self.worker.lock().unwrap_or_else(PoisonError::into_inner) = None;
         Ok(())
     }
 
@@ -201,8 +242,39 @@ fn with_types<'a>(values: Values<'a>) -> Vec<(&'a (dyn ToSql + Sync), Type)> {
     values.iter().map(|value| (*value, type_of(*value))).collect()
 }
 
-async fn watch(connection: impl Future<Output = Result<(), Error>>) {
-    if let Err(error) = connection.await {
-        tracing::debug!(error = %Cause::new(error), "a database connection ended");
+/// Whether a server process is running a statement, according to a new connection. Logs that it is.
+pub(crate) fn is_working<'a>(
+    database: &'a Database,
+    pid: i32,
+    doing: &'a str,
+) -> Pin<Box<dyn Future<Output = bool> + Send + 'a>> {
+    Box::pin(async move {
+        let sql = "SELECT extract(epoch FROM now() - query_start)::int8, coalesce(wait_event, '') FROM pg_stat_activity \
+             WHERE pid = $1 AND state = 'active' AND wait_event_type IS DISTINCT FROM 'Client'";
+        let Ok(session) = Session::connect(database, "ratified-progress").await else { return false };
+        let Ok(Some(row)) = session.query_opt("check a slow statement", sql, &[&pid]).await else { return false };
+        let (seconds, waits_for) = (row.try_get::<_, i64>(0).ok(), row.try_get::<_, &str>(1).ok());
+        tracing::info!(doing, seconds, waits_for, "the database is still working");
+        true
+    })
+}
+
+async fn watch<S, T>(mut connection: Connection<S, T>)
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+    T: AsyncRead + AsyncWrite + Unpin,
+{
+    while let Some(message) = poll_fn(|context| connection.poll_message(context)).await {
+        match message {
+            // Class 25 is about our own BEGIN and COMMIT.
+            Ok(AsyncMessage::Notice(notice))
+                if notice.parsed_severity() == Some(Severity::Warning) && !notice.code().code().starts_with("25") =>
+            {
+                let (warning, detail, hint) = (notice.message(), notice.detail(), notice.hint());
+                tracing::warn!(warning, detail, hint, sqlstate = notice.code().code(), "the database sent a warning");
+            }
+            Ok(_) => {}
+            Err(error) => return tracing::debug!(error = %Cause::new(error), "a database connection ended"),
+        }
     }
 }

@@ -62,7 +62,7 @@ pub enum PostgresStep {
 }
 
 #[cfg(feature = "cdc")]
-type Mirrored = crate::cdc::Publication;
+type Mirrored = super::mirror::Mirrored;
 #[cfg(not(feature = "cdc"))]
 type Mirrored = std::convert::Infallible;
 

@@ -89,8 +89,8 @@ async fn exist(session: &Session, settings: &Settings) -> Result<bool, SinkError
 /// A database without the target tables is probably the wrong one, and must not get control tables.
 async fn check_destination(session: &Session, settings: &Settings) -> Result<(), SinkError> {
     #[cfg(feature = "cdc")]
-    if let Some(publication) = &settings.mirrored {
-        super::mirror::check_target(session, publication).await?;
+    if let Some(mirrored) = &settings.mirrored {
+        super::mirror::check_target(settings, mirrored).await?;
     }
     for table in &settings.tables {
         targets::find(session, table).await?;

@@ -151,7 +151,7 @@ pub(super) async fn check(
     match &settings.mirrored {
         _ if displaced.is_empty() => {}
         #[cfg(feature = "cdc")]
-        Some(publication) => super::mirror::keep_losses(&mut displaced, publication).await?,
+        Some(mirrored) => super::mirror::keep_losses(&mut displaced, settings, mirrored).await?,
         _ => displaced.retain(|old| {
             let mut named = settings.tables.iter().filter(|table| table.name == old.name);
             named.any(|table| table.schema.as_ref().is_none_or(|schema| *schema == old.schema))
@@ -160,8 +160,13 @@ pub(super) async fn check(
     if displaced.is_empty() {
         return Ok(());
     }
+    let copy = if settings.is_mirror() {
+        ". To copy it again, use pg-mirror's copy command or MirrorSink::copy_again"
+    } else {
+        ""
+    };
     Err(SinkError::lost(format!(
-        "{} after commit {} of {}, so the destination lacks the rows up to that commit",
+        "{} after commit {} of {}, so the destination lacks the rows up to that commit{copy}",
         displaced.iter().map(Displaced::describe).collect::<Vec<_>>().join(" and "),
         txn.txn_id,
         txn.client
@@ -178,5 +183,9 @@ pub(super) async fn prune(session: &Session, settings: &Settings, txn: &TxnConte
 
 pub(super) async fn forget(session: &Session, settings: &Settings, client: &ClientName) -> Result<(), Failure> {
     let sql = format!("DELETE FROM {} WHERE sink = $1", settings.own("staged"));
+    #[cfg(feature = "cdc")]
+    if let Some(mirrored) = &settings.mirrored {
+        or_empty(session.execute("remove the mirror's records", &sql, &[&mirrored.key(settings)]).await)?;
+    }
     or_empty(session.execute("remove the table records", &sql, &[&Kind::Tables.of(settings, client)]).await).map(drop)
 }

@@ -20,7 +20,7 @@ mod keyed;
 mod ledger;
 mod markers;
 #[cfg(feature = "cdc")]
-mod mirror;
+pub(crate) mod mirror;
 mod names;
 mod notes;
 mod order;
@@ -42,7 +42,7 @@ use ratified_runtime::{Capabilities, CheckpointHint, Decider, SinkError, TwoPhas
 pub use self::config::PostgresStep;
 pub(crate) use self::control::DDL_LOCK;
 #[cfg(feature = "cdc")]
-pub use self::mirror::{MirrorSink, MirrorWriter};
+pub use self::mirror::{Comparison, MirrorSink, MirrorWriter, Verification};
 pub use self::{
     committer::PostgresCommitter,
     config::{

@@ -26,7 +26,7 @@ use crate::{
 };
 
 const DEFAULT_PORT: u16 = 5432;
-const SERVER: &str = "SELECT pg_postmaster_start_time()::text, session_user::text";
+const SERVER: &str = "SELECT pg_postmaster_start_time()::text, session_user::text, pg_backend_pid()";
 
 impl Connection {
     /// Connects to the server of `control`. The driver has chosen it among the URL's hosts, and has already reported
@@ -40,7 +40,7 @@ impl Connection {
         for index in 0..config.get_hosts().len().max(config.get_hostaddrs().len()) {
             match Self::open_host(database, index, config.get_user().unwrap_or(role)).await {
                 Ok((connection, found)) if found == started => return Ok(connection),
-                Ok(_) => errors.push(disconnected("it reached a different server; use the primary's direct URL")),
+                Ok(_) => errors.push(disconnected("it reached a different server; use the server's direct URL")),
                 Err(error) => errors.push(error),
             }
         }
@@ -57,7 +57,7 @@ impl Connection {
         let opened = async { secure(socket.await.map_err(disconnected)?, database, host).await };
         let limit = config.get_connect_timeout().copied().unwrap_or(database.timeout);
         let (socket, certificate) = timeout(limit, opened).await.map_err(disconnected)??;
-        let mut connection = Self::new(socket, database.timeout, is_replicating);
+        let mut connection = Self::new(socket, database, is_replicating);
         connection.log_in(config, user, certificate.as_deref()).await.map_err(|error| {
             // Poolers use the SQLSTATE of a temporary error for this.
             if error.to_string().contains("unsupported startup parameter") {
@@ -65,14 +65,11 @@ impl Connection {
             }
             error
         })?;
-        // A lock wait must end before the client's timeout, so that the blocker can be named.
-        let ms = database.timeout.as_millis();
-        let setup = format!(
-            "{SESSION_SETTINGS}; SET wal_sender_timeout = {ms}; SET lock_timeout = {}; {SERVER}",
-            ms.div_ceil(2)
-        );
-        let started = connection.query_one(&setup).await?.get(0)?;
-        Ok((connection, started))
+        let setup = format!("{SESSION_SETTINGS}; SET wal_sender_timeout = {}; {SERVER}", database.timeout.as_millis());
+        let server = connection.query_one(&setup).await?;
+        connection.pid = server.get(2)?;
+        connection.limit_lock_waits().await?;
+        Ok((connection, server.get(0)?))
     }
 }
 

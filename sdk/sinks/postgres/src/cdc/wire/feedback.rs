@@ -11,26 +11,28 @@ use bytes::{BufMut as _, BytesMut};
 use postgres_protocol::message::frontend::CopyData;
 use tokio::{
     io::{AsyncWriteExt as _, WriteHalf},
-    sync::{Mutex, Notify},
+    sync::Mutex,
     task::JoinHandle,
     time::timeout,
 };
 
 use super::{Connection, Reader, Socket};
-use crate::cdc::Lsn;
+use crate::cdc::{Lsn, monitor::Signals};
 
 const PERIOD: Duration = Duration::from_secs(1);
 
 struct Sender {
     socket: WriteHalf<Box<dyn Socket>>,
     confirmed: Lsn,
+    signals: Arc<Signals>,
 }
 
 impl Sender {
     async fn send(&mut self) -> io::Result<()> {
         let (mut status, mut message) = (vec![b'r'], BytesMut::new());
-        // Written, flushed and applied.
-        status.extend([self.confirmed.0.to_be_bytes(); 3].as_flattened());
+        // Written, flushed and applied. A client without a flushed position is never a synchronous standby.
+        let flushed = if self.signals.abstains.load(Ordering::Relaxed) { 0 } else { self.confirmed.0 };
+        status.extend([self.confirmed.0, flushed, flushed].map(u64::to_be_bytes).as_flattened());
         status.put_i64(pg_walstream::system_time_to_postgres_timestamp(SystemTime::now()));
         // The requested keepalive carries the server's position, and shows that the connection works.
         status.put_u8(1);
@@ -46,15 +48,21 @@ pub(in crate::cdc) struct Feedback {
 }
 
 impl Feedback {
-    /// Takes a connection that has started replication. Closes it when `shutdown` is notified, since a server does not
+    /// Takes a connection that has started replication. Closes it when the server shuts down, since a server does not
     /// finish its shutdown while a client has unconfirmed WAL.
-    pub(in crate::cdc) fn start(connection: Connection, shutdown: Arc<Notify>) -> (Reader, Self) {
+    pub(in crate::cdc) fn start(connection: Connection, signals: Arc<Signals>) -> (Reader, Self) {
         connection.is_replicating.store(true, Ordering::Relaxed);
         let period = PERIOD.min(connection.timeout / 8);
-        let sender = Arc::new(Mutex::new(Sender { socket: connection.writer, confirmed: Lsn::default() }));
+        let sender = Arc::new(Mutex::new(Sender {
+            socket: connection.writer,
+            confirmed: Lsn::default(),
+            signals: signals.clone(),
+        }));
         let shared = sender.clone();
         let task = tokio::spawn(async move {
-            while timeout(period, shutdown.notified()).await.is_err() && shared.lock().await.send().await.is_ok() {}
+            while timeout(period, signals.shutdown.notified()).await.is_err()
+                && shared.lock().await.send().await.is_ok()
+            {}
             // The reader reports the closed connection.
             let _ = shared.lock().await.socket.shutdown().await;
         });

@@ -24,7 +24,10 @@ use tokio::{
 use tokio_postgres::error::SqlState;
 
 pub(super) use self::feedback::Feedback;
-use crate::database::of_state;
+use crate::{
+    Database,
+    database::{is_working, of_state},
+};
 
 const READ_BYTES: usize = 256 * 1024;
 /// The longest wait for data before a read returns to the job.
@@ -44,12 +47,18 @@ struct ServerError {
     text: String,
 }
 
-fn server_error(body: &[u8]) -> Cause {
+/// The severity, SQLSTATE and text of an error or a notice.
+fn fields(body: &[u8]) -> (String, SqlState, String) {
     let field = |code: u8| {
         body.split(|byte| *byte == 0).find_map(|field| field.strip_prefix(&[code])).map(String::from_utf8_lossy)
     };
     let state = SqlState::from_code(&field(b'C').unwrap_or_default());
     let text = b"MDHW".iter().filter_map(|code| field(*code)).collect::<Vec<_>>().join("; ");
+    (field(b'V').unwrap_or_default().into_owned(), state, text)
+}
+
+fn server_error(body: &[u8]) -> Cause {
+    let (_, state, text) = fields(body);
     // An invalidated slot stays invalid.
     let is_permanent = of_state(&state).is_none() || state == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
     let error = ServerError { state, text };
@@ -95,7 +104,13 @@ impl Reader {
             let body = self.buffer.split_to(length - HEADER_BYTES).freeze();
             match header.tag() {
                 backend::ERROR_RESPONSE_TAG => return Err(server_error(&body)),
-                backend::NOTICE_RESPONSE_TAG | backend::PARAMETER_STATUS_TAG => {}
+                backend::NOTICE_RESPONSE_TAG => {
+                    let (severity, state, warning) = fields(&body);
+                    if severity == "WARNING" {
+                        tracing::warn!(warning, sqlstate = state.code(), "the source sent a warning");
+                    }
+                }
+                backend::PARAMETER_STATUS_TAG => {}
                 tag => return Ok(Some((tag, body))),
             }
         }
@@ -154,18 +169,23 @@ impl TextRow {
 pub(super) struct Connection {
     pub(super) reader: Reader,
     writer: WriteHalf<Box<dyn Socket>>,
+    database: Database,
     timeout: Duration,
+    /// The server process.
+    pub(super) pid: i32,
     /// Shared with the socket below TLS, which then batches for longer.
     is_replicating: Arc<AtomicBool>,
 }
 
 impl Connection {
-    fn new(socket: Box<dyn Socket>, timeout: Duration, is_replicating: Arc<AtomicBool>) -> Self {
+    fn new(socket: Box<dyn Socket>, database: &Database, is_replicating: Arc<AtomicBool>) -> Self {
         let (socket, writer) = tokio::io::split(socket);
         Self {
             reader: Reader { socket, buffer: BytesMut::new(), heard_at: Instant::now() },
             writer,
-            timeout,
+            database: database.clone(),
+            timeout: database.timeout,
+            pid: 0,
             is_replicating,
         }
     }
@@ -185,6 +205,31 @@ impl Connection {
             }
             self.reader.fill(self.timeout).await?;
         }
+    }
+
+    /// Like [`Reader::fill`], but tolerates silence for as long as the server is working on the statement.
+    pub(super) async fn fill_patiently(&mut self, doing: &str) -> Result<usize, Cause> {
+        let received = self.reader.fill(Duration::MAX).await?;
+        if self.reader.heard_at.elapsed() <= self.timeout {
+            return Ok(received);
+        } else if is_working(&self.database, self.pid, doing).await {
+            self.reader.heard_at = Instant::now();
+        }
+        self.reader.fill(self.timeout).await
+    }
+
+    /// Runs a command that may wait for any time, also for locks. The caller watches the server.
+    pub(super) async fn query_without_limit(&mut self, sql: &str) -> Result<TextRow, Cause> {
+        self.query("SET lock_timeout = 0").await?;
+        self.timeout = Duration::MAX;
+        let row = self.query_one(sql).await?;
+        self.timeout = self.database.timeout;
+        self.limit_lock_waits().await.map(|()| row)
+    }
+
+    /// A lock wait must end before the client's timeout, so that the error tells the cause.
+    async fn limit_lock_waits(&mut self) -> Result<(), Cause> {
+        self.query(&format!("SET lock_timeout = {}", self.timeout.as_millis().div_ceil(2))).await.map(drop)
     }
 
     /// Sends a statement without waiting for its result.

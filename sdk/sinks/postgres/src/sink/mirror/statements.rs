@@ -16,11 +16,16 @@ pub(super) struct Layout<'a> {
     pub(super) key: Vec<&'a Column>,
     /// Columns that the source does not supply.
     pub(super) extra: Vec<&'a Column>,
+    /// Gives the condition for the rows that changes may touch, with a prefix for its columns.
+    pub(super) outside_copy: &'a dyn Fn(&str) -> Option<String>,
 }
 
 #[derive(Default)]
 pub(super) struct Statements {
     pub(super) copy: String,
+    /// Like `copy`, for the rows of the stream.
+    pub(super) insert: String,
+    pub(super) truncate: String,
     pub(super) delete: String,
     /// Updates rows that keep their key. Absent if the order of rows could violate another unique index, or a column
     /// cannot be updated.
@@ -30,14 +35,24 @@ pub(super) struct Statements {
 }
 
 impl Layout<'_> {
-    fn copy(&self) -> String {
+    fn condition(&self, keyword: &str, prefix: &str) -> String {
+        (self.outside_copy)(prefix).map(|condition| format!(" {keyword} {condition}")).unwrap_or_default()
+    }
+
+    fn without_key(&self) -> Statements {
         let columns = if self.filled.is_empty() { String::new() } else { format!("({})", self.table.column_list()) };
-        format!("COPY {} {columns} FROM STDIN", self.table)
+        let (copy, condition) = (format!("COPY {} {columns} FROM STDIN", self.table), self.condition("WHERE", ""));
+        // TRUNCATE would block readers until the transaction commits.
+        let truncate = format!("DELETE FROM {}{condition}", self.own_rows);
+        Statements { insert: format!("{copy}{condition}"), copy, truncate, ..Statements::default() }
     }
 
     pub(super) fn by_key(&self, index: &Index, is_only_index: bool) -> Statements {
-        let Self { table, own_rows, filled, key, extra } = self;
-        let (keys, matches) = (batch(key.iter().map(|column| column.cast_type.as_str())), index.matches(key));
+        let Self { table, own_rows, filled, key, extra, .. } = self;
+        let (keys, matches) = (
+            batch(key.iter().map(|column| column.cast_type.as_str())),
+            index.matches(key) + &self.condition("AND", "t."),
+        );
         let rows = batch(key.iter().chain(filled).map(|column| column.cast_type.as_str()).chain(["text"]));
         let (first, mask) = (key.len(), key.len() + filled.len());
         let new_value = |(at, column): (usize, &&Column)| {
@@ -58,7 +73,6 @@ impl Layout<'_> {
         let returned = list(filled.iter().enumerate().map(new_value).chain(kept));
         let columns = list(filled.iter().chain(extra).map(|column| column.quoted()));
         Statements {
-            copy: self.copy(),
             delete: format!("DELETE FROM {own_rows} t USING {keys} WHERE {matches}"),
             update: can_update.then(|| format!("UPDATE {own_rows} t SET {assignments} FROM {rows} WHERE {matches}")),
             // The count makes the delete finish before the first insert.
@@ -67,6 +81,7 @@ impl Layout<'_> {
                  INSERT INTO {table} ({columns}) OVERRIDING SYSTEM VALUE \
                  SELECT * FROM moved WHERE (SELECT count(*) FROM moved) > 0"
             )),
+            ..self.without_key()
         }
     }
 
@@ -82,8 +97,9 @@ impl Layout<'_> {
                  SELECT s.tableoid AS part, s.ctid AS place, w.copies, row_number() OVER (PARTITION BY w.n) AS copy \
                  FROM {own_rows} s JOIN (SELECT ROW({sent})::text AS image, count(*) AS copies, min(n) AS n \
                                          FROM {rows} GROUP BY 1) w ON w.image = ROW({stored})::text\
-             ) m WHERE m.copy <= m.copies AND t.ctid = m.place AND t.tableoid = m.part"
+             ) m WHERE m.copy <= m.copies AND t.ctid = m.place AND t.tableoid = m.part{}",
+            self.condition("AND", "t.")
         );
-        Statements { copy: self.copy(), delete, ..Statements::default() }
+        Statements { delete, ..self.without_key() }
     }
 }

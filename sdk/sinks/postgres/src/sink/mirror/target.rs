@@ -1,15 +1,14 @@
 //! Compares the target database as a whole with the publication.
 
+use std::sync::Arc;
+
 use ratified_runtime::SinkError;
 
-use super::{plan::own_rows, source_error};
+use super::{Mirrored, Notes, connect_aside, migrate::Migrator, source_error};
 use crate::{
     cdc::Publication,
-    database::{Session, qualified},
-    sink::{
-        identity::{Displaced, FilledTables},
-        table::Table,
-    },
+    database::Session,
+    sink::{config::Settings, identity::Displaced},
 };
 
 pub(super) async fn check_not_source(session: &Session, publication: &Publication) -> Result<(), SinkError> {
@@ -19,30 +18,31 @@ pub(super) async fn check_not_source(session: &Session, publication: &Publicatio
     Ok(())
 }
 
-/// Checks that the database is another one than the source, and has every published table.
-pub(in crate::sink) async fn check_target(session: &Session, publication: &Publication) -> Result<(), SinkError> {
-    check_not_source(session, publication).await?;
-    for (schema, name) in publication.table_names().await.map_err(source_error)? {
-        own_rows(session, &Table::named(Some(&schema), &name)).await?;
-    }
-    Ok(())
+/// Checks that the database is another one than the source, and has every published table or may get it.
+pub(in crate::sink) async fn check_target(settings: &Settings, mirrored: &Mirrored) -> Result<(), SinkError> {
+    let session = connect_aside(settings).await?;
+    check_not_source(&session, &mirrored.publication).await?;
+    let catalog = Arc::new(mirrored.publication.catalog().await.map_err(source_error)?);
+    Migrator::new(Arc::new(settings.clone()), mirrored).check_start(&session, catalog).await.map(drop)
 }
 
-pub(super) async fn filled_tables(session: &Session, publication: &Publication) -> Result<FilledTables, SinkError> {
-    let published = publication.table_names().await.map_err(source_error)?;
-    let names: Vec<_> = published.iter().map(|(schema, name)| qualified(Some(schema), name)).collect();
-    FilledTables::among(session, &names).await
-}
-
-/// Drops the tables whose change repeats one in the source: the old name is no longer published, or the new one is.
+/// Drops the tables that will be copied again, and those whose change repeats one in the source: the old name is no
+/// longer published, or the new one is.
 pub(in crate::sink) async fn keep_losses(
     displaced: &mut Vec<Displaced>,
-    publication: &Publication,
+    settings: &Settings,
+    mirrored: &Mirrored,
 ) -> Result<(), SinkError> {
-    let published = publication.table_names().await.map_err(source_error)?;
+    let catalog = mirrored.publication.catalog().await.map_err(source_error)?;
+    let (history, requests) = Notes::new(Arc::new(settings.clone()), mirrored).load().await.map_err(source_error)?;
+    let find = |schema: &str, name: &str| catalog.published().find(|table| table.key() == (schema, name));
     displaced.retain(|old| {
-        published.iter().any(|(schema, name)| (schema, name) == (&old.schema, &old.name))
-            && old.renamed_to.as_ref().is_none_or(|new| !published.contains(new))
+        let Some(table) = find(&old.schema, &old.name) else { return false };
+        let is_new =
+            history.as_ref().is_some_and(|history| history.table(table.oid).is_none_or(|was| !was.is_published()));
+        !is_new
+            && requests.iter().all(|request| request.table != table.oid)
+            && old.renamed_to.as_ref().is_none_or(|(schema, name)| find(schema, name).is_none())
     });
     Ok(())
 }

@@ -1,6 +1,10 @@
 //! Writes a mirror's changes to one transaction: the snapshot by COPY, and the stream in windows of net changes.
 
-use std::{collections::HashMap, fmt, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    fmt,
+    sync::Arc,
+};
 
 use async_trait::async_trait;
 use ratified_runtime::{
@@ -9,12 +13,10 @@ use ratified_runtime::{
 };
 use tokio_postgres::error::SqlState;
 
-use super::{
-    plan::{Plan, Planner, is_same_table},
-    source_error, target,
-};
+use super::{SETTINGS, migrate::Migrator, plan::Plan, source_error, target};
 use crate::{
-    cdc::{Change, Operation, TableSchema},
+    cdc::{Change, Operation, TableSchema, migration::Migration},
+    database::Failure,
     sink::{
         PostgresHandle, commit,
         connect::{WRITER, connect},
@@ -29,16 +31,11 @@ use crate::{
 /// The estimated memory of buffered changes at which they are applied.
 const WINDOW_BYTES: usize = 8 * 1024 * 1024;
 
-/// The source's text formats, and plans that look up a batch by index unless it covers much of the table.
-const SETTINGS: &str = "SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = postgres; SET LOCAL TimeZone = UTC; \
-     SET LOCAL extra_float_digits = 3; SET LOCAL lc_monetary = 'C'; SET LOCAL xmloption = content; \
-     SET LOCAL array_nulls = on; SET LOCAL search_path = pg_catalog; SET LOCAL plan_cache_mode = force_custom_plan; \
-     SET LOCAL random_page_cost = 0.1; SET LOCAL work_mem = '32MB'";
 const AS_REPLICA: &str = "SET LOCAL session_replication_role = replica";
 
 /// The writer of a [`MirrorSink`](super::MirrorSink).
 pub struct MirrorWriter {
-    planner: Arc<Planner>,
+    migrator: Arc<Migrator>,
     filled: FilledTables,
     idle: Option<Box<Connection>>,
     current: Current<Box<Connection>, ()>,
@@ -48,25 +45,31 @@ pub struct MirrorWriter {
 
 impl fmt::Debug for MirrorWriter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MirrorWriter").field("database", &self.planner.settings.database).finish_non_exhaustive()
+        f.debug_struct("MirrorWriter").field("database", &self.migrator.settings.database).finish_non_exhaustive()
     }
 }
 
 impl MirrorWriter {
-    pub(super) async fn open(planner: Planner) -> Result<Self, SinkError> {
-        let planner = Arc::new(planner);
-        let mut connection = Connection::open(planner.clone()).await?;
+    pub(super) async fn open(migrator: Migrator) -> Result<Self, SinkError> {
+        let migrator = Arc::new(migrator);
+        let connection = Connection::open(migrator.clone()).await?;
         let session = &connection.line.connected.session;
-        target::check_not_source(session, &planner.publication).await?;
-        control::ensure(session, &planner.settings).await?;
-        let filled = target::filled_tables(session, &planner.publication).await?;
+        target::check_not_source(session, &migrator.mirrored.publication).await?;
+        control::ensure(session, &migrator.settings).await?;
+        let catalog = Arc::new(migrator.mirrored.publication.catalog().await.map_err(source_error)?);
+        let filled =
+            FilledTables::among(session, &catalog.published().map(|table| table.quoted()).collect::<Vec<_>>()).await?;
         // After the first commit, a backlog may have to reach the target before the target can match the source.
-        let marker = format!("SELECT FROM {} WHERE sink = $1 LIMIT 1", planner.settings.own("marker"));
-        if session.query_opt("find a commit marker", &marker, &[&planner.settings.sink.as_str()]).await?.is_none() {
-            connection.plans = planner.plan_all(session).await?;
+        let marker = format!("SELECT FROM {} WHERE sink = $1 LIMIT 1", migrator.settings.own("marker"));
+        let is_first =
+            session.query_opt("find a commit marker", &marker, &[&migrator.settings.sink.as_str()]).await?.is_none();
+        if is_first && migrator.check_start(session, catalog.clone()).await? {
+            for table in catalog.published() {
+                Plan::new(&migrator, session, &Arc::new(TableSchema::of(table, &catalog))).await?;
+            }
         }
         Ok(Self {
-            planner,
+            migrator,
             filled,
             idle: Some(connection),
             current: Current::default(),
@@ -89,11 +92,12 @@ impl SinkWriter for MirrorWriter {
         self.current.clear();
         let connection = match self.idle.take().filter(|connection| connection.line.is_idle()) {
             Some(connection) => connection,
-            None => Connection::open(self.planner.clone()).await?,
+            None => Connection::open(self.migrator.clone()).await?,
         };
-        let settings = &self.planner.settings;
+        let settings = &self.migrator.settings;
         connection.line.await_commit(settings, txn, self.last_staged).await?;
         let handle = connection.line.begin(settings, txn).await?;
+        connection.line.session().allow_slow_calls(&settings.database).await.map_err(Failure::into_determinate)?;
         self.current.begin(txn, connection);
         Ok(handle)
     }
@@ -131,7 +135,7 @@ impl SinkWriter for MirrorWriter {
     }
 
     async fn decide(&mut self, txn: &TxnContext, _: &PostgresHandle) -> Result<(), SinkError> {
-        let settings = &self.planner.settings;
+        let settings = &self.migrator.settings;
         let is_marked = matches!(self.current.take(txn)?, Stage::Prepared(())) && settings.is_direct;
         let connection = self.idle.take().filter(|_| is_marked).ok_or_else(|| direct::not_marked(txn))?;
         direct::decide(connection.line.session(), settings).await?;
@@ -145,7 +149,7 @@ impl SinkWriter for MirrorWriter {
 }
 
 struct Connection {
-    planner: Arc<Planner>,
+    migrator: Arc<Migrator>,
     line: Line,
     plans: Vec<Plan>,
     /// The index of each plan, by the address of the version that it holds.
@@ -154,7 +158,10 @@ struct Connection {
     /// The plan whose snapshot is being copied.
     copying: Option<usize>,
     snapshot_rows: Vec<u8>,
-    has_begun_snapshot: bool,
+    /// The last migration that was applied.
+    migration: Option<Arc<Migration>>,
+    /// The quoted names of the tables that have received rows.
+    used: BTreeSet<String>,
 }
 
 fn address(version: &Arc<TableSchema>) -> usize {
@@ -162,10 +169,10 @@ fn address(version: &Arc<TableSchema>) -> usize {
 }
 
 impl Connection {
-    async fn open(planner: Arc<Planner>) -> Result<Box<Self>, SinkError> {
-        let mut connected = connect(&planner.settings, WRITER).await?;
-        if !planner.settings.is_direct {
-            connected.require_prepared(&planner.settings).await?;
+    async fn open(migrator: Arc<Migrator>) -> Result<Box<Self>, SinkError> {
+        let mut connected = connect(&migrator.settings, WRITER).await?;
+        if !migrator.settings.is_direct {
+            connected.require_prepared(&migrator.settings).await?;
         }
         connected.session.extend_prelude(SETTINGS);
         match connected.session.run("set up the session", AS_REPLICA).await {
@@ -175,77 +182,63 @@ impl Connection {
             Err(failure) => return Err(failure.into()),
         }
         let line = Line::new(connected);
-        let (plans, by_version, window_bytes, copying, snapshot_rows, has_begun_snapshot) = Default::default();
-        Ok(Box::new(Self {
-            planner,
-            line,
-            plans,
-            by_version,
-            window_bytes,
-            copying,
-            snapshot_rows,
-            has_begun_snapshot,
-        }))
+        let (plans, by_version, window_bytes, copying, snapshot_rows, migration, used) = Default::default();
+        Ok(Box::new(Self { migrator, line, plans, by_version, window_bytes, copying, snapshot_rows, migration, used }))
     }
 
     async fn write(&mut self, changes: &[Change]) -> Result<(), SinkError> {
         for change in changes {
-            let snapshot_row = change.after().filter(|_| change.operation() == Operation::Snapshot);
-            if snapshot_row.is_some() && !self.has_begun_snapshot {
-                self.begin_snapshot().await?;
-            }
-            let is_alter = change.operation() == Operation::Alter;
             let index = match self.by_version.get(&address(change.table())) {
-                Some(index) if !is_alter => *index,
-                _ => self.adopt(change.table(), is_alter).await?,
+                Some(index) => *index,
+                None => match Box::pin(self.adopt(change)).await? {
+                    Some(index) => index,
+                    None => continue,
+                },
             };
+            let snapshot_row = change.after().filter(|_| change.operation() == Operation::Snapshot);
             let copying = snapshot_row.map(|_| index);
             if self.copying != copying || self.window_bytes >= WINDOW_BYTES {
                 self.flush().await?;
                 self.copying = copying;
             }
-            let plan = self.plans.get_mut(index).ok_or_else(|| SinkError::unusable("a mirrored table has no plan"))?;
-            plan.is_used = true;
             let Some(row) = snapshot_row else {
-                self.window_bytes += plan.add(change)?;
+                let plan =
+                    self.plans.get_mut(index).ok_or_else(|| SinkError::unusable("a mirrored table has no plan"))?;
+                self.window_bytes += plan.add(change);
                 continue;
             };
-            plan.append(row, &mut self.snapshot_rows);
+            self.snapshot_rows.extend_from_slice(row.copy_text());
             self.snapshot_rows.push(b'\n');
-            if self.snapshot_rows.len() >= self.planner.settings.buffer_bytes {
-                self.line.send(&plan.statements.copy, std::mem::take(&mut self.snapshot_rows).into()).await?;
+            if self.snapshot_rows.len() >= self.migrator.settings.buffer_bytes {
+                self.send_snapshot(false).await?;
             }
         }
         Ok(())
     }
 
-    /// Checks all published tables, including those that are empty in the source.
-    async fn begin_snapshot(&mut self) -> Result<(), SinkError> {
-        for version in self.planner.publication.tables().await.map_err(source_error)? {
-            self.adopt(&version, false).await?;
+    /// Applies the change's migration, and returns the index of the plan for its version, if it has rows to write.
+    async fn adopt(&mut self, change: &Change) -> Result<Option<usize>, SinkError> {
+        let version = change.table();
+        if let Some(migration) =
+            version.migration.as_ref().filter(|new| self.migration.as_ref().is_none_or(|old| !Arc::ptr_eq(old, new)))
+        {
+            self.flush().await?;
+            self.line.close_statements();
+            (self.plans, self.by_version) = Default::default();
+            self.used.extend(self.migrator.apply(self.line.session(), migration).await?);
+            self.migration = Some(migration.clone());
         }
-        for plan in &self.plans {
-            plan.check_empty(self.line.session()).await?;
+        if change.operation() == Operation::Alter {
+            return Ok(None);
         }
-        self.has_begun_snapshot = true;
-        Ok(())
-    }
-
-    /// Returns the index of the plan for this version, which replaces the table's previous plan.
-    async fn adopt(&mut self, version: &Arc<TableSchema>, is_alter: bool) -> Result<usize, SinkError> {
-        let index =
-            self.plans.iter().position(|plan| is_same_table(&plan.version, version)).unwrap_or(self.plans.len());
+        let index = self.plans.iter().position(|plan| plan.version.oid == version.oid).unwrap_or(self.plans.len());
         self.by_version.retain(|_, plan| *plan != index);
         match self.plans.get_mut(index) {
-            Some(plan) if plan.version == *version && !is_alter => plan.version = version.clone(),
+            Some(plan) if plan.version == *version => plan.version = version.clone(),
             _ => {
                 self.flush().await?;
-                let (planner, session) = (&self.planner, self.line.session());
-                let plan = if is_alter {
-                    planner.alter(session, version).await?
-                } else {
-                    planner.plan(session, version).await?
-                };
+                let plan = Plan::new(&self.migrator, self.line.session(), version).await?;
+                self.used.insert(plan.table.quoted());
                 match self.plans.get_mut(index) {
                     Some(previous) => *previous = plan,
                     None => self.plans.push(plan),
@@ -253,28 +246,35 @@ impl Connection {
             }
         }
         self.by_version.insert(address(version), index);
-        Ok(index)
+        Ok(Some(index))
+    }
+
+    async fn send_snapshot(&mut self, is_last: bool) -> Result<(), SinkError> {
+        let Some(plan) = self.copying.and_then(|index| self.plans.get(index)) else { return Ok(()) };
+        let capacity = if is_last { 0 } else { self.snapshot_rows.capacity() };
+        let rows = std::mem::replace(&mut self.snapshot_rows, Vec::with_capacity(capacity));
+        let mut sent = self.line.send(&plan.statements.copy, rows.into()).await;
+        if is_last && sent.is_ok() {
+            sent = self.line.finish().await.map(drop);
+        }
+        let Err(failure) = sent else { return Ok(()) };
+        Err(plan.explain(&self.migrator, failure).await)
     }
 
     async fn flush(&mut self) -> Result<(), SinkError> {
-        if let Some(plan) = self.copying.take().and_then(|index| self.plans.get(index)) {
-            self.line.send(&plan.statements.copy, std::mem::take(&mut self.snapshot_rows).into()).await?;
-            self.line.finish().await?;
-        }
+        self.send_snapshot(true).await?;
         for plan in &mut self.plans {
-            plan.flush(&mut self.line, &self.planner.settings).await?;
+            plan.flush(&mut self.line, &self.migrator).await?;
         }
-        self.window_bytes = 0;
+        (self.copying, self.window_bytes) = (None, 0);
         Ok(())
     }
 
     async fn prepare(&mut self, txn: &TxnContext, filled: &mut FilledTables) -> Result<(), SinkError> {
         self.flush().await?;
-        for plan in self.plans.iter().filter(|plan| plan.is_used) {
-            filled.add(&plan.table.quoted());
-        }
+        std::mem::take(&mut self.used).iter().for_each(|table| filled.add(table));
         self.line.close_statements();
-        let (connected, settings) = (&self.line.connected, &self.planner.settings);
+        let (connected, settings) = (&self.line.connected, &self.migrator.settings);
         if settings.is_direct {
             return direct::mark(connected, settings, txn, filled, SinkError::from).await;
         }

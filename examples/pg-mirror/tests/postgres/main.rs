@@ -1,5 +1,7 @@
 //! The example programs, run as a user runs them.
-#![allow(clippy::unwrap_used, reason = "test code")]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "test code")]
+
+mod generated;
 
 use std::{
     fs::{self, File},

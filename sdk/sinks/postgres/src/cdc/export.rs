@@ -1,0 +1,67 @@
+//! The source's side of a verification.
+
+use std::collections::HashMap;
+
+use ratified_runtime::Cause;
+use tokio_postgres::types::Type;
+
+use super::{
+    Publication,
+    catalog::Catalog,
+    monitor,
+    publication::{Control, filters_query, query_json},
+};
+use crate::database::{Failure, Session, identifier, literal};
+
+const DOING: &str = "read a snapshot of the source";
+/// The messages that are examined for a stopped job's backlog.
+const PEEKED: u32 = 1000;
+
+/// A connection that reads the published tables as of one moment.
+pub(crate) struct Inspection {
+    control: Control,
+    slot: String,
+}
+
+impl Inspection {
+    pub(crate) async fn open(publication: &Publication, slot: &str) -> Result<Self, Cause> {
+        Ok(Self { control: Control::open(publication).await?, slot: slot.to_owned() })
+    }
+
+    pub(crate) fn session(&self) -> &Session {
+        &self.control.session
+    }
+
+    pub(crate) async fn is_job_running(&self) -> Result<bool, Cause> {
+        let name = literal(&monitor::application(&self.slot));
+        let sessions =
+            format!("SELECT FROM pg_stat_activity WHERE application_name = {name} AND datname = current_database()");
+        self.control.is_true(&format!("EXISTS ({sessions})")).await
+    }
+
+    /// Whether the slot of a stopped job may hold changes of rows.
+    pub(crate) async fn has_backlog(&self) -> Result<bool, Cause> {
+        let sql = format!(
+            "SELECT (count(*) >= {PEEKED} OR bool_or(chr(get_byte(data, 0)) IN ('I', 'U', 'D', 'T')) IS TRUE)::text \
+             FROM pg_logical_slot_peek_binary_changes($1, NULL, {PEEKED}, 'proto_version', '1', 'publication_names', $2)"
+        );
+        let publication = identifier(&self.control.publication.name);
+        Ok(query_json(self.session(), &sql, &[(&self.slot, Type::NAME), (&publication, Type::TEXT)]).await?
+            == Some(true))
+    }
+
+    /// Begins the transaction, with an exported snapshot or a new one. Returns the definitions and the row filters.
+    pub(crate) async fn begin(&self, exported: Option<&str>) -> Result<(Catalog, HashMap<u32, String>), Cause> {
+        let import = exported.map(|name| format!("SET TRANSACTION SNAPSHOT {}", literal(name))).unwrap_or_default();
+        let begin = format!("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ; {import}");
+        self.session().run(DOING, &begin).await.map_err(Failure::into_cause)?;
+        let catalog = self.control.catalog().await?;
+        let filtered: Vec<_> = catalog.published().filter(|table| table.has_filter).map(|table| table.oid).collect();
+        if filtered.is_empty() {
+            return Ok((catalog, HashMap::new()));
+        }
+        let query = filters_query(&self.control.publication, &filtered);
+        let sql = format!("SELECT json_object_agg(id, filter)::text FROM ({query}) AS filters (id, filter)");
+        Ok((catalog, query_json(self.session(), &sql, &[]).await?.unwrap_or_default()))
+    }
+}

@@ -1,0 +1,216 @@
+//! Prepares the commit that takes a job past DDL, and that copies the tables whose contents are not proven.
+//!
+//! DDL has no place in the stream, so all transactions from the position to a moment after the DDL form one span. A
+//! job does not checkpoint inside it. Copied rows come first, which releases the source's locks early.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use ratified_runtime::Cause;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    Lsn,
+    catalog::Catalog,
+    checks,
+    known::Digest,
+    mark::Reading,
+    migration::{Migration, Scope},
+    publication::Control,
+    review::{Baseline, Finding, Kind, Review},
+    settings::Settings,
+    snapshot::{Frozen, Snapshot},
+    tokens,
+};
+use crate::sink::mirror::Request;
+
+const SETTLE_POLL: Duration = Duration::from_millis(50);
+/// After this many changes of the catalog during the preparation, a snapshot fixes the span's end.
+const SETTLE_ATTEMPTS: u32 = 3;
+/// Separates the indexes of copied rows from those of a snapshot that ended at the same LSN.
+const FIRST_INDEX: u64 = 1 << 48;
+
+/// Tables that must be copied although the catalog does not show it, with the reasons. An OID that is not published
+/// only forces a snapshot.
+pub(super) type Doubts = BTreeMap<u32, String>;
+
+/// The stream has shown something that the span did not provide for, and must be read again.
+#[derive(Debug, thiserror::Error)]
+#[error("{}; reading again from the last checkpoint", .0.values().cloned().collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>().join("; "))]
+pub(super) struct Redo(pub(super) Doubts);
+
+impl Redo {
+    pub(super) fn of(oids: impl IntoIterator<Item = u32>, reason: &str) -> Cause {
+        Cause::temporary(Self(oids.into_iter().map(|oid| (oid, reason.to_owned())).collect()))
+    }
+}
+
+pub(super) struct Span {
+    pub(super) baseline: Baseline,
+    pub(super) catalog: Arc<Catalog>,
+    /// The span has the transactions before `reading.flushed`.
+    pub(super) reading: Reading,
+    /// The reading is that of a snapshot, and so sees all those transactions.
+    pub(super) is_exact: bool,
+    pub(super) scopes: BTreeMap<u32, Scope>,
+    /// The tables whose new files a truncation may still explain.
+    pub(super) suspects: BTreeSet<u32>,
+    pub(super) migration: Option<Arc<Migration>>,
+}
+
+impl Span {
+    pub(super) fn end(&self) -> Lsn {
+        self.reading.flushed
+    }
+
+    pub(super) fn is_copied(&self, oid: u32) -> bool {
+        self.scopes.get(&oid) == Some(&Scope::Whole)
+    }
+
+    /// Whether the stream is needless, and possibly unreadable because the publication was recreated.
+    pub(super) fn skips_stream(&self) -> bool {
+        self.is_exact && self.catalog.published().all(|table| self.is_copied(table.oid))
+    }
+}
+
+pub(super) struct Repair {
+    pub(super) settings: Settings,
+    pub(super) baseline: Baseline,
+    pub(super) start: Lsn,
+    pub(super) doubts: Doubts,
+    pub(super) requests: Vec<Request>,
+}
+
+impl Repair {
+    pub(super) async fn prepare(mut self) -> Result<(Span, Option<Box<Snapshot>>), Cause> {
+        let mut control = Control::open(&self.settings.publication).await?.for_mirror(self.settings.feeds_mirror());
+        let requested = self.requests.iter().map(|request| (request.table, request.reason.clone()));
+        self.doubts.extend(requested.collect::<Vec<_>>());
+        for _ in 0..SETTLE_ATTEMPTS {
+            let catalog = Arc::new(control.catalog().await?);
+            let (mut span, _) = self.examine(&control, catalog, None).await?;
+            if !self.doubts.is_empty() || span.scopes.values().any(|scope| *scope != Scope::New) {
+                break;
+            }
+            if let Some(reading) = settled(&control, &span.catalog.reading).await? {
+                span.reading = reading;
+                return Ok((self.with_migration(&control, span, None).await?, None));
+            }
+        }
+        loop {
+            if let Some(prepared) = self.with_snapshot(&mut control).await? {
+                return Ok(prepared);
+            }
+            tracing::info!("the source was altered while a snapshot was starting; trying again");
+        }
+    }
+
+    async fn with_snapshot(&self, control: &mut Control) -> Result<Option<(Span, Option<Box<Snapshot>>)>, Cause> {
+        control.require_slots(1).await?;
+        let Some(mut frozen) = Frozen::begin(&self.settings, control).await? else { return Ok(None) };
+        let (span, findings) = self.examine(control, frozen.catalog.clone(), Some(frozen.reading.clone())).await?;
+        if !frozen.lock(&self.settings, control, &span.scopes).await? {
+            return Ok(None);
+        }
+        for reason in findings.iter().map(|finding| &finding.text).collect::<BTreeSet<_>>() {
+            tracing::info!(reason, "taking a snapshot of the source");
+        }
+        let is_exported = self.requests.iter().any(Request::is_verification);
+        let exported = if is_exported { Some(frozen.export().await?) } else { None };
+        let span = self.with_migration(control, span, exported).await?;
+        // The copied rows precede the span's transactions, and must sort before them.
+        let place = (Lsn(self.start.0.saturating_sub(1)), FIRST_INDEX);
+        let snapshot =
+            Snapshot::start(&self.settings, frozen, control, &span.scopes, span.migration.clone(), place).await?;
+        Ok(Some((span, Some(snapshot))))
+    }
+
+    async fn examine(
+        &self,
+        control: &Control,
+        catalog: Arc<Catalog>,
+        frozen: Option<Reading>,
+    ) -> Result<(Span, Vec<Finding>), Cause> {
+        let review = Review { baseline: &self.baseline, catalog: &catalog, can_copy: true };
+        let mut findings = findings(control, &self.settings, &review).await?;
+        if !self.settings.feeds_mirror() {
+            tokens::require_accepted(&self.settings, findings.iter().filter(|finding| finding.kind == Kind::Removed))?;
+        } else if frozen.is_some() {
+            // With a snapshot at hand, a copy costs less than reading the span twice.
+            findings
+                .iter_mut()
+                .filter(|finding| finding.kind == Kind::NewFile)
+                .for_each(|finding| finding.kind = Kind::Gap);
+        }
+        let doubts = self.doubts.iter().map(|(oid, reason)| (if *oid == 0 { u32::MAX } else { *oid }, reason));
+        findings.extend(doubts.map(|(oid, reason)| Finding::gap(oid, reason.clone(), Digest::default())));
+        let scopes = review.scopes(&findings, self.settings.allow_removed_tables);
+        let suspects =
+            findings.iter().filter(|finding| finding.kind == Kind::NewFile).map(|finding| finding.oid).collect();
+        let (is_exact, reading) = (frozen.is_some(), frozen.unwrap_or_else(|| catalog.reading.clone()));
+        let span =
+            Span { baseline: self.baseline.clone(), catalog, reading, is_exact, scopes, suspects, migration: None };
+        Ok((span, findings))
+    }
+
+    async fn with_migration(&self, control: &Control, mut span: Span, exported: Option<String>) -> Result<Span, Cause> {
+        let Some(previous) = self.baseline.history.clone() else { return Ok(span) };
+        let mut dropped = BTreeSet::new();
+        for old in previous.tables.iter().filter(|old| span.catalog.table(old.oid).is_none()) {
+            if control.is_true(&format!("NOT EXISTS (SELECT FROM pg_class WHERE oid = {})", old.oid)).await? {
+                dropped.insert(old.oid);
+            }
+        }
+        span.migration = Some(Arc::new(Migration {
+            token: tokens::removed_from_mirror(&self.settings, &self.baseline, &span.catalog).map(|stop| stop.token),
+            previous,
+            current: span.catalog.clone(),
+            is_first: false,
+            replaced: span.scopes.clone(),
+            dropped,
+            keeps_removed: self.settings.allow_removed_tables,
+            requests: self.requests.iter().map(|request| request.id).collect(),
+            exported,
+        }));
+        Ok(span)
+    }
+}
+
+/// The findings of a review that no proof and no option dismisses.
+pub(super) async fn findings(
+    control: &Control,
+    settings: &Settings,
+    review: &Review<'_>,
+) -> Result<Vec<Finding>, Cause> {
+    checks::check_tables(review.catalog, settings).map_err(Cause::new)?;
+    let mut findings = Vec::new();
+    for finding in review.findings(&settings.publication.name) {
+        let is_dismissed = match &finding.proof {
+            Some(proof) => match control.is_true(proof).await {
+                // The role may lack SELECT, or the table may be gone by now.
+                Err(error) if !error.is_temporary() => false,
+                holds => holds?,
+            },
+            None => finding.kind == Kind::Removed && settings.allow_removed_tables,
+        };
+        findings.extend((!is_dismissed).then_some(finding));
+    }
+    Ok(findings)
+}
+
+/// Waits until all DDL that a reading has seen is flushed. Returns `None` if more DDL comes first.
+async fn settled(control: &Control, first: &Reading) -> Result<Option<Reading>, Cause> {
+    let deadline = Instant::now() + control.server.async_commit_delay();
+    loop {
+        let (is_late, reading) = (Instant::now() >= deadline, control.reading().await?);
+        if reading.fingerprint != first.fingerprint {
+            return Ok(None);
+        } else if is_late || reading.flushed >= first.inserted {
+            return Ok(Some(reading));
+        }
+        sleep(SETTLE_POLL).await;
+    }
+}

@@ -1,0 +1,324 @@
+//! Finds the tables whose rows may have changed without row events.
+//!
+//! A difference between a position and the catalog is a finding unless the catalog proves that no value changed.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{
+    catalog::{Catalog, Table},
+    known::{Digest, EXPLAINED, Known, KnownTable, UNEXPLAINED, digest},
+    mark::Mark,
+    migration::{Scope, widens, within},
+};
+
+/// The rows that are searched for one that a rewrite would have replaced.
+const SAMPLE_ROWS: u32 = 10_000;
+
+/// What is known about the publication at a position.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Baseline {
+    pub(super) known: Known,
+    /// Positions of 0.2.0 have none.
+    pub(super) mark: Option<Mark>,
+    /// The full definitions, which only a mirror keeps.
+    pub(super) history: Option<Arc<Catalog>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// The stream lacks rows or values.
+    Gap,
+    /// The table has a new file, which a truncation in the stream may still explain.
+    NewFile,
+    Removed,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Finding {
+    pub(super) kind: Kind,
+    /// Zero stands for all tables.
+    pub(super) oid: u32,
+    pub(super) text: String,
+    /// No later event has the same digest, so that a token accepts one event only.
+    pub(super) event: Digest,
+    /// An SQL condition that proves the change harmless.
+    pub(super) proof: Option<String>,
+}
+
+impl Finding {
+    pub(super) fn gap(oid: u32, text: String, event: Digest) -> Self {
+        Self { kind: Kind::Gap, oid, text, event, proof: None }
+    }
+
+    pub(super) fn new_file(table: &Table) -> Self {
+        let how = if table.is_published() { "rewritten" } else { "truncated or rewritten as a single partition" };
+        Self::gap(table.oid, format!("table {table} was {how}"), digest(&(table.oid, table.file)))
+    }
+}
+
+pub(super) struct Review<'a> {
+    pub(super) baseline: &'a Baseline,
+    pub(super) catalog: &'a Catalog,
+    /// A finding costs a copy instead of a stop, so only proofs dismiss it.
+    pub(super) can_copy: bool,
+}
+
+impl Review<'_> {
+    pub(super) fn findings(&self, publication: &str) -> Vec<Finding> {
+        let (known, version) = (&self.baseline.known, digest(&self.catalog.version));
+        let mut findings = Vec::new();
+        if known.version != version {
+            findings.push(Finding::gap(0, format!("publication {publication:?} was altered or replaced"), version));
+        }
+        for table in &self.catalog.tables {
+            match known.tables.get(&table.oid) {
+                None => findings.extend(self.joined(table)),
+                Some(old) => findings.extend(self.moved(table, old).or_else(|| self.rewritten(table, old))),
+            }
+            if let Some(change) = self.changed_values(table) {
+                let columns: Vec<_> = table.columns.iter().map(|column| column.version).collect();
+                let labels = self.catalog.types.iter().flat_map(|kind| kind.labels.iter().flatten());
+                let event = digest(&(table.oid, columns, labels.map(|label| label.version).collect::<Vec<_>>()));
+                findings.push(Finding::gap(table.oid, change, event));
+            }
+            findings.extend(self.displaced_rows(table));
+        }
+        for (oid, old) in known.tables.iter().filter(|(oid, _)| self.catalog.table(**oid).is_none()) {
+            let text = format!("table {} (OID {oid}) was dropped, detached or removed from the publication", old.name);
+            findings.push(Finding {
+                kind: Kind::Removed,
+                ..Finding::gap(*oid, text, digest(&("removed", oid, old.membership)))
+            });
+        }
+        findings
+    }
+
+    /// Whether a catalog row is certain to be as old as the position.
+    fn is_old(&self, version: u32) -> bool {
+        self.baseline.mark.as_ref().is_some_and(|mark| !mark.precedes(version, &self.catalog.reading))
+    }
+
+    fn is_new(&self, version: u32) -> bool {
+        self.baseline.mark.is_some() && !self.is_old(version)
+    }
+
+    fn has_moved(&self, table: &Table) -> bool {
+        self.baseline.known.tables.get(&table.oid).is_none_or(|old| old.membership != digest(&table.membership))
+    }
+
+    /// Whether the table has been a member since it was created.
+    fn is_born_member(&self, table: &Table) -> bool {
+        let is_by_parent = |parent: &Table| {
+            !self.catalog.ancestry(parent).any(|above| self.has_moved(above)) || self.is_born_member(parent)
+        };
+        let is_by_listing = table.is_listed && table.listed_version.is_none_or(|version| self.is_old(version));
+        table.is_created_in_place
+            && !table.is_named
+            && !self.baseline.known.tables.contains_key(&table.oid)
+            && self.catalog.table(table.parent).map_or(is_by_listing, is_by_parent)
+    }
+
+    fn joined(&self, table: &Table) -> Option<Finding> {
+        // The partitions of a partitioned table are examined one by one.
+        if self.is_born_member(table) || (table.is_partitioned && !table.is_named) {
+            return None;
+        }
+        let event = digest(&(table.oid, digest(&table.membership)));
+        // The stream omits the truncation of a hidden partition.
+        let may_be_empty = !table.is_named && (table.is_published() || table.file == table.oid);
+        let proof = may_be_empty.then(|| format!("pg_relation_size({}::oid) = 0", table.oid));
+        Some(Finding { proof, ..Finding::gap(table.oid, format!("table {table} joined the publication"), event) })
+    }
+
+    fn moved(&self, table: &Table, old: &KnownTable) -> Option<Finding> {
+        let is_mirror = self.baseline.history.is_some();
+        let is_still_listed = table.is_listed
+            && [table.listed_version, table.schema_version].into_iter().flatten().all(|version| self.is_old(version));
+        // A mirror attaches a partition only while it is empty.
+        let is_attached = is_mirror && table.parent != 0 && self.has_moved(table);
+        let is_own = table.published_as == 0 || (table.is_published() && old.shape.is_some());
+        if is_still_listed && is_own && !is_attached {
+            return None;
+        }
+        let cause = self.catalog.ancestry(table).find(|above| self.has_moved(above))?;
+        let text =
+            format!("table {table} left the publication and returned, or has a new parent, row filter or column list");
+        Some(Finding::gap(table.oid, text, digest(&cause.membership)))
+    }
+
+    fn rewritten(&self, table: &Table, old: &KnownTable) -> Option<Finding> {
+        if old.file == EXPLAINED || old.file == table.file {
+            return None;
+        }
+        let finding = Finding { kind: Kind::NewFile, ..Finding::new_file(table) };
+        let has_altered_columns = old.versions != KnownTable::versions_of(table);
+        // A listed table cannot be unlogged, and the stream has the truncations of a published one.
+        let is_harmless =
+            table.toast_version.is_some_and(|version| self.is_old(version)) || (table.is_named && !has_altered_columns);
+        if old.file == UNEXPLAINED {
+            return Some(finding);
+        } else if (table.is_published() && is_harmless) || !(self.catalog.publishes_truncate || has_altered_columns) {
+            return None;
+        } else if !self.can_copy && has_altered_columns && self.has_new_shape(table.published_as) {
+            // The policy for schema changes decides.
+            return None;
+        }
+        // VACUUM FULL and CLUSTER keep the id of each row's transaction. Any other rewrite replaces all of them.
+        let mut proofs = Vec::new();
+        if let Some(mark) = &self.baseline.mark {
+            // The age of a very old frozen row can wrap around.
+            proofs.push(format!("bool_or(age(xmin) > age('{}'::xid) OR age(xmin) < -1000000)", mark.oldest));
+        }
+        if !self.can_copy && table.is_published() && !has_altered_columns {
+            proofs.push(format!("bool_or(xmin = '{}'::xid) IS NOT TRUE", table.version));
+        }
+        let proof = (!proofs.is_empty()).then(|| {
+            format!(
+                "SELECT {} FROM (SELECT xmin FROM ONLY {} LIMIT {SAMPLE_ROWS}) AS sample",
+                proofs.join(" OR "),
+                table.quoted()
+            )
+        });
+        // A mirror cannot take the rows of a reloaded partition before the old ones are gone.
+        let is_gap = self.can_copy && (has_altered_columns || (table.is_hidden() && self.baseline.history.is_some()));
+        Some(Finding { kind: if is_gap { Kind::Gap } else { Kind::NewFile }, proof, ..finding })
+    }
+
+    fn has_new_shape(&self, oid: u32) -> bool {
+        let pair = self.catalog.table(oid).zip(self.baseline.known.tables.get(&oid));
+        pair.is_some_and(|(table, old)| old.shape.is_some() && old.shape != KnownTable::of(table).shape)
+    }
+
+    /// Describes DDL that may have changed stored values without a rewrite.
+    fn changed_values(&self, table: &Table) -> Option<String> {
+        if !table.is_published() {
+            return None;
+        }
+        let last_label = self.baseline.mark.as_ref().map_or(0, |mark| mark.last_label);
+        for kind in table.published_columns().flat_map(|column| self.catalog.types_in(column.type_id.0)) {
+            if kind.labels.iter().flatten().any(|label| label.oid <= last_label && self.is_new(label.version)) {
+                return Some(format!("a value of enum {}, which table {table} uses, was renamed", kind.name));
+            }
+            if self.baseline.history.is_some() && kind.field_versions.iter().any(|version| self.is_new(*version)) {
+                return Some(format!("type {}, which table {table} uses, was altered", kind.name));
+            }
+        }
+        match &self.baseline.history {
+            Some(history) => self.unproven_definition(table, history).map(|change| format!("table {table} {change}")),
+            None => self.baseline.known.tables.get(&table.oid)?.replacement(&KnownTable::of(table)),
+        }
+    }
+
+    /// The rules of a mirror, whose target must get the values that the source gave to existing rows.
+    fn unproven_definition(&self, table: &Table, history: &Catalog) -> Option<String> {
+        let Some(old) = history.table(table.oid) else {
+            let is_original = usize::from(table.last_number) == table.columns.len()
+                && table.columns.iter().all(|column| column.version == table.first_version);
+            let has_old_partitions = self.catalog.storage_of(table.oid).any(|part| history.table(part.oid).is_some());
+            let is_empty_partition = table.parent != 0 && !table.is_created_in_place;
+            return (!(is_original || is_empty_partition) || has_old_partitions)
+                .then(|| "is new, and was altered".to_owned());
+        };
+        let is_reused = || history.names().contains(&table.key()) || self.catalog.names().contains(&old.key());
+        if old.is_unknown || !old.is_published() {
+            return Some("has no recorded definition".to_owned());
+        } else if old.key() != table.key() && is_reused() {
+            return Some("has exchanged names with another table".to_owned());
+        } else if old.key_numbers() != table.key_numbers() {
+            return Some("has another key".to_owned());
+        }
+        let is_unproven = |column: &&super::catalog::Attribute| {
+            let is_reused = old.column_named(&column.name).is_some_and(|other| other.number != column.number);
+            is_reused
+                || match old.column(column.number) {
+                    Some(was) => {
+                        !was.is_published
+                            || (was.name != column.name && table.column_named(&was.name).is_some())
+                            || (was.type_id != column.type_id && !widens(&was.type_name, &column.type_name))
+                    }
+                    None => column.number <= old.last_number || !self.has_initial_value(table, &column.name),
+                }
+        };
+        let column = table.published_columns().find(is_unproven)?;
+        Some(format!("may have new values in column {:?}", column.name))
+    }
+
+    /// Whether the catalog still has the one value that an added column gave to all rows. A rewrite erases it.
+    fn has_initial_value(&self, table: &Table, name: &str) -> bool {
+        let initial = self.catalog.initial_value(table.oid, name);
+        self.catalog.storage_of(table.oid).all(|part| {
+            let own = part.column_named(name).and_then(|column| column.initial.as_deref());
+            match self.baseline.known.tables.get(&part.oid) {
+                Some(old) => old.file == part.file && own == initial,
+                None => part.file == part.oid && (own.is_none() || own == initial),
+            }
+        })
+    }
+
+    /// A mirror's default partition must give up the rows within the bound of a new partition before that is created.
+    fn displaced_rows(&self, table: &Table) -> Option<Finding> {
+        self.baseline.history.as_ref().filter(|_| self.has_moved(table))?;
+        let default = self.catalog.default_beside(table)?;
+        let oid = if table.is_hidden() { table.oid } else { default.oid };
+        Some(Finding::gap(oid, format!("table {table} was added beside a default partition"), Digest::default()))
+    }
+
+    /// The rows to send again for these findings, by published table.
+    pub(super) fn scopes(&self, findings: &[Finding], keeps_removed: bool) -> BTreeMap<u32, Scope> {
+        let mut scopes = Scopes { catalog: self.catalog, by_table: BTreeMap::new() };
+        let history = self.baseline.history.as_deref();
+        if let Some(history) = history {
+            let joined = self.catalog.published().filter(|table| history.table(table.oid).is_none());
+            scopes.by_table.extend(joined.map(|table| (table.oid, Scope::New)));
+            for old in history.tables.iter().filter(|old| !old.is_published()) {
+                let now = self.catalog.table(old.oid);
+                let has_left = now.is_none_or(|now| now.published_as != old.published_as);
+                if old.is_unknown && !keeps_removed {
+                    self.catalog
+                        .published()
+                        .filter(|table| table.is_partitioned)
+                        .for_each(|table| scopes.add(table.oid, None));
+                } else if old.is_hidden()
+                    && if has_left { !keeps_removed } else { now.is_some_and(|now| self.has_moved(now)) }
+                {
+                    scopes.add(old.published_as, top_bound(history, old));
+                }
+            }
+        }
+        for finding in findings.iter().filter(|finding| finding.kind == Kind::Gap) {
+            match self.catalog.table(finding.oid) {
+                None if finding.oid == 0 => self.catalog.published().for_each(|table| scopes.add(table.oid, None)),
+                None => {}
+                Some(table) if table.published_as == 0 => {
+                    self.catalog.storage_of(table.oid).for_each(|part| scopes.add(part.oid, None));
+                }
+                Some(table) => scopes.add(table.published_as, history.and(top_bound(self.catalog, table))),
+            }
+        }
+        scopes.by_table
+    }
+}
+
+/// The bound of the partition of the published table that contains this one.
+fn top_bound<'a>(catalog: &'a Catalog, table: &'a Table) -> Option<&'a str> {
+    catalog.ancestry(table).find(|above| above.parent == table.published_as).map(|top| top.bound.as_str())
+}
+
+struct Scopes<'a> {
+    catalog: &'a Catalog,
+    by_table: BTreeMap<u32, Scope>,
+}
+
+impl Scopes<'_> {
+    fn add(&mut self, oid: u32, bound: Option<&str>) {
+        let Some(table) = self.catalog.table(oid).filter(|table| table.is_published()) else { return };
+        let bound = bound.filter(|bound| table.partition_column.is_some() && within(bound, "").is_some());
+        match (self.by_table.entry(oid).or_insert(Scope::Partitions(BTreeSet::new())), bound) {
+            (Scope::Partitions(bounds), Some(bound)) => drop(bounds.insert(bound.to_owned())),
+            (scope, _) => *scope = Scope::Whole,
+        }
+    }
+}

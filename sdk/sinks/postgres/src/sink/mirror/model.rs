@@ -1,0 +1,129 @@
+//! The target's tables and types. Planning changes a copy, so that each statement can rely on those before it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Deserialize;
+
+use crate::database::qualified;
+
+#[derive(Debug, Clone, Default, Deserialize)]
+pub(super) struct Model {
+    /// By OID. A planned table gets an unused number.
+    pub(super) tables: BTreeMap<u64, Stored>,
+    pub(super) types: BTreeMap<String, StoredType>,
+    pub(super) schemas: BTreeSet<String>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+pub(super) struct Stored {
+    pub(super) schema: String,
+    pub(super) name: String,
+    pub(super) parents: Vec<u64>,
+    pub(super) is_partition: bool,
+    pub(super) partition_key: String,
+    pub(super) bound: String,
+    pub(super) columns: Vec<StoredColumn>,
+    pub(super) rules: Vec<Rule>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+pub(super) struct StoredColumn {
+    pub(super) name: String,
+    pub(super) type_name: String,
+    pub(super) generated: Option<String>,
+    pub(super) is_not_null: bool,
+}
+
+/// A constraint or a unique index.
+#[derive(Debug, Clone, Default, Deserialize)]
+pub(super) struct Rule {
+    pub(super) name: String,
+    pub(super) is_constraint: bool,
+    pub(super) is_primary: bool,
+    /// The columns identify a row.
+    pub(super) is_key: bool,
+    pub(super) columns: BTreeSet<String>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+pub(super) struct StoredType {
+    pub(super) labels: Vec<String>,
+    pub(super) fields: Vec<(String, String)>,
+}
+
+impl Stored {
+    pub(super) fn quoted(&self) -> String {
+        qualified(Some(&self.schema), &self.name)
+    }
+
+    /// The table without the tables that inherit from it, which are mirrored separately.
+    pub(super) fn own_rows(&self) -> String {
+        format!("{}{}", if self.partition_key.is_empty() { "ONLY " } else { "" }, self.quoted())
+    }
+
+    pub(super) fn column(&self, name: &str) -> Option<&StoredColumn> {
+        self.columns.iter().find(|column| column.name == name)
+    }
+
+    pub(super) fn partition_of(&self) -> Option<u64> {
+        self.parents.first().copied().filter(|_| self.is_partition)
+    }
+}
+
+impl Model {
+    pub(super) fn find(&self, (schema, name): (&str, &str)) -> Option<u64> {
+        self.tables.iter().find(|(_, table)| table.name == name && table.schema == schema).map(|(id, _)| *id)
+    }
+
+    /// An unknown id gives a table without columns.
+    pub(super) fn get(&self, id: u64) -> &Stored {
+        static MISSING: Stored = Stored {
+            schema: String::new(),
+            name: String::new(),
+            parents: Vec::new(),
+            is_partition: false,
+            partition_key: String::new(),
+            bound: String::new(),
+            columns: Vec::new(),
+            rules: Vec::new(),
+        };
+        self.tables.get(&id).unwrap_or(&MISSING)
+    }
+
+    pub(super) fn insert(&mut self, table: Stored) -> u64 {
+        let id = self.tables.keys().next_back().map_or(0, |last| *last).max(u32::MAX.into()) + 1;
+        self.tables.insert(id, table);
+        id
+    }
+
+    pub(super) fn children(&self, id: u64) -> impl Iterator<Item = (u64, &Stored)> {
+        self.tables.iter().filter(move |(_, table)| table.parents.contains(&id)).map(|(id, table)| (*id, table))
+    }
+
+    /// A table and all below it, which ALTER TABLE also changes.
+    pub(super) fn family(&self, id: u64) -> Vec<u64> {
+        [id].into_iter().chain(self.children(id).flat_map(|(child, _)| self.family(child))).collect()
+    }
+
+    pub(super) fn edit(&mut self, id: u64, edit: impl FnOnce(&mut Stored)) {
+        self.tables.get_mut(&id).map(edit);
+    }
+
+    pub(super) fn edit_family(&mut self, id: u64, edit: impl Fn(&mut Stored)) {
+        self.family(id).into_iter().for_each(|member| self.edit(member, &edit));
+    }
+
+    pub(super) fn edit_column(&mut self, id: u64, name: &str, edit: impl Fn(&mut StoredColumn)) {
+        self.edit_family(id, |table| table.columns.iter_mut().filter(|column| column.name == name).for_each(&edit));
+    }
+
+    /// The highest table from which this one has the column. Only that one can alter it.
+    pub(super) fn owner(&self, id: u64, column: &str) -> u64 {
+        let parent = self.get(id).parents.iter().find(|parent| self.get(**parent).column(column).is_some());
+        parent.map_or(id, |parent| self.owner(*parent, column))
+    }
+
+    pub(super) fn partition_root(&self, id: u64) -> u64 {
+        self.get(id).partition_of().map_or(id, |parent| self.partition_root(parent))
+    }
+}

@@ -1,0 +1,161 @@
+//! A mirror's records in the target's control table `staged`: the source's definitions as of the last commit, and
+//! requests to the job. The column `client` has the kind of record.
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use ratified_runtime::{Cause, SinkError};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{Mirrored, connect_aside, target_error};
+use crate::{
+    cdc::{catalog::Catalog, migration::Migration},
+    database::{Failure, Session},
+    sink::{config::Settings, control::or_empty, notes::NOT_STAGED},
+};
+
+/// A later format gets another name. A job without a history copies the tables that have changed.
+const HISTORY: &str = "history 1";
+const REQUEST: &str = "request 1";
+const ANSWER: &str = "snapshot 1";
+const DOING: &str = "access the mirror's records";
+
+/// Asks the job to copy a table, or to export a snapshot for a verification.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Request {
+    #[serde(skip)]
+    pub(crate) id: Uuid,
+    #[serde(skip)]
+    pub(crate) is_answered: bool,
+    /// The table's OID in the source. Zero only asks for a snapshot.
+    pub(crate) table: u32,
+    pub(crate) reason: String,
+    #[serde(default)]
+    exports: bool,
+}
+
+impl Request {
+    fn new(table: u32, reason: &str) -> Self {
+        Self { id: Uuid::new_v4(), is_answered: false, table, reason: reason.to_owned(), exports: false }
+    }
+
+    pub(super) fn verification() -> Self {
+        Self { exports: true, ..Self::new(0, "a verification was requested") }
+    }
+
+    pub(crate) fn is_verification(&self) -> bool {
+        self.exports
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Notes {
+    pub(super) settings: Arc<Settings>,
+    key: String,
+}
+
+impl fmt::Debug for Notes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Notes").field(&self.key).finish()
+    }
+}
+
+impl Notes {
+    pub(super) fn new(settings: Arc<Settings>, mirrored: &Mirrored) -> Self {
+        Self { key: mirrored.key(&settings), settings }
+    }
+
+    fn table(&self) -> String {
+        self.settings.own("staged")
+    }
+
+    async fn connect(&self) -> Result<Session, Cause> {
+        connect_aside(&self.settings).await.map_err(target_error)
+    }
+
+    /// The id and content of each record of a kind.
+    async fn read(&self, session: &Session, kind: &str) -> Result<Vec<(Uuid, String)>, Failure> {
+        let sql = format!("SELECT txn_id, parts FROM {} WHERE sink = $1 AND client = $2", self.table());
+        let rows = or_empty(session.query(DOING, &sql, &[&self.key, &kind]).await)?;
+        let read: Result<_, _> = rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect();
+        read.map_err(|error| Failure::new(DOING, error))
+    }
+
+    async fn insert(&self, session: &Session, kind: &str, id: Uuid, content: &str) -> Result<(), Failure> {
+        let sql = format!(
+            "INSERT INTO {} (sink, client, txn_id, parts, id, staged_at) VALUES ($1, $2, $3, $4, {NOT_STAGED})",
+            self.table()
+        );
+        session.execute(DOING, &sql, &[&self.key, &kind, &id, &content]).await.map(drop)
+    }
+
+    pub(super) async fn requests(&self, session: &Session) -> Result<Vec<Request>, Failure> {
+        let parse = |(id, json): (Uuid, String)| Some(Request { id, ..serde_json::from_str(&json).ok()? });
+        let mut requests: Vec<_> = self.read(session, REQUEST).await?.into_iter().filter_map(parse).collect();
+        let answered = self.read(session, ANSWER).await?.into_iter();
+        requests.extend(answered.map(|(id, _)| Request { id, is_answered: true, ..Request::verification() }));
+        Ok(requests)
+    }
+
+    pub(crate) async fn load(&self) -> Result<(Option<Catalog>, Vec<Request>), Cause> {
+        let session = self.connect().await?;
+        let history = self.read(&session, HISTORY).await.map_err(Failure::into_cause)?.pop();
+        let requests = self.requests(&session).await.map_err(Failure::into_cause)?;
+        Ok((history.and_then(|(_, json)| serde_json::from_str(&json).ok()), requests))
+    }
+
+    /// Reads the requests through a connection that is kept while it works.
+    pub(crate) async fn poll(&self, kept: &mut Option<Session>) -> Result<Vec<Request>, Cause> {
+        let session = match kept.take() {
+            Some(session) => session,
+            None => self.connect().await?,
+        };
+        let requests = self.requests(&session).await.map_err(Failure::into_cause)?;
+        *kept = Some(session);
+        Ok(requests)
+    }
+
+    pub(super) async fn add(&self, session: &Session, request: &Request) -> Result<(), Failure> {
+        self.insert(session, REQUEST, request.id, &serde_json::to_string(request).unwrap_or_default()).await
+    }
+
+    /// Records, outside the job's transaction, that these tables must be copied.
+    pub(crate) async fn request_copies(&self, reasons: &BTreeMap<u32, String>) -> Result<(), Cause> {
+        let session = self.connect().await?;
+        for (table, reason) in reasons {
+            self.add(&session, &Request::new(*table, reason)).await.map_err(Failure::into_cause)?;
+        }
+        Ok(())
+    }
+
+    /// The name of the snapshot that the job has exported for a request.
+    pub(super) async fn answer(&self, session: &Session, id: Uuid) -> Result<Option<String>, Failure> {
+        Ok(self.read(session, ANSWER).await?.into_iter().find(|(answered, _)| *answered == id).map(|(_, name)| name))
+    }
+
+    pub(super) async fn remove(&self, session: &Session, id: Uuid) -> Result<(), Failure> {
+        let sql = format!("DELETE FROM {} WHERE sink = $1 AND txn_id = $2", self.table());
+        session.execute(DOING, &sql, &[&self.key, &id]).await.map(drop)
+    }
+
+    /// Records a migration as part of the job's transaction.
+    pub(super) async fn record(&self, session: &Session, migration: &Migration) -> Result<(), SinkError> {
+        let history =
+            serde_json::to_string(&*migration.current).map_err(|error| SinkError::unusable(Cause::new(error)))?;
+        let requests = self.requests(session).await?;
+        let is_done = |request: &&Request| {
+            request.is_answered || migration.requests.contains(&request.id) || (migration.is_first && !request.exports)
+        };
+        for request in requests.iter().filter(is_done) {
+            self.remove(session, request.id).await?;
+            if let Some(name) = migration.exported.as_ref().filter(|_| request.exports && !request.is_answered) {
+                self.insert(session, ANSWER, request.id, name).await?;
+            }
+        }
+        if self.read(session, HISTORY).await?.pop().is_none_or(|(_, recorded)| recorded != history) {
+            self.remove(session, Uuid::nil()).await?;
+            self.insert(session, HISTORY, Uuid::nil(), &history).await?;
+        }
+        Ok(())
+    }
+}

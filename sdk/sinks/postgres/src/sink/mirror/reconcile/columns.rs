@@ -1,0 +1,267 @@
+//! The columns of one table.
+
+use super::{Need, Reconciler};
+use crate::{
+    cdc::{
+        catalog::{Attribute, Table},
+        migration::widens,
+    },
+    database::{identifier, literal},
+    sink::mirror::model::StoredColumn,
+};
+
+impl StoredColumn {
+    pub(super) fn of(column: &Attribute) -> Self {
+        let generated = column.generated.clone().filter(|_| !column.is_published);
+        Self { name: column.name.clone(), type_name: column.type_name.clone(), generated, is_not_null: false }
+    }
+}
+
+/// Whether the target gets a column: it is published, or can be computed from published ones.
+pub(super) fn is_carried(table: &Table, column: &Attribute) -> bool {
+    let is_complete = || table.columns.iter().all(|other| other.is_published || other.generated.is_some());
+    column.is_published || (column.generated.is_some() && is_complete())
+}
+
+pub(super) fn definition(column: &Attribute) -> String {
+    let collation = column.collation.as_ref().map(|name| format!(" COLLATE {name}")).unwrap_or_default();
+    let generated = StoredColumn::of(column).generated.map(|clause| format!(" {clause}")).unwrap_or_default();
+    format!("{} {}{collation}{generated}", identifier(&column.name), column.type_name)
+}
+
+impl Reconciler<'_> {
+    /// The changes that keep the rows.
+    pub(super) fn match_columns(&mut self, table: &Table, id: u64) {
+        if !table.inherits
+            && self.predecessors(table).iter().any(|old| old.inherits)
+            && !self.model.get(id).is_partition
+        {
+            for parent in self.model.get(id).parents.clone() {
+                let action = format!("NO INHERIT {}", self.model.get(parent).quoted());
+                self.alter(Need::Optional, id, &action, format!("table {table} has no parent in the source"));
+            }
+            self.model.edit(id, |stored| stored.parents.clear());
+        }
+        self.drop_generated(table, id);
+        self.rename_columns(table, id);
+        self.drop_columns(table, id);
+        for column in table.published_columns() {
+            let Some(stored) = self.model.get(id).column(&column.name).cloned() else {
+                self.add_column(table, id, column);
+                continue;
+            };
+            let (name, owner) = (identifier(&column.name), self.model.owner(id, &column.name));
+            if stored.generated.is_some() {
+                let reason = format!("column {name} of table {table} is generated only in the target");
+                self.alter(Need::FollowSchema, owner, &format!("ALTER COLUMN {name} DROP EXPRESSION"), reason);
+                self.model.edit_column(owner, &column.name, |stored| stored.generated = None);
+            }
+            if stored.type_name != column.type_name && widens(&stored.type_name, &column.type_name) {
+                self.retype(table, id, column, &format!("ALTER COLUMN {name} TYPE {}", column.type_name));
+            }
+        }
+    }
+
+    /// The changes that need an empty table, or the other columns.
+    pub(super) fn finish_columns(&mut self, table: &Table, id: u64) {
+        for column in table.columns.iter().filter(|column| is_carried(table, column)) {
+            let (name, kind, stored) =
+                (identifier(&column.name), &column.type_name, self.model.get(id).column(&column.name).cloned());
+            let Some(stored) = stored else {
+                if !column.is_published {
+                    let (root, reason) =
+                        (self.model.partition_root(id), format!("table {table} has no column {name} in the target"));
+                    self.alter(
+                        Need::Optional,
+                        root,
+                        &format!("ADD COLUMN IF NOT EXISTS {}", definition(column)),
+                        reason,
+                    );
+                    self.model.edit_family(root, |stored| stored.columns.push(StoredColumn::of(column)));
+                }
+                continue;
+            };
+            if column.is_published && stored.type_name != *kind {
+                let owner = self.model.owner(id, &column.name);
+                self.empty(Need::FollowSchema, owner, &type_reason(table, column, &stored));
+                let action = format!(
+                    "ALTER COLUMN {name} DROP IDENTITY IF EXISTS, ALTER COLUMN {name} DROP DEFAULT, \
+                     ALTER COLUMN {name} TYPE {kind} USING {name}::text::{kind}"
+                );
+                self.retype(table, id, column, &action);
+            }
+            let own = self.model.get(id);
+            let is_inherited = own
+                .parents
+                .iter()
+                .any(|parent| self.model.get(*parent).column(&column.name).is_some_and(|above| above.is_not_null));
+            let is_in_key = own.rules.iter().any(|rule| rule.is_primary && rule.columns.contains(&column.name));
+            if stored.is_not_null && !column.is_not_null && !is_inherited && !is_in_key {
+                let reason = format!("column {name} of table {table} is NOT NULL only in the target");
+                self.alter(Need::Optional, id, &format!("ALTER COLUMN {name} DROP NOT NULL"), reason);
+                self.model.edit_column(id, &column.name, |stored| stored.is_not_null = false);
+            }
+            self.fill(table, id, column);
+        }
+    }
+
+    fn retype(&mut self, table: &Table, id: u64, column: &Attribute, action: &str) {
+        let reason = self
+            .model
+            .get(id)
+            .column(&column.name)
+            .map(|stored| type_reason(table, column, stored))
+            .unwrap_or_default();
+        let owner = self.model.owner(id, &column.name);
+        self.alter(Need::FollowSchema, owner, action, reason);
+        self.model.edit_column(owner, &column.name, |stored| stored.type_name.clone_from(&column.type_name));
+    }
+
+    fn drop_column(&mut self, need: Need, id: u64, name: &str, reason: String) {
+        let owner = self.model.owner(id, name);
+        self.alter(need, owner, &format!("DROP COLUMN {}", identifier(name)), reason);
+        self.model.edit_family(owner, |stored| {
+            stored.columns.retain(|column| column.name != name);
+            stored.rules.retain(|rule| !rule.columns.contains(name));
+        });
+    }
+
+    /// Drops the generated columns that the source has dropped or redefined. They would block changes of other columns.
+    fn drop_generated(&mut self, table: &Table, id: u64) {
+        let before: Vec<_> = self
+            .predecessors(table)
+            .into_iter()
+            .flat_map(|old| old.columns.iter().map(move |was| (old.oid, was.clone())))
+            .collect();
+        for (oid, was) in before.into_iter().filter(|(_, was)| was.generated.is_some()) {
+            let Some(stored) = self.model.get(id).column(&was.name).and_then(|stored| stored.generated.as_ref()) else {
+                continue;
+            };
+            let (same, named) = (table.column(was.number).filter(|_| oid == table.oid), table.column_named(&was.name));
+            let is_redefined = named.is_some_and(|now| {
+                now.generated.is_some() && now.generated != was.generated && now.generated.as_ref() != Some(stored)
+            });
+            if same.is_none() || is_redefined {
+                let reason =
+                    format!("the source has dropped or redefined generated column {:?} of table {table}", was.name);
+                let is_obstacle = is_redefined || named.is_some_and(|now| now.is_published);
+                self.drop_column(if is_obstacle { Need::FollowSchema } else { Need::Optional }, id, &was.name, reason);
+            }
+        }
+    }
+
+    fn rename_columns(&mut self, table: &Table, id: u64) {
+        let Some(old) = self.old(table) else { return };
+        let pairs = table.columns.iter().filter_map(|column| Some((&old.column(column.number)?.name, &column.name)));
+        // Columns that exchange names are copied under their new ones.
+        let renamed: Vec<_> =
+            pairs.filter(|(was, now)| table.column_named(was).is_none() && old.column_named(now).is_none()).collect();
+        for (was, now) in &renamed {
+            let reason = format!("column {was:?} of table {table} was renamed to {now:?} in the source");
+            let is_untouched = self.original.get(id).column(now).is_none();
+            match (self.model.get(id).column(was), self.model.get(id).column(now)) {
+                (Some(_), None) => {
+                    let owner = self.model.owner(id, was);
+                    self.alter(
+                        Need::FollowSchema,
+                        owner,
+                        &format!("RENAME COLUMN {} TO {}", identifier(was), identifier(now)),
+                        reason,
+                    );
+                    self.model.edit_column(owner, was, |stored| stored.name.clone_from(now));
+                    self.model.edit_family(owner, |stored| {
+                        for rule in stored.rules.iter_mut().filter(|rule| rule.columns.contains(*was)) {
+                            rule.columns.remove(*was);
+                            rule.columns.insert((*now).clone());
+                        }
+                    });
+                }
+                // After several renames by hand, a name may have the values of another column.
+                (None, Some(_)) if renamed.len() == 1 || is_untouched => {}
+                (_, Some(_)) => self.doubt(id, &reason),
+                (None, None) => {}
+            }
+        }
+    }
+
+    fn drop_columns(&mut self, table: &Table, id: u64) {
+        for stored in self.model.get(id).columns.clone() {
+            let is_published = table.published_columns().any(|column| column.name == stored.name);
+            if is_published || stored.generated.is_some() || self.extra_columns.contains(&stored.name) {
+                continue;
+            }
+            let was_published = |old: &&Table| old.published_columns().any(|column| column.name == stored.name);
+            let (need, hint) = if self.predecessors(table).iter().any(was_published) {
+                (Need::FollowDrops, "")
+            } else {
+                (Need::Operator, " (to keep it, list it in extra_columns)")
+            };
+            self.drop_column(
+                need,
+                id,
+                &stored.name,
+                format!("table {table} has no column {:?} in the source{hint}", stored.name),
+            );
+        }
+    }
+
+    fn is_added(&self, table: &Table, column: &Attribute) -> bool {
+        self.old(table).is_some_and(|old| column.number > old.last_number)
+    }
+
+    fn add_column(&mut self, table: &Table, id: u64, column: &Attribute) {
+        let (name, root) = (identifier(&column.name), self.model.partition_root(id));
+        let initial = self.current.initial_value(table.oid, &column.name);
+        let reason = format!("table {table} has no column {name} in the target");
+        let is_plain = initial.is_none() && !column.has_default && !column.is_not_null;
+        let need = if is_plain { Need::AddColumns } else { Need::FollowSchema };
+        // A constant default reaches the existing rows without a scan.
+        let default = initial.map(|text| format!(" DEFAULT {}", literal(text))).unwrap_or_default();
+        self.alter(need, root, &format!("ADD COLUMN {}{default}", definition(column)), reason.clone());
+        if initial.is_some() {
+            self.alter(need, root, &format!("ALTER COLUMN {name} DROP DEFAULT"), reason.clone());
+        }
+        if !self.is_added(table, column) && self.old(table).is_some() {
+            self.doubt(id, &reason);
+        }
+        for member in self
+            .model
+            .family(root)
+            .into_iter()
+            .filter(|member| self.model.get(*member).column(&column.name).is_none())
+            .collect::<Vec<_>>()
+        {
+            self.model.edit(member, |stored| stored.columns.push(StoredColumn::of(column)));
+            self.added.insert((member, column.name.clone()), initial.map(str::to_owned));
+        }
+    }
+
+    /// Gives existing rows the source's value in an added column. An operator's default may have given them another.
+    fn fill(&mut self, table: &Table, id: u64, column: &Attribute) {
+        if !table.is_published() || !column.is_published || self.is_replaced(table) {
+            return;
+        }
+        let (name, initial) = (identifier(&column.name), self.current.initial_value(table.oid, &column.name));
+        let planned = self.added.get(&(id, column.name.clone()));
+        if !self.is_added(table, column) {
+            if planned.is_some() {
+                self.changes.unproven.insert(table.oid, format!("table {table} has no column {name} in the target"));
+            }
+        } else if planned.is_none_or(|planned| planned.as_deref() != initial) {
+            // A cast to a domain would check NULL against its constraints, even if no row needs it.
+            let (value, differs) = match initial.map(|text| format!("CAST({} AS {})", literal(text), column.type_name))
+            {
+                Some(value) => (value.clone(), format!("IS DISTINCT FROM {value}::text")),
+                None => ("NULL".to_owned(), "IS NOT NULL".to_owned()),
+            };
+            let sql =
+                format!("UPDATE {} SET {name} = {value} WHERE {name}::text {differs}", self.model.get(id).own_rows());
+            self.push(Need::Nothing, sql, String::new());
+        }
+    }
+}
+
+fn type_reason(table: &Table, column: &Attribute, stored: &StoredColumn) -> String {
+    let (name, kind, own) = (&column.name, &column.type_name, &stored.type_name);
+    format!("column {name:?} of table {table} has type {kind} in the source, but {own} in the target")
+}

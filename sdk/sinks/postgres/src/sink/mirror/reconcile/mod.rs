@@ -1,0 +1,201 @@
+//! Plans the statements that take a target to the source's definitions.
+//!
+//! The plan starts from the target as it is, so an operator may have made any of the changes already. A table whose
+//! values the plan cannot preserve is unproven, and must be copied.
+
+mod columns;
+mod partitions;
+mod tables;
+mod types;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::model::Model;
+use crate::{
+    cdc::{
+        catalog::{Catalog, Table},
+        migration::{Migration, Scope},
+    },
+    database::identifier,
+};
+
+/// The option that lets the job run a statement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    /// Part of copying a table.
+    Nothing,
+    AddColumns,
+    FollowSchema,
+    /// Like `FollowSchema`, but without the option the statement is left out.
+    Optional,
+    FollowDrops,
+    /// Like `FollowDrops`, but without the option the statement is left out.
+    OptionalDrop,
+    /// Drops a table that has left the mirror. With whether the source has dropped it too.
+    Removal(bool),
+    Operator,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Step {
+    pub(super) sql: String,
+    pub(super) need: Need,
+    pub(super) reason: String,
+    /// If this query finds a row before the first step, the step would discard data.
+    pub(super) guard: Option<String>,
+    /// The step must be committed before the others: a new enum value cannot be used in its own transaction.
+    pub(super) is_separate: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Changes {
+    pub(super) steps: Vec<Step>,
+    /// By source OID, why a table that is not being copied must be.
+    pub(super) unproven: BTreeMap<u32, String>,
+    /// The quoted new names of renamed tables.
+    pub(super) renamed: Vec<String>,
+}
+
+struct Reconciler<'a> {
+    migration: &'a Migration,
+    previous: &'a Catalog,
+    current: &'a Catalog,
+    previous_names: BTreeSet<(&'a str, &'a str)>,
+    current_names: BTreeSet<(&'a str, &'a str)>,
+    extra_columns: &'a [String],
+    original: &'a Model,
+    model: Model,
+    changes: Changes,
+    emptied: BTreeSet<u32>,
+    /// The value that existing rows got from each column that the plan adds.
+    added: BTreeMap<(u64, String), Option<String>>,
+}
+
+pub(super) fn reconcile(migration: &Migration, target: &Model, extra_columns: &[String]) -> Changes {
+    let (previous, current) = (&*migration.previous, &*migration.current);
+    let mut plan = Reconciler {
+        migration,
+        previous,
+        current,
+        previous_names: previous.names(),
+        current_names: current.names(),
+        extra_columns,
+        original: target,
+        model: target.clone(),
+        changes: Changes::default(),
+        emptied: BTreeSet::new(),
+        added: BTreeMap::new(),
+    };
+    let mut tables: Vec<_> = current.tables.iter().collect();
+    tables.sort_by_cached_key(|table| (current.ancestry(table).count(), table.inherits));
+    let (hidden, named): (Vec<_>, Vec<_>) = tables.into_iter().partition(|table| table.is_hidden());
+    plan.create_types();
+    plan.rename_tables();
+    plan.drop_rules(&named);
+    plan.detach_partitions();
+    plan.remove_tables();
+    // Widening a column validates its foreign keys, so it comes before any table is emptied.
+    for table in &named {
+        if let Some(id) = plan.find_or_create(table) {
+            plan.match_columns(table, id);
+        }
+    }
+    for table in &named {
+        if let Some(id) = plan.model.find(table.key()) {
+            plan.finish_columns(table, id);
+            plan.attach(table, id);
+            plan.add_key(table, id);
+        }
+    }
+    for table in hidden {
+        plan.create_partition(table);
+    }
+    current.published().for_each(|table| plan.discard_rows(table));
+    plan.changes
+}
+
+impl<'a> Reconciler<'a> {
+    fn push(&mut self, need: Need, sql: String, reason: String) {
+        self.push_guarded(need, sql, reason, None);
+    }
+
+    fn push_guarded(&mut self, need: Need, sql: String, reason: String, guard: Option<String>) {
+        self.changes.steps.push(Step { sql, need, reason, guard, is_separate: false });
+    }
+
+    fn alter(&mut self, need: Need, id: u64, action: &str, reason: String) {
+        self.push(need, format!("ALTER TABLE {} {action}", self.model.get(id).quoted()), reason);
+    }
+
+    fn create_schema(&mut self, need: Need, schema: &str) {
+        if self.model.schemas.insert(schema.to_owned()) {
+            let (sql, reason) = (
+                format!("CREATE SCHEMA IF NOT EXISTS {}", identifier(schema)),
+                format!("the target has no schema {schema}"),
+            );
+            self.changes.steps.push(Step { sql, need, reason, guard: None, is_separate: true });
+        }
+    }
+
+    /// The table's previous definition, if that is certain.
+    fn old(&self, table: &Table) -> Option<&'a Table> {
+        self.previous.table(table.oid).filter(|old| !old.is_unknown)
+    }
+
+    /// Whether the target keeps none of its rows of a published table.
+    fn is_replaced(&self, table: &Table) -> bool {
+        matches!(self.migration.replaced.get(&table.oid), Some(Scope::New | Scope::Whole))
+    }
+
+    /// The published tables that store rows of this table in the target, or contain it.
+    fn published_in(&self, id: u64) -> Vec<&'a Table> {
+        let mut ids = self.model.family(id);
+        ids.extend(std::iter::successors(self.model.get(id).partition_of(), |above| {
+            self.model.get(*above).partition_of()
+        }));
+        let names: BTreeSet<_> =
+            ids.iter().map(|id| self.model.get(*id)).map(|table| (&*table.schema, &*table.name)).collect();
+        self.current.published().filter(|table| names.contains(&table.key())).collect()
+    }
+
+    /// Notes that the target's values in this table and those below it cannot be trusted.
+    fn doubt(&mut self, id: u64, reason: &str) {
+        for table in self.published_in(id).into_iter().filter(|table| !self.is_replaced(table)).collect::<Vec<_>>() {
+            self.changes.unproven.insert(table.oid, reason.to_owned());
+        }
+    }
+
+    /// Deletes the rows that the next step would reject.
+    fn empty(&mut self, need: Need, id: u64, reason: &str) {
+        self.doubt(id, reason);
+        for table in self.published_in(id) {
+            let stored = self.model.find(table.key()).filter(|_| self.emptied.insert(table.oid));
+            if let Some(stored) = stored {
+                self.push(need, format!("DELETE FROM {}", self.model.get(stored).own_rows()), reason.to_owned());
+            }
+        }
+    }
+
+    fn discard_rows(&mut self, table: &Table) {
+        let (Some(scope), Some(id)) = (self.migration.replaced.get(&table.oid), self.model.find(table.key())) else {
+            return;
+        };
+        let delete = format!("DELETE FROM {}", self.model.get(id).own_rows());
+        if let Some(condition) = scope.condition(table, "") {
+            return self.push(Need::Nothing, format!("{delete} WHERE {condition}"), String::new());
+        }
+        let is_moved = self.old(table).is_some_and(|old| {
+            self.model.find(old.key()).is_none_or(|other| other == id) || self.current_names.contains(&old.key())
+        });
+        let is_unnamed = self.previous.table(table.oid).is_some_and(|old| old.is_unknown);
+        let reason = if self.migration.keeps_removed && table.is_partitioned && !self.migration.is_first {
+            format!("table {table} must be copied again, which discards the rows of its removed partitions")
+        } else if !(self.previous_names.contains(&table.key()) || is_moved || is_unnamed) {
+            format!("table {table} is not empty in the target")
+        } else {
+            return self.push(Need::Nothing, delete, String::new());
+        };
+        let guard = self.original.tables.get(&id).map(|stored| format!("SELECT FROM {} LIMIT 1", stored.own_rows()));
+        self.push_guarded(Need::Nothing, delete, reason, guard);
+    }
+}

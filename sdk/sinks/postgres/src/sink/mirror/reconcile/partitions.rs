@@ -1,0 +1,225 @@
+//! Partitions. One that is published under its root is matched by its bound, since its name does not route rows.
+
+use super::{Need, Reconciler};
+use crate::{
+    cdc::{
+        catalog::{Catalog, DEFAULT_BOUND, Table},
+        migration::within,
+    },
+    database::{identifier, qualified},
+    sink::mirror::model::Stored,
+};
+
+impl Reconciler<'_> {
+    /// The target's counterpart of a table of this catalog.
+    fn counterpart(&self, catalog: &Catalog, table: &Table) -> Option<u64> {
+        if !table.is_hidden() {
+            return self.model.find(self.current.table(table.oid).unwrap_or(table).key());
+        }
+        let parent = self.counterpart(catalog, catalog.table(table.parent)?)?;
+        self.model
+            .children(parent)
+            .find(|(_, child)| child.is_partition && child.bound == table.bound)
+            .map(|(id, _)| id)
+    }
+
+    fn detach(&mut self, need: Need, id: u64, reason: String) {
+        let Some(parent) = self.model.get(id).partition_of() else { return };
+        self.alter(need, parent, &format!("DETACH PARTITION {}", self.model.get(id).quoted()), reason);
+        self.model.edit(id, |stored| (stored.parents, stored.is_partition, stored.bound) = Default::default());
+    }
+
+    /// Detaching makes the parent equal to the source's without discarding any rows.
+    pub(super) fn detach_partitions(&mut self) {
+        let (previous, current) = (self.previous, self.current);
+        for old in previous.tables.iter().filter(|old| old.parent != 0) {
+            let is_attached = |table: &Table| {
+                current.table(table.oid).is_some_and(|now| (now.parent, &now.bound) == (table.parent, &table.bound))
+            };
+            let is_top = previous.ancestry(old).skip(1).all(|above| above.parent == 0 || is_attached(above));
+            let is_kept = self.migration.keeps_removed && current.table(old.oid).is_none();
+            if is_attached(old) || !is_top || is_kept || current.table(old.parent).is_none() {
+                continue;
+            }
+            let successor = current.tables.iter().find(|now| (now.parent, &now.bound) == (old.parent, &old.bound));
+            if successor.is_some_and(|now| old.is_hidden() || now.key() == old.key()) {
+                continue;
+            }
+            let reason = format!("partition {old} was detached or dropped in the source");
+            match self.counterpart(previous, old) {
+                Some(id) => {
+                    let is_optional = !old.is_hidden() && current.table(old.oid).is_some();
+                    self.detach(if is_optional { Need::Optional } else { Need::FollowSchema }, id, reason.clone());
+                    let stored = self.model.get(id);
+                    if old.is_hidden()
+                        && self.migration.dropped.contains(&old.oid)
+                        && !self.current_names.contains(&(&stored.schema, &stored.name))
+                    {
+                        self.push(Need::OptionalDrop, format!("DROP TABLE {}", stored.quoted()), reason);
+                    }
+                }
+                None if old.is_hidden() => self.guard_removed_rows(old, reason),
+                None => {}
+            }
+        }
+        for table in current.published().filter(|table| table.parent == 0) {
+            let Some(id) = self.model.find(table.key()) else { continue };
+            let root = self.model.get(self.model.partition_root(id));
+            if self.model.get(id).is_partition
+                && current.published().any(|above| above.key() == (&root.schema, &root.name))
+            {
+                let reason = format!("table {table} is a partition only in the target");
+                self.doubt(id, &reason);
+                self.detach(Need::FollowSchema, id, reason);
+            }
+        }
+    }
+
+    /// The target has no partition to detach, so the copy would discard the removed partition's rows.
+    fn guard_removed_rows(&mut self, old: &Table, reason: String) {
+        let Some(root) = self.current.table(old.published_as) else { return };
+        let Some(stored) = self.model.find(root.key()).and_then(|id| self.original.tables.get(&id)) else { return };
+        // An operator has detached it already, unless the target is partitioned in another way.
+        let follows = self.model.find(root.key()).is_some_and(|id| self.follows(root, id));
+        let top = self.previous.ancestry(old).find(|above| above.parent == root.oid);
+        let column = root
+            .partition_column
+            .and_then(|number| root.column(number))
+            .filter(|column| stored.column(&column.name).is_some());
+        let condition = top.zip(column).and_then(|(top, column)| within(&top.bound, &identifier(&column.name)));
+        let rows = format!("FROM {} WHERE {}", stored.own_rows(), condition.as_deref().unwrap_or("true"));
+        if !follows {
+            let step = super::Step {
+                sql: format!("DELETE {rows}"),
+                need: Need::Nothing,
+                reason,
+                guard: Some(format!("SELECT {rows} LIMIT 1")),
+                is_separate: false,
+            };
+            self.changes.steps.insert(0, step);
+        }
+    }
+
+    /// Whether a target table is partitioned like this one.
+    fn follows(&self, table: &Table, id: u64) -> bool {
+        let key = &self.model.get(id).partition_key;
+        let has_key = !key.is_empty()
+            && (*key == table.partition_key || self.old(table).is_some_and(|old| old.partition_key == *key));
+        let is_known = |bound: &&String| {
+            self.current
+                .tables
+                .iter()
+                .chain(&self.previous.tables)
+                .any(|part| part.parent == table.oid && part.bound == **bound)
+        };
+        let bounds: Vec<_> =
+            self.model.children(id).map(|(_, child)| &child.bound).filter(|bound| *bound != DEFAULT_BOUND).collect();
+        has_key && (bounds.is_empty() || bounds.iter().any(is_known))
+    }
+
+    /// Attaches a table that is published under its own name.
+    pub(super) fn attach(&mut self, table: &Table, id: u64) {
+        let Some((source, parent)) =
+            self.current.table(table.parent).and_then(|source| Some((source, self.model.find(source.key())?)))
+        else {
+            return;
+        };
+        let is_replaced = self.current.storage_of(table.oid).all(|part| self.is_replaced(part));
+        if self.model.get(id).is_partition || !self.follows(source, parent) || !is_replaced || self.migration.is_first {
+            return;
+        }
+        let reason = format!("table {table} is a partition only in the source");
+        self.empty(Need::Optional, id, &reason);
+        self.vacate_default(Need::Optional, table, parent, &reason);
+        self.alter(Need::Optional, parent, &format!("ATTACH PARTITION {} {}", table.quoted(), table.bound), reason);
+        let rules = self.model.get(parent).rules.clone();
+        self.model.edit(id, |stored| {
+            (stored.parents, stored.is_partition, stored.bound) = (vec![parent], true, table.bound.clone());
+            stored.rules.extend(rules);
+        });
+    }
+
+    /// Creates a partition that is published under its root.
+    pub(super) fn create_partition(&mut self, table: &Table) {
+        let Some((source, parent)) =
+            self.current.table(table.parent).and_then(|source| Some((source, self.counterpart(self.current, source)?)))
+        else {
+            return;
+        };
+        if self.counterpart(self.current, table).is_some() || !self.follows(source, parent) {
+            return;
+        }
+        let (mut name, reason) = (table.name.clone(), format!("the target has no partition {table}"));
+        let need = if self.original.tables.contains_key(&self.model.partition_root(parent)) {
+            Need::Optional
+        } else {
+            Need::FollowSchema
+        };
+        match self.model.find(table.key()) {
+            Some(id) if self.model.get(id).is_partition => name = format!("partition_{}", table.oid),
+            Some(id) => {
+                let stored = self.original.tables.get(&id).filter(|_| !self.previous_names.contains(&table.key()));
+                let guard = stored.map(|stored| format!("SELECT FROM {} LIMIT 1", stored.quoted()));
+                self.push_guarded(
+                    need,
+                    format!("DROP TABLE {}", table.quoted()),
+                    format!("table {table} is a partition only in the source"),
+                    guard,
+                );
+                self.model.family(id).iter().for_each(|member| drop(self.model.tables.remove(member)));
+            }
+            None => {}
+        }
+        self.create_schema(need, &table.schema);
+        self.push_partition(need, table, &name, parent, &reason);
+    }
+
+    pub(super) fn push_partition(&mut self, need: Need, table: &Table, name: &str, parent: u64, reason: &str) -> u64 {
+        self.vacate_default(need, table, parent, reason);
+        let above = self.model.get(parent).clone();
+        let partitioning =
+            if table.is_partitioned { format!(" PARTITION BY {}", table.partition_key) } else { String::new() };
+        let sql = format!(
+            "CREATE TABLE {} PARTITION OF {} {}{partitioning}",
+            qualified(Some(&table.schema), name),
+            above.quoted(),
+            table.bound
+        );
+        self.push(need, sql, reason.to_owned());
+        self.model.insert(Stored {
+            schema: table.schema.clone(),
+            name: name.to_owned(),
+            parents: vec![parent],
+            is_partition: true,
+            partition_key: table.partition_key.clone(),
+            bound: table.bound.clone(),
+            ..above
+        })
+    }
+
+    /// Deletes the rows within a new bound from the default partition. The source sends them again.
+    fn vacate_default(&mut self, need: Need, table: &Table, parent: u64, reason: &str) {
+        let default = self
+            .model
+            .children(parent)
+            .find(|(id, child)| child.bound == DEFAULT_BOUND && self.original.tables.contains_key(id));
+        let Some((default, _)) = default else { return };
+        let root = self.current.table(table.published_as).filter(|_| table.is_hidden());
+        let is_copied = |condition: &String| {
+            let top = self.current.ancestry(table).find(|above| above.parent == table.published_as);
+            let own = top.zip(root.and_then(|root| root.column(root.partition_column?)));
+            own.and_then(|(top, column)| within(&top.bound, &identifier(&column.name)))
+                .is_some_and(|own| condition.contains(&own))
+        };
+        let condition =
+            root.and_then(|root| self.migration.replaced.get(&root.oid)?.condition(root, "")).filter(is_copied);
+        match condition {
+            Some(condition) => self.push(
+                need,
+                format!("DELETE FROM {} WHERE {condition}", self.model.get(default).quoted()),
+                reason.to_owned(),
+            ),
+            None => self.empty(need, default, reason),
+        }
+    }
+}

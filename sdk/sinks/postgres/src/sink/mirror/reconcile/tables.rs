@@ -1,0 +1,212 @@
+//! The names, existence and keys of tables.
+
+use std::collections::BTreeSet;
+
+use super::{
+    Need, Reconciler,
+    columns::{definition, is_carried},
+};
+use crate::{
+    cdc::catalog::{Attribute, Table},
+    database::identifier,
+    sink::{
+        columns::list,
+        mirror::model::{Rule, Stored, StoredColumn},
+    },
+};
+
+impl Reconciler<'_> {
+    pub(super) fn rename_tables(&mut self) {
+        let pairs = self.current.tables.iter().filter_map(|table| Some((self.old(table)?, table)));
+        // Tables that exchange names are copied under their new ones.
+        let is_renamed = |(old, new): &(&Table, &Table)| {
+            !self.current_names.contains(&old.key()) && !self.previous_names.contains(&new.key())
+        };
+        let renamed: Vec<_> = pairs.filter(is_renamed).collect();
+        let count = renamed.iter().filter(|(_, table)| table.is_published()).count();
+        for (old, table) in renamed {
+            let reason = format!("table {old} was renamed to {table} in the source");
+            match (self.model.find(old.key()), self.model.find(table.key())) {
+                (Some(id), None) => self.rename_table(id, table, &reason),
+                // After several renames by hand, a name may have the rows of another table.
+                (None, Some(_)) if count == 1 => {}
+                (_, Some(id)) if table.is_published() => self.doubt(id, &reason),
+                _ => {}
+            }
+        }
+    }
+
+    fn rename_table(&mut self, id: u64, table: &Table, reason: &str) {
+        let need = if table.is_hidden() { Need::Optional } else { Need::FollowSchema };
+        let old = self.model.get(id).clone();
+        let mut actions = [
+            (format!("SET SCHEMA {}", identifier(&table.schema)), (&table.schema, &old.name)),
+            (format!("RENAME TO {}", identifier(&table.name)), (&table.schema, &table.name)),
+        ];
+        if self.model.find((&table.schema, &old.name)).is_some_and(|other| other != id) {
+            actions.swap(0, 1);
+            (actions[0].1, actions[1].1) = ((&old.schema, &table.name), (&table.schema, &table.name));
+        }
+        self.create_schema(Need::FollowSchema, &table.schema);
+        for (action, (schema, name)) in actions {
+            if (schema, name) != (&self.model.get(id).schema, &self.model.get(id).name) {
+                self.alter(need, id, &action, reason.to_owned());
+                self.model.edit(id, |stored| (stored.schema, stored.name) = (schema.clone(), name.clone()));
+            }
+        }
+        self.changes.renamed.push(table.quoted());
+    }
+
+    /// The previous definition of the target table that has this table's name.
+    pub(super) fn predecessors(&self, table: &Table) -> Vec<&Table> {
+        self.previous.tables.iter().filter(|old| old.oid == table.oid || old.key() == table.key()).collect()
+    }
+
+    /// Drops the constraints that the source has dropped, because its rows may now violate them.
+    pub(super) fn drop_rules(&mut self, tables: &[&Table]) {
+        let mut dropped = Vec::new();
+        for (table, id) in tables.iter().filter_map(|table| Some((table, self.model.find(table.key())?))) {
+            let before = self.predecessors(table).into_iter().flat_map(|old| &old.constraints);
+            for old in before.filter(|old| table.constraints.iter().all(|now| now.identity != old.identity)) {
+                dropped.extend(
+                    self.model.get(id).rules.iter().find(|rule| rule.name == old.name).map(|rule| (id, rule.clone())),
+                );
+            }
+        }
+        // A foreign key depends on a key.
+        dropped.sort_by_key(|(_, rule)| rule.is_key);
+        for (id, rule) in dropped {
+            let (table, name) = (self.model.get(id), identifier(&rule.name));
+            let reason = format!("the source no longer has constraint {name} of table {}.{}", table.schema, table.name);
+            if rule.is_constraint {
+                self.alter(Need::Optional, id, &format!("DROP CONSTRAINT IF EXISTS {name}"), reason);
+            } else {
+                self.push(Need::Optional, format!("DROP INDEX IF EXISTS {}.{name}", identifier(&table.schema)), reason);
+            }
+            self.model.edit(id, |table| table.rules.retain(|other| other.name != rule.name));
+            for child in self.model.family(id).into_iter().filter(|child| *child != id && rule.is_key) {
+                self.model.edit(child, |table| {
+                    table.rules.retain(|other| !table.is_partition || other.columns != rule.columns)
+                });
+            }
+        }
+    }
+
+    pub(super) fn remove_tables(&mut self) {
+        let mut groups =
+            [Need::FollowSchema, Need::Removal(true), Need::Removal(false)].map(|need| (need, Vec::new(), Vec::new()));
+        for old in
+            self.previous.tables.iter().filter(|old| !old.is_hidden() && !self.current_names.contains(&old.key()))
+        {
+            let Some(id) = self.model.find(old.key()) else { continue };
+            let (need, what) = match self.current.table(old.oid) {
+                // Its rows are copied under the new name.
+                Some(_) => (Need::FollowSchema, "has another name in the source"),
+                None if self.migration.keeps_removed => continue,
+                None if self.migration.dropped.contains(&old.oid) => (Need::Removal(true), "was dropped in the source"),
+                None => (Need::Removal(false), "was removed from the publication"),
+            };
+            let is_container = self.model.family(id).into_iter().any(|below| {
+                let below = self.model.get(below);
+                self.current_names.contains(&(&below.schema, &below.name))
+            });
+            if let Some((_, names, reasons)) = groups.iter_mut().find(|group| group.0 == need && !is_container) {
+                names.push(self.model.get(id).quoted());
+                reasons.push(format!("table {old} {what}"));
+            }
+            if need == Need::FollowSchema && !is_container {
+                self.model.tables.remove(&id);
+            }
+        }
+        for (need, names, reasons) in groups.into_iter().filter(|(_, names, _)| !names.is_empty()) {
+            self.push(need, format!("DROP TABLE IF EXISTS {}", names.join(", ")), reasons.join("; "));
+        }
+    }
+
+    /// Returns `None` for a partitioned table that has no rows of its own and that the target does without.
+    pub(super) fn find_or_create(&mut self, table: &Table) -> Option<u64> {
+        let is_container = !table.is_published();
+        let mut parts = self.current.storage_of(table.oid);
+        // A column list makes the partitions differ from their parent.
+        if is_container
+            && parts.any(|part| part.columns.iter().any(|column| !column.is_published && column.generated.is_none()))
+        {
+            return None;
+        } else if let Some(id) = self.model.find(table.key()) {
+            return Some(id);
+        } else if is_container
+            && self
+                .current
+                .storage_of(table.oid)
+                .any(|part| !self.is_replaced(part) || self.model.find(part.key()).is_some())
+        {
+            return None;
+        }
+        let reason = format!("table {table} does not exist in the target");
+        self.create_schema(Need::FollowSchema, &table.schema);
+        let parent = self.current.table(table.parent).and_then(|parent| self.model.find(parent.key()));
+        let id = match parent.filter(|parent| !self.model.get(*parent).partition_key.is_empty()) {
+            Some(parent) => self.push_partition(Need::FollowSchema, table, &table.name, parent, &reason),
+            None => self.create_table(table, &reason),
+        };
+        if table.is_published() && !self.is_replaced(table) {
+            self.changes.unproven.insert(table.oid, reason);
+        }
+        Some(id)
+    }
+
+    fn create_table(&mut self, table: &Table, reason: &str) -> u64 {
+        let columns: Vec<_> = table.columns.iter().filter(|column| is_carried(table, column)).collect();
+        let clause = |column: &&Attribute| {
+            format!("{}{}", definition(column), if column.is_not_null { " NOT NULL" } else { "" })
+        };
+        // The key of a partitioned table may be among the columns that a column list leaves out.
+        let partition_key =
+            if columns.len() == table.columns.len() { table.partition_key.clone() } else { String::new() };
+        let partitioning =
+            if partition_key.is_empty() { String::new() } else { format!(" PARTITION BY {partition_key}") };
+        let sql = format!("CREATE TABLE {} ({}){partitioning}", table.quoted(), list(columns.iter().map(clause)));
+        self.push(Need::FollowSchema, sql, reason.to_owned());
+        let columns = columns
+            .into_iter()
+            .map(|column| StoredColumn { is_not_null: column.is_not_null, ..StoredColumn::of(column) })
+            .collect();
+        self.model.insert(Stored {
+            schema: table.schema.clone(),
+            name: table.name.clone(),
+            partition_key,
+            columns,
+            ..Stored::default()
+        })
+    }
+
+    pub(super) fn add_key(&mut self, table: &Table, id: u64) {
+        let mut key: Vec<_> = table.columns.iter().filter(|column| column.is_key()).collect();
+        key.sort_by_key(|column| column.key_index);
+        let (stored, columns) =
+            (self.model.get(id), key.iter().map(|column| column.name.clone()).collect::<BTreeSet<_>>());
+        let is_stored = columns.iter().all(|column| stored.column(column).is_some());
+        if key.is_empty() || !is_stored || stored.rules.iter().any(|rule| rule.is_key && rule.columns == columns) {
+            return;
+        }
+        let has_primary =
+            self.model.family(id).iter().any(|below| self.model.get(*below).rules.iter().any(|rule| rule.is_primary));
+        let (is_primary, names) =
+            (table.has_primary_key && !has_primary, list(key.iter().map(|column| identifier(&column.name))));
+        let is_needed = table.is_published() && !table.has_full_identity;
+        let need = if is_needed { Need::FollowSchema } else { Need::Optional };
+        let reason = format!("table {table} has no unique index on exactly ({names}) in the target");
+        let is_new = !self.original.tables.contains_key(&id);
+        if !is_new && self.published_in(id).iter().all(|table| self.is_replaced(table)) {
+            self.empty(need, id, &reason);
+        }
+        if is_primary {
+            self.alter(need, id, &format!("ADD PRIMARY KEY ({names})"), reason);
+        } else {
+            self.push(need, format!("CREATE UNIQUE INDEX ON {} ({names})", table.quoted()), reason);
+        }
+        let rule = Rule { is_primary, is_key: true, columns, ..Rule::default() };
+        self.model.edit(id, |stored| stored.rules.push(rule.clone()));
+        self.model.edit_family(id, |stored| stored.rules.extend(stored.is_partition.then(|| rule.clone())));
+    }
+}

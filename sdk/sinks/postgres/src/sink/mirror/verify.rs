@@ -1,0 +1,222 @@
+//! Compares the target with the source at one source commit, and requests copies.
+//!
+//! A running job commits exactly at a snapshot of the source, and stays there while that snapshot can be imported. A
+//! snapshot of the target that is taken before a successful import therefore shows the same state.
+
+use std::{collections::BTreeMap, fmt, time::Duration};
+
+use futures_util::future::join;
+use ratified_runtime::Cause;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{MirrorSink, Notes, Request, connect_aside, target_error};
+use crate::{
+    cdc::{Inspection, catalog::Table},
+    database::{Failure, Session, identifier},
+    sink::columns::list,
+};
+
+const POLL: Duration = Duration::from_millis(200);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// A job that restarts after an outage has no connection for a moment.
+const RESTART_TIME: Duration = Duration::from_secs(5);
+
+/// The result of [`MirrorSink::verify`] for one table. `Display` gives one line.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Comparison {
+    /// The table, as `schema.name`.
+    pub table: String,
+    /// The number of published rows in the source.
+    pub rows: u64,
+    /// How the target differs, if it does.
+    pub difference: Option<String>,
+}
+
+impl fmt::Display for Comparison {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let table = self.table.escape_debug();
+        match &self.difference {
+            Some(difference) => write!(f, "{table} differs: {difference}"),
+            None => write!(f, "{table} is equal ({} rows)", self.rows),
+        }
+    }
+}
+
+/// The result of [`MirrorSink::verify`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Verification {
+    /// Every published table.
+    pub tables: Vec<Comparison>,
+}
+
+impl Verification {
+    /// The names of the tables that differ.
+    pub fn differing(&self) -> Vec<&str> {
+        self.tables.iter().filter(|table| table.difference.is_some()).map(|table| table.table.as_str()).collect()
+    }
+}
+
+impl MirrorSink {
+    /// Compares every published table with the target as of one source commit, by row count and checksum. Writes and the
+    /// job may continue. `progress` gets each result and the number of tables that are left.
+    ///
+    /// # Errors
+    /// The job is stopped and has a backlog, a table was rewritten before its turn, or a database is unreachable.
+    pub async fn verify(&self, mut progress: impl FnMut(&Comparison, usize) + Send) -> Result<Verification, Cause> {
+        let notes = self.notes().map_err(target_error)?;
+        let source = Inspection::open(&self.mirrored.publication, &self.mirrored.slot).await?;
+        let target = connect_aside(&notes.settings).await.map_err(target_error)?;
+        let (catalog, filters) = if source.is_job_running().await? {
+            let (aside, request) =
+                (connect_aside(&notes.settings).await.map_err(target_error)?, Request::verification());
+            notes.add(&aside, &request).await.map_err(Failure::into_cause)?;
+            let begun = async {
+                let exported = await_snapshot(&notes, &source, &aside, &request).await?;
+                freeze(&target).await?;
+                source
+                    .begin(Some(&exported))
+                    .await
+                    .map_err(|error| Cause::temporary(format!("the job has moved on; verify again: {error}")))
+            };
+            let begun = Box::pin(begun).await;
+            notes.remove(&aside, request.id).await.map_err(Failure::into_cause)?;
+            begun?
+        } else {
+            freeze(&target).await?;
+            let begun = source.begin(None).await?;
+            if Inspection::open(&self.mirrored.publication, &self.mirrored.slot).await?.has_backlog().await? {
+                return Err(Cause::new(
+                    "the mirror is stopped and behind the source; start it, and verify while it runs",
+                ));
+            }
+            begun
+        };
+        source.session().allow_slow_calls(self.mirrored.publication.database()).await.map_err(Failure::into_cause)?;
+        target.allow_slow_calls(&self.target).await.map_err(Failure::into_cause)?;
+        let (mut tables, count) = (Vec::new(), catalog.published().count());
+        for table in catalog.published() {
+            let comparison = Box::pin(compare(source.session(), &target, table, filters.get(&table.oid))).await?;
+            progress(&comparison, count - tables.len() - 1);
+            tables.push(comparison);
+        }
+        Ok(Verification { tables })
+    }
+
+    /// Asks the job to copy these tables again, named as `schema.name` or by a name that only one of them has. A running
+    /// job starts within seconds, and a stopped one at its next start. Returns whether the job is running.
+    ///
+    /// # Errors
+    /// A table is not published, the job has never run, or a database is unreachable.
+    pub async fn copy_again(&self, tables: &[impl AsRef<str> + Sync]) -> Result<bool, Cause> {
+        let (notes, catalog) = (self.notes().map_err(target_error)?, self.mirrored.publication.catalog().await?);
+        let mut reasons = BTreeMap::new();
+        for name in tables.iter().map(AsRef::as_ref) {
+            let mut found: Vec<_> = catalog.published().filter(|table| table.to_string() == name).collect();
+            if found.is_empty() {
+                found.extend(catalog.published().filter(|table| table.name == name));
+            }
+            let [table] = found.as_slice() else {
+                let publication = self.mirrored.publication.name();
+                return Err(Cause::new(format!(
+                    "publication {publication} has {} tables named {name:?}; give schema.name as in pg_publication_tables",
+                    found.len()
+                )));
+            };
+            reasons.insert(table.oid, format!("a copy of table {table} was requested"));
+        }
+        notes.request_copies(&reasons).await?;
+        Inspection::open(&self.mirrored.publication, &self.mirrored.slot).await?.is_job_running().await
+    }
+}
+
+async fn await_snapshot(
+    notes: &Notes,
+    source: &Inspection,
+    target: &Session,
+    request: &Request,
+) -> Result<String, Cause> {
+    let (mut seen_at, mut logged_at) = (Instant::now(), Instant::now());
+    loop {
+        if let Some(name) = notes.answer(target, request.id).await.map_err(Failure::into_cause)? {
+            return Ok(name);
+        } else if source.is_job_running().await? {
+            seen_at = Instant::now();
+        } else if seen_at.elapsed() >= RESTART_TIME {
+            return Err(Cause::temporary(
+                "the mirror stopped before the verification could begin; see its log, and verify again",
+            ));
+        }
+        if logged_at.elapsed() >= LOG_INTERVAL {
+            tracing::info!("waiting for the mirror to catch up, and for open transactions in the source");
+            logged_at = Instant::now();
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// Takes the target's snapshot.
+async fn freeze(target: &Session) -> Result<(), Cause> {
+    target.begin_repeatable_read("SET LOCAL idle_in_transaction_session_timeout = 0").await.map_err(Failure::into_cause)
+}
+
+async fn compare(
+    source: &Session,
+    target: &Session,
+    table: &Table,
+    filter: Option<&String>,
+) -> Result<Comparison, Cause> {
+    let mut both = std::pin::pin!(join(checksum(source, table, filter), checksum(target, table, None)));
+    let (expected, found) = loop {
+        match timeout(LOG_INTERVAL, &mut both).await {
+            Ok(both) => break both,
+            Err(_) => tracing::info!(table = ?table.to_string(), "still comparing"),
+        }
+    };
+    let altered = || Cause::temporary(format!("table {table} was altered during the verification; verify again"));
+    let (rows, sum) = expected.map_err(Failure::into_cause)?.ok_or_else(altered)?;
+    let difference = match found {
+        Ok(None) => return Err(altered()),
+        Ok(Some((count, _))) if count != rows => Some(format!("the source has {rows} rows, and the target {count}")),
+        Ok(Some((_, other))) => {
+            (other != sum).then(|| format!("both have {rows} rows, but some values are not the same"))
+        }
+        Err(failure) if failure.certainty().is_some() => return Err(failure.into_cause()),
+        Err(failure) => Some(failure.to_string()),
+    };
+    Ok(Comparison { table: table.to_string(), rows, difference })
+}
+
+/// The number of rows and their checksum, or `None` if the table no longer is what the snapshot describes.
+async fn checksum(session: &Session, table: &Table, filter: Option<&String>) -> Result<Option<(u64, String)>, Failure> {
+    let (doing, columns) =
+        (format!("read table {table}"), list(table.published_columns().map(|column| identifier(&column.name))));
+    let only =
+        "SELECT CASE (SELECT relkind FROM pg_class WHERE oid = to_regclass($1)) WHEN 'p' THEN '' ELSE 'ONLY' END";
+    // Unlike a query of pg_class, these functions see the present. After a rewrite, the snapshot would see no rows.
+    let is_current = "SELECT FROM pg_partition_tree(to_regclass($1)) AS tree RIGHT JOIN (SELECT to_regclass($1)) AS own (id) ON true \
+         LEFT JOIN pg_class ON oid = coalesce(relid, id) WHERE oid IS NULL OR relfilenode <> coalesce(pg_relation_filenode(oid), 0) \
+           OR (oid = id AND relname <> $2) LIMIT 1";
+    // Rolling back releases the table's lock.
+    session.run(&doing, "SAVEPOINT compared").await?;
+    let read = async {
+        let only: String = session
+            .query_one(&doing, only, &[&table.quoted()])
+            .await?
+            .try_get(0)
+            .map_err(|error| Failure::new(&doing, error))?;
+        let sql = format!(
+            "SELECT count(*), coalesce(sum(('x' || left(md5(convert_to(ROW({columns})::text, 'UTF8')), 16))::bit(64)::int8), 0)::text \
+             FROM {only} {} WHERE {}",
+            table.quoted(),
+            filter.map_or("true", String::as_str)
+        );
+        let row = session.query_one(&doing, &sql, &[]).await?;
+        let sum = row.try_get::<_, i64>(0).and_then(|count| Ok((count.unsigned_abs(), row.try_get(1)?)));
+        let is_altered = session.query_opt(&doing, is_current, &[&table.quoted(), &table.name]).await?.is_some();
+        Ok(Some(sum.map_err(|error| Failure::new(&doing, error))?).filter(|_| !is_altered))
+    };
+    let read = read.await;
+    session.run(&doing, "ROLLBACK TO compared; RELEASE compared").await.and(read)
+}
