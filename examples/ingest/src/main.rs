@@ -5,7 +5,12 @@ mod input;
 mod parquet;
 mod record;
 
-use std::{fs, path::PathBuf, process::ExitCode, time::Duration};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
@@ -70,17 +75,26 @@ async fn ingest(args: &Args) -> Result<ExitCode> {
     // A log is empty just after its rotation, while the rotated file may have unread records.
     let (found, marker) = (args.input.is_json().await?, out.join("_state/is-json"));
     let is_json = found.unwrap_or_else(|| marker.exists());
+    // An inbox may be empty, but only a glob that has matched before is known to be right.
+    let (glob, last_glob) = (path.as_os_str().as_encoded_bytes(), out.join("_state/glob"));
+    let has_matched = fs::read(&last_glob).map_or_else(|_| out.join("_state").exists(), |last| last == glob);
     ensure!(
-        found.is_some() || path.exists() || out.join("_state").exists(),
+        found.is_some() || path.exists() || has_matched,
         "no file with content matches {}; check the glob",
         path.display()
     );
     fs::create_dir_all(out).with_context(|| format!("cannot create the directory {}", out.display()))?;
     ensure!(!args.input.contains(out), "the output would be read as input; choose an OUTPUT_DIR outside INPUT");
-    if is_json && !marker.exists() {
+    let record = |file: &Path, content: &[u8]| {
         fs::create_dir_all(out.join("_state"))
-            .and_then(|()| fs::write(&marker, ""))
-            .context("cannot write to OUTPUT_DIR")?;
+            .and_then(|()| fs::write(file, content))
+            .context("cannot write to OUTPUT_DIR")
+    };
+    if is_json && !marker.exists() {
+        record(&marker, b"")?;
+    }
+    if found.is_some() && !path.exists() && !fs::read(&last_glob).is_ok_and(|last| last == glob) {
+        record(&last_glob, glob)?;
     }
     if is_json { read(args, Input::json).await } else { read(args, Input::csv).await }
 }

@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use clap::{CommandFactory as _, Parser, Subcommand, error::ErrorKind};
 use ratified::{
     job::{Command, CommandOptions, JobCommand},
+    postgres::{Comparison, Verification},
     prelude::*,
 };
 
@@ -36,7 +37,7 @@ struct Args {
     #[arg(long)]
     follow_drops: bool,
     /// Keep the rows of tables and partitions that are dropped or leave the publication
-    #[arg(long, conflicts_with = "follow_drops")]
+    #[arg(long)]
     allow_removed_tables: bool,
     /// Add new nullable columns without a default to the target
     #[arg(long)]
@@ -94,28 +95,30 @@ fn parse_args() -> CommandLine {
         .unwrap_or_else(|error| CommandLine { args: Args::try_parse().unwrap_or_else(|_| error.exit()), command: None })
 }
 
-/// Prints the result for each table, and returns the names of those that differ.
-async fn verify(sink: &MirrorSink) -> anyhow::Result<Vec<String>> {
-    let verified = sink.verify(|table, left| eprintln!("{table}; tables left: {left}")).await.map_err(anyhow::Error::msg)?;
-    verified.tables.iter().filter(|table| table.difference.is_some()).for_each(|table| println!("{table}"));
-    let differing: Vec<_> = verified.differing().into_iter().map(str::to_owned).collect();
-    println!("{} of {} tables are equal", verified.tables.len() - differing.len(), verified.tables.len());
-    Ok(differing)
+/// Prints each result as progress, and then the tables that are not equal.
+async fn verify(sink: &MirrorSink) -> anyhow::Result<Verification> {
+    let verified =
+        sink.verify(|table, left| eprintln!("{table}; tables left: {left}")).await.map_err(anyhow::Error::msg)?;
+    let (equal, others): (Vec<_>, Vec<_>) = verified.tables.iter().partition(|table| table.is_equal());
+    others.iter().for_each(|table| println!("{table}"));
+    println!("{} of {} tables are equal", equal.len(), verified.tables.len());
+    Ok(verified)
 }
 
 /// Returns the exit code, or `None` if the job must run to make the repair.
 async fn verify_and_repair(sink: &MirrorSink, repairs: bool) -> anyhow::Result<Option<ExitCode>> {
-    let mut differing = verify(sink).await?;
+    let mut verified = verify(sink).await?;
+    let differing = verified.differing();
     if !differing.is_empty() && repairs {
         println!("copying the differing tables again");
         if !sink.copy_again(&differing).await.map_err(anyhow::Error::msg)? {
             return Ok(None);
         }
-        differing = verify(sink).await?;
+        verified = verify(sink).await?;
     } else if !differing.is_empty() {
         println!("to copy the differing tables again, add --repair");
     }
-    Ok(Some(if differing.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }))
+    Ok(Some(if verified.tables.iter().all(Comparison::is_equal) { ExitCode::SUCCESS } else { ExitCode::FAILURE }))
 }
 
 #[tokio::main]

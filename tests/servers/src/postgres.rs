@@ -172,7 +172,14 @@ impl Postgres {
         assert!(self.child.is_none(), "stop the server first");
         let dir = tempfile::Builder::new().prefix("ratified-pg-").tempdir().unwrap();
         self.give(dir.path());
-        let other = Self { programs: self.programs.clone(), dir, user: self.user, port: lasting_port(), settings: self.settings.clone(), child: None };
+        let other = Self {
+            programs: self.programs.clone(),
+            dir,
+            user: self.user,
+            port: lasting_port(),
+            settings: self.settings.clone(),
+            child: None,
+        };
         copy(&self.data(), &other.data(), self.user).unwrap();
         other
     }
@@ -181,7 +188,14 @@ impl Postgres {
     pub fn standby(&self) -> Self {
         let dir = tempfile::Builder::new().prefix("ratified-pg-").tempdir().unwrap();
         self.give(dir.path());
-        let mut standby = Self { programs: self.programs.clone(), dir, user: self.user, port: 0, settings: self.settings.clone(), child: None };
+        let mut standby = Self {
+            programs: self.programs.clone(),
+            dir,
+            user: self.user,
+            port: 0,
+            settings: self.settings.clone(),
+            child: None,
+        };
         let mut backup = standby.command("pg_basebackup");
         backup.args(["--write-recovery-conf", "--checkpoint=fast", "--no-sync", "--no-manifest", "-d", &self.url()]);
         let output = backup.arg("-D").arg(standby.data()).output().unwrap();
@@ -334,8 +348,8 @@ impl Postgres {
 
     /// Makes the files of the cluster. `initdb` takes a second, and makes the same each time: what it has made once is copied.
     fn init(&self) {
-        let name =
-            format!("{} {}", self.programs.display(), self.version()).replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        let name = format!("{} {}", self.programs.display(), self.version())
+            .replace(|c: char| !c.is_ascii_alphanumeric(), "-");
         let kept = target().join("test-clusters").join(name);
         if copy(&kept, &self.data(), self.user).is_ok() {
             return;

@@ -202,3 +202,12 @@ fn the_commands_preview_confirm_and_resolve_a_lost_state() {
     assert_eq!(output(&dir), "{\"a\":\"1\",\"b\":\"2\"}\n{\"a\":\"5\",\"b\":\"6\"}\n{\"a\":\"3\",\"b\":\"4\"}\n");
     assert_eq!(command(&dir, "in.csv out seek").output().unwrap().status.code(), Some(2));
 }
+
+#[test]
+fn an_emptied_inbox_is_no_error_but_a_mistyped_glob_is() {
+    let dir = input("a.csv", "a,b\n1,2\n");
+    ingest(&dir, "*.csv out").unwrap();
+    std::fs::remove_file(dir.path().join("a.csv")).unwrap();
+    ingest(&dir, "*.csv out").unwrap();
+    assert!(ingest(&dir, "*.cvs out").unwrap_err().contains("check the glob"));
+}

@@ -46,7 +46,8 @@ fn parse_args() -> CommandLine {
 async fn main() -> anyhow::Result<ExitCode> {
     let CommandLine { args, command } = parse_args();
     tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
-    let source = CdcSource::new(&Database::new(&args.source)?, &args.publication, &args.name)?.copy_tables(args.copy_tables);
+    let source =
+        CdcSource::new(&Database::new(&args.source)?, &args.publication, &args.name)?.copy_tables(args.copy_tables);
     let source = args.accept.into_iter().fold(source, CdcSource::accept).until_caught_up(args.until_caught_up);
     let job = Job::named(&args.name).source(source).sink(FileSink::json(args.output));
     Ok(job.state_dir(format!("{}.state", args.name)).run_command(command).await)

@@ -12,7 +12,11 @@ use std::{
 
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use ratified::postgres::tokio_postgres::{self, Client, NoTls, SimpleQueryMessage};
-use ratified_servers::{Postgres, program::{run, text}, tally};
+use ratified_servers::{
+    Postgres,
+    program::{run, text},
+    tally,
+};
 use tempfile::TempDir;
 
 use super::{MIRROR, Running};
@@ -93,7 +97,9 @@ async fn connect(url: &str) -> Client {
 
 async fn rows(client: &Client, sql: &str) -> Result<Vec<Vec<String>>, tokio_postgres::Error> {
     let row = |message| match message {
-        SimpleQueryMessage::Row(row) => Some((0..row.len()).map(|at| row.get(at).unwrap_or_default().to_owned()).collect()),
+        SimpleQueryMessage::Row(row) => {
+            Some((0..row.len()).map(|at| row.get(at).unwrap_or_default().to_owned()).collect())
+        }
         _ => None,
     };
     Ok(client.simple_query(sql).await?.into_iter().filter_map(row).collect())
@@ -142,7 +148,10 @@ impl Run {
         let server = newer.unwrap_or_else(|| Postgres::start_with(&settings));
         let mut random = StdRng::seed_from_u64(seed);
         let members = ["TABLE clock, a, b, p", "ALL TABLES", "TABLES IN SCHEMA public"].choose(&mut random).unwrap();
-        let publication = format!("CREATE PUBLICATION pub FOR {members} WITH (publish_via_partition_root = {})", random.random_bool(0.6));
+        let publication = format!(
+            "CREATE PUBLICATION pub FOR {members} WITH (publish_via_partition_root = {})",
+            random.random_bool(0.6)
+        );
         server.sql(&format!("{}{publication}; CREATE DATABASE target", include_str!("generated.sql")));
         let (source, target) = (server.url(), server.url().replace("/postgres?", "/target?"));
         let flags = [&["--follow-schema", "--follow-drops"][..], &[], &["--follow-schema"]][(seed % 3) as usize];
@@ -152,7 +161,20 @@ impl Run {
         let arguments = [source.as_str(), &target, "pub"].iter().chain(flags).map(|&text| text.to_owned()).collect();
         let (source, target, dir) = (connect(&source).await, connect(&target).await, tempfile::tempdir().unwrap());
         let (states, history) = (Vec::new(), vec![publication.clone()]);
-        Self { random, server, dir, source, target, arguments, publication, job: None, states, is_under_repair: true, history, reads: 0 }
+        Self {
+            random,
+            server,
+            dir,
+            source,
+            target,
+            arguments,
+            publication,
+            job: None,
+            states,
+            is_under_repair: true,
+            history,
+            reads: 0,
+        }
     }
 
     fn log(&self) -> String {
@@ -178,14 +200,18 @@ impl Run {
             sql = sql.replace(name, choices.choose(&mut self.random).unwrap());
         }
         let bound = format!("FOR VALUES FROM ({}) TO ({})", part * 10, part * 10 + 10);
-        sql.replace("$R", &format!("p{part}")).replace("$B", &bound).replace("$F", &(part * 10 + 1).to_string()).replace("$N", &number.to_string())
+        sql.replace("$R", &format!("p{part}"))
+            .replace("$B", &bound)
+            .replace("$F", &(part * 10 + 1).to_string())
+            .replace("$N", &number.to_string())
     }
 
     /// Runs statements as one transaction, and returns whether the source took them.
     async fn write(&mut self, sql: &str) -> bool {
         let is_done = self.source.batch_execute(sql).await.is_ok();
         if is_done {
-            let published = "SELECT schemaname, tablename, attnames, coalesce(rowfilter, 'true') FROM pg_publication_tables";
+            let published =
+                "SELECT schemaname, tablename, attnames, coalesce(rowfilter, 'true') FROM pg_publication_tables";
             self.states.push(state(&self.source, published).await.unwrap());
             self.history.push(sql.to_owned());
         }
@@ -194,12 +220,15 @@ impl Run {
 
     /// Reads the target as of one moment, and returns the index of the last state of the source that it equals.
     async fn read(&mut self) -> Option<usize> {
-        let all = "SELECT schemaname, tablename, NULL::name[], 'true' FROM pg_tables WHERE schemaname IN ('public', 'other')";
+        let all =
+            "SELECT schemaname, tablename, NULL::name[], 'true' FROM pg_tables WHERE schemaname IN ('public', 'other')";
         let names = format!("SELECT string_agg(format('%I.%I', schemaname, tablename), ', ') FROM ({all}) AS t");
         let read = async {
             let listed = rows(&self.target, &names).await?.concat().concat();
             // The locks precede the snapshot, and give way before the job would see a deadlock.
-            let begin = format!("BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL lock_timeout = 50; LOCK {listed} IN ACCESS SHARE MODE");
+            let begin = format!(
+                "BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL lock_timeout = 50; LOCK {listed} IN ACCESS SHARE MODE"
+            );
             self.target.batch_execute(&begin).await?;
             let is_same = rows(&self.target, &names).await?.concat().concat() == listed;
             Ok::<_, tokio_postgres::Error>(Some(state(&self.target, all).await?).filter(|_| is_same))
@@ -207,8 +236,13 @@ impl Run {
         let read = read.await;
         self.target.batch_execute("ROLLBACK").await.unwrap();
         let target = read.ok().flatten()?;
-        let found = self.states.iter().rposition(|state| state.iter().all(|(name, rows)| target.get(name) == Some(rows)));
-        assert!(found.is_some() || self.is_under_repair, "the target is no state of the source: {target:#?}\nthe last is {:#?}", self.states.last());
+        let found =
+            self.states.iter().rposition(|state| state.iter().all(|(name, rows)| target.get(name) == Some(rows)));
+        assert!(
+            found.is_some() || self.is_under_repair,
+            "the target is no state of the source: {target:#?}\nthe last is {:#?}",
+            self.states.last()
+        );
         self.reads += u32::from(!self.is_under_repair);
         found
     }
@@ -222,7 +256,9 @@ impl Run {
         }
         self.history.push("-- start".to_owned());
         let log = File::create(self.dir.path().join("log")).unwrap();
-        self.job = Some(Running(Command::new(MIRROR).args(&self.arguments).current_dir(&self.dir).stderr(log).spawn().unwrap()));
+        self.job = Some(Running(
+            Command::new(MIRROR).args(&self.arguments).current_dir(&self.dir).stderr(log).spawn().unwrap(),
+        ));
     }
 
     fn follow_error(&mut self) {
@@ -242,7 +278,9 @@ impl Run {
     }
 
     fn signal(&mut self, name: &str) {
-        if let Some(job) = &mut self.job && job.0.try_wait().unwrap().is_none() {
+        if let Some(job) = &mut self.job
+            && job.0.try_wait().unwrap().is_none()
+        {
             assert!(Command::new("kill").args([name, &job.0.id().to_string()]).status().unwrap().success());
             self.history.push(format!("-- kill {name}"));
         }
@@ -257,7 +295,10 @@ impl Run {
             if self.read().await == Some(self.states.len() - 1) {
                 return self.is_under_repair = false;
             }
-            assert!(started.elapsed() < Duration::from_secs(120) && self.history.len() < first + 24, "the mirror does not catch up");
+            assert!(
+                started.elapsed() < Duration::from_secs(120) && self.history.len() < first + 24,
+                "the mirror does not catch up"
+            );
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -293,7 +334,10 @@ async fn check(seed: u64) {
     tally::seed("generated migrations", seed);
     println!("seed {seed}");
     let mut run = Run::start(seed).await;
-    run.write("SELECT tools.write(name, first, 1) FROM unnest('{a,b,p}'::text[]) AS name, generate_series(1, 16, 5) AS first").await;
+    run.write(
+        "SELECT tools.write(name, first, 1) FROM unnest('{a,b,p}'::text[]) AS name, generate_series(1, 16, 5) AS first",
+    )
+    .await;
     run.catch_up().await;
     for _ in 0..env::var("MIGRATION_STEPS").map_or(30, |steps| steps.parse().unwrap()) {
         run.step().await;

@@ -156,3 +156,33 @@ fn a_killed_mirror_holds_no_locks_and_can_be_retired() {
     mirror.run("--until-caught-up", 0);
     assert_eq!(ids(&target), "{1,2}");
 }
+
+#[test]
+fn verify_names_the_differing_tables_and_repairs_them_while_writes_continue() {
+    let target = Postgres::start_with(&[("fsync", "off")]);
+    let mirror = Mirror::new(target.url());
+    mirror.source.sql("CREATE TABLE u AS SELECT 1 AS id, 'a' AS v; ALTER PUBLICATION p ADD TABLE u");
+    mirror.run("--follow-schema --until-caught-up", 0);
+    assert!(mirror.run("verify", 0).contains("2 of 2 tables are equal"));
+    target.sql("UPDATE u SET v = 'b'");
+    assert!(mirror.run("verify", 1).contains("public.u differs"));
+    mirror.run("verify --repair", 0);
+    assert_eq!(target.sql("TABLE u"), "1|a");
+    mirror.source.sql("INSERT INTO t VALUES (2)");
+    assert!(mirror.run("verify", 1).contains("stopped and behind"));
+
+    let writes = "DO $$ BEGIN FOR i IN 3..100000 LOOP INSERT INTO t VALUES (i); COMMIT; PERFORM pg_sleep(0.01); END LOOP; END $$";
+    let _writer =
+        Running(Postgres::program("psql").args(["-Xq", "-d", &mirror.source.url(), "-c", writes]).spawn().unwrap());
+    let _job = mirror.start();
+    until(|| target.sql("SELECT count(*) > 5 FROM t") == "t");
+    mirror.run("verify", 0);
+    target.sql("DELETE FROM t WHERE id = 1");
+    let report = mirror.run("verify", 1);
+    assert!(report.contains("public.t differs: the source has") && report.contains("public.u is equal"), "{report}");
+    mirror.run("verify --repair", 0);
+    target.sql("DELETE FROM u");
+    assert!(mirror.run("copy missing", 1).contains("0 tables named"));
+    mirror.run("copy u", 0);
+    until(|| target.sql("TABLE u") == "1|a");
+}

@@ -16,13 +16,13 @@ fn main() -> Result<()> {
     let transactions = options.rows.unwrap_or(1_000_000).div_ceil(CHANGES_PER_TRANSACTION);
     let rows = options.rows.unwrap_or(5_000_000);
     if options.runs("backlog") {
-        report.at_least("backlog, speed relative to a subscription", backlog(transactions, options.rounds)?, 0.8);
+        report.at_least("backlog, speed relative to a subscription", backlog(transactions, options.rounds)?, 1.5);
     }
     if options.runs("files") {
         report.at_least("decoding to files, speed relative to Debezium", files(transactions, options.rounds)?, 3.0);
     }
     if options.runs("snapshot") {
-        report.at_least("snapshot, speed relative to COPY piped to COPY", snapshot(rows, options.rounds)?, 0.7);
+        report.at_least("snapshot, speed relative to COPY piped to COPY", snapshot(rows, options.rounds)?, 1.0);
     }
     if options.runs("memory") {
         let (small, large) = memory(rows)?;

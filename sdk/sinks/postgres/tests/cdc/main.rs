@@ -5,9 +5,11 @@ mod postgres {
     mod commands;
     mod ddl;
     mod failures;
+    mod migrations;
     mod mirror;
     mod reader;
     mod records;
+    mod servers;
     mod setup;
     mod stream;
 }

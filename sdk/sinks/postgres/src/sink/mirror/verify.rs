@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use futures_util::future::join;
 use ratified_runtime::Cause;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_postgres::error::SqlState;
 
 use super::{MirrorSink, Notes, Request, connect_aside, target_error};
 use crate::{
@@ -29,6 +30,8 @@ pub struct Comparison {
     pub table: String,
     /// The number of published rows in the source.
     pub rows: u64,
+    /// `false` if the table was truncated or altered between the start of the verification and its turn.
+    pub is_compared: bool,
     /// How the target differs, if it does.
     pub difference: Option<String>,
 }
@@ -38,6 +41,9 @@ impl fmt::Display for Comparison {
         let table = self.table.escape_debug();
         match &self.difference {
             Some(difference) => write!(f, "{table} differs: {difference}"),
+            None if !self.is_compared => {
+                write!(f, "{table} was not compared, because it was altered meanwhile; verify again")
+            }
             None => write!(f, "{table} is equal ({} rows)", self.rows),
         }
     }
@@ -49,6 +55,13 @@ impl fmt::Display for Comparison {
 pub struct Verification {
     /// Every published table.
     pub tables: Vec<Comparison>,
+}
+
+impl Comparison {
+    /// Whether the table was compared, and found equal.
+    pub fn is_equal(&self) -> bool {
+        self.is_compared && self.difference.is_none()
+    }
 }
 
 impl Verification {
@@ -63,7 +76,7 @@ impl MirrorSink {
     /// job may continue. `progress` gets each result and the number of tables that are left.
     ///
     /// # Errors
-    /// The job is stopped and has a backlog, a table was rewritten before its turn, or a database is unreachable.
+    /// The job is stopped and has a backlog, or a database is unreachable.
     pub async fn verify(&self, mut progress: impl FnMut(&Comparison, usize) + Send) -> Result<Verification, Cause> {
         let notes = self.notes().map_err(target_error)?;
         let source = Inspection::open(&self.mirrored.publication, &self.mirrored.slot).await?;
@@ -174,10 +187,15 @@ async fn compare(
             Err(_) => tracing::info!(table = ?table.to_string(), "still comparing"),
         }
     };
-    let altered = || Cause::temporary(format!("table {table} was altered during the verification; verify again"));
-    let (rows, sum) = expected.map_err(Failure::into_cause)?.ok_or_else(altered)?;
+    let skipped = Comparison { table: table.to_string(), rows: 0, is_compared: false, difference: None };
+    let is_gone = |failure: &Failure| failure.is(&SqlState::UNDEFINED_TABLE) || failure.is(&SqlState::UNDEFINED_COLUMN);
+    let Some((rows, sum)) =
+        expected.or_else(|failure| if is_gone(&failure) { Ok(None) } else { Err(failure.into_cause()) })?
+    else {
+        return Ok(skipped);
+    };
     let difference = match found {
-        Ok(None) => return Err(altered()),
+        Ok(None) => return Ok(skipped),
         Ok(Some((count, _))) if count != rows => Some(format!("the source has {rows} rows, and the target {count}")),
         Ok(Some((_, other))) => {
             (other != sum).then(|| format!("both have {rows} rows, but some values are not the same"))
@@ -185,7 +203,7 @@ async fn compare(
         Err(failure) if failure.certainty().is_some() => return Err(failure.into_cause()),
         Err(failure) => Some(failure.to_string()),
     };
-    Ok(Comparison { table: table.to_string(), rows, difference })
+    Ok(Comparison { rows, is_compared: true, difference, ..skipped })
 }
 
 /// The number of rows and their checksum, or `None` if the table no longer is what the snapshot describes.

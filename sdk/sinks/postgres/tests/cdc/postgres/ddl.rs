@@ -1,5 +1,6 @@
 //! Changes of columns, tables and the publication.
 
+use ratified_postgres::cdc::Operation;
 use ratified_servers::Postgres;
 
 use super::reader::*;
@@ -127,4 +128,49 @@ async fn routine_maintenance_does_not_stop_the_job() {
         reader.run(source(&server)).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
     }
     assert_eq!(reader.ids(), [1, 2, 3, 4]);
+}
+
+#[tokio::test]
+async fn a_joining_schema_a_partition_tree_and_a_renamed_enum_value_stop_the_job() {
+    let server = server(&format!(
+        "{PARTITIONS}; CREATE TYPE mood AS ENUM ('calm'); ALTER TABLE t ADD m mood; CREATE SCHEMA s; CREATE TABLE s.u AS SELECT 2 AS id"
+    ));
+    let mut reader = Reader::after_snapshot(&server).await;
+    let tree = "CREATE TABLE t2 (LIKE t) PARTITION BY HASH (id); CREATE TABLE t20 PARTITION OF t2 FOR VALUES WITH (MODULUS 1, REMAINDER 0);
+        INSERT INTO t2 VALUES (3); ALTER TABLE t ATTACH PARTITION t2 DEFAULT";
+    let cases = [
+        ("ALTER PUBLICATION p ADD TABLES IN SCHEMA s", "s.u joined"),
+        (tree, "public.t20 joined"),
+        ("ALTER TYPE mood RENAME VALUE 'calm' TO 'glad'", "a value of enum public.mood"),
+    ];
+    assert_stops(&server, &mut reader, &cases).await;
+    server.sql("ALTER TYPE mood ADD VALUE 'sad'");
+    reader.run(source(&server)).await.unwrap();
+}
+
+#[tokio::test]
+async fn with_the_option_a_table_is_sent_again_after_a_truncation() {
+    let server = server(&format!("{PARTITIONS}; CREATE TABLE u AS SELECT 10 AS id"));
+    let mut reader = Reader::after_snapshot(&server).await;
+    let cases = [
+        ("INSERT INTO u VALUES (11); ALTER PUBLICATION p ADD TABLE u; INSERT INTO u VALUES (12)", vec![10, 11, 12]),
+        ("TRUNCATE t1", vec![]),
+        ("DROP PUBLICATION p; DELETE FROM u WHERE id > 10; CREATE PUBLICATION p FOR TABLE u", vec![10]),
+    ];
+    for (sql, ids) in cases {
+        server.sql(sql);
+        reader.committed.clear();
+        reader.run(source(&server).copy_tables(true).allow_removed_tables(true)).await.unwrap();
+        assert_eq!((reader.committed[0].operation(), reader.ids()), (Operation::Truncate, ids), "{sql}");
+        assert!(reader.committed.is_sorted_by(|a, b| (a.commit_lsn(), a.index()) < (b.commit_lsn(), b.index())));
+    }
+}
+
+#[tokio::test]
+async fn a_backlog_names_a_type_that_was_dropped_since() {
+    let server = server(&format!("{TABLE} CREATE TYPE mood AS ENUM ('calm'); ALTER TABLE t ADD m mood"));
+    let mut reader = Reader::after_snapshot(&server).await;
+    server.sql("INSERT INTO t VALUES (1, '', 'calm'); DROP TYPE mood CASCADE");
+    reader.run(source(&server).allow_schema_changes(true)).await.unwrap();
+    assert_eq!(reader.committed[0].table().columns[2].type_name, "public.mood");
 }

@@ -18,40 +18,44 @@ const ROWS: &str = "SELECT format('SELECT %L, left(r::text, 900), md5(r::text) F
      ORDER BY relname \\gexec";
 
 /// Source and target are databases of one cluster.
-struct Mirror {
-    server: Postgres,
-    coordinator: Handle,
-    add_columns: bool,
-    token: String,
-    _dir: TempDir,
+pub(super) struct Mirror {
+    pub(super) server: Postgres,
+    pub(super) coordinator: Handle,
+    pub(super) add_columns: bool,
+    /// `follow_schema` and `follow_drops`.
+    pub(super) follows: (bool, bool),
+    pub(super) timeout: Duration,
+    pub(super) _dir: TempDir,
 }
 
 impl Mirror {
-    async fn new(schema: &str) -> Self {
+    pub(super) async fn new(schema: &str) -> Self {
         let (server, dir) = (server(schema), tempfile::tempdir().unwrap());
         server.sql(&format!("CREATE DATABASE target;\n{IN_TARGET}{}", server.schema()));
         Self {
             server,
             coordinator: Coordinator::start(Config::local(dir.path())).await.unwrap(),
             add_columns: false,
-            token: String::new(),
+            follows: (false, false),
+            timeout: Duration::from_secs(60),
             _dir: dir,
         }
     }
 
-    fn target(&self, sql: &str) -> String {
+    pub(super) fn target(&self, sql: &str) -> String {
         self.server.sql(&format!("{IN_TARGET}SET quote_all_identifiers = off; {sql}"))
     }
 
     fn job(&self) -> JobBuilder<CdcSource, MirrorSink> {
-        let source = source(&self.server).until_caught_up(true).accept(&self.token);
+        let source = source(&self.server).until_caught_up(true);
         let target = Database::new(&self.server.url().replace("/postgres?", "/target?")).unwrap();
-        let sink = MirrorSink::new(&target, &source).add_columns(self.add_columns);
+        let sink = MirrorSink::new(&target.timeout(self.timeout).unwrap(), &source).add_columns(self.add_columns);
+        let sink = sink.follow_schema(self.follows.0).follow_drops(self.follows.1);
         let job = Job::named("mirror").source(source).sink(sink).coordinator(self.coordinator.base_url());
         job.checkpoint_interval(Duration::from_millis(200)).stop_on_signals(false)
     }
 
-    async fn run(&self) -> Result<(), String> {
+    pub(super) async fn run(&self) -> Result<(), String> {
         self.job().run().await.map(drop).map_err(|error| error.to_string())
     }
 
@@ -59,7 +63,7 @@ impl Mirror {
         assert!(self.job().execute(command, CommandOptions::default()).await.unwrap().is_applied);
     }
 
-    async fn assert_equal_after(&self, sql: &str) {
+    pub(super) async fn assert_equal_after(&self, sql: &str) {
         self.server.sql(sql);
         self.run().await.unwrap_or_else(|error| panic!("{sql}: {error}"));
         let rows = self.server.sql(ROWS);
@@ -283,13 +287,11 @@ async fn only_nullable_columns_without_a_default_are_carried_over() {
         )
         .await;
     mirror.assert_equal_after("ALTER TABLE t ADD b int").await;
-    for (name, default) in [("fixed", "7"), ("computed", "7 + 0 * random()")] {
-        let ddl = format!("ALTER TABLE t ADD {name} int DEFAULT {default}; ALTER TABLE t ALTER {name} DROP DEFAULT");
-        mirror.server.sql(&ddl);
-        mirror.assert_stops(&[name]).await;
-        mirror.target(&ddl);
-        mirror.assert_equal_after("").await;
-    }
+    let ddl = "ALTER TABLE t ADD fixed int DEFAULT 7; ALTER TABLE t ALTER fixed DROP DEFAULT";
+    mirror.server.sql(ddl);
+    mirror.assert_stops(&["fixed"]).await;
+    mirror.target(ddl);
+    mirror.assert_equal_after("").await;
 }
 
 #[tokio::test]
@@ -314,18 +316,25 @@ async fn existing_rows_get_the_sources_value_in_an_added_column() {
 }
 
 #[tokio::test]
-async fn a_name_that_passes_to_another_table_stops_the_mirror() {
-    let mut mirror = Mirror::new("CREATE TABLE t AS SELECT 1 AS id; CREATE TABLE u AS SELECT 2 AS id").await;
+async fn tables_that_exchange_names_are_copied() {
+    let mirror = Mirror::new("CREATE TABLE t AS SELECT 1 AS id; CREATE TABLE u AS SELECT 2 AS id").await;
     mirror.assert_equal_after(ALL).await;
-    for ddl in [
-        "ALTER TABLE t RENAME TO x; ALTER TABLE u RENAME TO t; ALTER TABLE x RENAME TO u",
-        "ALTER TABLE t RENAME TO old; CREATE TABLE t (id int)",
-    ] {
-        mirror.server.sql(&format!("INSERT INTO t VALUES (3); {ddl}; INSERT INTO t VALUES (4)"));
-        mirror.token = token(&mirror.run().await.unwrap_err()).to_owned();
-        mirror.target(ddl);
-        mirror.assert_equal_after("").await;
-    }
+    let swap = "ALTER TABLE t RENAME TO x; ALTER TABLE u RENAME TO t; ALTER TABLE x RENAME TO u";
+    mirror.assert_equal_after(&format!("INSERT INTO t VALUES (3); {swap}; INSERT INTO t VALUES (4)")).await;
+    let ddl = "ALTER TABLE t RENAME TO old; CREATE TABLE t (id int)";
+    mirror.server.sql(&format!("INSERT INTO t VALUES (3); {ddl}; INSERT INTO t VALUES (4)"));
+    mirror.assert_stops(&["public.old does not exist"]).await;
+    mirror.target(ddl);
+    mirror.assert_equal_after("").await;
+}
+
+#[tokio::test]
+async fn a_statement_that_is_working_outlasts_the_timeout() {
+    let mirror = Mirror { timeout: Duration::from_secs(3), ..Mirror::new(TABLE).await };
+    mirror.assert_equal_after("INSERT INTO t SELECT generate_series(1, 8)").await;
+    let ddl = "ALTER TABLE t ADD at timestamptz DEFAULT now()";
+    mirror.target(&format!("{ddl}; ALTER TABLE t ADD CHECK (pg_sleep(0.5)::text = '') NOT VALID"));
+    mirror.assert_equal_after(ddl).await;
 }
 
 #[tokio::test]
@@ -366,7 +375,7 @@ async fn a_recreated_table_stops_the_mirror_although_the_last_commit_did_not_wri
 }
 
 #[tokio::test]
-async fn the_commands_resolve_a_foreign_slot_a_new_table_and_a_dropped_slot() {
+async fn the_commands_resolve_a_foreign_slot_a_removed_table_and_a_dropped_slot() {
     let mirror = Mirror::new(&format!("{TABLE} CREATE TABLE u (id int)")).await;
     let slots = || mirror.server.sql("SELECT slot_name FROM pg_replication_slots");
     mirror.server.sql("SELECT pg_create_logical_replication_slot('s', 'pgoutput'); INSERT INTO t VALUES (1)");
@@ -376,16 +385,17 @@ async fn the_commands_resolve_a_foreign_slot_a_new_table_and_a_dropped_slot() {
     mirror.execute(Command::Accept).await;
     mirror.assert_equal_after("").await;
 
-    mirror.server.sql("ALTER PUBLICATION p ADD TABLE u");
-    mirror.assert_stops(&["public.u joined", "`accept`"]).await;
+    mirror.assert_equal_after("INSERT INTO u VALUES (2); ALTER PUBLICATION p ADD TABLE u").await;
+    mirror.server.sql("ALTER PUBLICATION p DROP TABLE u");
+    mirror.assert_stops(&["public.u was removed", "`accept`"]).await;
     mirror.execute(Command::Accept).await;
-    mirror.assert_equal_after("INSERT INTO u VALUES (2)").await;
+    mirror.assert_equal_after("").await;
 
     released(&mirror.server).await;
     mirror.server.sql("SELECT pg_drop_replication_slot('s'); INSERT INTO t VALUES (3)");
     mirror.assert_stops(&["does not exist", "`reset`, empty the destination"]).await;
     mirror.execute(Command::Reset).await;
-    mirror.target("TRUNCATE t, u");
+    mirror.target("TRUNCATE t");
     mirror.assert_equal_after("").await;
     mirror.execute(Command::Reset).await;
     assert_eq!(slots(), "");

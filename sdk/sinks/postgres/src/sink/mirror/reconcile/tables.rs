@@ -67,10 +67,12 @@ impl Reconciler<'_> {
         let mut dropped = Vec::new();
         for (table, id) in tables.iter().filter_map(|table| Some((table, self.model.find(table.key())?))) {
             let before = self.predecessors(table).into_iter().flat_map(|old| &old.constraints);
+            // An operator may have recreated the key under its old name.
+            let key: BTreeSet<_> =
+                table.columns.iter().filter(|column| column.is_key()).map(|column| column.name.clone()).collect();
+            let rules = || self.model.get(id).rules.iter().filter(|rule| !rule.is_key || rule.columns != key);
             for old in before.filter(|old| table.constraints.iter().all(|now| now.identity != old.identity)) {
-                dropped.extend(
-                    self.model.get(id).rules.iter().find(|rule| rule.name == old.name).map(|rule| (id, rule.clone())),
-                );
+                dropped.extend(rules().find(|rule| rule.name == old.name).map(|rule| (id, rule.clone())));
             }
         }
         // A foreign key depends on a key.

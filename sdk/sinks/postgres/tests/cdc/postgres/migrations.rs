@@ -1,0 +1,178 @@
+//! A mirror that follows DDL.
+
+use super::{mirror::Mirror, reader::*};
+
+const PARTITIONS: &str = "CREATE TABLE t (id int PRIMARY KEY, v text) PARTITION BY RANGE (id);
+    CREATE TABLE t0 PARTITION OF t FOR VALUES FROM (0) TO (10); CREATE TABLE t1 PARTITION OF t FOR VALUES FROM (10) TO (20);
+    INSERT INTO t SELECT generate_series(1, 15)";
+const BY_ROOT: &str = "CREATE PUBLICATION p FOR TABLE t WITH (publish_via_partition_root)";
+/// Changes when the row is copied again.
+const FIRST_ROW: &str = "SELECT xmin FROM t WHERE id = 1";
+
+impl Mirror {
+    /// A mirror that follows everything, and whose target was empty.
+    async fn following(sql: &str) -> Self {
+        let mirror = Self { follows: (true, true), ..Self::new("").await };
+        mirror.assert_equal_after(sql).await;
+        mirror
+    }
+
+    /// Expects a stop, and runs the statements from its error.
+    async fn follow_error(&self, sql: &str, expected: &str) {
+        self.server.sql(sql);
+        let error = self.run().await.err().unwrap_or_else(|| panic!("{sql}: no error"));
+        assert!(error.contains(expected), "{sql}: {error}");
+        self.target(error.split_once("restart the job:").unwrap_or_else(|| panic!("{error}")).1);
+    }
+}
+
+#[tokio::test]
+async fn an_empty_target_gets_the_tables_with_their_keys_and_types() {
+    let mirror = Mirror::following(&format!(
+        r#"{} CREATE SCHEMA "a""b"; CREATE TYPE "a""b".span AS RANGE (subtype = float8); CREATE EXTENSION citext;
+        CREATE TABLE "a""b"."x; --" (b citext, "a b" text COLLATE "POSIX", s "a""b".span, m "a""b".span_multirange,
+          twice int GENERATED ALWAYS AS (length("a b") * 2) STORED, PRIMARY KEY (b, "a b"));
+        INSERT INTO "a""b"."x; --" VALUES ('B', 'it''s', '[1,2)', '{{[1,2)}}'); {PARTITIONS}; CREATE PUBLICATION p FOR ALL TABLES"#,
+        include_str!("types.sql")
+    ))
+    .await;
+    let keys = "SELECT conrelid::regclass, pg_get_constraintdef(oid) FROM pg_constraint \
+         WHERE contype = 'p' AND connamespace::regnamespace::text !~ 'pg_catalog|ratified' ORDER BY conrelid::regclass::text";
+    assert_eq!(mirror.target(keys), mirror.server.sql(keys));
+    assert_eq!(mirror.target("SELECT count(*) FROM t"), "15");
+}
+
+#[tokio::test]
+async fn changes_that_keep_the_values_copy_nothing() {
+    let mirror = Mirror::following(
+        "CREATE TYPE mood AS ENUM ('calm'); CREATE TABLE t (id serial PRIMARY KEY, v varchar(5), gone int, m mood);
+        INSERT INTO t DEFAULT VALUES; CREATE PUBLICATION p FOR ALL TABLES",
+    )
+    .await;
+    let (first, row) = (mirror.target(FIRST_ROW), "INSERT INTO t DEFAULT VALUES");
+    for ddl in [
+        "ALTER TABLE t ADD at timestamptz NOT NULL DEFAULT now()",
+        "ALTER TABLE t RENAME v TO w; INSERT INTO t (w) VALUES ('a'); ALTER TABLE t RENAME w TO x",
+        "ALTER TABLE t ALTER x TYPE varchar(50), DROP gone",
+        "ALTER TYPE mood ADD VALUE 'glad' BEFORE 'calm'; UPDATE t SET m = 'glad' WHERE id = 2",
+        "VACUUM FULL t; CLUSTER t USING t_pkey",
+        "ALTER TABLE t RENAME TO u; INSERT INTO u DEFAULT VALUES; ALTER TABLE u RENAME TO t",
+        "CREATE INDEX ON t (x); ALTER TABLE t REPLICA IDENTITY FULL; DELETE FROM t WHERE id = 3",
+        "CREATE TABLE other (id int PRIMARY KEY); INSERT INTO other VALUES (1)",
+        "ALTER TABLE other RENAME TO another; TRUNCATE another; INSERT INTO another VALUES (2)",
+    ] {
+        mirror.assert_equal_after(&format!("{row}; {ddl}; {row}")).await;
+        assert_eq!(mirror.target(FIRST_ROW), first, "{ddl}");
+    }
+    assert_eq!(mirror.target("SELECT enum_range(NULL::mood)"), "{glad,calm}");
+}
+
+#[tokio::test]
+async fn changes_without_row_events_are_copied() {
+    let mirror = Mirror::following(
+        "CREATE TYPE mood AS ENUM ('calm', 'glad'); CREATE TABLE t (id int PRIMARY KEY, m mood); INSERT INTO t VALUES (1, 'calm');
+        CREATE PUBLICATION p FOR TABLES IN SCHEMA public",
+    )
+    .await;
+    for sql in [
+        "CREATE SCHEMA billing; CREATE TABLE billing.invoices AS SELECT 1 AS id; ALTER PUBLICATION p ADD TABLES IN SCHEMA billing;
+         INSERT INTO billing.invoices VALUES (2)",
+        "ALTER TABLE t ADD u uuid DEFAULT gen_random_uuid(); INSERT INTO t VALUES (2, 'glad')",
+        "ALTER TYPE mood RENAME VALUE 'calm' TO 'x'; ALTER TYPE mood RENAME VALUE 'glad' TO 'calm'; ALTER TYPE mood RENAME VALUE 'x' TO 'glad'",
+        "ALTER TYPE mood ADD VALUE 'a'; UPDATE t SET m = 'a'; ALTER TYPE mood RENAME VALUE 'a' TO 'b'; ALTER TYPE mood ADD VALUE 'a'",
+        "BEGIN; UPDATE t SET id = id + 5; ALTER TABLE t ALTER id TYPE text USING 'x' || id; COMMIT; VACUUM FULL t",
+        "DROP PUBLICATION p; DELETE FROM t WHERE id = 'x6'; CREATE PUBLICATION p FOR ALL TABLES; INSERT INTO t VALUES ('y')",
+    ] {
+        mirror.assert_equal_after(sql).await;
+    }
+}
+
+#[tokio::test]
+async fn partition_maintenance_copies_only_its_partitions() {
+    let mirror = Mirror::following(&format!("{PARTITIONS}; {BY_ROOT}")).await;
+    let (first, rows) = (mirror.target(FIRST_ROW), "TABLE t ORDER BY id");
+    for sql in [
+        "CREATE TABLE t2 PARTITION OF t FOR VALUES FROM (20) TO (30); INSERT INTO t VALUES (21)",
+        "CREATE TABLE t3 (LIKE t); INSERT INTO t3 VALUES (31), (32); ALTER TABLE t ATTACH PARTITION t3 FOR VALUES FROM (30) TO (40);
+         UPDATE t SET v = 'a' WHERE id IN (31, 21); DELETE FROM t WHERE id = 32",
+        "INSERT INTO t VALUES (16); TRUNCATE t1; INSERT INTO t VALUES (11, 'again')",
+        "INSERT INTO t VALUES (22); ALTER TABLE t DETACH PARTITION t2 CONCURRENTLY; DROP TABLE t2",
+        "CREATE TABLE rest PARTITION OF t DEFAULT; INSERT INTO t VALUES (45), (55)",
+        "BEGIN; CREATE TABLE t4 (LIKE t) PARTITION BY HASH (id); CREATE TABLE t40 PARTITION OF t4 FOR VALUES WITH (MODULUS 1, REMAINDER 0);
+         INSERT INTO t4 VALUES (45), (46); DELETE FROM t WHERE id = 45; ALTER TABLE t ATTACH PARTITION t4 FOR VALUES FROM (40) TO (50); COMMIT",
+    ] {
+        mirror.assert_equal_after(sql).await;
+        assert_eq!((mirror.target(rows), mirror.target(FIRST_ROW)), (mirror.server.sql(rows), first.clone()), "{sql}");
+    }
+    let unseen =
+        "CREATE TABLE t6 PARTITION OF t FOR VALUES FROM (60) TO (70); INSERT INTO t VALUES (61); DROP TABLE t6";
+    mirror.assert_equal_after(unseen).await;
+}
+
+#[tokio::test]
+async fn target_data_is_dropped_only_with_its_own_option() {
+    let mut mirror = Mirror::following(&format!(
+        "{PARTITIONS}; CREATE TABLE u AS SELECT 1 AS id; {BY_ROOT}; ALTER PUBLICATION p ADD TABLE u"
+    ))
+    .await;
+    mirror.follows = (true, false);
+    mirror.server.sql("DROP TABLE t1, u");
+    mirror.run().await.unwrap();
+    assert_eq!(mirror.target("SELECT count(*) FROM t; SELECT count(*) FROM t1; TABLE u"), "9\n6\n1");
+    mirror.target("DROP TABLE t1");
+    mirror
+        .follow_error("CREATE TABLE u AS SELECT 2 AS id; ALTER PUBLICATION p ADD TABLE u", "follow_drops(true)")
+        .await;
+    mirror.follow_error("ALTER TABLE t DROP v", "no column \"v\" in the source").await;
+    mirror.assert_equal_after("").await;
+    mirror.follows = (true, true);
+    mirror.target("ALTER TABLE t ADD own int");
+    mirror.follow_error("INSERT INTO t VALUES (0)", "list it in extra_columns").await;
+    mirror.assert_equal_after("").await;
+}
+
+#[tokio::test]
+async fn the_statements_of_an_error_work_even_if_the_source_reverts_its_change() {
+    let mirror = Mirror::new(&format!("{PARTITIONS}; UPDATE t SET v = id; ALTER TABLE t ADD CHECK (id <> 16)")).await;
+    mirror.assert_equal_after(BY_ROOT).await;
+    mirror.follow_error("ALTER TABLE t RENAME v TO w", "was renamed").await;
+    mirror.follow_error("ALTER TABLE t RENAME w TO v", "no column \"v\" in the target").await;
+    mirror.assert_equal_after("").await;
+    for (sql, expected) in [
+        ("ALTER TABLE t ALTER v TYPE uuid USING md5(v)::uuid", "has type uuid in the source"),
+        ("ALTER TABLE t DROP CONSTRAINT t_id_check; INSERT INTO t VALUES (16)", "t_id_check"),
+        (
+            "CREATE TABLE t2 PARTITION OF t FOR VALUES FROM (20) TO (30); INSERT INTO t VALUES (21)",
+            "no partition public.t2",
+        ),
+    ] {
+        mirror.follow_error(sql, expected).await;
+        mirror.assert_equal_after("").await;
+    }
+}
+
+#[tokio::test]
+async fn a_large_publication_keeps_its_history_and_a_lost_history_costs_a_copy() {
+    let columns: String = (0..18).map(|n| format!(", attribute_{n:02} text")).collect();
+    let tables: String = (0..100).map(|n| format!("CREATE TABLE model_{n} (id int PRIMARY KEY{columns});")).collect();
+    let mirror = Mirror::following(&format!("{tables} INSERT INTO model_1 VALUES (1); ALTER TABLE model_0 RENAME TO t; INSERT INTO t VALUES (1, 'a'); CREATE PUBLICATION p FOR ALL TABLES")).await;
+    let first = mirror.target(FIRST_ROW);
+    let swap = "ALTER TABLE model_1 RENAME TO spare; ALTER TABLE model_2 RENAME TO model_1; ALTER TABLE spare RENAME TO model_2";
+    mirror
+        .assert_equal_after(&format!(
+            "ALTER TABLE t ADD at timestamptz DEFAULT now(); ALTER TABLE t RENAME attribute_00 TO x; {swap}"
+        ))
+        .await;
+    assert_eq!(mirror.target(FIRST_ROW), first);
+    mirror.target("DELETE FROM ratified.staged WHERE client = 'history 1'");
+    mirror.assert_equal_after("ALTER TABLE t ADD n int DEFAULT 7").await;
+    assert_ne!(mirror.target(FIRST_ROW), first);
+}
+
+#[tokio::test]
+async fn a_target_with_rows_is_refused_even_if_the_source_is_empty() {
+    let mirror = Mirror { follows: (true, true), ..Mirror::new(TABLE).await };
+    mirror.target("INSERT INTO t VALUES (9)");
+    mirror.follow_error("", "not empty").await;
+    mirror.assert_equal_after("INSERT INTO t VALUES (1)").await;
+}
