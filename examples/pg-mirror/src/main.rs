@@ -145,12 +145,13 @@ async fn main() -> anyhow::Result<ExitCode> {
         .follow_drops(args.follow_drops)
         .add_columns(args.add_columns)
         .extra_columns(args.extra_columns);
+    let mut repaired = None;
     let command = match command {
         Some(MirrorCommand::Verify { repair }) => {
             if let Some(code) = Box::pin(verify_and_repair(&sink, repair)).await? {
                 return Ok(code);
             }
-            source = source.until_caught_up(true);
+            (source, repaired) = (source.until_caught_up(true), Some(sink.clone()));
             None
         }
         Some(MirrorCommand::Copy { tables }) => {
@@ -170,7 +171,12 @@ async fn main() -> anyhow::Result<ExitCode> {
         job = job.serve_metrics(address);
     }
     if !args.retire {
-        return Ok(job.run_command(command).await);
+        let code = job.run_command(command).await;
+        let Some(sink) = repaired.filter(|_| code == ExitCode::SUCCESS) else { return Ok(code) };
+        let verified = Box::pin(verify_and_repair(&sink, false))
+            .await
+            .context("the tables were copied, but cannot be verified")?;
+        return Ok(verified.unwrap_or(code));
     }
     let reset = job.execute(Command::Reset, CommandOptions::default().reason("--retire")).await;
     reset.context("cannot finish the pending transactions in the target; fix the cause and repeat --retire")?;

@@ -143,7 +143,7 @@ impl Drop for Run {
 
 impl Run {
     async fn start(seed: u64) -> Self {
-        let settings = [("wal_level", "logical"), ("fsync", "off"), ("log_min_messages", "fatal")];
+        let settings = [("wal_level", "logical"), ("fsync", "off"), ("jit", "off"), ("log_min_messages", "fatal")];
         let newer = (seed % 2 == 1).then(|| Postgres::start_18(&settings)).flatten();
         let server = newer.unwrap_or_else(|| Postgres::start_with(&settings));
         let mut random = StdRng::seed_from_u64(seed);

@@ -96,6 +96,8 @@ pub(crate) struct Table {
     pub(crate) parent: u32,
     pub(crate) bound: String,
     pub(crate) partition_key: String,
+    /// The parents of a table that is no partition.
+    pub(crate) inherits: Vec<u32>,
     /// The highest column number, including those of dropped columns.
     pub(crate) last_number: u16,
     pub(crate) columns: Vec<Attribute>,
@@ -107,7 +109,6 @@ pub(crate) struct Table {
     /// The number of the only key column, if bounds can be evaluated in another database.
     #[serde(skip_serializing)]
     pub(crate) partition_column: Option<u16>,
-    pub(crate) inherits: bool,
     #[serde(skip_serializing)]
     pub(crate) has_full_identity: bool,
     #[serde(skip_serializing)]
@@ -267,8 +268,11 @@ pub(crate) struct UserType {
     pub(crate) name: String,
     /// Set for an enum, in sort order.
     pub(crate) labels: Option<Vec<Label>>,
-    #[serde(skip_serializing)]
     pub(crate) schema: String,
+    pub(crate) short_name: String,
+    /// The kind of type, and the base type of a domain or range.
+    #[serde(skip_serializing)]
+    pub(crate) basis: String,
     /// The names and types of a composite type's fields.
     #[serde(skip_serializing)]
     pub(crate) fields: Option<Vec<(String, String)>>,
@@ -276,7 +280,7 @@ pub(crate) struct UserType {
     #[serde(skip_serializing)]
     pub(crate) statement: Option<String>,
     #[serde(skip_serializing)]
-    pub(super) parts: Vec<u32>,
+    pub(crate) parts: Vec<u32>,
     #[serde(skip_serializing)]
     pub(super) field_versions: Vec<u32>,
 }

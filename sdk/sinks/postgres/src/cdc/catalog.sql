@@ -15,7 +15,7 @@
       AND (NOT c.relispartition OR a.has_original IS TRUE) AS is_created_in_place,
     born.xmin::text::int8 AS first_version, toast.xmin::text::int8 AS toast_version, c.relnatts AS last_number,
     CASE WHEN m.root <> c.oid THEN i.inhparent::int8 ELSE 0 END AS parent,
-    EXISTS (SELECT FROM pg_inherits WHERE inhrelid = c.oid AND NOT inhdetachpending) AS inherits,
+    ARRAY(SELECT inhparent::int8 FROM pg_inherits WHERE inhrelid = c.oid AND NOT c.relispartition ORDER BY inhseqno) AS inherits,
     CASE WHEN m.root <> c.oid THEN pg_get_expr(c.relpartbound, 0) ELSE '' END AS bound,
     CASE WHEN c.relkind = 'p' AND $2 THEN pg_get_partkeydef(c.oid) ELSE '' END AS partition_key,
     -- The one key column, if a bound selects the same rows in any database.
@@ -76,7 +76,9 @@
     UNION ALL SELECT CASE rngtypid WHEN t.oid THEN rngsubtype ELSE rngtypid END FROM pg_range WHERE t.oid IN (rngtypid, rngmultitypid)
   ) AS nested (inside) WHERE inside >= 16384
 ), types AS (
-  SELECT t.oid::int8, nspname AS schema, format_type(t.oid, NULL) AS name,
+  SELECT t.oid::int8, nspname AS schema, format_type(t.oid, NULL) AS name, typname AS short_name,
+    concat_ws(' ', typtype, format_type(nullif(typbasetype, 0), typtypmod),
+      (SELECT format_type(rngsubtype, NULL) FROM pg_range WHERE rngtypid = t.oid)) AS basis,
     ARRAY(SELECT part::int8 FROM parts WHERE whole = t.oid ORDER BY 1) AS parts,
     ARRAY(SELECT xmin::text::int8 FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0 ORDER BY attnum) AS field_versions,
     CASE WHEN typtype = 'e' THEN (

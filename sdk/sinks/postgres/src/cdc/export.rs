@@ -17,6 +17,9 @@ const DOING: &str = "read a snapshot of the source";
 /// The messages that are examined for a stopped job's backlog.
 const PEEKED: u32 = 1000;
 
+/// The definitions of the tables, and their row filters by OID.
+pub(crate) type Published = (Catalog, HashMap<u32, String>);
+
 /// A connection that reads the published tables as of one moment.
 pub(crate) struct Inspection {
     control: Control,
@@ -50,8 +53,8 @@ impl Inspection {
             == Some(true))
     }
 
-    /// Begins the transaction, with an exported snapshot or a new one. Returns the definitions and the row filters.
-    pub(crate) async fn begin(&self, exported: Option<&str>) -> Result<(Catalog, HashMap<u32, String>), Cause> {
+    /// Begins the transaction, with an exported snapshot or a new one.
+    pub(crate) async fn begin(&self, exported: Option<&str>) -> Result<Published, Cause> {
         let import = exported.map(|name| format!("SET TRANSACTION SNAPSHOT {}", literal(name))).unwrap_or_default();
         let begin = format!("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ; {import}");
         self.session().run(DOING, &begin).await.map_err(Failure::into_cause)?;

@@ -44,7 +44,10 @@ pub use self::{
     record::{Change, Column, Operation, Row, TableSchema, Value},
     source::CdcSource,
 };
-pub(crate) use self::{export::Inspection, settings::MirrorLink};
+pub(crate) use self::{
+    export::{Inspection, Published},
+    settings::MirrorLink,
+};
 
 /// The `application_name` of the source's connections.
 const APPLICATION: &str = "ratified-cdc";

@@ -6,6 +6,7 @@ mod net;
 mod notes;
 mod plan;
 mod reconcile;
+mod remedy;
 mod statements;
 mod target;
 mod verify;

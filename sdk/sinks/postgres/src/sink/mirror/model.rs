@@ -24,6 +24,29 @@ pub(super) struct Stored {
     pub(super) bound: String,
     pub(super) columns: Vec<StoredColumn>,
     pub(super) rules: Vec<Rule>,
+    pub(super) dependents: Vec<Dependent>,
+}
+
+/// An object that depends on a table, on one of its columns or on one of its constraints.
+#[derive(Debug, Clone, Deserialize)]
+pub(super) struct Dependent {
+    pub(super) column: Option<String>,
+    pub(super) rule: Option<String>,
+    pub(super) kind: DependentKind,
+    /// Drops it.
+    pub(super) sql: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum DependentKind {
+    View,
+    /// A trigger or a policy.
+    Clause,
+    /// An index that may not suit another type.
+    Index,
+    /// A foreign key to the table.
+    Reference,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -47,6 +70,7 @@ pub(super) struct Rule {
 
 #[derive(Debug, Clone, Default, Deserialize)]
 pub(super) struct StoredType {
+    pub(super) basis: String,
     pub(super) labels: Vec<String>,
     pub(super) fields: Vec<(String, String)>,
 }
@@ -86,6 +110,7 @@ impl Model {
             bound: String::new(),
             columns: Vec::new(),
             rules: Vec::new(),
+            dependents: Vec::new(),
         };
         self.tables.get(&id).unwrap_or(&MISSING)
     }
@@ -121,6 +146,24 @@ impl Model {
     pub(super) fn owner(&self, id: u64, column: &str) -> u64 {
         let parent = self.get(id).parents.iter().find(|parent| self.get(**parent).column(column).is_some());
         parent.map_or(id, |parent| self.owner(*parent, column))
+    }
+
+    /// Renames a type wherever it is used.
+    pub(super) fn rename_type(&mut self, old: &str, new: &str) {
+        let rename = |name: &mut String| {
+            let (kind, used) = name.split_at(name.strip_prefix("d ").or(name.strip_prefix("r ")).map_or(0, |_| 2));
+            if let Some(suffix @ ("" | "[]")) = used.strip_prefix(old) {
+                *name = format!("{kind}{new}{suffix}");
+            }
+        };
+        self.tables.values_mut().flat_map(|table| &mut table.columns).for_each(|column| rename(&mut column.type_name));
+        for (mut name, mut kind) in std::mem::take(&mut self.types) {
+            [&mut name, &mut kind.basis]
+                .into_iter()
+                .chain(kind.fields.iter_mut().map(|(_, kind)| kind))
+                .for_each(rename);
+            self.types.insert(name, kind);
+        }
     }
 
     pub(super) fn partition_root(&self, id: u64) -> u64 {

@@ -26,10 +26,40 @@ WITH RECURSIVE above AS (
        FROM pg_index JOIN pg_class AS index ON index.oid = indexrelid
        WHERE indrelid = c.oid AND indisunique
          AND NOT EXISTS (SELECT FROM pg_constraint WHERE conrelid = c.oid AND conindid = indexrelid AND contype <> 'f')
-     ) AS rule) AS rules
+     ) AS rule) AS rules,
+    -- The objects that keep the table, a column or a constraint from being dropped or retyped.
+    (SELECT coalesce(json_agg(dependent), '[]') FROM (
+       SELECT DISTINCT attname AS "column", own.conname AS rule, object.kind, object.sql
+       FROM pg_depend AS d
+       LEFT JOIN pg_attribute ON d.refclassid = 'pg_class'::regclass AND attrelid = c.oid AND attnum = refobjsubid AND attnum > 0
+       LEFT JOIN pg_constraint AS own ON d.refclassid = 'pg_constraint'::regclass AND own.oid = refobjid
+       CROSS JOIN LATERAL (
+         SELECT 'view', format('DROP %sVIEW IF EXISTS %s CASCADE', CASE v.relkind WHEN 'm' THEN 'MATERIALIZED ' END, v.oid::regclass)
+         FROM pg_rewrite AS r JOIN pg_class AS v ON v.oid = ev_class AND v.relkind IN ('v', 'm')
+         WHERE classid = 'pg_rewrite'::regclass AND r.oid = objid
+         UNION ALL
+         SELECT 'clause', format('DROP TRIGGER IF EXISTS %I ON %s', tgname, tgrelid::regclass) FROM pg_trigger AS t
+         WHERE classid = 'pg_trigger'::regclass AND t.oid = objid AND refobjsubid > 0 AND tgparentid = 0
+         UNION ALL
+         SELECT 'clause', format('DROP POLICY IF EXISTS %I ON %s', polname, polrelid::regclass) FROM pg_policy AS p
+         WHERE classid = 'pg_policy'::regclass AND p.oid = objid AND refobjsubid > 0
+         UNION ALL
+         SELECT 'index', format('DROP INDEX IF EXISTS %s', indexrelid::regclass) FROM pg_index JOIN pg_class AS i ON i.oid = indexrelid
+         WHERE classid = 'pg_class'::regclass AND indexrelid = objid AND NOT i.relispartition AND (indpred IS NOT NULL OR indexprs IS NOT NULL
+           OR EXISTS (SELECT FROM pg_opclass JOIN pg_am ON pg_am.oid = opcmethod
+                      WHERE pg_opclass.oid = ANY (indclass::oid[]) AND (NOT opcdefault OR amname <> 'btree')))
+         UNION ALL
+         SELECT 'reference', format('ALTER TABLE IF EXISTS %s DROP CONSTRAINT IF EXISTS %I', conrelid::regclass, f.conname)
+         FROM pg_constraint AS f WHERE classid = 'pg_constraint'::regclass AND f.oid = objid AND confrelid = c.oid AND conparentid = 0
+       ) AS object (kind, sql)
+       WHERE (refclassid, refobjid) IN (SELECT 'pg_class'::regclass::oid, c.oid
+                                        UNION ALL SELECT 'pg_constraint'::regclass::oid, oid FROM pg_constraint WHERE conrelid = c.oid)
+     ) AS dependent) AS dependents
   FROM family JOIN pg_class AS c USING (oid) JOIN pg_namespace AS s ON s.oid = relnamespace
 ), types AS (
   SELECT format_type(t.oid, NULL) AS name,
+    concat_ws(' ', typtype, format_type(nullif(typbasetype, 0), typtypmod),
+      (SELECT format_type(rngsubtype, NULL) FROM pg_range WHERE rngtypid = t.oid)) AS basis,
     ARRAY(SELECT enumlabel FROM pg_enum WHERE enumtypid = t.oid ORDER BY enumsortorder) AS labels,
     (SELECT coalesce(json_agg(ARRAY[attname::text, format_type(atttypid, atttypmod)] ORDER BY attnum), '[]')
      FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0 AND NOT attisdropped) AS fields

@@ -12,7 +12,7 @@ use tokio_postgres::error::SqlState;
 
 use super::{MirrorSink, Notes, Request, connect_aside, target_error};
 use crate::{
-    cdc::{Inspection, catalog::Table},
+    cdc::{Inspection, Published, catalog::Table},
     database::{Failure, Session, identifier},
     sink::columns::list,
 };
@@ -81,30 +81,18 @@ impl MirrorSink {
         let notes = self.notes().map_err(target_error)?;
         let source = Inspection::open(&self.mirrored.publication, &self.mirrored.slot).await?;
         let target = connect_aside(&notes.settings).await.map_err(target_error)?;
-        let (catalog, filters) = if source.is_job_running().await? {
-            let (aside, request) =
-                (connect_aside(&notes.settings).await.map_err(target_error)?, Request::verification());
-            notes.add(&aside, &request).await.map_err(Failure::into_cause)?;
-            let begun = async {
-                let exported = await_snapshot(&notes, &source, &aside, &request).await?;
+        let (catalog, filters) = match Box::pin(begin_with_job(&notes, &source, &target)).await? {
+            Some(begun) => begun,
+            None => {
                 freeze(&target).await?;
-                source
-                    .begin(Some(&exported))
-                    .await
-                    .map_err(|error| Cause::temporary(format!("the job has moved on; verify again: {error}")))
-            };
-            let begun = Box::pin(begun).await;
-            notes.remove(&aside, request.id).await.map_err(Failure::into_cause)?;
-            begun?
-        } else {
-            freeze(&target).await?;
-            let begun = source.begin(None).await?;
-            if Inspection::open(&self.mirrored.publication, &self.mirrored.slot).await?.has_backlog().await? {
-                return Err(Cause::new(
-                    "the mirror is stopped and behind the source; start it, and verify while it runs",
-                ));
+                let begun = source.begin(None).await?;
+                if Inspection::open(&self.mirrored.publication, &self.mirrored.slot).await?.has_backlog().await? {
+                    return Err(Cause::new(
+                        "the mirror is stopped and behind the source; start it, and verify while it runs",
+                    ));
+                }
+                begun
             }
-            begun
         };
         source.session().allow_slow_calls(self.mirrored.publication.database()).await.map_err(Failure::into_cause)?;
         target.allow_slow_calls(&self.target).await.map_err(Failure::into_cause)?;
@@ -144,22 +132,37 @@ impl MirrorSink {
     }
 }
 
+/// Takes both snapshots with the help of the job. Returns `None` if that is not running.
+async fn begin_with_job(notes: &Notes, source: &Inspection, target: &Session) -> Result<Option<Published>, Cause> {
+    if !source.is_job_running().await? {
+        return Ok(None);
+    }
+    let (aside, request) = (connect_aside(&notes.settings).await.map_err(target_error)?, Request::verification());
+    notes.add(&aside, &request).await.map_err(Failure::into_cause)?;
+    let begun = async {
+        let Some(exported) = await_snapshot(notes, source, &aside, &request).await? else { return Ok(None) };
+        freeze(target).await?;
+        let begun = source.begin(Some(&exported)).await;
+        begun.map(Some).map_err(|error| Cause::temporary(format!("the job has moved on; verify again: {error}")))
+    };
+    let begun = begun.await;
+    notes.remove(&aside, request.id).await.map_err(Failure::into_cause).and(begun)
+}
+
 async fn await_snapshot(
     notes: &Notes,
     source: &Inspection,
     target: &Session,
     request: &Request,
-) -> Result<String, Cause> {
+) -> Result<Option<String>, Cause> {
     let (mut seen_at, mut logged_at) = (Instant::now(), Instant::now());
     loop {
         if let Some(name) = notes.answer(target, request.id).await.map_err(Failure::into_cause)? {
-            return Ok(name);
+            return Ok(Some(name));
         } else if source.is_job_running().await? {
             seen_at = Instant::now();
         } else if seen_at.elapsed() >= RESTART_TIME {
-            return Err(Cause::temporary(
-                "the mirror stopped before the verification could begin; see its log, and verify again",
-            ));
+            return Ok(None);
         }
         if logged_at.elapsed() >= LOG_INTERVAL {
             tracing::info!("waiting for the mirror to catch up, and for open transactions in the source");

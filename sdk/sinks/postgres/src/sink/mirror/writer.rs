@@ -160,6 +160,7 @@ struct Connection {
     snapshot_rows: Vec<u8>,
     /// The last migration that was applied.
     migration: Option<Arc<Migration>>,
+    has_altered_types: bool,
     /// The quoted names of the tables that have received rows.
     used: BTreeSet<String>,
 }
@@ -182,8 +183,20 @@ impl Connection {
             Err(failure) => return Err(failure.into()),
         }
         let line = Line::new(connected);
-        let (plans, by_version, window_bytes, copying, snapshot_rows, migration, used) = Default::default();
-        Ok(Box::new(Self { migrator, line, plans, by_version, window_bytes, copying, snapshot_rows, migration, used }))
+        let (plans, by_version, window_bytes, copying, snapshot_rows, migration, has_altered_types, used) =
+            Default::default();
+        Ok(Box::new(Self {
+            migrator,
+            line,
+            plans,
+            by_version,
+            window_bytes,
+            copying,
+            snapshot_rows,
+            migration,
+            has_altered_types,
+            used,
+        }))
     }
 
     async fn write(&mut self, changes: &[Change]) -> Result<(), SinkError> {
@@ -225,7 +238,7 @@ impl Connection {
             self.flush().await?;
             self.line.close_statements();
             (self.plans, self.by_version) = Default::default();
-            self.used.extend(self.migrator.apply(self.line.session(), migration).await?);
+            self.used.extend(self.migrator.apply(self.line.session(), migration, &mut self.has_altered_types).await?);
             self.migration = Some(migration.clone());
         }
         if change.operation() == Operation::Alter {
@@ -272,6 +285,7 @@ impl Connection {
 
     async fn prepare(&mut self, txn: &TxnContext, filled: &mut FilledTables) -> Result<(), SinkError> {
         self.flush().await?;
+        self.has_altered_types = false;
         std::mem::take(&mut self.used).iter().for_each(|table| filled.add(table));
         self.line.close_statements();
         let (connected, settings) = (&self.line.connected, &self.migrator.settings);

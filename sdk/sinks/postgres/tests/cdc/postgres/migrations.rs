@@ -140,6 +140,8 @@ async fn the_statements_of_an_error_work_even_if_the_source_reverts_its_change()
     mirror.assert_equal_after("").await;
     for (sql, expected) in [
         ("ALTER TABLE t ALTER v TYPE uuid USING md5(v)::uuid", "has type uuid in the source"),
+        ("CREATE TABLE u (id int PRIMARY KEY); ALTER PUBLICATION p ADD TABLE u", "public.u does not exist"),
+        ("ALTER TABLE u DROP CONSTRAINT u_pkey, ALTER id DROP NOT NULL; INSERT INTO u VALUES (NULL)", "u_pkey"),
         ("ALTER TABLE t DROP CONSTRAINT t_id_check; INSERT INTO t VALUES (16)", "t_id_check"),
         (
             "CREATE TABLE t2 PARTITION OF t FOR VALUES FROM (20) TO (30); INSERT INTO t VALUES (21)",
@@ -175,4 +177,62 @@ async fn a_target_with_rows_is_refused_even_if_the_source_is_empty() {
     mirror.target("INSERT INTO t VALUES (9)");
     mirror.follow_error("", "not empty").await;
     mirror.assert_equal_after("INSERT INTO t VALUES (1)").await;
+}
+
+#[tokio::test]
+async fn a_type_is_followed_when_it_is_renamed_and_when_another_takes_its_name() {
+    let mirror = Mirror::following(
+        "CREATE DOMAIN m AS numeric(8,2); CREATE DOMAIN ms AS m[]; CREATE TYPE st AS ENUM ('a', 'b');
+        CREATE TABLE t (id int PRIMARY KEY, v m, s st, w ms); INSERT INTO t VALUES (1, 1.25, 'a'); CREATE PUBLICATION p FOR ALL TABLES",
+    )
+    .await;
+    let first = mirror.target(FIRST_ROW);
+    mirror.assert_equal_after("CREATE SCHEMA s; ALTER TYPE st RENAME TO status; ALTER TYPE status SET SCHEMA s; ALTER DOMAIN m RENAME TO n").await;
+    assert_eq!(mirror.target(FIRST_ROW), first);
+    for sql in [
+        "CREATE DOMAIN n2 AS numeric(12,4); ALTER TABLE t ALTER v TYPE n2, DROP w; DROP DOMAIN ms, n; ALTER DOMAIN n2 RENAME TO n;
+         CREATE DOMAIN ms AS n[]; ALTER TABLE t ADD w ms; INSERT INTO t VALUES (2, 1.2345, 'b', '{1.2345}')",
+        "ALTER TYPE s.status RENAME TO old; CREATE TYPE s.status AS ENUM ('c', 'b', 'a');
+         ALTER TABLE t ALTER s TYPE s.status USING s::text::s.status; DROP TYPE s.old",
+    ] {
+        mirror.assert_equal_after(sql).await;
+    }
+    assert_eq!(mirror.target("SELECT id FROM t ORDER BY s"), "2\n1");
+}
+
+#[tokio::test]
+async fn parents_show_the_same_rows_as_in_the_source() {
+    let mirror = Mirror::following(
+        "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1); CREATE TABLE u (id int PRIMARY KEY, v text);
+        CREATE TABLE c (PRIMARY KEY (id)) INHERITS (u); INSERT INTO c VALUES (2); CREATE PUBLICATION p FOR ALL TABLES",
+    )
+    .await;
+    let parents = "TABLE t ORDER BY id; TABLE u ORDER BY id";
+    for sql in [
+        "",
+        "ALTER TABLE t RENAME TO t0; CREATE TABLE t (id int PRIMARY KEY) PARTITION BY RANGE (id);
+         ALTER TABLE t ATTACH PARTITION t0 FOR VALUES FROM (0) TO (10); CREATE TABLE t1 PARTITION OF t DEFAULT; INSERT INTO t VALUES (11)",
+        "ALTER TABLE c NO INHERIT u; CREATE TABLE c2 (PRIMARY KEY (id)) INHERITS (u); INSERT INTO c2 VALUES (3)",
+        "ALTER TABLE t DETACH PARTITION t0; ALTER TABLE t0 ADD more int; ALTER TABLE c INHERIT u",
+        "ALTER TABLE u DROP v; ALTER TABLE c DROP v",
+        "DROP TABLE t; CREATE TABLE t (id text PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE t2 PARTITION OF t DEFAULT; INSERT INTO t VALUES ('a')",
+    ] {
+        mirror.assert_equal_after(sql).await;
+        assert_eq!(mirror.target(parents), mirror.server.sql(parents), "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn objects_of_the_target_do_not_block_a_migration_for_good() {
+    let schema = format!(
+        "{PARTITIONS}; CREATE TABLE r (id int PRIMARY KEY, t int REFERENCES t, code varchar(9)); INSERT INTO r VALUES (1, 11, '5');
+        CREATE INDEX pattern ON r (code varchar_pattern_ops); CREATE VIEW ids AS SELECT id FROM r"
+    );
+    let mirror = Mirror { follows: (true, true), ..Mirror::new(&schema).await };
+    mirror.assert_equal_after("CREATE PUBLICATION p FOR ALL TABLES").await;
+    mirror.assert_equal_after("UPDATE r SET t = 1; ALTER TABLE t DETACH PARTITION t1; DROP TABLE t1").await;
+    mirror.assert_equal_after("DROP INDEX pattern; ALTER TABLE r ALTER code TYPE int USING code::int").await;
+    mirror.follow_error("DROP VIEW ids; ALTER TABLE r ALTER id TYPE bigint", "DROP VIEW IF EXISTS public.ids").await;
+    mirror.assert_equal_after("").await;
+    assert_eq!(mirror.target("SELECT count(*) FROM pg_constraint WHERE conname = 'r_t_fkey'"), "1");
 }

@@ -7,7 +7,7 @@ use crate::{
         migration::widens,
     },
     database::{identifier, literal},
-    sink::mirror::model::StoredColumn,
+    sink::mirror::model::{DependentKind, StoredColumn},
 };
 
 impl StoredColumn {
@@ -32,15 +32,18 @@ pub(super) fn definition(column: &Attribute) -> String {
 impl Reconciler<'_> {
     /// The changes that keep the rows.
     pub(super) fn match_columns(&mut self, table: &Table, id: u64) {
-        if !table.inherits
-            && self.predecessors(table).iter().any(|old| old.inherits)
-            && !self.model.get(id).is_partition
-        {
-            for parent in self.model.get(id).parents.clone() {
-                let action = format!("NO INHERIT {}", self.model.get(parent).quoted());
-                self.alter(Need::Optional, id, &action, format!("table {table} has no parent in the source"));
+        for parent in self.model.get(id).parents.clone() {
+            let above = self.model.get(parent);
+            let is_parent =
+                |oid: &u32| self.current.table(*oid).is_some_and(|source| source.key() == (&above.schema, &above.name));
+            if !table.inherits.iter().any(is_parent)
+                && !self.model.get(id).is_partition
+                && self.current_names.contains(&(&above.schema, &above.name))
+            {
+                let action = format!("NO INHERIT {}", above.quoted());
+                self.alter(Need::FollowSchema, id, &action, format!("table {table} has no parent in the source"));
+                self.model.edit(id, |stored| stored.parents.retain(|other| *other != parent));
             }
-            self.model.edit(id, |stored| stored.parents.clear());
         }
         self.drop_generated(table, id);
         self.rename_columns(table, id);
@@ -113,13 +116,32 @@ impl Reconciler<'_> {
             .map(|stored| type_reason(table, column, stored))
             .unwrap_or_default();
         let owner = self.model.owner(id, &column.name);
+        let is_widened = !action.contains(" USING ");
+        self.clear_way(Need::FollowSchema, owner, &reason, |dependent| {
+            dependent.column.as_ref() == Some(&column.name)
+                && (!is_widened || matches!(dependent.kind, DependentKind::View | DependentKind::Clause))
+        });
         self.alter(Need::FollowSchema, owner, action, reason);
         self.model.edit_column(owner, &column.name, |stored| stored.type_name.clone_from(&column.type_name));
     }
 
     fn drop_column(&mut self, need: Need, id: u64, name: &str, reason: String) {
         let owner = self.model.owner(id, name);
-        self.alter(need, owner, &format!("DROP COLUMN {}", identifier(name)), reason);
+        self.clear_way(need, owner, &reason, |dependent| {
+            dependent.column.as_deref() == Some(name) && dependent.kind != DependentKind::Index
+        });
+        self.alter(need, owner, &format!("DROP COLUMN {}", identifier(name)), reason.clone());
+        // A child that has declared the column itself keeps it.
+        for child in self
+            .model
+            .family(owner)
+            .into_iter()
+            .skip(1)
+            .filter(|child| !self.model.get(*child).is_partition)
+            .collect::<Vec<_>>()
+        {
+            self.alter(need, child, &format!("DROP COLUMN IF EXISTS {}", identifier(name)), reason.clone());
+        }
         self.model.edit_family(owner, |stored| {
             stored.columns.retain(|column| column.name != name);
             stored.rules.retain(|rule| !rule.columns.contains(name));
@@ -170,6 +192,8 @@ impl Reconciler<'_> {
                     );
                     self.model.edit_column(owner, was, |stored| stored.name.clone_from(now));
                     self.model.edit_family(owner, |stored| {
+                        let columns = stored.dependents.iter_mut().filter_map(|dependent| dependent.column.as_mut());
+                        columns.filter(|column| column == was).for_each(|column| column.clone_from(now));
                         for rule in stored.rules.iter_mut().filter(|rule| rule.columns.contains(*was)) {
                             rule.columns.remove(*was);
                             rule.columns.insert((*now).clone());
@@ -187,7 +211,7 @@ impl Reconciler<'_> {
     fn drop_columns(&mut self, table: &Table, id: u64) {
         for stored in self.model.get(id).columns.clone() {
             let is_published = table.published_columns().any(|column| column.name == stored.name);
-            if is_published || stored.generated.is_some() || self.extra_columns.contains(&stored.name) {
+            if is_published || stored.generated.is_some() || self.policy.extra_columns.contains(&stored.name) {
                 continue;
             }
             let was_published = |old: &&Table| old.published_columns().any(|column| column.name == stored.name);

@@ -10,7 +10,10 @@ mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::model::Model;
+use super::{
+    migrate::Policy,
+    model::{Dependent, DependentKind, Model},
+};
 use crate::{
     cdc::{
         catalog::{Catalog, Table},
@@ -26,7 +29,7 @@ pub(super) enum Need {
     Nothing,
     AddColumns,
     FollowSchema,
-    /// Like `FollowSchema`, but without the option the statement is left out.
+    /// Like `FollowSchema`, but without the option the statement is left out. No other step may rely on it.
     Optional,
     FollowDrops,
     /// Like `FollowDrops`, but without the option the statement is left out.
@@ -45,6 +48,14 @@ pub(super) struct Step {
     pub(super) guard: Option<String>,
     /// The step must be committed before the others: a new enum value cannot be used in its own transaction.
     pub(super) is_separate: bool,
+    /// Statements that drop the views, triggers and policies in its way. Only an operator runs them.
+    pub(super) obstacles: Vec<String>,
+}
+
+impl Step {
+    pub(super) fn new(need: Need, sql: String, reason: String) -> Self {
+        Self { sql, need, reason, guard: None, is_separate: false, obstacles: Vec::new() }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -52,8 +63,17 @@ pub(super) struct Changes {
     pub(super) steps: Vec<Step>,
     /// By source OID, why a table that is not being copied must be.
     pub(super) unproven: BTreeMap<u32, String>,
+    /// Like `unproven`, if the optional steps are run.
+    optionally_unproven: BTreeMap<u32, String>,
     /// The quoted new names of renamed tables.
     pub(super) renamed: Vec<String>,
+}
+
+impl Changes {
+    /// Notes that the optional steps are run too, by the job or by an operator.
+    pub(super) fn include_optional(&mut self) {
+        self.unproven.append(&mut self.optionally_unproven);
+    }
 }
 
 struct Reconciler<'a> {
@@ -62,16 +82,18 @@ struct Reconciler<'a> {
     current: &'a Catalog,
     previous_names: BTreeSet<(&'a str, &'a str)>,
     current_names: BTreeSet<(&'a str, &'a str)>,
-    extra_columns: &'a [String],
+    policy: &'a Policy,
     original: &'a Model,
     model: Model,
     changes: Changes,
     emptied: BTreeSet<u32>,
+    /// The obstacles of the next step.
+    obstacles: Vec<String>,
     /// The value that existing rows got from each column that the plan adds.
     added: BTreeMap<(u64, String), Option<String>>,
 }
 
-pub(super) fn reconcile(migration: &Migration, target: &Model, extra_columns: &[String]) -> Changes {
+pub(super) fn reconcile(migration: &Migration, target: &Model, policy: &Policy) -> Changes {
     let (previous, current) = (&*migration.previous, &*migration.current);
     let mut plan = Reconciler {
         migration,
@@ -79,21 +101,23 @@ pub(super) fn reconcile(migration: &Migration, target: &Model, extra_columns: &[
         current,
         previous_names: previous.names(),
         current_names: current.names(),
-        extra_columns,
+        policy,
         original: target,
         model: target.clone(),
         changes: Changes::default(),
         emptied: BTreeSet::new(),
+        obstacles: Vec::new(),
         added: BTreeMap::new(),
     };
     let mut tables: Vec<_> = current.tables.iter().collect();
-    tables.sort_by_cached_key(|table| (current.ancestry(table).count(), table.inherits));
+    tables.sort_by_cached_key(|table| (current.ancestry(table).count(), depth(current, table)));
     let (hidden, named): (Vec<_>, Vec<_>) = tables.into_iter().partition(|table| table.is_hidden());
     plan.create_types();
     plan.rename_tables();
     plan.drop_rules(&named);
     plan.detach_partitions();
     plan.remove_tables();
+    named.iter().for_each(|table| plan.drop_superseded(table));
     // Widening a column validates its foreign keys, so it comes before any table is emptied.
     for table in &named {
         if let Some(id) = plan.find_or_create(table) {
@@ -103,6 +127,7 @@ pub(super) fn reconcile(migration: &Migration, target: &Model, extra_columns: &[
     for table in &named {
         if let Some(id) = plan.model.find(table.key()) {
             plan.finish_columns(table, id);
+            plan.inherit(table, id);
             plan.attach(table, id);
             plan.add_key(table, id);
         }
@@ -114,13 +139,50 @@ pub(super) fn reconcile(migration: &Migration, target: &Model, extra_columns: &[
     plan.changes
 }
 
+fn depth(catalog: &Catalog, table: &Table) -> usize {
+    table
+        .inherits
+        .iter()
+        .filter_map(|parent| catalog.table(*parent))
+        .map(|parent| depth(catalog, parent) + 1)
+        .max()
+        .unwrap_or(0)
+}
+
 impl<'a> Reconciler<'a> {
     fn push(&mut self, need: Need, sql: String, reason: String) {
         self.push_guarded(need, sql, reason, None);
     }
 
     fn push_guarded(&mut self, need: Need, sql: String, reason: String, guard: Option<String>) {
-        self.changes.steps.push(Step { sql, need, reason, guard, is_separate: false });
+        let obstacles = std::mem::take(&mut self.obstacles);
+        self.changes.steps.push(Step { guard, obstacles, ..Step::new(need, sql, reason) });
+    }
+
+    /// Prepares the next step, which the chosen dependents of this table and those below it would block.
+    fn clear_way(&mut self, need: Need, id: u64, reason: &str, is_in_way: impl Fn(&Dependent) -> bool) {
+        let family = self.model.family(id);
+        let found =
+            family.iter().flat_map(|id| &self.model.get(*id).dependents).filter(|dependent| is_in_way(dependent));
+        let found: BTreeSet<_> = found
+            .map(|dependent| {
+                (matches!(dependent.kind, DependentKind::View | DependentKind::Clause), dependent.sql.clone())
+            })
+            .collect();
+        for (is_obstacle, sql) in found {
+            if is_obstacle {
+                self.obstacles.push(sql);
+            } else {
+                self.changes.steps.push(Step::new(need, sql, reason.to_owned()));
+            }
+        }
+    }
+
+    /// Prepares the next step to drop a table.
+    fn clear_table(&mut self, need: Need, id: u64, reason: &str) {
+        self.clear_way(need, id, reason, |dependent| {
+            matches!(dependent.kind, DependentKind::View | DependentKind::Reference)
+        });
     }
 
     fn alter(&mut self, need: Need, id: u64, action: &str, reason: String) {
@@ -133,7 +195,7 @@ impl<'a> Reconciler<'a> {
                 format!("CREATE SCHEMA IF NOT EXISTS {}", identifier(schema)),
                 format!("the target has no schema {schema}"),
             );
-            self.changes.steps.push(Step { sql, need, reason, guard: None, is_separate: true });
+            self.changes.steps.push(Step { is_separate: true, ..Step::new(need, sql, reason) });
         }
     }
 
@@ -167,8 +229,15 @@ impl<'a> Reconciler<'a> {
 
     /// Deletes the rows that the next step would reject.
     fn empty(&mut self, need: Need, id: u64, reason: &str) {
-        self.doubt(id, reason);
         for table in self.published_in(id) {
+            if !self.is_replaced(table) {
+                let unproven = if need == Need::Optional {
+                    &mut self.changes.optionally_unproven
+                } else {
+                    &mut self.changes.unproven
+                };
+                unproven.insert(table.oid, reason.to_owned());
+            }
             let stored = self.model.find(table.key()).filter(|_| self.emptied.insert(table.oid));
             if let Some(stored) = stored {
                 self.push(need, format!("DELETE FROM {}", self.model.get(stored).own_rows()), reason.to_owned());

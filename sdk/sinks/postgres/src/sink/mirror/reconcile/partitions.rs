@@ -1,14 +1,27 @@
 //! Partitions. One that is published under its root is matched by its bound, since its name does not route rows.
 
-use super::{Need, Reconciler};
+use super::{Need, Reconciler, Step};
 use crate::{
     cdc::{
         catalog::{Catalog, DEFAULT_BOUND, Table},
         migration::within,
     },
-    database::{identifier, qualified},
-    sink::mirror::model::Stored,
+    database::{identifier, literal, qualified},
+    sink::mirror::model::{DependentKind, Stored},
 };
+
+/// Runs a statement while the foreign keys to a table are dropped. The backlog may still hold the deletes that satisfy them.
+fn without_references(table: &str, sql: &str) -> String {
+    let block = format!(
+        "DECLARE k record; again text := ''; BEGIN FOR k IN SELECT conrelid::regclass AS t, conname, relkind, \
+         replace(pg_get_constraintdef(c.oid), ' NOT VALID', '') AS d FROM pg_constraint AS c JOIN pg_class AS r ON r.oid = conrelid \
+         WHERE confrelid = {}::regclass AND conparentid = 0 LOOP EXECUTE format('ALTER TABLE %s DROP CONSTRAINT %I', k.t, k.conname); \
+         IF k.relkind = 'r' THEN again := again || format('ALTER TABLE %s ADD CONSTRAINT %I %s NOT VALID;', k.t, k.conname, k.d); END IF; \
+         END LOOP; {sql}; EXECUTE again; END",
+        literal(table)
+    );
+    format!("DO {}", literal(&block))
+}
 
 impl Reconciler<'_> {
     /// The target's counterpart of a table of this catalog.
@@ -25,7 +38,12 @@ impl Reconciler<'_> {
 
     fn detach(&mut self, need: Need, id: u64, reason: String) {
         let Some(parent) = self.model.get(id).partition_of() else { return };
-        self.alter(need, parent, &format!("DETACH PARTITION {}", self.model.get(id).quoted()), reason);
+        let (partition, root) = (self.model.get(id).quoted(), self.model.get(self.model.partition_root(id)));
+        let mut sql = format!("ALTER TABLE {} DETACH PARTITION {partition}", self.model.get(parent).quoted());
+        if root.dependents.iter().any(|dependent| dependent.kind == DependentKind::Reference) {
+            sql = without_references(&root.quoted(), &sql);
+        }
+        self.push(need, sql, reason);
         self.model.edit(id, |stored| (stored.parents, stored.is_partition, stored.bound) = Default::default());
     }
 
@@ -48,30 +66,32 @@ impl Reconciler<'_> {
             let reason = format!("partition {old} was detached or dropped in the source");
             match self.counterpart(previous, old) {
                 Some(id) => {
-                    let is_optional = !old.is_hidden() && current.table(old.oid).is_some();
-                    self.detach(if is_optional { Need::Optional } else { Need::FollowSchema }, id, reason.clone());
+                    self.detach(Need::FollowSchema, id, reason.clone());
                     let stored = self.model.get(id);
                     if old.is_hidden()
                         && self.migration.dropped.contains(&old.oid)
                         && !self.current_names.contains(&(&stored.schema, &stored.name))
                     {
-                        self.push(Need::OptionalDrop, format!("DROP TABLE {}", stored.quoted()), reason);
+                        let sql = format!("DROP TABLE {}", stored.quoted());
+                        self.clear_table(Need::OptionalDrop, id, &reason);
+                        self.push(Need::OptionalDrop, sql, reason);
                     }
                 }
                 None if old.is_hidden() => self.guard_removed_rows(old, reason),
                 None => {}
             }
         }
-        for table in current.published().filter(|table| table.parent == 0) {
-            let Some(id) = self.model.find(table.key()) else { continue };
+        for table in current.tables.iter().filter(|table| table.parent == 0) {
+            let Some(id) = self.model.find(table.key()).filter(|id| self.model.get(*id).is_partition) else { continue };
             let root = self.model.get(self.model.partition_root(id));
-            if self.model.get(id).is_partition
-                && current.published().any(|above| above.key() == (&root.schema, &root.name))
-            {
-                let reason = format!("table {table} is a partition only in the target");
+            let Some(root) = current.tables.iter().find(|above| above.key() == (&root.schema, &root.name)) else {
+                continue;
+            };
+            let reason = format!("table {table} is a partition only in the target");
+            if root.is_published() {
                 self.doubt(id, &reason);
-                self.detach(Need::FollowSchema, id, reason);
             }
+            self.detach(Need::FollowSchema, id, reason);
         }
     }
 
@@ -89,12 +109,9 @@ impl Reconciler<'_> {
         let condition = top.zip(column).and_then(|(top, column)| within(&top.bound, &identifier(&column.name)));
         let rows = format!("FROM {} WHERE {}", stored.own_rows(), condition.as_deref().unwrap_or("true"));
         if !follows {
-            let step = super::Step {
-                sql: format!("DELETE {rows}"),
-                need: Need::Nothing,
-                reason,
+            let step = Step {
                 guard: Some(format!("SELECT {rows} LIMIT 1")),
-                is_separate: false,
+                ..Step::new(Need::Nothing, format!("DELETE {rows}"), reason)
             };
             self.changes.steps.insert(0, step);
         }
@@ -129,9 +146,9 @@ impl Reconciler<'_> {
             return;
         }
         let reason = format!("table {table} is a partition only in the source");
-        self.empty(Need::Optional, id, &reason);
-        self.vacate_default(Need::Optional, table, parent, &reason);
-        self.alter(Need::Optional, parent, &format!("ATTACH PARTITION {} {}", table.quoted(), table.bound), reason);
+        self.empty(Need::FollowSchema, id, &reason);
+        self.vacate_default(Need::FollowSchema, table, parent, &reason);
+        self.alter(Need::FollowSchema, parent, &format!("ATTACH PARTITION {} {}", table.quoted(), table.bound), reason);
         let rules = self.model.get(parent).rules.clone();
         self.model.edit(id, |stored| {
             (stored.parents, stored.is_partition, stored.bound) = (vec![parent], true, table.bound.clone());
@@ -193,6 +210,7 @@ impl Reconciler<'_> {
             is_partition: true,
             partition_key: table.partition_key.clone(),
             bound: table.bound.clone(),
+            dependents: Vec::new(),
             ..above
         })
     }

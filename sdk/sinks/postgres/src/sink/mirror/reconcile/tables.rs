@@ -78,8 +78,9 @@ impl Reconciler<'_> {
         // A foreign key depends on a key.
         dropped.sort_by_key(|(_, rule)| rule.is_key);
         for (id, rule) in dropped {
-            let (table, name) = (self.model.get(id), identifier(&rule.name));
+            let (table, name) = (self.model.get(id).clone(), identifier(&rule.name));
             let reason = format!("the source no longer has constraint {name} of table {}.{}", table.schema, table.name);
+            self.clear_way(Need::Optional, id, &reason, |dependent| dependent.rule.as_ref() == Some(&rule.name));
             if rule.is_constraint {
                 self.alter(Need::Optional, id, &format!("DROP CONSTRAINT IF EXISTS {name}"), reason);
             } else {
@@ -95,8 +96,7 @@ impl Reconciler<'_> {
     }
 
     pub(super) fn remove_tables(&mut self) {
-        let mut groups =
-            [Need::FollowSchema, Need::Removal(true), Need::Removal(false)].map(|need| (need, Vec::new(), Vec::new()));
+        let mut groups = [Need::FollowSchema, Need::Removal(true), Need::Removal(false)].map(|need| (need, Vec::new()));
         for old in
             self.previous.tables.iter().filter(|old| !old.is_hidden() && !self.current_names.contains(&old.key()))
         {
@@ -112,16 +112,60 @@ impl Reconciler<'_> {
                 let below = self.model.get(below);
                 self.current_names.contains(&(&below.schema, &below.name))
             });
-            if let Some((_, names, reasons)) = groups.iter_mut().find(|group| group.0 == need && !is_container) {
-                names.push(self.model.get(id).quoted());
-                reasons.push(format!("table {old} {what}"));
-            }
-            if need == Need::FollowSchema && !is_container {
-                self.model.tables.remove(&id);
+            if let Some((_, tables)) = groups.iter_mut().find(|group| group.0 == need && !is_container) {
+                tables.push((id, format!("table {old} {what}")));
             }
         }
-        for (need, names, reasons) in groups.into_iter().filter(|(_, names, _)| !names.is_empty()) {
-            self.push(need, format!("DROP TABLE IF EXISTS {}", names.join(", ")), reasons.join("; "));
+        for (need, tables) in groups.into_iter().filter(|(_, tables)| !tables.is_empty()) {
+            tables.iter().for_each(|(id, reason)| self.clear_table(need, *id, reason));
+            let (ids, reasons): (Vec<_>, Vec<_>) = tables.into_iter().unzip();
+            self.push(
+                need,
+                format!("DROP TABLE IF EXISTS {}", list(ids.iter().map(|id| self.model.get(*id).quoted()))),
+                reasons.join("; "),
+            );
+            self.model.tables.retain(|id, _| need != Need::FollowSchema || !ids.contains(id));
+        }
+    }
+
+    /// Drops a table whose name has passed to one that is partitioned in another way. ALTER TABLE cannot change that.
+    pub(super) fn drop_superseded(&mut self, table: &Table) {
+        let old = self.previous.tables.iter().find(|old| old.key() == table.key() && old.oid != table.oid);
+        let Some((old, id)) = old.zip(self.model.find(table.key())) else { return };
+        let stored = self.model.get(id);
+        let has_other_types = table
+            .columns
+            .iter()
+            .any(|column| stored.column(&column.name).is_some_and(|own| own.type_name != column.type_name));
+        // A plain table can stand in for one that is published under its root.
+        let differs = if stored.partition_key.is_empty() {
+            !table.is_published()
+        } else {
+            stored.partition_key != table.partition_key || has_other_types
+        };
+        if differs && stored.partition_key == old.partition_key {
+            let need = if self.migration.keeps_removed { Need::FollowDrops } else { Need::FollowSchema };
+            let reason = format!("table {table} was replaced in the source by one that is partitioned in another way");
+            self.clear_table(need, id, &reason);
+            self.push(need, format!("DROP TABLE {}", table.quoted()), reason);
+            self.model.family(id).iter().for_each(|member| drop(self.model.tables.remove(member)));
+        }
+    }
+
+    /// Gives a table the parents that it has gained in the source.
+    pub(super) fn inherit(&mut self, table: &Table, id: u64) {
+        let is_gained = |parent: &&u32| {
+            !self.migration.is_first && self.previous.table(table.oid).is_none_or(|old| !old.inherits.contains(parent))
+        };
+        let parents = table
+            .inherits
+            .iter()
+            .filter(is_gained)
+            .filter_map(|parent| self.model.find(self.current.table(*parent)?.key()));
+        for parent in parents.filter(|parent| !self.model.get(id).parents.contains(parent)).collect::<Vec<_>>() {
+            let action = format!("INHERIT {}", self.model.get(parent).quoted());
+            self.alter(Need::FollowSchema, id, &action, format!("table {table} has a parent only in the source"));
+            self.model.edit(id, |stored| stored.parents.push(parent));
         }
     }
 
@@ -136,12 +180,7 @@ impl Reconciler<'_> {
             return None;
         } else if let Some(id) = self.model.find(table.key()) {
             return Some(id);
-        } else if is_container
-            && self
-                .current
-                .storage_of(table.oid)
-                .any(|part| !self.is_replaced(part) || self.model.find(part.key()).is_some())
-        {
+        } else if is_container && !self.needs_container(table) {
             return None;
         }
         let reason = format!("table {table} does not exist in the target");
@@ -157,6 +196,19 @@ impl Reconciler<'_> {
         Some(id)
     }
 
+    /// A target may store partitions as separate tables. It gets a parent only together with all rows of its partitions.
+    fn needs_container(&self, table: &Table) -> bool {
+        let parts: Vec<_> = self.current.storage_of(table.oid).collect();
+        let is_wanted = if self.migration.is_first {
+            parts.iter().all(|part| self.model.find(part.key()).is_none())
+        } else {
+            self.previous.table(table.oid).is_none() || self.original.find(table.key()).is_some()
+        };
+        is_wanted
+            && parts.iter().all(|part| self.is_replaced(part))
+            && (self.policy.follows_schema || !parts.is_empty())
+    }
+
     fn create_table(&mut self, table: &Table, reason: &str) -> u64 {
         let columns: Vec<_> = table.columns.iter().filter(|column| is_carried(table, column)).collect();
         let clause = |column: &&Attribute| {
@@ -167,7 +219,14 @@ impl Reconciler<'_> {
             if columns.len() == table.columns.len() { table.partition_key.clone() } else { String::new() };
         let partitioning =
             if partition_key.is_empty() { String::new() } else { format!(" PARTITION BY {partition_key}") };
-        let sql = format!("CREATE TABLE {} ({}){partitioning}", table.quoted(), list(columns.iter().map(clause)));
+        let parents: Vec<_> =
+            table.inherits.iter().filter_map(|parent| self.model.find(self.current.table(*parent)?.key())).collect();
+        let own = columns
+            .iter()
+            .filter(|column| parents.iter().all(|parent| self.model.get(*parent).column(&column.name).is_none()));
+        let names = list(parents.iter().map(|parent| self.model.get(*parent).quoted()));
+        let inherits = if parents.is_empty() { String::new() } else { format!(" INHERITS ({names})") };
+        let sql = format!("CREATE TABLE {} ({}){inherits}{partitioning}", table.quoted(), list(own.map(clause)));
         self.push(Need::FollowSchema, sql, reason.to_owned());
         let columns = columns
             .into_iter()
@@ -176,6 +235,7 @@ impl Reconciler<'_> {
         self.model.insert(Stored {
             schema: table.schema.clone(),
             name: table.name.clone(),
+            parents,
             partition_key,
             columns,
             ..Stored::default()
@@ -195,10 +255,17 @@ impl Reconciler<'_> {
             self.model.family(id).iter().any(|below| self.model.get(*below).rules.iter().any(|rule| rule.is_primary));
         let (is_primary, names) =
             (table.has_primary_key && !has_primary, list(key.iter().map(|column| identifier(&column.name))));
-        let is_needed = table.is_published() && !table.has_full_identity;
+        let lacks_key = |part: &Table| {
+            let rules = self.model.find(part.key()).map(|id| self.model.get(id).rules.as_slice()).unwrap_or_default();
+            !part.has_full_identity && !rules.iter().any(|rule| rule.is_key && rule.columns == columns)
+        };
+        let is_needed =
+            if table.is_published() { lacks_key(table) } else { self.current.storage_of(table.oid).any(lacks_key) };
         let need = if is_needed { Need::FollowSchema } else { Need::Optional };
-        let reason = format!("table {table} has no unique index on exactly ({names}) in the target");
         let is_new = !self.original.tables.contains_key(&id);
+        let lack =
+            if is_new { "does not exist".to_owned() } else { format!("has no unique index on exactly ({names})") };
+        let reason = format!("table {table} {lack} in the target");
         if !is_new && self.published_in(id).iter().all(|table| self.is_replaced(table)) {
             self.empty(need, id, &reason);
         }

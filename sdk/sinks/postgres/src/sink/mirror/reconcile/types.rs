@@ -1,19 +1,32 @@
 //! Enums, domains, ranges and composite types.
 
+use std::collections::BTreeSet;
+
 use super::{Need, Reconciler, Step};
 use crate::{
     cdc::catalog::{Label, UserType},
-    database::{identifier, literal},
+    database::{identifier, literal, qualified},
     sink::{columns::list, mirror::model::StoredType},
 };
 
 impl Reconciler<'_> {
     pub(super) fn create_types(&mut self) {
-        let mut seen = std::collections::BTreeSet::new();
+        self.rename_types();
+        let (mut seen, mut replaced) = (BTreeSet::new(), BTreeSet::new());
         for column in self.current.tables.iter().flat_map(|table| table.published_columns()) {
             for kind in self.current.types_in(column.type_id.0).into_iter().filter(|kind| seen.insert(kind.oid)) {
-                match (self.model.types.get(&kind.name).cloned(), &kind.labels, &kind.fields) {
-                    (None, ..) => self.create_type(kind),
+                let mut stored = self.model.types.get(&kind.name).cloned();
+                let has_replaced_part = kind.parts.iter().any(|part| replaced.contains(part));
+                if has_replaced_part || stored.as_ref().is_some_and(|stored| self.is_another(kind, stored)) {
+                    replaced.insert(kind.oid);
+                    if stored.take().is_some()
+                        && (kind.statement.is_some() || kind.labels.is_some() || kind.fields.is_some())
+                    {
+                        self.set_aside(kind);
+                    }
+                }
+                match (stored, &kind.labels, &kind.fields) {
+                    (None, ..) => self.create_type(kind, !replaced.contains(&kind.oid)),
                     (Some(stored), Some(labels), _) => self.match_labels(kind, labels, stored.labels),
                     (Some(stored), _, Some(fields)) => self.match_fields(kind, fields, &stored),
                     _ => {}
@@ -23,10 +36,59 @@ impl Reconciler<'_> {
     }
 
     fn push_separate(&mut self, need: Need, sql: String, reason: String) {
-        self.changes.steps.push(Step { sql, need, reason, guard: None, is_separate: true });
+        self.changes.steps.push(Step { is_separate: true, ..Step::new(need, sql, reason) });
     }
 
-    fn create_type(&mut self, kind: &UserType) {
+    fn rename_types(&mut self) {
+        for kind in self
+            .current
+            .types
+            .iter()
+            .filter(|kind| kind.statement.as_ref().is_none_or(|sql| !sql.starts_with("CREATE EXTENSION")))
+        {
+            let is_own = kind.statement.is_some() || kind.labels.is_some() || kind.fields.is_some();
+            let old = self.previous.types.iter().find(|old| old.oid == kind.oid && is_own);
+            let is_free = !self.model.types.contains_key(&kind.name);
+            let Some(old) = old.filter(|old| is_free && self.model.types.contains_key(&old.name)) else { continue };
+            let reason = format!("type {} was renamed to {} in the source", old.name, kind.name);
+            let mut statements = Vec::new();
+            if old.short_name != kind.short_name {
+                statements.push(format!("ALTER TYPE {} RENAME TO {}", old.name, identifier(&kind.short_name)));
+            }
+            if old.schema != kind.schema {
+                self.create_schema(Need::FollowSchema, &kind.schema);
+                statements.push(format!(
+                    "ALTER TYPE {} SET SCHEMA {}",
+                    qualified(Some(&old.schema), &kind.short_name),
+                    identifier(&kind.schema)
+                ));
+            }
+            self.push_separate(Need::FollowSchema, statements.join("; "), reason);
+            self.model.rename_type(&old.name, &kind.name);
+        }
+    }
+
+    /// Whether the target's type of this name would change values, or sort them in another order than a new enum does.
+    fn is_another(&self, kind: &UserType, stored: &StoredType) -> bool {
+        let labels: Vec<_> = kind.labels.iter().flatten().map(|label| &label.text).collect();
+        let is_new = self.previous.types.iter().any(|old| old.name == kind.name && old.oid != kind.oid);
+        let has_same_order = stored
+            .labels
+            .iter()
+            .filter(|text| labels.contains(text))
+            .eq(labels.iter().copied().filter(|text| stored.labels.contains(text)));
+        kind.basis != stored.basis || (self.policy.follows_schema && is_new && !has_same_order)
+    }
+
+    /// Frees a type's name. The columns that have the type then get the new one.
+    fn set_aside(&mut self, kind: &UserType) {
+        let aside = format!("replaced_by_{}", kind.oid);
+        let reason = format!("type {} has another definition in the target", kind.name);
+        self.push(Need::FollowSchema, format!("ALTER TYPE {} RENAME TO {aside}", kind.name), reason);
+        self.model.rename_type(&kind.name, &qualified(Some(&kind.schema), &aside));
+    }
+
+    fn create_type(&mut self, kind: &UserType, is_separate: bool) {
         let name = &kind.name;
         let sql = match (&kind.statement, &kind.labels, &kind.fields) {
             (Some(statement), ..) => statement.clone(),
@@ -43,7 +105,8 @@ impl Reconciler<'_> {
             _ => return,
         };
         self.create_schema(Need::FollowSchema, &kind.schema);
-        self.push_separate(Need::FollowSchema, sql, format!("the target has no type {name}"));
+        let reason = format!("the target has no type {name} like the source's");
+        self.changes.steps.push(Step { is_separate, ..Step::new(Need::FollowSchema, sql, reason) });
     }
 
     fn match_labels(&mut self, kind: &UserType, labels: &[Label], mut stored: Vec<String>) {

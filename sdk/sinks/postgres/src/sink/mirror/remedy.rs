@@ -1,0 +1,168 @@
+//! Explains why a target did not take a row, and finds the statements or the copy that fix it.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ratified_runtime::SinkError;
+use tokio_postgres::error::{DbError, SqlState};
+
+use super::{
+    connect_aside,
+    migrate::{Migrator, stop},
+    reconcile::{Changes, Need, Step},
+    source_error,
+};
+use crate::{
+    cdc::{
+        TableSchema,
+        migration::{Migration, Scope},
+    },
+    database::{Failure, identifier, qualified},
+};
+
+const COPY_COMMAND: &str = "use pg-mirror's copy command or MirrorSink::copy_again";
+/// The statement that removes constraint or unique index `$2` of table `$1`, or the one of a parent from which it comes.
+const DROP_RULE: &str = "WITH index AS (SELECT coalesce(pg_partition_root(indexrelid)::oid, indexrelid) AS oid FROM pg_index \
+       JOIN pg_class ON oid = indexrelid WHERE indrelid = to_regclass($1) AND relname = $2) \
+     SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', conrelid::regclass, conname) FROM pg_constraint \
+     WHERE contype <> 'f' AND conindid IN (TABLE index) \
+       OR contype = 'c' AND conname = $2 AND coninhcount = 0 AND conrelid IN (SELECT pg_partition_ancestors(to_regclass($1))) \
+     UNION ALL SELECT format('DROP INDEX %s', oid::regclass) FROM index LIMIT 1";
+/// The statement that drops the primary key of table `$1`, if that has column `$2`.
+const DROP_KEY: &str = "SELECT format('ALTER TABLE %s DROP CONSTRAINT %I; ', conrelid::regclass, conname) FROM pg_constraint \
+     JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey) WHERE conrelid = to_regclass($1) AND contype = 'p' AND attname = $2";
+
+fn is_copied(version: &TableSchema) -> bool {
+    version.migration.as_ref().is_some_and(|migration| migration.replaced.get(&version.oid) == Some(&Scope::Whole))
+}
+
+impl Migrator {
+    /// Finds out why a target table did not fit, although no migration is pending that the job knows of.
+    pub(super) async fn explain_mismatch(&self, version: &TableSchema, mismatch: String) -> SinkError {
+        let explained = async {
+            let (migration, mut changes) = self.drift().await?;
+            let now = migration.current.table(version.oid).map(|table| TableSchema::of(table, &migration.current));
+            let shape = |table: &TableSchema| {
+                (
+                    table.to_string(),
+                    table
+                        .columns
+                        .iter()
+                        .map(|column| (column.name.clone(), column.type_name.clone()))
+                        .collect::<Vec<_>>(),
+                )
+            };
+            if now.is_none_or(|now| shape(&now) != shape(version)) {
+                return Err(SinkError::determinate(format!("{mismatch}; the source's table has just been altered")));
+            } else if let Err(error) = self.require_allowed(&changes.steps, &migration) {
+                changes.include_optional();
+                self.notes.request_copies(&changes.unproven).await.map_err(source_error)?;
+                return Err(error);
+            }
+            changes.unproven.insert(version.oid, mismatch.clone());
+            Ok(self.copy_and_retry(&changes.unproven).await)
+        };
+        explained.await.unwrap_or_else(|error| error)
+    }
+
+    /// How the target's committed schema differs from the source's present one.
+    async fn drift(&self) -> Result<(Migration, Changes), SinkError> {
+        let current = Arc::new(self.mirrored.publication.catalog().await.map_err(source_error)?);
+        let migration = Migration { previous: current.clone(), current, ..Migration::default() };
+        let changes = self.plan(&connect_aside(&self.settings).await?, &migration).await?;
+        Ok((migration, changes))
+    }
+
+    /// Gives the remedy for rows that the target has rejected.
+    pub(super) async fn explain_rejection(&self, version: &TableSchema, failure: Failure) -> SinkError {
+        let is_about_rows = |error: &&DbError| ["22", "23"].iter().any(|class| error.code().code().starts_with(class));
+        let Some(error) = failure.db_error().filter(is_about_rows) else { return failure.into() };
+        let reason = format!("the target rejects a row of table {version}: {failure}");
+        let explained = async {
+            let mut unproven = self.require_optional_steps(version, &reason).await?;
+            let is_duplicate = failure.is(&SqlState::UNIQUE_VIOLATION);
+            // The backlog of a migration may need something that the source no longer has.
+            let may_be_outdated = version.migration.is_some() && (is_duplicate || error.constraint().is_none());
+            match self.relaxation(version, error).await? {
+                Some(sql) if is_copied(version) || !may_be_outdated => {
+                    let foreign = if is_duplicate {
+                        format!("If something else has written to the table, {COPY_COMMAND}. ")
+                    } else {
+                        String::new()
+                    };
+                    Ok(stop(vec![&reason], &foreign, &[&Step::new(Need::Operator, sql, String::new())]))
+                }
+                None if is_copied(version) => Ok(SinkError::unusable(format!(
+                    "{reason}. Alter the target so that it takes the row, and restart the job"
+                ))),
+                _ => {
+                    unproven.insert(version.oid, reason.clone());
+                    Ok(self.copy_and_retry(&unproven).await)
+                }
+            }
+        };
+        explained.await.unwrap_or_else(|error| error)
+    }
+
+    /// Stops for the statements that the job has left out, such as a missing partition. Otherwise returns the tables that
+    /// must be copied.
+    async fn require_optional_steps(
+        &self,
+        version: &TableSchema,
+        reason: &str,
+    ) -> Result<BTreeMap<u32, String>, SinkError> {
+        // The failed transaction is rolled back, so its migration is still to be done.
+        let mut changes = match &version.migration {
+            Some(migration) => self.plan(&connect_aside(&self.settings).await?, migration).await?,
+            None => self.drift().await?.1,
+        };
+        changes.include_optional();
+        if self.mirrored.policy.follows_schema || changes.steps.iter().all(|step| step.need != Need::Optional) {
+            return Ok(changes.unproven);
+        }
+        self.notes.request_copies(&changes.unproven).await.map_err(source_error)?;
+        let is_shown = |step: &&Step| matches!(step.need, Need::Optional | Need::FollowSchema | Need::AddColumns);
+        let steps: Vec<_> = changes.steps.iter().filter(is_shown).collect();
+        let reasons = [reason].into_iter().chain(steps.iter().map(|step| step.reason.as_str())).collect();
+        Err(stop(reasons, "Set follow_schema(true) (--follow-schema) to let the job do this. ", &steps))
+    }
+
+    /// The statement that removes the violated constraint.
+    async fn relaxation(&self, version: &TableSchema, error: &DbError) -> Result<Option<String>, SinkError> {
+        let find = async |sql: &str, table: &str, name: &str| {
+            let row =
+                connect_aside(&self.settings).await?.query_opt("find a constraint", sql, &[&table, &name]).await?;
+            Ok::<_, SinkError>(row.and_then(|row| row.try_get::<_, String>(0).ok()))
+        };
+        let named = |name: Option<&str>| name.map(|name| qualified(error.schema(), name));
+        Ok(match (named(error.table()), named(error.datatype()), error.constraint(), error.column()) {
+            (None, Some(domain), Some(name), _) => {
+                Some(format!("ALTER DOMAIN {domain} DROP CONSTRAINT {}", identifier(name)))
+            }
+            (None, Some(domain), ..) => Some(format!("ALTER DOMAIN {domain} DROP NOT NULL")),
+            (Some(table), _, Some(name), _) => {
+                let plain = || format!("ALTER TABLE {table} DROP CONSTRAINT {}", identifier(name));
+                Some(find(DROP_RULE, &table, name).await?.unwrap_or_else(plain))
+            }
+            (.., Some(column)) => {
+                let table = qualified(Some(&version.schema), &version.name);
+                let key = find(DROP_KEY, &table, column).await?.unwrap_or_default();
+                Some(format!("{key}ALTER TABLE {table} ALTER COLUMN {} DROP NOT NULL", identifier(column)))
+            }
+            _ => None,
+        })
+    }
+
+    /// The error for updates or deletes of rows that the target lacks.
+    pub(super) async fn explain_missing_rows(&self, version: &TableSchema, found: u64, expected: u64) -> SinkError {
+        let reason = format!(
+            "the target has only {found} of {expected} rows of table {version} that the source updated or deleted"
+        );
+        if version.migration.is_some() {
+            return self.copy_and_retry(&BTreeMap::from([(version.oid, reason)])).await;
+        }
+        SinkError::unusable(format!(
+            "{reason}, so it was changed outside this job. To copy the table again, {COPY_COMMAND}, and restart the job. Then \
+             verify the other tables"
+        ))
+    }
+}
