@@ -83,6 +83,9 @@ const DDL: &[&str] = &[
 /// A member that comes and goes between two readings of the catalog is missing from the commits in between. This change
 /// makes the job pass that time in one commit.
 const TRACE: &str = "ALTER TABLE clock ALTER n SET STATISTICS 1";
+/// A value prints with the present definition of its type, whatever the reader's snapshot is.
+const TYPES: &str = "SELECT xmin::text FROM pg_enum UNION ALL SELECT a.xmin::text FROM pg_attribute AS a \
+    JOIN pg_class ON oid = attrelid WHERE relkind = 'c' ORDER BY 1";
 const ROWS: &str = "format('SELECT %L, (SELECT concat(%L, count(*), md5(string_agg(r::text, NULL ORDER BY r::text))) FROM (SELECT %s FROM %s %I.%I WHERE %s) AS r)', \
     nspname || '.' || relname, names, names, CASE relkind WHEN 'r' THEN 'ONLY' END, nspname, relname, filter)";
 
@@ -223,6 +226,7 @@ impl Run {
         let all =
             "SELECT schemaname, tablename, NULL::name[], 'true' FROM pg_tables WHERE schemaname IN ('public', 'other')";
         let names = format!("SELECT string_agg(format('%I.%I', schemaname, tablename), ', ') FROM ({all}) AS t");
+        let types = rows(&self.target, TYPES).await.unwrap();
         let read = async {
             let listed = rows(&self.target, &names).await?.concat().concat();
             // The locks precede the snapshot, and give way before the job would see a deadlock.
@@ -235,7 +239,8 @@ impl Run {
         };
         let read = read.await;
         self.target.batch_execute("ROLLBACK").await.unwrap();
-        let target = read.ok().flatten()?;
+        let has_same_types = rows(&self.target, TYPES).await.unwrap() == types;
+        let target = read.ok().flatten().filter(|_| has_same_types)?;
         let found =
             self.states.iter().rposition(|state| state.iter().all(|(name, rows)| target.get(name) == Some(rows)));
         assert!(

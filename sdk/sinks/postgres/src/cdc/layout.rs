@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    catalog::{Attribute, Catalog, Relation, Table},
+    catalog::{Attribute, Catalog, Label, Relation, Table},
     mark::Mark,
 };
 
@@ -68,7 +68,7 @@ impl Layout {
                 Cell::Sent,
             ));
             for kind in catalog.types_in(column.type_id.0) {
-                let is_new = |label: &&super::catalog::Label| mark.is_some_and(|mark| label.oid > mark.last_label);
+                let is_new = |label: &&Label| mark.is_some_and(|mark| label.oid > mark.last_label);
                 let added: Vec<_> = kind.labels.iter().flatten().filter(is_new).collect();
                 if let Some(index) = index.filter(|_| added.len() > 1) {
                     layout.ambiguous.extend(added.iter().map(|label| (index, label.text.clone())));

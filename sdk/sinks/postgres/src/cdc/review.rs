@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{
-    catalog::{Catalog, Table},
+    catalog::{Attribute, Catalog, Table},
     known::{Digest, EXPLAINED, Known, KnownTable, UNEXPLAINED, digest},
     mark::Mark,
     migration::{Scope, widens, within},
@@ -135,7 +135,9 @@ impl Review<'_> {
 
     fn moved(&self, table: &Table, old: &KnownTable) -> Option<Finding> {
         let is_mirror = self.baseline.history.is_some();
+        // A row filter takes effect when the table's schema leaves the publication.
         let is_still_listed = table.is_listed
+            && !table.has_filter
             && [table.listed_version, table.schema_version].into_iter().flatten().all(|version| self.is_old(version));
         // A mirror attaches a partition only while it is empty.
         let is_attached = is_mirror && table.parent != 0 && self.has_moved(table);
@@ -150,11 +152,11 @@ impl Review<'_> {
     }
 
     fn rewritten(&self, table: &Table, old: &KnownTable) -> Option<Finding> {
-        if old.file == EXPLAINED || old.file == table.file {
+        let has_altered_columns = old.versions != KnownTable::versions_of(table);
+        if old.file == table.file || (old.file == EXPLAINED && !(self.can_copy && has_altered_columns)) {
             return None;
         }
         let finding = Finding { kind: Kind::NewFile, ..Finding::new_file(table) };
-        let has_altered_columns = old.versions != KnownTable::versions_of(table);
         // A listed table cannot be unlogged, and the stream has the truncations of a published one.
         let is_harmless =
             table.toast_version.is_some_and(|version| self.is_old(version)) || (table.is_named && !has_altered_columns);
@@ -230,7 +232,7 @@ impl Review<'_> {
         } else if old.key_numbers() != table.key_numbers() {
             return Some("has another key".to_owned());
         }
-        let is_unproven = |column: &&super::catalog::Attribute| {
+        let is_unproven = |column: &&Attribute| {
             let is_reused = old.column_named(&column.name).is_some_and(|other| other.number != column.number);
             is_reused
                 || match old.column(column.number) {

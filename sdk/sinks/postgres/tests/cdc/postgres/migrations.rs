@@ -201,6 +201,18 @@ async fn a_type_is_followed_when_it_is_renamed_and_when_another_takes_its_name()
 }
 
 #[tokio::test]
+async fn a_row_filter_that_takes_effect_removes_rows() {
+    let mirror = Mirror::following(
+        "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2);
+        CREATE PUBLICATION p FOR TABLES IN SCHEMA public, TABLE t WHERE (id > 1)",
+    )
+    .await;
+    mirror.server.sql("ALTER PUBLICATION p DROP TABLES IN SCHEMA public");
+    mirror.run().await.unwrap();
+    assert_eq!(mirror.target("TABLE t"), "2");
+}
+
+#[tokio::test]
 async fn parents_show_the_same_rows_as_in_the_source() {
     let mirror = Mirror::following(
         "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1); CREATE TABLE u (id int PRIMARY KEY, v text);

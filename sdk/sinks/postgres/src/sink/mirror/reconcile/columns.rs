@@ -240,7 +240,10 @@ impl Reconciler<'_> {
         let is_plain = initial.is_none() && !column.has_default && !column.is_not_null;
         let need = if is_plain { Need::AddColumns } else { Need::FollowSchema };
         // A constant default reaches the existing rows without a scan.
-        let default = initial.map(|text| format!(" DEFAULT {}", literal(text))).unwrap_or_default();
+        // NULL must be explicit for a domain, which may have a default of its own.
+        let is_built_in = self.current.types_in(column.type_id.0).is_empty();
+        let value = initial.map(literal).or((!is_built_in).then(|| "NULL".to_owned()));
+        let default = value.map(|value| format!(" DEFAULT {value}")).unwrap_or_default();
         self.alter(need, root, &format!("ADD COLUMN {}{default}", definition(column)), reason.clone());
         if initial.is_some() {
             self.alter(need, root, &format!("ALTER COLUMN {name} DROP DEFAULT"), reason.clone());
