@@ -43,3 +43,9 @@ BEGIN
     END;
   END LOOP;
 END $$;
+
+-- Fails if a key is not published, which no change of the target can repair.
+CREATE FUNCTION tools.check_keys() RETURNS bigint LANGUAGE sql AS $$
+  SELECT 1 / (count(*) = 0)::int FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY (indkey)
+  LEFT JOIN pg_publication_rel ON prrelid = indrelid WHERE indisprimary AND (attgenerated <> '' OR attnum <> ALL (prattrs))
+$$;

@@ -33,6 +33,29 @@ pub(crate) struct Migration {
     pub(crate) exported: Option<String>,
 }
 
+impl Migration {
+    /// Whether the target keeps all its tables, columns and rows.
+    pub(super) fn is_quiet(&self) -> bool {
+        let is_same = |(old, new): (&Table, &Table)| {
+            let columns = |table: &'_ Table| -> Vec<_> {
+                table
+                    .columns
+                    .iter()
+                    .map(|column| (column.name.clone(), column.type_name.clone(), column.generated.clone()))
+                    .collect()
+            };
+            (old.oid, old.key(), old.parent, &old.inherits) == (new.oid, new.key(), new.parent, &new.inherits)
+                && columns(old) == columns(new)
+        };
+        let [old, new] =
+            [&self.previous, &self.current].map(|catalog| catalog.tables.iter().filter(|table| !table.is_hidden()));
+        self.replaced.is_empty()
+            && self.requests.is_empty()
+            && old.clone().count() == new.clone().count()
+            && old.zip(new).all(is_same)
+    }
+}
+
 impl fmt::Debug for Migration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Migration").field("replaced", &self.replaced).finish_non_exhaustive()

@@ -59,6 +59,8 @@ pub(super) struct Span {
     /// The tables whose new files a truncation may still explain.
     pub(super) suspects: BTreeSet<u32>,
     pub(super) migration: Option<Arc<Migration>>,
+    /// The migration must reach the mirror even if the span has no rows.
+    pub(super) is_announced: bool,
 }
 
 impl Span {
@@ -151,8 +153,16 @@ impl Repair {
         let suspects =
             findings.iter().filter(|finding| finding.kind == Kind::NewFile).map(|finding| finding.oid).collect();
         let (is_exact, reading) = (frozen.is_some(), frozen.unwrap_or_else(|| catalog.reading.clone()));
-        let span =
-            Span { baseline: self.baseline.clone(), catalog, reading, is_exact, scopes, suspects, migration: None };
+        let span = Span {
+            baseline: self.baseline.clone(),
+            catalog,
+            reading,
+            is_exact,
+            scopes,
+            suspects,
+            migration: None,
+            is_announced: false,
+        };
         Ok((span, findings))
     }
 
@@ -164,7 +174,7 @@ impl Repair {
                 dropped.insert(old.oid);
             }
         }
-        span.migration = Some(Arc::new(Migration {
+        let migration = Migration {
             token: tokens::removed_from_mirror(&self.settings, &self.baseline, &span.catalog).map(|stop| stop.token),
             previous,
             current: span.catalog.clone(),
@@ -174,7 +184,13 @@ impl Repair {
             keeps_removed: self.settings.allow_removed_tables,
             requests: self.requests.iter().map(|request| request.id).collect(),
             exported,
-        }));
+        };
+        // A program between the source and the mirror gets no record for DDL that does not concern its rows.
+        match self.settings.mirror.get().filter(|notes| migration.is_quiet() && !notes.follows_schema()) {
+            Some(notes) => notes.save_history(&span.catalog).await?,
+            None => span.is_announced = true,
+        }
+        span.migration = Some(Arc::new(migration));
         Ok(span)
     }
 }

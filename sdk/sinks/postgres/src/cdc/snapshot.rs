@@ -96,8 +96,7 @@ pub(super) struct Snapshot {
     rows: u64,
     estimated_rows: u64,
     logged_at: Instant,
-    /// Stands in for the rows if there are none, so that a mirror still checks its target.
-    announcement: Option<Change>,
+    migration: Option<Arc<Migration>>,
 }
 
 impl Snapshot {
@@ -141,8 +140,6 @@ impl Snapshot {
             // The first streamed transaction can commit exactly at the consistent point, and must sort after the snapshot.
             let place = (Lsn(lsn.0.saturating_sub(1)), 0);
             let mut snapshot = Self::start(&settings, frozen, &mut control, &scopes, migration, place).await?;
-            let table = snapshot.tables.front().map(|(table, _)| table.clone()).filter(|_| settings.feeds_mirror());
-            snapshot.announcement = table.map(|table| Change::new(table, Operation::Alter, snapshot.commit, 0));
             snapshot.truncates = false;
             return Ok((snapshot, end, catalog));
         }
@@ -190,13 +187,13 @@ impl Snapshot {
             truncates: migration.is_none(),
             is_table_begun: false,
             shares_text: migration.is_some(),
-            is_kept_open: migration.is_some_and(|migration| migration.exported.is_some()),
+            is_kept_open: migration.as_ref().is_some_and(|migration| migration.exported.is_some()),
             commit: Commit { lsn, xid: None, unix_micros: facts.get(0)? },
             index,
             rows: 0,
             estimated_rows: facts.get(1)?,
             logged_at: Instant::now(),
-            announcement: None,
+            migration,
         });
         snapshot.start_table().await?;
         Ok(snapshot)
@@ -215,6 +212,11 @@ impl Snapshot {
     /// Ends a transaction that was kept open. Its snapshot cannot be imported afterwards.
     pub(super) async fn release(mut self) -> Result<(), Cause> {
         self.connection.query("COMMIT").await.map(drop)
+    }
+
+    /// The migration, if no row has carried it.
+    pub(super) fn unsent_migration(&self) -> Option<&Migration> {
+        self.migration.as_deref().filter(|_| self.rows == 0)
     }
 
     pub(super) fn is_kept_open(&self) -> bool {
@@ -258,7 +260,7 @@ impl Snapshot {
                 return Ok(self.changes(&table, text, ends));
             }
         }
-        Ok(self.announcement.take().filter(|_| self.rows == 0).into_iter().collect())
+        Ok(Vec::new())
     }
 
     /// Returns the text of some rows, the end of each, and whether the table is complete.

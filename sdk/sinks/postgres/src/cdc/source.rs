@@ -180,6 +180,9 @@ impl CdcSource {
         let changes = snapshot.read(max_records).await?;
         self.snapshot_rows.send_replace(Some(if snapshot.is_complete() { 0 } else { snapshot.estimated_remainder() }));
         if snapshot.is_complete() {
+            if let Some((notes, migration)) = self.settings.mirror.get().zip(snapshot.unsent_migration()) {
+                notes.start_without_rows(migration).await?;
+            }
             (self.position, self.memory.history, self.phase) = (initial.1, Some(initial.2), Phase::Disconnected);
         } else {
             self.phase = Phase::Snapshot(initial);

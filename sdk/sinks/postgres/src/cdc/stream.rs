@@ -417,7 +417,7 @@ impl Stream {
     fn enter(&mut self, span: Span) -> Result<(), Cause> {
         self.tracker.enter(&span)?;
         self.decoder.forget_definitions();
-        if let Some(migration) = &span.migration {
+        if let Some(migration) = span.migration.as_ref().filter(|_| span.is_announced) {
             let is_altered = |table: &&Table| {
                 migration.replaced.contains_key(&table.oid) || migration.previous.table(table.oid) != Some(table)
             };

@@ -3,15 +3,19 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-use ratified_runtime::{Cause, SinkError};
+use ratified_runtime::Cause;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Mirrored, connect_aside, target_error};
+use super::{Mirrored, connect_aside, migrate::Migrator, target_error};
 use crate::{
     cdc::{catalog::Catalog, migration::Migration},
     database::{Failure, Session},
-    sink::{config::Settings, control::or_empty, notes::NOT_STAGED},
+    sink::{
+        config::Settings,
+        control::{self, or_empty},
+        notes::NOT_STAGED,
+    },
 };
 
 /// A later format gets another name. A job without a history copies the tables that have changed.
@@ -83,7 +87,7 @@ impl Notes {
 
     async fn insert(&self, session: &Session, kind: &str, id: Uuid, content: &str) -> Result<(), Failure> {
         let sql = format!(
-            "INSERT INTO {} (sink, client, txn_id, parts, id, staged_at) VALUES ($1, $2, $3, $4, {NOT_STAGED})",
+            "INSERT INTO {} (sink, client, txn_id, parts, id, staged_at) VALUES ($1, $2, $3, $4, {NOT_STAGED}) ON CONFLICT DO NOTHING",
             self.table()
         );
         session.execute(DOING, &sql, &[&self.key, &kind, &id, &content]).await.map(drop)
@@ -138,10 +142,40 @@ impl Notes {
         session.execute(DOING, &sql, &[&self.key, &id]).await.map(drop)
     }
 
+    /// Whether the sink may have work even if no column changes.
+    pub(crate) fn follows_schema(&self) -> bool {
+        self.settings.mirrored.as_ref().is_some_and(|mirrored| mirrored.policy.follows_schema)
+    }
+
+    /// Records the definitions after a migration that leaves the target as it is. They may get ahead of the last commit.
+    pub(crate) async fn save_history(&self, catalog: &Catalog) -> Result<(), Cause> {
+        or_empty(self.write_history(&self.connect().await?, catalog).await).map_err(Failure::into_cause)
+    }
+
+    /// Prepares the target for an initial snapshot that has no rows to carry its migration.
+    pub(crate) async fn start_without_rows(&self, migration: &Migration) -> Result<(), Cause> {
+        let Some(mirrored) = &self.settings.mirrored else { return Ok(()) };
+        let applied = async {
+            let session = connect_aside(&self.settings).await?;
+            control::ensure(&session, &self.settings).await?;
+            session.begin("").await?;
+            Migrator::new(self.settings.clone(), mirrored).apply(&session, migration, &mut false).await?;
+            Ok(session.end(DOING, "COMMIT").await?)
+        };
+        Box::pin(applied).await.map_err(target_error)
+    }
+
+    async fn write_history(&self, session: &Session, catalog: &Catalog) -> Result<(), Failure> {
+        let history = serde_json::to_string(catalog).map_err(|error| Failure::permanent(DOING, error.to_string()))?;
+        if self.read(session, HISTORY).await?.pop().is_none_or(|(_, recorded)| recorded != history) {
+            self.remove(session, Uuid::nil()).await?;
+            self.insert(session, HISTORY, Uuid::nil(), &history).await?;
+        }
+        Ok(())
+    }
+
     /// Records a migration as part of the job's transaction.
-    pub(super) async fn record(&self, session: &Session, migration: &Migration) -> Result<(), SinkError> {
-        let history =
-            serde_json::to_string(&*migration.current).map_err(|error| SinkError::unusable(Cause::new(error)))?;
+    pub(super) async fn record(&self, session: &Session, migration: &Migration) -> Result<(), Failure> {
         let requests = self.requests(session).await?;
         let is_done = |request: &&Request| {
             request.is_answered || migration.requests.contains(&request.id) || (migration.is_first && !request.exports)
@@ -152,10 +186,6 @@ impl Notes {
                 self.insert(session, ANSWER, request.id, name).await?;
             }
         }
-        if self.read(session, HISTORY).await?.pop().is_none_or(|(_, recorded)| recorded != history) {
-            self.remove(session, Uuid::nil()).await?;
-            self.insert(session, HISTORY, Uuid::nil(), &history).await?;
-        }
-        Ok(())
+        self.write_history(session, &migration.current).await
     }
 }

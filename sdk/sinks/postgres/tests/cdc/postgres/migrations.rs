@@ -213,6 +213,16 @@ async fn a_row_filter_that_takes_effect_removes_rows() {
 }
 
 #[tokio::test]
+async fn a_table_that_returns_loses_the_partitions_that_were_dropped_meanwhile() {
+    let mirror =
+        Mirror::following(&format!("{PARTITIONS}; CREATE TABLE u (id int); CREATE PUBLICATION p FOR TABLE t, u")).await;
+    mirror.assert_equal_after("ALTER PUBLICATION p DROP TABLE t").await;
+    mirror.server.sql("DROP TABLE t0; CREATE TABLE rest PARTITION OF t DEFAULT; INSERT INTO t VALUES (1); ALTER PUBLICATION p ADD TABLE t");
+    mirror.run().await.unwrap();
+    assert_eq!(mirror.target("TABLE t ORDER BY id"), mirror.server.sql("TABLE t ORDER BY id"));
+}
+
+#[tokio::test]
 async fn parents_show_the_same_rows_as_in_the_source() {
     let mirror = Mirror::following(
         "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1); CREATE TABLE u (id int PRIMARY KEY, v text);

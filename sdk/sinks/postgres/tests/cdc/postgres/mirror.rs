@@ -329,6 +329,20 @@ async fn tables_that_exchange_names_are_copied() {
 }
 
 #[tokio::test]
+async fn a_transform_gets_no_record_for_ddl_that_keeps_the_columns() {
+    let mirror = Mirror::new(TABLE).await;
+    for sql in ["", "CREATE UNIQUE INDEX ON t (v); VACUUM FULL t; INSERT INTO t VALUES (1)"] {
+        mirror.server.sql(sql);
+        let changes = source(&mirror.server).until_caught_up(true);
+        let target = Database::new(&mirror.server.url().replace("/postgres?", "/target?")).unwrap();
+        let sink = MirrorSink::new(&target, &changes);
+        let job = Job::named("mirror").source(changes).filter(|change| change.after().unwrap().get("id").is_some());
+        Box::pin(job.sink(sink).coordinator(mirror.coordinator.base_url()).stop_on_signals(false).run()).await.unwrap();
+    }
+    assert_eq!(mirror.target("SELECT id FROM t"), "1");
+}
+
+#[tokio::test]
 async fn a_statement_that_is_working_outlasts_the_timeout() {
     let mirror = Mirror { timeout: Duration::from_secs(3), ..Mirror::new(TABLE).await };
     mirror.assert_equal_after("INSERT INTO t SELECT generate_series(1, 8)").await;

@@ -116,6 +116,7 @@ pub(super) fn reconcile(migration: &Migration, target: &Model, policy: &Policy) 
     plan.rename_tables();
     plan.drop_rules(&named);
     plan.detach_partitions();
+    plan.detach_strays();
     plan.remove_tables();
     named.iter().for_each(|table| plan.drop_superseded(table));
     // Widening a column validates its foreign keys, so it comes before any table is emptied.

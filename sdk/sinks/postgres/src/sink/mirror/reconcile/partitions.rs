@@ -81,6 +81,25 @@ impl Reconciler<'_> {
                 None => {}
             }
         }
+    }
+
+    /// Detaches partitions that the history does not explain: the table was not published when the source detached them.
+    pub(super) fn detach_strays(&mut self) {
+        let current = self.current;
+        for table in current.tables.iter().filter(|table| self.previous.table(table.oid).is_none()) {
+            let may_detach = !self.migration.is_first && !self.migration.keeps_removed;
+            let Some(id) = self.counterpart(current, table).filter(|id| may_detach && self.follows(table, *id)) else {
+                continue;
+            };
+            let is_stray = |child: &Stored| {
+                !current.tables.iter().any(|part| part.parent == table.oid && part.bound == child.bound)
+            };
+            let strays: Vec<_> =
+                self.model.children(id).filter(|(_, child)| is_stray(child)).map(|(id, _)| id).collect();
+            for child in strays {
+                self.detach(Need::FollowSchema, child, format!("table {table} has fewer partitions in the source"));
+            }
+        }
         for table in current.tables.iter().filter(|table| table.parent == 0) {
             let Some(id) = self.model.find(table.key()).filter(|id| self.model.get(*id).is_partition) else { continue };
             let root = self.model.get(self.model.partition_root(id));
