@@ -35,7 +35,7 @@ pub(crate) struct Migration {
 
 impl Migration {
     /// Whether the target keeps all its tables, columns and rows.
-    pub(super) fn is_quiet(&self) -> bool {
+    pub(crate) fn is_quiet(&self) -> bool {
         let is_same = |(old, new): (&Table, &Table)| {
             let columns = |table: &'_ Table| -> Vec<_> {
                 table

@@ -186,9 +186,8 @@ impl Repair {
             exported,
         };
         // A program between the source and the mirror gets no record for DDL that does not concern its rows.
-        match self.settings.mirror.get().filter(|notes| migration.is_quiet() && !notes.follows_schema()) {
-            Some(notes) => notes.save_history(&span.catalog).await?,
-            None => span.is_announced = true,
+        if let Some(notes) = self.settings.mirror.get() {
+            span.is_announced = !notes.pass_quietly(&migration).await?;
         }
         span.migration = Some(Arc::new(migration));
         Ok(span)

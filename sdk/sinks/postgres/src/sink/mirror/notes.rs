@@ -7,7 +7,7 @@ use ratified_runtime::Cause;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Mirrored, connect_aside, migrate::Migrator, target_error};
+use super::{Mirrored, connect_aside, migrate::Migrator, reconcile::Need, target_error};
 use crate::{
     cdc::{catalog::Catalog, migration::Migration},
     database::{Failure, Session},
@@ -142,14 +142,18 @@ impl Notes {
         session.execute(DOING, &sql, &[&self.key, &id]).await.map(drop)
     }
 
-    /// Whether the sink may have work even if no column changes.
-    pub(crate) fn follows_schema(&self) -> bool {
-        self.settings.mirrored.as_ref().is_some_and(|mirrored| mirrored.policy.follows_schema)
-    }
-
-    /// Records the definitions after a migration that leaves the target as it is. They may get ahead of the last commit.
-    pub(crate) async fn save_history(&self, catalog: &Catalog) -> Result<(), Cause> {
-        or_empty(self.write_history(&self.connect().await?, catalog).await).map_err(Failure::into_cause)
+    /// Records a migration at once if it leaves the target as it is, and returns whether it does. The history may then be
+    /// ahead of the last commit.
+    pub(crate) async fn pass_quietly(&self, migration: &Migration) -> Result<bool, Cause> {
+        let mirrored = self.settings.mirrored.as_ref().filter(|mirrored| !mirrored.policy.follows_schema);
+        let Some(mirrored) = mirrored.filter(|_| migration.is_quiet()) else { return Ok(false) };
+        let session = self.connect().await?;
+        let changes =
+            Migrator::new(self.settings.clone(), mirrored).plan(&session, migration).await.map_err(target_error)?;
+        if !changes.unproven.is_empty() || changes.steps.iter().any(|step| step.need != Need::Optional) {
+            return Ok(false);
+        }
+        or_empty(self.write_history(&session, &migration.current).await).map(|()| true).map_err(Failure::into_cause)
     }
 
     /// Prepares the target for an initial snapshot that has no rows to carry its migration.
