@@ -166,6 +166,18 @@ impl Reconciler<'_> {
         }
         let reason = format!("table {table} is a partition only in the source");
         self.empty(Need::FollowSchema, id, &reason);
+        // A table that was detached earlier may have generated columns that its parent has since lost.
+        for column in self.model.get(id).columns.clone() {
+            if column.generated.is_some() && self.model.get(parent).column(&column.name).is_none() {
+                self.alter(
+                    Need::FollowSchema,
+                    id,
+                    &format!("DROP COLUMN {}", identifier(&column.name)),
+                    reason.clone(),
+                );
+                self.model.edit_family(id, |stored| stored.columns.retain(|other| other.name != column.name));
+            }
+        }
         self.vacate_default(Need::FollowSchema, table, parent, &reason);
         self.alter(Need::FollowSchema, parent, &format!("ATTACH PARTITION {} {}", table.quoted(), table.bound), reason);
         let rules = self.model.get(parent).rules.clone();
