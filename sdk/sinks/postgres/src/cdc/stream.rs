@@ -401,7 +401,7 @@ impl Stream {
         Ok(true)
     }
 
-    /// The job goes on committing meanwhile, because a snapshot waits for its transaction if they share a cluster.
+    /// The job continues to commit meanwhile, because a snapshot waits for its transaction if they share a cluster.
     fn prepare(&mut self, memory: &Memory) -> bool {
         let repair = Repair {
             settings: self.settings.clone(),
