@@ -52,7 +52,7 @@ pub struct TableSchema {
     /// Whether the table has REPLICA IDENTITY FULL.
     pub has_full_identity: bool,
     pub(crate) oid: u32,
-    /// What a mirror must apply first. Every record of the commit has it, so that no filter can remove it.
+    /// What a mirror must apply first. Every record of the commit has it, so any one that passes a filter is enough.
     pub(crate) migration: Option<Arc<Migration>>,
 }
 
