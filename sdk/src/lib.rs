@@ -46,7 +46,7 @@
 //!
 //! * Files: `csv`, `gzip`, `zstd`, `object_store`, `parquet`.
 //! * Tables: `postgres`, `cdc`, `delta`, `iceberg`.
-//! * Streams: `kafka`, `kafka-tls`, `avro`, `topic`, `nats`.
+//! * Streams: `kafka`, `kafka-tls`, `avro`, `pulsar`, `topic`, `nats`.
 //! * `embedded` for an in-process coordinator, `prometheus` for a metrics endpoint, `testkit` for sink contract tests.
 //!
 //! # Requirements
@@ -87,6 +87,9 @@ pub use ratified_object_store as object_store;
 #[cfg(feature = "postgres")]
 #[doc(inline)]
 pub use ratified_postgres as postgres;
+#[cfg(feature = "pulsar")]
+#[doc(inline)]
+pub use ratified_pulsar as pulsar;
 pub use ratified_runtime::*;
 
 /// A coordinator that runs inside the job's process.
@@ -114,5 +117,7 @@ pub mod sinks {
     pub use ratified_object_store as object_store;
     #[cfg(feature = "postgres")]
     pub use ratified_postgres as postgres;
+    #[cfg(feature = "pulsar")]
+    pub use ratified_pulsar as pulsar;
     pub use ratified_runtime::sinks::*;
 }

@@ -11,13 +11,15 @@ pub use crate::kafka::{Brokers, KafkaEvent, KafkaGroup, KafkaMessage, KafkaRecor
 #[cfg(feature = "avro")]
 pub use crate::kafka::{RegistrySchema, SchemaRegistry};
 #[cfg(feature = "parquet")]
-pub use crate::object_store::Parquet;
+pub use crate::object_store::{IntoBatches, Parquet, ParquetSource};
 #[cfg(feature = "object_store")]
 pub use crate::object_store::{JsonLines, ObjectStoreSink};
 #[cfg(feature = "postgres")]
 pub use crate::postgres::{Database, PostgresSink, PostgresSource};
 #[cfg(feature = "cdc")]
 pub use crate::postgres::{MirrorSink, cdc::CdcSource};
+#[cfg(feature = "pulsar")]
+pub use crate::pulsar::{Pulsar, PulsarEvent, PulsarMessage, PulsarSink, PulsarSource, PulsarStart};
 pub use crate::{
     BoxError, Cause, UnknownFields,
     author::Partition,
@@ -28,4 +30,5 @@ pub use crate::{
     },
     job_ext::JobExt,
     sinks::file::FileSink,
+    value::SharedText,
 };

@@ -7,12 +7,9 @@ use std::{
 
 use anyhow::{Result, anyhow, bail, ensure};
 use ratified::{
-    job::{FileSource, FileSourceError, JobError, OnRewrite, Read, Source, TextEncoding},
+    job::{BatchFormat, FileSource, FileSourceError, JobError, OnRewrite, Read, Source, TextEncoding},
     prelude::*,
 };
-use serde_json::value::RawValue;
-
-use crate::record::Record;
 
 const MAX_RECORD_BYTES: usize = 8 * 1024 * 1024;
 
@@ -76,7 +73,11 @@ fn delimiter(text: &str) -> Result<u8> {
 }
 
 impl Input {
-    pub(crate) fn csv(&self) -> FileSource<Record<String>> {
+    pub(crate) fn files<F: BatchFormat>(&self, is_json: bool, format: F) -> FileSource<F::Batch> {
+        if is_json { self.json().batches_of(format) } else { self.csv().batches_of(format) }
+    }
+
+    fn csv<T>(&self) -> CsvSource<T> {
         let mut csv = CsvSource::new(&self.path).infer_header(true).skip_blank_rows(true).quoting(!self.no_quoting);
         csv = self.delimiter.into_iter().fold(csv, CsvSource::delimiter);
         csv = self.skip_lines.into_iter().fold(csv, CsvSource::skip_lines);
@@ -85,12 +86,12 @@ impl Input {
         if self.no_header || !self.columns.is_empty() {
             csv = csv.column_names(&self.columns);
         }
-        csv.max_record_bytes(MAX_RECORD_BYTES).require_line_end(self.require_line_end).into()
+        csv.max_record_bytes(MAX_RECORD_BYTES).require_line_end(self.require_line_end)
     }
 
-    pub(crate) fn json(&self) -> FileSource<Record<Box<RawValue>>> {
+    fn json<T>(&self) -> JsonLinesSource<T> {
         let json = self.encoding.into_iter().fold(JsonLinesSource::new(&self.path), JsonLinesSource::encoding);
-        json.max_line_bytes(MAX_RECORD_BYTES).require_line_end(self.require_line_end).into()
+        json.max_line_bytes(MAX_RECORD_BYTES).require_line_end(self.require_line_end)
     }
 
     pub(crate) fn directory<T>(&self, files: FileSource<T>) -> DirectorySource<T> {
@@ -179,6 +180,11 @@ pub(crate) fn explain(error: &anyhow::Error) -> String {
         Some(FileSourceError::StrayQuote { .. }) => {
             format!("{error:#}\nflags: --max-record-lines 1, --no-quoting")
         }
+        Some(FileSourceError::Header { why, .. }) if why.contains("is not in the schema") => format!("{error:#}")
+            .replace(
+                "add it, or set ignore_column",
+                "the first run fixed the columns, so load this file into a new OUTPUT_DIR",
+            ),
         Some(FileSourceError::Header { .. }) => {
             format!(
                 "{error:#}\nflags: --skip-lines N, --delimiter CHAR, --no-header, --columns NAMES. With --skip-lines 0, line 1 is the header"

@@ -1,6 +1,7 @@
 //! Loads CSV or JSON Lines into a directory exactly once: `cargo run -p ingest -- INPUT OUTPUT_DIR`.
 
 mod input;
+mod json_lines;
 #[cfg(feature = "parquet")]
 mod parquet;
 mod record;
@@ -17,15 +18,11 @@ use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 use ratified::{
     TwoPhaseSink,
-    job::{FileSource, JobBuilder, JobCommand, JobSource},
+    job::{BatchFormat, DirectorySource, JobBuilder, JobCommand, JobSource},
     prelude::*,
-    sinks::file::MAX_RECORD_BYTES,
 };
 
-use crate::{
-    input::Input,
-    record::{Record, Value},
-};
+use crate::{input::Input, json_lines::ToJsonLines};
 
 #[derive(Parser)]
 struct Args {
@@ -36,6 +33,13 @@ struct Args {
     /// Write Parquet instead of JSON Lines; needs `--features parquet`
     #[arg(long)]
     parquet: bool,
+    /// With --parquet: give each column the type that holds all its values unchanged. The first run fixes the schema
+    #[arg(long, requires = "parquet")]
+    infer_types: bool,
+    /// With --parquet: declare a column as text, boolean, integer, bigint, double, decimal(P,S), date, timestamp or
+    /// timestamptz. May be repeated. The first run fixes the schema
+    #[arg(long, requires = "parquet", value_name = "NAME=TYPE")]
+    column_type: Vec<String>,
     /// Continue even if almost all records are unreadable
     #[arg(long)]
     no_reject_limit: bool,
@@ -96,33 +100,35 @@ async fn ingest(args: &Args) -> Result<ExitCode> {
     if found.is_some() && !path.exists() && !fs::read(&last_glob).is_ok_and(|last| last == glob) {
         record(&last_glob, glob)?;
     }
-    if is_json { read(args, Input::json).await } else { read(args, Input::csv).await }
-}
-
-type Open<V> = fn(&Input) -> FileSource<Record<V>>;
-
-async fn read<V: Value>(args: &Args, open: Open<V>) -> Result<ExitCode> {
-    if args.input.path.is_file() {
-        return write(args, || open(&args.input)).await;
-    }
-    write(args, || args.input.directory(open(&args.input)).index_dir(args.output_dir.join("_state/files"))).await
-}
-
-async fn write<V: Value, S>(args: &Args, source: impl Fn() -> S) -> Result<ExitCode>
-where
-    S: JobSource<Value = Record<V>, Source = S> + ratified::job::Source,
-{
     if args.parquet {
         #[cfg(feature = "parquet")]
         {
-            let sink = parquet::sink(source(), &args.output_dir).await?;
-            return run(args, Job::named("ingest-parquet").source(source()).try_map(parquet::as_text).sink(sink)).await;
+            let (format, sink) = parquet::prepare(args, is_json).await?;
+            return load(args, "ingest-parquet", is_json, format, sink).await;
         }
         #[cfg(not(feature = "parquet"))]
         anyhow::bail!("--parquet needs a build with `--features parquet`");
     }
-    let sink = FileSink::json(&args.output_dir).max_record_bytes(MAX_RECORD_BYTES);
-    run(args, Job::named("ingest").source(source()).sink(sink)).await
+    load(args, "ingest", is_json, ToJsonLines, json_lines::sink(out)?).await
+}
+
+impl Args {
+    fn directory<F: BatchFormat>(&self, is_json: bool, format: F) -> DirectorySource<F::Batch> {
+        self.input.directory(self.input.files(is_json, format)).index_dir(self.output_dir.join("_state/files"))
+    }
+}
+
+async fn load<F: BatchFormat>(
+    args: &Args,
+    name: &str,
+    is_json: bool,
+    format: F,
+    sink: impl TwoPhaseSink<Record = F::Batch>,
+) -> Result<ExitCode> {
+    if args.input.path.is_file() {
+        return run(args, Job::named(name).source(args.input.files(is_json, format)).sink(sink)).await;
+    }
+    run(args, Job::named(name).source(args.directory(is_json, format)).sink(sink)).await
 }
 
 async fn run(args: &Args, job: JobBuilder<impl JobSource, impl TwoPhaseSink>) -> Result<ExitCode> {

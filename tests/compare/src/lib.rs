@@ -8,7 +8,7 @@ mod programs;
 mod report;
 
 pub use self::{
-    measure::{Sample, interleave, measure, median, peak_mib},
+    measure::{Ratio, Sample, interleave, measure, median, peak_mib},
     options::Options,
     programs::{Background, Coordinator, java_classpath, output, python, release_bin, workspace},
     report::Report,

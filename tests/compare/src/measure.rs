@@ -17,6 +17,31 @@ pub struct Sample {
     pub peak_mib: f64,
     /// Standard output; of the last run if there were several.
     pub stdout: String,
+    /// The elapsed time of each round, if there were several.
+    pub rounds: Vec<f64>,
+}
+
+/// How many times faster one contender was than another, within each round.
+#[derive(Debug, Clone, Copy)]
+pub struct Ratio {
+    /// The median of the rounds.
+    pub median: f64,
+    /// The worst round.
+    pub lowest: f64,
+    /// The best round.
+    pub highest: f64,
+}
+
+impl Ratio {
+    /// Takes two results of [`interleave`].
+    pub fn of_speeds(ours: &Sample, theirs: &Sample) -> Self {
+        let ratios = || ours.rounds.iter().zip(&theirs.rounds).map(|(ours, theirs)| theirs / ours);
+        Self {
+            median: median(ratios()),
+            lowest: ratios().fold(f64::NAN, f64::min),
+            highest: ratios().fold(f64::NAN, f64::max),
+        }
+    }
 }
 
 impl fmt::Display for Sample {
@@ -44,7 +69,7 @@ pub fn measure(command: &Command) -> Result<Sample> {
     let (seconds, usage) = (start.elapsed().as_secs_f64(), fs::read_to_string(usage.path())?);
     let numbers: Vec<f64> = usage.split_whitespace().filter_map(|number| number.parse().ok()).collect();
     let &[user, system, kib] = numbers.as_slice() else { bail!("unexpected output of GNU time: {usage:?}") };
-    Ok(Sample { seconds, cpu_seconds: user + system, peak_mib: kib / 1024.0, stdout })
+    Ok(Sample { seconds, cpu_seconds: user + system, peak_mib: kib / 1024.0, stdout, rounds: Vec::new() })
 }
 
 /// The peak resident memory of a running process.
@@ -71,6 +96,7 @@ pub fn interleave<const N: usize>(rounds: u32, contenders: [Contender<'_>; N]) -
             seconds: median(samples.iter().map(|sample| sample.seconds)),
             cpu_seconds: median(samples.iter().map(|sample| sample.cpu_seconds)),
             peak_mib: median(samples.iter().map(|sample| sample.peak_mib)),
+            rounds: samples.iter().map(|sample| sample.seconds).collect(),
             stdout: samples.pop().unwrap_or_default().stdout,
         };
         println!("{name}, median of {rounds}: {medians}");

@@ -2,6 +2,8 @@
 
 use anyhow::{Result, ensure};
 
+use crate::Ratio;
+
 /// Prints results, and remembers which of them miss their target.
 #[derive(Debug, Default)]
 pub struct Report {
@@ -12,6 +14,14 @@ impl Report {
     /// Adds a result that must reach its target.
     pub fn at_least(&mut self, name: &str, value: f64, target: f64) {
         self.add(format!("{name}: {value:.2} (target: at least {target})"), value >= target);
+    }
+
+    /// Adds a relative speed whose median must reach its target.
+    pub fn ratio(&mut self, name: &str, Ratio { median, lowest, highest }: Ratio, target: f64) {
+        self.add(
+            format!("{name}: {median:.2}, from {lowest:.2} to {highest:.2} (target: at least {target})"),
+            median >= target,
+        );
     }
 
     /// Adds a result that must not exceed its target.

@@ -1,8 +1,12 @@
 //! The program as a user runs it, and file jobs whose output is checked by pyarrow and DuckDB.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a failure here is a failed test")]
 
+mod batches;
+mod columnar;
 mod deliveries;
 mod partitions;
+#[cfg(feature = "parquet")]
+mod types;
 
 use std::{
     fs,

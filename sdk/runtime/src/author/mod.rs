@@ -44,6 +44,8 @@
 //! ```
 
 mod claim_directory;
+#[doc(hidden)]
+pub mod cpu;
 mod current;
 mod disk;
 mod json;
@@ -82,6 +84,25 @@ use crate::error::SinkError;
 #[doc(hidden)]
 pub fn http_client(tls: &crate::Tls) -> Result<reqwest::Client, crate::Cause> {
     crate::transport::client(&tls.read().map_err(crate::Cause::new)?)
+}
+
+/// The same settings, for a protocol other than HTTP.
+///
+/// # Errors
+/// A certificate or key cannot be read.
+#[doc(hidden)]
+pub fn tls_config(tls: &crate::Tls) -> Result<rustls::ClientConfig, crate::Cause> {
+    tls.read().map_err(crate::Cause::new)?.configure()
+}
+
+/// The credential's current token.
+///
+/// # Errors
+/// It cannot be read, or is not a token.
+#[doc(hidden)]
+pub fn token(credential: &crate::Credential) -> Result<String, crate::Cause> {
+    let header = crate::credential::Authorization::new(credential, &[]).map_err(crate::Cause::new)?.header();
+    Ok(header.to_str().map_err(crate::Cause::new)?.trim_start_matches("Bearer ").to_owned())
 }
 
 /// The permanent error of a commit whose data is neither staged nor published.

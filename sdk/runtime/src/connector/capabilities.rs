@@ -119,6 +119,10 @@ pub struct SourceCapabilities {
     /// such a source, so a rejection by the sink stops it. Without this flag, the rule applies only once a batch has
     /// ended between boundaries.
     pub has_boundaries: bool,
+    /// Whether records hold many rows, and [`split_records`](super::Source::split_records) is implemented. A rejection
+    /// then makes one row a dead letter instead of its whole record, and the dead-letter budget counts rows. The source
+    /// must also [rewind](Self::can_rewind) and report [record sizes](super::Source::record_size).
+    pub splits_records: bool,
 }
 
 impl SourceCapabilities {
@@ -147,6 +151,13 @@ impl SourceCapabilities {
     #[must_use]
     pub const fn has_boundaries(mut self, has_boundaries: bool) -> Self {
         self.has_boundaries = has_boundaries;
+        self
+    }
+
+    /// Sets `splits_records`.
+    #[must_use]
+    pub const fn splits_records(mut self, splits_records: bool) -> Self {
+        self.splits_records = splits_records;
         self
     }
 }

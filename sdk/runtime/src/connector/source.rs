@@ -196,6 +196,13 @@ pub trait Source: Send + 'static {
         None
     }
 
+    /// With `true`, returns one row per record from the next `seek` on, until it is called with `false`. A job calls this
+    /// to find the rejected row of a batch. Declare [`splits_records`](SourceCapabilities::splits_records) if you
+    /// implement it. The default does nothing.
+    fn split_records(&mut self, is_split: bool) {
+        let _ = is_split;
+    }
+
     /// A position as a short text for operators, such as `orders.csv line 120`. Default: its `Debug` format.
     fn describe(&self, position: &Self::Position) -> String {
         format!("{position:?}")

@@ -36,6 +36,10 @@ pub(super) struct ReadInfo<Src: Source> {
     pub(super) rows: u64,
     /// 0 if the source reports no sizes.
     pub(super) bytes: usize,
+    /// The memory of the records, if the source reports it.
+    pub(super) memory: usize,
+    /// The ascending indexes of the records that hold several rows.
+    pub(super) batches: Vec<usize>,
     pub(super) copies: Vec<Src::Record>,
     pub(super) end: Mark<Src::Position>,
     /// The source is exhausted.

@@ -24,6 +24,8 @@ pub(super) struct JobConfig {
     pub(super) reads_ahead: bool,
     /// After this many inputs, each read takes one. `skip` can then stop directly after its input.
     pub(super) reads_singly_after: usize,
+    /// A source of batches returns one row per record throughout.
+    pub(super) splits_records: bool,
     pub(super) replay_buffer_bytes: usize,
     pub(super) budget: DeadLetterBudget,
     pub(super) siblings: Siblings,
@@ -44,6 +46,7 @@ impl JobConfig {
             idle_pause: Duration::from_millis(50),
             reads_ahead: false,
             reads_singly_after: usize::MAX,
+            splits_records: false,
             replay_buffer_bytes: 64 << 20,
             budget: DeadLetterBudget::default(),
             siblings: Siblings::default(),

@@ -6,7 +6,9 @@
 mod attempts;
 mod json;
 mod number;
+mod plain;
 mod shape;
+mod shared_text;
 #[cfg(test)]
 mod tests;
 
@@ -16,5 +18,7 @@ pub use self::{
     attempts::{LongNumbers, with_long_numbers},
     json::{Json, from_json},
     number::{is_decimal, is_rounded_float, parse_float, visit_text},
+    plain::{PlainDecimal, PlainTime},
     shape::Shape,
+    shared_text::SharedText,
 };

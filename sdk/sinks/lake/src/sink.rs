@@ -41,7 +41,8 @@ impl<F: TableFormat, R: Serialize> LakeSink<F, R> {
 
 impl<F: TableFormat> LakeSink<F, RecordBatch> {
     /// Writes Arrow batches, matching columns by name and converting similar types if no value changes. Times are cut
-    /// to microseconds. A batch is one record, so one invalid row rejects all of it.
+    /// to microseconds. One invalid row rejects its whole batch, unless the source can
+    /// [split it](ratified_runtime::job::Source::split_records) as the file sources do.
     pub fn batches(table: impl Into<F>) -> Self {
         Self::new(table.into(), Converter::of_batches())
     }

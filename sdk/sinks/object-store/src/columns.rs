@@ -6,7 +6,7 @@ use arrow_array::RecordBatch;
 use arrow_schema::{ArrowError, DataType, SchemaRef};
 use bytes::Bytes;
 use parquet::{
-    arrow::{ArrowSchemaConverter, ArrowWriter},
+    arrow::ArrowSchemaConverter,
     basic::Compression,
     file::{
         metadata::ColumnChunkMetaData,
@@ -16,7 +16,7 @@ use parquet::{
 };
 
 use super::{
-    arrow::{annotated, conform, finish_file, schema_of, schema_with, to_record_batch},
+    arrow::{annotated, conform, data_bytes, parallel::FileWriter, schema_of, schema_with, to_record_batch},
     format::{Encoder, Format, misconfigured, scoped},
 };
 use ratified_runtime::{Cause, CheckpointHint, ErrorScope, RecordSize, SinkError};
@@ -98,7 +98,8 @@ impl<R: Serialize> Parquet<R> {
 }
 
 impl Parquet<RecordBatch> {
-    /// Writes records that are Arrow batches. Columns match the schema by name, and a batch is rejected as a whole.
+    /// Writes records that are Arrow batches. Columns match the schema by name, and a batch is rejected as a whole
+    /// unless its source can [split it](ratified_runtime::job::Source::split_records).
     pub fn batches(schema: SchemaRef) -> Self {
         let wanted = schema.clone();
         let concat = move |batches: &[RecordBatch]| match batches {
@@ -192,7 +193,7 @@ impl<R: Send + 'static> Format<R> for Parquet<R> {
         check_codecs(&self.schema, &self.properties)?;
         let projection = self.projection()?;
         let written = Arc::new(annotated::schema(&self.schema.project(&projection).map_err(misconfigured)?));
-        let writer = ArrowWriter::try_new(Vec::new(), written, Some(self.properties.clone()));
+        let writer = FileWriter::new(written, &self.properties);
         Ok(Box::new(ParquetEncoder {
             writer: writer.map_err(Cause::new)?,
             schema: self.schema.clone(),
@@ -271,11 +272,6 @@ fn convert<R>(
     annotated::batch(conform(batch, schema)?)
 }
 
-/// The size of the rows, without the rest of any buffers that they share with other batches.
-fn data_bytes(batch: &RecordBatch) -> usize {
-    batch.columns().iter().map(|column| column.to_data().get_slice_memory_size().unwrap_or_default()).sum()
-}
-
 /// Reuses the allocation of a row group, which is usually the larger of the two.
 fn append(out: &mut Vec<u8>, mut bytes: Vec<u8>) {
     if bytes.len() > out.len() {
@@ -287,7 +283,7 @@ fn append(out: &mut Vec<u8>, mut bytes: Vec<u8>) {
 }
 
 struct ParquetEncoder<R> {
-    writer: ArrowWriter<Vec<u8>>,
+    writer: FileWriter,
     schema: SchemaRef,
     to_batch: ToBatch<R>,
     as_batch: AsBatch<R>,
@@ -330,10 +326,7 @@ impl<R> ParquetEncoder<R> {
         for batch in self.pending.drain(..) {
             for start in (0..batch.num_rows()).step_by(self.batch_rows) {
                 let rows = self.batch_rows.min(batch.num_rows() - start);
-                self.writer.write(&batch.slice(start, rows)).map_err(misconfigured)?;
-                if self.writer.in_progress_size() >= self.row_group_bytes {
-                    self.writer.flush().map_err(misconfigured)?;
-                }
+                self.writer.write(&batch.slice(start, rows), self.row_group_bytes).map_err(misconfigured)?;
             }
         }
         Ok(())
@@ -341,7 +334,7 @@ impl<R> ParquetEncoder<R> {
 
     fn take_output(&mut self, out: &mut Vec<u8>) {
         // Its offsets count what was written, not what is still there.
-        append(out, mem::take(self.writer.inner_mut()));
+        append(out, mem::take(self.writer.output()));
     }
 }
 
@@ -367,13 +360,13 @@ impl<R: Send> Encoder<R> for ParquetEncoder<R> {
     }
 
     fn held_bytes(&self) -> usize {
-        self.writer.in_progress_size() + (self.input_bytes - self.encoded_input_bytes) as usize
+        self.writer.open_group_bytes() + (self.input_bytes - self.encoded_input_bytes) as usize
     }
 
     fn finish(mut self: Box<Self>, out: &mut Vec<u8>) -> Result<(), Cause> {
         self.gather()?;
         self.write_pending()?;
-        finish_file(&mut self.writer).map_err(misconfigured)?;
+        self.writer.finish().map_err(misconfigured)?;
         self.take_output(out);
         Ok(())
     }

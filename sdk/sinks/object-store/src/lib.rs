@@ -51,6 +51,8 @@ mod multipart;
 mod names;
 mod read;
 mod route;
+#[cfg(feature = "parquet")]
+mod source;
 mod staging;
 mod state;
 #[cfg(test)]
@@ -74,6 +76,8 @@ pub use self::backend::ObjectStep;
 pub use self::columns::{DEFAULT_BATCH_ROWS, DEFAULT_ROW_GROUP_BYTES, MAX_BATCH_ROWS, MAX_ROW_GROUP_BYTES, Parquet};
 #[doc(hidden)]
 pub use self::errors::failed as store_error;
+#[cfg(feature = "parquet")]
+pub use self::source::{ArrowFormat, IntoBatches, ParquetPosition, ParquetRecord, ParquetSource};
 pub use self::{
     committer::ObjectCommitter,
     config::{

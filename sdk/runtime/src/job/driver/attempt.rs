@@ -72,6 +72,7 @@ impl<'d, Src: Source, S: TwoPhaseSink> Attempt<'d, Src, S> {
             state.clean_up(runtime.next_sequence()).await;
         }
         let mut source = shared.lock().await;
+        source.split_records(config.splits_records);
         source.seek(resumed_from.as_ref()).await.map_err(JobError::Source)?;
         if let Some(position) = &resumed_from {
             // Opening has applied every commit, and the previous run may have ended before it acknowledged the last.
@@ -198,10 +199,11 @@ impl<'d, Src: Source, S: TwoPhaseSink> Attempt<'d, Src, S> {
         }
     }
 
-    /// Returns to the last commit, to read a rejected checkpoint whose outputs were not kept.
+    /// Returns to the last commit, to read a rejected checkpoint whose outputs were not kept or to change the size of records.
     async fn rewind(&mut self) -> Result<(), JobError> {
         self.close_feed().await;
-        self.rejects.rewind(self.checkpoints.open.records_in).await?;
+        self.checkpoints.sink().discard().await?;
+        self.rejects.rewind(self.checkpoints.open).await?;
         self.checkpoints.rewind().await?;
         self.mark = Mark::of(&*self.rejects.inputs.source.lock().await, self.config.describes_positions);
         (self.unsent, self.checkpointed_at) = (Vec::new(), Instant::now());

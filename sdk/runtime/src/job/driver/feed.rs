@@ -84,7 +84,7 @@ impl<Src: Source, O: Send + 'static> Feed<Src, O> {
         stop: StopHandle,
     ) -> Result<Self, JobError> {
         let (step, inputs, gate) = (rejects.traits.step, rejects.inputs.fork(), Shared::default());
-        let pace = Arc::new(Pace::new(config, step.concurrency));
+        let pace = Arc::new(Pace::new(config, step.concurrency, rejects.is_batched()));
         pace.set_needs_copies(rejects.needs_copies());
         let reader = Reader::new(inputs.source.clone(), config.clone(), pace.clone(), stop.clone());
         let (reader, reading) = Stage::start("ratified-read", reader, config.reads_ahead)?;
@@ -93,7 +93,8 @@ impl<Src: Source, O: Send + 'static> Feed<Src, O> {
             transformation: rejects.transformation.clone(),
             inputs,
             has_boundaries: rejects.source.has_boundaries,
-            history: step.may_hide_state().then_some(history),
+            // Batches may hold other rows the second time.
+            history: (step.may_hide_state() && !rejects.source.splits_records).then_some(history),
             gate: gate.clone(),
             pace: pace.clone(),
             stop,

@@ -5,9 +5,11 @@ use std::{
     time::Duration,
 };
 
-use crate::job::config::JobConfig;
+use crate::{author::cpu, job::config::JobConfig};
 
 const BATCH_BYTES: usize = 1 << 20;
+/// A source of multi-row records converts one of them per core.
+const BYTES_PER_CORE: usize = 512 << 10;
 /// Checkpoints and stops wait for the current batch.
 const BATCH_TIME: Duration = Duration::from_secs(1);
 /// Concurrency drops at the end of each batch, so a batch has at least this many calls per slot.
@@ -21,6 +23,7 @@ const REJECTING_RECORDS: usize = 256;
 pub(super) struct Pace {
     is_adaptive: bool,
     max_records: usize,
+    max_bytes: usize,
     /// The inputs that keep an async transform busy; 1 for any other.
     min_records: usize,
     by_input_bytes: AtomicUsize,
@@ -32,7 +35,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    pub(super) fn new(config: &JobConfig, concurrency: Option<usize>) -> Self {
+    pub(super) fn new(config: &JobConfig, concurrency: Option<usize>, is_batched: bool) -> Self {
         let is_adaptive = config.reads_ahead || concurrency.is_some();
         let per_checkpoint = usize::try_from(config.checkpoint_records).unwrap_or(usize::MAX);
         let max_records = if is_adaptive { config.batch_records.min(per_checkpoint) } else { config.batch_records };
@@ -41,6 +44,7 @@ impl Pace {
         Self {
             is_adaptive,
             max_records,
+            max_bytes: if is_batched { BATCH_BYTES.max(cpu::threads() * BYTES_PER_CORE) } else { BATCH_BYTES },
             min_records,
             by_input_bytes,
             by_output_bytes,
@@ -79,7 +83,7 @@ impl Pace {
     }
 
     pub(super) fn read(&self, inputs: usize, bytes: usize) {
-        scale(&self.by_input_bytes, inputs, BATCH_BYTES as u128, bytes as u128);
+        scale(&self.by_input_bytes, inputs, self.max_bytes as u128, bytes as u128);
     }
 
     pub(super) fn transformed(&self, inputs: usize, time: Duration) {
@@ -87,7 +91,7 @@ impl Pace {
     }
 
     pub(super) fn emitted(&self, inputs: usize, bytes: usize) {
-        scale(&self.by_output_bytes, inputs, BATCH_BYTES as u128, bytes as u128);
+        scale(&self.by_output_bytes, inputs, self.max_bytes as u128, bytes as u128);
     }
 }
 
@@ -103,7 +107,7 @@ mod tests {
 
     #[test]
     fn reads_grow_to_a_full_batch_and_shrink_for_slow_or_large_records() {
-        let pace = Pace::new(&JobConfig { reads_ahead: true, batch_records: 100, ..JobConfig::basic() }, None);
+        let pace = Pace::new(&JobConfig { reads_ahead: true, batch_records: 100, ..JobConfig::basic() }, None, false);
         assert_eq!([0, 1, 32, 64, 100].map(|read| pace.next_read(read)), [1, 1, 32, 36, 100]);
         pace.transformed(100, 2 * BATCH_TIME);
         assert_eq!(pace.next_read(1000), 50);

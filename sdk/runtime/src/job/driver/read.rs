@@ -43,8 +43,9 @@ impl<Src: Source> Reader<Src> {
             Read::End => (Vec::new(), false, true),
         };
         let (count, end) = (records.len(), Mark { is_idle, ..Mark::of(&*source, self.config.describes_positions) });
-        let (mut rows, mut memory, mut copies) = (0, 0, Vec::new());
-        for size in records.iter().map(|record| source.record_size(record)) {
+        let (mut rows, mut memory, mut batches, mut copies) = (0, 0, Vec::new(), Vec::new());
+        for (index, size) in records.iter().map(|record| source.record_size(record)).enumerate() {
+            batches.extend(size.filter(|size| size.rows > 1).map(|_| index));
             rows += size.map_or(1, |size| size.rows);
             memory += size.map_or(0, |size| size.bytes);
         }
@@ -60,7 +61,7 @@ impl<Src: Source> Reader<Src> {
         if is_idle {
             let _ = tokio::time::timeout(self.config.idle_pause, self.stop.stopped()).await;
         }
-        Ok((ReadInfo { requested, count, rows, bytes, copies, end, is_last }, records))
+        Ok((ReadInfo { requested, count, rows, bytes, memory, batches, copies, end, is_last }, records))
     }
 }
 
@@ -82,6 +83,8 @@ impl<Src: Source> Producer for Reader<Src> {
             match self.read().await {
                 // A batch that contains a boundary must end at one.
                 Ok((more, more_records)) if more.count > 0 && more.end.is_boundary == info.end.is_boundary => {
+                    info.batches.extend(more.batches.iter().map(|index| index + records.len()));
+                    info.memory += more.memory;
                     records.extend(more_records);
                     info.copies.extend(more.copies);
                     (info.count, info.rows, info.bytes) =

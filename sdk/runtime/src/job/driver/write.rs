@@ -24,12 +24,17 @@ impl<Src: Source, S: TwoPhaseSink> Attempt<'_, Src, S> {
         let (records_in, rows_in, bytes_in) = (read.count as u64, read.rows, read.bytes as u64);
         self.checkpoints.open = open + Totals { records_in, rows_in, bytes_in, rejected, ..written };
         self.mark = read.end;
+        if self.rejects.has_rejected_batch() {
+            return Ok(());
+        }
         self.send(emitted.records).await?;
 
         // A sink that compresses or reports nothing says little about memory, so the size of the inputs counts too.
         let like_inputs = read.bytes / read.count.max(1) * count.min(read.count);
         let estimate = like_inputs.max(count.saturating_mul(self.checkpoints.sink().bytes_per_record()));
-        let bytes = reported_bytes.unwrap_or(estimate).saturating_add(count * size_of::<S::Record>());
+        // A batch of one row occupies much more than its values.
+        let least = if self.rejects.is_split() { read.memory } else { 0 };
+        let bytes = reported_bytes.unwrap_or(estimate).max(least).saturating_add(count * size_of::<S::Record>());
         let (is_rejecting, pace) = (self.rejects.is_rejecting(), &self.feed()?.pace);
         pace.emitted(read.count, bytes);
         pace.set_rejecting(is_rejecting);
@@ -75,6 +80,9 @@ impl<Src: Source, S: TwoPhaseSink> Attempt<'_, Src, S> {
         let (started, open) = (Instant::now(), self.checkpoints.open);
         if open.records_in == 0 && self.mark.position == *self.rejects.inputs.start() {
             self.checkpointed_at = started;
+            return Ok(());
+        }
+        if self.rejects.has_rejected_batch() {
             return Ok(());
         }
         let timing = Timing { ended, is_idle: self.mark.is_idle, is_full: self.checkpoints.sink().is_full() };

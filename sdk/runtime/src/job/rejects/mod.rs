@@ -12,6 +12,7 @@ mod outputs;
 mod search;
 mod siblings;
 mod sink;
+mod splitting;
 mod transformation;
 
 use std::{collections::BTreeSet, mem};
@@ -30,6 +31,7 @@ use self::{
     buffer::{ReplayBuffer, Retention},
     causes::{Causes, DeadLetterLog},
     search::Search,
+    splitting::Splitting,
     transformation::{LetterReason, Traits},
 };
 use super::{
@@ -81,6 +83,9 @@ pub(super) struct Rejects<'d, Src: Source, O> {
     pub(super) traits: Traits<O>,
     config: &'d JobConfig,
     buffer: ReplayBuffer<O>,
+    splitting: Splitting,
+    /// A step has rejected a record that holds several rows.
+    is_batch_diverted: bool,
     /// While set, outputs are only collected, and a search stages them at the checkpoint. It stays set after a checkpoint
     /// with dead letters, because the next one is likely to have some too.
     error: Option<RuntimeError>,
@@ -105,7 +110,12 @@ impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
         recent: RecentRejections,
         is_first_load: bool,
     ) -> Self {
-        let rewinds = traits.step.is_repeatable && source.can_rewind;
+        let splitting = match source.splits_records && source.can_rewind && !source.has_boundaries {
+            false => Splitting::Unsupported,
+            true if config.splits_records => Splitting::Rows,
+            true => Splitting::BATCHES,
+        };
+        let rewinds = (traits.step.is_repeatable && source.can_rewind) || splitting.is_batched();
         let buffer = ReplayBuffer::new(if rewinds { Retention::Rewind } else { Retention::Keep });
         let (error, diverted, last_rejected, log, has_replayed) = Default::default();
         let first_load = is_first_load.then_some(0);
@@ -117,6 +127,8 @@ impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
             traits,
             config,
             buffer,
+            splitting,
+            is_batch_diverted: false,
             error,
             diverted,
             last_rejected,
@@ -144,9 +156,34 @@ impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
         self.is_buffering() || self.traits.step.is_fallible
     }
 
-    /// Whether the sink has rejected a checkpoint whose outputs were not kept.
+    pub(super) fn is_batched(&self) -> bool {
+        self.splitting.is_batched()
+    }
+
+    pub(super) fn is_split(&self) -> bool {
+        self.splitting == Splitting::Rows
+    }
+
+    /// Whether the checkpoint must be read again in smaller parts.
+    pub(super) fn has_rejected_batch(&self) -> bool {
+        self.is_batched() && (self.is_batch_diverted || self.error.is_some())
+    }
+
+    /// Whether single rows have passed for long enough to return to batches. This becomes true only at a commit.
+    fn can_batch_again(&self) -> bool {
+        self.is_split() && !self.config.splits_records && !matches!(self.buffer.retention, Retention::KeepFor(_))
+    }
+
+    /// Whether the sink has rejected a checkpoint whose outputs were not kept, or records must change their size.
     pub(super) fn must_rewind(&self) -> bool {
-        self.buffer.retention == Retention::Rewind && self.error.is_some()
+        (self.buffer.retention == Retention::Rewind && self.error.is_some())
+            || self.has_rejected_batch()
+            || self.can_batch_again()
+    }
+
+    /// What the budget counts as inputs.
+    fn budgeted(&self, records: u64, rows: u64) -> u64 {
+        if self.is_batched() { rows } else { records }
     }
 
     fn is_buffering(&self) -> bool {
@@ -185,6 +222,7 @@ impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
         // A checkpoint that keeps its outputs would need more memory to grow.
         let clean = if self.buffer.retention == Retention::Rewind { self.buffer.clean_checkpoints } else { 0 };
         self.config.is_reached(rows, if self.can_divert() { self.replay_bytes() } else { 0 }, clean)
+            || self.splitting.is_checkpoint_due(rows)
             || self.is_error_urgent()
             || (self.is_buffer_exceeded() && self.needs_outputs())
     }
@@ -208,8 +246,9 @@ impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
             self.inputs.push(read, !self.is_buffer_exceeded());
             self.buffer.outputs.counts.append(&emitted.counts);
         }
+        let received = self.budgeted(read.count as u64, read.rows);
         if written == emitted.records.len() as u64 && emitted.failures.is_empty() {
-            self.config.siblings.receive(read.count as u64, 0);
+            self.config.siblings.receive(received, 0);
             return Ok(0);
         }
         let (inputs, causes) = &mut self.diverted;
@@ -221,10 +260,11 @@ impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
             if let Some(reason) = reason.or_else(|| emitted.failures.get(&index).map(ToString::to_string)) {
                 inputs.insert(first as usize + index);
                 causes.note(&reason);
+                self.is_batch_diverted |= read.batches.binary_search(&index).is_ok();
             }
         }
         let rejected = (inputs.len() - before) as u64;
-        self.config.siblings.receive(read.count as u64, rejected);
+        self.config.siblings.receive(received, rejected);
         Ok(rejected)
     }
 
@@ -300,7 +340,7 @@ impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
             return Ok(None);
         }
         let tally = Tally {
-            inputs: open.records_in,
+            inputs: self.budgeted(open.records_in, open.rows_in),
             rejected: open.rejected,
             has_accepted_output: open.records_out > 0,
             ..Tally::default()
@@ -350,7 +390,11 @@ impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
 
     /// Records the commit of a checkpoint that the sink accepted whole.
     pub(super) fn committed_clean(&mut self, totals: Totals, recent: RecentRejections) {
-        self.buffer.retention = self.buffer.retention.after(totals.records_in, false, self.traits.step.is_repeatable);
+        if !self.is_batched() {
+            let is_repeatable = self.traits.step.is_repeatable;
+            self.buffer.retention = self.buffer.retention.after(totals.records_in, false, is_repeatable);
+        }
+        self.splitting = self.splitting.committed();
         self.buffer.clean_checkpoints = self.buffer.clean_checkpoints.saturating_add(1);
         let causes = mem::take(&mut self.diverted.1);
         self.committed(totals, recent, &causes);
@@ -370,18 +414,23 @@ impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
         self.inputs.restart(position).await.map_err(JobError::Source)
     }
 
-    /// Returns the source to the last commit, and keeps outputs from now on. The reader must have ended.
-    pub(super) async fn rewind(&mut self, inputs: u64) -> Result<(), JobError> {
+    /// Returns the source to the last commit. Outputs are kept from now on, unless they are batches. The reader must have
+    /// ended.
+    pub(super) async fn rewind(&mut self, open: Totals) -> Result<(), JobError> {
         if let Some(error) = self.error.clone() {
             self.warn_of_replay(&error);
         }
+        let inputs = self.budgeted(open.records_in, open.rows_in);
+        self.splitting = if self.can_batch_again() { Splitting::BATCHES } else { self.splitting.rejected(inputs) };
+        self.inputs.source.lock().await.split_records(self.is_split());
         self.inputs.rewind().await.map_err(JobError::Source)?;
-        if self.is_error_urgent() {
+        if self.is_error_urgent() || self.is_batched() {
             // It would end the checkpoint at the first batch. The sink reports it again at the right one.
             self.error = None;
         }
-        self.buffer = ReplayBuffer::new(Retention::KeepFor(inputs.saturating_mul(2)));
-        self.diverted = Default::default();
+        let keep = Retention::KeepFor(inputs.saturating_mul(2));
+        self.buffer = ReplayBuffer::new(if self.is_batched() { Retention::Rewind } else { keep });
+        (self.diverted, self.is_batch_diverted) = Default::default();
         Ok(())
     }
 

@@ -25,9 +25,14 @@ const IEEE_754_ORDER: [u8; 3] = [0x2c, 0, 0];
 /// The file cannot be encoded.
 pub fn finish_file(writer: &mut ArrowWriter<Vec<u8>>) -> Result<ParquetMetaData, ParquetError> {
     let metadata = writer.finish()?;
-    let (output, columns) = (writer.inner_mut(), metadata.file_metadata().schema_descr().num_columns());
+    for_old_readers(writer.inner_mut(), &metadata).map(|()| metadata)
+}
+
+/// Changes the footer at the end of `output`.
+pub(super) fn for_old_readers(output: &mut Vec<u8>, metadata: &ParquetMetaData) -> Result<(), ParquetError> {
+    let columns = metadata.file_metadata().schema_descr().num_columns();
     if !column_orders(output, columns).is_some_and(|orders| orders.contains(&IEEE_754_ORDER)) {
-        return Ok(metadata);
+        return Ok(());
     }
     if metadata.row_groups().iter().flat_map(|group| group.columns()).any(has_nan) {
         let start = footer_start(output).ok_or_else(|| ParquetError::General("the footer is incomplete".into()))?;
@@ -37,7 +42,7 @@ pub fn finish_file(writer: &mut ArrowWriter<Vec<u8>>) -> Result<ParquetMetaData,
     for order in column_orders(output, columns).into_iter().flatten().filter(|order| **order == IEEE_754_ORDER) {
         *order = TYPE_ORDER;
     }
-    Ok(metadata)
+    Ok(())
 }
 
 /// The last field of the footer. `None` in an encrypted file, whose footer must not be changed.

@@ -7,10 +7,12 @@ mod derive;
 mod exact;
 mod footer;
 mod nested;
+pub(crate) mod parallel;
 mod probe;
+pub(crate) mod row;
 pub(crate) mod split;
 mod table_rules;
-mod temporal;
+pub(crate) mod temporal;
 #[cfg(test)]
 mod tests;
 
@@ -32,6 +34,7 @@ pub use self::{
 #[doc(hidden)]
 pub use self::{
     footer::finish_file,
+    row::ArrowValue,
     table_rules::{COLUMN_DEFAULT, type_of},
 };
 use crate::format::{invalid_record, misconfigured};
@@ -83,6 +86,12 @@ fn convert<T: Serialize>(
     }
     let batch = conform(builder.into_record_batch().map_err(unsupported)?, schema)?;
     RecordBatch::try_new(schema.clone(), batch.columns().to_vec()).map_err(misconfigured)
+}
+
+/// The size of the rows, without the rest of any buffers that they share with other batches.
+#[doc(hidden)]
+pub fn data_bytes(batch: &RecordBatch) -> usize {
+    batch.columns().iter().map(|column| column.to_data().get_slice_memory_size().unwrap_or_default()).sum()
 }
 
 /// The message, with the path and type of the field.

@@ -7,6 +7,7 @@ use chrono::{
     NaiveDate, Timelike as _,
     format::{Item, Parsed, StrftimeItems, parse_and_remainder},
 };
+use ratified_runtime::value::PlainTime;
 
 /// Times are computed in nanoseconds.
 const SECOND: i128 = 1_000_000_000;
@@ -26,7 +27,7 @@ static OFFSET: Format = LazyLock::new(|| StrftimeItems::new("%#z").collect());
 
 /// The type of a date, time or timestamp column.
 #[derive(Clone, Copy)]
-pub(super) struct Temporal {
+pub(crate) struct Temporal {
     kind: Kind,
     /// Nanoseconds per stored unit.
     unit: i128,
@@ -42,7 +43,7 @@ enum Kind {
 }
 
 impl Temporal {
-    pub(super) fn of(data_type: &DataType) -> Option<Self> {
+    pub(crate) fn of(data_type: &DataType) -> Option<Self> {
         let (kind, unit) = match *data_type {
             DataType::Date32 => return Some(Self { kind: Kind::Date, unit: DAY, unit_name: "days" }),
             DataType::Date64 => (Kind::Date, TimeUnit::Millisecond),
@@ -80,7 +81,10 @@ impl Temporal {
     }
 
     /// Parses ISO 8601 or SQL text, and cuts it to the column's unit. The error is the remedy.
-    pub(super) fn parse(self, text: &str) -> Result<i64, String> {
+    pub(crate) fn parse(self, text: &str) -> Result<i64, String> {
+        if let Some(units) = self.parse_plain(text) {
+            return Ok(units);
+        }
         let mut text = Text(text.trim());
         let (time, form) = match self.kind {
             Kind::Date => (text.date(), "date, such as 2024-01-31"),
@@ -90,6 +94,20 @@ impl Temporal {
         };
         let time = time.filter(|_| text.0.is_empty()).ok_or_else(|| format!("use a valid {form}"))?;
         self.count(time.div_euclid(self.unit))
+    }
+
+    /// The common spellings, several times faster. An offset could move the first or last day out of range.
+    #[inline]
+    fn parse_plain(self, text: &str) -> Option<i64> {
+        let time = PlainTime::parse(text.as_bytes()).filter(|time| (-719_161..2_932_896).contains(&time.days))?;
+        match (self.kind, time.nanos, time.offset, self.unit) {
+            (Kind::Date, None, _, DAY) => Some(time.days.into()),
+            (Kind::Local, _, None, 1000) | (Kind::Instant, _, Some(_), 1000) => time.micros(),
+            (Kind::Local, _, None, 1_000_000) | (Kind::Instant, _, Some(_), 1_000_000) => {
+                Some(time.micros()?.div_euclid(1000))
+            }
+            _ => None,
+        }
     }
 }
 

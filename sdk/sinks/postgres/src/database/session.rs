@@ -4,7 +4,7 @@ use std::{
     future::{Future, poll_fn},
     pin::{Pin, pin},
     sync::{
-        Mutex, PoisonError,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -35,7 +35,7 @@ pub(crate) type TypedValues<'a> = &'a [(&'a (dyn ToSql + Sync), Type)];
 
 /// A connection. When it is dropped the server undoes whatever was not committed or prepared.
 pub(crate) struct Session {
-    client: Client,
+    client: Arc<Client>,
     connection: JoinHandle<()>,
     timeout: Duration,
     /// The server process of the open transaction, if calls may last for as long as it works.
@@ -72,7 +72,7 @@ impl Session {
         };
         match timeout(database.timeout, connect).await {
             Ok(Ok((client, connection))) => Ok(Self {
-                client,
+                client: Arc::new(client),
                 connection,
                 timeout: database.timeout,
                 worker: Mutex::new(None),
@@ -87,6 +87,11 @@ impl Session {
     /// The driver's client, for calls inside of [`within`](Self::within).
     pub(crate) fn client(&self) -> &Client {
         &self.client
+    }
+
+    /// The same, for a call that outlives its caller.
+    pub(crate) fn shared_client(&self) -> Arc<Client> {
+        self.client.clone()
     }
 
     /// Whether the server may still be there.

@@ -7,6 +7,8 @@ use std::{
     time::Duration,
 };
 
+#[cfg(feature = "arrow")]
+use ratified_object_store::arrow::array::RecordBatch;
 use ratified_runtime::{
     Cause, UnknownFields,
     job::{IntoSink, SinkContext},
@@ -193,9 +195,16 @@ impl<R: Serialize> PostgresSink<R> {
     /// A field of a type that its column cannot hold stops the job. So does a field without a column, unless
     /// [`unknown_fields`](PostgresSinkBuilder::unknown_fields) is set.
     pub fn table(database: &Database, name: &str) -> PostgresSinkBuilder<R> {
-        let (schema, name) = name.split_once('.').map_or((None, name), |(schema, name)| (Some(schema), name));
-        let settings = Settings::new(database.clone(), vec![Table::named(schema, name)]);
-        PostgresSinkBuilder { settings, name: None, mapping: Mapping::by_name() }
+        PostgresSinkBuilder::of_table(database, name, Mapping::by_name())
+    }
+}
+
+#[cfg(feature = "arrow")]
+impl PostgresSink<RecordBatch> {
+    /// Like [`table`](Self::table), for the rows of Arrow batches. One invalid row rejects its whole batch, unless the source
+    /// can [split it](ratified_runtime::job::Source::split_records) as the file sources do.
+    pub fn batches(database: &Database, name: &str) -> PostgresSinkBuilder<RecordBatch> {
+        PostgresSinkBuilder::of_table(database, name, Mapping::of_batches())
     }
 }
 
@@ -210,6 +219,11 @@ impl<R: Send + 'static> IntoSink for PostgresSinkBuilder<R> {
 }
 
 impl<R> PostgresSinkBuilder<R> {
+    fn of_table(database: &Database, name: &str, mapping: Mapping<R>) -> Self {
+        let (schema, name) = name.split_once('.').map_or((None, name), |(schema, name)| (Some(schema), name));
+        Self { settings: Settings::new(database.clone(), vec![Table::named(schema, name)]), name: None, mapping }
+    }
+
     /// Inserts each record, or updates the row with the same key. Columns that the record does not fill keep their
     /// values. The key needs a unique index and NOT NULL columns. Applies to all of the sink's tables.
     ///
@@ -366,6 +380,11 @@ impl<R> PostgresSinkBuilder<R> {
                 "Staging::Prepared, or unset for a direct commit",
             ),
             (is_keyed || self.mapping.is_delete.is_none(), "delete_when", "combined with upsert or insert_or_ignore"),
+            (
+                self.mapping.batches.is_none() || self.mapping.is_delete.is_none(),
+                "delete_when",
+                "used with rows, not batches",
+            ),
         ] {
             if !is_taken {
                 return Err(PostgresError::OutOfBounds { key, bounds });

@@ -1,25 +1,32 @@
 //! A writer's connection, its prepared statements, and the COPY in progress.
 
-use std::{collections::BTreeMap, pin::Pin, time::Duration};
+use std::{
+    collections::BTreeMap,
+    future::poll_fn,
+    pin::Pin,
+    sync::{Mutex, PoisonError},
+    task::Poll,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::{
     SinkExt as _, StreamExt as _,
-    future::{join, join3},
+    future::{BoxFuture, MaybeDone, join, join3, maybe_done},
     stream::FuturesOrdered,
 };
 use ratified_runtime::{SinkError, TxnContext, TxnId};
 use tokio::time::{Instant, sleep};
-use tokio_postgres::{CopyInSink, Statement};
+use tokio_postgres::{CopyInSink, Error, Statement, types::Type};
 
 use super::{
+    binary::Array,
     commit,
     config::Settings,
     connect::Connected,
     direct, fence,
     handle::{Method, PostgresHandle, Staging},
     ledger,
-    text::TextArray,
 };
 use crate::database::{Failure, Session};
 
@@ -28,6 +35,9 @@ const COMMIT_WAIT: Duration = Duration::from_secs(2);
 const COMMIT_POLL: Duration = Duration::from_millis(5);
 /// The most statements that await a response.
 const PIPELINE_DEPTH: usize = 256;
+
+/// A statement that was sent, and whose response has not been awaited.
+pub(super) struct Sent(Mutex<MaybeDone<BoxFuture<'static, Result<u64, Error>>>>);
 
 pub(super) struct Line {
     pub(super) connected: Connected,
@@ -109,7 +119,7 @@ impl Line {
             // The futures are first polled, and so sent, in the order in which they are pushed.
             let mut responses = FuturesOrdered::new();
             for (statement, rows) in chunk {
-                responses.push_back(session.client().execute_raw(statement, TextArray::of_rows(rows)));
+                responses.push_back(session.client().execute_raw(statement, Array::of_texts(rows)));
             }
             while !responses.is_empty() {
                 let count = session.within("write rows", async { responses.next().await.transpose() }).await;
@@ -117,6 +127,36 @@ impl Line {
             }
         }
         Ok(counts)
+    }
+
+    /// The parameter types of a statement. Its tables stay locked until the transaction or savepoint ends.
+    pub(super) async fn parameter_types(&mut self, sql: &str) -> Result<Vec<Type>, Failure> {
+        Ok(prepare(&self.connected.session, &mut self.statements, sql).await?.params().to_vec())
+    }
+
+    pub(super) fn is_prepared(&self, sql: &str) -> bool {
+        self.statements.contains_key(sql)
+    }
+
+    /// Sends a statement, so that the server runs it while the next rows are encoded.
+    pub(super) async fn start_statement(&mut self, sql: &str, arrays: Vec<Array>) -> Result<Sent, Failure> {
+        self.run_queued().await?;
+        let statement = prepare(&self.connected.session, &mut self.statements, sql).await?;
+        let client = self.session().shared_client();
+        let mut call =
+            maybe_done(Box::pin(async move { client.execute_raw(&statement, arrays).await }) as BoxFuture<'_, _>);
+        // The first poll sends the request.
+        let _ = poll_fn(|context| Poll::Ready(Pin::new(&mut call).poll(context))).await;
+        Ok(Sent(Mutex::new(call)))
+    }
+
+    pub(super) async fn finish_statement(&mut self, sent: Sent) -> Result<(), Failure> {
+        let mut call = sent.0.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let response = async {
+            (&mut call).await;
+            Pin::new(&mut call).take_output().transpose()
+        };
+        self.session().within("write rows", response).await.map(drop)
     }
 
     pub(super) fn queue(&mut self, statements: String) {

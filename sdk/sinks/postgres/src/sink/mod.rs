@@ -1,5 +1,6 @@
 //! The sink: see the [crate](crate).
 
+mod binary;
 mod blame;
 mod catalog;
 mod claims;
@@ -38,7 +39,7 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 
 use self::{config::Settings, encode::Mapping};
-use ratified_runtime::{Capabilities, CheckpointHint, Decider, SinkError, TwoPhaseSink};
+use ratified_runtime::{Capabilities, CheckpointHint, Decider, RecordSize, SinkError, TwoPhaseSink};
 
 pub use self::config::PostgresStep;
 pub(crate) use self::control::DDL_LOCK;
@@ -103,6 +104,10 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
     }
 
     ratified_runtime::deprecated_flags!(sink);
+
+    fn record_size(&self, record: &R) -> Option<RecordSize> {
+        self.mapping.batches.map(|(_, size)| size(record))
+    }
 
     /// # Errors
     /// [`SinkError::Rejected`] names the table that is missing, may not be written or lacks a column.

@@ -1,9 +1,5 @@
 //! The text format of COPY, in which the sink holds all rows.
 
-use bytes::BytesMut;
-use ratified_runtime::BoxError;
-use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
-
 pub(super) const NULL: &[u8] = b"\\N";
 /// A value that an update leaves as it is. Never sent to COPY.
 pub(super) const UNCHANGED: &[u8] = b"\\U";
@@ -69,6 +65,7 @@ pub(super) fn hex(bytes: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Reverses the escapes of [`escape`] and of COPY TO.
+#[inline]
 pub(super) fn unescape(mut cell: &[u8], out: &mut Vec<u8>) {
     while let Some((plain, [_, escaped, rest @ ..])) = memchr::memchr(b'\\', cell).map(|at| cell.split_at(at)) {
         out.extend_from_slice(plain);
@@ -84,53 +81,4 @@ pub(super) fn unescape(mut cell: &[u8], out: &mut Vec<u8>) {
         cell = rest;
     }
     out.extend_from_slice(cell);
-}
-
-/// One column of a batch, as a `text[]` parameter in binary format.
-#[derive(Debug, Default)]
-pub(super) struct TextArray {
-    length: u32,
-    elements: Vec<u8>,
-}
-
-impl TextArray {
-    /// Transposes rows into columns.
-    pub(super) fn of_rows(rows: &[u8]) -> Vec<Self> {
-        let mut arrays: Vec<_> = lines(rows).take(1).flat_map(cells).map(|_| Self::default()).collect();
-        for line in lines(rows) {
-            arrays.iter_mut().zip(cells(line)).for_each(|(array, cell)| array.push(cell));
-        }
-        arrays
-    }
-
-    fn push(&mut self, cell: &[u8]) {
-        let start = self.elements.len();
-        self.length += 1;
-        self.elements.extend_from_slice(&(-1_i32).to_be_bytes());
-        if cell == NULL || cell == UNCHANGED {
-            return;
-        }
-        unescape(cell, &mut self.elements);
-        if let Some((size, text)) = self.elements.split_at_mut(start).1.split_first_chunk_mut() {
-            // The driver rejects a parameter of this size.
-            *size = i32::try_from(text.len()).unwrap_or(i32::MAX).to_be_bytes();
-        }
-    }
-}
-
-impl ToSql for TextArray {
-    fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, BoxError> {
-        let (dimensions, may_have_nulls, lower_bound) = (1, 1, 1);
-        for word in [dimensions, may_have_nulls, Type::TEXT.oid(), self.length, lower_bound] {
-            out.extend_from_slice(&word.to_be_bytes());
-        }
-        out.extend_from_slice(&self.elements);
-        Ok(IsNull::No)
-    }
-
-    fn accepts(kind: &Type) -> bool {
-        *kind == Type::TEXT_ARRAY
-    }
-
-    to_sql_checked!();
 }

@@ -10,6 +10,7 @@ use super::{
     names::FileSinkError,
 };
 use crate::{
+    RecordSize,
     author::{Extension, Partition, TargetName, json_line},
     error::{Cause, ErrorScope, SinkError},
     job::{IntoSink, SinkContext},
@@ -31,6 +32,7 @@ pub const MAX_TARGETS: usize = 100_000;
 const DEFAULT_FILE_BYTES: u64 = 256 * 1024 * 1024;
 
 type PartitionBy<R> = Arc<dyn Fn(&R) -> Partition + Send + Sync>;
+type SizeOf<R> = Option<fn(&R) -> RecordSize>;
 type Encode<R> = Arc<dyn Fn(&R, &mut Vec<u8>) -> Result<(), Cause> + Send + Sync>;
 
 /// Where records go.
@@ -46,6 +48,7 @@ pub(super) struct Settings<R> {
     pub(super) encode: Encode<R>,
     pub(super) route: Route<R>,
     pub(super) partition: Option<PartitionBy<R>>,
+    pub(super) record_size: SizeOf<R>,
     pub(super) file_bytes: u64,
     pub(super) extension: Extension,
     pub(super) buffer_bytes: usize,
@@ -78,6 +81,7 @@ pub struct FileSinkBuilder<R> {
     encode: Encode<R>,
     route: Route<R>,
     partition: Option<PartitionBy<R>>,
+    record_size: SizeOf<R>,
     file_bytes: Option<u64>,
     extension: String,
     buffer_bytes: usize,
@@ -129,6 +133,7 @@ impl<R> FileSinkBuilder<R> {
             encode: Arc::new(encode),
             route: Route::One(target),
             partition: None,
+            record_size: None,
             file_bytes: None,
             extension: extension.to_owned(),
             buffer_bytes: DEFAULT_BUFFER_BYTES,
@@ -150,6 +155,13 @@ impl<R> FileSinkBuilder<R> {
     pub fn partition_by(mut self, partition: impl Fn(&R) -> Partition + Send + Sync + 'static) -> Self {
         self.partition = Some(Arc::new(partition));
         self.file_bytes.get_or_insert(DEFAULT_FILE_BYTES);
+        self
+    }
+
+    /// States the size of records that hold many rows, so that a job counts rows.
+    #[must_use]
+    pub fn record_size(mut self, size: fn(&R) -> RecordSize) -> Self {
+        self.record_size = Some(size);
         self
     }
 
@@ -211,6 +223,7 @@ impl<R> FileSinkBuilder<R> {
             encode: self.encode,
             route: self.route,
             partition: self.partition,
+            record_size: self.record_size,
             file_bytes: self.file_bytes.unwrap_or(u64::MAX),
             buffer_bytes: bounded("buffer_bytes", self.buffer_bytes, MAX_BUFFER_BYTES)?,
             max_record_bytes: bounded("max_record_bytes", self.max_record_bytes, MAX_RECORD_BYTES)?,

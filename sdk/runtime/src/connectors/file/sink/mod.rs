@@ -101,6 +101,10 @@ impl<R: Send + 'static> TwoPhaseSink for FileSink<R> {
 
     crate::deprecated_flags!(sink);
 
+    fn record_size(&self, record: &R) -> Option<crate::RecordSize> {
+        self.settings.record_size.map(|size| size(record))
+    }
+
     async fn writer(&self) -> Result<FileWriter<R>, SinkError> {
         Ok(FileWriter::new(self.settings.clone(), self.disk.clone()))
     }

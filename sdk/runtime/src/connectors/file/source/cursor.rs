@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     error::Cause,
-    job::{Read, SourceProgress},
+    job::{Read, SourceCapabilities, SourceProgress},
 };
 
 /// A batch ends early after this much input, so that long records do not multiply memory use.
@@ -42,6 +42,10 @@ impl<R: Reader> Cursor<R> {
             reader: None,
             thread: FileThread::default(),
         }
+    }
+
+    pub(super) fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities::default().bounded(!self.tail.follow).can_rewind(true)
     }
 
     pub(super) fn progress(&self) -> SourceProgress {
@@ -112,10 +116,6 @@ macro_rules! cursor_methods {
     () => {
         fn position(&self) -> FilePosition {
             self.cursor.position
-        }
-
-        fn capabilities(&self) -> $crate::job::SourceCapabilities {
-            $crate::job::SourceCapabilities::default().bounded(!self.cursor.tail.follow).can_rewind(true)
         }
 
         $crate::deprecated_flags!(source);

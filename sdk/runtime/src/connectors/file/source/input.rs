@@ -268,6 +268,14 @@ impl Input {
         self.early_ends.clear();
     }
 
+    /// Buffers this many bytes if the file has them. A decoded file is not read ahead, because its damage must be reported
+    /// only after the records before it.
+    pub(super) fn prefetch(&mut self, bytes: usize) -> Result<(), FileSourceError> {
+        self.start_line()?;
+        while matches!(self.file, Content::Plain(_)) && self.ahead().len() < bytes && self.more()? {}
+        Ok(())
+    }
+
     /// The buffered lines. Empty where a replay must end a record before its line end.
     pub(super) fn run(&mut self) -> Result<Run<'_>, FileSourceError> {
         self.start_line()?;

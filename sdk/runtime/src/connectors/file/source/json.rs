@@ -1,11 +1,13 @@
 //! JSON Lines as the source of a job.
 
-use std::{marker::PhantomData, path::PathBuf};
+use std::{marker::PhantomData, path::PathBuf, sync::Arc};
 
 use async_trait::async_trait;
 use serde::de::DeserializeOwned;
 
-use super::{FileSource, LineSource, TextEncoding, record::file_record_methods};
+use super::{
+    BatchFormat, FileSource, LineSource, TextEncoding, json_batches::JsonBatches, record::file_record_methods,
+};
 use crate::{
     beginning::beginning,
     job::{JobError, JobSource, Runner},
@@ -52,9 +54,22 @@ impl<T> JsonLinesSource<T> {
     pub fn require_line_end(self, require: bool) -> Self {
         Self { lines: self.lines.require_line_end(require), ..self }
     }
+
+    /// Reads batches of a custom format. For Arrow batches, use `batches` from the prelude.
+    pub fn batches_of(self, format: impl BatchFormat<Batch = T>) -> FileSource<T>
+    where
+        T: Clone + 'static,
+    {
+        let format = Arc::new(format);
+        self.lines.decoded(move |lines| Box::new(JsonBatches { lines, format: format.clone() })).of_batches()
+    }
 }
 
-fn parse<T: DeserializeOwned>(line: &str) -> Result<T, String> {
+/// Parses a line as [`JsonLinesSource`] does.
+///
+/// # Errors
+/// The reason for the line's dead letter.
+pub fn parse_json_line<T: DeserializeOwned>(line: &str) -> Result<T, String> {
     from_json(line).map_err(|error| {
         // Tracking the path is slow, so it is done only for a line that has failed.
         let plain = || serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_str(line)).err();
@@ -73,7 +88,7 @@ fn at_path(path: &serde_path_to_error::Path, error: &serde_json::Error) -> Strin
 
 impl<T: DeserializeOwned + 'static> From<JsonLinesSource<T>> for FileSource<T> {
     fn from(source: JsonLinesSource<T>) -> Self {
-        source.lines.parsed(parse)
+        source.lines.parsed(parse_json_line)
     }
 }
 

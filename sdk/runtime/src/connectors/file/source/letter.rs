@@ -10,7 +10,7 @@ use super::{
     cursor::fill,
     error::failed,
     input::{Input, Tail},
-    typed::Format,
+    typed::{Demand, Format},
 };
 use crate::{error::Cause, job::DeadLetter};
 
@@ -34,7 +34,7 @@ pub(super) async fn parse<T: Send + 'static>(
     Ok(record)
 }
 
-fn decode<T: 'static>(
+fn decode<T: Send + 'static>(
     format: &Format<T>,
     origin: &Path,
     encoding: Option<TextEncoding>,
@@ -57,7 +57,7 @@ fn decode<T: 'static>(
     let start = FilePosition { offset: blank.len() as u64, lines: blank.len() as u64, crc32: crc32fast::hash(&blank) };
     *decoder.input() = Input::open(&path, tail)?;
     decoder.input().seek(&start)?;
-    let mut decode = |max| fill(&mut decoder, start, max, |decoder, max, out| decoder.decode(max, out));
+    let mut decode = |max| fill(&mut decoder, start, max, |decoder, max, out| decoder.decode(Demand::rows(max), out));
     let mut records = decode(1)?.0;
     records.extend(decode(1)?.0);
     Ok(records)

@@ -11,14 +11,15 @@ use thiserror::Error;
 use super::{
     DEFAULT_MAX_LINE_BYTES, FilePosition, FileRecord, FileSource, FileSourceError, LineReader, MAX_BAD_BYTES, RawLine,
     TextEncoding,
+    blocks::{Block, Blocks, Converted},
     cursor::{Cursor, Reader, cursor_methods},
     input::Input,
-    record::{Origin, file_record_methods},
-    typed::Decode,
+    record::file_record_methods,
+    typed::{Decode, Decoder, Demand},
 };
 use crate::{
     error::Cause,
-    job::{JobError, JobSource, Read, Runner, Source},
+    job::{JobError, JobSource, Read, Runner, Source, SourceCapabilities},
 };
 
 /// A line of text.
@@ -120,9 +121,20 @@ impl LineSource {
     }
 
     pub(super) fn parsed<T: 'static>(self, parse: fn(&str) -> Result<T, String>) -> FileSource<T> {
+        self.decoded(move |lines| Box::new(ParsedLines { lines, parse }))
+    }
+
+    pub(super) fn decoded<T: 'static>(
+        self,
+        open: impl Fn(TextLines) -> Decoder<T> + Send + Sync + 'static,
+    ) -> FileSource<T> {
         let Self { cursor, max_line_bytes, skip_blank_lines } = self;
-        let open = move |input| ParsedLines { lines: LineReader { input, max_line_bytes }, skip_blank_lines, parse };
-        FileSource::new(cursor.path, cursor.tail, Arc::new(move |input| Ok(Box::new(open(input)))))
+        let lines = move |input| TextLines {
+            reader: LineReader { input, max_line_bytes },
+            skip_blank_lines,
+            blocks: Blocks::default(),
+        };
+        FileSource::new(cursor.path, cursor.tail, Arc::new(move |input| Ok(open(lines(input)))))
     }
 }
 
@@ -141,6 +153,10 @@ impl Source for LineSource {
         self.cursor
             .read(max_records, move |reader, _, out| next_text(reader, skip_blank).map(|line| out.extend(line)))
             .await
+    }
+
+    fn capabilities(&self) -> SourceCapabilities {
+        self.cursor.capabilities()
     }
 
     cursor_methods!();
@@ -164,30 +180,60 @@ impl JobSource for LineSource {
     }
 }
 
-struct ParsedLines<T> {
-    lines: LineReader,
+/// The lines of a file, in blocks or one at a time.
+pub(super) struct TextLines {
+    reader: LineReader,
     skip_blank_lines: bool,
+    blocks: Blocks,
+}
+
+impl TextLines {
+    pub(super) fn input(&mut self) -> &mut Input {
+        &mut self.reader.input
+    }
+
+    pub(super) fn read_blocks<T: Send>(
+        &mut self,
+        demand: Demand,
+        convert: impl Fn(&Block<'_>) -> Converted<T> + Sync,
+        out: &mut Vec<FileRecord<T>>,
+    ) -> Result<bool, FileSourceError> {
+        self.blocks.read(&mut self.reader.input, demand, self.reader.max_line_bytes, convert, out)
+    }
+
+    pub(super) fn next_record<T>(
+        &mut self,
+        parse: impl FnOnce(&str) -> Result<T, String>,
+    ) -> Result<Option<FileRecord<T>>, FileSourceError> {
+        let (line, input) = (next_text(&mut self.reader, self.skip_blank_lines)?, &self.reader.input);
+        Ok(line.map(|line| match line {
+            Ok(Line { number, text }) => FileRecord::single(parse(&text), input, number, text.as_bytes()),
+            Err(bad) => FileRecord::single(Err(bad.fault.to_string()), input, bad.number, &bad.bytes),
+        }))
+    }
+}
+
+struct ParsedLines<T> {
+    lines: TextLines,
     parse: fn(&str) -> Result<T, String>,
 }
 
 impl<T: 'static> Reader for ParsedLines<T> {
     fn input(&mut self) -> &mut Input {
-        &mut self.lines.input
+        self.lines.input()
     }
 }
 
 impl<T: 'static> Decode<T> for ParsedLines<T> {
-    fn decode(&mut self, max: usize, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError> {
-        let (origin, parse) = (Origin::new(&self.lines.input), self.parse);
-        let accepted = self.lines.input.run()?.offer(max, self.lines.max_line_bytes, |line| {
-            !line.text.trim_ascii().is_empty()
-                && parse(line.text).map(|value| out.push(origin.record(value, &line))).is_ok()
-        });
-        if !origin.take(&mut self.lines.input, accepted) {
-            out.extend(next_text(&mut self.lines, self.skip_blank_lines)?.map(|line| match line {
-                Ok(Line { number, text }) => FileRecord::single(parse(&text), &self.lines.input, number, text.into()),
-                Err(bad) => FileRecord::single(Err(bad.fault.to_string()), &self.lines.input, bad.number, bad.bytes),
-            }));
+    fn decode(&mut self, demand: Demand, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError>
+    where
+        T: Send,
+    {
+        let parse = self.parse;
+        let convert =
+            |block: &Block<'_>| block.rows(|line| (!line.trim_ascii().is_empty()).then(|| parse(line).ok())?);
+        if !self.lines.read_blocks(demand, convert, out)? {
+            out.extend(self.lines.next_record(parse)?);
         }
         Ok(())
     }

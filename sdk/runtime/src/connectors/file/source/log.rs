@@ -16,7 +16,7 @@ use super::{
     error::failed,
     input::{Input, Tail},
     rotated,
-    typed::{Decode, Decoder, Format},
+    typed::{Decode, Decoder, Demand, Format},
     watched::Stamp,
 };
 
@@ -49,7 +49,7 @@ pub(super) struct LogReader<T> {
     previous: Option<(fs::File, u64)>,
 }
 
-impl<T: 'static> Log<T> {
+impl<T: Send + 'static> Log<T> {
     /// Opens the generation that holds this position, or the oldest one that was read.
     pub(super) fn open(self, to: Option<FilePosition>) -> Result<Decoder<T>, FileSourceError> {
         let first_file = *self.first_file.lock().unwrap_or_else(PoisonError::into_inner);
@@ -134,18 +134,18 @@ impl<T: 'static> Log<T> {
     }
 }
 
-impl<T: 'static> LogReader<T> {
+impl<T: Send + 'static> LogReader<T> {
     fn is_rotated(&mut self) -> bool {
         self.file.input().path() != self.log.path
     }
 
     /// Reads from this generation, wherever it has moved.
-    fn decode_here(&mut self, max: usize, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError> {
+    fn decode_here(&mut self, demand: Demand, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError> {
         let at = self.file.input().position();
         if self.first_line.is_none() {
             self.first_line = self.file.input().first_line();
         }
-        match self.file.decode(max, out) {
+        match self.file.decode(demand, out) {
             Err(error) if error.is_moved() => match self.log.find(&at, self.first_line) {
                 Ok(found) => *self = found,
                 Err(_) if self.is_exhausted => return Ok(()),
@@ -154,7 +154,7 @@ impl<T: 'static> LogReader<T> {
             done => return done,
         }
         self.log.first_file.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(at);
-        self.file.decode(max, out)
+        self.file.decode(demand, out)
     }
 
     /// The next generation that has a record, and that record. Until there is one, the writer may still append to this one.
@@ -171,7 +171,7 @@ impl<T: 'static> LogReader<T> {
         for path in generations.iter().skip(newer).map(|(path, _)| path).chain([&self.log.path]) {
             let mut first = Vec::new();
             let opened = Input::open(path, self.log.tail).and_then(|input| self.log.reader(input));
-            match opened.and_then(|mut next| next.file.decode(1, &mut first).map(|()| next)) {
+            match opened.and_then(|mut next| next.file.decode(Demand::rows(1), &mut first).map(|()| next)) {
                 _ if listed()? != generations => break,
                 Ok(next) if !first.is_empty() => return Ok(first.pop().map(|record| (next, record))),
                 Err(error) if !error.is_moved() => return Err(error),
@@ -202,21 +202,21 @@ impl<T: 'static> LogReader<T> {
         let line = input.take_line(super::MAX_BAD_BYTES)?;
         input.end_at(limit);
         let reason = || Err("the line was incomplete when its file was rotated".to_owned());
-        out.extend(line.map(|line| FileRecord::single(reason(), input, at.lines + 1, line.text)));
+        out.extend(line.map(|line| FileRecord::single(reason(), input, at.lines + 1, &line.text)));
         Ok(())
     }
 }
 
-impl<T: 'static> Reader for LogReader<T> {
+impl<T: Send + 'static> Reader for LogReader<T> {
     fn input(&mut self) -> &mut Input {
         self.file.input()
     }
 }
 
-impl<T: 'static> Decode<T> for LogReader<T> {
-    fn decode(&mut self, max: usize, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError> {
+impl<T: Send + 'static> Decode<T> for LogReader<T> {
+    fn decode(&mut self, demand: Demand, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError> {
         let before = out.len();
-        self.decode_here(max, out)?;
+        self.decode_here(demand, out)?;
         if out.len() > before {
             return Ok(());
         }
@@ -227,7 +227,7 @@ impl<T: 'static> Decode<T> for LogReader<T> {
         let inode = self.file.input().stamp().inode();
         let Some((next, first)) = self.next_generation()? else { return Ok(()) };
         self.file.input().poll();
-        self.decode_here(max, out)?;
+        self.decode_here(demand, out)?;
         if out.len() > before || self.file.input().stamp().inode() != inode {
             return Ok(());
         }

@@ -3,6 +3,8 @@
 //! The input is a regular text file that changes only by appends and rotation. A position carries the checksum of all bytes before it,
 //! so a resumed job rereads them and stops if they differ. Records never depend on where reading began.
 
+mod batches;
+mod blocks;
 mod content;
 #[cfg(feature = "csv")]
 pub(crate) mod csv;
@@ -14,6 +16,7 @@ mod error;
 mod format;
 mod input;
 mod json;
+mod json_batches;
 mod letter;
 mod line_source;
 mod lines;
@@ -30,10 +33,11 @@ mod typed;
 mod watched;
 
 pub use self::{
+    batches::{BatchError, BatchFormat},
     directory::{DirectoryPosition, DirectorySource, OnRewrite},
     encoding::{TextEncoding, UnknownEncoding},
     error::FileSourceError,
-    json::JsonLinesSource,
+    json::{JsonLinesSource, parse_json_line},
     line_source::{BadLine, Line, LineFault, LineSource},
     lines::{DEFAULT_MAX_LINE_BYTES, LineReader, RawLine},
     position::FilePosition,

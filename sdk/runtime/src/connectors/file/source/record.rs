@@ -1,17 +1,9 @@
 //! A record of a file, with its original content.
 
-use std::{
-    fmt,
-    ops::Range,
-    path::Path,
-    sync::{Arc, OnceLock},
-};
+use std::{fmt, ops::Range, path::Path, sync::Arc};
 
-use super::{
-    input::Input,
-    run::{Accepted, RunLine},
-};
-use crate::job::DeadLetter;
+use super::input::Input;
+use crate::{connector::RecordSize, job::DeadLetter};
 
 /// A record of a [`FileSource`](super::FileSource) or [`DirectorySource`](super::DirectorySource).
 #[derive(Clone)]
@@ -22,37 +14,55 @@ pub struct FileRecord<T> {
     span: Range<usize>,
 }
 
-/// The path and text that the records of one run share. The text is set once the run's end is known.
+/// What the records of one block share.
 #[derive(Clone)]
-pub(super) struct Origin(Arc<(Arc<Path>, OnceLock<Vec<u8>>)>);
+pub(super) struct Origin(Arc<Shared>);
+
+#[derive(Clone)]
+struct Shared {
+    path: Arc<Path>,
+    content: Arc<[u8]>,
+    /// Set for a batch, which has an origin of its own.
+    size: Option<RecordSize>,
+}
 
 impl Origin {
-    pub(super) fn new(input: &Input) -> Self {
-        Self(Arc::new((input.shared_path(), OnceLock::new())))
+    pub(super) fn of_text(path: Arc<Path>, text: Arc<str>, size: Option<RecordSize>) -> Self {
+        Self(Arc::new(Shared { path, content: text.into(), size }))
     }
 
     #[inline]
-    pub(super) fn record<T>(&self, value: T, line: &RunLine<'_>) -> FileRecord<T> {
-        let span = line.span.start..line.span.start + line.text.len();
-        FileRecord { value: Ok(value), line: line.number, origin: self.clone(), span }
-    }
-
-    /// Consumes the accepted lines and keeps their text. Returns whether there are any.
-    pub(super) fn take(self, input: &mut Input, accepted: Accepted) -> bool {
-        self.0.1.get_or_init(|| input.take_run(accepted).to_vec());
-        accepted.lines > 0
+    pub(super) fn record<T>(self, value: T, line: u64, span: Range<usize>) -> FileRecord<T> {
+        FileRecord { value: Ok(value), line, origin: self, span }
     }
 }
 
 impl<T> FileRecord<T> {
-    pub(super) fn single(value: Result<T, String>, input: &Input, line: u64, content: Vec<u8>) -> Self {
-        let (span, origin) = (0..content.len(), Origin(Arc::new((input.shared_path(), content.into()))));
-        Self { value: value.map_err(Into::into), line, origin, span }
+    pub(super) fn single(value: Result<T, String>, input: &Input, line: u64, content: &[u8]) -> Self {
+        let origin = Origin(Arc::new(Shared { path: input.shared_path(), content: content.into(), size: None }));
+        Self { value: value.map_err(Into::into), line, origin, span: 0..content.len() }
     }
 
     /// Stands for a part of a file that cannot be read.
     pub(super) fn set_aside(path: &Path, line: u64, reason: &str) -> Self {
-        Self { value: Err(reason.into()), line, origin: Origin(Arc::new((path.into(), OnceLock::new()))), span: 0..0 }
+        let origin = Origin::of_text(path.into(), Arc::default(), None);
+        Self { value: Err(reason.into()), line, origin, span: 0..0 }
+    }
+
+    /// Marks a single record as a batch of one row.
+    pub(super) fn sized(mut self, memory: impl FnOnce(&T) -> usize) -> Self {
+        Arc::make_mut(&mut self.origin.0).size =
+            self.value.as_ref().ok().map(|value| RecordSize::new(1, memory(value)));
+        self
+    }
+
+    pub(super) fn size(&self) -> Option<RecordSize> {
+        self.origin.0.size
+    }
+
+    pub(super) fn copy(&self, clone: fn(&T) -> T) -> Self {
+        let value = self.value.as_ref().map(clone).map_err(Clone::clone);
+        Self { value, line: self.line, origin: self.origin.clone(), span: self.span.clone() }
     }
 
     /// The parsed value, unless the record is unreadable.
@@ -74,7 +84,7 @@ impl<T> FileRecord<T> {
 
     /// The file's path.
     pub fn path(&self) -> &Path {
-        &self.origin.0.0
+        &self.origin.0.path
     }
 
     /// The number of the record's first line, starting at 1.
@@ -85,7 +95,7 @@ impl<T> FileRecord<T> {
     /// The record as it is in the file, without its line end. A line that is too long or not UTF-8 may be cut to
     /// [`MAX_BAD_BYTES`](super::MAX_BAD_BYTES).
     pub fn content(&self) -> &[u8] {
-        self.origin.0.1.get().and_then(|text| text.get(self.span.clone())).unwrap_or_default()
+        self.origin.0.content.get(self.span.clone()).unwrap_or_default()
     }
 
     pub(super) fn dead_letter(&self, reason: String) -> DeadLetter {

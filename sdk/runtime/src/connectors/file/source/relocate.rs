@@ -14,7 +14,7 @@ use super::{
     encoding::to_convert,
     input::{Input, Tail},
     thread::FileThread,
-    typed::Format,
+    typed::{Demand, Format},
 };
 use crate::{
     error::Cause,
@@ -32,7 +32,7 @@ pub(super) struct Located<T> {
     pub(super) format: Format<T>,
 }
 
-impl<T: 'static> Located<T> {
+impl<T: Send + 'static> Located<T> {
     pub(super) async fn relocate(
         self,
         request: &Relocate,
@@ -77,7 +77,7 @@ impl<T: 'static> Located<T> {
         while at.lines < lines {
             // A record may span lines, and blank lines are no records, so a batch could pass the target.
             let max = if lines == u64::MAX { MAX_BATCH } else { 1 };
-            match fill(&mut decoder, at, max, |decoder, max, out| decoder.decode(max, out)) {
+            match fill(&mut decoder, at, max, |decoder, max, out| decoder.decode(Demand::rows(max), out)) {
                 Ok((records, _)) if records.is_empty() => break,
                 Ok((_, end)) if end.lines > lines && self.is_blank_until(&mut at, lines)? => break,
                 Ok((_, end)) => at = end,

@@ -11,6 +11,7 @@ use async_trait::async_trait;
 
 use super::{
     FilePosition, FileRecord, FileSourceError,
+    batches::{Batching, batching_methods},
     cursor::{Cursor, Reader, fill},
     input::{Input, Tail},
     letter,
@@ -20,15 +21,31 @@ use super::{
 };
 use crate::{
     error::Cause,
-    job::{DeadLetter, JobError, JobSource, Read, Relocate, Relocation, Runner, Source},
+    job::{DeadLetter, JobError, JobSource, Read, Relocate, Relocation, Runner, Source, SourceCapabilities},
 };
 
 /// How long a file must be unchanged before a last line without a line end counts as complete.
 pub(super) const SETTLE_TIME: Duration = Duration::from_secs(1);
 
+/// What one call of a decoder may return.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Demand {
+    pub(super) records: usize,
+    /// Whether a record may hold several rows.
+    pub(super) is_batched: bool,
+}
+
+impl Demand {
+    pub(super) const fn rows(records: usize) -> Self {
+        Self { records, is_batched: false }
+    }
+}
+
 pub(super) trait Decode<T>: Reader {
-    /// Appends 1 to `max` records and stops directly after the last. Appends none at the end of the file.
-    fn decode(&mut self, max: usize, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError>;
+    /// Appends at least one record and stops directly after the last. Appends none at the end of the file.
+    fn decode(&mut self, demand: Demand, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError>
+    where
+        T: Send;
 
     /// Whether records can be read only after the start of their file, which has their names or their delimiter.
     fn has_header(&self) -> bool {
@@ -42,7 +59,10 @@ pub(super) trait Decode<T>: Reader {
 
     /// Moves to a position. If that follows half a line that was unreadable and has since been completed, moves to the
     /// start of that line: only a dead letter was written for it.
-    fn resume(&mut self, to: &FilePosition) -> Result<(), FileSourceError> {
+    fn resume(&mut self, to: &FilePosition) -> Result<(), FileSourceError>
+    where
+        T: Send,
+    {
         let grown = match self.input().seek(to) {
             Err(grown @ FileSourceError::Grown { .. }) => grown,
             result => return result,
@@ -50,7 +70,7 @@ pub(super) trait Decode<T>: Reader {
         let (mut at, mut unreadable) = (FilePosition::default(), None);
         self.input().seek(&at)?;
         let limit = self.input().end_at(Some(to.offset));
-        while let (records, end) = fill(self, at, 1, |decoder, max, out| decoder.decode(max, out))?
+        while let (records, end) = fill(self, at, 1, |decoder, max, out| decoder.decode(Demand::rows(max), out))?
             && let Some(record) = records.first()
         {
             (unreadable, at) = (record.value().is_none().then_some(at), end);
@@ -78,6 +98,7 @@ impl<T: 'static> Reader for Decoder<T> {
 pub struct FileSource<T> {
     pub(super) cursor: Cursor<Decoder<T>>,
     pub(super) format: Format<T>,
+    pub(super) batching: Batching<T>,
     first_file: FirstFile,
 }
 
@@ -85,7 +106,15 @@ impl<T: 'static> FileSource<T> {
     pub(super) fn new(path: PathBuf, tail: Tail, format: Format<T>) -> Self {
         let mut cursor = Cursor::new(path);
         cursor.tail = Tail { settle: SETTLE_TIME, ..tail };
-        Self { cursor, format, first_file: FirstFile::default() }
+        Self { cursor, format, batching: Batching::NONE, first_file: FirstFile::default() }
+    }
+
+    /// Declares that the format returns batches.
+    pub(super) fn of_batches(self) -> Self
+    where
+        T: Clone,
+    {
+        Self { batching: Batching { clone: Some(T::clone), is_split: false }, ..self }
     }
 
     /// The file's path.
@@ -112,7 +141,10 @@ impl<T: Send + 'static> Source for FileSource<T> {
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
-        self.cursor.read(max_records, |decoder, max, out| decoder.decode(max, out)).await
+        let is_batched = self.batching.is_batched();
+        let step =
+            move |decoder: &mut Decoder<T>, records, out: &mut _| decoder.decode(Demand { records, is_batched }, out);
+        self.cursor.read(max_records, step).await
     }
 
     async fn relocate(
@@ -128,6 +160,11 @@ impl<T: Send + 'static> Source for FileSource<T> {
         letter::parse(self.format.clone(), self.cursor.path.clone(), self.cursor.tail.encoding, letter).await
     }
 
+    fn capabilities(&self) -> SourceCapabilities {
+        self.cursor.capabilities().splits_records(self.batching.clone.is_some())
+    }
+
+    batching_methods!();
     super::cursor::cursor_methods!();
 }
 

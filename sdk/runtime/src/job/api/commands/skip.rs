@@ -118,6 +118,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
                 "a change cannot be skipped apart from its transaction; use `accept`".to_owned(),
             ));
         }
+        source.split_records(true);
         source.seek(committed.as_ref()).await.map_err(JobError::Source)?;
         let (mut preceding, mut unnamed, hasher) = (0, HashSet::new(), RandomState::new());
         while let Some(records) = next_batch(&mut part.source, preceding).await? {
@@ -187,7 +188,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         let Some(source) = part.source else { return Ok(()) };
         let mut config = self.splits.settings.config.clone();
         (config.reads_ahead, config.budget) = (false, DeadLetterBudget::unlimited());
-        config.reads_singly_after = culprit.preceding;
+        (config.reads_singly_after, config.splits_records) = (culprit.preceding, true);
         let (stop, is_passed) = (StopHandle::default(), Arc::new(AtomicBool::new(false)));
         let (stopper, passed, has_letters, mut seen) =
             (stop.clone(), is_passed.clone(), self.splits.sinks.has_letters(), 0);

@@ -49,7 +49,7 @@ impl Fields {
     }
 
     #[inline]
-    fn add<T: Serialize + ?Sized>(&mut self, name: &[u8], value: &T) -> Result<(), Problem> {
+    pub(super) fn add<T: Serialize + ?Sized>(&mut self, name: &[u8], value: &T) -> Result<(), Problem> {
         if self.is_delete && !self.key.iter().any(|key| key.as_bytes() == name) {
             return Ok(());
         }

@@ -1,5 +1,7 @@
 //! Turns a record into a row, and chooses its target.
 
+#[cfg(feature = "arrow")]
+mod batches;
 pub(super) mod exact;
 mod fields;
 mod layouts;
@@ -7,7 +9,7 @@ mod value;
 
 use std::{any::Any, sync::Arc};
 
-use ratified_runtime::{Cause, ErrorScope, SinkError, job::DeadLetter};
+use ratified_runtime::{Cause, ErrorScope, RecordSize, SinkError, job::DeadLetter};
 use serde::Serialize;
 
 use self::{fields::Fields, layouts::Layouts, value::Problem};
@@ -25,27 +27,32 @@ use crate::database::Session;
 
 type Predicate<R> = Arc<dyn Fn(&R) -> bool + Send + Sync>;
 type Fill<R> = fn(&R, &mut CopyRow<'_>) -> Result<(), Cause>;
+/// The rows of a record, and its size.
+type Batches<R> = (fn(&R) -> usize, fn(&R) -> RecordSize);
 
 enum Format<R> {
     ByPosition(fn(&R) -> usize, Fill<R>),
-    ByName(fn(&R, &mut Fields) -> Result<(), Problem>),
+    /// Takes the index of a row of the record.
+    ByName(fn(&R, usize, &mut Fields) -> Result<(), Problem>),
 }
 
 /// The part of a sink's configuration that depends on the record type.
 pub(super) struct Mapping<R> {
     format: Format<R>,
     pub(super) is_delete: Option<Predicate<R>>,
+    /// `None` if each record is one row.
+    pub(super) batches: Option<Batches<R>>,
 }
 
 impl<R: PgRecord> Mapping<R> {
     pub(super) fn by_position() -> Self {
-        Self { format: Format::ByPosition(R::table, R::fill), is_delete: None }
+        Self { format: Format::ByPosition(R::table, R::fill), is_delete: None, batches: None }
     }
 }
 
 impl<R: Serialize> Mapping<R> {
     pub(super) fn by_name() -> Self {
-        Self { format: Format::ByName(|record, fields| record.serialize(fields)), is_delete: None }
+        Self { format: Format::ByName(|record, _, fields| record.serialize(fields)), is_delete: None, batches: None }
     }
 }
 
@@ -90,7 +97,7 @@ impl<R: 'static> Encoder<R> {
         let mut encoder = Self { mapping, tables, deletes, fields, layouts: Layouts::default() };
         // The first dead letter may be months away, so its table is checked with a sample.
         if let Some(sample) = (&DeadLetter::new("", "", "") as &dyn Any).downcast_ref() {
-            encoder.encode(sample).map_err(|fault| fault.error.with_scope(ErrorScope::Sink))?;
+            encoder.encode(sample, 0).map_err(|fault| fault.error.with_scope(ErrorScope::Sink))?;
         }
         targets.extend(session, settings, &encoder.tables).await?;
         Ok((encoder, Arc::new(targets)))
@@ -106,9 +113,14 @@ impl<R: 'static> Encoder<R> {
         &self.fields.row
     }
 
-    /// Returns the index of the row's target.
     #[inline]
-    pub(super) fn encode(&mut self, record: &R) -> Result<usize, Fault> {
+    pub(super) fn rows(&self, record: &R) -> usize {
+        self.mapping.batches.map_or(1, |(rows, _)| rows(record))
+    }
+
+    /// Encodes one of a record's rows, and returns the index of its target.
+    #[inline]
+    pub(super) fn encode(&mut self, record: &R, row: usize) -> Result<usize, Fault> {
         let is_delete = self.mapping.is_delete.as_ref().is_some_and(|is_delete| is_delete(record));
         self.fields.start(is_delete);
         let target = match self.mapping.format {
@@ -117,7 +129,7 @@ impl<R: 'static> Encoder<R> {
                 self.fill(table, |row| fill(record, row))?;
                 if is_delete { self.keep_key(table)? } else { table }
             }
-            Format::ByName(serialize) => serialize(record, &mut self.fields)
+            Format::ByName(serialize) => serialize(record, row, &mut self.fields)
                 .and_then(|()| self.layouts.arrange(&mut self.fields, &mut self.tables))
                 .map_err(|problem| self.fault(0, problem))?,
         };

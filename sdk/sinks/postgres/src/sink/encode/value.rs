@@ -8,7 +8,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use ratified_runtime::{author::json_line, value::is_rounded_float};
+use ratified_runtime::{
+    author::json_line,
+    value::{SharedText, is_rounded_float},
+};
 use serde::{
     Serialize, Serializer,
     de::DeserializeOwned,
@@ -116,7 +119,8 @@ impl<'a> Cell<'a> {
         let mut json = Vec::new();
         let is_json = json_line(value, &mut json);
         json.pop();
-        let is_string = is_type::<T, String>() || is_type::<T, str>() || is_type::<T, Cow<'_, str>>();
+        let is_string =
+            is_type::<T, String>() || is_type::<T, str>() || is_type::<T, Cow<'_, str>>() || is_type::<T, SharedText>();
         match self.kind() {
             Kind::Json if is_string => self.text(parse::<String>(&json, found)?.as_bytes()),
             Kind::Json => is_json.map_err(Problem::custom).and_then(|()| self.text(&json)),

@@ -1,4 +1,4 @@
-//! Upserts, deletes and inserts that ignore existing keys. A statement takes a batch as one text array per column.
+//! Upserts, deletes and inserts that ignore existing keys. A statement takes a batch as one array per column.
 
 mod index;
 pub(super) mod locks;
@@ -14,6 +14,7 @@ use ratified_runtime::SinkError;
 
 pub(super) use self::{index::Index, turns::Contention};
 use super::{
+    binary::{Array, Wire},
     catalog::Behaviour,
     columns::{Column, list},
     config::Settings,
@@ -43,8 +44,15 @@ pub(super) async fn check_hazards(
 
 /// The parameters as a relation `u` with the columns `c0`, `c1` and so on of these types, and the row number `n`.
 pub(super) fn batch<'a>(types: impl IntoIterator<Item = &'a str>) -> String {
+    typed_batch(types, &[])
+}
+
+/// Like [`batch`], for parameters of these types instead of text.
+fn typed_batch<'a>(types: impl IntoIterator<Item = &'a str>, wires: &[Wire]) -> String {
     let casts: Vec<_> = types.into_iter().enumerate().map(|(at, kind)| format!("c{at}::{kind} AS c{at}")).collect();
-    let (arrays, names) = (list((1..=casts.len()).map(|at| format!("${at}::text[]"))), values(0..casts.len()));
+    let array =
+        |at: usize| format!("${}::pg_catalog.{}[]", at + 1, wires.get(at).unwrap_or(&Wire::Text).sql_type().name());
+    let (arrays, names) = (list((0..casts.len()).map(array)), values(0..casts.len()));
     format!("(SELECT {}, n FROM unnest({arrays}) WITH ORDINALITY AS texts ({names}, n)) u", list(casts))
 }
 
@@ -72,6 +80,8 @@ enum Batching {
 #[derive(Debug, Clone)]
 pub(super) struct Keyed {
     statement: String,
+    /// The same for parameters in their columns' binary formats.
+    typed: Option<(String, Vec<Wire>)>,
     batching: Batching,
 }
 
@@ -93,7 +103,8 @@ impl Keyed {
         let index = Index::of_key(&indexes, table)?;
         let version = table.version.as_ref().map(find).transpose()?;
         key.iter().chain(&filled).chain(&version).try_for_each(|column| check_column(table, column))?;
-        let rows = batch(filled.iter().map(|column| column.cast_type.as_str()));
+        let types = || filled.iter().map(|column| column.cast_type.as_str());
+        let rows = batch(types());
         let mut keyed = if table.mode == Mode::Delete {
             let is_older = version.map(|column| format!(" AND t.{} <= u.c{}", column.quoted(), key.len()));
             let statement = format!(
@@ -101,12 +112,14 @@ impl Keyed {
                 index.matches(&key),
                 is_older.unwrap_or_default()
             );
-            Self { statement, batching: Batching::AllRows }
+            Self { statement, typed: None, batching: Batching::AllRows }
         } else {
             let observes_each_row = indexes.len() > 1 || behaviour.has_triggers || behaviour.has_foreign_keys;
             let can_skip = !observes_each_row && !key.iter().any(|column| column.has_loose_collation);
             Self::insert(table, name, &filled, &rows, can_skip)
         };
+        let wires: Option<Vec<_>> = filled.iter().map(|column| Wire::of_name(&column.base_type)).collect();
+        keyed.typed = wires.map(|wires| (keyed.statement.replacen(&rows, &typed_batch(types(), &wires), 1), wires));
         if behaviour.refers_to_itself() || indexes.iter().any(|index| !index.is_immediate) {
             keyed.batching = Batching::OneRow;
         }
@@ -124,7 +137,7 @@ impl Keyed {
             )
         };
         if table.mode == Mode::InsertOrIgnore || others.is_empty() {
-            return Self { statement: insert(rows, "NOTHING"), batching: Batching::AllRows };
+            return Self { statement: insert(rows, "NOTHING"), typed: None, batching: Batching::AllRows };
         }
         let mut update =
             format!("UPDATE SET {}", list(others.iter().map(|other| format!("{0} = excluded.{0}", other.quoted()))));
@@ -144,7 +157,15 @@ impl Keyed {
             ]
         });
         compared.retain(|at| filled.get(*at).is_some_and(|column| column.has_plain_spelling));
-        Self { statement: insert(rows, &update), batching: Batching::DistinctKeys { compared, last_wins } }
+        Self { statement: insert(rows, &update), typed: None, batching: Batching::DistinctKeys { compared, last_wins } }
+    }
+
+    /// One of the [`statements`](Self::statements) with its parameters, in binary formats if its rows allow that.
+    pub(super) fn bind<'a>(&'a self, statement: &'a str, rows: &[u8]) -> (&'a str, Vec<Array>) {
+        let typed = self.typed.as_ref().filter(|_| statement == self.statement);
+        let bound = typed
+            .and_then(|(typed, wires)| Some((typed.as_str(), Array::of_rows(rows, wires.iter().copied().map(Some))?)));
+        bound.unwrap_or_else(|| (statement, Array::of_texts(rows)))
     }
 
     /// The statements that apply these rows, each with its part of them.

@@ -1,23 +1,25 @@
 //! An open database transaction: rows are buffered and sent by COPY or keyed statements, with no savepoint.
 
+mod copying;
+mod keyed;
 mod suspects;
 mod trial;
 
-use std::{io::Write as _, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
-use bytes::Bytes;
 use ratified_runtime::{ClientName, CommitOrder, SinkError, TxnContext};
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 
-use self::trial::Trial;
+use self::{copying::Copying, trial::Trial};
 use super::{
+    binary::Wire,
     blame::Fault,
     catalog::Fingerprint,
     commit,
     config::{PostgresStep, Settings},
     connect::{WRITER, connect},
-    copy::Line,
+    copy::{Line, Sent},
     direct,
     encode::Encoder,
     handle::Staging,
@@ -49,8 +51,11 @@ pub(super) struct Transaction {
     stage_id: Option<i64>,
     buffers: Runs<Rows>,
     buffered_bytes: usize,
-    /// The table of the COPY in progress, and the number of rows sent before it.
-    copying: Option<(usize, u64)>,
+    copying: Option<Copying>,
+    /// The binary formats of the targets that are locked. `None` if a column or a value has none.
+    wires: BTreeMap<usize, Option<Vec<Wire>>>,
+    /// A keyed statement in flight, and its target.
+    sent: Option<(usize, Sent)>,
     keyed_statements: usize,
     /// Set while other writers may be waiting for this transaction's locks.
     pub(super) deadline: Option<Instant>,
@@ -93,6 +98,8 @@ impl Transaction {
             buffers,
             buffered_bytes,
             copying,
+            wires: BTreeMap::new(),
+            sent: None,
             keyed_statements,
             deadline,
             moves,
@@ -115,13 +122,15 @@ impl Transaction {
         self.end_trial().await?;
         let mut bytes = 0;
         for (index, record) in records.iter_mut().enumerate() {
-            let table = encoder.encode(record).map_err(|fault| fault.at_record(index))?;
-            if table >= self.targets.tables.len() {
-                self.add_targets(&encoder.tables).await?;
-            }
-            bytes += self.buffer(table, encoder.row()).map_err(|error| error.at_record(index))?;
-            if self.buffered_bytes >= self.settings.buffer_bytes {
-                self.flush().await?;
+            for row in 0..encoder.rows(record) {
+                let table = encoder.encode(record, row).map_err(|fault| fault.at_record(index))?;
+                if table >= self.targets.tables.len() {
+                    self.add_targets(&encoder.tables).await?;
+                }
+                bytes += self.buffer(table, encoder.row()).map_err(|error| error.at_record(index))?;
+                if self.buffered_bytes >= self.settings.buffer_bytes {
+                    self.flush().await?;
+                }
             }
         }
         if self.settings.is_keyed() {
@@ -167,61 +176,20 @@ impl Transaction {
                 self.send(table, rows.bytes.into(), rows.count).await?;
             }
         }
-        self.apply(keyed, |failure, target| Fault::of(failure, [target])).await
+        self.start_applying(keyed).await
     }
 
-    /// Runs the statements for these rows of keyed targets.
-    async fn apply(
-        &mut self,
-        runs: Vec<(&Target, Bytes)>,
-        classify: impl FnOnce(Failure, &Target) -> Fault,
-    ) -> Result<(), Fault> {
-        let (mut statements, mut owners) = (Vec::new(), Vec::new());
-        for (target, rows) in runs {
-            self.settings.step(PostgresStep::Copy);
-            statements.extend(target.keyed.iter().flat_map(|keyed| keyed.statements(rows.clone())));
-            owners.resize(statements.len(), target);
-        }
-        self.keyed_statements += statements.len();
-        let Err((index, failure)) = self.line.execute(&statements).await else { return Ok(()) };
-        self.settings.contention.note(&failure);
-        let Some(target) = owners.get(index) else { return Err(failure.into()) };
-        let blocked = locks::name_blockers(&self.settings, &target.table, &failure).await;
-        Err(blocked.map_or_else(|| classify(failure, target), Fault::from))
-    }
-
-    async fn send(&mut self, table: usize, bytes: Bytes, count: usize) -> Result<(), Fault> {
-        self.settings.step(PostgresStep::Copy);
-        if self.copying.is_none_or(|(current, _)| current != table) {
-            self.finish_copy().await?;
-            self.copying = Some((table, self.rows));
-        }
-        let (target, first) = (self.targets.get(table)?, self.rows);
-        self.rows += count as u64;
-        let sent = match self.stage_id {
-            None => self.line.send(&target.copy(), bytes).await,
-            Some(id) => {
-                let span =
-                    self.moves.next_row(table, &self.targets.order).ok_or_else(|| self.targets.missing(table))?;
-                span.extend(first..self.rows);
-                self.line.send(&target.copy_to_stage(&self.settings), numbered(&bytes, id, first)).await
-            }
-        };
-        sent.map_err(|failure| Fault::of(failure, [target]))
-    }
-
-    async fn finish_copy(&mut self) -> Result<(), Fault> {
-        let Some((table, first)) = self.copying.take() else { return Ok(()) };
-        let target = self.targets.get(table)?;
-        let stored = self.line.finish().await.map_err(|failure| Fault::of(failure, [target]))?;
-        Fault::check_skipped((self.rows - first).saturating_sub(stored), target, &self.settings)
+    /// Sends all rows, and waits for the server's verdict on them.
+    async fn drain(&mut self) -> Result<(), Fault> {
+        self.flush().await?;
+        self.finish_applying().await?;
+        self.finish_copy().await
     }
 
     /// Checks the rows, and makes them durable unless the commit is direct. They stay invisible.
     pub(super) async fn pre_commit(&mut self, txn: &TxnContext) -> Result<(), Fault> {
         self.end_trial().await?;
-        self.flush().await?;
-        self.finish_copy().await?;
+        self.drain().await?;
         self.line.close_statements();
         self.check_types().await?;
         if let Some(id) = self.stage_id {
@@ -300,15 +268,4 @@ impl Transaction {
         }
         Ok(session.run(doing, "ROLLBACK TO rehearsal; RELEASE rehearsal").await?)
     }
-}
-
-/// Prefixes each row with the two key columns of a staging table.
-fn numbered(rows: &[u8], id: i64, first: u64) -> Bytes {
-    let mut numbered = Vec::with_capacity(rows.len() * 3 / 2);
-    for (row, seq) in rows.split_inclusive(|byte| *byte == b'\n').zip(first..) {
-        // Writing to a vector cannot fail.
-        let _ = write!(numbered, "{id}\t{seq}\t");
-        numbered.extend_from_slice(row);
-    }
-    numbered.into()
 }

@@ -11,7 +11,11 @@ use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed};
 use bytes::Bytes;
 use ratified_runtime::{ErrorScope, SinkError};
 
-use super::{Transaction, numbered, suspects::Suspects};
+use super::{
+    Transaction,
+    copying::{MIN_BINARY_ROWS, numbered},
+    suspects::Suspects,
+};
 use crate::{
     database::Failure,
     sink::{
@@ -75,13 +79,13 @@ impl Transaction {
         records: &mut [R],
     ) -> Result<Result<usize, SinkError>, Fault> {
         if let ([record], Some(Trial { invalid: Some((table, row, error)), .. })) = (&*records, &self.trial)
-            && encoder.encode(record).is_ok_and(|target| target == *table)
+            && encoder.rows(record) == 1
+            && encoder.encode(record, 0).is_ok_and(|target| target == *table)
             && encoder.row() == row
         {
             return Ok(Err(error.clone().at_record(0)));
         }
-        self.flush().await?;
-        self.finish_copy().await?;
+        self.drain().await?;
         if let Some(statements) =
             self.trial.as_mut().map_or(Some("SAVEPOINT trial; SAVEPOINT batch"), Trial::next_batch)
         {
@@ -114,21 +118,23 @@ impl Transaction {
         }
     }
 
-    /// Buffers the records, and returns the target of each.
+    /// Buffers the records, and returns the target and the record of each row.
     async fn buffer_batch<R: 'static>(
         &mut self,
         encoder: &mut Encoder<R>,
         records: &mut [R],
-    ) -> Result<Vec<usize>, Fault> {
+    ) -> Result<Vec<(usize, usize)>, Fault> {
         let mut tables = Vec::with_capacity(records.len());
         for (index, record) in records.iter_mut().enumerate() {
-            let table =
-                encoder.encode(record).map_err(|fault| self.suspect(0, encoder.row(), fault).at_record(index))?;
-            if table >= self.targets.tables.len() {
-                self.add_targets(&encoder.tables).await?;
+            for row in 0..encoder.rows(record) {
+                let table = encoder.encode(record, row);
+                let table = table.map_err(|fault| self.suspect(0, encoder.row(), fault).at_record(index))?;
+                if table >= self.targets.tables.len() {
+                    self.add_targets(&encoder.tables).await?;
+                }
+                self.buffer(table, encoder.row()).map_err(|error| error.at_record(index))?;
+                tables.push((table, index));
             }
-            self.buffer(table, encoder.row()).map_err(|error| error.at_record(index))?;
-            tables.push(table);
         }
         Ok(tables)
     }
@@ -146,8 +152,16 @@ impl Transaction {
         encoder: &mut Encoder<R>,
         records: &mut [R],
     ) -> Result<Vec<Run>, Fault> {
+        let is_first = self.trial.is_none();
         let tables = self.buffer_batch(encoder, records).await?;
         let (targets, mut runs) = (self.targets.clone(), Vec::<Run>::new());
+        // The first batch's savepoint is still queued.
+        if is_first
+            && let Some((table, _)) = tables.get(MIN_BINARY_ROWS).filter(|_| self.stage_id.is_none())
+            && let target @ Target { keyed: None, .. } = targets.get(*table)?
+        {
+            self.find_wires(target).await?;
+        }
         let can_screen = targets.can_screen() && !self.settings.has_screen_failed.load(Relaxed);
         let is_screening = *self.trial.get_or_insert_default().is_screening.get_or_insert(can_screen);
         for (table, rows) in self.buffers.take() {
@@ -158,13 +172,13 @@ impl Transaction {
             };
             if let Err(fault) = tried {
                 let earlier: usize = runs.iter().filter(|run| run.table == table).map(|run| run.count).sum();
-                let mut of_table = tables.iter().enumerate().filter(|(_, other)| **other == table);
+                let mut of_table = tables.iter().filter(|(other, _)| *other == table);
                 let row = fault.row.and_then(|row| text::lines(&bytes).nth(row));
                 self.trial.get_or_insert_default().invalid =
                     row.filter(|_| fault.is_repeatable).map(|row| (table, row.to_vec(), fault.error.clone()));
                 let fault = self.suspect(table, row.unwrap_or_default(), fault);
                 return Err(match fault.row.and_then(|row| of_table.nth(earlier.saturating_add(row))) {
-                    Some((index, _)) => fault.at_record(index),
+                    Some((_, index)) => fault.at_record(*index),
                     None => fault,
                 });
             }
@@ -219,8 +233,17 @@ impl Transaction {
     async fn insert_run(&mut self, target: &Target, bytes: Bytes, count: usize) -> Result<u64, Failure> {
         self.settings.step(PostgresStep::Copy);
         let Some(id) = self.stage_id.filter(|_| target.behaviour.has_row_security) else {
-            self.line.send(&target.copy(), bytes).await?;
-            return Ok((count as u64).saturating_sub(self.line.finish().await?));
+            let stored = match (count >= MIN_BINARY_ROWS).then(|| self.tuples(target.index, &bytes)).flatten() {
+                Some(tuples) => {
+                    self.send_binary(target, tuples, true).await?;
+                    self.finish_binary().await?
+                }
+                None => {
+                    self.line.send(&target.copy(), bytes).await?;
+                    self.line.finish().await?
+                }
+            };
+            return Ok((count as u64).saturating_sub(stored));
         };
         // COPY does not support row security, so the rows pass through the staging table.
         self.line.send(&target.copy_to_stage(&self.settings), numbered(&bytes, id, self.rows)).await?;

@@ -28,15 +28,15 @@ pub(super) enum Mismatch {
 
 pub(super) struct Expected<'a> {
     settings: &'a Settings,
-    shape: Shape,
+    shape: &'a Shape,
     /// Each expected name with its normalized form.
     names: Vec<(&'a str, String)>,
 }
 
 impl<'a> Expected<'a> {
-    pub(super) fn new(settings: &'a Settings, shape: Shape) -> Self {
+    pub(super) fn new(settings: &'a Settings, shape: &'a Shape) -> Self {
         let mut seen = BTreeSet::new();
-        let names = shape.fields().iter().copied().chain(settings.required.iter().map(String::as_str));
+        let names = shape.fields().iter().chain(&settings.required).map(String::as_str);
         let names = names.filter(|name| seen.insert(*name)).map(|name| (name, normalize(name))).collect();
         Self { settings, shape, names }
     }
@@ -82,8 +82,8 @@ impl<'a> Expected<'a> {
         if spellings.iter().any(|spelling| exact.contains(spelling)) {
             return Ok(name.to_owned());
         }
-        if spellings.iter().any(|spelling| self.shape.fields().contains(spelling)) {
-            spellings.retain(|spelling| self.shape.fields().contains(spelling));
+        if spellings.iter().any(|spelling| self.shape.has_field(spelling)) {
+            spellings.retain(|spelling| self.shape.has_field(spelling));
         }
         match spellings[..] {
             [] => Ok(name.to_owned()),
@@ -99,7 +99,7 @@ impl<'a> Expected<'a> {
         let mut seen = HashMap::new();
         for (number, column) in (1..).zip(columns) {
             let Some(field) = column.field.as_deref() else { continue };
-            let is_read = self.shape.fields().contains(&field) || (self.shape == Shape::Map && !field.is_empty());
+            let is_read = self.shape.has_field(field) || (*self.shape == Shape::Map && !field.is_empty());
             if is_read && let Some(first) = seen.insert(field, number) {
                 return Err(Mismatch::Ambiguous(format!(
                     "columns {first} and {number} both match {}; rename one, or set ignore_column",

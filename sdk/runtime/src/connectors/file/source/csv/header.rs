@@ -62,11 +62,11 @@ struct Search<'a> {
     start: FilePosition,
     settings: &'a Settings,
     expected: Expected<'a>,
-    shape: Shape,
+    shape: &'a Shape,
 }
 
 /// Reads from the start of the file to the end of the header. `None` if there is no header yet.
-pub(super) fn read(input: &mut Input, settings: &Settings, shape: Shape) -> Result<Option<Header>, FileSourceError> {
+pub(super) fn read(input: &mut Input, settings: &Settings, shape: &Shape) -> Result<Option<Header>, FileSourceError> {
     input.seek(&FilePosition::default())?;
     for _ in 0..settings.skip_lines.unwrap_or(0) {
         if input.take_line(0)?.is_none() {
@@ -134,7 +134,7 @@ impl Search<'_> {
 
     /// Binds the declared names to the columns of the first rows.
     fn without_header(&mut self, configured: Option<u8>) -> Result<Option<Header>, FileSourceError> {
-        let fields = || self.shape.fields().iter().map(|&field| field.to_owned()).collect();
+        let fields = || self.shape.fields().to_vec();
         let mut names =
             if self.settings.column_names.is_empty() { fields() } else { self.settings.column_names.clone() };
         let mut best = (b',', 0, 0);

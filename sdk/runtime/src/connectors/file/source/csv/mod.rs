@@ -1,5 +1,6 @@
 //! CSV as the source of a job.
 
+mod batches;
 mod columns;
 mod header;
 mod infer;
@@ -19,15 +20,16 @@ use async_trait::async_trait;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-use self::{reader::RowReader, record::Limits, shape::Shape};
+pub use self::batches::CsvRows;
+use self::{batches::BatchReader, reader::RowReader, record::Limits, shape::Shape};
 use super::{
-    FilePosition, FileSource, TextEncoding,
+    BatchFormat, FilePosition, FileSource, TextEncoding,
     cursor::{Cursor, cursor_methods},
     record::file_record_methods,
 };
 use crate::{
     error::Cause,
-    job::{JobError, JobSource, Read, Runner, Source},
+    job::{JobError, JobSource, Read, Runner, Source, SourceCapabilities},
 };
 
 /// The default size limit of a CSV record: 1 MiB.
@@ -271,6 +273,20 @@ impl<T> CsvSource<T> {
         self
     }
 
+    /// Reads batches of a custom format. For Arrow batches, use `batches` from the prelude.
+    pub fn batches_of(self, format: impl BatchFormat<Batch = T>) -> FileSource<T>
+    where
+        T: Clone + 'static,
+    {
+        let (Self { cursor, settings, .. }, fields, format) = (self, format.fields(), Arc::new(format));
+        let shape = if fields.is_empty() { Shape::Map } else { Shape::Struct(fields) };
+        let open = move |input| {
+            RowReader::open(input, settings.clone(), shape.clone())
+                .map(|rows| BatchReader { rows, format: format.clone() })
+        };
+        FileSource::new(cursor.path, cursor.tail, Arc::new(move |input| Ok(Box::new(open(input)?)))).of_batches()
+    }
+
     /// The file's path.
     pub fn path(&self) -> &Path {
         &self.cursor.path
@@ -289,6 +305,10 @@ impl<T: DeserializeOwned + Send + 'static> Source for CsvSource<T> {
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
         self.cursor.read(max_records, RowReader::rows).await
+    }
+
+    fn capabilities(&self) -> SourceCapabilities {
+        self.cursor.capabilities()
     }
 
     cursor_methods!();

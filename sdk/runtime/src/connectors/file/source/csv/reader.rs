@@ -1,10 +1,13 @@
 //! Turns records into rows and bad rows. Blocks.
 
+use std::borrow::Cow;
+
 use csv::ByteRecord;
 use serde::de::DeserializeOwned;
 
 use super::{
     BadRow, Row, RowFault, Settings,
+    columns::Column,
     header::{self, Header},
     record::Framed,
     shape::Shape,
@@ -14,11 +17,11 @@ use crate::{
     beginning::beginning,
     connectors::file::source::{
         FilePosition, FileRecord, FileSourceError, MAX_BAD_BYTES,
+        blocks::{Block, Blocks, Converted},
         cursor::Reader,
         input::Input,
-        record::Origin,
-        run::{Accepted, RunLine},
-        typed::Decode,
+        run::Accepted,
+        typed::{Decode, Demand},
         watched::Prefix,
     },
 };
@@ -30,6 +33,40 @@ pub(super) struct RowReader {
     shape: Shape,
     /// `None` while the file has no complete header.
     header: Option<Header>,
+    blocks: Blocks,
+}
+
+/// Splits the lines that are one whole row each.
+#[derive(Clone, Copy)]
+pub(super) struct PlainRows<'a> {
+    header: &'a Header,
+    settings: &'a Settings,
+}
+
+impl<'a> PlainRows<'a> {
+    /// `None` until the input is past the header.
+    fn new(header: Option<&'a Header>, settings: &'a Settings, input: &Input) -> Option<Self> {
+        Some(Self { header: header.filter(|header| input.position().offset >= header.end.offset)?, settings })
+    }
+
+    pub(super) fn columns(self) -> &'a [Column] {
+        &self.header.columns
+    }
+
+    /// Appends the cells of a row. After `false`, they are incomplete.
+    #[inline]
+    pub(super) fn split<'l>(self, line: &'l str, cells: &mut Vec<Cow<'l, str>>) -> bool {
+        let start = cells.len();
+        self.header.records.splitter.split_line(line, cells).is_some()
+            && cells.len() - start == self.columns().len()
+            && !(self.settings.skip_blank_rows && cells.iter().skip(start).all(|cell| cell.trim_ascii().is_empty()))
+    }
+
+    #[inline]
+    fn parse<'l, T: DeserializeOwned>(self, line: &'l str, cells: &mut Vec<Cow<'l, str>>) -> Option<T> {
+        cells.clear();
+        self.split(line, cells).then(|| values::deserialize(self.columns(), cells, self.settings.decimal_comma).ok())?
+    }
 }
 
 impl Reader for RowReader {
@@ -44,19 +81,20 @@ impl<T: DeserializeOwned> Decode<T> for RowReader {
     }
 
     fn lacks_header(&self) -> bool {
-        self.header.is_none()
+        Self::lacks_header(self)
     }
 
-    fn decode(&mut self, max: usize, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError> {
-        let origin = Origin::new(&self.input);
-        let accepted = self.plain_rows(max, |value, line, _| out.push(origin.record(value, line)))?;
-        if !origin.take(&mut self.input, accepted)
-            && let Some(row) = self.next_row()?
-        {
-            let (line, value) =
-                row.map_or_else(|bad| (bad.line, Err(bad.fault.to_string())), |row| (row.line, Ok(row.value)));
-            let raw = self.header.as_ref().map(|header| header.records.raw.clone()).unwrap_or_default();
-            out.push(FileRecord::single(value, &self.input, line, raw));
+    fn decode(&mut self, demand: Demand, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError>
+    where
+        T: Send,
+    {
+        let is_read = self.read_blocks(demand, out, |plain, block| {
+            let mut cells = Vec::with_capacity(plain.columns().len());
+            block.rows(|line| plain.parse(line, &mut cells))
+        })?;
+        if !is_read {
+            let decimal_comma = self.decimal_comma();
+            out.extend(self.next_record(|columns, cells| values::deserialize(columns, cells, decimal_comma))?);
         }
         Ok(())
     }
@@ -64,8 +102,39 @@ impl<T: DeserializeOwned> Decode<T> for RowReader {
 
 impl RowReader {
     pub(super) fn open(mut input: Input, settings: Settings, shape: Shape) -> Result<Self, FileSourceError> {
-        let header = header::read(&mut input, &settings, shape)?;
-        Ok(Self { input, settings, shape, header })
+        let header = header::read(&mut input, &settings, &shape)?;
+        Ok(Self { input, settings, shape, header, blocks: Blocks::default() })
+    }
+
+    pub(super) fn lacks_header(&self) -> bool {
+        self.header.is_none()
+    }
+
+    pub(super) fn decimal_comma(&self) -> bool {
+        self.settings.decimal_comma
+    }
+
+    /// Appends the records of the next plain rows. Returns `false` if the next row needs [`Self::next_record`].
+    pub(super) fn read_blocks<T: Send>(
+        &mut self,
+        demand: Demand,
+        out: &mut Vec<FileRecord<T>>,
+        convert: impl Fn(PlainRows<'_>, &Block<'_>) -> Converted<T> + Sync,
+    ) -> Result<bool, FileSourceError> {
+        let Some(plain) = PlainRows::new(self.header.as_ref(), &self.settings, &self.input) else { return Ok(false) };
+        self.blocks.read(&mut self.input, demand, self.settings.limits.bytes, |block| convert(plain, block), out)
+    }
+
+    /// Reads one row of any form.
+    pub(super) fn next_record<T>(
+        &mut self,
+        convert: impl Fn(&[Column], &[Cow<'_, str>]) -> Result<T, RowError>,
+    ) -> Result<Option<FileRecord<T>>, FileSourceError> {
+        let Some(row) = self.next_row(convert)? else { return Ok(None) };
+        let (line, value) =
+            row.map_or_else(|bad| (bad.line, Err(bad.fault.to_string())), |row| (row.line, Ok(row.value)));
+        let raw = self.header.as_ref().map(|header| header.records.raw.as_slice()).unwrap_or_default();
+        Ok(Some(FileRecord::single(value, &self.input, line, raw)))
     }
 
     /// Like [`Decode::decode`], for rows that each carry their position.
@@ -75,43 +144,32 @@ impl RowReader {
         out: &mut Vec<Result<Row<T>, BadRow>>,
     ) -> Result<(), FileSourceError> {
         self.input.start_line()?;
-        let start = self.input.position();
-        let mut prefix = Prefix { length: start.offset, crc32: start.crc32 };
-        let accepted = self.plain_rows(max, |value, line, run| {
-            prefix.extend(run.get(line.span.clone()).unwrap_or_default());
-            let end = FilePosition { offset: prefix.length, lines: line.number, crc32: prefix.crc32 };
-            out.push(Ok(Row { line: line.number, value, end }));
-        })?;
+        let (start, mut accepted) = (self.input.position(), Accepted::default());
+        if let Some(plain) = PlainRows::new(self.header.as_ref(), &self.settings, &self.input) {
+            let (run, mut cells) = (self.input.run()?, Vec::with_capacity(plain.columns().len()));
+            let mut prefix = Prefix { length: start.offset, crc32: start.crc32 };
+            for (line, span) in (run.first_line..).zip(run.spans(self.settings.limits.bytes)).take(max) {
+                let text = run.bytes.get(span.start..span.end).and_then(|text| str::from_utf8(text).ok());
+                let Some(value) = text.and_then(|text| plain.parse(text, &mut cells)) else { break };
+                prefix.extend(run.bytes.get(span.start..span.next).unwrap_or_default());
+                let end = FilePosition { offset: prefix.length, lines: line, crc32: prefix.crc32 };
+                out.push(Ok(Row { line, value, end }));
+                accepted = Accepted { bytes: span.next, lines: accepted.lines + 1 };
+            }
+        }
         if self.input.take_run(accepted).is_empty() {
-            out.extend(self.next_row()?);
+            let decimal_comma = self.decimal_comma();
+            out.extend(self.next_row(|columns, cells| values::deserialize(columns, cells, decimal_comma))?);
         }
         Ok(())
     }
 
-    /// Passes valid one-line rows to `accept`, with the bytes of their run. Any other row is left to `next_row`.
-    fn plain_rows<T: DeserializeOwned>(
+    fn next_row<T>(
         &mut self,
-        max: usize,
-        mut accept: impl FnMut(T, &RunLine<'_>, &[u8]),
-    ) -> Result<Accepted, FileSourceError> {
-        let Some(header) = self.header.as_ref().filter(|header| self.input.position().offset >= header.end.offset)
-        else {
-            return Ok(Accepted::default());
-        };
-        let (run, settings, mut cells) = (self.input.run()?, &self.settings, Vec::with_capacity(header.columns.len()));
-        Ok(run.offer(max, settings.limits.bytes, |line| {
-            header.records.splitter.split_line(line.text, &mut cells).is_some()
-                && cells.len() == header.columns.len()
-                && !(settings.skip_blank_rows && cells.iter().all(|cell| cell.trim_ascii().is_empty()))
-                && values::deserialize(&header.columns, &cells, settings.decimal_comma)
-                    .map(|value| accept(value, &line, run.bytes))
-                    .is_ok()
-        }))
-    }
-
-    fn next_row<T: DeserializeOwned>(&mut self) -> Result<Option<Result<Row<T>, BadRow>>, FileSourceError> {
+        convert: impl Fn(&[Column], &[Cow<'_, str>]) -> Result<T, RowError>,
+    ) -> Result<Option<Result<Row<T>, BadRow>>, FileSourceError> {
         if self.header.is_none() {
-            self.header = header::read(&mut self.input, &self.settings, self.shape)?;
+            self.header = header::read(&mut self.input, &self.settings, &self.shape)?;
         }
         let Some(header) = &mut self.header else { return Ok(None) };
         if self.input.position().offset < header.end.offset {
@@ -123,7 +181,7 @@ impl RowReader {
                 continue;
             }
             let (line, length, end) = (framed.line, framed.length, self.input.position());
-            let fault = match parse(header, framed, self.settings.decimal_comma) {
+            let fault = match cells_of(header, framed).and_then(|cells| convert(&header.columns, &cells)) {
                 Ok(value) => return Ok(Some(Ok(Row { line, value, end }))),
                 Err(RowError::Header(mismatch)) => {
                     let names = header.columns.iter().map(|column| &column.name);
@@ -139,7 +197,7 @@ impl RowReader {
     }
 }
 
-fn parse<T: DeserializeOwned>(header: &Header, framed: Framed, decimal_comma: bool) -> Result<T, RowError> {
+fn cells_of(header: &Header, framed: Framed) -> Result<Vec<Cow<'_, str>>, RowError> {
     if let Some(fault) = framed.fault {
         return Err(RowError::Row(fault));
     }
@@ -153,9 +211,9 @@ fn parse<T: DeserializeOwned>(header: &Header, framed: Framed, decimal_comma: bo
     }
     let mut cells = Vec::with_capacity(found);
     for (field, bytes) in header.records.fields.iter().enumerate() {
-        cells.push(str::from_utf8(bytes).map_err(|_| RowError::Row(RowFault::NotUtf8 { field }))?);
+        cells.push(str::from_utf8(bytes).map_err(|_| RowError::Row(RowFault::NotUtf8 { field }))?.into());
     }
-    values::deserialize(&header.columns, &cells, decimal_comma)
+    Ok(cells)
 }
 
 /// The fields of a bad row, as many of them as are kept.

@@ -6,10 +6,10 @@ use serde::{
     forward_to_deserialize_any,
 };
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Shape {
     /// The field names, including aliases.
-    Struct(&'static [&'static str]),
+    Struct(Vec<String>),
     /// A map, or a struct with a flattened field.
     Map,
     Positional,
@@ -23,8 +23,12 @@ impl Shape {
         shape
     }
 
-    pub(super) fn fields(self) -> &'static [&'static str] {
+    pub(super) fn fields(&self) -> &[String] {
         if let Self::Struct(fields) = self { fields } else { &[] }
+    }
+
+    pub(super) fn has_field(&self, name: &str) -> bool {
+        self.fields().iter().any(|field| field == name)
     }
 }
 
@@ -43,7 +47,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        *self.0 = Shape::Struct(fields);
+        *self.0 = Shape::Struct(fields.iter().map(|&field| field.to_owned()).collect());
         self.deserialize_any(visitor)
     }
 

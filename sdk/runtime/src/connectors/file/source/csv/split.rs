@@ -1,8 +1,10 @@
 //! Splits one record into fields with `csv-core`, and reports the malformed quoting that `csv-core` tolerates.
 
+use std::borrow::Cow;
+
 use csv::ByteRecord;
 use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
-use memchr::{memchr, memchr_iter};
+use memchr::memchr_iter;
 
 #[derive(Debug)]
 pub(super) struct Splitter {
@@ -32,20 +34,22 @@ impl Splitter {
         }
     }
 
-    /// Splits a line without copying. `None` if it needs [`split`](Self::split), as for an escaped quote or a line break.
+    /// Appends the cells of a line, copying only those with an escaped quote. `None` if it needs [`split`](Self::split), as
+    /// for a line break.
     #[inline]
-    pub(super) fn split_line<'a>(&self, mut rest: &'a str, cells: &mut Vec<&'a str>) -> Option<()> {
-        cells.clear();
-        if self.trim || self.delimiter == b'"' {
+    pub(super) fn split_line<'a>(&self, mut rest: &'a str, cells: &mut Vec<Cow<'a, str>>) -> Option<()> {
+        if self.delimiter == b'"' || (self.trim && self.delimiter == b' ') {
             return None;
         }
         loop {
-            let (cell, after) = match rest.strip_prefix('"').filter(|_| self.quoting) {
-                Some(quoted) => {
-                    let end = memchr(b'"', quoted.as_bytes())?;
-                    (quoted.get(..end)?, quoted.get(end + 1..)?)
+            let unpadded = if self.trim { rest.trim_start_matches(' ') } else { rest };
+            let (cell, after) = match unpadded.strip_prefix('"').filter(|_| self.quoting) {
+                Some(quoted) => unquote(quoted)?,
+                None => {
+                    let (cell, after) =
+                        rest.split_at_checked(find_near(self.delimiter, rest.as_bytes()).unwrap_or(rest.len()))?;
+                    (Cow::Borrowed(if self.trim { cell.trim_ascii() } else { cell }), after)
                 }
-                None => rest.split_at_checked(find_near(self.delimiter, rest.as_bytes()).unwrap_or(rest.len()))?,
             };
             cells.push(cell);
             match after.as_bytes().first() {
@@ -97,6 +101,25 @@ impl Splitter {
     }
 }
 
+/// Takes the text after an opening quote, and returns the value and the text after its closing quote.
+#[inline]
+fn unquote(mut rest: &str) -> Option<(Cow<'_, str>, &str)> {
+    let mut unescaped = String::new();
+    loop {
+        let (piece, after) = rest.split_at_checked(find_near(b'"', rest.as_bytes())?)?;
+        match after.strip_prefix("\"\"") {
+            None if unescaped.is_empty() => return Some((Cow::Borrowed(piece), after.get(1..)?)),
+            None => return Some((Cow::Owned(unescaped + piece), after.get(1..)?)),
+            Some(more) => {
+                unescaped.reserve(piece.len() + 32);
+                unescaped.push_str(piece);
+                unescaped.push('"');
+                rest = more;
+            }
+        }
+    }
+}
+
 /// Like `memchr`, whose call costs more than searching a short field in place.
 #[inline]
 fn find_near(wanted: u8, bytes: &[u8]) -> Option<usize> {
@@ -128,7 +151,29 @@ mod tests {
     fn find_near_agrees_with_memchr() {
         for (filler, at) in (0..=u8::MAX).flat_map(|filler| (0..20).map(move |at| (filler, at))) {
             let bytes: Vec<_> = (0..19).map(|index| if index == at { b',' } else { filler }).collect();
-            assert_eq!(find_near(b',', &bytes), memchr(b',', &bytes), "{bytes:?}");
+            assert_eq!(find_near(b',', &bytes), memchr::memchr(b',', &bytes), "{bytes:?}");
         }
+    }
+
+    #[test]
+    fn a_line_that_is_split_in_place_has_the_cells_of_the_general_parser() {
+        let mut accepted = 0;
+        for (trim, quoting) in [(false, false), (false, true), (true, false), (true, true)] {
+            let mut splitter = Splitter::new(b',', trim, quoting);
+            for number in 0..5_usize.pow(6) {
+                let line: String =
+                    (0..6).map(|digit| [",", "\"", " ", "é", "\t"][number / 5_usize.pow(digit) % 5]).collect();
+                let (mut cells, mut record) = (Vec::new(), ByteRecord::new());
+                if splitter.split_line(&line, &mut cells).is_some() {
+                    let split = splitter.split(format!("{line}\n").as_bytes(), &mut record).unwrap();
+                    assert!(
+                        split.misquoted.is_none() && cells.iter().map(|cell| cell.as_bytes()).eq(&record),
+                        "{line:?}"
+                    );
+                    accepted += 1;
+                }
+            }
+        }
+        assert!(accepted > 40_000, "{accepted}");
     }
 }

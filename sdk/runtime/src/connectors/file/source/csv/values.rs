@@ -69,7 +69,7 @@ impl de::Error for RowError {
 #[inline]
 pub(super) fn deserialize<T: DeserializeOwned>(
     columns: &[Column],
-    cells: &[&str],
+    cells: &[Cow<'_, str>],
     decimal_comma: bool,
 ) -> Result<T, RowError> {
     let is_present = |field: &String| columns.iter().any(|column| column.field.as_ref() == Some(field));
@@ -98,6 +98,21 @@ pub(super) fn deserialize<T: DeserializeOwned>(
     })
 }
 
+/// Reads one cell, as a type that states what it expects.
+#[inline]
+pub(super) fn deserialize_cell<T: DeserializeOwned>(cell: &[Cow<'_, str>], decimal_comma: bool) -> Result<T, RowError> {
+    let has_inferred = &Cell::new(false);
+    T::deserialize(&mut Cells {
+        columns: &[],
+        cells: cell,
+        next_key: 0,
+        next: 0,
+        decimal_comma,
+        numbers: None,
+        has_inferred,
+    })
+}
+
 #[cold]
 fn mixed_types(error: RowError) -> RowError {
     match error {
@@ -120,7 +135,7 @@ fn is_changed_as_number(text: &str, number: f64) -> bool {
 
 struct Cells<'de> {
     columns: &'de [Column],
-    cells: &'de [&'de str],
+    cells: &'de [Cow<'de, str>],
     next_key: usize,
     next: usize,
     decimal_comma: bool,
@@ -165,7 +180,8 @@ impl<'de> Cells<'de> {
     #[inline]
     fn value<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, RowError> {
         let at = self.next;
-        seed.deserialize(&mut *self).map_err(|error| error.at(self.columns.get(at), self.cells.get(at).unwrap_or(&"")))
+        seed.deserialize(&mut *self)
+            .map_err(|error| error.at(self.columns.get(at), self.cells.get(at).map_or("", |cell| cell)))
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) struct Survey {
     pub(super) total_bytes: u64,
 }
 
-impl<T: 'static> Files<T> {
+impl<T: Send + 'static> Files<T> {
     pub(super) fn new(settings: Settings, format: Format<T>) -> Result<Self, FileSourceError> {
         Ok(Self { selection: Selection::new(&settings.path)?, settings, format })
     }

@@ -26,6 +26,7 @@ use self::reader::DirectoryReader;
 pub use self::{position::DirectoryPosition, rewrite::OnRewrite};
 use super::{
     FileRecord, FileSource, FileSourceError,
+    batches::{Batching, batching_methods},
     input::Tail,
     letter,
     record::{describe, file_record_methods},
@@ -57,6 +58,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub struct DirectorySource<T> {
     settings: Settings,
     format: Format<T>,
+    batching: Batching<T>,
     position: DirectoryPosition,
     /// `None` before the first seek, and after a call that failed or was cancelled.
     reader: Option<Box<DirectoryReader<T>>>,
@@ -87,7 +89,7 @@ impl<T> DirectorySource<T> {
     /// Takes a file source whose path is a directory or a glob, and applies its options to each file. With
     /// `follow(true)`, the job waits for more files.
     pub fn new(files: impl Into<FileSource<T>>) -> Self {
-        let FileSource { cursor, format, .. } = files.into();
+        let FileSource { cursor, format, batching, .. } = files.into();
         let settings = Settings {
             path: cursor.path,
             tail: cursor.tail,
@@ -99,7 +101,14 @@ impl<T> DirectorySource<T> {
             own: OwnFiles::default(),
             accepted_loss: None,
         };
-        Self { settings, format, position: DirectoryPosition::default(), reader: None, thread: FileThread::default() }
+        Self {
+            settings,
+            format,
+            batching,
+            position: DirectoryPosition::default(),
+            reader: None,
+            thread: FileThread::default(),
+        }
     }
 
     /// Sets how long a file must be unchanged before a last line without a line end is a record, and before truncated
@@ -177,6 +186,7 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
         let interrupted = || Cause::new(FileSourceError::Interrupted { path: self.settings.path.clone() });
         let mut reader = self.reader.take().ok_or_else(interrupted)?;
+        reader.is_batched = self.batching.is_batched();
         let (read, reader) =
             self.thread.run(move || Ok((reader.read(max_records)?, reader))).await.map_err(with_skip)?;
         self.position = self.reader.insert(reader).position.clone();
@@ -188,9 +198,11 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
     }
 
     fn capabilities(&self) -> SourceCapabilities {
-        SourceCapabilities::default().bounded(!self.settings.tail.follow).can_rewind(true)
+        let capabilities = SourceCapabilities::default().bounded(!self.settings.tail.follow).can_rewind(true);
+        capabilities.splits_records(self.batching.clone.is_some())
     }
 
+    batching_methods!();
     crate::deprecated_flags!(source);
 
     fn progress(&self) -> SourceProgress {

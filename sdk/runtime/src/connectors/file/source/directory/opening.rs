@@ -29,7 +29,7 @@ pub(super) fn unread(file: &Found, finished: &Finished) -> Current {
     Current { name, at, length: 0, identity: Some(identity(file.stamp)), traits: file.traits }
 }
 
-impl<T: 'static> Files<T> {
+impl<T: Send + 'static> Files<T> {
     /// Starts to read a listed file. `None` if it may have been rotated since.
     pub(super) fn begin(
         &self,

@@ -54,7 +54,11 @@ struct Draft<'a, T> {
 }
 
 impl Planner {
-    pub(super) fn plan<T: 'static>(&mut self, files: &Files<T>, finished: &Finished) -> Result<Plan, FileSourceError> {
+    pub(super) fn plan<T: Send + 'static>(
+        &mut self,
+        files: &Files<T>,
+        finished: &Finished,
+    ) -> Result<Plan, FileSourceError> {
         for name in std::mem::take(&mut self.overwritten) {
             if let Some((file, entry)) = files.stat(&name)?.zip(finished.get(&name))
                 && file.stamp != entry.stamp
@@ -121,7 +125,7 @@ impl Planner {
 
     /// Holds back the files that repeat a log or a file that is being compressed. They continue it once it is gone.
     /// Returns false if an original has been truncated or has moved since the listing.
-    fn hold_copies<'a, T: 'static>(
+    fn hold_copies<'a, T: Send + 'static>(
         &mut self,
         draft: &mut Draft<'a, T>,
         new: &[&'a Found],
@@ -171,7 +175,7 @@ impl Planner {
     }
 }
 
-impl<'a, T: 'static> Draft<'a, T> {
+impl<'a, T: Send + 'static> Draft<'a, T> {
     /// Passes the position of each departed file to its successor. Returns those that have none.
     fn follow<'d>(&mut self, departed: &'d [Departed<'a>]) -> Result<Vec<&'d Departed<'a>>, FileSourceError> {
         let (mut copied, mut unexplained, mut followed) = (Vec::new(), Vec::new(), Vec::new());

@@ -21,7 +21,7 @@ use crate::{
     connectors::file::source::{
         FileRecord, FileSourceError,
         cursor::fill,
-        typed::{Decoder, Format},
+        typed::{Decoder, Demand, Format},
     },
 };
 
@@ -49,9 +49,10 @@ pub(super) struct DirectoryReader<T> {
     total_bytes: u64,
     queued_bytes: u64,
     bytes_read: u64,
+    pub(super) is_batched: bool,
 }
 
-impl<T: 'static> DirectoryReader<T> {
+impl<T: Send + 'static> DirectoryReader<T> {
     pub(super) fn open(
         settings: Settings,
         format: Format<T>,
@@ -98,6 +99,7 @@ impl<T: 'static> DirectoryReader<T> {
             total_bytes,
             queued_bytes,
             bytes_read,
+            is_batched: false,
         })
     }
 
@@ -333,7 +335,10 @@ impl<T: 'static> DirectoryReader<T> {
             let has_returned_more = visit.reached != current.at;
             return self.check_gone(current, has_returned_more).map(|()| Vec::new());
         };
-        let (records, end) = fill(&mut decoder, current.at, max, |decoder, max, out| decoder.decode(max, out))?;
+        let is_batched = self.is_batched;
+        let (records, end) = fill(&mut decoder, current.at, max, |decoder, max, out| {
+            decoder.decode(Demand { records: max, is_batched }, out)
+        })?;
         self.bytes_read += end.offset.saturating_sub(current.at.offset);
         (*current, self.decoder) = (Current { at: end, ..visit.start.clone() }, Some(decoder));
         if end.offset >= visit.reached.offset {

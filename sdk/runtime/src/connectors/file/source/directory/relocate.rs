@@ -22,7 +22,7 @@ pub(super) fn is_bad_file(error: &Cause) -> bool {
     error.as_error().downcast_ref().is_some_and(FileSourceError::is_of_one_file)
 }
 
-pub(super) fn relocate<T: 'static>(
+pub(super) fn relocate<T: Send + 'static>(
     settings: &Settings,
     format: &Format<T>,
     request: &Relocate,
@@ -73,7 +73,7 @@ pub(super) fn relocate<T: 'static>(
     Ok(Some(Relocation::forward(reader.position, effect)))
 }
 
-fn first_failure<T: 'static>(
+fn first_failure<T: Send + 'static>(
     mut reader: DirectoryReader<T>,
 ) -> Result<Option<(Current, FileSourceError)>, FileSourceError> {
     // A visit may find a file overwritten, which the listing after it reports.
@@ -87,7 +87,7 @@ fn first_failure<T: 'static>(
 }
 
 /// Takes the files with these modification times as read, also those that fail. Returns their number, and that of the others.
-fn pass_all<T: 'static>(
+fn pass_all<T: Send + 'static>(
     reader: &mut DirectoryReader<T>,
     is_passed: impl Fn(u64) -> bool,
 ) -> Result<(usize, usize), FileSourceError> {

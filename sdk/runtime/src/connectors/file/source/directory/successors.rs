@@ -36,7 +36,7 @@ pub(super) struct Arrivals<'a, T> {
     pub(super) taken: HashSet<&'a str>,
 }
 
-impl<'a, T: 'static> Arrivals<'a, T> {
+impl<'a, T: Send + 'static> Arrivals<'a, T> {
     pub(super) fn new(files: &'a Files<T>, finished: &'a Finished, mut found: Vec<&'a Found>) -> Self {
         let (by_inode, by_identity, by_origin, by_archive, by_modified, archives, by_first_record, taken) =
             Default::default();

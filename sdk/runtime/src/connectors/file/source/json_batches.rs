@@ -1,0 +1,51 @@
+//! JSON Lines as batches.
+
+use std::{io, sync::Arc};
+
+use super::{
+    BatchError, BatchFormat, FileRecord, FileSourceError,
+    batches::convert_block,
+    blocks::Block,
+    cursor::Reader,
+    error::failed,
+    input::Input,
+    line_source::TextLines,
+    typed::{Decode, Demand},
+};
+
+pub(super) struct JsonBatches<F> {
+    pub(super) lines: TextLines,
+    pub(super) format: Arc<F>,
+}
+
+impl<F: BatchFormat> Reader for JsonBatches<F> {
+    fn input(&mut self) -> &mut Input {
+        self.lines.input()
+    }
+}
+
+impl<F: BatchFormat> Decode<F::Batch> for JsonBatches<F> {
+    fn decode(&mut self, demand: Demand, out: &mut Vec<FileRecord<F::Batch>>) -> Result<(), FileSourceError> {
+        let format = &*self.format;
+        let convert = |block: &Block<'_>| {
+            let lines: Vec<_> = block.lines().take_while(|line| !line.trim_ascii().is_empty()).collect();
+            let convert = |rows| format.convert_json(lines.get(rows).unwrap_or_default());
+            convert_block(format, block, lines.len(), demand.is_batched, convert)
+        };
+        if self.lines.read_blocks(demand, convert, out)? {
+            return Ok(());
+        }
+        let mut unusable = None;
+        let record = self.lines.next_record(|line| {
+            format.convert_json(&[line]).map_err(|error| match error {
+                BatchError::Row { reason, .. } => reason,
+                other => unusable.insert(other.to_string()).clone(),
+            })
+        })?;
+        if let Some(why) = unusable {
+            return Err(failed(self.lines.input().path())(io::Error::new(io::ErrorKind::InvalidInput, why)));
+        }
+        out.extend(record.map(|record| record.sized(|batch| format.memory_bytes(batch))));
+        Ok(())
+    }
+}

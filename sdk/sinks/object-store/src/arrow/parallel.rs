@@ -1,0 +1,146 @@
+//! A Parquet writer that encodes the columns of a batch in parallel, while its caller prepares the next batch.
+
+use arrow_array::RecordBatch;
+use arrow_schema::SchemaRef;
+use parquet::{
+    arrow::{
+        ArrowWriter,
+        arrow_writer::{ArrowColumnWriter, ArrowRowGroupWriterFactory, compute_leaves},
+    },
+    errors::Result,
+    file::{properties::WriterProperties, writer::SerializedFileWriter},
+};
+use ratified_runtime::author::cpu::{self, Task};
+
+use super::{data_bytes, footer::for_old_readers};
+
+/// A smaller batch is not worth waking another thread.
+const MIN_PARALLEL_BYTES: usize = 32 * 1024;
+
+pub(crate) enum FileWriter {
+    Parallel(Box<Parallel>),
+    /// Only this writer implements some properties.
+    Serial(Box<ArrowWriter<Vec<u8>>>),
+}
+
+pub(crate) struct Parallel {
+    file: SerializedFileWriter<Vec<u8>>,
+    factory: ArrowRowGroupWriterFactory,
+    schema: SchemaRef,
+    /// Empty between row groups, and while `encoding` has them.
+    columns: Vec<ArrowColumnWriter>,
+    encoding: Option<Task<Result<Vec<ArrowColumnWriter>>>>,
+    /// Of the open row group.
+    rows: usize,
+    /// The row group's encoded size, plus the plain size of the batch in `encoding`.
+    bytes: usize,
+    max_rows: usize,
+}
+
+impl FileWriter {
+    pub(crate) fn new(schema: SchemaRef, properties: &WriterProperties) -> Result<Self> {
+        let writer = ArrowWriter::try_new(Vec::new(), schema.clone(), Some(properties.clone()))?;
+        if properties.content_defined_chunking().is_some() || properties.max_row_group_bytes().is_some() {
+            return Ok(Self::Serial(Box::new(writer)));
+        }
+        let ((file, factory), max_rows) = (writer.into_serialized_writer()?, properties.max_row_group_row_count());
+        let (columns, encoding, rows, bytes) = Default::default();
+        let max_rows = max_rows.unwrap_or(usize::MAX);
+        Ok(Self::Parallel(Box::new(Parallel { file, factory, schema, columns, encoding, rows, bytes, max_rows })))
+    }
+
+    /// Adds a batch, and closes the row group if it then has `group_bytes`. An error may be that of the previous batch.
+    pub(crate) fn write(&mut self, batch: &RecordBatch, group_bytes: usize) -> Result<()> {
+        match self {
+            Self::Parallel(writer) => writer.write(batch, group_bytes),
+            Self::Serial(writer) => {
+                writer.write(batch)?;
+                if writer.in_progress_size() >= group_bytes { writer.flush() } else { Ok(()) }
+            }
+        }
+    }
+
+    pub(crate) fn open_group_bytes(&self) -> usize {
+        match self {
+            Self::Parallel(writer) => writer.bytes,
+            Self::Serial(writer) => writer.in_progress_size(),
+        }
+    }
+
+    pub(crate) fn output(&mut self) -> &mut Vec<u8> {
+        match self {
+            Self::Parallel(writer) => writer.file.inner_mut(),
+            Self::Serial(writer) => writer.inner_mut(),
+        }
+    }
+
+    pub(crate) fn finish(&mut self) -> Result<()> {
+        let metadata = match self {
+            Self::Parallel(writer) => writer.close_group().and_then(|()| writer.file.finish())?,
+            Self::Serial(writer) => writer.finish()?,
+        };
+        for_old_readers(self.output(), &metadata)
+    }
+}
+
+impl Parallel {
+    fn write(&mut self, batch: &RecordBatch, group_bytes: usize) -> Result<()> {
+        let mut start = 0;
+        while start < batch.num_rows() {
+            let rows = (batch.num_rows() - start).min(self.max_rows - self.rows);
+            self.encode(&batch.slice(start, rows))?;
+            start += rows;
+            if self.bytes >= group_bytes {
+                self.wait()?;
+            }
+            if self.bytes >= group_bytes || self.rows == self.max_rows {
+                self.close_group()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn encode(&mut self, batch: &RecordBatch) -> Result<()> {
+        let mut leaves = Vec::with_capacity(batch.num_columns());
+        for (field, array) in self.schema.fields().iter().zip(batch.columns()) {
+            leaves.extend(compute_leaves(field, array)?);
+        }
+        self.wait()?;
+        if self.rows == 0 {
+            self.columns = self.factory.create_column_writers(self.file.flushed_row_groups().len())?;
+        }
+        let bytes = data_bytes(batch);
+        (self.rows, self.bytes) = (self.rows + batch.num_rows(), self.bytes + bytes);
+        if bytes < MIN_PARALLEL_BYTES {
+            self.columns.iter_mut().zip(&leaves).try_for_each(|(column, leaf)| column.write(leaf))?;
+            return self.wait();
+        }
+        let mut columns = std::mem::take(&mut self.columns);
+        self.encoding = Some(Task::start(move || {
+            let written = cpu::map(columns.iter_mut().zip(leaves).collect(), |(column, leaf)| column.write(&leaf));
+            written.into_iter().collect::<Result<()>>().map(|()| columns)
+        }));
+        Ok(())
+    }
+
+    fn wait(&mut self) -> Result<()> {
+        if let Some(task) = self.encoding.take() {
+            self.columns = task.join()?;
+        }
+        self.bytes = self.columns.iter().map(ArrowColumnWriter::get_estimated_total_bytes).sum();
+        Ok(())
+    }
+
+    fn close_group(&mut self) -> Result<()> {
+        self.wait()?;
+        if std::mem::take(&mut self.rows) == 0 {
+            return Ok(());
+        }
+        self.file.inner_mut().reserve(std::mem::take(&mut self.bytes));
+        let mut group = self.file.next_row_group()?;
+        for chunk in cpu::map(std::mem::take(&mut self.columns), ArrowColumnWriter::close) {
+            chunk?.append_to_row_group(&mut group)?;
+        }
+        group.close().map(drop)
+    }
+}

@@ -1,0 +1,171 @@
+//! Builds Arrow columns from CSV cells.
+
+use std::{borrow::Cow, sync::Arc};
+
+use arrow_array::{
+    ArrayRef, ArrowPrimitiveType, BooleanArray, PrimitiveArray, RecordBatch,
+    builder::{PrimitiveBuilder, StringBuilder},
+    new_null_array,
+    types::{
+        Decimal128Type, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type, UInt8Type, UInt16Type,
+        UInt32Type, UInt64Type,
+    },
+};
+use arrow_schema::{DataType, FieldRef, Schema};
+use ratified_runtime::{
+    UnknownFields,
+    job::{BatchError, CsvRows},
+    value::PlainDecimal,
+};
+use serde::de::DeserializeOwned;
+
+use super::{ArrowFormat, convert_records};
+use crate::arrow::temporal::Temporal;
+
+pub(super) fn convert(format: &ArrowFormat, rows: &CsvRows<'_>) -> Result<RecordBatch, BatchError> {
+    let fields = format.schema.fields();
+    let (mut bound, mut arrays) = (Vec::with_capacity(fields.len()), vec![None; fields.len()]);
+    for (index, name) in rows.columns() {
+        // The schema usually has the file's order.
+        let in_place = fields.get(index).filter(|field| field.name() == name).map(|field| (index, field));
+        match in_place.or_else(|| fields.find(name)) {
+            Some((slot, field)) => {
+                bound.push((slot, Column { rows, index, field, keeps_empty_text: format.keeps_empty_text }))
+            }
+            None if format.unknown_fields == UnknownFields::Ignore => {}
+            None => {
+                return Err(BatchError::Unusable(format!(
+                    "column {name:?} is not in the schema; add it, or set ignore_column"
+                )));
+            }
+        }
+    }
+    let is_missing =
+        |(slot, field): &(usize, &FieldRef)| !field.is_nullable() && bound.iter().all(|(other, _)| other != slot);
+    if let Some((_, field)) = fields.iter().enumerate().filter(|_| bound.len() < fields.len()).find(is_missing) {
+        return Err(BatchError::MissingColumn(field.name().clone()));
+    }
+    // In the file's order, so that a row with two bad cells gets the reason that a struct gives.
+    for (slot, column) in bound {
+        if let Some(array) = arrays.get_mut(slot) {
+            *array = Some(column.build()?);
+        }
+    }
+    let or_null = |(array, field): (Option<ArrayRef>, &FieldRef)| {
+        array.unwrap_or_else(|| new_null_array(field.data_type(), rows.count()))
+    };
+    RecordBatch::try_new(format.schema.clone(), arrays.into_iter().zip(fields).map(or_null).collect())
+        .map_err(|error| BatchError::Unusable(format!("cannot build a batch of this schema: {error}")))
+}
+
+struct Column<'a> {
+    rows: &'a CsvRows<'a>,
+    index: usize,
+    field: &'a FieldRef,
+    keeps_empty_text: bool,
+}
+
+impl Column<'_> {
+    fn build(&self) -> Result<ArrayRef, BatchError> {
+        let plain = match *self.field.data_type() {
+            DataType::Utf8 => return Ok(self.strings()),
+            DataType::Boolean => return self.booleans(),
+            DataType::Int8 => return self.numbers::<Int8Type>(),
+            DataType::Int16 => return self.numbers::<Int16Type>(),
+            DataType::Int32 => return self.numbers::<Int32Type>(),
+            DataType::Int64 => return self.numbers::<Int64Type>(),
+            DataType::UInt8 => return self.numbers::<UInt8Type>(),
+            DataType::UInt16 => return self.numbers::<UInt16Type>(),
+            DataType::UInt32 => return self.numbers::<UInt32Type>(),
+            DataType::UInt64 => return self.numbers::<UInt64Type>(),
+            DataType::Float32 => return self.numbers::<Float32Type>(),
+            DataType::Float64 => return self.numbers::<Float64Type>(),
+            DataType::Decimal128(precision, scale) => self.decimals(precision, scale),
+            ref other => Temporal::of(other).and_then(|temporal| self.times(temporal)),
+        };
+        plain.map_or_else(|| self.general(), Ok)
+    }
+
+    /// `None` for a null.
+    #[inline]
+    fn text(&self, row: usize) -> Option<&str> {
+        Some(self.rows.text(row, self.index)).filter(|text| !text.is_empty() || !self.field.is_nullable())
+    }
+
+    fn strings(&self) -> ArrayRef {
+        let rows = 0..self.rows.count();
+        let bytes = rows.clone().map(|row| self.rows.text(row, self.index).len()).sum();
+        let mut builder = StringBuilder::with_capacity(rows.len(), bytes);
+        rows.for_each(|row| builder.append_option(self.text(row).or(self.keeps_empty_text.then_some(""))));
+        Arc::new(builder.finish())
+    }
+
+    fn booleans(&self) -> Result<ArrayRef, BatchError> {
+        let value = |row| match self.text(row) {
+            Some("true") => Ok(Some(true)),
+            Some("false") => Ok(Some(false)),
+            text => text.map(|_| self.rows.parse(row, self.index)).transpose(),
+        };
+        Ok(Arc::new(BooleanArray::from((0..self.rows.count()).map(value).collect::<Result<Vec<_>, _>>()?)))
+    }
+
+    #[inline]
+    fn primitives<T: ArrowPrimitiveType, E>(
+        &self,
+        parse: impl Fn(usize, &str) -> Result<T::Native, E>,
+    ) -> Result<PrimitiveArray<T>, E> {
+        let mut builder = PrimitiveBuilder::<T>::with_capacity(self.rows.count());
+        for row in 0..self.rows.count() {
+            builder.append_option(self.text(row).map(|text| parse(row, text)).transpose()?);
+        }
+        Ok(builder.finish())
+    }
+
+    fn numbers<T: ArrowPrimitiveType<Native: DeserializeOwned>>(&self) -> Result<ArrayRef, BatchError> {
+        Ok(Arc::new(self.primitives::<T, _>(|row, _| self.rows.parse(row, self.index))?))
+    }
+
+    /// `None` if a cell needs the general rules.
+    fn decimals(&self, precision: u8, scale: i8) -> Option<ArrayRef> {
+        let (limit, places) = (10_u128.checked_pow(precision.into())?, u32::try_from(scale).ok()?);
+        let parse = |text: &str| {
+            let number = PlainDecimal::parse(text.as_bytes()).filter(|_| !self.rows.has_decimal_comma())?;
+            let units = i128::from(number.units) * i128::from(10_i64.checked_pow(places.checked_sub(number.scale)?)?);
+            (units.unsigned_abs() < limit).then_some(units)
+        };
+        let array = self.primitives::<Decimal128Type, _>(|_, text| parse(text).ok_or(())).ok()?;
+        Some(Arc::new(array.with_precision_and_scale(precision, scale).ok()?))
+    }
+
+    /// `None` if a cell is invalid.
+    fn times(&self, temporal: Temporal) -> Option<ArrayRef> {
+        let kind = self.field.data_type();
+        let counts = self.primitives::<Int64Type, _>(|_, text| temporal.parse(text)).ok()?;
+        match kind.primitive_width()? {
+            4 => arrow_cast::cast(&counts.unary::<_, Int32Type>(|count| count as i32), kind).ok(),
+            _ => Some(arrow_array::make_array(
+                arrow_array::Array::into_data(counts).into_builder().data_type(kind.clone()).build().ok()?,
+            )),
+        }
+    }
+
+    /// Converts the cells as a sink converts strings.
+    fn general(&self) -> Result<ArrayRef, BatchError> {
+        let is_decimal = matches!(self.field.data_type(), DataType::Decimal128(..));
+        let is_text =
+            matches!(self.field.data_type(), DataType::LargeUtf8 | DataType::Utf8View | DataType::Dictionary(..));
+        let cell = |row| match self.text(row) {
+            Some(text) if is_decimal && self.rows.has_decimal_comma() && text.contains('.') => {
+                Err(self.rows.invalid(row, self.index, "with decimal_comma, a number cannot contain a point"))
+            }
+            Some(text) if is_decimal && self.rows.has_decimal_comma() => {
+                Ok((Some(text.trim().replace(',', ".").into()),))
+            }
+            Some(text) if is_decimal => Ok((Some(text.trim().into()),)),
+            text => Ok((text.or((is_text && self.keeps_empty_text).then_some("")).map(Cow::Borrowed),)),
+        };
+        let cells: Vec<_> = (0..self.rows.count()).map(cell).collect::<Result<_, _>>()?;
+        let schema = Arc::new(Schema::new([self.field.clone()]));
+        Ok(convert_records(&schema, &cells, UnknownFields::Stop)?.column(0).clone())
+    }
+}

@@ -1,0 +1,142 @@
+//! CSV, JSON Lines and Parquet files as sources of Arrow batches.
+//!
+//! Arrow's CSV and JSON readers report no byte positions, fail a whole batch for one value, and round some numbers. Text
+//! files are therefore framed and parsed by the row sources, so both give the same values, positions and dead letters.
+
+mod csv;
+mod parquet;
+mod parquet_files;
+
+use arrow_array::RecordBatch;
+use arrow_schema::SchemaRef;
+use ratified_runtime::{
+    Cause, ErrorScope, SinkError, UnknownFields,
+    job::{BatchError, BatchFormat, CsvRows, CsvSource, FileSource, JsonLinesSource, parse_json_line},
+};
+use serde::Serialize;
+use serde_json::Value;
+
+pub use self::parquet::{ParquetPosition, ParquetRecord, ParquetSource};
+use crate::arrow::to_table_batch;
+
+/// Reads a [`CsvSource`] or a [`JsonLinesSource`] as Arrow batches.
+///
+/// ```
+/// use ratified_object_store::{IntoBatches, arrow::schema_of};
+/// use ratified::job::CsvSource;
+///
+/// #[derive(serde::Deserialize)]
+/// struct Order { id: i64, customer: Option<String> }
+///
+/// let source = CsvSource::new("orders.csv").delimiter(b';').batches(schema_of::<Order>()?);
+/// # Ok::<(), ratified::Cause>(())
+/// ```
+pub trait IntoBatches {
+    /// Reads the columns of a schema, by name. A row with a value that its column cannot hold is one unreadable record.
+    fn batches(self, schema: impl Into<ArrowFormat>) -> FileSource<RecordBatch>;
+}
+
+impl IntoBatches for CsvSource<RecordBatch> {
+    fn batches(self, schema: impl Into<ArrowFormat>) -> FileSource<RecordBatch> {
+        self.batches_of(schema.into())
+    }
+}
+
+impl IntoBatches for JsonLinesSource<RecordBatch> {
+    fn batches(self, schema: impl Into<ArrowFormat>) -> FileSource<RecordBatch> {
+        self.batches_of(schema.into())
+    }
+}
+
+/// A schema, and the rules by which a text file is read into it.
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct ArrowFormat {
+    schema: SchemaRef,
+    unknown_fields: UnknownFields,
+    has_exact_names: bool,
+    keeps_empty_text: bool,
+}
+
+impl From<SchemaRef> for ArrowFormat {
+    fn from(schema: SchemaRef) -> Self {
+        Self::new(schema)
+    }
+}
+
+impl ArrowFormat {
+    /// Reads each column as a struct would read its field, and a nullable one as an `Option`.
+    pub const fn new(schema: SchemaRef) -> Self {
+        Self { schema, unknown_fields: UnknownFields::Ignore, has_exact_names: false, keeps_empty_text: false }
+    }
+
+    /// Does not skip data that the schema lacks. An extra CSV column stops the source, and an extra JSON field makes its line
+    /// unreadable.
+    pub const fn deny_unknown_fields(mut self) -> Self {
+        self.unknown_fields = UnknownFields::Reject;
+        self
+    }
+
+    /// Matches CSV columns by their exact names, as [`CsvSource::infer_header`] requires. By default, case, spaces, `_` and
+    /// `-` are ignored.
+    pub const fn exact_names(mut self) -> Self {
+        self.has_exact_names = true;
+        self
+    }
+
+    /// Reads an empty CSV cell of a nullable text column as an empty string. By default it is null.
+    pub const fn keep_empty_text(mut self) -> Self {
+        self.keeps_empty_text = true;
+        self
+    }
+}
+
+impl BatchFormat for ArrowFormat {
+    type Batch = RecordBatch;
+
+    fn fields(&self) -> Vec<String> {
+        let fields = self.schema.fields().iter().filter(|_| !self.has_exact_names);
+        fields.map(|field| field.name().clone()).collect()
+    }
+
+    fn convert_csv(&self, rows: &CsvRows<'_>) -> Result<RecordBatch, BatchError> {
+        csv::convert(self, rows)
+    }
+
+    fn convert_json(&self, lines: &[&str]) -> Result<RecordBatch, BatchError> {
+        let parse =
+            |(index, line): (usize, &&str)| parse_json_line(line).map_err(|reason| BatchError::Row { index, reason });
+        let values: Vec<Value> = lines.iter().enumerate().map(parse).collect::<Result<_, _>>()?;
+        if let Some(index) = values.iter().position(|value| !value.is_object()) {
+            return Err(BatchError::Row { index, reason: "expected a JSON object".to_owned() });
+        }
+        convert_records(&self.schema, &values, self.unknown_fields)
+    }
+
+    fn memory_bytes(&self, batch: &RecordBatch) -> usize {
+        batch.get_array_memory_size() + ARRAY_OVERHEAD_BYTES * batch.num_columns()
+    }
+}
+
+/// The allocations of an array that Arrow does not count.
+const ARRAY_OVERHEAD_BYTES: usize = 192;
+
+/// Converts by the rules of the sinks, and finds the first record that breaks them.
+fn convert_records<T: Serialize>(
+    schema: &SchemaRef,
+    records: &[T],
+    policy: UnknownFields,
+) -> Result<RecordBatch, BatchError> {
+    let convert = |records| to_table_batch(schema, records, policy);
+    convert(records).map_err(|of_all| {
+        let failed = records.chunks(1).enumerate().find_map(|(index, record)| Some((index, convert(record).err()?)));
+        match failed {
+            Some((index, cause)) if is_of_record(&cause) => BatchError::Row { index, reason: cause.to_string() },
+            _ => BatchError::Unusable(of_all.to_string()),
+        }
+    })
+}
+
+fn is_of_record(cause: &Cause) -> bool {
+    SinkError::Rejected(cause.clone()).scope() == ErrorScope::Record
+}

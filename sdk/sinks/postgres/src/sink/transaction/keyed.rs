@@ -1,0 +1,83 @@
+//! Runs the statements of keyed targets.
+
+use bytes::Bytes;
+
+use super::Transaction;
+use crate::{
+    database::Failure,
+    sink::{blame::Fault, config::PostgresStep, keyed::locks, targets::Target},
+};
+
+/// The response to a smaller statement is awaited at once.
+const MIN_PIPELINED_BYTES: usize = 16 * 1024;
+
+impl Transaction {
+    /// Runs the statements for these rows of keyed targets.
+    pub(super) async fn apply(
+        &mut self,
+        runs: Vec<(&Target, Bytes)>,
+        classify: impl FnOnce(Failure, &Target) -> Fault,
+    ) -> Result<(), Fault> {
+        self.finish_applying().await?;
+        let (mut statements, mut owners) = (Vec::new(), Vec::new());
+        for (target, rows) in runs {
+            self.settings.step(PostgresStep::Copy);
+            statements.extend(target.keyed.iter().flat_map(|keyed| keyed.statements(rows.clone())));
+            owners.resize(statements.len(), target);
+        }
+        self.keyed_statements += statements.len();
+        let Err((index, failure)) = self.line.execute(&statements).await else { return Ok(()) };
+        Err(self.blame(failure, owners.get(index).copied(), classify).await)
+    }
+
+    /// Like [`apply`](Self::apply), but may leave one large statement in flight.
+    pub(super) async fn start_applying(&mut self, runs: Vec<(&Target, Bytes)>) -> Result<(), Fault> {
+        let classify = |failure, target: &Target| Fault::of(failure, [target]);
+        let (target, keyed, rows) = match runs.as_slice() {
+            [] => return Ok(()),
+            [(target @ Target { keyed: Some(keyed), .. }, rows)] if rows.len() >= MIN_PIPELINED_BYTES => {
+                (*target, keyed, rows)
+            }
+            _ => return self.apply(runs, classify).await,
+        };
+        let statements = keyed.statements(rows.clone());
+        // Each statement in flight costs a round trip here.
+        if statements.len() > 2 {
+            return self.apply(runs, classify).await;
+        }
+        self.settings.step(PostgresStep::Copy);
+        self.keyed_statements += statements.len();
+        for (statement, rows) in statements {
+            let (statement, arrays) = keyed.bind(statement, &rows);
+            if !self.line.is_prepared(statement) {
+                // Preparing would fail in an aborted transaction, and hide the cause.
+                self.finish_applying().await?;
+            }
+            let sent = self.line.start_statement(statement, arrays).await;
+            self.finish_applying().await?;
+            match sent {
+                Ok(sent) => self.sent = Some((target.index, sent)),
+                Err(failure) => return Err(self.blame(failure, Some(target), classify).await),
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn finish_applying(&mut self) -> Result<(), Fault> {
+        let Some((table, sent)) = self.sent.take() else { return Ok(()) };
+        let Err(failure) = self.line.finish_statement(sent).await else { return Ok(()) };
+        Err(self.blame(failure, self.targets.tables.get(table), |failure, target| Fault::of(failure, [target])).await)
+    }
+
+    async fn blame(
+        &self,
+        failure: Failure,
+        target: Option<&Target>,
+        classify: impl FnOnce(Failure, &Target) -> Fault,
+    ) -> Fault {
+        self.settings.contention.note(&failure);
+        let Some(target) = target else { return failure.into() };
+        let blocked = locks::name_blockers(&self.settings, &target.table, &failure).await;
+        blocked.map_or_else(|| classify(failure, target), Fault::from)
+    }
+}

@@ -1,0 +1,71 @@
+//! CSV to JSON Lines against DuckDB, and to Parquet against Polars.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Result, ensure};
+use ratified_compare::{Sample, measure, output, python, release_bin};
+
+use crate::inputs::Input;
+
+/// Without `all_varchar`, DuckDB would change values such as `007`.
+const DUCKDB: &str = r#"
+import duckdb, os, sys
+duckdb.execute("COPY (FROM read_csv(?, all_varchar = true)) TO 'out/all.jsonl' (FORMAT json)", [sys.argv[1]])
+os.fsync(os.open("out/all.jsonl", os.O_RDONLY))
+"#;
+const POLARS: &str = r#"
+import os, polars, sys
+polars.scan_csv(sys.argv[1]).sink_parquet("out/all.parquet")
+os.fsync(os.open("out/all.parquet", os.O_RDONLY))
+"#;
+const TOTALS: &str = r#"
+import duckdb, sys
+column, extension = sys.argv[1:]
+duckdb.execute("SET enable_progress_bar = false")
+print(*duckdb.sql(f"SELECT count(*), sum({column}::bigint) FROM 'out/*.{extension}'").fetchall()[0], sep="|")
+"#;
+
+pub(crate) struct Files {
+    ingest: PathBuf,
+    job: PathBuf,
+    python: PathBuf,
+}
+
+impl Files {
+    pub(crate) fn new(job: &Path) -> Result<Self> {
+        Ok(Self {
+            ingest: release_bin("ingest", "ingest", &[])?,
+            job: job.to_owned(),
+            python: python(&["duckdb", "polars"])?,
+        })
+    }
+
+    pub(crate) fn ingest(&self, input: &Input) -> Result<Sample> {
+        self.run(Command::new(&self.ingest).arg(&input.path).arg("out"), input, "jsonl")
+    }
+
+    pub(crate) fn duckdb(&self, input: &Input) -> Result<Sample> {
+        self.run(Command::new(&self.python).args(["-c", DUCKDB]).arg(&input.path), input, "jsonl")
+    }
+
+    pub(crate) fn parquet(&self, records: &str, input: &Input) -> Result<Sample> {
+        self.run(Command::new(&self.job).args([records, &input.shape.name()]).arg(&input.path), input, "parquet")
+    }
+
+    pub(crate) fn polars(&self, input: &Input) -> Result<Sample> {
+        self.run(Command::new(&self.python).args(["-c", POLARS]).arg(&input.path), input, "parquet")
+    }
+
+    fn run(&self, command: &mut Command, input: &Input, extension: &str) -> Result<Sample> {
+        let dir = tempfile::tempdir()?;
+        fs::create_dir(dir.path().join("out"))?;
+        let (sample, mut check) = (measure(command.current_dir(&dir))?, Command::new(&self.python));
+        let found = output(check.args(["-c", TOTALS, input.shape.first_column(), extension]).current_dir(&dir))?;
+        ensure!(found == input.totals, "the count and the sum of the keys are {found} instead of {}", input.totals);
+        Ok(sample)
+    }
+}
