@@ -7,7 +7,8 @@ export TEST_SERVERS="${TEST_SERVERS:-$TARGET/test-servers}"
 export AXE_CORE="${AXE_CORE:-$TARGET/axe-core/axe.min.js}"
 KAFKA_JARS="$(realpath -m "${KAFKA_JARS:-$TARGET/kafka}")"
 ICEBERG_JARS="$(realpath -m "${ICEBERG_JARS:-$TARGET/iceberg-jars}")"
-export KAFKA_JARS ICEBERG_JARS
+PULSAR_JARS="$(realpath -m "${PULSAR_JARS:-$TARGET/pulsar}")"
+export KAFKA_JARS ICEBERG_JARS PULSAR_JARS
 FLINK="$TARGET/flink-java"
 export PG18_BIN="${PG18_BIN:-$TOOLS/postgres18/bin}"
 export PATH="$PATH:$TOOLS/bin:$TOOLS/node_modules/.bin"
@@ -32,8 +33,8 @@ need_packages() {
   command -v npm >/dev/null 2>&1 || missing+=(npm)
   command -v etcd >/dev/null 2>&1 || missing+=(etcd-server)
   command -v etcdctl >/dev/null 2>&1 || missing+=(etcd-client)
-  { is_without kafka && is_without flink && is_without iceberg; } || command -v javac >/dev/null 2>&1 || missing+=(default-jdk-headless)
-  { is_without kafka && is_without flink && is_without iceberg; } || command -v mvn >/dev/null 2>&1 || missing+=(maven)
+  { is_without kafka && is_without flink && is_without iceberg && is_without pulsar; } || command -v javac >/dev/null 2>&1 || missing+=(default-jdk-headless)
+  { is_without kafka && is_without flink && is_without iceberg && is_without pulsar; } || command -v mvn >/dev/null 2>&1 || missing+=(maven)
   compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || [ -n "${PGBIN:-}" ] || missing+=(postgresql)
   [ "${#missing[@]}" -eq 0 ] && return 0
   local as_root=()
@@ -154,6 +155,12 @@ need_kafka() {
 need_iceberg() {
   tests/servers/iceberg/fetch "$ICEBERG_JARS" && return 0
   echo "cannot install the Iceberg REST catalog; check Maven, or skip its tests with TEST_WITHOUT=iceberg" >&2
+  exit 1
+}
+
+need_pulsar() {
+  tests/servers/pulsar/fetch "$PULSAR_JARS" && return 0
+  echo "cannot install Pulsar; check Maven, or skip its tests with TEST_WITHOUT=pulsar" >&2
   exit 1
 }
 

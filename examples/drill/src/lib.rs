@@ -12,6 +12,7 @@ mod near;
 mod pass;
 pub mod places;
 mod progress;
+pub mod purchases;
 mod survived;
 
 use std::{

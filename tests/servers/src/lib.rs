@@ -23,9 +23,11 @@ pub mod nats;
 pub mod postgres;
 pub mod process;
 pub mod program;
+mod pulsar;
 pub mod registry;
 mod s3;
 pub mod seaweedfs;
+mod shared;
 pub mod table_tool;
 pub mod tally;
 
@@ -39,6 +41,7 @@ pub use self::{
     moto::Moto,
     nats::Nats,
     postgres::Postgres,
+    pulsar::Pulsar,
     s3::{old_python, python},
     seaweedfs::SeaweedFs,
 };

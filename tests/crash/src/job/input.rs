@@ -38,9 +38,10 @@ impl Row {
 
     /// The row that stores a dead letter. The sample that checks a sink's schema gives input 0.
     pub fn of_letter(letter: &DeadLetter) -> Self {
+        let number = |text: &str| text.trim().split(|c: char| !c.is_ascii_digit()).next()?.parse().ok();
         match letter.reason.split_once(UNREADABLE) {
-            Some((_, n)) => Self::unreadable(n.trim().parse().unwrap_or(0)),
-            None => Self::rejected(letter.content.parse().unwrap_or(0)),
+            Some((_, n)) => Self::unreadable(number(n).unwrap_or(0)),
+            None => Self::rejected(number(&letter.content).unwrap_or(0)),
         }
     }
 }

@@ -68,6 +68,17 @@ pub enum Connector {
         /// How the sink writes.
         mode: KafkaMode,
     },
+    /// The Pulsar sink, with a write-ahead spool.
+    Pulsar {
+        /// The service URL.
+        url: String,
+        /// The URL of the admin API.
+        admin_url: String,
+        /// The namespace of the topics.
+        namespace: String,
+    },
+    /// Parquet in a local directory, fed by Arrow batches of `in.csv`. Its dead letters go to files.
+    Batches,
     /// A topic in a local log.
     LocalTopic,
     /// A topic in NATS at a URL.

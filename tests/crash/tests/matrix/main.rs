@@ -10,10 +10,12 @@ mod commands;
 mod direct;
 mod scenarios;
 
+mod columnar;
 mod files;
 mod kafka;
 mod lake;
 mod objects;
 mod postgres;
+mod pulsar;
 mod sqlite;
 mod topics;

@@ -15,11 +15,11 @@ use std::{
 
 use rustix::process::Signal;
 
-use self::shared::Home;
 pub use self::{
     judge::Record,
     topics::{Operation, Resource},
 };
+use crate::shared::Home;
 use crate::{
     cutter::Cutter,
     process::{lasting_port, signal, terminate, wait_for},

@@ -1,42 +1,12 @@
-//! One broker for all tests of a run, although nextest gives each test its own process.
-//!
-//! Each user holds a shared lock on one file. A watchdog process stops the broker once that file has stayed unlocked.
+//! One broker for all tests of a run.
 
-use std::{
-    env,
-    fs::{self, File},
-    net::TcpStream,
-    os::unix::process::CommandExt as _,
-    path::{Path, PathBuf},
-    process::{Command, Stdio},
-};
+use std::{path::PathBuf, process::Command};
 
 use super::{FRUGAL, Kafka, LOGIN, Node, jars};
-use crate::program::target;
-
-/// Arguments: the lock file, the file that announces the broker, its process id and its directory.
-const WATCHDOG: &str = r#"
-until flock "$1" true; sleep 10; flock -n "$1" rm -f "$2" || [ ! -e "$2" ]; do :; done
-grep -qF "$4" "/proc/$3/cmdline" && kill -9 "$3"
-sleep 1
-rm -rf "$4"
-"#;
-
-/// Where a cluster keeps its files.
-#[derive(Debug)]
-pub(super) enum Home {
-    Own(tempfile::TempDir),
-    Shared { path: PathBuf, _lock: File },
-}
-
-impl Home {
-    pub(super) fn path(&self) -> &Path {
-        match self {
-            Self::Own(dir) => dir.path(),
-            Self::Shared { path, .. } => path,
-        }
-    }
-}
+use crate::{
+    program::target,
+    shared::{self, Detached},
+};
 
 impl Kafka {
     /// The broker that the tests of this run share. It cannot be killed or paused, and topic names must be unique.
@@ -47,35 +17,14 @@ impl Kafka {
     /// # Panics
     /// As [`start`](Self::start).
     pub fn shared() -> Self {
-        let run = env::var("NEXTEST_RUN_ID").unwrap_or_else(|_| std::process::id().to_string());
-        let dir = target().join("shared-kafka");
-        fs::create_dir_all(&dir).unwrap();
-        let (users, announcement) = (dir.join("users.lock"), dir.join(run));
-        let (using, starting) = (File::create(&users).unwrap(), File::create(dir.join("start.lock")).unwrap());
-        using.lock_shared().unwrap();
-        starting.lock().unwrap();
-        let (path, node) = find(&announcement).unwrap_or_else(|| {
-            start(&users, &announcement);
-            find(&announcement).expect("the shared broker runs")
-        });
-        starting.unlock().unwrap();
-        let dir = Home::Shared { path, _lock: using };
+        let (dir, ports) = shared::join("kafka", start);
+        let [client, controller, behind_proxy, proxy, login] = ports.try_into().unwrap();
+        let node = Node { client, controller, behind_proxy, proxy, login, child: None };
         Self { dir, cluster_id: String::new(), settings: Vec::new(), jvm: &FRUGAL, nodes: vec![node] }
     }
 }
 
-/// The announced broker, unless it was killed along with the test that started it.
-fn find(announcement: &Path) -> Option<(PathBuf, Node)> {
-    let text = fs::read_to_string(announcement).ok()?;
-    let (ports, path) = text.split_once('\n')?;
-    let ports: Vec<u16> = ports.split(' ').filter_map(|port| port.parse().ok()).collect();
-    let [client, controller, behind_proxy, proxy, login] = ports[..] else { return None };
-    TcpStream::connect(super::local(client)).ok()?;
-    Some((path.into(), Node { client, controller, behind_proxy, proxy, login, child: None }))
-}
-
-#[allow(clippy::zombie_processes, reason = "the broker and its watchdog outlive this process")]
-fn start(users: &Path, announcement: &Path) {
+fn start() -> Detached {
     let mut javac = Command::new("javac");
     javac.args(FRUGAL.map(|option| format!("-J{option}"))).args(["-proc:none", "-cp"]).arg(jars().join("*"));
     javac.arg("-d").arg(plugins()).arg(concat!(env!("CARGO_MANIFEST_DIR"), "/kafka/HostedPolicy.java"));
@@ -95,16 +44,10 @@ fn start(users: &Path, announcement: &Path) {
         "broker.session.timeout.ms=60000",
     ];
     let mut kafka = Kafka::start_with(1, &settings);
-    let (Node { client, controller, behind_proxy, proxy, login, .. }, path) = (&kafka.nodes[0], kafka.dir.path());
-    fs::write(announcement, format!("{client} {controller} {behind_proxy} {proxy} {login}\n{}", path.display()))
-        .unwrap();
-    let mut watchdog = Command::new("sh");
-    watchdog.args(["-c", WATCHDOG, "sh"]).args([users, announcement]).arg(kafka.nodes[0].id().to_string()).arg(path);
-    watchdog.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0).spawn().unwrap();
+    let Node { client, controller, behind_proxy, proxy, login, .. } = kafka.nodes[0];
+    let id = kafka.nodes[0].id();
     kafka.nodes.clear();
-    if let Home::Own(dir) = &mut kafka.dir {
-        dir.disable_cleanup(true);
-    }
+    Detached { id, dir: kafka.dir.keep(), ports: vec![client, controller, behind_proxy, proxy, login] }
 }
 
 /// The compiled policy, on the class path of every broker.

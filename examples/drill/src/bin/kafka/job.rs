@@ -8,6 +8,7 @@ use ratified::{job::Job, pending::FileStore};
 use ratified_drill::{
     Control, DrilledSink, NearCoordinator, cli,
     places::{HALF_STAGED, HALF_VISIBLE},
+    purchases,
 };
 use ratified_kafka::{Brokers, KafkaSink, KafkaSource};
 use ratified_postgres::{Database, PostgresSink, PostgresStep, Table};
@@ -44,16 +45,7 @@ impl JobArgs {
         // Brokers that were killed are soon found again.
         let brokers = Brokers::new(&self.brokers)?.set("reconnect.backoff.max.ms", "200")?;
         let (database, schema) = (Database::new(&self.postgres)?, self.schema);
-        // No key keeps a sale from being there twice: nothing but the transactions does.
-        let seq = "seq bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY";
-        database
-            .run(&format!(
-                "DO $$ BEGIN IF to_regclass('{schema}.sale') IS NULL THEN CREATE SCHEMA IF NOT EXISTS {schema}; \
-                 CREATE TABLE {schema}.sale ({seq}, basket bigint, product bigint, cents bigint CHECK (cents >= 0)); \
-                 CREATE TABLE {schema}.refused (position text, content text, reason text); END IF; END $$"
-            ))
-            .await
-            .map_err(|error| format!("PostgreSQL: {error}"))?;
+        database.run(&purchases::tables(&schema)).await.map_err(|error| format!("PostgreSQL: {error}"))?;
         let tables = [Table::new("sale", ["basket", "product", "cents"])?.in_schema(&schema)?];
         let refused = PostgresSink::table(&database, &format!("{schema}.refused")).name(&format!("{schema}_letters"));
         let coordinator = NearCoordinator::start(coordinator.as_deref(), &data_dir.join("coordinator")).await?;

@@ -13,8 +13,9 @@ use std::{
 
 use clap::Args;
 use ratified_drill::{
-    Draw, DrillError, KillPoint, NO_POSTGRES, Plan, Subject, Victim, cli, need, of_subject,
+    DrillError, KillPoint, NO_POSTGRES, Plan, Subject, Victim, cli, need, of_subject,
     places::{POINTS, Place, PlacesReport},
+    purchases::{Pair, found_rows, in_order, purchases},
 };
 use ratified_servers::{Kafka, Postgres};
 use tokio::runtime::Handle;
@@ -41,8 +42,6 @@ const VICTIMS_OF_THREE: [Victim; 8] = [
     Victim::Server(1),
     Victim::Server(1),
 ];
-/// One message of so many becomes a dead letter.
-const REFUSED: u64 = 10;
 
 /// Crash test: runs `kafka-relay` while killing the job, coordinator, PostgreSQL and Kafka, then verifies both outputs.
 /// Starts its own servers.
@@ -128,49 +127,6 @@ impl fmt::Display for Found {
         }
         write!(f, "{}", self.places)
     }
-}
-
-/// Two texts: a key and a value, or a basket and a sale.
-type Pair = (String, String);
-
-/// What a message must become: a message of the second topic, unless it is no purchase, and a row.
-struct Expected {
-    sale: Option<Pair>,
-    row: Pair,
-}
-
-/// How a dead letter is compared: its content takes the place of a basket, so that dead letters are sorted.
-fn refused(content: &str) -> Pair {
-    (content.to_owned(), "refused".to_owned())
-}
-
-/// Messages with their keys, and what they must become. No two purchases are alike.
-fn purchases(count: u64, seed: u64) -> (Vec<Pair>, Vec<Expected>) {
-    let mut draw = Draw::new(seed);
-    let mut buy = |product: u64| {
-        let (basket, cents) = (draw.below(count / 4 + 1).to_string(), draw.below(10_000));
-        if draw.below(REFUSED) == 0 {
-            // A negative amount parses, and only PostgreSQL rejects it.
-            let message = match product % 3 {
-                0 => format!(r#"{{"basket":{basket},"product":{product},"cents":-1}}"#),
-                _ => format!("no purchase of {product}"),
-            };
-            let row = refused(&message);
-            return ((basket, message), Expected { sale: None, row });
-        }
-        let purchase = format!(r#"{{"basket":{basket},"product":{product},"cents":{cents}}}"#);
-        let sale = format!(r#"{{"cents":{cents},"product":{product}}}"#);
-        let row = (basket.clone(), format!("{product} {cents}"));
-        ((basket.clone(), purchase), Expected { sale: Some((basket, sale)), row })
-    };
-    (0..count).map(&mut buy).unzip()
-}
-
-/// Sales of one basket keep their order; that of baskets means nothing, since they come from several partitions.
-fn in_order(sales: impl Iterator<Item = Pair>) -> Vec<String> {
-    let mut sales: Vec<_> = sales.collect();
-    sales.sort_by(|(basket, _), (other, _)| basket.cmp(other));
-    sales.into_iter().map(|(basket, sale)| format!("{basket} {sale}")).collect()
 }
 
 /// The job while it is drilled, its servers, and what was found so far.
@@ -275,12 +231,7 @@ impl Subject for Drilled {
         };
         self.topic.compare(sales, &in_order(visible.into_iter()));
         let schema = name_of(dir).replace('-', "_");
-        let found =
-            self.postgres.sql(&format!("SELECT basket, product || ' ' || cents FROM {schema}.sale ORDER BY seq"));
-        let row = |row: &str| row.split_once('|').map(|(basket, sale)| (basket.to_owned(), sale.to_owned()));
-        let found = found.lines().filter_map(row);
-        let refusals = self.postgres.sql(&format!("SELECT content FROM {schema}.refused"));
-        self.tables.compare(rows, &in_order(found.chain(refusals.lines().map(refused))));
+        self.tables.compare(rows, &found_rows(&schema, |query| self.postgres.sql(query)));
         Ok(())
     }
 }

@@ -5,7 +5,8 @@ use std::{sync::Arc, time::Duration};
 use ratified::{
     BoxError, Cause,
     direct::{Direct, Spool},
-    job::Job,
+    job::{CsvSource, Job},
+    pulsar::{Pulsar, PulsarSink},
     topic::{
         LocalLog, Topic, TopicSink,
         nats::{Durability, NatsLog},
@@ -21,7 +22,7 @@ use ratified_lake::{
     format::TableFormat,
 };
 use ratified_object_store::{
-    JsonLines, ObjectStoreSink,
+    IntoBatches as _, JsonLines, ObjectStoreSink, Parquet,
     store::{BackoffConfig, RetryConfig, aws::AmazonS3Builder},
 };
 use ratified_postgres::{
@@ -54,6 +55,10 @@ pub(crate) async fn run(job: Workload) -> Result<(), BoxError> {
             job.run(async |job, part| Ok(lake(job, part, table(part)).staging_prefix(staging(part)))).await
         }
         Connector::Kafka { brokers, mode } => job.run(async |job, part| kafka(job, part, brokers, *mode)).await,
+        Connector::Pulsar { url, admin_url, namespace } => {
+            job.run(async |job, part| pulsar(job, part, &Pulsar::new(url, admin_url)?, namespace)).await
+        }
+        Connector::Batches => batches(&job).await,
         Connector::LocalTopic => job.run(async |job, part| topic(job, part, None).await).await,
         Connector::Nats(url) => job.run(async |job, part| topic(job, part, Some(url)).await).await,
     }
@@ -174,6 +179,34 @@ fn kafka(job: &Workload, part: &'static str, brokers: &str, mode: KafkaMode) -> 
         .options(|options| options.name(part).on_step(move |step| pass(&step)))
         .options(|options| staging.into_iter().fold(options, |options, staging| options.staging(staging)));
     Ok(sink.build()?)
+}
+
+/// Even and odd rows go to different partitions.
+fn pulsar(job: &Workload, part: &str, pulsar: &Pulsar, namespace: &str) -> Result<Direct<PulsarSink<Row>>, BoxError> {
+    let sink = PulsarSink::json(pulsar, &format!("{namespace}/{}", job.spec.location(part)))?;
+    let sink = sink.key(|row: &Row| (row.n % 2).to_string()).batch_messages(2);
+    Ok(sink.write_ahead(Spool::directory(job.spec.dir.join("staged"))))
+}
+
+/// The source reads an empty value as null, which the sink's column does not allow.
+async fn batches(job: &Workload) -> Result<(), BoxError> {
+    let schema = |is_nullable| {
+        Arc::new(Schema::new(vec![
+            Field::new("n", DataType::UInt64, false),
+            Field::new("value", DataType::Float64, is_nullable),
+        ]))
+    };
+    let (source, pass) = (CsvSource::new(job.spec.dir.join("in.csv")).batches(schema(true)), job.steps(OUT));
+    let sink = ObjectStoreSink::local(&job.spec.dir, "rows".parse()?, Parquet::batches(schema(false))).prefix(OUT);
+    let sink = sink.on_step(move |step| {
+        pass(&step);
+        Ok(())
+    });
+    job.finish_named(
+        Job::named(&job.spec.name).source(source).sink(job.drilled(OUT, sink.build()?)),
+        job.files(LETTERS)?,
+    )
+    .await
 }
 
 async fn topic(job: &Workload, part: &'static str, nats: Option<&str>) -> Result<TopicSink, BoxError> {

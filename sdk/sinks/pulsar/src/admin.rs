@@ -1,0 +1,152 @@
+//! The admin API, for the settings and statistics that the binary protocol lacks.
+
+use ratified_runtime::author;
+use reqwest::{Method, StatusCode, header::LOCATION};
+use serde_json::Value;
+use tokio::sync::OnceCell;
+
+use crate::{
+    Pulsar,
+    error::{Error, Result},
+    topic::Topic,
+};
+
+const MAX_REDIRECTS: usize = 8;
+
+#[derive(Debug)]
+pub(crate) struct Admin {
+    pulsar: Pulsar,
+    http: OnceCell<reqwest::Client>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Response {
+    /// Null for an empty body.
+    Found(Value),
+    Missing,
+    Forbidden,
+}
+
+/// The settings that let a broker drop messages which a subscription has not acknowledged.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Expiry {
+    pub(crate) ttl_seconds: Option<u64>,
+    pub(crate) evicts_backlog: bool,
+}
+
+impl Expiry {
+    fn of(ttl: &Value, quotas: &Value) -> Self {
+        let is_limited = |quota: &Value| {
+            ["limitSize", "limitTime"].iter().any(|limit| quota.get(limit).and_then(Value::as_i64) > Some(0))
+        };
+        let evicts = |quota: &Value| {
+            quota.get("policy").is_some_and(|policy| policy == "consumer_backlog_eviction") && is_limited(quota)
+        };
+        let evicts_backlog = quotas.as_object().is_some_and(|quotas| quotas.values().any(evicts));
+        Self { ttl_seconds: ttl.as_u64().filter(|seconds| *seconds > 0), evicts_backlog }
+    }
+}
+
+impl Admin {
+    pub(crate) fn new(pulsar: Pulsar) -> Self {
+        Self { pulsar, http: OnceCell::new() }
+    }
+
+    /// Follows redirects to the broker that owns a topic.
+    pub(crate) async fn call(&self, method: Method, path: &str) -> Result<Response> {
+        let (base, permanent) =
+            (self.pulsar.admin.as_str().trim_end_matches('/'), |why: &dyn ToString| Error::Permanent(why.to_string()));
+        let http = self
+            .http
+            .get_or_try_init(async || author::http_client(&self.pulsar.tls))
+            .await
+            .map_err(|cause| permanent(&cause))?;
+        let unavailable = |error: reqwest::Error| {
+            let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
+            Error::Unavailable(format!(
+                "cannot reach the Pulsar admin API at {base}: {}",
+                causes.last().unwrap_or(&error)
+            ))
+        };
+        let mut url = format!("{base}/admin/v2/{path}");
+        for _ in 0..MAX_REDIRECTS {
+            let request = http
+                .request(method.clone(), &url)
+                .timeout(self.pulsar.timeout)
+                .header("content-type", "application/json");
+            let request = self.pulsar.token()?.into_iter().fold(request, reqwest::RequestBuilder::bearer_auth);
+            let response = request.send().await.map_err(unavailable)?;
+            let status = response.status();
+            if let Some(target) = response.headers().get(LOCATION).filter(|_| status.is_redirection()) {
+                let target =
+                    target.to_str().ok().filter(|target| target.starts_with("https://") || !base.starts_with("https"));
+                target
+                    .ok_or_else(|| {
+                        permanent(&"the Pulsar admin API redirects to a URL without TLS; enable TLS on every broker")
+                    })?
+                    .clone_into(&mut url);
+                continue;
+            }
+            let body = response.bytes().await.map_err(unavailable)?;
+            let failed = || {
+                format!(
+                    "{method} {base}/admin/v2/{path} returned {status}: {:.300}",
+                    String::from_utf8_lossy(&body).escape_debug().to_string()
+                )
+            };
+            return match status {
+                _ if status.is_success() && body.is_empty() => Ok(Response::Found(Value::Null)),
+                _ if status.is_success() => serde_json::from_slice(&body)
+                    .map(Response::Found)
+                    .map_err(|_| Error::Permanent(failed() + "; check the admin URL")),
+                StatusCode::NOT_FOUND => Ok(Response::Missing),
+                StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Ok(Response::Forbidden),
+                _ => Err(Error::Unavailable(failed())),
+            };
+        }
+        Err(Error::Unavailable(format!("the Pulsar admin API redirected {path} {MAX_REDIRECTS} times")))
+    }
+
+    /// Reads something about a topic that is known to exist.
+    pub(crate) async fn get(&self, topic: &Topic, path: &str) -> Result<Value> {
+        match self.call(Method::GET, &format!("{}/{path}", topic.path())).await? {
+            Response::Found(value) => Ok(value),
+            Response::Missing => Err(self.missing(topic)),
+            Response::Forbidden => {
+                Err(Error::Permanent(format!("the admin API denies access to {topic}; grant the consume permission")))
+            }
+        }
+    }
+
+    fn missing(&self, topic: &Topic) -> Error {
+        Error::Permanent(format!(
+            "the admin API at {} does not know {topic}; use the admin URL of the same cluster",
+            self.pulsar.admin
+        ))
+    }
+
+    /// The settings in effect, wherever they are set. `None` without the permission to read them.
+    pub(crate) async fn expiry(&self, topic: &Topic) -> Result<Option<Expiry>> {
+        let policy = async |name| self.call(Method::GET, &format!("{}/{name}?applied=true", topic.path())).await;
+        match (policy("messageTTL").await?, policy("backlogQuotaMap").await?) {
+            (Response::Found(ttl), Response::Found(quotas)) => Ok(Some(Expiry::of(&ttl, &quotas))),
+            (Response::Missing, _) | (_, Response::Missing) => Err(self.missing(topic)),
+            _ => Ok(None),
+        }
+    }
+
+    /// The minutes after which an unused subscription is deleted. The broker's default needs a superuser to read.
+    pub(crate) async fn subscription_expiry(&self, namespace: &str) -> Result<Option<u64>> {
+        let minutes =
+            match self.call(Method::GET, &format!("namespaces/{namespace}/subscriptionExpirationTime")).await? {
+                Response::Found(Value::Number(minutes)) => minutes.as_u64(),
+                _ => match self.call(Method::GET, "brokers/configuration/runtime").await? {
+                    Response::Found(all) => {
+                        all.get("subscriptionExpirationTimeMinutes").and_then(|minutes| minutes.as_str()?.parse().ok())
+                    }
+                    _ => None,
+                },
+            };
+        Ok(minutes.filter(|minutes| *minutes > 0))
+    }
+}

@@ -1,0 +1,181 @@
+//! A compare-and-set on a topic. `docs/internals/pulsar.md` has the protocol.
+
+use std::{sync::Arc, time::Duration};
+
+use ratified_runtime::direct::Marker;
+use reqwest::Method;
+use tokio::time::{Instant, timeout};
+
+use super::history::{History, Kind};
+use crate::{
+    admin::{Expiry, Response},
+    error::{Error, Result},
+    message::EntryId,
+    topic::Topic,
+    wire::{Client, Consumer, Coordinators, Producer, Receipt, TxnId},
+};
+
+const SUBSCRIPTION: &str = "ratified-markers";
+/// A marker is open only during its commit. A reader that waits this long takes the writer for dead or frozen.
+const STALL: Duration = Duration::from_secs(3);
+
+/// The name of a client's marker topic. It must never change.
+pub(super) fn topic_of(output: &Topic, namespace: &str, key: &str) -> Topic {
+    let readable =
+        |text: &str| text.chars().take(60).map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect::<String>();
+    let checksum = crc32c::crc32c(format!("{output}\n{key}").as_bytes());
+    Topic {
+        namespace: namespace.to_owned(),
+        name: format!("ratified-markers-{}-{}-{checksum:08x}", readable(&output.name), readable(key)),
+    }
+}
+
+/// Creates the topic without partitions, whatever the broker would create by itself.
+pub(super) async fn create(client: &Client, topic: &Topic) -> Result<()> {
+    let created = client.admin.call(Method::PUT, &topic.path()).await;
+    if matches!(created, Ok(Response::Found(_))) || client.partition_count(topic).await?.is_some() {
+        return Ok(());
+    }
+    created?;
+    // Without that permission, a producer creates it if the broker allows.
+    Producer::open(client, topic).await.map(drop).map_err(|error| match error.is_temporary() {
+        true => error,
+        false => {
+            Error::Permanent(format!("{error}; create the marker topic with `pulsar-admin topics create {topic}`"))
+        }
+    })
+}
+
+/// Rejects the settings under which the broker would delete the marker.
+pub(super) async fn check_settings(client: &Client, topic: &Topic) -> Result<()> {
+    let why = match client.admin.expiry(topic).await? {
+        None => "cannot read its settings, which needs the role of a tenant admin. Check that it has no message TTL, \
+                 backlog eviction or subscription expiry, and set trust_settings(true)"
+            .to_owned(),
+        Some(Expiry { ttl_seconds: Some(seconds), .. }) => {
+            format!(
+                "its messageTTL is {seconds} seconds; run `pulsar-admin topicPolicies set-message-ttl --ttl 0 {topic}`, or set marker_namespace"
+            )
+        }
+        Some(Expiry { evicts_backlog: true, .. }) => {
+            "its backlog quota has the policy consumer_backlog_eviction; change the policy, or set marker_namespace"
+                .to_owned()
+        }
+        Some(_) => match client.admin.subscription_expiry(&topic.namespace).await? {
+            Some(minutes) => format!(
+                "its subscriptionExpirationTime is {minutes} minutes; set it to 0 in the namespace, or set marker_namespace"
+            ),
+            None => return Ok(()),
+        },
+    };
+    Err(Error::Permanent(format!("the marker topic {topic} may lose the proof of commits: {why}")))
+}
+
+/// An open marker topic. It is dropped after any error or cancelled call.
+pub(super) struct MarkerLog {
+    coordinators: Arc<Coordinators>,
+    producer: Producer,
+    reader: Consumer,
+    holder: Consumer,
+    history: History,
+    timeout: Duration,
+}
+
+impl MarkerLog {
+    pub(super) async fn open(client: &Client, coordinators: Arc<Coordinators>, topic: &Topic) -> Result<Self> {
+        let holder = Consumer::holder(client, topic, SUBSCRIPTION).await?;
+        let start = holder.bounds().await?.acknowledged;
+        let (reader, producer) =
+            tokio::try_join!(Consumer::reader(client, topic, start), Producer::open(client, topic))?;
+        Ok(Self {
+            coordinators,
+            producer,
+            reader,
+            holder,
+            history: History::after(start),
+            timeout: client.pulsar.timeout,
+        })
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.producer.is_open() && self.reader.is_open() && self.holder.is_open()
+    }
+
+    pub(super) fn announce(&mut self, txn: TxnId) -> Receipt {
+        self.producer.send(None, Kind::Intent(txn).metadata(), &[])
+    }
+
+    fn barrier(&mut self) -> Receipt {
+        self.producer.send(None, Kind::Barrier.metadata(), &[])
+    }
+
+    /// The last committed value. The transactions in `own` are never aborted.
+    pub(super) async fn read(&mut self, own: &[TxnId]) -> Result<Option<String>> {
+        let barrier = self.barrier().wait().await?;
+        self.read_to(barrier, own, EntryId::EARLIEST).await?;
+        Ok(self.history.value.clone())
+    }
+
+    /// Ends every transaction that has been announced.
+    pub(super) async fn evict(&mut self) -> Result<()> {
+        let barrier = self.barrier().wait().await?;
+        self.read_to(barrier, &[], barrier).await
+    }
+
+    /// Adds the marker to a transaction. Returns whether that may commit: all earlier ones have ended, and the last marker
+    /// among them is the expected one. Any later one aborts this one before it commits.
+    pub(super) async fn compare_and_set(&mut self, txn: TxnId, intent: EntryId, marker: Marker<'_>) -> Result<bool> {
+        self.read_to(intent, &[txn], intent).await?;
+        let barrier = self.barrier();
+        let stored = self.producer.send(Some(txn), Kind::Marker(txn).metadata(), marker.value.as_bytes());
+        let (barrier, _) = tokio::try_join!(barrier.wait(), stored.wait())?;
+        self.read_to(barrier, &[txn], intent).await?;
+        Ok(self.history.value.as_deref() == marker.previous)
+    }
+
+    /// A committed marker holds the whole state, so nothing before its intent is needed.
+    pub(super) fn trim_before(&self, intent: EntryId) {
+        self.holder.acknowledge(intent.previous());
+    }
+
+    /// Reads up to an entry, and aborts the transactions that were announced before `aborted_before`.
+    async fn read_to(&mut self, target: EntryId, own: &[TxnId], aborted_before: EntryId) -> Result<()> {
+        let mut deadline = Instant::now() + self.timeout + STALL;
+        while self.history.read_to < target {
+            // An intent is usually followed by its marker, which makes an abort unnecessary.
+            let may_block = self.history.unresolved.first().is_some_and(|(intent, _)| *intent < aborted_before);
+            match timeout(if may_block { STALL / 30 } else { STALL }, self.reader.next()).await {
+                Ok(entry) => {
+                    self.history.apply(&entry?)?;
+                    deadline = Instant::now() + self.timeout + STALL;
+                }
+                Err(_) if Instant::now() >= deadline => {
+                    return Err(Error::Unavailable(
+                        "an open transaction blocks it, or the broker is overloaded".to_owned(),
+                    ));
+                }
+                Err(_) => self.abort_before(if may_block { aborted_before } else { EntryId::LATEST }, own).await?,
+            }
+        }
+        self.abort_before(aborted_before, own).await
+    }
+
+    async fn abort_before(&mut self, end: EntryId, own: &[TxnId]) -> Result<()> {
+        let is_due = |(intent, txn): &(EntryId, TxnId)| *intent < end && !own.contains(txn);
+        while let Some(index) = self.history.unresolved.iter().position(is_due) {
+            self.coordinators.abort(self.history.unresolved.remove(index).1).await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_marker_topic_is_fixed_and_never_that_of_a_partition() {
+        let name = topic_of(&Topic::parse("sales-partition-0").unwrap(), "t/n", "orders.0").to_string();
+        assert_eq!(name, "persistent://t/n/ratified-markers-sales_partition_0-orders_0-321597ea");
+    }
+}

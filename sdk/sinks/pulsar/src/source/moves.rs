@@ -1,0 +1,117 @@
+//! Start positions, and the positions of the commands `seek` and `accept`. Nothing here changes the broker.
+
+use std::time::SystemTime;
+
+use futures_util::future::try_join_all;
+use ratified_runtime::job::{Relocate, Relocation};
+use serde_json::Value;
+
+use super::{
+    partition::{Place, parse_id},
+    position::{Cursor, PulsarPosition},
+};
+use crate::{
+    error::{Error, Result},
+    message::{EntryId, unix_millis},
+    wire::Consumer,
+};
+
+/// Where a new job starts. Partitions that are added later are read from their beginning.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PulsarStart {
+    /// At the oldest message.
+    #[default]
+    Earliest,
+    /// After the newest message.
+    Latest,
+    /// At the first message that was published at or after this time.
+    Time(SystemTime),
+}
+
+impl PulsarStart {
+    pub(super) async fn cursors(self, places: &[Place]) -> Result<Vec<Cursor>> {
+        try_join_all(places.iter().map(async |place| self.after(place).await.map(Cursor::new))).await
+    }
+
+    async fn after(self, Place { client, topic, .. }: &Place) -> Result<EntryId> {
+        match self {
+            Self::Earliest => Ok(EntryId::EARLIEST),
+            Self::Latest => Ok(Consumer::reader(client, topic, EntryId::LATEST).await?.bounds().await?.acknowledged),
+            Self::Time(time) => {
+                let first = client.admin.get(topic, &format!("messageid/{}", unix_millis(time))).await?;
+                let part = |name| first.get(name).and_then(Value::as_i64).ok_or_else(|| Error::protocol(&first));
+                Ok(EntryId(part("ledgerId")?, part("entryId")?.max(0)).previous())
+            }
+        }
+    }
+}
+
+/// `empty` is the position of this topic without partitions.
+pub(super) async fn relocate(
+    places: &[Place],
+    empty: PulsarPosition,
+    request: &Relocate,
+    committed: Option<&PulsarPosition>,
+) -> Result<Option<Relocation<PulsarPosition>>> {
+    let old = committed.filter(|old| old.topic == empty.topic).map(|old| old.partitions.as_slice()).unwrap_or_default();
+    let (partitions, effect) = match request {
+        Relocate::Start => (PulsarStart::Earliest.cursors(places).await?, "continues at the oldest message".to_owned()),
+        Relocate::End => (PulsarStart::Latest.cursors(places).await?, "skips all unread messages".to_owned()),
+        Relocate::Time(time) => {
+            (PulsarStart::Time(*time).cursors(places).await?, "continues at the first message of that time".to_owned())
+        }
+        Relocate::At(text) => (at(text, old, places.len())?, format!("continues at {text}")),
+        Relocate::PastLoss => return past_loss(places, empty, old).await,
+        _ => return Ok(None),
+    };
+    let repeats = partitions.iter().zip(old).any(|(new, old)| new != old && new.entry < old.entry);
+    let position = PulsarPosition { partitions, ..empty };
+    Ok(Some(if repeats {
+        Relocation::back(position, effect + ", and repeats messages")
+    } else {
+        Relocation::forward(position, effect)
+    }))
+}
+
+/// Parses `0=12:3,2=14:0`: for some partitions, the next entry to read.
+fn at(text: &str, old: &[Cursor], count: usize) -> Result<Vec<Cursor>> {
+    let mut cursors = old.to_vec();
+    cursors.resize(count, Cursor::new(EntryId::EARLIEST));
+    for part in text.split(',') {
+        let (index, id) = part.trim().split_once('=').unwrap_or(("0", part));
+        let found = index
+            .parse()
+            .ok()
+            .and_then(|index: usize| cursors.get_mut(index))
+            .zip(parse_id(id).filter(|id| id.is_entry()));
+        let invalid =
+            || Error::Permanent(format!("{part:?} is not PARTITION=LEDGER:ENTRY with a partition below {count}"));
+        let (cursor, next) = found.ok_or_else(invalid)?;
+        *cursor = Cursor::new(next.previous());
+    }
+    Ok(cursors)
+}
+
+async fn past_loss(
+    places: &[Place],
+    empty: PulsarPosition,
+    old: &[Cursor],
+) -> Result<Option<Relocation<PulsarPosition>>> {
+    let (mut partitions, mut lost) = (Vec::new(), Vec::new());
+    for (index, (place, cursor)) in places.iter().zip(old).enumerate() {
+        partitions.push(match place.verify(*cursor).await {
+            Err(Error::Lost(_)) => {
+                lost.push(index);
+                // Another cluster may have lower ids.
+                let is_other = PulsarStart::Latest.after(place).await? < cursor.entry;
+                Cursor::new(if is_other { EntryId::EARLIEST } else { cursor.entry })
+            }
+            verified => verified.map(|_| *cursor)?,
+        });
+    }
+    lost.extend(places.len()..old.len());
+    let effect =
+        format!("gives up the missing messages of partitions {lost:?}, and continues with the oldest unread ones");
+    Ok((!lost.is_empty()).then(|| Relocation::forward(PulsarPosition { partitions, ..empty }, effect)))
+}

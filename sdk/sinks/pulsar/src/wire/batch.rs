@@ -1,0 +1,141 @@
+//! The payload of an entry: compression, and the messages of a batch.
+
+use std::io::{self, Read as _};
+
+use bytes::Bytes;
+use magnetar_proto::pb::{CompressionType, MessageMetadata, SingleMessageMetadata};
+
+use super::frame::{put_sized, take_sized};
+use crate::PulsarMessage;
+
+const MAX_UNCOMPRESSED_BYTES: u32 = 256 << 20;
+
+/// How a sink compresses each batch.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Compression {
+    /// No compression.
+    #[default]
+    None,
+    /// LZ4.
+    Lz4,
+    /// zlib.
+    Zlib,
+    /// Zstandard.
+    Zstd,
+    /// Snappy.
+    Snappy,
+}
+
+impl Compression {
+    /// `None` if the payload is to be sent as it is.
+    pub(crate) fn apply(self, payload: &[u8]) -> Option<(CompressionType, Vec<u8>)> {
+        let (kind, compressed) = match self {
+            Self::None => return None,
+            Self::Lz4 => (CompressionType::Lz4, lz4_flex::block::compress(payload)),
+            Self::Zlib => {
+                let mut out = Vec::new();
+                flate2::read::ZlibEncoder::new(payload, flate2::Compression::default()).read_to_end(&mut out).ok()?;
+                (CompressionType::Zlib, out)
+            }
+            Self::Zstd => (CompressionType::Zstd, zstd::bulk::compress(payload, zstd::DEFAULT_COMPRESSION_LEVEL).ok()?),
+            Self::Snappy => (CompressionType::Snappy, snap::raw::Encoder::new().compress_vec(payload).ok()?),
+        };
+        (compressed.len() < payload.len()).then_some((kind, compressed))
+    }
+}
+
+fn decompress(metadata: &MessageMetadata, payload: Bytes) -> io::Result<Bytes> {
+    let kind = CompressionType::try_from(metadata.compression.unwrap_or(0)).map_err(io::Error::other)?;
+    if kind == CompressionType::None {
+        return Ok(payload);
+    }
+    if metadata.uncompressed_size() > MAX_UNCOMPRESSED_BYTES {
+        return Err(io::Error::other("it exceeds 256 MiB"));
+    }
+    let mut out = vec![0; metadata.uncompressed_size() as usize];
+    let length = match kind {
+        CompressionType::Lz4 => lz4_flex::block::decompress_into(&payload, &mut out).map_err(io::Error::other)?,
+        CompressionType::Zstd => zstd::bulk::decompress_to_buffer(&payload, &mut out[..])?,
+        CompressionType::Snappy => snap::raw::Decoder::new().decompress(&payload, &mut out)?,
+        // The Java client flushes its zlib stream without ending it.
+        _ => flate2::read::ZlibDecoder::new(&payload[..]).read_exact(&mut out).map(|()| out.len())?,
+    };
+    if length == out.len() { Ok(out.into()) } else { Err(io::Error::other("its size is not the stated one")) }
+}
+
+/// Appends a message to a batch.
+pub(crate) fn append(batch: &mut Vec<u8>, metadata: &mut SingleMessageMetadata, value: &[u8]) {
+    metadata.payload_size = i32::try_from(value.len()).unwrap_or(i32::MAX);
+    put_sized(batch, metadata);
+    batch.extend_from_slice(value);
+}
+
+/// The messages of an entry. The error is the reason why they are unreadable.
+pub(crate) fn messages(metadata: &MessageMetadata, payload: Bytes) -> Result<Vec<PulsarMessage>, String> {
+    if !metadata.encryption_keys.is_empty() {
+        return Err("it is encrypted end to end, which this source does not support".to_owned());
+    }
+    if metadata.num_chunks_from_msg() > 1 {
+        let (number, count) = (metadata.chunk_id().saturating_add(1), metadata.num_chunks_from_msg());
+        return Err(format!(
+            "it is chunk {number} of {count} of message {}, and this source does not join chunks",
+            metadata.uuid()
+        ));
+    }
+    let mut payload = decompress(metadata, payload).map_err(|error| format!("it cannot be decompressed: {error}"))?;
+    let Some(count) = metadata.num_messages_in_batch else {
+        return Ok(vec![PulsarMessage::from_wire(single(metadata), payload)]);
+    };
+    let next = |_| {
+        let single: SingleMessageMetadata = take_sized(&mut payload)?;
+        let size = usize::try_from(single.payload_size).ok().filter(|size| *size <= payload.len());
+        Ok(PulsarMessage::from_wire(single, payload.split_to(size.ok_or("a message exceeds its batch")?)))
+    };
+    (0..count.max(1)).map(next).collect()
+}
+
+/// The fields of a message that is not in a batch.
+pub(crate) fn single(metadata: &MessageMetadata) -> SingleMessageMetadata {
+    SingleMessageMetadata {
+        properties: metadata.properties.clone(),
+        partition_key: metadata.partition_key.clone(),
+        partition_key_b64_encoded: metadata.partition_key_b64_encoded,
+        null_partition_key: metadata.null_partition_key,
+        ordering_key: metadata.ordering_key.clone(),
+        event_time: metadata.event_time,
+        null_value: metadata.null_value,
+        ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_batch_is_unreadable_as_a_whole() {
+        let (sent, mut batch) =
+            (PulsarMessage::new("value ".repeat(20)).key("k").property("a", "b").event_time(7), Vec::new());
+        (0..3).for_each(|_| append(&mut batch, &mut sent.metadata(), sent.value.as_ref().unwrap()));
+        for compression in
+            [Compression::None, Compression::Lz4, Compression::Zlib, Compression::Zstd, Compression::Snappy]
+        {
+            let (kind, payload) = compression.apply(&batch).unwrap_or((CompressionType::None, batch.clone()));
+            let (compression, uncompressed_size) = (Some(kind.into()), Some(batch.len() as u32));
+            let metadata = MessageMetadata {
+                compression,
+                uncompressed_size,
+                num_messages_in_batch: Some(3),
+                ..Default::default()
+            };
+            for length in 0..=payload.len() {
+                let found = messages(&metadata, payload[..length].to_vec().into());
+                assert!(
+                    found == Ok(vec![sent.clone(); 3]) || (found.is_err() && length < payload.len()),
+                    "{kind:?} {length}"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Finds the broker of a topic, and keeps one connection per broker.
+
+use std::{collections::HashMap, sync::Arc};
+
+use magnetar_proto::pb::{self, ServerError, command_lookup_topic_response::LookupType};
+use tokio::sync::Mutex;
+
+use super::{command, connection::Connection};
+use crate::{
+    Pulsar,
+    admin::Admin,
+    cluster::parse_service_url,
+    error::{Error, Result},
+    topic::Topic,
+};
+
+const MAX_REDIRECTS: usize = 20;
+
+/// The host to connect to, and the broker behind it if that host is a proxy.
+type Route = (String, Option<String>);
+
+pub(crate) struct Client {
+    pub(crate) pulsar: Pulsar,
+    pub(crate) admin: Admin,
+    connections: Mutex<HashMap<Route, Arc<Connection>>>,
+}
+
+impl Client {
+    pub(crate) fn new(pulsar: &Pulsar) -> Arc<Self> {
+        Arc::new(Self { pulsar: pulsar.clone(), admin: Admin::new(pulsar.clone()), connections: Mutex::default() })
+    }
+
+    async fn connect(&self, route: Route) -> Result<Arc<Connection>> {
+        let mut connections = self.connections.lock().await;
+        connections.retain(|_, connection| connection.is_open());
+        if let Some(connection) = connections.get(&route) {
+            return Ok(connection.clone());
+        }
+        let connection = Arc::new(Connection::open(&self.pulsar, &route.0, route.1.as_deref()).await?);
+        connections.insert(route, connection.clone());
+        Ok(connection)
+    }
+
+    /// A host of the service URL, preferably one that is connected.
+    async fn service(&self) -> Result<(&str, Arc<Connection>)> {
+        let mut hosts: Vec<_> = self.pulsar.hosts.iter().collect();
+        let known = self.connections.lock().await;
+        hosts.sort_by_key(|host| !known.get(&((*host).clone(), None)).is_some_and(|connection| connection.is_open()));
+        drop(known);
+        let mut last = Error::protocol("the service URL has no host");
+        for host in hosts {
+            match self.connect((host.clone(), None)).await {
+                Ok(connection) => return Ok((host, connection)),
+                Err(error) => last = error,
+            }
+        }
+        Err(last)
+    }
+
+    pub(super) async fn broker_of(&self, topic: &Topic) -> Result<Arc<Connection>> {
+        let ((service, mut connection), mut authoritative) = (self.service().await?, None);
+        for _ in 0..MAX_REDIRECTS {
+            let request_id = connection.new_id();
+            let lookup =
+                pb::CommandLookupTopic { topic: topic.to_string(), request_id, authoritative, ..Default::default() };
+            let response = connection.request(request_id, &command!(Lookup, lookup_topic: lookup));
+            let response = response.await?.lookup_topic_response.unwrap_or_default();
+            Error::check(response.error, response.message.as_deref())?;
+            let url = if self.pulsar.is_encrypted {
+                response.broker_service_url_tls()
+            } else {
+                response.broker_service_url()
+            };
+            let broker = parse_service_url(url).and_then(|(_, mut hosts)| hosts.pop()).ok_or_else(|| {
+                Error::Permanent(
+                    "its broker has no listener for the service URL's scheme; change the scheme".to_owned(),
+                )
+            })?;
+            let route =
+                if response.proxy_through_service_url() { (service.to_owned(), Some(broker)) } else { (broker, None) };
+            (connection, authoritative) = (self.connect(route).await?, response.authoritative);
+            if response.response() == LookupType::Connect {
+                return Ok(connection);
+            }
+        }
+        Err(Error::Unavailable(format!("the lookup was redirected {MAX_REDIRECTS} times")))
+    }
+
+    /// 0 for a topic without partitions, and `None` if it does not exist. This never creates it.
+    pub(crate) async fn partition_count(&self, topic: &Topic) -> Result<Option<u32>> {
+        let (_, connection) = self.service().await?;
+        let request_id = connection.new_id();
+        let request = pb::CommandPartitionedTopicMetadata {
+            topic: topic.to_string(),
+            request_id,
+            metadata_auto_creation_enabled: Some(false),
+            ..Default::default()
+        };
+        let response = connection.request(request_id, &command!(PartitionedMetadata, partition_metadata: request));
+        let response = response.await?.partition_metadata_response.unwrap_or_default();
+        match Error::check(response.error, response.message.as_deref()) {
+            Err(error) if error.is(ServerError::TopicNotFound) => Ok(None),
+            checked => checked
+                .map(|()| Some(response.partitions()))
+                .map_err(|error| error.during(format!("cannot look up {topic}"))),
+        }
+    }
+
+    /// Fails if the topic does not exist.
+    pub(crate) async fn partitions(&self, topic: &Topic) -> Result<Vec<Topic>> {
+        let missing =
+            || Error::Permanent(format!("Pulsar topic {topic} does not exist; create it or correct the name"));
+        Ok(topic.partitions(self.partition_count(topic).await?.ok_or_else(missing)?))
+    }
+}

@@ -1,0 +1,110 @@
+//! Sends entries to one partition.
+
+use std::{collections::VecDeque, sync::Arc, time::SystemTime};
+
+use magnetar_proto::pb::{self, MessageMetadata};
+use tokio::sync::oneshot;
+
+use super::{Client, TxnId, command, connection::Connection, frame};
+use crate::{
+    error::Result,
+    message::{EntryId, unix_millis},
+    topic::Topic,
+};
+
+/// Its name is random and its sequence ids only grow. A broker with deduplication would confirm a reused id and drop the
+/// message, even if the first one was aborted.
+pub(crate) struct Producer {
+    connection: Arc<Connection>,
+    id: u64,
+    name: String,
+    next_sequence: u64,
+}
+
+/// The broker's confirmation that an entry is stored.
+pub(crate) struct Receipt(Arc<Connection>, oneshot::Receiver<Result<EntryId>>);
+
+impl Receipt {
+    pub(crate) async fn wait(self) -> Result<EntryId> {
+        self.0.wait(self.1).await
+    }
+}
+
+impl Producer {
+    pub(crate) async fn open(client: &Client, topic: &Topic) -> Result<Self> {
+        let opened = async {
+            let connection = client.broker_of(topic).await?;
+            let (id, request_id, name) =
+                (connection.new_id(), connection.new_id(), format!("ratified-{}", uuid::Uuid::new_v4().simple()));
+            connection.routes().producers.insert(id, VecDeque::new());
+            let request = pb::CommandProducer {
+                topic: topic.to_string(),
+                producer_id: id,
+                request_id,
+                producer_name: Some(name.clone()),
+                txn_enabled: Some(true),
+                ..Default::default()
+            };
+            let producer = Self { connection, id, name, next_sequence: 0 };
+            let response = producer.connection.request(request_id, &command!(Producer, producer: request));
+            response.await?;
+            Ok(producer)
+        };
+        opened.await.map_err(|error: crate::error::Error| error.during(format!("cannot write to {topic}")))
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.connection.routes().producers.contains_key(&self.id)
+    }
+
+    pub(crate) fn max_message_bytes(&self) -> usize {
+        self.connection.max_message_bytes
+    }
+
+    /// Queues an entry. After one has failed, so do all later ones.
+    pub(crate) fn send(&mut self, txn: Option<TxnId>, mut metadata: MessageMetadata, payload: &[u8]) -> Receipt {
+        let (sequence_id, count) = (self.next_sequence, metadata.num_messages_in_batch());
+        self.next_sequence += u64::from(count.unsigned_abs());
+        let highest_sequence_id = metadata.num_messages_in_batch.map(|_| self.next_sequence - 1);
+        let (txnid_most_bits, txnid_least_bits) = txn.map(|txn| (txn.coordinator, txn.number)).unzip();
+        metadata.uncompressed_size.get_or_insert(payload.len() as u32);
+        let (producer_name, publish_time) = (self.name.clone(), unix_millis(SystemTime::now()));
+        let metadata = MessageMetadata {
+            producer_name,
+            sequence_id,
+            publish_time,
+            highest_sequence_id,
+            txnid_most_bits,
+            txnid_least_bits,
+            ..metadata
+        };
+        let send = pb::CommandSend {
+            producer_id: self.id,
+            sequence_id,
+            num_messages: Some(count),
+            highest_sequence_id,
+            txnid_most_bits,
+            txnid_least_bits,
+            ..Default::default()
+        };
+        let ((reply, receipt), frame) =
+            (oneshot::channel(), frame::encode(&command!(Send, send: send), Some((&metadata, payload))));
+        if let Some(pending) = self.connection.routes().producers.get_mut(&self.id) {
+            pending.push_back((sequence_id, reply));
+            self.connection.send_frame(frame);
+        }
+        Receipt(self.connection.clone(), receipt)
+    }
+}
+
+impl Drop for Producer {
+    fn drop(&mut self) {
+        self.connection.routes().producers.remove(&self.id);
+        let close = pb::CommandCloseProducer {
+            producer_id: self.id,
+            request_id: self.connection.new_id(),
+            ..Default::default()
+        };
+        self.connection.send(&command!(CloseProducer, close_producer: close));
+    }
+}

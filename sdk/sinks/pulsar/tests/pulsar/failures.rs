@@ -1,0 +1,224 @@
+//! Lost responses, dead and racing writers, deduplication and restarts.
+
+use std::{
+    sync::atomic::{AtomicU32, Ordering::SeqCst},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use magnetar_proto::pb::BaseCommand;
+use ratified::{
+    direct::{Direct, DirectSink},
+    prelude::*,
+    testkit::{self, HarnessError, SinkHarness},
+};
+use ratified_servers::process::wait_for;
+use serde_json::json;
+use tempfile::{TempDir, tempdir};
+
+use crate::{Broker, connect, numbers, proxy::proxied, write};
+
+/// Waits until the coordinator has forgotten a transaction.
+fn wait_until_gone(broker: &Broker, most: u64, least: u64) {
+    wait_for("the transaction to end", || {
+        broker.try_admin("GET", &format!("v3/transactions/transactionMetadata/{most}/{least}"), "").err()
+    });
+}
+
+/// Loses the first commit that has rows: its response, or else its request for longer than the transaction's timeout.
+fn losing_a_commit(is_delivered: bool) -> impl Fn(&mut BaseCommand) -> bool + Send + Sync {
+    const HAS_ROWS: u32 = 1;
+    const IS_SENT: u32 = 2;
+    let (state, broker) = (AtomicU32::new(0), Broker::shared());
+    let step = move |from: u32| state.compare_exchange(from, from + 1, SeqCst, SeqCst).is_ok();
+    move |command| match (&command.send, &command.end_txn) {
+        (Some(send), _) => {
+            let _ = send.num_messages() > 1 && step(0);
+            true
+        }
+        (_, Some(end)) if end.txn_action == Some(0) && step(HAS_ROWS) && !is_delivered => {
+            wait_until_gone(&broker, end.txnid_most_bits(), end.txnid_least_bits());
+            step(IS_SENT) && is_delivered
+        }
+        _ => !(command.end_txn_response.is_some() && step(IS_SENT)),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pulsar_cannot_tell_committed_from_timed_out_and_a_job_can() {
+    let broker = Broker::shared();
+    for has_committed in [true, false] {
+        let topic = broker.create_topic(0);
+        let txn = broker.call(&json!({"command": "begin", "seconds": if has_committed { 60 } else { 4 }}));
+        broker.call(&json!({"command": "produce", "topic": topic, "transaction": txn, "messages": [{"value": "1"}]}));
+        let commit = json!({"command": "commit", "transaction": txn});
+        if has_committed {
+            broker.call(&commit);
+        }
+        let (most, least) = txn.as_str().unwrap().trim_matches(['(', ')']).split_once(',').unwrap();
+        wait_until_gone(&broker, most.parse().unwrap(), least.parse().unwrap());
+        let retried = broker.try_call(&commit).unwrap_err();
+        assert!(retried.contains("TransactionNotFoundException"), "{retried}");
+        assert_eq!(broker.count(&topic), u64::from(has_committed));
+
+        let (topic, dir) = (broker.create_topic(2), tempdir().unwrap());
+        let sink = PulsarSink::json(&proxied(&broker, losing_a_commit(has_committed)), &topic).unwrap();
+        let job = write((0..100).collect(), sink.transaction_timeout(Duration::from_secs(5)), dir.path());
+        let summary = job.checkpoint_records(50).checkpoint_interval(Duration::from_secs(3)).run().await.unwrap();
+        assert_eq!(numbers(&broker, &topic), (0..100).collect::<Vec<u64>>());
+        assert!(has_committed || summary.restarts > 0, "{summary}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_successor_aborts_the_transaction_of_a_writer_that_died_while_publishing() {
+    let broker = Broker::shared();
+    let topic = broker.create_topic(0);
+    let [dead, successor] = [(); 2].map(|()| PulsarSink::json(&connect(&broker), &topic).unwrap());
+    let mut open = dead.begin("job").await.unwrap();
+    dead.write(&mut open, &[1]).await.unwrap();
+    dead.flush(&mut open).await.unwrap();
+    broker.produce(&topic, 1, [2]);
+    assert_eq!(broker.count(&topic), 0, "an open transaction holds back later messages");
+    successor.evict("job").await.unwrap();
+    assert_eq!(numbers(&broker, &topic), [2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_receipt_for_a_dropped_duplicate_fails_the_transaction() {
+    let (broker, dir, rows) = (Broker::shared(), tempdir().unwrap(), AtomicU32::new(0));
+    let topic = broker.create_topic(0);
+    broker.topic_admin("POST", &topic, "/deduplicationEnabled", "true");
+    wait_for("deduplication", || {
+        (broker.topic_admin("GET", &topic, "/stats", "")["deduplicationStatus"] == "Enabled").then_some(())
+    });
+    // The broker takes the second batch for the first, and confirms it without storing it.
+    let reusing = move |command: &mut BaseCommand| {
+        if let Some(send) =
+            command.send.as_mut().filter(|send| send.num_messages() > 1 && rows.fetch_add(1, SeqCst) == 1)
+        {
+            send.highest_sequence_id = Some(send.sequence_id - 1);
+            send.sequence_id = 0;
+        }
+        if let Some(receipt) =
+            command.send_receipt.as_mut().filter(|receipt| receipt.message_id.as_ref().unwrap().entry_id == u64::MAX)
+        {
+            receipt.sequence_id = 10;
+        }
+        true
+    };
+    let sink = PulsarSink::json(&proxied(&broker, reusing), &topic).unwrap().batch_messages(10);
+    let summary =
+        write((0..30).collect(), sink, dir.path()).checkpoint_interval(Duration::from_secs(60)).run().await.unwrap();
+    assert_eq!((numbers(&broker, &topic), summary.restarts), ((0..30).collect::<Vec<u64>>(), 1));
+}
+
+struct Contract(Broker);
+
+#[async_trait]
+impl SinkHarness for Contract {
+    type Sink = Direct<PulsarSink<f64>>;
+    type Location = (String, TempDir);
+
+    async fn fresh(&self) -> Result<Self::Location, HarnessError> {
+        Ok((self.0.create_topic(0), tempdir()?))
+    }
+
+    async fn instance(&self, (topic, dir): &Self::Location) -> Result<Self::Sink, HarnessError> {
+        Ok(PulsarSink::json(&connect(&self.0), topic)?.write_ahead(Spool::directory(dir.path())))
+    }
+
+    fn record(&self, number: u64) -> f64 {
+        number as f64
+    }
+
+    fn invalid_record(&self) -> Option<f64> {
+        Some(f64::NAN)
+    }
+
+    async fn visible(&self, (topic, _): &Self::Location) -> Result<Vec<u64>, HarnessError> {
+        Ok(self.0.values(topic).iter().map(|value| value.parse::<f64>().unwrap() as u64).collect())
+    }
+
+    fn large_records(&self) -> u64 {
+        20_000
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sink_passes_the_testkit_with_direct_commits() {
+    let report = testkit::run_direct(&Contract(Broker::shared())).await;
+    report.assert();
+    assert_eq!(report.held, testkit::DIRECT_CHECKS);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_the_sink_passes_the_testkit_with_a_spool() {
+    testkit::run_all(&Contract(Broker::shared())).await.assert();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn racing_committers_apply_each_staged_transaction_once() {
+    use ratified::{Committed, Epoch, SinkCommitter as _, SinkWriter as _, TwoPhaseSink as _, TxnContext, TxnId};
+
+    let (contract, frames) = (Contract(Broker::shared()), AtomicU32::new(0));
+    let at = contract.fresh().await.unwrap();
+    let flaky = proxied(&contract.0, move |command| command.send.is_none() || frames.fetch_add(1, SeqCst) % 23 != 22);
+    let racer = || PulsarSink::<f64>::json(&flaky, &at.0).unwrap().write_ahead(Spool::directory(at.1.path()));
+    let mut writer = contract.instance(&at).await.unwrap().writer().await.unwrap();
+    let racers =
+        [racer().committer().await.unwrap(), racer().committer().await.unwrap(), racer().committer().await.unwrap()];
+    for number in 0..8 {
+        let txn = TxnContext::new(
+            "job".parse().unwrap(),
+            TxnId::from_bytes(*uuid::Uuid::now_v7().as_bytes()).unwrap(),
+            Epoch::FIRST,
+        );
+        let mut handle = writer.begin(&txn).await.unwrap();
+        writer.write(&txn, &mut handle, vec![f64::from(number)]).await.unwrap();
+        writer.pre_commit(&txn, &mut handle).await.unwrap();
+        let commit = async |racer: &ratified::direct::DirectCommitter<_>| loop {
+            match racer.commit(&txn, &handle).await {
+                Err(ratified::SinkError::Retry { .. }) => tokio::time::sleep(Duration::from_millis(20)).await,
+                result => break result.unwrap(),
+            }
+        };
+        let results = futures_util::future::join_all(racers.iter().map(commit)).await;
+        assert!(results.iter().filter(|result| **result == Committed::Now).count() <= 1, "{results:?}");
+    }
+    assert_eq!(contract.visible(&at).await.unwrap(), (0..8).collect::<Vec<_>>());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_a_broker_without_transactions_is_rejected_by_name_and_can_be_a_source() {
+    let (broker, dir) = (Broker::start(&["transactionCoordinatorEnabled=false"]), tempdir().unwrap());
+    let topic = broker.create_topic(0);
+    let error =
+        write(vec![1], PulsarSink::json(&connect(&broker), &topic).unwrap(), dir.path()).run().await.unwrap_err();
+    assert!(error.to_string().contains("transactionCoordinatorEnabled"), "{error}");
+    broker.produce(&topic, 2, 0..3);
+    assert_eq!(crate::source::copy(&broker, &topic, &dir, PulsarStart::Earliest).run().await.unwrap().records_in, 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_a_job_follows_its_topics_and_coordinator_between_two_brokers() {
+    let (mut brokers, dir) = (Broker::cluster(), tempdir().unwrap());
+    let (from, to, pulsar) = (brokers.create_topic(0), brokers.create_topic(0), connect(&brokers));
+    let source = PulsarSource::<u64>::json(&pulsar, &from).unwrap();
+    let job = Job::named("relay").source(source).sink(PulsarSink::json(&pulsar, &to).unwrap()).state_dir(dir.path());
+    let (stop, running) = (job.stop_handle(), tokio::spawn(job.run()));
+    for (round, node) in (1..).zip([1, 0, 1, 1]) {
+        brokers.produce(&from, 7, 100 * round - 100..100 * round);
+        if round == 4 {
+            brokers.kill(1);
+            brokers.start_again(1);
+        }
+        for topic in [&from, &to, "pulsar/system/transaction_coordinator_assign-partition-0"] {
+            brokers.move_topic(topic, node);
+        }
+        wait_for("the messages", || (running.is_finished() || brokers.count(&to) >= 100 * round).then_some(()));
+    }
+    stop.stop();
+    running.await.unwrap().unwrap();
+    assert_eq!(numbers(&brokers, &to), (0..400).collect::<Vec<_>>());
+}

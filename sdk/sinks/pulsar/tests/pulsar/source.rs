@@ -1,0 +1,248 @@
+//! Reading, resuming, and input that is gone.
+
+use std::time::{Duration, SystemTime};
+
+use ratified::{
+    job::{Command, CommandOptions, JobBuilder, Read, SeekTarget, Source},
+    prelude::*,
+    pulsar::PulsarPosition,
+};
+use ratified_servers::process::wait_for;
+use serde_json::{Value, json};
+use tempfile::{TempDir, tempdir};
+
+use crate::{Broker, connect, lines};
+
+/// A job that copies the present messages to files.
+pub(crate) fn copy(
+    broker: &Broker,
+    topic: &str,
+    dir: &TempDir,
+    start: PulsarStart,
+) -> JobBuilder<PulsarSource<u64>, FileSink<u64>> {
+    let source = PulsarSource::json(&connect(broker), topic).unwrap().start_at(start).until_end();
+    let job = Job::named("copy").source(source).sink(FileSink::json(dir.path().join("out")));
+    job.dead_letters(FileSink::json(dir.path().join("rejects"))).state_dir(dir.path().join("state"))
+}
+
+fn copied(dir: &TempDir) -> Vec<u64> {
+    let mut numbers: Vec<_> = lines(&dir.path().join("out")).iter().map(|line| line.as_u64().unwrap()).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+fn reader(broker: &Broker, topic: &str) -> PulsarSource<u64> {
+    PulsarSource::json(&connect(broker), topic)
+        .unwrap()
+        .subscription("reader")
+        .discovery_interval(Duration::from_millis(200))
+}
+
+/// Reads one message at a time, and returns each with the position after it.
+async fn take(source: &mut PulsarSource<u64>, count: usize) -> Result<Vec<(u64, PulsarPosition)>, Cause> {
+    let mut taken = Vec::new();
+    while taken.len() < count {
+        if let Read::Records(records) = source.read(1).await? {
+            taken.push((*records[0].value().unwrap(), source.position()));
+        }
+    }
+    Ok(taken)
+}
+
+/// A topic that only a job's subscription retains.
+fn bare_topic(broker: &Broker, partitions: u32) -> String {
+    let topic = broker.create_topic(partitions);
+    broker.topic_admin("DELETE", &topic, "/subscription/keep", "");
+    topic
+}
+
+/// Closes the current ledger, and deletes those that no subscription needs.
+fn trim(broker: &Broker, topic: &str) {
+    broker.topic_admin("PUT", topic, "/unload", "");
+    broker.topic_admin("GET", topic, "/stats", "");
+    broker.topic_admin("POST", topic, "/trim", "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_position_resumes_exactly_in_compressed_batches_and_past_aborted_messages() {
+    let broker = Broker::shared();
+    let topic = broker.create_topic(0);
+    for (index, compression) in (0..).zip(["NONE", "LZ4", "ZLIB", "ZSTD", "SNAPPY"]) {
+        let messages: Value = (3 * index..3 * index + 3).map(|n| json!({"value": format!("{n:<99}")})).collect();
+        let mut produce = json!({"command": "produce", "topic": topic, "compression": compression, "batch": index.max(1), "messages": messages});
+        for end in ["abort", "commit"] {
+            produce["transaction"] = broker.call(&json!({"command": "begin", "seconds": 60}));
+            broker.call(&produce);
+            broker.call(&json!({"command": end, "transaction": produce["transaction"]}));
+        }
+    }
+    let open = broker.call(&json!({"command": "begin", "seconds": 300}));
+    broker.call(&json!({"command": "produce", "topic": topic, "transaction": open, "messages": [{"value": "99"}]}));
+    let mut source = reader(&broker, &topic).until_end();
+    source.seek(None).await.unwrap();
+    let all = take(&mut source, 15).await.unwrap();
+    assert!(all.iter().map(|(value, _)| *value).eq(0..15));
+    for (index, (_, position)) in all.iter().enumerate() {
+        source.seek(Some(position)).await.unwrap();
+        assert_eq!(take(&mut source, 14 - index).await.unwrap(), all[index + 1..]);
+        assert!(matches!(source.read(1).await.unwrap(), Read::End));
+    }
+    broker.call(&json!({"command": "abort", "transaction": open}));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_subscription_retains_unread_messages_and_a_skipped_backlog_stops_the_job() {
+    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
+    let topic = bare_topic(&broker, 0);
+    let job = || copy(&broker, &topic, &dir, PulsarStart::Earliest);
+    job().run().await.unwrap();
+    // The broker's ledgers end after 1,000 entries.
+    for range in [0..1500, 1500..2100] {
+        broker.produce(&topic, 1, range.clone());
+        trim(&broker, &topic);
+        assert_eq!(job().run().await.unwrap().records_in, range.end - range.start);
+    }
+    trim(&broker, &topic);
+    assert!(broker.count(&topic) < 1000, "acknowledged ledgers are deleted");
+    broker.produce(&topic, 1, 5000..5003);
+    broker.topic_admin("POST", &topic, "/subscription/ratified-copy/skip_all", "");
+    trim(&broker, &topic);
+    broker.produce(&topic, 1, [2100]);
+    for _ in 0..2 {
+        let error = job().run().await.unwrap_err().to_string();
+        assert!(error.contains("may be gone") && error.contains("accept"), "{error}");
+    }
+    job().execute(Command::Accept, CommandOptions::default()).await.unwrap();
+    job().run().await.unwrap();
+    assert_eq!(copied(&dir), (0..=2100).collect::<Vec<_>>());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recreated_topic_stops_the_job_whether_or_not_it_has_read_anything() {
+    let broker = Broker::shared();
+    for (read, partitions) in [(0, 2), (4, 2), (4, 1)] {
+        let (topic, dir) = (broker.create_topic(2), tempdir().unwrap());
+        let job = || copy(&broker, &topic, &dir, PulsarStart::Earliest);
+        broker.produce(&topic, 1, 0..read);
+        job().run().await.unwrap();
+        broker.delete_topic(&topic);
+        broker.create_named_topic(&topic, partitions);
+        broker.produce(&topic, 1, read..10);
+        let error = job().run().await.unwrap_err().to_string();
+        assert!(error.contains("recreated"), "{error}");
+        job().execute(Command::Accept, CommandOptions::default()).await.unwrap();
+        job().run().await.unwrap();
+        assert_eq!(copied(&dir), (0..10).collect::<Vec<_>>());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_reader_whose_backlog_is_cleared_skips_nothing() {
+    let broker = Broker::shared();
+    let topic = broker.create_topic(0);
+    broker.produce(&topic, 1, 0..100);
+    let mut source = reader(&broker, &topic);
+    source.seek(None).await.unwrap();
+    take(&mut source, 1).await.unwrap();
+    // Expiry moves all subscriptions in the same way.
+    for name in broker
+        .topic_admin("GET", &topic, "/subscriptions", "")
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|name| *name != "keep")
+    {
+        broker.topic_admin("POST", &topic, &format!("/subscription/{}/skip_all", name.as_str().unwrap()), "");
+    }
+    broker.produce(&topic, 1, [100]);
+    let mut rest = Vec::new();
+    while rest.last() != Some(&100) {
+        match take(&mut source, 1).await {
+            Ok(taken) => rest.push(taken[0].0),
+            Err(cause) if cause.is_temporary() => source.seek(Some(&source.position())).await.unwrap(),
+            Err(cause) => panic!("{cause}"),
+        }
+    }
+    assert_eq!(rest, (1..=100).collect::<Vec<_>>());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn added_partitions_are_found_and_the_lag_is_reported() {
+    let broker = Broker::shared();
+    let topic = broker.create_topic(1);
+    broker.produce(&topic, 1, [0]);
+    let mut source = reader(&broker, &topic).start_at(PulsarStart::Latest);
+    source.seek(None).await.unwrap();
+    let (start, probe) = (source.position(), source.lag_probe().unwrap());
+    broker.topic_admin("POST", &topic, "/partitions", "2");
+    (0..2).for_each(|index| broker.produce(&format!("{topic}-partition-{index}"), 1, [index + 1]));
+    assert!(probe.lag(Some(&start)).await.unwrap().lag_bytes > Some(0));
+    let taken = take(&mut source, 2).await.unwrap();
+    assert_eq!(taken[0].0 * taken[1].0, 2);
+    let lag = probe.lag(Some(&taken[1].1)).await.unwrap();
+    assert_eq!((lag.lag_bytes, lag.lag_time), (Some(0), Some(Duration::ZERO)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn start_times_seek_and_reset_move_the_job() {
+    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
+    let topic = broker.create_topic(2);
+    broker.produce(&topic, 1, 0..4);
+    let produced = SystemTime::now();
+    let middle = wait_for("the next millisecond", || {
+        Some(SystemTime::now()).filter(|now| *now > produced + Duration::from_millis(2))
+    });
+    broker.produce(&topic, 1, 4..10);
+    let job = || copy(&broker, &topic, &dir, PulsarStart::Time(middle));
+    assert_eq!(job().run().await.unwrap().records_in, 6);
+    broker.produce(&topic, 1, 10..12);
+    let ledger = broker.topic_admin("GET", &format!("{topic}-partition-0"), "/lastMessageId", "")["ledgerId"].take();
+    let future = SystemTime::now() + Duration::from_secs(3600);
+    for (target, read) in [
+        (SeekTarget::End, 0),
+        (SeekTarget::Start, 12),
+        (SeekTarget::Time(middle), 8),
+        (SeekTarget::At(format!("0={ledger}:4")), 2),
+        (SeekTarget::Time(future), 0),
+    ] {
+        job().execute(Command::Seek(target.clone()), CommandOptions::default()).await.unwrap();
+        assert_eq!(job().run().await.unwrap().records_in, read, "{target:?}");
+    }
+    job().execute(Command::Reset, CommandOptions::default().force(true)).await.unwrap();
+    assert_eq!(broker.topic_admin("GET", &topic, "/subscriptions", ""), json!(["keep"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unreadable_messages_are_dead_letters_and_skip_and_redrive_work() {
+    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
+    let (topic, path) = (broker.create_topic(0), |name| dir.path().join(name));
+    let messages = json!([{"value": "1"}, {"value": "two", "key": "k", "properties": {"a": "b"}}, {"value": "13"}, {"value": "3"}]);
+    broker.call(&json!({"command": "produce", "topic": topic, "batch": 10, "messages": messages}));
+    broker.call(&json!({"command": "produce", "topic": topic, "chunk_bytes": 1000, "messages": [{"value": format!("{:<1500}", 4)}]}));
+    let job = || {
+        let source =
+            PulsarSource::<PulsarEvent<u64>>::json_with_metadata(&connect(&broker), &topic).unwrap().until_end();
+        let check = |event: PulsarEvent<u64>| {
+            if event.value == 13 { Err("a bug".into()) } else { Ok(json!([event.value, event.message.key])) }
+        };
+        let job = Job::named("copy").source(source).try_map(check).sink(FileSink::json(path("out")));
+        job.dead_letters(FileSink::json(path("rejects")))
+            .dead_letter_budget(DeadLetterBudget::unlimited())
+            .state_dir(path("state"))
+    };
+    assert!(job().run().await.unwrap_err().to_string().contains("a bug"));
+    job().execute(Command::Skip, CommandOptions::default()).await.unwrap();
+    job().run().await.unwrap();
+    let mut letters = lines(&path("rejects"));
+    assert_eq!(
+        letters.iter().map(|letter| letter["content"].as_str().unwrap().trim()).collect::<Vec<_>>(),
+        ["two", "13", "4", ""]
+    );
+    assert!(letters[2]["reason"].to_string().contains("chunk 1 of 2"));
+    letters[0]["content"] = "2".into();
+    std::fs::write(path("fixed"), format!("{}\n", letters[0])).unwrap();
+    job().execute(Command::Redrive(path("fixed")), CommandOptions::default()).await.unwrap();
+    let mut written = lines(&path("out"));
+    written.sort_by_key(|line| line[0].as_u64());
+    assert_eq!(written, [json!([1, null]), json!([2, "k"]), json!([3, null])]);
+}

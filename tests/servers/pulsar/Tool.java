@@ -1,0 +1,187 @@
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.concurrent.TimeUnit.SECONDS;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.ObjectMapper;
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.util.ArrayList;
+import java.util.Date;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import org.apache.pulsar.broker.authentication.utils.AuthTokenUtils;
+import org.apache.pulsar.client.api.CompressionType;
+import org.apache.pulsar.client.api.HashingScheme;
+import org.apache.pulsar.client.api.Message;
+import org.apache.pulsar.client.api.MessageId;
+import org.apache.pulsar.client.api.Producer;
+import org.apache.pulsar.client.api.PulsarClient;
+import org.apache.pulsar.client.api.Reader;
+import org.apache.pulsar.client.api.TypedMessageBuilder;
+import org.apache.pulsar.client.api.transaction.Transaction;
+import org.apache.pulsar.client.impl.PulsarClientImpl;
+
+/** Apache's own client as the tests' producer and reader. Each connection has one line of JSON in each direction. */
+class Tool {
+  private final ObjectMapper json = new ObjectMapper();
+  private final HttpClient http =
+      HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).followRedirects(HttpClient.Redirect.NORMAL).build();
+  private final Map<String, Transaction> transactions = new ConcurrentHashMap<>();
+  private final Map<Boolean, PulsarClient> clients = new HashMap<>();
+  private final String url;
+  private final String adminUrl;
+
+  Tool(String url, String adminUrl) {
+    this.url = url;
+    this.adminUrl = adminUrl;
+  }
+
+  void serve(int port) throws Exception {
+    try (ServerSocket server = new ServerSocket(port, 100, InetAddress.getLoopbackAddress())) {
+      while (true) {
+        Socket socket = server.accept();
+        new Thread(() -> respond(socket)).start();
+      }
+    }
+  }
+
+  private void respond(Socket socket) {
+    try (socket) {
+      String line = new BufferedReader(new InputStreamReader(socket.getInputStream(), UTF_8)).readLine();
+      if (line != null) {
+        socket.getOutputStream().write(json.writeValueAsBytes(attempt(json.readTree(line))));
+      }
+    } catch (Exception error) {
+      error.printStackTrace();
+    }
+  }
+
+  private Map<String, Object> attempt(JsonNode request) {
+    try {
+      return Map.of("result", run(request));
+    } catch (Exception error) {
+      return Map.of("error", error.toString());
+    }
+  }
+
+  private synchronized PulsarClient client(boolean hasTransactions) throws Exception {
+    if (!clients.containsKey(hasTransactions)) {
+      clients.put(hasTransactions, PulsarClient.builder().serviceUrl(url).enableTransaction(hasTransactions).build());
+    }
+    return clients.get(hasTransactions);
+  }
+
+  private Object run(JsonNode request) throws Exception {
+    Transaction transaction = transactions.get(request.path("transaction").asText());
+    switch (request.get("command").asText()) {
+      case "admin":
+        return admin(request);
+      case "produce":
+        return produce(request, transaction);
+      case "read":
+        return read(request.get("topic").asText(), request.path("only_count").asBoolean());
+      case "begin":
+        transaction = client(true).newTransaction().withTransactionTimeout(request.get("seconds").asLong(), SECONDS).build().get();
+        transactions.put(transaction.getTxnID().toString(), transaction);
+        return transaction.getTxnID().toString();
+      case "commit":
+        // Bypasses the client's memory of the transaction, which a restarted job would lack.
+        ((PulsarClientImpl) client(true)).getTcClient().commit(transaction.getTxnID());
+        return true;
+      case "abort":
+        transaction.abort().get();
+        return true;
+      case "token":
+        Date expiry = new Date(System.currentTimeMillis() + 1000 * request.get("seconds").asLong());
+        byte[] secret = request.get("secret").binaryValue();
+        return AuthTokenUtils.createToken(AuthTokenUtils.decodeSecretKey(secret), request.get("role").asText(), Optional.of(expiry));
+      default:
+        throw new IllegalArgumentException("unknown command");
+    }
+  }
+
+  private List<Object> admin(JsonNode request) throws Exception {
+    HttpRequest call =
+        HttpRequest.newBuilder(URI.create(adminUrl + "/admin/" + request.get("path").asText()).normalize())
+            .header("Content-Type", "application/json")
+            .method(request.get("method").asText(), HttpRequest.BodyPublishers.ofString(request.get("body").asText()))
+            .build();
+    HttpResponse<String> response = http.send(call, HttpResponse.BodyHandlers.ofString());
+    return List.of(response.statusCode(), response.body());
+  }
+
+  private Object produce(JsonNode request, Transaction transaction) throws Exception {
+    int batch = request.path("batch").asInt(1);
+    try (Producer<byte[]> producer =
+        client(transaction != null)
+            .newProducer()
+            .topic(request.get("topic").asText())
+            .sendTimeout(0, SECONDS)
+            .blockIfQueueFull(true)
+            .enableBatching(batch > 1)
+            .batchingMaxMessages(batch)
+            .batchingMaxPublishDelay(10, SECONDS)
+            .enableChunking(request.has("chunk_bytes"))
+            .chunkMaxMessageSize(request.path("chunk_bytes").asInt(-1))
+            .hashingScheme(HashingScheme.valueOf(request.path("hashing").asText("JavaStringHash")))
+            .compressionType(CompressionType.valueOf(request.path("compression").asText("NONE")))
+            .compressionMinMsgBodySize(0)
+            .create()) {
+      List<CompletableFuture<MessageId>> receipts = new ArrayList<>();
+      for (JsonNode message : request.get("messages")) {
+        TypedMessageBuilder<byte[]> builder = transaction == null ? producer.newMessage() : producer.newMessage(transaction);
+        builder.value(message.hasNonNull("value") ? message.get("value").asText().getBytes(UTF_8) : null);
+        if (message.hasNonNull("key")) {
+          builder.key(message.get("key").asText());
+        }
+        if (message.path("event_time").asLong() > 0) {
+          builder.eventTime(message.get("event_time").asLong());
+        }
+        message.path("properties").properties().forEach(entry -> builder.property(entry.getKey(), entry.getValue().asText()));
+        receipts.add(builder.sendAsync());
+      }
+      producer.flush();
+      CompletableFuture.allOf(receipts.toArray(CompletableFuture[]::new)).get();
+      return receipts.size();
+    }
+  }
+
+  /** The committed messages, one partition after another. */
+  private Object read(String topic, boolean onlyCounts) throws Exception {
+    List<Map<String, Object>> messages = new ArrayList<>();
+    List<String> partitions = client(false).getPartitionsForTopic(topic, false).get();
+    long count = 0;
+    for (String partition : partitions) {
+      try (Reader<byte[]> reader = client(false).newReader().topic(partition).startMessageId(MessageId.earliest).create()) {
+        for (; reader.hasMessageAvailable(); count++) {
+          Message<byte[]> message = reader.readNext(30, SECONDS);
+          if (!onlyCounts) {
+            messages.add(describe(message, partitions.indexOf(partition)));
+          }
+        }
+      }
+    }
+    return onlyCounts ? count : messages;
+  }
+
+  private static Map<String, Object> describe(Message<byte[]> message, int partition) {
+    Map<String, Object> fields = new HashMap<>();
+    fields.put("partition", partition);
+    fields.put("key", message.getKey());
+    fields.put("value", message.getValue() == null ? null : new String(message.getValue(), UTF_8));
+    fields.put("properties", message.getProperties());
+    fields.put("event_time", message.getEventTime());
+    return fields;
+  }
+}
