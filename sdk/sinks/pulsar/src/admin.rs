@@ -127,7 +127,8 @@ impl Admin {
 
     /// The settings in effect, wherever they are set. `None` without the permission to read them.
     pub(crate) async fn expiry(&self, topic: &Topic) -> Result<Option<Expiry>> {
-        let policy = async |name| self.call(Method::GET, &format!("{}/{name}?applied=true", topic.path())).await;
+        let path = topic.whole().path();
+        let policy = async |name| self.call(Method::GET, &format!("{path}/{name}?applied=true")).await;
         match (policy("messageTTL").await?, policy("backlogQuotaMap").await?) {
             (Response::Found(ttl), Response::Found(quotas)) => Ok(Some(Expiry::of(&ttl, &quotas))),
             (Response::Missing, _) | (_, Response::Missing) => Err(self.missing(topic)),

@@ -35,6 +35,12 @@ impl Topic {
         if count == 0 { vec![self.clone()] } else { (0..count).map(partition).collect() }
     }
 
+    /// The topic that this partition belongs to, or this topic. Policies are set on it.
+    pub(crate) fn whole(&self) -> Self {
+        let parent = self.name.rsplit_once("-partition-").filter(|(_, index)| index.parse::<u32>().is_ok());
+        Self { name: parent.map_or(&*self.name, |(name, _)| name).to_owned(), ..self.clone() }
+    }
+
     /// The path in the admin API.
     pub(crate) fn path(&self) -> String {
         format!("persistent/{}/{}", self.namespace, utf8_percent_encode(&self.name, NON_ALPHANUMERIC))

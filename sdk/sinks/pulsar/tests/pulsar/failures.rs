@@ -163,9 +163,12 @@ async fn racing_committers_apply_each_staged_transaction_once() {
 
     let (contract, frames) = (Contract(Broker::shared()), AtomicU32::new(0));
     let at = contract.fresh().await.unwrap();
-    let flaky = proxied(&contract.0, move |command| command.send.is_none() || frames.fetch_add(1, SeqCst) % 23 != 22);
+    static IS_RACING: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
+    let flaky = proxied(&contract.0, move |command| {
+        !IS_RACING.load(SeqCst) || command.send.is_none() || frames.fetch_add(1, SeqCst) % 23 != 22
+    });
     let racer = || PulsarSink::<f64>::json(&flaky, &at.0).unwrap().write_ahead(Spool::directory(at.1.path()));
-    let mut writer = contract.instance(&at).await.unwrap().writer().await.unwrap();
+    let mut writer = racer().writer().await.unwrap();
     let racers =
         [racer().committer().await.unwrap(), racer().committer().await.unwrap(), racer().committer().await.unwrap()];
     for number in 0..8 {
@@ -183,7 +186,9 @@ async fn racing_committers_apply_each_staged_transaction_once() {
                 result => break result.unwrap(),
             }
         };
+        IS_RACING.store(true, SeqCst);
         let results = futures_util::future::join_all(racers.iter().map(commit)).await;
+        IS_RACING.store(false, SeqCst);
         assert!(results.iter().filter(|result| **result == Committed::Now).count() <= 1, "{results:?}");
     }
     assert_eq!(contract.visible(&at).await.unwrap(), (0..8).collect::<Vec<_>>());
