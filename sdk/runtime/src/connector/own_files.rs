@@ -35,8 +35,10 @@ impl OwnFiles {
         }
     }
 
-    /// Resolves the paths that exist now, and drops those that contain the input's own directory.
-    pub(crate) fn around(&self, canonical_input: &Path) -> Self {
+    /// Resolves the paths that exist now, and drops those that contain the input's own directory. Call this before
+    /// [`contains`](Self::contains).
+    #[must_use]
+    pub fn around(&self, canonical_input: &Path) -> Self {
         let resolve = |paths: &[PathBuf]| {
             paths
                 .iter()

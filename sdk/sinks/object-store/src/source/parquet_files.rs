@@ -38,6 +38,7 @@ fn failed(path: &Path, error: impl std::fmt::Display) -> Cause {
 pub(super) fn list(path: &Path, own: &OwnFiles) -> Result<Vec<Listed>, Cause> {
     let root = path.ancestors().find(|root| root.exists()).unwrap_or(Path::new(""));
     let mut paths = if path.is_file() { vec![path.to_owned()] } else { expand(path, root)? };
+    let own = own.around(&Path::new(".").join(root).canonicalize().map_err(|error| failed(path, error))?);
     paths.retain(|path| !path.canonicalize().is_ok_and(|path| own.contains(&path)));
     if paths.is_empty() && !path.exists() {
         return Err(failed(path, "no file matches; check the path or the glob"));
