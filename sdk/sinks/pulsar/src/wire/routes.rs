@@ -1,4 +1,4 @@
-//! Passes each frame of a connection to whoever waits for it.
+//! Routes each received frame to its pending request, producer or consumer.
 
 use std::collections::{HashMap, VecDeque};
 
