@@ -18,6 +18,9 @@ struct Args {
     /// A file with a Pulsar token
     #[arg(long)]
     token_file: Option<PathBuf>,
+    /// Declare that the topics have no message TTL, for a token that may not read policies
+    #[arg(long)]
+    trust_settings: bool,
     /// The PostgreSQL URL
     #[arg(long, env = "DATABASE_URL", hide_env_values = true)]
     postgres: String,
@@ -41,7 +44,8 @@ async fn main() -> anyhow::Result<ExitCode> {
         .token_file
         .map(Credential::token_file)
         .into_iter()
-        .fold(Pulsar::new(&args.url, &args.admin_url)?, Pulsar::credential);
+        .fold(Pulsar::new(&args.url, &args.admin_url)?, Pulsar::credential)
+        .trust_settings(args.trust_settings);
     let database = Database::new(&args.postgres)?;
     let tables = "CREATE TABLE IF NOT EXISTS sale (basket bigint, product bigint, cents bigint); \
                   CREATE TABLE IF NOT EXISTS rejected_purchase (position text, content text, reason text)";

@@ -22,7 +22,10 @@ public class Launcher {
       }
       String[] rest = Arrays.copyOfRange(args, 5, args.length);
       if (args[4].equals("standalone")) {
-        PulsarStandaloneStarter.main(rest);
+        PulsarStandaloneStarter standalone = new PulsarStandaloneStarter(rest);
+        standalone.start();
+        // A standalone broker tells clients to reach every other broker through itself, although it is no proxy.
+        standalone.getConfig().setRunningStandalone(zookeeper == 0);
       } else {
         // This one returns only when the broker stops.
         new Thread(() -> startBroker(rest)).start();

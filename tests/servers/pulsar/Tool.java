@@ -151,8 +151,13 @@ class Tool {
         message.path("properties").properties().forEach(entry -> builder.property(entry.getKey(), entry.getValue().asText()));
         receipts.add(builder.sendAsync());
       }
-      producer.flush();
-      CompletableFuture.allOf(receipts.toArray(CompletableFuture[]::new)).get();
+      CompletableFuture<Void> all = CompletableFuture.allOf(receipts.toArray(CompletableFuture[]::new));
+      // A transaction's messages join a batch only once its coordinator knows the topic, which may be after a flush.
+      do {
+        producer.flush();
+        Thread.sleep(5);
+      } while (!all.isDone());
+      all.get();
       return receipts.size();
     }
   }

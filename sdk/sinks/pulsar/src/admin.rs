@@ -47,6 +47,15 @@ impl Expiry {
     }
 }
 
+/// A broker also answers 409 to a concurrent change, and 412 while a topic moves between brokers.
+fn is_temporary(status: StatusCode, body: &str) -> bool {
+    match status {
+        StatusCode::REQUEST_TIMEOUT | StatusCode::CONFLICT | StatusCode::TOO_MANY_REQUESTS => true,
+        StatusCode::PRECONDITION_FAILED => ["owner", "unload"].iter().any(|word| body.contains(word)),
+        _ => status.is_server_error(),
+    }
+}
+
 impl Admin {
     pub(crate) fn new(pulsar: Pulsar) -> Self {
         Self { pulsar, http: OnceCell::new() }
@@ -101,7 +110,8 @@ impl Admin {
                     .map_err(|_| Error::Permanent(failed() + "; check the admin URL")),
                 StatusCode::NOT_FOUND => Ok(Response::Missing),
                 StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Ok(Response::Forbidden),
-                _ => Err(Error::Unavailable(failed())),
+                _ if is_temporary(status, &String::from_utf8_lossy(&body)) => Err(Error::Unavailable(failed())),
+                _ => Err(Error::Permanent(failed() + "; check the admin URL and the topic's name")),
             };
         }
         Err(Error::Unavailable(format!("the Pulsar admin API redirected {path} {MAX_REDIRECTS} times")))
@@ -149,5 +159,24 @@ impl Admin {
                 },
             };
         Ok(minutes.filter(|minutes| *minutes > 0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_failures_that_can_pass_are_retried() {
+        for (status, body, is_retried) in [
+            (400, "", false),
+            (405, "", false),
+            (412, "Not allowed to set/get topic policy for a partition", false),
+            (412, "Failed to find ownership for topic", true),
+            (429, "", true),
+            (503, "", true),
+        ] {
+            assert_eq!(is_temporary(StatusCode::from_u16(status).unwrap(), body), is_retried, "{status} {body}");
+        }
     }
 }

@@ -17,6 +17,7 @@ pub struct Pulsar {
     pub(crate) admin: Url,
     pub(crate) tls: Tls,
     pub(crate) timeout: Duration,
+    pub(crate) trusts_settings: bool,
     credential: Option<Credential>,
 }
 
@@ -41,7 +42,8 @@ impl Pulsar {
                 "the Pulsar service URL uses TLS, but the admin URL would expose the token; use https",
             ));
         }
-        Ok(Self { hosts, is_encrypted, admin, tls: Tls::default(), timeout: Duration::from_secs(30), credential: None })
+        let (tls, timeout) = (Tls::default(), Duration::from_secs(30));
+        Ok(Self { hosts, is_encrypted, admin, tls, timeout, trusts_settings: false, credential: None })
     }
 
     /// Authenticates with a token. A token file is read again for each connection, and when a broker asks for a new token.
@@ -59,6 +61,13 @@ impl Pulsar {
     /// How long one request may take. Default: 30 seconds.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout.clamp(Duration::from_millis(100), Duration::from_secs(3600));
+        self
+    }
+
+    /// For a role that may not read policies: declares that no message TTL applies to a source's topic, and no TTL,
+    /// backlog eviction or subscription expiry to a sink's marker topic. Default: `false`, and such a role is rejected.
+    pub fn trust_settings(mut self, trusts: bool) -> Self {
+        self.trusts_settings = trusts;
         self
     }
 

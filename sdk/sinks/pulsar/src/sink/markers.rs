@@ -50,7 +50,7 @@ pub(super) async fn create(client: &Client, topic: &Topic) -> Result<()> {
 pub(super) async fn check_settings(client: &Client, topic: &Topic) -> Result<()> {
     let why = match client.admin.expiry(topic).await? {
         None => "cannot read its settings, which needs the role of a tenant admin. Check that it has no message TTL, \
-                 backlog eviction or subscription expiry, and set trust_settings(true)"
+                 backlog eviction or subscription expiry, and set Pulsar::trust_settings(true)"
             .to_owned(),
         Some(Expiry { ttl_seconds: Some(seconds), .. }) => {
             format!(

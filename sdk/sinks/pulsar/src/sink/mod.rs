@@ -31,7 +31,6 @@ type Annotate<R> = Box<dyn Fn(&R, &mut SingleMessageMetadata) + Send + Sync>;
 struct Settings {
     topic: Topic,
     marker_namespace: String,
-    trusts_settings: bool,
     transaction_timeout: Duration,
     hashing: Hashing,
     compression: Compression,
@@ -82,7 +81,6 @@ impl<R> PulsarSink<R> {
         let settings = Settings {
             marker_namespace: topic.namespace.clone(),
             topic,
-            trusts_settings: false,
             transaction_timeout: Duration::from_secs(300),
             hashing: Hashing::default(),
             compression: Compression::default(),
@@ -171,13 +169,6 @@ impl<R> PulsarSink<R> {
         }
         namespace.clone_into(&mut self.settings.marker_namespace);
         Ok(self)
-    }
-
-    /// Skips the check that the marker topic keeps its messages, for a role that may not read policies. If a marker is
-    /// then deleted, the job stops at its next start. Default: `false`.
-    pub fn trust_settings(mut self, trusts: bool) -> Self {
-        self.settings.trusts_settings = trusts;
-        self
     }
 
     /// A sink that can also stage its records. See [`Direct::write_ahead`].

@@ -129,7 +129,7 @@ impl<R> PulsarSink<R> {
                 )));
             }
         }
-        if !self.settings.trusts_settings {
+        if !client.pulsar.trusts_settings {
             markers::check_settings(client, &topic).await?;
         }
         Ok(Some(Lease { slot, log: MarkerLog::open(client, coordinators.clone(), &topic).await?, topic }))

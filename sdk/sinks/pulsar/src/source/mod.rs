@@ -162,6 +162,19 @@ impl<T> PulsarSource<T> {
         Ok(partitions.into_iter().map(place).collect())
     }
 
+    /// Expiry leaves no trace in a partition that the job has not read, so the setting must be known.
+    async fn has_ttl(&self, Place { client, topic, .. }: &Place) -> Result<bool> {
+        match client.admin.expiry(topic).await? {
+            Some(expiry) => Ok(expiry.ttl_seconds.is_some()),
+            None if client.pulsar.trusts_settings => Ok(false),
+            None => Err(Error::Permanent(format!(
+                "cannot read the messageTTL of {}, so expired messages could go unnoticed; make the role an admin of \
+                 the tenant, or check that the topic has no TTL and set Pulsar::trust_settings(true)",
+                self.topic
+            ))),
+        }
+    }
+
     fn position_of(&self, partitions: Vec<position::Cursor>) -> PulsarPosition {
         PulsarPosition { topic: self.topic.to_string(), partitions, ..PulsarPosition::default() }
     }
@@ -199,8 +212,7 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         }
         let places = self.places().await?;
         if let Some(first) = places.first() {
-            self.has_ttl =
-                self.client.admin.expiry(&first.topic).await?.is_some_and(|expiry| expiry.ttl_seconds.is_some());
+            self.has_ttl = self.has_ttl(first).await?;
         }
         self.reading = Reading::new(match position {
             Some(position) => position.partitions.clone(),

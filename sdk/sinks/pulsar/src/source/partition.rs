@@ -17,7 +17,7 @@ use crate::{
     error::{Error, Result},
     message::{EntryId, unix_millis},
     topic::Topic,
-    wire::{Client, Consumer, Entry},
+    wire::{Client, Consumer, Entry, SEAL},
 };
 
 /// A partition, and the job's subscription to it.
@@ -81,6 +81,7 @@ impl Place {
         let acknowledged = cursor.and_then(Value::as_str).and_then(parse_id);
         Ok(Evidence {
             acknowledged,
+            is_sealed: internal.pointer(&format!("/cursors/{}/properties/{SEAL}", self.subscription)).is_some(),
             expiry,
             has_expired: expired > Some(0),
             is_empty,
@@ -106,6 +107,9 @@ impl Place {
             holder = hold().await?;
             bounds = holder.bounds().await?;
         }
+        holder.acknowledge(bounds.acknowledged);
+        // The response proves that the broker has taken the acknowledgement.
+        holder.bounds().await?;
         if anchor.is_none() {
             *cursor = Cursor { entry: cursor.entry.max(bounds.acknowledged), state: State::Held, ..*cursor };
             cursor.time = if cursor.time == 0 && cursor.has_reached(bounds.last) { now } else { cursor.time };

@@ -43,6 +43,8 @@ pub(super) enum State {
 pub(super) struct Evidence {
     /// The position of the job's subscription, unless that is gone.
     pub(super) acknowledged: Option<EntryId>,
+    /// Whether nobody has cleared, skipped, reset or evicted its backlog since the job last acknowledged.
+    pub(super) is_sealed: bool,
     /// `None` without the permission to read it.
     pub(super) expiry: Option<Expiry>,
     /// Whether the subscription's messages have expired since the broker loaded the partition.
@@ -75,7 +77,7 @@ impl Cursor {
         let is_too_old = ttl.map(|seconds| found.now.saturating_sub(self.time) >= seconds.saturating_mul(1000));
         let may_have_evicted = found.expiry.as_ref().is_some_and(|expiry| expiry.evicts_backlog) && !found.is_empty;
         // A broker moves a subscription to entry -1 of a new ledger whether or not it has dropped anything.
-        let has_skipped = acknowledged > self.entry && acknowledged.is_entry();
+        let has_skipped = acknowledged > self.entry && (acknowledged.is_entry() || !found.is_sealed);
         let is_safe = match self.state {
             State::New => true,
             State::Held if acknowledged <= self.entry => true,
@@ -131,12 +133,11 @@ mod tests {
             (State::Inside(1), rolled, Some(61), false, true),
         ] {
             let expiry = Some(Expiry { ttl_seconds, evicts_backlog });
-            let found = Evidence { acknowledged, expiry, has_expired: false, is_empty: false, now: 61_000 };
-            assert_eq!(
-                Cursor { entry: EntryId(5, 3), state, time: 1000 }.loss(&found).is_some(),
-                is_lost,
-                "{state:?} {found:?}"
-            );
+            let found =
+                Evidence { acknowledged, is_sealed: true, expiry, has_expired: false, is_empty: false, now: 61_000 };
+            let cursor = Cursor { entry: EntryId(5, 3), state, time: 1000 };
+            assert_eq!(cursor.loss(&found).is_some(), is_lost, "{state:?} {found:?}");
+            assert_eq!(cursor.loss(&Evidence { is_sealed: false, ..found }).is_some(), acknowledged != at);
         }
     }
 }

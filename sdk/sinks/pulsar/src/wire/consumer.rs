@@ -21,6 +21,9 @@ use crate::{
 };
 
 const MAX_WINDOW: usize = 2000;
+/// The property that every acknowledgement sets on its subscription. A broker keeps it when it moves the subscription
+/// past empty ledgers or expired messages, and erases it when the backlog is cleared, skipped, reset or evicted.
+pub(crate) const SEAL: &str = "ratified";
 
 pub(crate) struct Entry {
     pub(crate) id: EntryId,
@@ -131,17 +134,16 @@ impl Consumer {
         Ok(Bounds { acknowledged: (&acknowledged).into(), last: (&response.last_message_id).into() })
     }
 
-    /// Lets the broker delete everything up to this entry. A lost acknowledgement only delays that.
+    /// Lets the broker delete everything up to this entry, and sets the [`SEAL`]. The entry may be -1 of a ledger.
     pub(crate) fn acknowledge(&self, id: EntryId) {
-        if id.is_entry() {
-            let ack = pb::CommandAck {
-                consumer_id: self.id,
-                ack_type: AckType::Cumulative.into(),
-                message_id: vec![id.into()],
-                ..Default::default()
-            };
-            self.connection.send(&command!(Ack, ack: ack));
-        }
+        let ack = pb::CommandAck {
+            consumer_id: self.id,
+            ack_type: AckType::Cumulative.into(),
+            message_id: vec![id.into()],
+            properties: vec![pb::KeyLongValue { key: SEAL.to_owned(), value: 1 }],
+            ..Default::default()
+        };
+        self.connection.send(&command!(Ack, ack: ack));
     }
 
     /// Moves the subscription so that this entry is its first. The broker then closes all its consumers.

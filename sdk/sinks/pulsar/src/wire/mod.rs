@@ -14,7 +14,7 @@ mod transactions;
 
 pub(crate) use self::{
     client::Client,
-    consumer::{Consumer, Entry},
+    consumer::{Consumer, Entry, SEAL},
     producer::{Producer, Receipt},
     transactions::{Coordinators, TxnId},
 };

@@ -118,6 +118,35 @@ async fn the_subscription_retains_unread_messages_and_a_skipped_backlog_stops_th
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn before_the_first_message_a_cleared_backlog_stops_the_job_and_a_new_ledger_does_not() {
+    let broker = Broker::shared();
+    for (start, earlier) in [(PulsarStart::Earliest, 0..0), (PulsarStart::Latest, 90..93)] {
+        let (topic, dir) = (bare_topic(&broker, 0), tempdir().unwrap());
+        let job = || copy(&broker, &topic, &dir, start);
+        broker.produce(&topic, 1, earlier);
+        for _ in 0..3 {
+            job().run().await.unwrap();
+            trim(&broker, &topic);
+        }
+        broker.produce(&topic, 1, 50..53);
+        broker.topic_admin("POST", &topic, "/subscription/ratified-copy/skip_all", "");
+        wait_for("the subscription to leave the deleted ledger", || {
+            trim(&broker, &topic);
+            let stats = broker.topic_admin("GET", &topic, "/internalStats", "");
+            stats["cursors"]["ratified-copy"]["markDeletePosition"].as_str().unwrap().ends_with(":-1").then_some(())
+        });
+        let error = job().run().await.unwrap_err().to_string();
+        assert!(error.contains("may be gone"), "{error}");
+        job().execute(Command::Accept, CommandOptions::default()).await.unwrap();
+        job().run().await.unwrap();
+        trim(&broker, &topic);
+        broker.produce(&topic, 1, 0..3);
+        job().run().await.unwrap();
+        assert_eq!(copied(&dir), [0, 1, 2]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_recreated_topic_stops_the_job_whether_or_not_it_has_read_anything() {
     let broker = Broker::shared();
     for (read, partitions) in [(0, 2), (4, 2), (4, 1)] {
