@@ -15,9 +15,6 @@ use ratified::{
 
 use self::shapes::{Payment, Purchase, Shape, Wide};
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 #[tokio::main]
 async fn main() -> Result<()> {
     let args: Vec<_> = std::env::args().skip(1).collect();
