@@ -51,7 +51,7 @@ impl Expiry {
 fn is_temporary(status: StatusCode, body: &str) -> bool {
     match status {
         StatusCode::REQUEST_TIMEOUT | StatusCode::CONFLICT | StatusCode::TOO_MANY_REQUESTS => true,
-        StatusCode::PRECONDITION_FAILED => ["owner", "unload"].iter().any(|word| body.contains(word)),
+        StatusCode::PRECONDITION_FAILED => ["find ownership", "being unloaded"].iter().any(|text| body.contains(text)),
         _ => status.is_server_error(),
     }
 }
@@ -167,12 +167,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_failures_that_can_pass_are_retried() {
+    fn only_temporary_failures_are_retried() {
         for (status, body, is_retried) in [
             (400, "", false),
             (405, "", false),
             (412, "Not allowed to set/get topic policy for a partition", false),
             (412, "Failed to find ownership for topic", true),
+            (412, "Invalid topic name: owners-unloaded", false),
             (429, "", true),
             (503, "", true),
         ] {

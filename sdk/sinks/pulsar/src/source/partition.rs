@@ -108,7 +108,7 @@ impl Place {
             bounds = holder.bounds().await?;
         }
         holder.acknowledge(bounds.acknowledged);
-        // The response proves that the broker has taken the acknowledgement.
+        // A broker handles requests in order, so it has the acknowledgement before this position is committed.
         holder.bounds().await?;
         if anchor.is_none() {
             *cursor = Cursor { entry: cursor.entry.max(bounds.acknowledged), state: State::Held, ..*cursor };
