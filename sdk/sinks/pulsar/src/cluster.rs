@@ -64,8 +64,10 @@ impl Pulsar {
         self
     }
 
-    /// For a role that may not read policies: declares that no message TTL applies to a source's topic, and no TTL,
-    /// backlog eviction or subscription expiry to a sink's marker topic. Default: `false`, and such a role is rejected.
+    /// Declares what the connectors cannot check. For a source's topic: nobody expires messages by hand or shortens the TTL,
+    /// and there is no TTL if the role may not read policies. For a sink's marker topic: no TTL, backlog eviction or
+    /// subscription expiry applies. Default: `false`. A role that may not read policies is then rejected, and a source stops
+    /// wherever a broker may have deleted messages without a trace.
     pub fn trust_settings(mut self, trusts: bool) -> Self {
         self.trusts_settings = trusts;
         self

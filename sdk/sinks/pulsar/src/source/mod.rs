@@ -187,7 +187,7 @@ impl<T> PulsarSource<T> {
         self.reading.check()?;
         let places = self.places().await?;
         self.reading.open(places).await?;
-        if self.has_ttl { self.reading.note_idle_partitions().await } else { Ok(()) }
+        self.reading.note_idle_partitions(self.has_ttl).await
     }
 }
 

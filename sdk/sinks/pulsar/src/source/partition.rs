@@ -49,13 +49,12 @@ impl Place {
     /// # Errors
     /// [`Error::Lost`] if unread messages may be gone.
     pub(super) async fn verify(&self, cursor: Cursor) -> Result<(Consumer, Option<Entry>)> {
-        let after = if cursor.is_anchored() { cursor.entry.previous() } else { cursor.entry };
+        // A start position uses the entry before it as its anchor, if that exists.
+        let seeks_anchor = cursor.is_anchored() || (cursor.state == State::New && cursor.entry.is_entry());
+        let after = if seeks_anchor { cursor.entry.previous() } else { cursor.entry };
         let mut reader = Consumer::reader(&self.client, &self.topic, after).await?;
-        if cursor.state == State::New {
-            return Ok((reader, None));
-        }
         let last = reader.bounds().await?.last;
-        if cursor.is_anchored() && last.is_entry() && last >= cursor.entry {
+        if seeks_anchor && last.is_entry() && last >= cursor.entry {
             let silent = |_| Error::Unavailable(format!("{} did not deliver entry {}", self.topic, cursor.entry));
             let first = timeout(self.client.pulsar.timeout, reader.next()).await.map_err(silent)??;
             if first.id == cursor.entry {
@@ -63,12 +62,27 @@ impl Place {
             }
             reader = Consumer::reader(&self.client, &self.topic, cursor.entry).await?;
         }
+        if cursor.state == State::New {
+            return Ok((reader, None));
+        }
         match cursor.loss(&self.evidence(!last.is_entry()).await?) {
             None => Ok((reader, None)),
             Some(why) => {
                 Err(Error::Lost(format!("unread messages of {} after {} may be gone: {why}", self.topic, cursor.entry)))
             }
         }
+    }
+
+    /// The version of the partition's ledger list in the metadata store, unless the user's declaration replaces it.
+    pub(super) async fn revision(&self) -> Result<Option<u64>> {
+        if self.client.pulsar.trusts_settings {
+            return Ok(None);
+        }
+        let info = self.client.admin.get(&self.topic, "internal-info").await?;
+        info.get("version")
+            .and_then(Value::as_u64)
+            .map(Some)
+            .ok_or_else(|| Error::protocol("no version of the ledger list"))
     }
 
     async fn evidence(&self, is_empty: bool) -> Result<Evidence> {
@@ -85,6 +99,7 @@ impl Place {
             expiry,
             has_expired: expired > Some(0),
             is_empty,
+            revision: self.revision().await?,
             now: unix_millis(SystemTime::now()),
         })
     }
@@ -108,11 +123,20 @@ impl Place {
             bounds = holder.bounds().await?;
         }
         holder.acknowledge(bounds.acknowledged);
+        let revision = if anchor.is_none() { self.revision().await? } else { None };
         // A broker handles requests in order, so it has the acknowledgement before this position is committed.
-        holder.bounds().await?;
-        if anchor.is_none() {
-            *cursor = Cursor { entry: cursor.entry.max(bounds.acknowledged), state: State::Held, ..*cursor };
-            cursor.time = if cursor.time == 0 && cursor.has_reached(bounds.last) { now } else { cursor.time };
+        let last = holder.bounds().await?.last;
+        match &anchor {
+            Some(anchor) if cursor.state == State::New => {
+                *cursor = Cursor { state: State::Read, time: anchor.metadata.publish_time, ..*cursor };
+            }
+            Some(_) => {}
+            None => {
+                *cursor = Cursor { entry: cursor.entry.max(bounds.acknowledged), state: State::Held, ..*cursor };
+                if cursor.has_reached(last) {
+                    *cursor = Cursor { time: if cursor.time == 0 { now } else { cursor.time }, revision, ..*cursor };
+                }
+            }
         }
         let unfinished = anchor.filter(|_| cursor.state != State::Read);
         Ok(Partition { place: self, reader, holder, unfinished, acknowledged: bounds.acknowledged })

@@ -23,6 +23,9 @@ pub(super) struct Cursor {
     pub(super) state: State,
     /// Every unread message was published after this time, in milliseconds since 1970.
     pub(super) time: u64,
+    /// The revision of the partition's ledger list at a moment when nothing was unread.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) revision: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,12 +53,14 @@ pub(super) struct Evidence {
     /// Whether the subscription's messages have expired since the broker loaded the partition.
     pub(super) has_expired: bool,
     pub(super) is_empty: bool,
+    /// The revision of the ledger list. `None` if the user rules out any expiry but that of the current TTL.
+    pub(super) revision: Option<u64>,
     pub(super) now: u64,
 }
 
 impl Cursor {
     pub(super) const fn new(after: EntryId) -> Self {
-        Self { entry: after, state: State::New, time: 0 }
+        Self { entry: after, state: State::New, time: 0, revision: None }
     }
 
     /// Whether its entry was read, and so must still exist.
@@ -79,14 +84,23 @@ impl Cursor {
         // A broker moves a subscription to entry -1 of a new ledger whether or not it has dropped anything.
         let has_skipped = acknowledged > self.entry && (acknowledged.is_entry() || !found.is_sealed);
         let is_safe = match self.state {
-            State::New => true,
-            State::Held if acknowledged <= self.entry => true,
+            State::New => return None,
+            State::Held if acknowledged <= self.entry => return None,
             State::Held => !has_skipped && !may_have_evicted && !is_too_old.unwrap_or(found.has_expired),
             // Only its own expiry explains a missing entry.
             State::Read => !has_skipped && !may_have_evicted && is_too_old == Some(false),
             State::Inside(_) => false,
         };
-        (!is_safe).then_some("messages have expired, were evicted or were skipped")
+        if !is_safe {
+            return Some("messages have expired, were evicted or were skipped");
+        }
+        // Deleting a newer message takes two revisions: one replaces its ledger, and one removes it.
+        let may_have_deleted =
+            |now: u64| self.revision.is_none_or(|then| !(then..=then.saturating_add(1)).contains(&now));
+        found.revision.is_some_and(may_have_deleted).then_some(
+            "the partition was idle, and the broker has since replaced its ledgers, which would hide expired messages \
+             (Pulsar::trust_settings(true) declares that nobody expires messages or shortens the TTL)",
+        )
     }
 }
 
@@ -107,11 +121,11 @@ mod tests {
 
     #[test]
     fn version_1_is_read_and_written_unchanged() {
-        let stored = r#"{"version":1,"topic":"persistent://t/n/a","partitions":[{"entry":[-1,-1],"state":"new","time":0},{"entry":[7,2],"state":{"inside":3},"time":9}]}"#;
+        let stored = r#"{"version":1,"topic":"persistent://t/n/a","partitions":[{"entry":[-1,-1],"state":"new","time":0},{"entry":[7,2],"state":{"inside":3},"time":9},{"entry":[8,-1],"state":"held","time":9,"revision":4}]}"#;
         let position: PulsarPosition = serde_json::from_str(stored).unwrap();
         assert_eq!(
             (position.to_string(), serde_json::to_string(&position).unwrap()),
-            ("t/n/a after 0=-1:-1,1=7:2".into(), stored.into())
+            ("t/n/a after 0=-1:-1,1=7:2,2=8:-1".into(), stored.into())
         );
     }
 
@@ -133,10 +147,21 @@ mod tests {
             (State::Inside(1), rolled, Some(61), false, true),
         ] {
             let expiry = Some(Expiry { ttl_seconds, evicts_backlog });
-            let found =
-                Evidence { acknowledged, is_sealed: true, expiry, has_expired: false, is_empty: false, now: 61_000 };
-            let cursor = Cursor { entry: EntryId(5, 3), state, time: 1000 };
+            let mut found = Evidence {
+                acknowledged,
+                is_sealed: true,
+                expiry,
+                has_expired: false,
+                is_empty: false,
+                revision: None,
+                now: 61_000,
+            };
+            let cursor = Cursor { entry: EntryId(5, 3), state, time: 1000, revision: Some(7) };
             assert_eq!(cursor.loss(&found).is_some(), is_lost, "{state:?} {found:?}");
+            for (revision, is_proved) in [(6, false), (9, false), (8, true), (7, true)] {
+                found.revision = Some(revision);
+                assert_eq!(cursor.loss(&found).is_some(), is_lost || !(is_proved || acknowledged == at), "{found:?}");
+            }
             assert_eq!(cursor.loss(&Evidence { is_sealed: false, ..found }).is_some(), acknowledged != at);
         }
     }

@@ -23,8 +23,8 @@ use crate::{
 
 /// The buffers of all partitions together.
 const BUFFER_BYTES: usize = 16 << 20;
-/// Each costs a commit, because it changes the position.
-const MIN_REFRESH_MILLIS: u64 = 60_000;
+/// A note that changes the position costs a commit.
+const NOTE_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Reading {
     partitions: Vec<Partition>,
@@ -34,11 +34,19 @@ pub(super) struct Reading {
     pending: VecDeque<Received>,
     turn: usize,
     pub(super) listed_at: Instant,
+    noted_at: Option<Instant>,
 }
 
 impl Reading {
     pub(super) fn new(cursors: Vec<Cursor>) -> Self {
-        Self { partitions: Vec::new(), cursors, pending: VecDeque::new(), turn: 0, listed_at: Instant::now() }
+        Self {
+            partitions: Vec::new(),
+            cursors,
+            pending: VecDeque::new(),
+            turn: 0,
+            listed_at: Instant::now(),
+            noted_at: None,
+        }
     }
 
     /// Opens the partitions that are not open yet.
@@ -64,12 +72,22 @@ impl Reading {
     }
 
     /// Notes which partitions have nothing unread, so that a later start can tell whether anything can have expired.
-    pub(super) async fn note_idle_partitions(&mut self) -> Result<()> {
-        let (now, ends) = (unix_millis(SystemTime::now()), self.ends().await?);
-        let is_due = |(cursor, end): &(&mut Cursor, EntryId)| {
-            cursor.has_reached(*end) && now.saturating_sub(cursor.time) >= MIN_REFRESH_MILLIS
-        };
-        self.cursors.iter_mut().zip(ends).filter(is_due).for_each(|(cursor, _)| cursor.time = now);
+    pub(super) async fn note_idle_partitions(&mut self, has_ttl: bool) -> Result<()> {
+        if self.noted_at.is_some_and(|at| at.elapsed() < NOTE_INTERVAL) {
+            return Ok(());
+        }
+        let now = unix_millis(SystemTime::now());
+        let exposed =
+            self.partitions.iter().zip(&mut self.cursors).filter(|(_, cursor)| has_ttl || !cursor.is_anchored());
+        let notes = exposed.map(async |(partition, cursor)| {
+            let revision = partition.place.revision().await?;
+            if cursor.has_reached(partition.reader.bounds().await?.last) {
+                *cursor = Cursor { time: if has_ttl { now } else { cursor.time }, revision, ..*cursor };
+            }
+            Ok::<_, Error>(())
+        });
+        try_join_all(notes.collect::<Vec<_>>()).await?;
+        self.noted_at = Some(Instant::now());
         Ok(())
     }
 

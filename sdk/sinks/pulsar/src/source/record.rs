@@ -68,7 +68,7 @@ impl Received {
         let (count, topic) = (messages.len() as u32, topic.clone());
         (0..).zip(messages).map(move |(index, message)| {
             let state = if index + 1 < count { State::Inside(index + 1) } else { State::Read };
-            let cursor = Cursor { entry: id, state, time: metadata.publish_time };
+            let cursor = Cursor { entry: id, state, time: metadata.publish_time, revision: None };
             Self { message, damage: damage.clone(), topic: topic.clone(), partition, index, cursor }
         })
     }

@@ -146,6 +146,60 @@ async fn before_the_first_message_a_cleared_backlog_stops_the_job_and_a_new_ledg
     }
 }
 
+/// Expires all messages, and waits until the broker has deleted them and forgotten the expiry.
+fn expire(broker: &Broker, topic: &str) {
+    wait_for("the messages to expire", || {
+        let stats = broker.topic_admin("GET", topic, "/internalStats", "");
+        let cursor = &stats["cursors"]["ratified-copy"]["markDeletePosition"];
+        if *cursor == stats["lastConfirmedEntry"] {
+            return Some(());
+        }
+        broker.topic_admin("POST", topic, "/all_subscription/expireMessages/0", "");
+        None
+    });
+    wait_for("the subscription to leave the deleted ledger", || {
+        trim(broker, topic);
+        let stats = broker.topic_admin("GET", topic, "/internalStats", "");
+        stats["cursors"]["ratified-copy"]["markDeletePosition"].as_str().unwrap().ends_with(":-1").then_some(())
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_that_expire_without_a_trace_stop_the_job() {
+    let broker = Broker::shared();
+    for (read, ttl_seconds) in [(0, 0), (2, 0), (0, 3600), (2, 3600)] {
+        let (topic, dir) = (bare_topic(&broker, 0), tempdir().unwrap());
+        broker.topic_admin("POST", &topic, &format!("/messageTTL?messageTTL={ttl_seconds}"), "");
+        let job = || copy(&broker, &topic, &dir, PulsarStart::Earliest);
+        job().run().await.unwrap();
+        broker.produce(&topic, 1, 0..read);
+        job().run().await.unwrap();
+        broker.produce(&topic, 1, 50..53);
+        expire(&broker, &topic);
+        broker.produce(&topic, 1, read..5);
+        let error = job().run().await.unwrap_err().to_string();
+        assert!(error.contains("may be gone") && error.contains("accept"), "{error}");
+        job().execute(Command::Accept, CommandOptions::default()).await.unwrap();
+        job().run().await.unwrap();
+        assert_eq!(copied(&dir), [0, 1, 2, 3, 4]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_partition_that_moved_twice_needs_trusted_settings() {
+    let broker = Broker::shared();
+    let topic = bare_topic(&broker, 0);
+    let mut source = reader(&broker, &topic);
+    source.seek(None).await.unwrap();
+    let start = source.position();
+    (0..2).for_each(|_| trim(&broker, &topic));
+    broker.produce(&topic, 1, [7]);
+    assert!(source.seek(Some(&start)).await.unwrap_err().to_string().contains("trust_settings"));
+    let mut source = PulsarSource::json(&connect(&broker).trust_settings(true), &topic).unwrap().subscription("reader");
+    source.seek(Some(&start)).await.unwrap();
+    assert_eq!(take(&mut source, 1).await.unwrap()[0].0, 7);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recreated_topic_stops_the_job_whether_or_not_it_has_read_anything() {
     let broker = Broker::shared();
