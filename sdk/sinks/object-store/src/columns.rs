@@ -16,7 +16,10 @@ use parquet::{
 };
 
 use super::{
-    arrow::{annotated, conform, data_bytes, parallel::FileWriter, schema_of, schema_with, to_record_batch},
+    arrow::{
+        annotated, conform, data_bytes, dictionaries::Dictionaries, parallel::FileWriter, schema_of, schema_with,
+        to_record_batch,
+    },
     format::{Encoder, Format, misconfigured, scoped},
 };
 use ratified_runtime::{Cause, CheckpointHint, ErrorScope, RecordSize, SinkError};
@@ -57,6 +60,8 @@ pub struct Parquet<R> {
     schema: SchemaRef,
     to_batch: ToBatch<R>,
     properties: WriterProperties,
+    /// `None` with the user's own properties.
+    dictionaries: Option<Dictionaries>,
     batch_rows: usize,
     row_group_bytes: usize,
 }
@@ -127,6 +132,7 @@ impl<R> Parquet<R> {
             schema,
             to_batch: Arc::new(to_batch),
             properties: properties.set_writer_version(WriterVersion::PARQUET_1_0).build(),
+            dictionaries: Some(Dictionaries::default()),
             batch_rows: DEFAULT_BATCH_ROWS,
             row_group_bytes: DEFAULT_ROW_GROUP_BYTES,
         }
@@ -150,9 +156,10 @@ impl<R> Parquet<R> {
     }
 
     /// Sets the writer's properties, such as compression and statistics. Snappy, zstd, gzip and LZ4 are built in.
+    /// They also decide which columns get a dictionary. By default, a column of mostly distinct values loses its own.
     #[must_use]
     pub fn properties(mut self, properties: WriterProperties) -> Self {
-        self.properties = properties;
+        (self.properties, self.dictionaries) = (properties, None);
         self
     }
 
@@ -193,7 +200,7 @@ impl<R: Send + 'static> Format<R> for Parquet<R> {
         check_codecs(&self.schema, &self.properties)?;
         let projection = self.projection()?;
         let written = Arc::new(annotated::schema(&self.schema.project(&projection).map_err(misconfigured)?));
-        let writer = FileWriter::new(written, &self.properties);
+        let writer = FileWriter::new(written, &self.properties, self.dictionaries.clone());
         Ok(Box::new(ParquetEncoder {
             writer: writer.map_err(Cause::new)?,
             schema: self.schema.clone(),
@@ -408,6 +415,22 @@ mod tests {
         let groups = reader.metadata().num_row_groups();
         let batches = reader.build().unwrap().map(Result::unwrap);
         (groups, batches.flat_map(|batch| batch.column(0).as_primitive::<UInt64Type>().values().to_vec()).collect())
+    }
+
+    #[test]
+    fn distinct_values_lose_their_dictionary_in_later_files_unless_properties_are_set() {
+        let distinct: Vec<_> = (0..20_000_u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15)).collect();
+        let has_dictionary = |format: &Parquet<u64>, values: &[u64]| {
+            let (_, file) = encode(format, values.to_vec()).unwrap();
+            assert_eq!(decode(file.clone()).1, values);
+            let reader = ParquetRecordBatchReaderBuilder::try_new(Bytes::from(file)).unwrap();
+            reader.metadata().row_group(0).column(0).dictionary_page_offset().is_some()
+        };
+        let (default, custom, repeated) = (numbers(), numbers().properties(WriterProperties::new()), [7; 100]);
+        assert!(has_dictionary(&default, &repeated) && has_dictionary(&default, &distinct));
+        assert!(!has_dictionary(&default, &distinct));
+        assert_eq!((0..20).filter(|_| has_dictionary(&default, &repeated)).count(), 6, "it is tried again");
+        assert!(has_dictionary(&custom, &distinct) && has_dictionary(&custom, &distinct));
     }
 
     #[test]

@@ -4,6 +4,7 @@ pub(crate) mod annotated;
 mod checked;
 mod conform;
 mod derive;
+pub(crate) mod dictionaries;
 mod exact;
 mod footer;
 mod nested;

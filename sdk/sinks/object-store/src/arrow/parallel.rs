@@ -12,7 +12,11 @@ use parquet::{
 };
 use ratified_runtime::author::cpu::{self, Task};
 
-use super::{data_bytes, footer::for_old_readers};
+use super::{
+    data_bytes,
+    dictionaries::{Dictionaries, Sizes},
+    footer::for_old_readers,
+};
 
 /// A smaller batch is not worth waking another thread.
 const MIN_PARALLEL_BYTES: usize = 32 * 1024;
@@ -26,6 +30,8 @@ pub(crate) enum FileWriter {
 pub(crate) struct Parallel {
     file: SerializedFileWriter<Vec<u8>>,
     factory: ArrowRowGroupWriterFactory,
+    /// The choice of dictionaries, and the factory of columns without one.
+    plain: Option<(Dictionaries, ArrowRowGroupWriterFactory)>,
     schema: SchemaRef,
     /// Empty between row groups, and while `encoding` has them.
     columns: Vec<ArrowColumnWriter>,
@@ -38,15 +44,37 @@ pub(crate) struct Parallel {
 }
 
 impl FileWriter {
-    pub(crate) fn new(schema: SchemaRef, properties: &WriterProperties) -> Result<Self> {
+    /// Without `dictionaries`, the properties alone decide which columns get one.
+    pub(crate) fn new(
+        schema: SchemaRef,
+        properties: &WriterProperties,
+        dictionaries: Option<Dictionaries>,
+    ) -> Result<Self> {
         let writer = ArrowWriter::try_new(Vec::new(), schema.clone(), Some(properties.clone()))?;
         if properties.content_defined_chunking().is_some() || properties.max_row_group_bytes().is_some() {
             return Ok(Self::Serial(Box::new(writer)));
         }
         let ((file, factory), max_rows) = (writer.into_serialized_writer()?, properties.max_row_group_row_count());
+        let plain = dictionaries.map(|dictionaries| {
+            let properties = properties.clone().into_builder().set_dictionary_enabled(false).build();
+            let unused =
+                SerializedFileWriter::new(std::io::sink(), file.schema_descr().root_schema_ptr(), properties.into());
+            unused.map(|unused| (dictionaries, ArrowRowGroupWriterFactory::new(&unused, schema.clone())))
+        });
+        let plain = plain.transpose()?;
         let (columns, encoding, rows, bytes) = Default::default();
         let max_rows = max_rows.unwrap_or(usize::MAX);
-        Ok(Self::Parallel(Box::new(Parallel { file, factory, schema, columns, encoding, rows, bytes, max_rows })))
+        Ok(Self::Parallel(Box::new(Parallel {
+            file,
+            factory,
+            plain,
+            schema,
+            columns,
+            encoding,
+            rows,
+            bytes,
+            max_rows,
+        })))
     }
 
     /// Adds a batch, and closes the row group if it then has `group_bytes`. An error may be that of the previous batch.
@@ -107,7 +135,7 @@ impl Parallel {
         }
         self.wait()?;
         if self.rows == 0 {
-            self.columns = self.factory.create_column_writers(self.file.flushed_row_groups().len())?;
+            self.columns = self.new_columns()?;
         }
         let bytes = data_bytes(batch);
         (self.rows, self.bytes) = (self.rows + batch.num_rows(), self.bytes + bytes);
@@ -121,6 +149,18 @@ impl Parallel {
             written.into_iter().collect::<Result<()>>().map(|()| columns)
         }));
         Ok(())
+    }
+
+    fn new_columns(&self) -> Result<Vec<ArrowColumnWriter>> {
+        let group = self.file.flushed_row_groups().len();
+        let columns = self.factory.create_column_writers(group)?;
+        let Some((dictionaries, factory)) = &self.plain else { return Ok(columns) };
+        let plain = dictionaries.next_group();
+        if plain.is_empty() {
+            return Ok(columns);
+        }
+        let pairs = columns.into_iter().zip(factory.create_column_writers(group)?).enumerate();
+        Ok(pairs.map(|(leaf, (with, without))| if plain.contains(&leaf) { without } else { with }).collect())
     }
 
     fn wait(&mut self) -> Result<()> {
@@ -141,6 +181,10 @@ impl Parallel {
         for chunk in cpu::map(std::mem::take(&mut self.columns), ArrowColumnWriter::close) {
             chunk?.append_to_row_group(&mut group)?;
         }
-        group.close().map(drop)
+        let written = group.close()?;
+        if let Some((dictionaries, _)) = &self.plain {
+            dictionaries.observe(written.columns().iter().map(Sizes::of));
+        }
+        Ok(())
     }
 }

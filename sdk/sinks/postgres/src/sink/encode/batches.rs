@@ -1,6 +1,6 @@
 //! Writes the rows of an Arrow batch by the rules for serde records.
 
-use ratified_object_store::arrow::{ArrowValue, array::RecordBatch, data_bytes};
+use ratified_object_store::arrow::{ArrowValue, array::RecordBatch, data_bytes, schema::DataType};
 use ratified_runtime::RecordSize;
 
 use super::{Format, Mapping, fields::Fields, value::Problem};
@@ -18,11 +18,9 @@ fn fill(batch: &RecordBatch, row: usize, fields: &mut Fields) -> Result<(), Prob
         let name = field.name();
         let is_binary =
             |fields: &Fields| fields.columns.iter().any(|column| column.kind == Kind::Bytes && column.name == *name);
-        let value = ArrowValue::new(
-            array.as_ref(),
-            row,
-            array.data_type().is_primitive() || array.data_type().is_string() || !is_binary(fields),
-        );
+        let kind = array.data_type();
+        let lacks_bytes = kind.is_primitive() || kind.is_string() || *kind == DataType::Boolean;
+        let value = ArrowValue::new(array.as_ref(), row, lacks_bytes || !is_binary(fields));
         match value.as_str() {
             // A JSON column takes a `str` as its JSON text.
             Some(text) => fields.add(name.as_bytes(), text)?,

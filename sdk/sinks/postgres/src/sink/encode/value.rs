@@ -167,9 +167,18 @@ impl<'a> Cell<'a> {
         Ok(())
     }
 
-    fn float(&mut self, value: impl Display + Into<f64> + Copy) -> Result<(), Problem> {
+    fn float(&mut self, value: impl Display + Into<f64> + zmij::Float) -> Result<(), Problem> {
         if !matches!(self.kind(), Kind::Number | Kind::Text) {
             return Err(Problem::Unexpected("a floating-point number"));
+        }
+        if matches!(self.coercion, Coercion::Float(_)) {
+            // Several times faster than `Display`. An exponent would rule out the binary format.
+            let mut buffer = zmij::Buffer::new();
+            let text = buffer.format(value);
+            if !text.contains('e') {
+                self.out.extend_from_slice(text.strip_suffix(".0").unwrap_or(text).as_bytes());
+                return Ok(());
+            }
         }
         let (start, wide) = (self.out.len(), value.into());
         write!(self.out, "{value}").map_err(Problem::custom)?;
