@@ -18,7 +18,7 @@ struct Args {
     /// A file with a Pulsar token
     #[arg(long)]
     token_file: Option<PathBuf>,
-    /// Declare that the topics have no message TTL, for a token that may not read policies
+    /// Declare that nobody expires messages by hand or shortens a TTL, and that there is no TTL if the token may not read policies
     #[arg(long)]
     trust_settings: bool,
     /// The PostgreSQL URL

@@ -1,4 +1,4 @@
-//! Converts `orders.csv` to typed Parquet files in `orders/`. The Parquet benchmark runs this job.
+//! Converts `orders.csv` to typed Parquet files in `orders/`.
 
 use ratified::prelude::*;
 use serde::{Deserialize, Serialize};

@@ -427,7 +427,7 @@ mod tests {
             reader.metadata().row_group(0).column(0).dictionary_page_offset().is_some()
         };
         let (default, custom, repeated) = (numbers(), numbers().properties(WriterProperties::new()), [7; 100]);
-        assert!(has_dictionary(&default, &repeated) && has_dictionary(&default, &distinct));
+        assert!(has_dictionary(&default, &distinct.repeat(4)) && has_dictionary(&default, &distinct));
         assert!(!has_dictionary(&default, &distinct));
         assert_eq!((0..20).filter(|_| has_dictionary(&default, &repeated)).count(), 6, "it is tried again");
         assert!(has_dictionary(&custom, &distinct) && has_dictionary(&custom, &distinct));

@@ -2,12 +2,14 @@
 
 use ratified_runtime::author;
 use reqwest::{Method, StatusCode, header::LOCATION};
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::OnceCell;
 
 use crate::{
     Pulsar,
     error::{Error, Result},
+    message::EntryId,
     topic::Topic,
 };
 
@@ -32,6 +34,33 @@ pub(crate) enum Response {
 pub(crate) struct Expiry {
     pub(crate) ttl_seconds: Option<u64>,
     pub(crate) evicts_backlog: bool,
+}
+
+/// A partition's list of ledgers in the metadata store.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Ledgers {
+    /// Counts the changes of the list.
+    pub(crate) version: u64,
+    #[serde(default)]
+    ledgers: Vec<Ledger>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Ledger {
+    ledger_id: i64,
+    /// Known once the ledger is closed.
+    entries: Option<i64>,
+}
+
+impl Ledgers {
+    /// The version, unless a closed ledger has entries after this one, as an open transaction may.
+    pub(crate) fn version_after(&self, entry: EntryId) -> Option<u64> {
+        let is_later = |ledger: &Ledger| {
+            ledger.entries.is_some_and(|count| count > 0 && EntryId(ledger.ledger_id, count - 1) > entry)
+        };
+        (!self.ledgers.iter().any(is_later)).then_some(self.version)
+    }
 }
 
 impl Expiry {
@@ -146,6 +175,15 @@ impl Admin {
         }
     }
 
+    /// `None` without the permission to read them.
+    pub(crate) async fn ledgers(&self, partition: &Topic) -> Result<Option<Ledgers>> {
+        match self.call(Method::GET, &format!("{}/internal-info", partition.path())).await? {
+            Response::Found(info) => serde_json::from_value(info).map(Some).map_err(Error::protocol),
+            Response::Missing => Err(self.missing(partition)),
+            Response::Forbidden => Ok(None),
+        }
+    }
+
     /// The minutes after which an unused subscription is deleted. The broker's default needs a superuser to read.
     pub(crate) async fn subscription_expiry(&self, namespace: &str) -> Result<Option<u64>> {
         let minutes =
@@ -165,6 +203,13 @@ impl Admin {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_version_counts_only_if_the_closed_ledgers_are_read() {
+        let info = r#"{"version":4,"ledgers":[{"ledgerId":7,"entries":3},{"ledgerId":8,"entries":0},{"ledgerId":9}]}"#;
+        let ledgers: Ledgers = serde_json::from_str(info).unwrap();
+        assert_eq!([1, 2].map(|entry| ledgers.version_after(EntryId(7, entry))), [None, Some(4)]);
+    }
 
     #[test]
     fn only_temporary_failures_are_retried() {

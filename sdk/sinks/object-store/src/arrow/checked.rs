@@ -3,7 +3,10 @@
 use std::{cell::Cell, fmt::Display};
 
 use arrow_schema::{DataType, Field, FieldRef, Schema};
-use ratified_runtime::{UnknownFields, value::is_rounded_float};
+use ratified_runtime::{
+    UnknownFields,
+    value::{PlainDecimal, is_rounded_float},
+};
 use serde::{
     Serialize, Serializer,
     ser::{Error, Impossible},
@@ -202,6 +205,12 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
 
         let fits = match self.column.data_type() {
             Utf8 | LargeUtf8 | Utf8View | Dictionary(..) => true,
+            Decimal128(_, scale)
+                if PlainDecimal::parse(value.as_bytes())
+                    .is_some_and(|plain| i64::from(plain.scale) <= i64::from(*scale)) =>
+            {
+                true
+            }
             Decimal128(_, scale) => {
                 return match plain_decimal(value) {
                     Some(plain) if fits_scale(&plain, *scale) => self.inner.serialize_str(&plain),

@@ -2,37 +2,33 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use parquet::file::metadata::ColumnChunkMetaData;
+use parquet::{basic::Type, file::metadata::ColumnChunkMetaData};
 
 /// After this many row groups without a dictionary, a column gets one again, in case its values have changed.
 const PLAIN_GROUPS: u8 = 15;
 /// A smaller dictionary is cheap, and says little about a full row group.
-const MIN_WASTED_BYTES: i64 = 128 * 1024;
+const MIN_DICTIONARY_BYTES: i64 = 128 * 1024;
 
 /// For each leaf column, how many more row groups it is written without a dictionary.
 #[derive(Clone, Default)]
 pub(crate) struct Dictionaries(Arc<Mutex<Vec<u8>>>);
 
-/// The compressed sizes of a column chunk.
-#[derive(Clone, Copy)]
-pub(super) struct Sizes {
-    dictionary: i64,
-    total: i64,
-    /// Whether the dictionary reached its limit, so that later pages did not use it.
-    has_overflowed: bool,
+/// Whether the chunk has a large dictionary that saves less than a third of its uncompressed size.
+fn has_useless_dictionary(chunk: &ColumnChunkMetaData) -> bool {
+    let is_large = |start: i64| chunk.data_page_offset() - start >= MIN_DICTIONARY_BYTES;
+    chunk.dictionary_page_offset().is_some_and(is_large)
+        && plain_bytes(chunk).is_some_and(|plain| chunk.uncompressed_size() * 3 >= plain * 2)
 }
 
-impl Sizes {
-    /// `None` for a chunk without a dictionary.
-    pub(super) fn of(chunk: &ColumnChunkMetaData) -> Option<Self> {
-        let dictionary = chunk.data_page_offset() - chunk.dictionary_page_offset()?;
-        // The dictionary page, and the data pages of each encoding.
-        let has_overflowed = chunk.page_encoding_stats().is_some_and(|kinds| kinds.len() > 2);
-        Some(Self { dictionary, total: chunk.compressed_size(), has_overflowed })
-    }
-
-    const fn is_wasted(self) -> bool {
-        self.dictionary >= MIN_WASTED_BYTES && (self.has_overflowed || self.dictionary * 2 >= self.total)
+/// The size of the values without a dictionary.
+fn plain_bytes(chunk: &ColumnChunkMetaData) -> Option<i64> {
+    let values = chunk.num_values() - i64::try_from(chunk.statistics()?.null_count_opt()?).ok()?;
+    match chunk.column_type() {
+        Type::INT32 | Type::FLOAT => Some(4 * values),
+        Type::INT64 | Type::DOUBLE => Some(8 * values),
+        Type::FIXED_LEN_BYTE_ARRAY => Some(i64::from(chunk.column_descr().type_length()) * values),
+        Type::BYTE_ARRAY => Some(4 * values + chunk.unencoded_byte_array_data_bytes()?),
+        Type::BOOLEAN | Type::INT96 => None,
     }
 }
 
@@ -49,10 +45,10 @@ impl Dictionaries {
         plain
     }
 
-    pub(super) fn observe(&self, chunks: impl ExactSizeIterator<Item = Option<Sizes>>) {
+    pub(super) fn observe(&self, chunks: &[ColumnChunkMetaData]) {
         let mut left = self.lock();
         left.resize(chunks.len(), 0);
-        for (left, _) in left.iter_mut().zip(chunks).filter(|(_, sizes)| sizes.is_some_and(Sizes::is_wasted)) {
+        for (left, _) in left.iter_mut().zip(chunks).filter(|(_, chunk)| has_useless_dictionary(chunk)) {
             *left = PLAIN_GROUPS;
         }
     }

@@ -12,11 +12,7 @@ use parquet::{
 };
 use ratified_runtime::author::cpu::{self, Task};
 
-use super::{
-    data_bytes,
-    dictionaries::{Dictionaries, Sizes},
-    footer::for_old_readers,
-};
+use super::{data_bytes, dictionaries::Dictionaries, footer::for_old_readers};
 
 /// A smaller batch is not worth waking another thread.
 const MIN_PARALLEL_BYTES: usize = 32 * 1024;
@@ -183,7 +179,7 @@ impl Parallel {
         }
         let written = group.close()?;
         if let Some((dictionaries, _)) = &self.plain {
-            dictionaries.observe(written.columns().iter().map(Sizes::of));
+            dictionaries.observe(written.columns());
         }
         Ok(())
     }

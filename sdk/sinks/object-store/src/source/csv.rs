@@ -3,8 +3,8 @@
 use std::{borrow::Cow, sync::Arc};
 
 use arrow_array::{
-    ArrayRef, ArrowPrimitiveType, BooleanArray, PrimitiveArray, RecordBatch,
-    builder::{PrimitiveBuilder, StringBuilder},
+    ArrayRef, ArrowPrimitiveType, PrimitiveArray, RecordBatch,
+    builder::{BooleanBuilder, PrimitiveBuilder, StringBuilder},
     new_null_array,
     types::{
         Decimal128Type, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type, UInt8Type, UInt16Type,
@@ -101,12 +101,17 @@ impl Column<'_> {
     }
 
     fn booleans(&self) -> Result<ArrayRef, BatchError> {
-        let value = |row| match self.text(row) {
-            Some("true") => Ok(Some(true)),
-            Some("false") => Ok(Some(false)),
-            text => text.map(|_| self.rows.parse(row, self.index)).transpose(),
-        };
-        Ok(Arc::new(BooleanArray::from((0..self.rows.count()).map(value).collect::<Result<Vec<_>, _>>()?)))
+        let mut builder = BooleanBuilder::with_capacity(self.rows.count());
+        for row in 0..self.rows.count() {
+            let parse = |text: &str| {
+                // Booleans are unpredictable, so the usual spellings share one branch.
+                let is_true = text.len() == 4;
+                let usual = std::hint::select_unpredictable(is_true, "true", "false");
+                if text == usual { Ok(is_true) } else { self.rows.parse(row, self.index) }
+            };
+            builder.append_option(self.text(row).map(parse).transpose()?);
+        }
+        Ok(Arc::new(builder.finish()))
     }
 
     #[inline]

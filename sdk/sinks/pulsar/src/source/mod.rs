@@ -18,6 +18,7 @@ use ratified_runtime::{
     },
 };
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
 use self::{lag::Lag, partition::Place, reading::Reading, record::Received};
 pub use self::{
@@ -36,6 +37,8 @@ use crate::{
 /// Their position must fit in a commit.
 const MAX_PARTITIONS: usize = 512;
 const MAX_READ_BYTES: u64 = 1 << 20;
+/// A broker that restarts, or a topic that moves, interrupts a reader for less than this.
+const SHORT_OUTAGE: Duration = Duration::from_secs(60);
 const IDLE_WAIT: Duration = Duration::from_millis(100);
 
 /// Reads the committed messages of all partitions of a topic, in order within each.
@@ -55,6 +58,8 @@ pub struct PulsarSource<T> {
     /// The last `seek` chose or changed the position.
     has_moved: bool,
     bytes_read: u64,
+    /// When all partitions were last known to be open, and their cursors then.
+    last_contact: Option<(Instant, Vec<position::Cursor>)>,
 }
 
 fn json<T: DeserializeOwned>(received: &Received) -> Result<T, String> {
@@ -111,6 +116,7 @@ impl<T> PulsarSource<T> {
             has_ttl,
             has_moved,
             bytes_read,
+            last_contact: None,
         })
     }
 
@@ -157,8 +163,12 @@ impl<T> PulsarSource<T> {
             );
             return Err(Error::Permanent(why));
         }
-        let place =
-            |topic| Place { client: self.client.clone(), topic: Arc::new(topic), subscription: subscription.clone() };
+        let place = |topic| Place {
+            client: self.client.clone(),
+            topic: Arc::new(topic),
+            subscription: subscription.clone(),
+            was_just_idle: false,
+        };
         Ok(partitions.into_iter().map(place).collect())
     }
 
@@ -187,7 +197,13 @@ impl<T> PulsarSource<T> {
         self.reading.check()?;
         let places = self.places().await?;
         self.reading.open(places).await?;
-        self.reading.note_idle_partitions(self.has_ttl).await
+        self.reading.note_idle_partitions(self.has_ttl).await?;
+        self.note_contact();
+        Ok(())
+    }
+
+    fn note_contact(&mut self) {
+        self.last_contact = Some((Instant::now(), self.reading.cursors.clone()));
     }
 }
 
@@ -210,7 +226,14 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
                 self.topic
             )));
         }
-        let places = self.places().await?;
+        let mut places = self.places().await?;
+        if let Some((position, (_, seen))) =
+            position.zip(self.last_contact.as_ref().filter(|(at, _)| at.elapsed() < SHORT_OUTAGE))
+        {
+            for (place, (cursor, seen)) in places.iter_mut().zip(position.partitions.iter().zip(seen)) {
+                place.was_just_idle = cursor.stayed_idle(*seen);
+            }
+        }
         if let Some(first) = places.first() {
             self.has_ttl = self.has_ttl(first).await?;
         }
@@ -219,6 +242,7 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
             None => self.start.cursors(&places).await?,
         });
         self.reading.open(places).await?;
+        self.note_contact();
         self.has_moved = position.is_none_or(|position| position.partitions != self.reading.cursors);
         if self.is_bounded && self.ends.is_none() {
             self.ends = Some(self.reading.ends().await?);
@@ -309,7 +333,7 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
     async fn release(&mut self, _: Option<&PulsarPosition>) -> Result<(), Cause> {
         if self.client.partition_count(&self.topic).await?.is_some() {
             let places = self.places().await?;
-            for Place { client, topic, subscription } in places {
+            for Place { client, topic, subscription, .. } in places {
                 Consumer::holder(&client, &topic, &subscription).await?.unsubscribe().await?;
             }
         }

@@ -61,7 +61,9 @@ pub(super) async fn relocate(
         Relocate::Time(time) => {
             (PulsarStart::Time(*time).cursors(places).await?, "continues at the first message of that time".to_owned())
         }
-        Relocate::At(text) => (at(text, old, places.len())?, format!("continues at {text}")),
+        Relocate::At(text) => {
+            (at(text, old, &PulsarStart::Latest.cursors(places).await?)?, format!("continues at {text}"))
+        }
         Relocate::PastLoss => return past_loss(places, empty, old).await,
         _ => return Ok(None),
     };
@@ -75,19 +77,25 @@ pub(super) async fn relocate(
 }
 
 /// Parses `0=12:3,2=14:0`: for some partitions, the next entry to read.
-fn at(text: &str, old: &[Cursor], count: usize) -> Result<Vec<Cursor>> {
-    let mut cursors = old.to_vec();
+fn at(text: &str, old: &[Cursor], ends: &[Cursor]) -> Result<Vec<Cursor>> {
+    let (mut cursors, count) = (old.to_vec(), ends.len());
     cursors.resize(count, Cursor::new(EntryId::EARLIEST));
     for part in text.split(',') {
         let (index, id) = part.trim().split_once('=').unwrap_or(("0", part));
         let found = index
             .parse()
             .ok()
-            .and_then(|index: usize| cursors.get_mut(index))
+            .and_then(|index: usize| cursors.get_mut(index).zip(ends.get(index)))
             .zip(parse_id(id).filter(|id| id.is_entry()));
         let invalid =
             || Error::Permanent(format!("{part:?} is not PARTITION=LEDGER:ENTRY with a partition below {count}"));
-        let (cursor, next) = found.ok_or_else(invalid)?;
+        let ((cursor, end), next) = found.ok_or_else(invalid)?;
+        if next.previous() > end.entry {
+            return Err(Error::Permanent(format!(
+                "{part:?} is after the partition's end, {}, and would skip future messages; correct it, or use `--to end`",
+                end.entry.next()
+            )));
+        }
         *cursor = Cursor::new(next.previous());
     }
     Ok(cursors)

@@ -26,6 +26,8 @@ pub(super) struct Place {
     pub(super) client: Arc<Client>,
     pub(super) topic: Arc<Topic>,
     pub(super) subscription: String,
+    /// Whether this process saw the partition idle so recently that only its settings can have deleted a message.
+    pub(super) was_just_idle: bool,
 }
 
 pub(super) struct Partition {
@@ -73,18 +75,6 @@ impl Place {
         }
     }
 
-    /// The version of the partition's ledger list in the metadata store, unless the user's declaration replaces it.
-    pub(super) async fn revision(&self) -> Result<Option<u64>> {
-        if self.client.pulsar.trusts_settings {
-            return Ok(None);
-        }
-        let info = self.client.admin.get(&self.topic, "internal-info").await?;
-        info.get("version")
-            .and_then(Value::as_u64)
-            .map(Some)
-            .ok_or_else(|| Error::protocol("no version of the ledger list"))
-    }
-
     async fn evidence(&self, is_empty: bool) -> Result<Evidence> {
         let (admin, topic) = (&self.client.admin, &self.topic);
         let (internal, stats, expiry) =
@@ -99,7 +89,8 @@ impl Place {
             expiry,
             has_expired: expired > Some(0),
             is_empty,
-            revision: self.revision().await?,
+            revision: admin.ledgers(topic).await?.map(|ledgers| ledgers.version),
+            trusts_settings: self.was_just_idle || self.client.pulsar.trusts_settings,
             now: unix_millis(SystemTime::now()),
         })
     }
@@ -123,23 +114,21 @@ impl Place {
             bounds = holder.bounds().await?;
         }
         holder.acknowledge(bounds.acknowledged);
-        let revision = if anchor.is_none() { self.revision().await? } else { None };
+        let needs_revision = anchor.is_none() || cursor.revision.is_some();
+        let ledgers = if needs_revision { self.client.admin.ledgers(&self.topic).await? } else { None };
         // A broker handles requests in order, so it has the acknowledgement before this position is committed.
         let last = holder.bounds().await?.last;
-        match &anchor {
-            Some(anchor) if cursor.state == State::New => {
-                *cursor = Cursor { state: State::Read, time: anchor.metadata.publish_time, ..*cursor };
-            }
-            Some(_) => {}
-            None => {
-                *cursor = Cursor { entry: cursor.entry.max(bounds.acknowledged), state: State::Held, ..*cursor };
-                if cursor.has_reached(last) {
-                    *cursor = Cursor { time: if cursor.time == 0 { now } else { cursor.time }, revision, ..*cursor };
-                }
-            }
+        if anchor.is_none() {
+            *cursor = Cursor { entry: cursor.entry.max(bounds.acknowledged), state: State::Held, ..*cursor };
+            cursor.time = if cursor.time == 0 && cursor.has_reached(last) { now } else { cursor.time };
+        } else if let Some(anchor) = anchor.as_ref().filter(|_| cursor.state == State::New) {
+            *cursor = Cursor { state: State::Read, time: anchor.metadata.publish_time, ..*cursor };
         }
+        cursor.revision =
+            ledgers.filter(|_| cursor.has_reached(last)).and_then(|ledgers| ledgers.version_after(cursor.entry));
         let unfinished = anchor.filter(|_| cursor.state != State::Read);
-        Ok(Partition { place: self, reader, holder, unfinished, acknowledged: bounds.acknowledged })
+        let place = Self { was_just_idle: false, ..self };
+        Ok(Partition { place, reader, holder, unfinished, acknowledged: bounds.acknowledged })
     }
 }
 
@@ -151,8 +140,10 @@ impl Partition {
     }
 
     /// Whether the reader may have been moved past unread messages. Ids also have gaps between ledgers and for
-    /// transactions, but then the subscription is still behind the cursor.
+    /// transactions, but then the subscription is still behind the cursor. An idle reader had no backlog to lose.
     pub(super) async fn may_have_skipped(&self, cursor: Cursor, received: EntryId) -> Result<bool> {
-        Ok(received > cursor.entry.next() && self.holder.bounds().await?.acknowledged > cursor.entry)
+        Ok(cursor.revision.is_none()
+            && received > cursor.entry.next()
+            && self.holder.bounds().await?.acknowledged > cursor.entry)
     }
 }

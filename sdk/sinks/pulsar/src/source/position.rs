@@ -53,8 +53,10 @@ pub(super) struct Evidence {
     /// Whether the subscription's messages have expired since the broker loaded the partition.
     pub(super) has_expired: bool,
     pub(super) is_empty: bool,
-    /// The revision of the ledger list. `None` if the user rules out any expiry but that of the current TTL.
+    /// The revision of the ledger list. `None` without the permission to read it.
     pub(super) revision: Option<u64>,
+    /// Whether the current settings are the only cause of expiry that must be considered.
+    pub(super) trusts_settings: bool,
     pub(super) now: u64,
 }
 
@@ -83,24 +85,29 @@ impl Cursor {
         let may_have_evicted = found.expiry.as_ref().is_some_and(|expiry| expiry.evicts_backlog) && !found.is_empty;
         // A broker moves a subscription to entry -1 of a new ledger whether or not it has dropped anything.
         let has_skipped = acknowledged > self.entry && (acknowledged.is_entry() || !found.is_sealed);
-        let is_safe = match self.state {
+        // Deleting a newer message takes two revisions: one replaces its ledger, and one removes it.
+        let is_proved =
+            self.revision.zip(found.revision).is_some_and(|(then, now)| matches!(now.checked_sub(then), Some(0 | 1)));
+        let settings_keep = match self.state {
             State::New => return None,
             State::Held if acknowledged <= self.entry => return None,
-            State::Held => !has_skipped && !may_have_evicted && !is_too_old.unwrap_or(found.has_expired),
+            State::Held => !may_have_evicted && !is_too_old.unwrap_or(found.has_expired),
             // Only its own expiry explains a missing entry.
-            State::Read => !has_skipped && !may_have_evicted && is_too_old == Some(false),
+            State::Read => !may_have_evicted && is_too_old == Some(false),
             State::Inside(_) => false,
         };
-        if !is_safe {
+        if has_skipped || !(is_proved || settings_keep) {
             return Some("messages have expired, were evicted or were skipped");
         }
-        // Deleting a newer message takes two revisions: one replaces its ledger, and one removes it.
-        let may_have_deleted =
-            |now: u64| self.revision.is_none_or(|then| !(then..=then.saturating_add(1)).contains(&now));
-        found.revision.is_some_and(may_have_deleted).then_some(
+        (!is_proved && !found.trusts_settings).then_some(
             "the partition was idle, and the broker has since replaced its ledgers, which would hide expired messages \
              (Pulsar::trust_settings(true) declares that nobody expires messages or shortens the TTL)",
         )
+    }
+
+    /// Whether `seen`, a later cursor of this partition, was idle without having read anything more.
+    pub(super) fn stayed_idle(self, seen: Self) -> bool {
+        seen.revision.is_some() && seen.state == self.state && (self.state == State::Held || seen.entry == self.entry)
     }
 }
 
@@ -109,7 +116,8 @@ impl fmt::Display for PulsarPosition {
         const SHOWN: usize = 8;
         f.write_str(self.topic.trim_start_matches("persistent://"))?;
         for (index, cursor) in self.partitions.iter().enumerate().take(SHOWN) {
-            write!(f, "{}{index}={}", if index == 0 { " after " } else { "," }, cursor.entry)?;
+            let entry = if cursor.entry == EntryId::EARLIEST { "start".to_owned() } else { cursor.entry.to_string() };
+            write!(f, "{}{index}={entry}", if index == 0 { " after " } else { "," })?;
         }
         f.write_str(if self.partitions.len() > SHOWN { ",..." } else { "" })
     }
@@ -125,7 +133,7 @@ mod tests {
         let position: PulsarPosition = serde_json::from_str(stored).unwrap();
         assert_eq!(
             (position.to_string(), serde_json::to_string(&position).unwrap()),
-            ("t/n/a after 0=-1:-1,1=7:2,2=8:-1".into(), stored.into())
+            ("t/n/a after 0=start,1=7:2,2=8:-1".into(), stored.into())
         );
     }
 
@@ -154,15 +162,22 @@ mod tests {
                 has_expired: false,
                 is_empty: false,
                 revision: None,
+                trusts_settings: true,
                 now: 61_000,
             };
-            let cursor = Cursor { entry: EntryId(5, 3), state, time: 1000, revision: Some(7) };
+            let cursor =
+                Cursor { entry: EntryId(5, 3), state, time: 1000, revision: (state != State::Inside(1)).then_some(7) };
             assert_eq!(cursor.loss(&found).is_some(), is_lost, "{state:?} {found:?}");
+            assert_eq!(
+                cursor.loss(&Evidence { is_sealed: false, expiry: None, ..found }).is_some(),
+                acknowledged != at
+            );
+            found.trusts_settings = false;
             for (revision, is_proved) in [(6, false), (9, false), (8, true), (7, true)] {
                 found.revision = Some(revision);
-                assert_eq!(cursor.loss(&found).is_some(), is_lost || !(is_proved || acknowledged == at), "{found:?}");
+                let is_safe = acknowledged == at || (is_proved && acknowledged == rolled && cursor.revision.is_some());
+                assert_eq!(cursor.loss(&found).is_none(), is_safe, "{state:?} {found:?}");
             }
-            assert_eq!(cursor.loss(&Evidence { is_sealed: false, ..found }).is_some(), acknowledged != at);
         }
     }
 }

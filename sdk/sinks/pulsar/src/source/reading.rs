@@ -80,8 +80,9 @@ impl Reading {
         let exposed =
             self.partitions.iter().zip(&mut self.cursors).filter(|(_, cursor)| has_ttl || !cursor.is_anchored());
         let notes = exposed.map(async |(partition, cursor)| {
-            let revision = partition.place.revision().await?;
+            let ledgers = partition.place.client.admin.ledgers(&partition.place.topic).await?;
             if cursor.has_reached(partition.reader.bounds().await?.last) {
+                let revision = ledgers.and_then(|ledgers| ledgers.version_after(cursor.entry));
                 *cursor = Cursor { time: if has_ttl { now } else { cursor.time }, revision, ..*cursor };
             }
             Ok::<_, Error>(())

@@ -186,18 +186,26 @@ async fn messages_that_expire_without_a_trace_stop_the_job() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_empty_partition_that_moved_twice_needs_trusted_settings() {
+async fn an_empty_partition_may_move_once_while_its_reader_is_down_and_often_while_it_runs() {
     let broker = Broker::shared();
     let topic = bare_topic(&broker, 0);
+    broker.topic_admin("POST", &topic, "/messageTTL?messageTTL=1", "");
     let mut source = reader(&broker, &topic);
     source.seek(None).await.unwrap();
-    let start = source.position();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    trim(&broker, &topic);
+    let (start, mut source) = (source.position(), reader(&broker, &topic));
+    source.seek(Some(&start)).await.expect("one move cannot hide expiry");
+    broker.topic_admin("POST", &topic, "/messageTTL?messageTTL=0", "");
     (0..2).for_each(|_| trim(&broker, &topic));
     broker.produce(&topic, 1, [7]);
-    assert!(source.seek(Some(&start)).await.unwrap_err().to_string().contains("trust_settings"));
-    let mut source = PulsarSource::json(&connect(&broker).trust_settings(true), &topic).unwrap().subscription("reader");
-    source.seek(Some(&start)).await.unwrap();
-    assert_eq!(take(&mut source, 1).await.unwrap()[0].0, 7);
+    let error = reader(&broker, &topic).seek(Some(&source.position())).await.unwrap_err().to_string();
+    assert!(error.contains("trust_settings"), "{error}");
+    let trusting = PulsarSource::json(&connect(&broker).trust_settings(true), &topic).unwrap().subscription("reader");
+    for mut source in [source, trusting] {
+        source.seek(Some(&start)).await.unwrap();
+        assert_eq!(take(&mut source, 1).await.unwrap()[0].0, 7);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -290,6 +298,10 @@ async fn start_times_seek_and_reset_move_the_job() {
     ] {
         job().execute(Command::Seek(target.clone()), CommandOptions::default()).await.unwrap();
         assert_eq!(job().run().await.unwrap().records_in, read, "{target:?}");
+    }
+    for beyond in [format!("0={ledger}:999"), "1=999999999:0".to_owned()] {
+        let error = job().execute(Command::Seek(SeekTarget::At(beyond)), CommandOptions::default()).await.unwrap_err();
+        assert!(error.to_string().contains("after the partition's end"), "{error}");
     }
     job().execute(Command::Reset, CommandOptions::default().force(true)).await.unwrap();
     assert_eq!(broker.topic_admin("GET", &topic, "/subscriptions", ""), json!(["keep"]));
