@@ -29,7 +29,9 @@ fn main() -> Result<()> {
     let ours = |rows| run(&mut Command::new(&job), rows);
     let mut java = || {
         let sample = run(Command::new("java").args(["-cp", &classpath, "Produce"]), rows)?;
-        Ok(Sample { seconds: sample.stdout.lines().last().context("no time was printed")?.parse()?, ..sample })
+        // The client also logs to standard output.
+        let seconds = sample.stdout.lines().find_map(|line| line.parse().ok()).context("no time was printed")?;
+        Ok(Sample { seconds, ..sample })
     };
     eprintln!("warming up the broker");
     ours(rows / 4)?;
