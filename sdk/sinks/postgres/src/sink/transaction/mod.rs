@@ -133,7 +133,8 @@ impl Transaction {
                 }
             }
         }
-        if self.settings.is_keyed() {
+        // While a statement is in flight, a remainder joins the next one. Alone it would end before that is encoded.
+        if self.settings.is_keyed() && self.sent.is_none() {
             self.flush().await?;
         }
         Ok(bytes)
