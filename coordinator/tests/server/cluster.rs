@@ -269,7 +269,9 @@ fn a_call_is_not_left_with_an_owner_that_does_not_even_say_that_it_lives() {
     let (status, told) = nodes[0].send("GET", &format!("{}?waitMs=2000", txn(&id(1))), &Value::Null).unwrap();
     assert_eq!((status, &told["state"]), (200, &json!("OPEN")));
     owner.signal("-STOP");
-    let (status, told) = nodes[0].send("GET", &txn(&id(1)), &Value::Null).unwrap();
+    // The owner's threads may run for a moment after the signal.
+    let ask = || nodes[0].send("GET", &txn(&id(1)), &Value::Null).unwrap();
+    let (status, told) = wait_for("the owner to stop", || Some(ask()).filter(|(status, _)| *status != 200));
     assert_eq!((status, &told["code"]), (503, &json!("STORAGE_UNAVAILABLE")), "{told}");
 }
 
