@@ -43,7 +43,8 @@ impl Browser {
     /// When Chromium or its driver is not installed, or does not start.
     pub async fn start() -> Self {
         let mut driver = Command::new("chromedriver")
-            .arg("--port=0")
+            // With port 0 it chooses one for IPv6, and exits if that port is taken for IPv4.
+            .arg(format!("--port={}", ratified_servers::process::lasting_port()))
             .process_group(0)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
