@@ -74,6 +74,7 @@ pub(super) async fn check_settings(client: &Client, topic: &Topic) -> Result<()>
 /// An open marker topic. It is dropped after any error or cancelled call.
 pub(super) struct MarkerLog {
     coordinators: Arc<Coordinators>,
+    topic: Topic,
     producer: Producer,
     reader: Consumer,
     holder: Consumer,
@@ -89,6 +90,7 @@ impl MarkerLog {
             tokio::try_join!(Consumer::reader(client, topic, start), Producer::open(client, topic))?;
         Ok(Self {
             coordinators,
+            topic: topic.clone(),
             producer,
             reader,
             holder,
@@ -154,7 +156,11 @@ impl MarkerLog {
                         "an open transaction blocks it, or the broker is overloaded".to_owned(),
                     ));
                 }
-                Err(_) => self.abort_before(if may_block { aborted_before } else { EntryId::LATEST }, own).await?,
+                Err(_) if may_block => self.abort_before(aborted_before, own).await?,
+                Err(_) => {
+                    self.abort_before(EntryId::LATEST, own).await?;
+                    self.coordinators.sweep(&self.topic).await?;
+                }
             }
         }
         self.abort_before(aborted_before, own).await

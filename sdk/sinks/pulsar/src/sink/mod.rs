@@ -87,7 +87,7 @@ impl<R> PulsarSink<R> {
             batch_messages: 1000,
             batches_by_key: false,
         };
-        Ok(Self { settings, session: Session::new(pulsar), encode, annotations: Vec::new() })
+        Ok(Self { session: Session::new(pulsar, &settings.topic), settings, encode, annotations: Vec::new() })
     }
 
     fn annotated(mut self, annotate: impl Fn(&R, &mut SingleMessageMetadata) + Send + Sync + 'static) -> Self {

@@ -48,10 +48,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Session {
-    pub(super) fn new(pulsar: &Pulsar) -> Arc<Self> {
+    pub(super) fn new(pulsar: &Pulsar, output: &Topic) -> Arc<Self> {
         let (client, (is_checked, logs, idle, open)) = (Client::new(pulsar), Default::default());
         Arc::new(Self {
-            coordinators: Arc::new(Coordinators::new(client.clone())),
+            coordinators: Arc::new(Coordinators::new(client.clone(), output)),
             client,
             is_checked,
             logs,

@@ -41,6 +41,8 @@ impl FromStr for TxnId {
 
 pub(crate) struct Coordinators {
     client: Arc<Client>,
+    /// Chooses `own`. All writers of a topic use the same coordinator, so that each can [`sweep`](Self::sweep) for the others.
+    choice: u32,
     /// The one that begins this process's transactions.
     own: OnceCell<u64>,
     connections: Mutex<HashMap<u64, Arc<Connection>>>,
@@ -59,8 +61,9 @@ fn disabled() -> Error {
 }
 
 impl Coordinators {
-    pub(crate) fn new(client: Arc<Client>) -> Self {
-        Self { client, own: OnceCell::new(), connections: Mutex::default() }
+    pub(crate) fn new(client: Arc<Client>, output: &Topic) -> Self {
+        let choice = crc32c::crc32c(output.to_string().as_bytes());
+        Self { client, choice, own: OnceCell::new(), connections: Mutex::default() }
     }
 
     fn connections(&self) -> MutexGuard<'_, HashMap<u64, Arc<Connection>>> {
@@ -72,7 +75,7 @@ impl Coordinators {
         let choose = async || {
             let count =
                 self.client.partition_count(&assignments()).await?.filter(|count| *count > 0).ok_or_else(disabled)?;
-            let chosen = uuid::Uuid::new_v4().as_u64_pair().1 % u64::from(count);
+            let chosen = u64::from(self.choice) % u64::from(count);
             self.connect(chosen).await.map(|_| chosen)
         };
         self.own.get_or_try_init(choose).await.copied()
@@ -170,6 +173,14 @@ impl Coordinators {
         self.end(txn, TxnAction::Commit)
             .await
             .map_err(|error| error.during(format!("cannot commit Pulsar transaction {txn}")))
+    }
+
+    /// A broker accepts a message of a transaction that was just aborted, and holds readers back at it until a later
+    /// transaction of the same coordinator ends on that partition. This ends an empty one.
+    pub(crate) async fn sweep(&self, partition: &Topic) -> Result<()> {
+        let txn = self.begin(self.client.pulsar.timeout).await?;
+        let added = self.add_partitions(txn, vec![partition.to_string()]).await;
+        self.abort(txn).await.and(added)
     }
 
     /// After success the transaction is no longer open, but it may have committed.

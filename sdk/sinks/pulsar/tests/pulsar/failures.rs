@@ -8,6 +8,7 @@ use std::{
 use async_trait::async_trait;
 use magnetar_proto::pb::BaseCommand;
 use ratified::{
+    Committed, Epoch, SinkCommitter as _, SinkWriter as _, TwoPhaseSink as _, TxnContext, TxnId,
     direct::{Direct, DirectSink},
     prelude::*,
     testkit::{self, HarnessError, SinkHarness},
@@ -85,6 +86,33 @@ async fn a_successor_aborts_the_transaction_of_a_writer_that_died_while_publishi
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_marker_that_arrives_after_its_abort_does_not_block_the_next_commit() {
+    let (broker, admin, dir, step) = (Broker::shared(), Broker::shared(), tempdir().unwrap(), AtomicU32::new(0));
+    let topic = broker.create_topic(0);
+    // Aborts the first transaction with rows, just before its marker.
+    let aborting = move |command: &mut BaseCommand| {
+        let Some(send) = command.send.as_ref().filter(|send| send.txnid_least_bits.is_some()) else { return true };
+        let is_marker = send.num_messages() == 1;
+        if step.compare_exchange(is_marker.into(), u32::from(is_marker) + 1, SeqCst, SeqCst).is_ok() && is_marker {
+            let (most, least) = (send.txnid_most_bits(), send.txnid_least_bits());
+            admin.admin("POST", &format!("v3/transactions/abortTransaction/{most}/{least}"), "");
+        }
+        true
+    };
+    let sink = PulsarSink::json(&proxied(&broker, aborting), &topic).unwrap().write_ahead(Spool::directory(dir.path()));
+    let id = TxnId::from_bytes(*uuid::Uuid::now_v7().as_bytes()).unwrap();
+    let txn = TxnContext::new("job".parse().unwrap(), id, Epoch::FIRST);
+    let (mut writer, committer) = (sink.writer().await.unwrap(), sink.committer().await.unwrap());
+    let mut handle = writer.begin(&txn).await.unwrap();
+    writer.write(&txn, &mut handle, vec![1_u64, 2]).await.unwrap();
+    writer.pre_commit(&txn, &mut handle).await.unwrap();
+    committer.commit(&txn, &handle).await.unwrap_err();
+    PulsarSink::<u64>::json(&connect(&broker), &topic).unwrap().evict("job").await.unwrap();
+    assert_eq!(committer.commit(&txn, &handle).await.unwrap(), Committed::Now);
+    assert_eq!(numbers(&broker, &topic), [1, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_receipt_for_a_dropped_duplicate_fails_the_transaction() {
     let (broker, dir, rows) = (Broker::shared(), tempdir().unwrap(), AtomicU32::new(0));
     let topic = broker.create_topic(0);
@@ -159,8 +187,6 @@ async fn slow_the_sink_passes_the_testkit_with_a_spool() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn racing_committers_apply_each_staged_transaction_once() {
-    use ratified::{Committed, Epoch, SinkCommitter as _, SinkWriter as _, TwoPhaseSink as _, TxnContext, TxnId};
-
     let (contract, frames) = (Contract(Broker::shared()), AtomicU32::new(0));
     let at = contract.fresh().await.unwrap();
     static IS_RACING: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);

@@ -66,6 +66,19 @@ async fn the_result_equals_one_statement_per_record_at_any_checkpoint_size() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pipelined_statements_keep_their_order_and_their_last_rows() {
+    let mut shop = Shop::start().await;
+    for (bad, letters) in [(-1, 0), (2500, 1)] {
+        shop.create("CREATE TABLE t (id int PRIMARY KEY, v int CHECK (v >= 0), padding text)");
+        let record = |n| json!({"id": n % 2000, "v": if n == bad { -1 } else { n }, "padding": "x".repeat(100)});
+        let records: Vec<_> = (0..3000).map(record).collect();
+        assert_eq!(shop.load(upserts(&shop).buffer_bytes(20_000), &records, 3000).await, Ok(letters));
+        let is_last = format!("v = CASE WHEN id < 1000 AND id + 2000 <> {bad} THEN id + 2000 ELSE id END");
+        assert_eq!(shop.server.sql(&format!("SELECT count(*) FROM t WHERE {is_last}")), "2000");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_column_skips_older_upserts_and_deletes() {
     let (mut random, mut shop) = (StdRng::seed_from_u64(38), Shop::start().await);
     let change = |n: u32| {
