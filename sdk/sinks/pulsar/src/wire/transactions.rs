@@ -175,7 +175,7 @@ impl Coordinators {
             .map_err(|error| error.during(format!("cannot commit Pulsar transaction {txn}")))
     }
 
-    /// A broker accepts a message of a transaction that was just aborted, and holds readers back at it until a later
+    /// If a partition's first transactional message arrives after its abort, it holds readers back until a later
     /// transaction of the same coordinator ends on that partition. This ends an empty one.
     pub(crate) async fn sweep(&self, partition: &Topic) -> Result<()> {
         let txn = self.begin(self.client.pulsar.timeout).await?;

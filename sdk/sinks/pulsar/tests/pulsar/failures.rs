@@ -86,30 +86,21 @@ async fn a_successor_aborts_the_transaction_of_a_writer_that_died_while_publishi
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_marker_that_arrives_after_its_abort_does_not_block_the_next_commit() {
-    let (broker, admin, dir, step) = (Broker::shared(), Broker::shared(), tempdir().unwrap(), AtomicU32::new(0));
+async fn a_first_marker_that_arrives_after_its_abort_does_not_block_the_job() {
+    let (broker, admin, dir, markers) = (Broker::shared(), Broker::shared(), tempdir().unwrap(), AtomicU32::new(0));
     let topic = broker.create_topic(0);
-    // Aborts the first transaction with rows, just before its marker.
     let aborting = move |command: &mut BaseCommand| {
-        let Some(send) = command.send.as_ref().filter(|send| send.txnid_least_bits.is_some()) else { return true };
-        let is_marker = send.num_messages() == 1;
-        if step.compare_exchange(is_marker.into(), u32::from(is_marker) + 1, SeqCst, SeqCst).is_ok() && is_marker {
+        let marker = command.send.as_ref().filter(|send| send.txnid_least_bits.is_some());
+        if let Some(send) = marker.filter(|_| markers.fetch_add(1, SeqCst) == 0) {
             let (most, least) = (send.txnid_most_bits(), send.txnid_least_bits());
             admin.admin("POST", &format!("v3/transactions/abortTransaction/{most}/{least}"), "");
+            wait_until_gone(&admin, most, least);
         }
         true
     };
-    let sink = PulsarSink::json(&proxied(&broker, aborting), &topic).unwrap().write_ahead(Spool::directory(dir.path()));
-    let id = TxnId::from_bytes(*uuid::Uuid::now_v7().as_bytes()).unwrap();
-    let txn = TxnContext::new("job".parse().unwrap(), id, Epoch::FIRST);
-    let (mut writer, committer) = (sink.writer().await.unwrap(), sink.committer().await.unwrap());
-    let mut handle = writer.begin(&txn).await.unwrap();
-    writer.write(&txn, &mut handle, vec![1_u64, 2]).await.unwrap();
-    writer.pre_commit(&txn, &mut handle).await.unwrap();
-    committer.commit(&txn, &handle).await.unwrap_err();
-    PulsarSink::<u64>::json(&connect(&broker), &topic).unwrap().evict("job").await.unwrap();
-    assert_eq!(committer.commit(&txn, &handle).await.unwrap(), Committed::Now);
-    assert_eq!(numbers(&broker, &topic), [1, 2]);
+    let sink = PulsarSink::json(&proxied(&broker, aborting).timeout(Duration::from_secs(20)), &topic).unwrap();
+    let summary = write((0..100).collect(), sink, dir.path()).run().await.unwrap();
+    assert_eq!((summary.restarts, numbers(&broker, &topic)), (0, (0..100).collect()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
