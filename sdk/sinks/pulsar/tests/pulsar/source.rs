@@ -192,6 +192,7 @@ async fn an_empty_partition_may_move_once_while_its_reader_is_down_and_often_whi
     broker.topic_admin("POST", &topic, "/messageTTL?messageTTL=1", "");
     let mut source = reader(&broker, &topic);
     source.seek(None).await.unwrap();
+    // The position must be older than the TTL. A longer wait changes nothing.
     tokio::time::sleep(Duration::from_secs(1)).await;
     trim(&broker, &topic);
     let (start, mut source) = (source.position(), reader(&broker, &topic));
