@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use ratified::{
     ClientName, Committed, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext, TxnId,
     author::{Wrapped, Wrapper},
+    sinks::composite::Composite,
     testkit::{Verdict, wrapper_keeps_optional_methods},
 };
 
@@ -72,13 +73,23 @@ async fn the_built_in_wrapper_keeps_everything() {
     assert_eq!(verdict, Ok(Verdict::Held));
 }
 
+/// A composite reaches its members through the same trait objects as the runtime.
+#[tokio::test]
+async fn a_composite_forwards_every_method() {
+    let wrap = |probe| Composite::builder().member("only", probe, |n: &u64, routed| routed.push(*n)).build().unwrap();
+    let failure = wrapper_keeps_optional_methods(wrap, || 1_u64).await.unwrap_err();
+    // Its own records have no size, because they are not those of a member.
+    assert_eq!(failure.seen, "the wrapper drops record_size; forward them, or use author::Wrapped");
+}
+
 #[tokio::test]
 async fn a_wrapper_of_the_required_methods_drops_everything_else() {
     let failure = wrapper_keeps_optional_methods(RequiredOnly, || 1_u64).await.unwrap_err();
     assert_eq!(
         failure.seen,
-        "the wrapper drops places, is_ordered, checkpoint_hint, record_size, fence, claims, list_visible, can_undo, \
-         reads_earlier_commits, check_record, write_borrowed, try_write, undo_write, is_full, staged_bytes, \
-         verify_committed; forward them, or use author::Wrapped"
+        "the wrapper drops places, destinations, is_ordered, checkpoint_hint, record_size, claims, list_visible, fence, \
+         forget_epoch, forget_commits, can_undo, reads_earlier_commits, check_record, write_borrowed, try_write, \
+         undo_write, is_full, staged_bytes, verify_committed, direct_writer, decide, settle; forward them, or use \
+         author::Wrapped"
     );
 }

@@ -8,13 +8,17 @@ use std::{
 };
 
 use async_trait::async_trait;
-use ratified_protocol::{ClientName, Epoch, TxnId};
+use ratified_protocol::{ClientName, Epoch, Outcome, TxnId};
 
 use crate::{
-    Capabilities, CheckpointHint, Claims, Committed, Place, RecordSize, SinkCommitter, SinkError, SinkWriter,
-    TwoPhaseSink, TxnContext, WriterCapabilities, author::claims_in_directory,
+    connector::{
+        Capabilities, CheckpointHint, ClaimStore, Claims, Committed, Decider, Place, RecordSize, SinkCommitter,
+        SinkWriter, TwoPhaseSink, TxnContext, WriterCapabilities,
+    },
+    error::SinkError,
 };
 
+const NAME: &str = "testkit probe";
 pub(super) const STAGED_BYTES: u64 = 4096;
 
 /// The inner sink of [`wrapper_keeps_optional_methods`](super::wrapper_keeps_optional_methods). It accepts records of
@@ -60,17 +64,21 @@ impl<R: Send + 'static> TwoPhaseSink for Probe<R> {
     type Committer = Self;
 
     async fn writer(&self) -> Result<Self, SinkError> {
-        Ok(self.clone())
+        self.note("writer", self.clone())
     }
 
     async fn committer(&self) -> Result<Self, SinkError> {
-        Ok(self.clone())
+        self.note("committer", self.clone())
+    }
+
+    async fn direct_writer(&self) -> Result<Option<Decider<Self>>, SinkError> {
+        self.note("direct_writer", Some(Decider::new(self.clone(), NAME)))
     }
 
     // The deprecated flag methods keep their defaults, as in any new sink. A wrapper that forwards only those fails.
     fn capabilities(&self) -> Capabilities {
         let hint = CheckpointHint::default().records(12_345);
-        Capabilities::default().place(Place::named("testkit probe")).ordered(true).checkpoint_hint(hint)
+        Capabilities::default().place(Place::named(NAME)).destination(NAME).ordered(true).checkpoint_hint(hint)
     }
 
     fn record_size(&self, _: &R) -> Option<RecordSize> {
@@ -88,15 +96,15 @@ impl<R: Send + 'static> SinkWriter for Probe<R> {
     }
 
     async fn begin(&mut self, _: &TxnContext) -> Result<(), SinkError> {
-        Ok(())
+        self.note("begin", ())
     }
 
     async fn write(&mut self, _: &TxnContext, (): &mut (), _: Vec<R>) -> Result<(), SinkError> {
-        Ok(())
+        self.note("write", ())
     }
 
     async fn write_borrowed(&mut self, _: &TxnContext, (): &mut (), _: &mut Vec<R>) -> Result<(), SinkError> {
-        Ok(())
+        self.note("write_borrowed", ())
     }
 
     fn check_record(&mut self, _: &R) -> Result<(), SinkError> {
@@ -121,7 +129,11 @@ impl<R: Send + 'static> SinkWriter for Probe<R> {
     }
 
     async fn pre_commit(&mut self, _: &TxnContext, (): &mut ()) -> Result<(), SinkError> {
-        Ok(())
+        self.note("pre_commit", ())
+    }
+
+    async fn decide(&mut self, _: &TxnContext, (): &()) -> Result<(), SinkError> {
+        self.note("decide", ())
     }
 
     fn staged_bytes(&self) -> u64 {
@@ -134,15 +146,19 @@ impl<R: Send + 'static> SinkCommitter for Probe<R> {
     type Handle = ();
 
     async fn commit(&self, _: &TxnContext, (): &()) -> Result<Committed, SinkError> {
-        Ok(Committed::Now)
+        self.note("commit", Committed::Now)
     }
 
     async fn abort(&self, _: &TxnContext, _: Option<&()>) -> Result<(), SinkError> {
-        Ok(())
+        self.note("abort", ())
+    }
+
+    async fn settle(&self, _: &TxnContext, (): &()) -> Result<Option<Outcome>, SinkError> {
+        self.note("settle", Some(Outcome::Committed))
     }
 
     async fn list_staged(&self, _: &ClientName) -> Result<Vec<TxnId>, SinkError> {
-        Ok(Vec::new())
+        self.note("list_staged", Vec::new())
     }
 
     async fn list_visible(&self, _: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
@@ -157,7 +173,34 @@ impl<R: Send + 'static> SinkCommitter for Probe<R> {
         self.note("fence", ())
     }
 
-    fn claims(&self, client: &ClientName) -> Vec<Claims> {
-        vec![claims_in_directory("probe".as_ref(), client)]
+    fn claims(&self, _: &ClientName) -> Vec<Claims> {
+        vec![Claims::new(Place::named(NAME), self.clone())]
+    }
+}
+
+#[async_trait]
+impl<R: 'static> ClaimStore for Probe<R> {
+    async fn list(&self) -> Result<Vec<String>, SinkError> {
+        Ok(Vec::new())
+    }
+
+    async fn get(&self, _: &str) -> Result<Option<Vec<u8>>, SinkError> {
+        Ok(None)
+    }
+
+    async fn put(&self, _: &str, _: &[u8]) -> Result<(), SinkError> {
+        Ok(())
+    }
+
+    async fn delete(&self, _: &str) -> Result<(), SinkError> {
+        Ok(())
+    }
+
+    async fn forget_epoch(&self) -> Result<(), SinkError> {
+        self.note("forget_epoch", ())
+    }
+
+    async fn forget_commits(&self) -> Result<(), SinkError> {
+        self.note("forget_commits", ())
     }
 }
