@@ -3,8 +3,10 @@
 use ratified_protocol::{ClientName, StoreId};
 
 use crate::{
-    ApiError, ApiOptions, CoordinatorApi, EngineSink, EngineSinkBuilder, JobSink, JobSinkBuilder, RuntimeError,
-    SelfCheckpointing, TwoPhaseSink,
+    api::{ApiOptions, CoordinatorApi},
+    connector::TwoPhaseSink,
+    error::ApiError,
+    runtime::{EngineSink, EngineSinkBuilder, JobSink, JobSinkBuilder, RuntimeError, SelfCheckpointing},
 };
 
 /// The former name of [`CoordinatorApi`].

@@ -1,9 +1,9 @@
 //! A sink's handle as it is stored: JSON, read back before anything depends on it.
 
-use serde::{Serialize, de::DeserializeOwned};
-use serde_json::value::{RawValue, to_raw_value};
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 
-use crate::beginning::beginning;
+use crate::{beginning::beginning, connector::erased::AnyHandle};
 
 /// Most bytes of a handle in an error.
 const MAX_TOLD_BYTES: usize = 500;
@@ -12,13 +12,13 @@ const MAX_TOLD_BYTES: usize = 500;
 ///
 /// # Errors
 /// Why that cannot be, for people: the sink must mend its handle, and nothing may be decided with it.
-pub(crate) fn encode<H: Serialize + DeserializeOwned + PartialEq>(handle: &H) -> Result<Box<RawValue>, String> {
-    let encoded = to_raw_value(handle).map_err(|error| error.to_string())?;
-    let read: H = decode(encoded.get().as_bytes())?;
-    if read == *handle {
+pub(crate) fn encode(handle: &dyn AnyHandle) -> Result<Box<RawValue>, String> {
+    let encoded = handle.to_json().map_err(|error| error.to_string())?;
+    let read = handle.decode_like(encoded.get().as_bytes()).map_err(|error| error.to_string())?;
+    if read.as_dyn().equals(handle) {
         return Ok(encoded);
     }
-    let read = to_raw_value(&read).map_err(|error| error.to_string())?;
+    let read = read.as_dyn().to_json().map_err(|error| error.to_string())?;
     Err(format!(
         "{} deserializes to a different value, {}; use a handle type that round-trips through JSON",
         told(&encoded),
@@ -42,7 +42,7 @@ fn told(encoded: &RawValue) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde::Deserialize;
+    use serde::{Deserialize, Serialize};
 
     use super::*;
 

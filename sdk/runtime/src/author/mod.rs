@@ -82,8 +82,8 @@ use crate::error::SinkError;
 /// # Errors
 /// A certificate or key cannot be read.
 #[doc(hidden)]
-pub fn http_client(tls: &crate::Tls) -> Result<reqwest::Client, crate::Cause> {
-    crate::transport::client(&tls.read().map_err(crate::Cause::new)?)
+pub fn http_client(tls: &crate::tls::Tls) -> Result<reqwest::Client, crate::error::Cause> {
+    crate::transport::client(&tls.read().map_err(crate::error::Cause::new)?)
 }
 
 /// The same settings, for a protocol other than HTTP.
@@ -91,8 +91,8 @@ pub fn http_client(tls: &crate::Tls) -> Result<reqwest::Client, crate::Cause> {
 /// # Errors
 /// A certificate or key cannot be read.
 #[doc(hidden)]
-pub fn tls_config(tls: &crate::Tls) -> Result<rustls::ClientConfig, crate::Cause> {
-    tls.read().map_err(crate::Cause::new)?.configure()
+pub fn tls_config(tls: &crate::tls::Tls) -> Result<rustls::ClientConfig, crate::error::Cause> {
+    tls.read().map_err(crate::error::Cause::new)?.configure()
 }
 
 /// The credential's current token.
@@ -100,9 +100,9 @@ pub fn tls_config(tls: &crate::Tls) -> Result<rustls::ClientConfig, crate::Cause
 /// # Errors
 /// It cannot be read, or is not a token.
 #[doc(hidden)]
-pub fn token(credential: &crate::Credential) -> Result<String, crate::Cause> {
-    let header = crate::credential::Authorization::new(credential, &[]).map_err(crate::Cause::new)?.header();
-    Ok(header.to_str().map_err(crate::Cause::new)?.trim_start_matches("Bearer ").to_owned())
+pub fn token(credential: &crate::credential::Credential) -> Result<String, crate::error::Cause> {
+    let header = crate::credential::Authorization::new(credential, &[]).map_err(crate::error::Cause::new)?.header();
+    Ok(header.to_str().map_err(crate::error::Cause::new)?.trim_start_matches("Bearer ").to_owned())
 }
 
 /// The permanent error of a commit whose data is neither staged nor published.

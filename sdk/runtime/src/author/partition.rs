@@ -140,7 +140,7 @@ impl fmt::Write for Escaped<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ErrorScope;
+    use crate::error::ErrorScope;
 
     #[test]
     fn every_value_stays_within_one_level() {

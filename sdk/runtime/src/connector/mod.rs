@@ -2,6 +2,7 @@
 
 mod capabilities;
 mod claims;
+pub(crate) mod erased;
 mod own_files;
 mod relocation;
 mod sink;

@@ -185,7 +185,7 @@ impl<S: TwoPhaseSink> Shared<S> {
 }
 
 fn handle_of<S: TwoPhaseSink>(payload: &Payload) -> Result<Option<S::Handle>, HalfError> {
-    let unreadable = |error: crate::RuntimeError| HalfError::Handle { why: error.to_string() };
+    let unreadable = |error: crate::runtime::RuntimeError| HalfError::Handle { why: error.to_string() };
     let envelope = Envelope::from_payload(payload).map_err(unreadable)?;
     envelope.handle.map(|encoded| decode_handle(&encoded)).transpose().map_err(unreadable)
 }

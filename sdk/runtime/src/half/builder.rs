@@ -140,7 +140,7 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
     /// Registers a test hook, called synchronously whenever a message passes a [`Point`](crate::Point).
     #[cfg(feature = "drill")]
     #[must_use]
-    pub fn on_point(mut self, hook: impl Fn(crate::Point) + Send + Sync + 'static) -> Self {
+    pub fn on_point(mut self, hook: impl Fn(crate::runtime::Point) + Send + Sync + 'static) -> Self {
         self.observer = Observer(Arc::new(hook));
         self
     }

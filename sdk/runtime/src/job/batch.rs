@@ -4,15 +4,20 @@ use std::sync::Arc;
 
 use tokio::sync::Mutex;
 
-use super::{Source, SourceProgress};
+use crate::connector::{
+    SourceProgress,
+    erased::{Batch, DynSource, Position},
+};
 
 /// A stage locks its source or transform for one batch. The search for rejected records locks them to pause the stage.
 pub(super) type Shared<T> = Arc<Mutex<T>>;
 
+pub(super) type SharedSource = Shared<Box<dyn DynSource>>;
+
 /// A point in the source.
 #[derive(Clone)]
-pub(super) struct Mark<P> {
-    pub(super) position: P,
+pub(super) struct Mark {
+    pub(super) position: Position,
     /// Empty unless the job stores descriptions.
     pub(super) description: String,
     pub(super) is_boundary: bool,
@@ -21,8 +26,8 @@ pub(super) struct Mark<P> {
     pub(super) progress: SourceProgress,
 }
 
-impl<P> Mark<P> {
-    pub(super) fn of(source: &impl Source<Position = P>, is_described: bool) -> Self {
+impl Mark {
+    pub(super) fn of(source: &dyn DynSource, is_described: bool) -> Self {
         let position = source.position();
         let description = if is_described { source.describe(&position) } else { String::new() };
         Self { position, description, is_boundary: source.at_boundary(), is_idle: false, progress: source.progress() }
@@ -30,7 +35,7 @@ impl<P> Mark<P> {
 }
 
 /// A batch without its records.
-pub(super) struct ReadInfo<Src: Source> {
+pub(super) struct ReadInfo {
     pub(super) requested: usize,
     pub(super) count: usize,
     pub(super) rows: u64,
@@ -40,8 +45,8 @@ pub(super) struct ReadInfo<Src: Source> {
     pub(super) memory: usize,
     /// The ascending indexes of the records that hold several rows.
     pub(super) batches: Vec<usize>,
-    pub(super) copies: Vec<Src::Record>,
-    pub(super) end: Mark<Src::Position>,
+    pub(super) copies: Batch,
+    pub(super) end: Mark,
     /// The source is exhausted.
     pub(super) is_last: bool,
 }

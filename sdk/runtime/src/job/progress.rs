@@ -5,9 +5,12 @@ use std::{ops::Add, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::SourceProgress;
-use crate::runtime::{
-    OpenReport,
-    metrics::{self, JobGauges},
+use crate::{
+    connector::erased::Position,
+    runtime::{
+        OpenReport,
+        metrics::{self, JobGauges},
+    },
 };
 
 const REPORT_PERIOD: Duration = Duration::from_millis(100);
@@ -78,6 +81,23 @@ pub struct JobReport<P> {
     pub waiting_files: u64,
     /// Why it ended.
     pub ended: Ended,
+}
+
+impl JobReport<Position> {
+    pub(super) fn typed<P: Clone + 'static>(self) -> JobReport<P> {
+        JobReport {
+            resumed_from: self.resumed_from.map(|position| position.typed::<P>().clone()),
+            position: self.position.typed::<P>().clone(),
+            records_in: self.records_in,
+            records_out: self.records_out,
+            rejected: self.rejected,
+            commits: self.commits,
+            replays: self.replays,
+            opened: self.opened,
+            waiting_files: self.waiting_files,
+            ended: self.ended,
+        }
+    }
 }
 
 /// The counts of a checkpoint, or of many.

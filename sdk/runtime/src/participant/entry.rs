@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
 use super::error::ParticipantError;
-use crate::handle;
+use crate::{connector::erased::AnyHandle, handle};
 
 /// The only version there is.
 const VERSION: u8 = 1;
@@ -28,9 +28,10 @@ struct Wire<'a> {
     handle: Option<Cow<'a, RawValue>>,
 }
 
-impl<H: Serialize + DeserializeOwned + PartialEq> Entry<H> {
+impl<H: AnyHandle + DeserializeOwned> Entry<H> {
     pub(super) fn encode(&self) -> Result<Vec<u8>, ParticipantError> {
-        let handle = self.handle.as_ref().map(handle::encode).transpose().map_err(undecodable)?.map(Cow::Owned);
+        let handle =
+            self.handle.as_ref().map(|handle| handle::encode(handle)).transpose().map_err(undecodable)?.map(Cow::Owned);
         let wire = Wire { version: VERSION, client: self.client.clone(), epoch: self.epoch, handle };
         serde_json::to_vec(&wire).map_err(|error| undecodable(error.to_string()))
     }

@@ -2,20 +2,25 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use ratified_protocol::{CheckpointId, ClientName, Generation, ShortText, TimeoutMs, TxnId};
 
 use super::{
     continuity::{Action, Repair},
-    engine::EngineSink,
+    engine::DynEngineSink,
     error::RuntimeError,
-    job_sink::JobSink,
+    job_sink::DynJobSink,
     opener::ClientOpener,
     policy::{Lost, LostPolicy, Mode, Observer, SinkName, UnnamedPolicy, Worker},
     snapshot::Snapshot,
+    typed::{EngineSink, JobSink},
 };
 use crate::{
     api::CoordinatorApi,
-    connector::TwoPhaseSink,
+    connector::{
+        TwoPhaseSink,
+        erased::{DynSink, erase_sink},
+    },
     ids::this_process,
     pending::{MemoryStore, PendingStore},
 };
@@ -158,6 +163,38 @@ impl<S: TwoPhaseSink, D: Default> SinkBuilder<S, D> {
     }
 }
 
+/// A [`SinkBuilder`] without its types.
+#[derive(Clone)]
+pub(crate) struct DynSinkBuilder {
+    pub(crate) sink: Arc<dyn DynSink>,
+    pub(crate) coordinator: CoordinatorApi,
+    pub(crate) pending: Arc<dyn PendingStore>,
+    pub(crate) settings: Settings,
+}
+
+impl DynSinkBuilder {
+    pub(crate) fn open(self, client: ClientName) -> BoxFuture<'static, Result<DynJobSink, RuntimeError>> {
+        Box::pin(DynJobSink::open(self, client))
+    }
+
+    fn open_engine(
+        self,
+        driver: EngineDriven,
+        name: SinkName,
+        restored: Option<CheckpointId>,
+        snapshots: Vec<Snapshot>,
+    ) -> BoxFuture<'static, Result<DynEngineSink, RuntimeError>> {
+        Box::pin(async move { DynEngineSink::open(self, driver, &name, restored, snapshots).await })
+    }
+}
+
+impl<S: TwoPhaseSink, D> SinkBuilder<S, D> {
+    pub(crate) fn erase(self) -> (DynSinkBuilder, D) {
+        let Self { sink, coordinator, pending, settings, driver } = self;
+        (DynSinkBuilder { sink: erase_sink(sink), coordinator, pending, settings }, driver)
+    }
+}
+
 impl<S, D> SinkBuilder<S, D> {
     /// The store for pending transaction ids. Default: in memory.
     #[must_use]
@@ -243,7 +280,7 @@ impl<S, D> SinkBuilder<S, D> {
 
     /// A test hook, called synchronously whenever a transaction passes a [`Point`](crate::Point).
     #[must_use]
-    pub fn on_point(mut self, hook: impl Fn(crate::Point) + Send + Sync + 'static) -> Self {
+    pub fn on_point(mut self, hook: impl Fn(crate::runtime::Point) + Send + Sync + 'static) -> Self {
         self.settings.observer = Observer(Arc::new(hook));
         self
     }
@@ -335,7 +372,8 @@ impl<S: TwoPhaseSink> SinkBuilder<S, EngineDriven> {
         snapshots: impl IntoIterator<Item = Snapshot>,
     ) -> Result<EngineSink<S>, RuntimeError> {
         self.driver.accept_rewind |= restored.is_some() && restored == self.driver.accepted_rewind;
-        EngineSink::open(self, &name, restored, snapshots.into_iter().collect()).await
+        let (builder, driver) = self.erase();
+        builder.open_engine(driver, name, restored, snapshots.into_iter().collect()).await.map(EngineSink::new)
     }
 }
 
@@ -356,7 +394,7 @@ impl<S: TwoPhaseSink> SinkBuilder<S, SelfCheckpointing> {
     /// # Errors
     /// See [`RuntimeError`]. Opening again is always safe.
     pub async fn open(self, client: ClientName) -> Result<JobSink<S>, RuntimeError> {
-        JobSink::open(self, client).await
+        self.erase().0.open(client).await.map(JobSink::new)
     }
 }
 

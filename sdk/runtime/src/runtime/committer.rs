@@ -15,21 +15,26 @@ use tracing::instrument::WithSubscriber;
 use super::{
     continuity::WATCH_PERIOD,
     decide::{Course, Endings},
-    env::{Applier, Env, Status},
+    env::{Env, Status},
     error::RuntimeError,
     metrics::{self, PendingTimer},
     policy::Point,
 };
-use crate::{connector::TxnContext, error::SinkError, pending::PendingLog, retry::Limit};
+use crate::{
+    connector::{TxnContext, erased::Handle},
+    error::SinkError,
+    pending::PendingLog,
+    retry::Limit,
+};
 
 /// How often the age of the oldest pending transaction is told.
 const REFRESH_PERIOD: Duration = Duration::from_secs(5);
 
 /// A transaction that must be committed.
-pub(crate) struct Ending<H> {
+pub(crate) struct Ending {
     pub(crate) txn: TxnContext,
     /// The sink's handle; `None`: the sink has nothing to apply.
-    pub(crate) handle: Option<H>,
+    pub(crate) handle: Option<Handle>,
     /// The handle as it stands in snapshots.
     pub(crate) encoded: Vec<u8>,
     /// What is next for it.
@@ -53,22 +58,19 @@ impl Drop for OwnedTask {
 }
 
 /// The transactions to be finished, and the task that does it.
-pub(crate) struct Committer<H> {
-    queue: Arc<Queue<H>>,
+pub(crate) struct Committer {
+    queue: Arc<Queue>,
     _task: OwnedTask,
 }
 
-struct Queue<H> {
-    endings: Mutex<Endings<Arc<Ending<H>>>>,
+struct Queue {
+    endings: Mutex<Endings<Arc<Ending>>>,
     wake: Notify,
     status: Status,
 }
 
-impl<H: Send + Sync + 'static> Committer<H> {
-    pub(crate) fn start<C>(env: Arc<Env<C>>, log: Arc<dyn PendingLog>) -> Self
-    where
-        C: Applier<Handle = H>,
-    {
+impl Committer {
+    pub(crate) fn start(env: Arc<Env>, log: Arc<dyn PendingLog>) -> Self {
         let status = env.status.clone();
         let queue = Arc::new(Queue::new(status.clone()));
         let work = run(queue.clone(), env, log);
@@ -85,30 +87,30 @@ impl<H: Send + Sync + 'static> Committer<H> {
     }
 
     /// Hands over transactions to be finished.
-    pub(crate) fn enqueue(&self, endings: impl IntoIterator<Item = Ending<H>>) {
+    pub(crate) fn enqueue(&self, endings: impl IntoIterator<Item = Ending>) {
         self.queue.enqueue(endings);
     }
 
     /// What is not finished, ascending.
-    pub(crate) fn unfinished(&self) -> Vec<Arc<Ending<H>>> {
+    pub(crate) fn unfinished(&self) -> Vec<Arc<Ending>> {
         self.queue.lock().unfinished().cloned().collect()
     }
 }
 
-impl<H> Queue<H> {
+impl Queue {
     fn new(status: Status) -> Self {
         Self { endings: Mutex::default(), wake: Notify::new(), status }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Endings<Arc<Ending<H>>>> {
+    fn lock(&self) -> MutexGuard<'_, Endings<Arc<Ending>>> {
         self.endings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn first(&self) -> Option<Arc<Ending<H>>> {
+    fn first(&self) -> Option<Arc<Ending>> {
         self.lock().first().cloned()
     }
 
-    fn enqueue(&self, endings: impl IntoIterator<Item = Ending<H>>) {
+    fn enqueue(&self, endings: impl IntoIterator<Item = Ending>) {
         let mut queued = self.lock();
         for ending in endings {
             queued.enqueue(ending.txn.txn_id, Arc::new(ending));
@@ -138,7 +140,7 @@ async fn keep_ages_fresh() -> Infallible {
 }
 
 /// Runs until something is definitely wrong; returns what.
-async fn run<C: Applier>(queue: Arc<Queue<C::Handle>>, env: Arc<Env<C>>, log: Arc<dyn PendingLog>) -> RuntimeError {
+async fn run(queue: Arc<Queue>, env: Arc<Env>, log: Arc<dyn PendingLog>) -> RuntimeError {
     loop {
         let Some(ending) = queue.first() else {
             let is_idle = tokio::time::timeout(WATCH_PERIOD, queue.wake.notified()).await.is_err();
@@ -157,11 +159,7 @@ async fn run<C: Applier>(queue: Arc<Queue<C::Handle>>, env: Arc<Env<C>>, log: Ar
     }
 }
 
-async fn finish<C: Applier>(
-    env: &Env<C>,
-    ending: &Ending<C::Handle>,
-    log: &dyn PendingLog,
-) -> Result<(), RuntimeError> {
+async fn finish(env: &Env, ending: &Ending, log: &dyn PendingLog) -> Result<(), RuntimeError> {
     let txn = &ending.txn;
     let Some(handle) = &ending.handle else { return Ok(()) };
     let mut course = ending.course;
@@ -199,9 +197,15 @@ mod tests {
         format!("01920000-0000-7000-8000-{number:012x}").parse().unwrap()
     }
 
-    fn ending(number: usize) -> Ending<()> {
+    fn ending(number: usize) -> Ending {
         let txn = TxnContext::new("job.0".parse().unwrap(), id(number), Epoch::new(1));
-        Ending { txn, handle: Some(()), encoded: Vec::new(), course: Course::Decide, timer: PendingTimer::start() }
+        Ending {
+            txn,
+            handle: Some(Handle::new(())),
+            encoded: Vec::new(),
+            course: Course::Decide,
+            timer: PendingTimer::start(),
+        }
     }
 
     #[tokio::test(start_paused = true)]

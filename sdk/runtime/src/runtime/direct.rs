@@ -7,16 +7,16 @@ use ratified_protocol::{
 use super::{
     continuity::Guard,
     decide::{Settlement, of_txn, settlement},
-    env::{Applier, Env},
+    env::Env,
     error::RuntimeError,
     finish::Finished,
     interval::{Intervals, Sealed},
     open::{Opening, Raised},
-    payload::{Envelope, decode_handle},
+    payload::Envelope,
     policy::Point,
 };
 use crate::{
-    connector::{TwoPhaseSink, TxnContext},
+    connector::TxnContext,
     error::{ErrorScope, SinkError},
     retry::Limit,
 };
@@ -24,11 +24,7 @@ use crate::{
 const SETTLE: &str = "sink.settle";
 
 /// The payload of a transaction that a sink decides; `None` for any other.
-pub(super) async fn direct_payload<C: Applier>(
-    env: &Env<C>,
-    limit: Limit,
-    txn: &Txn,
-) -> Result<Option<Payload>, RuntimeError> {
+pub(super) async fn direct_payload(env: &Env, limit: Limit, txn: &Txn) -> Result<Option<Payload>, RuntimeError> {
     let payload = match txn.payload_omitted {
         true => env.limited(limit).get(&txn.client_name, txn.txn_id, None).await?.payload,
         false => txn.payload.clone(),
@@ -40,7 +36,7 @@ fn name_of(payload: &Payload) -> String {
     Escaped(deciding_sink(payload.as_bytes()).unwrap_or_default()).to_string()
 }
 
-fn unrecorded<C>(env: &Env<C>, client: &ClientName, txn: TxnId, payload: &Payload) -> RuntimeError {
+fn unrecorded(env: &Env, client: &ClientName, txn: TxnId, payload: &Payload) -> RuntimeError {
     let place = format!("{}, which committed it although it was aborted at the coordinator", name_of(payload));
     let (client, this) = (client.clone(), env.owner.to_string());
     RuntimeError::SinkAhead { client, place, this, visible: vec![txn], staged: Vec::new() }
@@ -55,9 +51,9 @@ fn missing(txn: &TxnContext, payload: &Payload) -> RuntimeError {
     RuntimeError::Sink { call: "sink.commit", error: SinkError::lost(fact) }
 }
 
-impl<C: Applier> Env<C> {
+impl Env {
     async fn settle(&self, limit: Limit, txn: &TxnContext, payload: &Payload) -> Result<Outcome, RuntimeError> {
-        let handle = Envelope::from_payload(payload)?.handle.and_then(|handle| decode_handle(&handle).ok());
+        let handle = Envelope::from_payload(payload)?.handle.and_then(|handle| self.decode_handle(&handle).ok());
         let found = match &handle {
             Some(handle) => self.sink_call(SETTLE, limit, || self.committer.settle(txn, handle)).await?,
             None => None,
@@ -70,11 +66,11 @@ impl<C: Applier> Env<C> {
     }
 }
 
-impl<S: TwoPhaseSink> Intervals<S> {
+impl Intervals {
     /// Prepares a sealed transaction, commits it in the destination, and records the outcome.
     pub(super) async fn commit_directly(
         &mut self,
-        sealed: &Sealed<S::Handle>,
+        sealed: &Sealed,
         payload: &Payload,
         limit: Limit,
     ) -> Result<(), RuntimeError> {
@@ -113,8 +109,8 @@ impl<S: TwoPhaseSink> Intervals<S> {
     }
 }
 
-async fn prepare<C: Applier>(
-    env: &Env<C>,
+async fn prepare(
+    env: &Env,
     guard: &Guard,
     txn: &TxnContext,
     payload: &Payload,
@@ -126,12 +122,12 @@ async fn prepare<C: Applier>(
     of_txn(&txn.client, txn.txn_id, env.coordinator.prepare(&txn.client, txn.txn_id, &request).await).map(drop)
 }
 
-async fn record_commit<C: Applier>(env: &Env<C>, limit: Limit, txn: &TxnContext) -> Result<(), RuntimeError> {
+async fn record_commit(env: &Env, limit: Limit, txn: &TxnContext) -> Result<(), RuntimeError> {
     let request = CommitRequest { epoch: Some(txn.epoch), ..CommitRequest::default() };
     of_txn(&txn.client, txn.txn_id, env.limited(limit).commit(&txn.client, txn.txn_id, &request, None).await).map(drop)
 }
 
-impl<S: TwoPhaseSink> Opening<S> {
+impl Opening {
     /// Settles the direct commits of earlier owners. After a new commit, `open` must read the position again.
     pub(super) async fn settle_direct(&self, one: &Raised) -> Result<Finished, RuntimeError> {
         let Some(guard) = self.env.guard() else { return Ok(Finished::Done) };

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::BoxFuture;
 use ratified_protocol::{CheckpointId, PrepareRequest};
 use tokio::time::Instant;
 
 use super::{
-    builder::{EngineDriven, EngineSinkBuilder},
+    builder::{DynSinkBuilder, EngineDriven},
     committer::Ending,
     decide::{Barriers, Course, MAX_LOOKS, RUN_LABEL, Rules, Share, of_txn, to_raise},
     error::RuntimeError,
@@ -19,23 +20,21 @@ use super::{
     snapshot::{Snapshot, SnapshotElement},
     unnamed::Unnamed,
 };
-use crate::{connector::TwoPhaseSink, retry::Limit};
+use crate::retry::Limit;
 
-/// A sink driven by an engine's checkpoints.
-///
-/// Calls are not cancellation-safe: dropping a call's future stops the runtime. Dropping the runtime leaves prepared
-/// transactions prepared.
-pub struct EngineSink<S: TwoPhaseSink> {
-    intervals: Intervals<S>,
+/// The implementation of [`EngineSink`](super::EngineSink), which documents its methods.
+pub(crate) struct DynEngineSink {
+    pub(super) intervals: Intervals,
     mode: Mode,
-    barriers: Barriers<Ending<S::Handle>>,
+    barriers: Barriers<Ending>,
     unnamed: Option<Unnamed>,
     report: OpenReport,
 }
 
-impl<S: TwoPhaseSink> EngineSink<S> {
+impl DynEngineSink {
     pub(super) async fn open(
-        builder: EngineSinkBuilder<S>,
+        builder: DynSinkBuilder,
+        driver: EngineDriven,
         name: &SinkName,
         restored: Option<CheckpointId>,
         snapshots: Vec<Snapshot>,
@@ -47,7 +46,6 @@ impl<S: TwoPhaseSink> EngineSink<S> {
         if builder.sink.capabilities().is_ordered {
             return Err(RuntimeError::OrderedSink);
         }
-        let driver = builder.driver.clone();
         let mut opening = Opening::start(builder, rules(&driver, restored, &named)).await?;
         // This mode writes what the coordinator never hears of, and some of it twice.
         opening.settings.accept_unknown_data |= driver.mode == Mode::AtLeastOnce;
@@ -78,43 +76,25 @@ impl<S: TwoPhaseSink> EngineSink<S> {
         Ok(Self { intervals, mode: driver.mode, barriers, unnamed, report })
     }
 
-    /// The recovery that `open` performed.
-    pub fn report(&self) -> &OpenReport {
+    pub(crate) fn report(&self) -> &OpenReport {
         &self.report
     }
 
-    /// Buffers a record, so its error may surface in a later call. Waits while `max_pending` commits are outstanding.
-    ///
-    /// # Errors
-    /// Sticky: see [`RuntimeError`].
-    pub async fn write(&mut self, record: S::Record) -> Result<(), RuntimeError> {
-        self.intervals.enter()?;
-        let gathered = if self.barriers.may_write().is_ok() { self.intervals.gather(record) } else { Err(record) };
-        match gathered {
-            Ok(()) => Ok(()),
-            Err(record) => Box::pin(self.write_and_wait(record)).await,
-        }
+    pub(super) fn may_write(&self) -> Result<(), RuntimeError> {
+        self.barriers.may_write()
     }
 
-    async fn write_and_wait(&mut self, record: S::Record) -> Result<(), RuntimeError> {
-        let result = self.write_one(record).await;
-        self.intervals.leave(result).await
+    /// Ends a call with an error that stops the runtime.
+    pub(super) fn stop(&mut self, error: RuntimeError) -> BoxFuture<'_, Result<(), RuntimeError>> {
+        Box::pin(self.intervals.leave(Err(error)))
     }
 
-    async fn write_one(&mut self, record: S::Record) -> Result<(), RuntimeError> {
-        self.barriers.may_write()?;
-        self.intervals.write(record).await
-    }
-
-    /// Prepares the records since the last barrier, without waiting for commits. Store the snapshot in the checkpoint:
-    /// it lists every unfinished transaction.
-    ///
-    /// # Errors
-    /// Sticky: see [`RuntimeError`]. Decline the checkpoint.
-    pub async fn pre_commit(&mut self, barrier: Barrier) -> Result<Snapshot, RuntimeError> {
-        self.intervals.enter()?;
-        let result = self.prepare(barrier).await;
-        self.intervals.leave(result).await
+    pub(crate) fn pre_commit(&mut self, barrier: Barrier) -> BoxFuture<'_, Result<Snapshot, RuntimeError>> {
+        Box::pin(async move {
+            self.intervals.enter()?;
+            let result = self.prepare(barrier).await;
+            self.intervals.leave(result).await
+        })
     }
 
     async fn prepare(&mut self, barrier: Barrier) -> Result<Snapshot, RuntimeError> {
@@ -135,11 +115,7 @@ impl<S: TwoPhaseSink> EngineSink<S> {
         self.snapshot()
     }
 
-    async fn prepare_sealed(
-        &mut self,
-        sealed: Sealed<S::Handle>,
-        checkpoint: CheckpointId,
-    ) -> Result<(), RuntimeError> {
+    async fn prepare_sealed(&mut self, sealed: Sealed, checkpoint: CheckpointId) -> Result<(), RuntimeError> {
         let Sealed { txn, handle, encoded } = sealed;
         let envelope = Envelope::new(txn.slot, Some(encoded.clone()), None);
         let request = PrepareRequest {
@@ -163,7 +139,7 @@ impl<S: TwoPhaseSink> EngineSink<S> {
         let ending = self.intervals.committer.unfinished();
         let unfinished = ending.iter().map(|ending| &**ending).chain(self.barriers.uncovered());
         let store = self.intervals.env.coordinator.known_store();
-        let element = |ending: &Ending<S::Handle>| {
+        let element = |ending: &Ending| {
             Some(SnapshotElement {
                 store: store.clone()?,
                 client: ending.txn.client.clone(),
@@ -181,12 +157,7 @@ impl<S: TwoPhaseSink> EngineSink<S> {
         elements.map(Snapshot::from_elements).ok_or_else(undecodable)
     }
 
-    /// Commits, in the background and oldest first, every prepared transaction of this checkpoint and of those before it.
-    /// Late, repeated and skipped notifications are fine.
-    ///
-    /// # Errors
-    /// The sticky error, if the runtime has stopped. What is prepared is committed by the next `open`.
-    pub fn checkpoint_completed(&mut self, checkpoint: CheckpointId) -> Result<(), RuntimeError> {
+    pub(crate) fn checkpoint_completed(&mut self, checkpoint: CheckpointId) -> Result<(), RuntimeError> {
         self.intervals.env.status.check()?;
         self.intervals.committer.enqueue(self.barriers.completed(checkpoint));
         if let Some(unnamed) = &mut self.unnamed {
@@ -195,36 +166,23 @@ impl<S: TwoPhaseSink> EngineSink<S> {
         Ok(())
     }
 
-    /// Reports an aborted checkpoint. Its transactions commit with the next completed one.
-    ///
-    /// # Errors
-    /// The sticky error, if the runtime has stopped.
-    pub fn checkpoint_aborted(&mut self, checkpoint: CheckpointId) -> Result<(), RuntimeError> {
+    pub(crate) fn checkpoint_aborted(&mut self, checkpoint: CheckpointId) -> Result<(), RuntimeError> {
         tracing::debug!(%checkpoint, "a checkpoint was aborted");
         self.intervals.env.status.check()
     }
 
-    /// Waits until the commits of all completed checkpoints are visible and acknowledged.
-    ///
-    /// # Errors
-    /// The sticky error, if the runtime has stopped.
-    pub async fn flush_commits(&self) -> Result<(), RuntimeError> {
-        self.intervals.env.status.until_fewer_than(1).await
+    pub(crate) fn flush_commits(&self) -> BoxFuture<'_, Result<(), RuntimeError>> {
+        Box::pin(self.intervals.env.status.until_fewer_than(1))
     }
 
-    /// Aborts the OPEN transaction and waits up to `close_deadline` for outstanding commits. Prepared transactions
-    /// remain.
-    ///
-    /// # Errors
-    /// [`RuntimeError::Unflushed`] if records after the last barrier were discarded.
-    pub async fn close(self) -> Result<(), RuntimeError> {
-        self.intervals.close().await
+    pub(crate) fn close(self) -> BoxFuture<'static, Result<(), RuntimeError>> {
+        Box::pin(self.intervals.close())
     }
 }
 
 /// One look: `None` if somebody committed what was to be aborted, and everything must be looked at again.
-async fn open_once<S: TwoPhaseSink>(
-    opening: &mut Opening<S>,
+async fn open_once(
+    opening: &mut Opening,
     worker: Worker,
     name: &SinkName,
     named: &[SnapshotElement],

@@ -12,7 +12,6 @@ use std::{
 use ratified_protocol::{
     ClientItem, ClientName, CommitRequest, EndReason, Epoch, EpochRequest, Outcome, ShortText, Told, Txn, TxnId,
 };
-use serde::de::DeserializeOwned;
 use tokio::{sync::watch, time::Instant};
 
 use super::{
@@ -21,11 +20,15 @@ use super::{
     decide::{of_abort, of_ack, of_txn},
     error::RuntimeError,
     metrics,
+    payload::undecodable_handle,
     policy::Observer,
 };
 use crate::{
     api::{ClientQuery, CoordinatorApi},
-    connector::{Committed, SinkCommitter, TxnContext},
+    connector::{
+        Committed, TxnContext,
+        erased::{DynCommitter, Handle},
+    },
     error::{ApiError, Cause, Certainty, SinkError},
     retry::{Attempt, Ended, Limit, RetryDelays, until_settled},
 };
@@ -98,14 +101,9 @@ impl Status {
     }
 }
 
-/// The committer of a [`TwoPhaseSink`](crate::TwoPhaseSink), whose stored handles can be read.
-pub(crate) trait Applier: SinkCommitter<Handle: DeserializeOwned> {}
-
-impl<C: SinkCommitter<Handle: DeserializeOwned>> Applier for C {}
-
-pub(crate) struct Env<C> {
+pub(crate) struct Env {
     pub(crate) coordinator: CoordinatorApi,
-    pub(crate) committer: C,
+    pub(crate) committer: Arc<dyn DynCommitter>,
     pub(crate) status: Status,
     pub(crate) observer: Observer,
     /// Who this runtime is.
@@ -123,11 +121,15 @@ pub(crate) async fn client_item(
     Ok(coordinator.clients(&query).await?.items.into_iter().find(|item| item.client_name == *client))
 }
 
-impl<C: Applier> Env<C> {
-    pub(crate) fn new(coordinator: CoordinatorApi, committer: C, settings: &Settings) -> Self {
+impl Env {
+    pub(crate) fn new(coordinator: CoordinatorApi, committer: Arc<dyn DynCommitter>, settings: &Settings) -> Self {
         let (observer, owner, (status, guard)) =
             (settings.observer.clone(), settings.owner.clone(), Default::default());
         Self { coordinator, committer, status, observer, owner, guard }
+    }
+
+    pub(crate) fn decode_handle(&self, encoded: &[u8]) -> Result<Handle, RuntimeError> {
+        self.committer.decode_handle(encoded).map_err(undecodable_handle)
     }
 
     pub(crate) fn guard(&self) -> Option<Arc<Guard>> {
@@ -209,7 +211,7 @@ impl<C: Applier> Env<C> {
         &self,
         limit: Limit,
         txn: &TxnContext,
-        handle: &C::Handle,
+        handle: &Handle,
     ) -> Result<Committed, RuntimeError> {
         let how = match self.guard() {
             Some(guard) => Box::pin(guard.publish(self, limit, txn, handle)).await?,
@@ -227,7 +229,7 @@ impl<C: Applier> Env<C> {
         &self,
         limit: Limit,
         txn: &TxnContext,
-        handle: Option<&C::Handle>,
+        handle: Option<&Handle>,
     ) -> Result<(), RuntimeError> {
         self.sink_call("sink.abort", limit, || self.committer.abort(txn, handle)).await?;
         metrics::aborted();

@@ -9,11 +9,11 @@ use super::{
     error::RuntimeError,
     metrics,
     open::{Opening, Raised},
-    payload::{Envelope, decode_handle},
+    payload::Envelope,
     policy::Lost,
     snapshot::SnapshotElement,
 };
-use crate::connector::{Committed, TwoPhaseSink, TxnContext};
+use crate::connector::{Committed, TxnContext};
 
 /// Whether finishing came to its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl Known<'_> {
     }
 }
 
-impl<S: TwoPhaseSink> Opening<S> {
+impl Opening {
     /// Carries out the plan, then settles what only the pending store or the sink remembers.
     pub(super) async fn finish(&mut self, known: &Known<'_>, commands: Vec<Command>) -> Result<Finished, RuntimeError> {
         let is_decided = |command: &&Command| !matches!(command, Command::Abort(_) | Command::LeaveAlone(_));
@@ -121,7 +121,7 @@ impl<S: TwoPhaseSink> Opening<S> {
     }
 
     async fn apply_commit(&mut self, txn: &TxnContext, encoded: &[u8], decided: Course) -> Result<(), RuntimeError> {
-        let how = self.env.sink_commit(self.limit, txn, &decode_handle(encoded)?).await?;
+        let how = self.env.sink_commit(self.limit, txn, &self.env.decode_handle(encoded)?).await?;
         if decided.applied() == Course::Acknowledge {
             self.env.ack(self.limit, txn, Outcome::Committed).await?;
         }
@@ -174,7 +174,7 @@ impl<S: TwoPhaseSink> Opening<S> {
             }
         } else {
             let handle = payload.map(Envelope::from_payload).transpose()?.and_then(|envelope| envelope.handle);
-            let handle = handle.map(|handle| decode_handle(&handle)).transpose()?;
+            let handle = handle.map(|handle| self.env.decode_handle(&handle)).transpose()?;
             self.env.sink_abort(self.limit, txn, handle.as_ref()).await?;
         }
         self.env.ack(self.limit, txn, Outcome::Aborted).await?;

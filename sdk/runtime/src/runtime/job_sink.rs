@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use ratified_protocol::{ClientName, CommitRequest, Labels, TxnId};
 use tokio::time::Instant;
 
 use super::{
-    builder::JobSinkBuilder,
+    builder::DynSinkBuilder,
     committer::Ending,
     continuity::Lineage,
     decide::{Acked, Course, Findings, MAX_LOOKS, Progress, Rules, ToRaise, of_txn},
@@ -20,25 +21,26 @@ use super::{
     reposition::commit_without_output,
 };
 use crate::{
-    connector::{Slot, TwoPhaseSink, TxnContext},
+    connector::{
+        Slot, TxnContext,
+        erased::{Batch, DynSink, Handle},
+    },
     retry::Limit,
 };
 
-/// A self-checkpointing sink for one source split. Each split is a client, so rescaling moves whole splits.
-///
-/// Calls are not cancellation-safe: dropping a call's future stops the runtime.
-pub struct JobSink<S: TwoPhaseSink> {
-    intervals: Intervals<S>,
+/// The implementation of [`JobSink`](super::JobSink), which documents its methods.
+pub(crate) struct DynJobSink {
+    pub(super) intervals: Intervals,
     progress: Progress,
     report: OpenReport,
     /// What the next commit says about earlier ones.
     lineage: Lineage,
     /// Flushed ahead of `commit`.
-    sealed: Option<Sealed<S::Handle>>,
+    sealed: Option<Sealed>,
 }
 
-impl<S: TwoPhaseSink> JobSink<S> {
-    pub(super) async fn open(builder: JobSinkBuilder<S>, client: ClientName) -> Result<Self, RuntimeError> {
+impl DynJobSink {
+    pub(super) async fn open(builder: DynSinkBuilder, client: ClientName) -> Result<Self, RuntimeError> {
         let opening = Opening::start(builder, Rules::LastCommit).await?;
         let env = opening.env.clone();
         let opened = Box::pin(Self::recover(opening, client)).await;
@@ -48,7 +50,7 @@ impl<S: TwoPhaseSink> JobSink<S> {
         opened
     }
 
-    async fn recover(mut opening: Opening<S>, client: ClientName) -> Result<Self, RuntimeError> {
+    async fn recover(mut opening: Opening, client: ClientName) -> Result<Self, RuntimeError> {
         let mut looks = 0;
         let own = loop {
             looks += 1;
@@ -68,43 +70,20 @@ impl<S: TwoPhaseSink> JobSink<S> {
         Ok(Self { intervals, progress, report, lineage, sealed: None })
     }
 
-    /// The recovery that `open` performed.
-    pub fn report(&self) -> &OpenReport {
+    pub(crate) fn report(&self) -> &OpenReport {
         &self.report
     }
 
-    /// The position of the last commit: where the source must be read from. `None` at a first start.
-    pub fn position(&self) -> Option<&[u8]> {
+    pub(crate) fn position(&self) -> Option<&[u8]> {
         self.progress.position()
     }
 
-    /// Buffers a record, so its error may surface in a later call. Waits while `max_pending` commits are outstanding.
-    ///
-    /// # Errors
-    /// Sticky: see [`RuntimeError`].
-    pub async fn write(&mut self, record: S::Record) -> Result<(), RuntimeError> {
-        self.intervals.enter()?;
-        match self.intervals.gather(record) {
-            Ok(()) => Ok(()),
-            Err(record) => Box::pin(self.write_and_wait(record)).await,
-        }
-    }
-
-    async fn write_and_wait(&mut self, record: S::Record) -> Result<(), RuntimeError> {
-        let result = self.intervals.write(record).await;
-        self.intervals.leave(result).await
-    }
-
-    /// Commits the records since the last commit together with the source position. On return the decision is final,
-    /// and the data is published in the background. Without records, only the position is stored. Returns `None` if
-    /// that is unchanged too.
-    ///
-    /// # Errors
-    /// Sticky: see [`RuntimeError`].
-    pub async fn commit(&mut self, position: &[u8]) -> Result<Option<TxnId>, RuntimeError> {
-        self.intervals.enter()?;
-        let result = self.decide(position).await;
-        self.intervals.leave(result).await
+    pub(crate) fn commit<'a>(&'a mut self, position: &'a [u8]) -> BoxFuture<'a, Result<Option<TxnId>, RuntimeError>> {
+        Box::pin(async move {
+            self.intervals.enter()?;
+            let result = self.decide(position).await;
+            self.intervals.leave(result).await
+        })
     }
 
     async fn decide(&mut self, position: &[u8]) -> Result<Option<TxnId>, RuntimeError> {
@@ -156,7 +135,7 @@ impl<S: TwoPhaseSink> JobSink<S> {
     }
 
     /// Hands a decided transaction over to be finished, in its turn.
-    fn decided(&mut self, txn: TxnContext, handle: Option<S::Handle>, encoded: Vec<u8>, position: &[u8]) -> TxnId {
+    fn decided(&mut self, txn: TxnContext, handle: Option<Handle>, encoded: Vec<u8>, position: &[u8]) -> TxnId {
         self.progress.decided(position);
         let txn_id = txn.txn_id;
         let ending =
@@ -165,22 +144,16 @@ impl<S: TwoPhaseSink> JobSink<S> {
         txn_id
     }
 
-    /// The newest visible and acknowledged transaction. Its position can be acknowledged to the source.
-    pub fn finished(&self) -> Option<TxnId> {
+    pub(crate) fn finished(&self) -> Option<TxnId> {
         self.intervals.env.status.now().finished
     }
 
-    /// The number of this runtime's commits that were already published.
-    pub fn already_committed(&self) -> u64 {
+    pub(crate) fn already_committed(&self) -> u64 {
         self.intervals.env.status.now().already.saturating_sub(self.report.already_committed)
     }
 
-    /// Waits until every commit is visible and acknowledged.
-    ///
-    /// # Errors
-    /// The sticky error, if the runtime has stopped.
-    pub async fn flush_commits(&self) -> Result<(), RuntimeError> {
-        self.intervals.env.status.until_fewer_than(1).await
+    pub(crate) fn flush_commits(&self) -> BoxFuture<'_, Result<(), RuntimeError>> {
+        Box::pin(self.intervals.env.status.until_fewer_than(1))
     }
 
     /// How many commits are decided and not visible and acknowledged.
@@ -194,24 +167,20 @@ impl<S: TwoPhaseSink> JobSink<S> {
         self.close().await
     }
 
-    /// Aborts the OPEN transaction and waits up to `close_deadline` for outstanding commits.
-    ///
-    /// # Errors
-    /// [`RuntimeError::Unflushed`] if records after the last commit were discarded.
-    pub async fn close(self) -> Result<(), RuntimeError> {
-        self.intervals.close().await
+    pub(crate) fn close(self) -> BoxFuture<'static, Result<(), RuntimeError>> {
+        Box::pin(self.intervals.close())
     }
 }
 
 /// For [`Job`](crate::job::Job), which batches and keeps its own records. Errors are not sticky here: the job
 /// follows each with `discard` or `fail`.
-impl<S: TwoPhaseSink> JobSink<S> {
+impl DynJobSink {
     pub(crate) fn check(&self) -> Result<(), RuntimeError> {
         self.intervals.env.status.check()
     }
 
-    pub(crate) fn sink(&self) -> &S {
-        &self.intervals.sink
+    pub(crate) fn sink(&self) -> &dyn DynSink {
+        &*self.intervals.sink
     }
 
     /// Whether any commit of the client has written to the sink.
@@ -222,7 +191,7 @@ impl<S: TwoPhaseSink> JobSink<S> {
     /// Commits the action of a command, also if the position stays the same.
     pub(crate) async fn commit_action(&mut self, position: &[u8]) -> Result<(), RuntimeError> {
         self.store_position(position).await?;
-        self.drain().await
+        self.flush_commits().await
     }
 
     /// The position in the destination's record of its last commit. Commits without output leave no record.
@@ -262,7 +231,7 @@ impl<S: TwoPhaseSink> JobSink<S> {
         (self.intervals.owned.epoch.as_u64(), self.progress.checkpoint().as_u64())
     }
 
-    pub(crate) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&mut self) -> bool {
         self.intervals.is_full()
     }
 
@@ -270,14 +239,14 @@ impl<S: TwoPhaseSink> JobSink<S> {
         self.intervals.ensure_open().await
     }
 
-    pub(crate) async fn stage(&mut self, records: &mut Vec<S::Record>) -> Result<(), RuntimeError> {
+    pub(crate) async fn stage(&mut self, records: &mut Batch) -> Result<(), RuntimeError> {
         self.check()?;
         self.intervals.stage(records).await
     }
 
     pub(crate) async fn try_stage(
         &mut self,
-        records: &mut Vec<S::Record>,
+        records: &mut Batch,
         checked: &mut usize,
     ) -> Result<Result<(), RuntimeError>, RuntimeError> {
         self.check()?;
@@ -308,18 +277,10 @@ impl<S: TwoPhaseSink> JobSink<S> {
         let env = &self.intervals.env;
         Box::pin(env.guard()?.displacement(env)).await
     }
-
-    /// As [`Self::flush_commits`], with a future that is `Send` even if records are not `Sync`.
-    pub(crate) async fn drain(&mut self) -> Result<(), RuntimeError> {
-        self.intervals.env.status.until_fewer_than(1).await
-    }
 }
 
 /// One pass. `None` if a prepared transaction turned out to be committed, and everything must be read again.
-async fn open_once<S: TwoPhaseSink>(
-    opening: &mut Opening<S>,
-    client: &ClientName,
-) -> Result<Option<Raised>, RuntimeError> {
+async fn open_once(opening: &mut Opening, client: &ClientName) -> Result<Option<Raised>, RuntimeError> {
     let (client, may_create) = (client.clone(), opening.settings.first_start);
     let mut raised = vec![opening.raise(ToRaise { client, slot: Slot::new(0), may_create }).await?];
     match opening.check_and_finish(&mut raised, &[], Findings::default()).await? {

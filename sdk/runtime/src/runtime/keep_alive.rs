@@ -8,7 +8,7 @@ use tokio::{sync::watch, time::Instant};
 use super::{
     committer::OwnedTask,
     decide::{KeptAlive, of_keep_alive},
-    env::{Applier, Env},
+    env::Env,
 };
 
 /// Renews the current transaction at a third of its timeout.
@@ -17,15 +17,15 @@ pub(crate) struct KeepAlive {
     _task: OwnedTask,
 }
 
-struct Renewal<C> {
+struct Renewal {
     client: ClientName,
     epoch: Epoch,
     period: Duration,
-    env: Arc<Env<C>>,
+    env: Arc<Env>,
 }
 
 impl KeepAlive {
-    pub(crate) fn start<C: Applier>(env: Arc<Env<C>>, client: ClientName, epoch: Epoch, timeout: TimeoutMs) -> Self {
+    pub(crate) fn start(env: Arc<Env>, client: ClientName, epoch: Epoch, timeout: TimeoutMs) -> Self {
         let (current, receiver) = watch::channel(None);
         let renewal = Renewal { client, epoch, period: timeout.as_duration() / 3, env };
         Self { current, _task: OwnedTask::spawn(renewal.run(receiver)) }
@@ -37,7 +37,7 @@ impl KeepAlive {
     }
 }
 
-impl<C: Applier> Renewal<C> {
+impl Renewal {
     async fn run(self, mut current: watch::Receiver<Option<TxnId>>) {
         loop {
             let open = *current.borrow_and_update();

@@ -10,15 +10,11 @@ use super::{
     interval::Owned,
     metrics,
     open::{Opening, Raised},
-    payload::decode_handle,
     snapshot::SnapshotElement,
 };
-use crate::{
-    connector::{SinkCommitter, TwoPhaseSink},
-    error::SinkError,
-};
+use crate::{connector::erased::Handle, error::SinkError};
 
-impl<S: TwoPhaseSink> Opening<S> {
+impl Opening {
     /// The pending store is only a hint: the coordinator is asked, and its answer followed.
     pub(super) async fn settle_pending(&mut self, one: &Raised, named: &[SnapshotElement]) -> Result<(), RuntimeError> {
         let is_named = |id: TxnId| named.iter().any(|e| e.txn_id == id && e.client == one.owned.client);
@@ -45,7 +41,7 @@ impl<S: TwoPhaseSink> Opening<S> {
         };
         if txn.state.outcome() == Some(Outcome::Aborted) {
             // The handle is a hint as well: without it the sink finds by id what is staged.
-            let handle = handle.and_then(|encoded| decode_handle(&encoded).ok());
+            let handle = handle.and_then(|encoded| self.env.decode_handle(&encoded).ok());
             self.abort_in_sink(owned, id, &txn.state, handle.as_ref()).await?;
         }
         Ok(())
@@ -56,7 +52,7 @@ impl<S: TwoPhaseSink> Opening<S> {
         owned: &Owned,
         id: TxnId,
         state: &Told<TxnState>,
-        handle: Option<&S::Handle>,
+        handle: Option<&Handle>,
     ) -> Result<(), RuntimeError> {
         let context = owned.context(id);
         self.env.sink_abort(self.limit, &context, handle).await?;

@@ -26,12 +26,15 @@ mod payload;
 mod policy;
 mod reposition;
 mod snapshot;
+mod typed;
 mod unnamed;
 
+pub(crate) use builder::DynSinkBuilder;
 pub(crate) use committer::OwnedTask;
 pub(crate) use continuity::{BEHIND, Inspection, Inspector, Liveness, Published, Repair};
 pub(crate) use decide::of_client;
 pub(crate) use env::{client_item, until_sink_settles};
+pub(crate) use job_sink::DynJobSink;
 pub(crate) use opener::{ClientOpener, FirstStartProof};
 pub(crate) use payload::{Envelope, decode_handle, encode_handle};
 pub(crate) use policy::Observer;
@@ -39,13 +42,12 @@ pub(crate) use reposition::{Revision, reposition};
 
 pub use builder::{EngineDriven, EngineSinkBuilder, JobSinkBuilder, SelfCheckpointing, SinkBuilder};
 pub use continuity::{Action, EarlierDestination};
-pub use engine::EngineSink;
 pub use error::RuntimeError;
-pub use job_sink::JobSink;
 pub use open::OpenReport;
 pub use policy::Point;
 pub use policy::{Barrier, BarrierKind, Lost, LostPolicy, Mode, SinkName, UnnamedPolicy, Worker};
 pub use snapshot::{Snapshot, SnapshotElement};
+pub use typed::{EngineSink, JobSink};
 
 #[allow(deprecated, reason = "their path in release 8c024a7")]
 pub use crate::deprecated::{SinkRuntime, SplitRuntime};

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::{
-    builder::{Settings, SinkBuilder},
+    builder::{DynSinkBuilder, Settings},
     continuity::{EarlierDestination, Lineage},
     decide::{
         Findings, Found, Labelled, OwnedClient, Rules, ToRaise, check_restore, check_sink, newest_of, of_client,
@@ -22,13 +22,12 @@ use super::{
     error::RuntimeError,
     finish::{Finished, Known},
     interval::{Drive, Intervals, Owned, Writer},
-    payload::decode_handle,
     policy::{Lost, LostPolicy, SinkName},
     snapshot::SnapshotElement,
 };
 use crate::{
     api::{ClientQuery, CoordinatorApi, TxnQuery},
-    connector::{SinkCommitter, Slot, TwoPhaseSink, TxnContext},
+    connector::{Slot, TxnContext, erased::DynSink},
     error::{ApiError, SinkError},
     ids::IdSource,
     pending::PendingStore,
@@ -112,8 +111,8 @@ pub(super) struct Raised {
 }
 
 /// Opening one sink.
-pub(super) struct Opening<S: TwoPhaseSink> {
-    pub(super) env: Arc<Env<S::Committer>>,
+pub(super) struct Opening {
+    pub(super) env: Arc<Env>,
     pub(super) settings: Settings,
     pub(super) rules: Rules,
     pub(super) lost: BTreeMap<Lost, LostPolicy>,
@@ -127,14 +126,14 @@ pub(super) struct Opening<S: TwoPhaseSink> {
     pub(super) lineage: Lineage,
     /// The destination has the last acknowledged commit only in part.
     pub(super) is_mid_commit: bool,
-    sink: Arc<S>,
+    sink: Arc<dyn DynSink>,
     pending: Arc<dyn PendingStore>,
     incarnation: Incarnation,
 }
 
-impl<S: TwoPhaseSink> Opening<S> {
-    pub(super) async fn start<D>(builder: SinkBuilder<S, D>, rules: Rules) -> Result<Self, RuntimeError> {
-        let SinkBuilder { sink, coordinator, pending, settings, .. } = builder;
+impl Opening {
+    pub(super) async fn start(builder: DynSinkBuilder, rules: Rules) -> Result<Self, RuntimeError> {
+        let DynSinkBuilder { sink, coordinator, pending, settings } = builder;
         let end = Instant::now() + settings.open_deadline;
         let limit = Limit::Until(end);
         let delays = coordinator.delays();
@@ -162,8 +161,8 @@ impl<S: TwoPhaseSink> Opening<S> {
         })
     }
 
-    pub(super) fn sink(&self) -> &S {
-        &self.sink
+    pub(super) fn sink(&self) -> &dyn DynSink {
+        &*self.sink
     }
 
     /// How far the clients of an engine's sink have come.
@@ -257,7 +256,7 @@ impl<S: TwoPhaseSink> Opening<S> {
         let Some(last) = last.filter(|_| matches!(self.rules, Rules::Engine { accept_rewind: false, .. })) else {
             return Ok(());
         };
-        let handle = decode_handle::<S::Handle>(last.handle.as_bytes()).ok();
+        let handle = self.env.decode_handle(last.handle.as_bytes()).ok();
         let is_of_another_sink = handle.is_none() && !last.handle.is_empty();
         if is_of_another_sink {
             return Ok(());
@@ -350,7 +349,7 @@ impl<S: TwoPhaseSink> Opening<S> {
         raised: Raised,
         floors: impl IntoIterator<Item = TxnId>,
         drive: Drive,
-    ) -> Result<(Intervals<S>, OpenReport), RuntimeError> {
+    ) -> Result<(Intervals, OpenReport), RuntimeError> {
         // Most commands write nothing, and must work while a table is missing.
         let writer = match self.settings.action {
             Some(_) => None,

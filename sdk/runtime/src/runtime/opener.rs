@@ -7,11 +7,7 @@ use futures_util::future::BoxFuture;
 use ratified_protocol::{ClientName, Incarnation, OpenAnswer, OpenRequest};
 
 use super::{error::RuntimeError, open::Opening};
-use crate::{
-    api::CoordinatorApi,
-    connector::{SinkCommitter, TwoPhaseSink},
-    pending::PendingContents,
-};
+use crate::{api::CoordinatorApi, pending::PendingContents};
 
 /// Succeeds if neither the pending store nor the sink shows an earlier run. It does nothing unless it is awaited.
 pub(crate) type FirstStartProof<'a> = BoxFuture<'a, Result<(), RuntimeError>>;
@@ -30,7 +26,7 @@ pub(crate) trait ClientOpener: Debug + Send + Sync {
     ) -> Result<OpenAnswer, RuntimeError>;
 }
 
-impl<S: TwoPhaseSink> Opening<S> {
+impl Opening {
     pub(super) async fn prove_first_start(
         &self,
         client: &ClientName,

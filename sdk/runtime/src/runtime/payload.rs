@@ -9,13 +9,16 @@
 //! ```
 
 use ratified_protocol::{MAX_PAYLOAD_BYTES, Payload};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 
 use super::{
     bytes::{Reader, Writer},
     error::RuntimeError,
 };
-use crate::{connector::Slot, handle};
+use crate::{
+    connector::{Slot, erased::AnyHandle},
+    handle,
+};
 
 const HANDLE: u8 = 1;
 const HANDLE_AND_POSITION: u8 = 2;
@@ -89,18 +92,18 @@ impl Envelope {
 
 /// A handle as bytes, after they were read back: what another process could not read, or would read as another one, is told
 /// before anything is decided with it.
-pub(crate) fn encode_handle<H: Serialize + DeserializeOwned + PartialEq>(handle: &H) -> Result<Vec<u8>, RuntimeError> {
-    let encoded: Box<str> = handle::encode(handle).map_err(undecodable)?.into();
+pub(crate) fn encode_handle(handle: &dyn AnyHandle) -> Result<Vec<u8>, RuntimeError> {
+    let encoded: Box<str> = handle::encode(handle).map_err(undecodable_handle)?.into();
     Ok(encoded.into_boxed_bytes().into_vec())
 }
 
 /// A handle from bytes.
 pub(crate) fn decode_handle<H: DeserializeOwned>(bytes: &[u8]) -> Result<H, RuntimeError> {
-    handle::decode(bytes).map_err(undecodable)
+    handle::decode(bytes).map_err(undecodable_handle)
 }
 
-fn undecodable(why: String) -> RuntimeError {
-    RuntimeError::Undecodable { what: "handle", why }
+pub(super) fn undecodable_handle(why: impl ToString) -> RuntimeError {
+    RuntimeError::Undecodable { what: "handle", why: why.to_string() }
 }
 
 #[cfg(test)]

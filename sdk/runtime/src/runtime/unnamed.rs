@@ -11,13 +11,10 @@ use super::{
     decide::{Course, Unclaimed, of_txn, unclaimed},
     env::{Env, Status},
     error::RuntimeError,
-    payload::{Envelope, decode_handle},
+    payload::Envelope,
     policy::UnnamedPolicy,
 };
-use crate::{
-    connector::{SinkCommitter, TxnContext},
-    retry::Limit,
-};
+use crate::{connector::TxnContext, retry::Limit};
 
 /// Waits for the first completed checkpoint, then looks.
 pub(crate) struct Unnamed {
@@ -28,16 +25,12 @@ pub(crate) struct Unnamed {
 
 impl Unnamed {
     /// `None`: there is nothing to look at.
-    pub(crate) fn watch<C>(
-        env: Arc<Env<C>>,
+    pub(crate) fn watch(
+        env: Arc<Env>,
         policy: UnnamedPolicy,
         restored: Option<CheckpointId>,
         left: Vec<TxnContext>,
-    ) -> Option<Self>
-    where
-        C: SinkCommitter,
-        C::Handle: serde::de::DeserializeOwned,
-    {
+    ) -> Option<Self> {
         if left.is_empty() || policy == UnnamedPolicy::LeaveAlone {
             return None;
         }
@@ -71,16 +64,12 @@ impl Drop for Settling {
     }
 }
 
-async fn settle<C>(
-    env: &Env<C>,
+async fn settle(
+    env: &Env,
     policy: UnnamedPolicy,
     restored: Option<CheckpointId>,
     left: Vec<TxnContext>,
-) -> Result<(), RuntimeError>
-where
-    C: SinkCommitter,
-    C::Handle: serde::de::DeserializeOwned,
-{
+) -> Result<(), RuntimeError> {
     let mut unnamed = Vec::new();
     for txn in left {
         let looked_up = env.limited(Limit::Never).get(&txn.client, txn.txn_id, None).await;
@@ -99,7 +88,7 @@ where
         }
         let lost = || RuntimeError::HandleLost { client: txn.client.clone(), txn_id: txn.txn_id };
         let payload = told.and_then(|told| told.payload).as_ref().map(Envelope::from_payload).transpose()?;
-        let handle = decode_handle(&payload.and_then(|envelope| envelope.handle).ok_or_else(lost)?)?;
+        let handle = env.decode_handle(&payload.and_then(|envelope| envelope.handle).ok_or_else(lost)?)?;
         let decided = env.decide_commit(Limit::Never, &txn.client, txn.txn_id).await?;
         let _ = env.sink_commit(Limit::Never, &txn, &handle).await?;
         if Course::decided(&decided.state).applied() == Course::Acknowledge {

@@ -19,18 +19,18 @@ use crate::{
 /// Commits or aborts every member, in the order they were added. One member's failure does not block the others.
 #[derive(Clone)]
 pub struct CompositeCommitter {
-    members: Arc<[Arc<dyn MemberCommitter>]>,
+    members: Arc<[MemberCommitter]>,
 }
 
 impl CompositeCommitter {
-    pub(super) fn new(members: Vec<Arc<dyn MemberCommitter>>) -> Self {
+    pub(super) fn new(members: Vec<MemberCommitter>) -> Self {
         Self { members: members.into() }
     }
 
     /// Notes the members that the handle names and that are not here.
     fn note_missing(&self, handle: &CompositeHandle, failures: &mut Failures) {
         for (name, _) in &handle.members {
-            if self.members.iter().all(|member| member.name() != name) {
+            if self.members.iter().all(|member| member.name != *name) {
                 let missing = "a pending transaction needs this removed member; add it again";
                 failures.note::<()>(name, Err(SinkError::rejected(missing)));
             }
@@ -40,7 +40,7 @@ impl CompositeCommitter {
 
 impl fmt::Debug for CompositeCommitter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names: Vec<_> = self.members.iter().map(|member| member.name()).collect();
+        let names: Vec<_> = self.members.iter().map(|member| &member.name).collect();
         f.debug_struct("CompositeCommitter").field("members", &names).finish_non_exhaustive()
     }
 }
@@ -60,8 +60,9 @@ impl SinkCommitter for CompositeCommitter {
         let mut committed = Committed::Already;
         for member in &*self.members {
             // A member that was added later takes no part.
-            let Some(part) = handle.get(member.name()) else { continue };
-            if failures.note(member.name(), member.commit(txn, part).await) == Some(Committed::Now) {
+            let Some(part) = handle.get(&member.name) else { continue };
+            let result = async { member.committer.commit(txn, &*member.handle_type.resolve(part)?).await };
+            if failures.note(&member.name, result.await) == Some(Committed::Now) {
                 committed = Committed::Now;
             }
         }
@@ -74,16 +75,19 @@ impl SinkCommitter for CompositeCommitter {
             self.note_missing(handle, &mut failures);
         }
         for member in &*self.members {
-            let part = handle.and_then(|handle| handle.get(member.name()));
-            failures.note(member.name(), member.abort(txn, part).await);
+            let part = handle.and_then(|handle| handle.get(&member.name));
+            let part = part.map(|part| member.handle_type.resolve(part)).transpose();
+            let result = async { member.committer.abort(txn, part?.as_deref()).await };
+            failures.note(&member.name, result.await);
         }
         failures.after_decision()
     }
 
     async fn settle(&self, txn: &TxnContext, handle: &CompositeHandle) -> Result<Option<Outcome>, SinkError> {
         for member in &*self.members {
-            let Some(part) = handle.get(member.name()) else { continue };
-            if let Some(outcome) = named(member.name(), member.settle(txn, part).await)? {
+            let Some(part) = handle.get(&member.name) else { continue };
+            let part = named(&member.name, member.handle_type.resolve(part))?;
+            if let Some(outcome) = named(&member.name, member.committer.settle(txn, &part).await)? {
                 return Ok(Some(outcome));
             }
         }
@@ -93,7 +97,7 @@ impl SinkCommitter for CompositeCommitter {
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
         let (mut failures, mut staged) = (Failures::default(), BTreeSet::new());
         for member in &*self.members {
-            staged.extend(failures.note(member.name(), member.list_staged(client).await).unwrap_or_default());
+            staged.extend(failures.note(&member.name, member.committer.list_staged(client).await).unwrap_or_default());
         }
         failures.before_decision().map(|()| staged.into_iter().collect())
     }
@@ -102,7 +106,7 @@ impl SinkCommitter for CompositeCommitter {
     async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
         let (mut failures, mut newest, mut all_tell) = (Failures::default(), Newest::default(), true);
         for member in &*self.members {
-            match failures.note(member.name(), member.list_visible(client).await) {
+            match failures.note(&member.name, member.committer.list_visible(client).await) {
                 Some(Some(visible)) => newest.extend(visible),
                 Some(None) => all_tell = false,
                 None => {}
@@ -117,8 +121,10 @@ impl SinkCommitter for CompositeCommitter {
         let mut failures = Failures::default();
         for member in &*self.members {
             // Only the handle shows that a member was not added later.
-            let Some(part) = handle.and_then(|handle| handle.get(member.name())) else { continue };
-            failures.note(member.name(), member.verify_committed(txn, part).await);
+            let Some(part) = handle.and_then(|handle| handle.get(&member.name)) else { continue };
+            // A handle of another type was written by another kind of sink under this name.
+            let Ok(part) = member.handle_type.resolve(part) else { continue };
+            failures.note(&member.name, member.committer.verify_committed(txn, Some(&part)).await);
         }
         failures.before_decision()
     }
@@ -126,12 +132,12 @@ impl SinkCommitter for CompositeCommitter {
     async fn fence(&self, client: &ClientName, epoch: Epoch) -> Result<(), SinkError> {
         let mut failures = Failures::default();
         for member in &*self.members {
-            failures.note(member.name(), member.fence(client, epoch).await);
+            failures.note(&member.name, member.committer.fence(client, epoch).await);
         }
         failures.before_decision()
     }
 
     fn claims(&self, client: &ClientName) -> Vec<Claims> {
-        self.members.iter().flat_map(|member| member.claims(client)).collect()
+        self.members.iter().flat_map(|member| member.committer.claims(client)).collect()
     }
 }

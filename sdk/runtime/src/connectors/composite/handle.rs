@@ -1,14 +1,18 @@
 //! The handles of all members, as one.
 
-use std::{any::Any, borrow::Cow, fmt};
+use std::{borrow::Cow, fmt};
 
 use ratified_protocol::MAX_PAYLOAD_BYTES;
 use serde::{Deserialize, Serialize, Serializer, de::DeserializeOwned, ser::Error as _};
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::RawValue;
 use thiserror::Error;
 
 use super::names::MemberName;
-use crate::{author::Version, error::SinkError};
+use crate::{
+    author::Version,
+    connector::erased::{AnyHandle, Handle},
+    error::SinkError,
+};
 
 /// The maximum encoded size of all members' handles, in bytes. The source position shares the same payload.
 pub const MAX_HANDLE_BYTES: usize = MAX_PAYLOAD_BYTES - 1024;
@@ -57,46 +61,17 @@ impl fmt::Debug for CompositeHandle {
 }
 
 /// One member's handle: as its sink made it, or as it was read.
+#[derive(Clone)]
 pub(super) enum MemberHandle {
-    Live(Box<dyn AnyHandle>),
+    Live(Handle),
     Encoded(Box<RawValue>),
 }
 
 impl MemberHandle {
-    pub(super) fn new<H: AnyHandle>(handle: H) -> Self {
-        Self::Live(Box::new(handle))
-    }
-
     fn encode(&self) -> serde_json::Result<Cow<'_, RawValue>> {
         match self {
-            Self::Live(handle) => handle.encode().map(Cow::Owned),
+            Self::Live(handle) => handle.as_dyn().to_json().map(Cow::Owned),
             Self::Encoded(raw) => Ok(Cow::Borrowed(raw)),
-        }
-    }
-
-    /// The handle as its sink knows it.
-    pub(super) fn typed<H>(&self) -> Result<Cow<'_, H>, SinkError>
-    where
-        H: DeserializeOwned + Clone + 'static,
-    {
-        match self {
-            Self::Live(handle) => (**handle).as_any().downcast_ref().map(Cow::Borrowed).ok_or_else(foreign),
-            Self::Encoded(raw) => serde_json::from_str(raw.get()).map(Cow::Owned).map_err(SinkError::rejected),
-        }
-    }
-
-    /// The handle as its sink knows it, to be changed.
-    pub(super) fn typed_mut<H>(&mut self) -> Result<&mut H, SinkError>
-    where
-        H: AnyHandle + DeserializeOwned + Clone,
-    {
-        if let Self::Encoded(_) = self {
-            let handle: H = self.typed::<H>()?.into_owned();
-            *self = Self::new(handle);
-        }
-        match self {
-            Self::Live(handle) => (**handle).as_any_mut().downcast_mut().ok_or_else(foreign),
-            Self::Encoded(_) => Err(foreign()),
         }
     }
 }
@@ -104,58 +79,45 @@ impl MemberHandle {
 impl PartialEq for MemberHandle {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Live(one), Self::Live(other)) => (**one).is_equal((**other).as_any()),
+            (Self::Live(one), Self::Live(other)) => one == other,
             (Self::Live(live), Self::Encoded(raw)) | (Self::Encoded(raw), Self::Live(live)) => {
-                (**live).is_read_from(raw)
+                live.as_dyn().decode_like(raw.get().as_bytes()).is_ok_and(|read| read == *live)
             }
             (Self::Encoded(one), Self::Encoded(other)) => one.get() == other.get(),
         }
     }
 }
 
-impl Clone for MemberHandle {
-    fn clone(&self) -> Self {
-        match self {
-            Self::Live(handle) => Self::Live((**handle).boxed_clone()),
-            Self::Encoded(raw) => Self::Encoded(raw.clone()),
+/// The handle type of a member's sink. All composites share [`CompositeHandle`], so a member can receive any other.
+#[derive(Clone, Copy)]
+pub(super) struct HandleType {
+    matches: fn(&Handle) -> bool,
+    decode: fn(&[u8]) -> serde_json::Result<Handle>,
+}
+
+impl HandleType {
+    pub(super) fn of<H: AnyHandle + DeserializeOwned>() -> Self {
+        Self { matches: Handle::is::<H>, decode: Handle::decode::<H> }
+    }
+
+    pub(super) fn resolve(self, handle: &MemberHandle) -> Result<Cow<'_, Handle>, SinkError> {
+        match handle {
+            MemberHandle::Live(live) if (self.matches)(live) => Ok(Cow::Borrowed(live)),
+            MemberHandle::Live(_) => Err(foreign()),
+            MemberHandle::Encoded(raw) => {
+                (self.decode)(raw.get().as_bytes()).map(Cow::Owned).map_err(SinkError::rejected)
+            }
         }
     }
-}
 
-/// A handle whose type only its member knows.
-pub(super) trait AnyHandle: Any + Send + Sync {
-    fn encode(&self) -> serde_json::Result<Box<RawValue>>;
-    fn is_equal(&self, other: &dyn Any) -> bool;
-    /// Whether its sink reads this as an equal one.
-    fn is_read_from(&self, encoded: &RawValue) -> bool;
-    fn boxed_clone(&self) -> Box<dyn AnyHandle>;
-    fn as_any(&self) -> &dyn Any;
-    fn as_any_mut(&mut self) -> &mut dyn Any;
-}
-
-impl<H: Serialize + DeserializeOwned + PartialEq + Clone + Send + Sync + 'static> AnyHandle for H {
-    fn encode(&self) -> serde_json::Result<Box<RawValue>> {
-        to_raw_value(self)
-    }
-
-    fn is_equal(&self, other: &dyn Any) -> bool {
-        other.downcast_ref() == Some(self)
-    }
-
-    fn is_read_from(&self, encoded: &RawValue) -> bool {
-        serde_json::from_str::<H>(encoded.get()).is_ok_and(|read| read == *self)
-    }
-
-    fn boxed_clone(&self) -> Box<dyn AnyHandle> {
-        Box::new(self.clone())
-    }
-
-    fn as_any(&self) -> &dyn Any {
-        self
-    }
-
-    fn as_any_mut(&mut self) -> &mut dyn Any {
-        self
+    pub(super) fn resolve_mut(self, handle: &mut MemberHandle) -> Result<&mut Handle, SinkError> {
+        if let Cow::Owned(decoded) = self.resolve(handle)? {
+            *handle = MemberHandle::Live(decoded);
+        }
+        match handle {
+            MemberHandle::Live(live) => Ok(live),
+            MemberHandle::Encoded(_) => Err(foreign()),
+        }
     }
 }
 
@@ -213,7 +175,7 @@ mod tests {
     use super::*;
 
     fn handle(bytes: [usize; 2]) -> CompositeHandle {
-        let [a, b] = bytes.map(|bytes| MemberHandle::new("x".repeat(bytes)));
+        let [a, b] = bytes.map(|bytes| MemberHandle::Live(Handle::new("x".repeat(bytes))));
         CompositeHandle { members: vec![("a".parse().unwrap(), a), ("b".parse().unwrap(), b)] }
     }
 
@@ -223,18 +185,21 @@ mod tests {
         assert_eq!(serde_json::to_string(&handle([1, 2])).unwrap(), text);
         let again: CompositeHandle = serde_json::from_slice(text.as_bytes()).unwrap();
         assert_eq!(serde_json::to_string(&again).unwrap(), text);
-        assert_eq!(again.get(&"b".parse().unwrap()).unwrap().typed::<String>().unwrap().as_ref(), "xx");
+        assert_eq!(
+            HandleType::of::<String>().resolve(again.get(&"b".parse().unwrap()).unwrap()).unwrap().typed::<String>(),
+            "xx"
+        );
     }
 
     #[test]
     fn a_decoded_handle_can_be_changed_and_a_foreign_one_cannot() {
         let mut decoded: CompositeHandle =
             serde_json::from_str(&serde_json::to_string(&handle([1, 2])).unwrap()).unwrap();
-        decoded.members[0].1.typed_mut::<String>().unwrap().push('y');
+        HandleType::of::<String>().resolve_mut(&mut decoded.members[0].1).unwrap().typed_mut::<String>().push('y');
         assert!(serde_json::to_string(&decoded).unwrap().contains(r#""xy""#));
-        assert!(decoded.members[0].1.typed_mut::<u64>().is_err());
-        assert!(decoded.members[0].1.typed::<u64>().is_err());
-        assert!(decoded.members[1].1.typed::<u64>().is_err());
+        assert!(HandleType::of::<u64>().resolve_mut(&mut decoded.members[0].1).is_err());
+        assert!(HandleType::of::<u64>().resolve(&decoded.members[0].1).is_err());
+        assert!(HandleType::of::<u64>().resolve(&decoded.members[1].1).is_err());
     }
 
     #[test]

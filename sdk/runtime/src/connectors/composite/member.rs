@@ -1,131 +1,108 @@
-//! A member without its types: any sink, fed by its route.
+//! One sink of a composite, and the route that feeds it.
 
-use std::{borrow::Cow, sync::Arc};
+use std::sync::Arc;
 
-use async_trait::async_trait;
-use ratified_protocol::{ClientName, Epoch, Outcome, TxnId};
+use ratified_protocol::TxnId;
 
-use super::{handle::MemberHandle, names::MemberName};
+use super::{
+    handle::{HandleType, MemberHandle},
+    names::MemberName,
+};
 use crate::{
     author::of_writer,
     connector::{
-        Capabilities, Claims, Committed, Decider, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext,
-        WriterCapabilities,
+        Capabilities, Decider, TwoPhaseSink, TxnContext, WriterCapabilities,
+        erased::{Batch, DynCommitter, DynSink, DynWriter, Handle, erase_sink},
     },
     error::SinkError,
 };
 
-type Route<R, S> = Arc<dyn Fn(&R, &mut Vec<<S as TwoPhaseSink>::Record>) + Send + Sync>;
+/// Maps a batch to the member's records. It also appends, for each record, where its part of the result ends.
+type Route<R> = Arc<dyn Fn(&[R], &mut Vec<usize>) -> Batch + Send + Sync>;
 
-/// A sink among others.
-#[async_trait]
-pub(super) trait Member<R>: Send + Sync {
-    fn name(&self) -> &MemberName;
-    fn capabilities(&self) -> Capabilities;
-    async fn writer(&self) -> Result<Box<dyn MemberWriter<R>>, SinkError>;
-    async fn direct_writer(&self) -> Result<Option<Decider<Box<dyn MemberWriter<R>>>>, SinkError>;
-    async fn committer(&self) -> Result<Arc<dyn MemberCommitter>, SinkError>;
-}
-
-/// The writer of one member.
-#[async_trait]
-pub(super) trait MemberWriter<R>: Send {
-    fn name(&self) -> &MemberName;
-    /// Starts staging, or tells again how it was started: a repetition asks only those who have failed.
-    async fn begin(&mut self, txn: &TxnContext) -> Result<MemberHandle, SinkError>;
-    /// Takes this member's part of the records.
-    fn route(&mut self, records: &[R]);
-    /// Stages what was routed.
-    async fn write(&mut self, txn: &TxnContext, handle: &mut MemberHandle) -> Result<(), SinkError>;
-    /// Flushes, unless it has.
-    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut MemberHandle) -> Result<(), SinkError>;
-    async fn decide(&mut self, txn: &TxnContext, handle: &MemberHandle) -> Result<(), SinkError>;
-    fn staged_bytes(&self) -> u64;
-    fn check_record(&mut self, record: &R) -> Result<(), SinkError>;
-    /// Tries to stage what was routed.
-    async fn try_write(
-        &mut self,
-        txn: &TxnContext,
-        handle: &mut MemberHandle,
-    ) -> Result<Result<(), SinkError>, SinkError>;
-    fn capabilities(&self) -> WriterCapabilities;
-    async fn undo_write(&mut self, txn: &TxnContext, handle: &mut MemberHandle) -> Result<(), SinkError>;
-    fn is_full(&self) -> bool;
-}
-
-/// The committer of one member.
-#[async_trait]
-pub(super) trait MemberCommitter: Send + Sync {
-    fn name(&self) -> &MemberName;
-    async fn commit(&self, txn: &TxnContext, handle: &MemberHandle) -> Result<Committed, SinkError>;
-    async fn abort(&self, txn: &TxnContext, handle: Option<&MemberHandle>) -> Result<(), SinkError>;
-    async fn settle(&self, txn: &TxnContext, handle: &MemberHandle) -> Result<Option<Outcome>, SinkError>;
-    async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError>;
-    async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError>;
-    async fn verify_committed(&self, txn: &TxnContext, handle: &MemberHandle) -> Result<(), SinkError>;
-    async fn fence(&self, client: &ClientName, epoch: Epoch) -> Result<(), SinkError>;
-    fn claims(&self, client: &ClientName) -> Vec<Claims>;
-}
-
-pub(super) struct TypedMember<R, S: TwoPhaseSink> {
+pub(super) struct Member<R> {
     name: MemberName,
-    sink: S,
-    route: Route<R, S>,
+    sink: Arc<dyn DynSink>,
+    handle_type: HandleType,
+    route: Route<R>,
 }
 
-impl<R, S: TwoPhaseSink> TypedMember<R, S> {
-    pub(super) fn new(
+pub(super) struct MemberCommitter {
+    pub(super) name: MemberName,
+    pub(super) committer: Arc<dyn DynCommitter>,
+    pub(super) handle_type: HandleType,
+}
+
+impl<R> Member<R> {
+    pub(super) fn new<S: TwoPhaseSink>(
         name: MemberName,
         sink: S,
         route: impl Fn(&R, &mut Vec<S::Record>) + Send + Sync + 'static,
     ) -> Self {
-        Self { name, sink, route: Arc::new(route) }
+        let route = move |records: &[R], ends: &mut Vec<usize>| {
+            let mut routed = Vec::new();
+            for record in records {
+                route(record, &mut routed);
+                ends.push(routed.len());
+            }
+            Batch::new(routed)
+        };
+        let handle_type = HandleType::of::<S::Handle>();
+        Self { name, sink: erase_sink(Arc::new(sink)), handle_type, route: Arc::new(route) }
     }
-}
 
-impl<R: Send + 'static, S: TwoPhaseSink> TypedMember<R, S> {
-    fn erase(&self, writer: S::Writer) -> Box<dyn MemberWriter<R>> {
-        let (name, route, (routed, ends, begun, flushed)) = (self.name.clone(), self.route.clone(), Default::default());
-        Box::new(TypedWriter::<R, S> { name, writer, route, routed, ends, begun, flushed })
-    }
-}
-
-#[async_trait]
-impl<R: Send + 'static, S: TwoPhaseSink> Member<R> for TypedMember<R, S> {
-    fn name(&self) -> &MemberName {
+    pub(super) fn name(&self) -> &MemberName {
         &self.name
     }
 
-    fn capabilities(&self) -> Capabilities {
+    pub(super) fn capabilities(&self) -> Capabilities {
         self.sink.capabilities()
     }
 
-    async fn writer(&self) -> Result<Box<dyn MemberWriter<R>>, SinkError> {
-        Ok(self.erase(self.sink.writer().await?))
+    pub(super) async fn writer(&self) -> Result<MemberWriter<R>, SinkError> {
+        Ok(self.routed(self.sink.writer().await?))
     }
 
-    async fn direct_writer(&self) -> Result<Option<Decider<Box<dyn MemberWriter<R>>>>, SinkError> {
-        Ok(self.sink.direct_writer().await?.map(|decider| decider.map(|writer| self.erase(writer))))
+    pub(super) async fn direct_writer(&self) -> Result<Option<Decider<MemberWriter<R>>>, SinkError> {
+        Ok(self.sink.direct_writer().await?.map(|decider| decider.map(|writer| self.routed(writer))))
     }
 
-    async fn committer(&self) -> Result<Arc<dyn MemberCommitter>, SinkError> {
+    pub(super) async fn committer(&self) -> Result<MemberCommitter, SinkError> {
         let committer = self.sink.committer().await?;
-        Ok(Arc::new(TypedCommitter::<S> { name: self.name.clone(), committer }))
+        Ok(MemberCommitter { name: self.name.clone(), committer, handle_type: self.handle_type })
+    }
+
+    fn routed(&self, writer: Box<dyn DynWriter>) -> MemberWriter<R> {
+        MemberWriter {
+            name: self.name.clone(),
+            writer,
+            handle_type: self.handle_type,
+            route: self.route.clone(),
+            routed: Batch::default(),
+            ends: Vec::new(),
+            begun: None,
+            flushed: None,
+        }
     }
 }
 
-struct TypedWriter<R, S: TwoPhaseSink> {
+pub(super) struct MemberWriter<R> {
     name: MemberName,
-    writer: S::Writer,
-    route: Route<R, S>,
-    routed: Vec<S::Record>,
+    writer: Box<dyn DynWriter>,
+    handle_type: HandleType,
+    route: Route<R>,
+    routed: Batch,
     /// For each record of the last batch, where its part of `routed` ends.
     ends: Vec<usize>,
-    begun: Option<(TxnId, S::Handle)>,
+    begun: Option<(TxnId, Handle)>,
     flushed: Option<TxnId>,
 }
 
-impl<R, S: TwoPhaseSink> TypedWriter<R, S> {
+impl<R> MemberWriter<R> {
+    pub(super) fn name(&self) -> &MemberName {
+        &self.name
+    }
+
     /// Turns the index of a routed record into that of the composite's record.
     fn locate(&self, error: SinkError) -> SinkError {
         let error = of_writer(error);
@@ -134,49 +111,43 @@ impl<R, S: TwoPhaseSink> TypedWriter<R, S> {
             None => error,
         }
     }
-}
 
-#[async_trait]
-impl<R: Send + 'static, S: TwoPhaseSink> MemberWriter<R> for TypedWriter<R, S> {
-    fn name(&self) -> &MemberName {
-        &self.name
-    }
-
-    async fn begin(&mut self, txn: &TxnContext) -> Result<MemberHandle, SinkError> {
+    /// A retry returns the same handle, so that it reaches only the members that have failed.
+    pub(super) async fn begin(&mut self, txn: &TxnContext) -> Result<MemberHandle, SinkError> {
         if let Some((_, handle)) = self.begun.as_ref().filter(|(begun, _)| *begun == txn.txn_id) {
-            return Ok(MemberHandle::new(handle.clone()));
+            return Ok(MemberHandle::Live(handle.clone()));
         }
         self.routed.clear();
         let handle = self.writer.begin(txn).await.map_err(of_writer)?;
         self.begun = Some((txn.txn_id, handle.clone()));
-        Ok(MemberHandle::new(handle))
+        Ok(MemberHandle::Live(handle))
     }
 
-    fn route(&mut self, records: &[R]) {
-        self.routed.clear();
+    /// Takes this member's part of the records.
+    pub(super) fn route(&mut self, records: &[R]) {
         self.ends.clear();
-        for record in records {
-            (self.route)(record, &mut self.routed);
-            self.ends.push(self.routed.len());
-        }
+        self.routed = (self.route)(records, &mut self.ends);
     }
 
-    async fn write(&mut self, txn: &TxnContext, handle: &mut MemberHandle) -> Result<(), SinkError> {
+    /// Stages what was routed.
+    pub(super) async fn write(&mut self, txn: &TxnContext, handle: &mut MemberHandle) -> Result<(), SinkError> {
         let records = std::mem::take(&mut self.routed);
         // An empty batch of the composite is a health check, and goes to every member.
         if records.is_empty() && !self.ends.is_empty() {
             return Ok(());
         }
         self.flushed = None;
-        self.writer.write(txn, handle.typed_mut::<S::Handle>()?, records).await.map_err(|error| self.locate(error))
+        self.writer.write(txn, self.handle_type.resolve_mut(handle)?, records).await.map_err(|error| self.locate(error))
     }
 
-    fn check_record(&mut self, record: &R) -> Result<(), SinkError> {
+    pub(super) fn check_record(&mut self, record: &R) -> Result<(), SinkError> {
         self.route(std::slice::from_ref(record));
-        self.routed.drain(..).try_for_each(|routed| self.writer.check_record(&routed))
+        let records = std::mem::take(&mut self.routed);
+        records.iter().try_for_each(|routed| self.writer.check_record(routed))
     }
 
-    async fn try_write(
+    /// Tries to stage what was routed.
+    pub(super) async fn try_write(
         &mut self,
         txn: &TxnContext,
         handle: &mut MemberHandle,
@@ -186,86 +157,40 @@ impl<R: Send + 'static, S: TwoPhaseSink> MemberWriter<R> for TypedWriter<R, S> {
             return Ok(Ok(()));
         }
         self.flushed = None;
-        let tried = self.writer.try_write(txn, handle.typed_mut::<S::Handle>()?, &mut records).await;
+        let tried = self.writer.try_write(txn, self.handle_type.resolve_mut(handle)?, &mut records).await;
         Ok(tried.map_err(|error| self.locate(error))?.map_err(|error| self.locate(error)))
     }
 
-    fn capabilities(&self) -> WriterCapabilities {
+    pub(super) fn capabilities(&self) -> WriterCapabilities {
         self.writer.capabilities()
     }
 
-    async fn undo_write(&mut self, txn: &TxnContext, handle: &mut MemberHandle) -> Result<(), SinkError> {
+    pub(super) async fn undo_write(&mut self, txn: &TxnContext, handle: &mut MemberHandle) -> Result<(), SinkError> {
         if self.ends.last().is_none_or(|routed| *routed == 0) {
             return Ok(());
         }
-        self.writer.undo_write(txn, handle.typed_mut::<S::Handle>()?).await
+        self.writer.undo_write(txn, self.handle_type.resolve_mut(handle)?).await
     }
 
-    fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.writer.is_full()
     }
 
-    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut MemberHandle) -> Result<(), SinkError> {
+    /// Flushes, unless it has.
+    pub(super) async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut MemberHandle) -> Result<(), SinkError> {
         if self.flushed == Some(txn.txn_id) {
             return Ok(());
         }
-        self.writer.pre_commit(txn, handle.typed_mut::<S::Handle>()?).await.map_err(of_writer)?;
+        self.writer.pre_commit(txn, self.handle_type.resolve_mut(handle)?).await.map_err(of_writer)?;
         self.flushed = Some(txn.txn_id);
         Ok(())
     }
 
-    async fn decide(&mut self, txn: &TxnContext, handle: &MemberHandle) -> Result<(), SinkError> {
-        self.writer.decide(txn, &*handle.typed::<S::Handle>()?).await
+    pub(super) async fn decide(&mut self, txn: &TxnContext, handle: &MemberHandle) -> Result<(), SinkError> {
+        self.writer.decide(txn, &*self.handle_type.resolve(handle)?).await
     }
 
-    fn staged_bytes(&self) -> u64 {
+    pub(super) fn staged_bytes(&self) -> u64 {
         self.writer.staged_bytes()
-    }
-}
-
-struct TypedCommitter<S: TwoPhaseSink> {
-    name: MemberName,
-    committer: S::Committer,
-}
-
-#[async_trait]
-impl<S: TwoPhaseSink> MemberCommitter for TypedCommitter<S> {
-    fn name(&self) -> &MemberName {
-        &self.name
-    }
-
-    async fn commit(&self, txn: &TxnContext, handle: &MemberHandle) -> Result<Committed, SinkError> {
-        self.committer.commit(txn, &*handle.typed::<S::Handle>()?).await
-    }
-
-    async fn abort(&self, txn: &TxnContext, handle: Option<&MemberHandle>) -> Result<(), SinkError> {
-        let handle: Option<Cow<'_, S::Handle>> = handle.map(MemberHandle::typed).transpose()?;
-        self.committer.abort(txn, handle.as_deref()).await
-    }
-
-    async fn settle(&self, txn: &TxnContext, handle: &MemberHandle) -> Result<Option<Outcome>, SinkError> {
-        self.committer.settle(txn, &*handle.typed::<S::Handle>()?).await
-    }
-
-    async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
-        self.committer.list_staged(client).await
-    }
-
-    async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
-        self.committer.list_visible(client).await
-    }
-
-    async fn verify_committed(&self, txn: &TxnContext, handle: &MemberHandle) -> Result<(), SinkError> {
-        // A handle of another type was written by another kind of sink under this name.
-        let Ok(handle) = handle.typed::<S::Handle>() else { return Ok(()) };
-        self.committer.verify_committed(txn, Some(&handle)).await
-    }
-
-    async fn fence(&self, client: &ClientName, epoch: Epoch) -> Result<(), SinkError> {
-        self.committer.fence(client, epoch).await
-    }
-
-    fn claims(&self, client: &ClientName) -> Vec<Claims> {
-        self.committer.claims(client)
     }
 }

@@ -45,7 +45,7 @@ use std::{
 
 use async_trait::async_trait;
 
-use self::member::{Member, TypedMember};
+use self::member::Member;
 use crate::{
     connector::{Capabilities, Decider, TwoPhaseSink},
     error::SinkError,
@@ -60,7 +60,7 @@ pub use self::{
 
 /// Several sinks that commit together. See the [module documentation](self).
 pub struct Composite<R> {
-    members: Arc<[Box<dyn Member<R>>]>,
+    members: Arc<[Member<R>]>,
 }
 
 impl<R: Send + 'static> Composite<R> {
@@ -90,7 +90,7 @@ impl<R> fmt::Debug for Composite<R> {
 
 /// Builds a [`Composite`].
 pub struct CompositeBuilder<R> {
-    members: Vec<Box<dyn Member<R>>>,
+    members: Vec<Member<R>>,
     refused: Option<CompositeError>,
 }
 
@@ -105,7 +105,7 @@ impl<R: Send + 'static> CompositeBuilder<R> {
         route: impl Fn(&R, &mut Vec<S::Record>) + Send + Sync + 'static,
     ) -> Self {
         match name.parse() {
-            Ok(name) => self.members.push(Box::new(TypedMember::new(name, sink, route))),
+            Ok(name) => self.members.push(Member::new(name, sink, route)),
             Err(error) => self.refused = self.refused.or(Some(error)),
         }
         self
@@ -133,7 +133,7 @@ impl<R: Send + 'static> CompositeBuilder<R> {
 }
 
 /// Refuses two members in one place.
-fn apart<R>(members: &[Box<dyn Member<R>>]) -> Result<(), CompositeError> {
+fn apart<R>(members: &[Member<R>]) -> Result<(), CompositeError> {
     let mut taken = BTreeMap::new();
     for member in members {
         for place in member.capabilities().places.into_iter().collect::<BTreeSet<_>>() {

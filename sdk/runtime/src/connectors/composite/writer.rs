@@ -17,16 +17,16 @@ use crate::{
 
 /// Writes to and flushes all members concurrently. A retry skips the members that have succeeded.
 pub struct CompositeWriter<R> {
-    members: Vec<Box<dyn MemberWriter<R>>>,
+    members: Vec<MemberWriter<R>>,
     /// The index of the member that commits directly.
     decider: Option<usize>,
 }
 
 /// A member, and the handle that it may change.
-type Asked<'a, R> = (&'a mut Box<dyn MemberWriter<R>>, &'a mut MemberHandle);
+type Asked<'a, R> = (&'a mut MemberWriter<R>, &'a mut MemberHandle);
 
 impl<R> CompositeWriter<R> {
-    pub(super) fn new(members: Vec<Box<dyn MemberWriter<R>>>, decider: Option<usize>) -> Self {
+    pub(super) fn new(members: Vec<MemberWriter<R>>, decider: Option<usize>) -> Self {
         Self { members, decider }
     }
 

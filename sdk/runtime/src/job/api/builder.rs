@@ -1,57 +1,45 @@
 //! The builder's second half: dead letters, the coordinator and tuning.
 
 use std::{
+    marker::PhantomData,
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
-use ratified_protocol::{ClientName, TxnId};
+use ratified_protocol::TxnId;
 
 use super::{
-    commands::{Command, CommandOptions, CommandReport, Request},
+    commands::{Command, CommandOptions, CommandReport},
     connectors::{IntoSink, JobSource, SinkContext},
-    launch::{EmbeddedLauncher, Process, Service, connect},
+    launch::{EmbeddedLauncher, Service, connect},
+    named::{DynJob, erase_job_source},
     outcome::{RunError, Summary},
     pipeline::Steps,
-    splits::{Settings, Splits},
 };
 use crate::{
     api::CoordinatorApi,
     connector::TwoPhaseSink,
-    error::Cause,
+    connectors::composite::Composite,
     job::{
-        DeadLetter, DeadLetterBudget, Progress, RetryPolicy, StateDirectory, StateStore, StopHandle, config::JobConfig,
-        rejects::JobSinks,
+        DeadLetter, DeadLetterBudget, Progress, RetryPolicy, StateStore, StopHandle, rejects::JobSinks, step::DynStep,
     },
     runtime::JobSinkBuilder,
-    sinks::composite::Composite,
 };
 
 /// A job with a source and a sink. It also needs a [`coordinator`](Self::coordinator), or a `state_dir` from
 /// `ratified::prelude::JobExt`.
 #[must_use = "a job does nothing until it is run"]
 pub struct JobBuilder<J: JobSource, S: TwoPhaseSink> {
-    source: J,
-    steps: Steps<J, S::Record>,
-    /// The name and the sinks, or the first configuration error.
-    configured: Result<(ClientName, JobSinks<S>), RunError>,
-    settings: Settings,
-    process: Process,
+    pub(super) job: DynJob,
+    types: PhantomData<fn() -> (J, S)>,
 }
 
 impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     pub(super) fn new(name: &str, source: J, steps: Steps<J, S::Record>, sink: impl IntoSink<Sink = S>) -> Self {
-        let parsed = name.parse().map_err(|error| RunError::setup(format!("invalid job name {name:?}: {error}")));
-        let configured = parsed.and_then(|name| {
-            let context = SinkContext::new(name, false);
-            let sink = sink.into_sink(&context).map_err(|cause| RunError::setup(format!("invalid sink: {cause}")))?;
-            Ok((context.job, JobSinks::new(sink)))
-        });
-        let hint = configured.as_ref().map(|(_, sinks)| sinks.capabilities().checkpoint_hint).unwrap_or_default();
-        let settings = Settings { config: JobConfig::for_sink(hint), retry: RetryPolicy::default(), on_progress: None };
-        Self { source, steps, configured, settings, process: Process::default() }
+        let steps = Box::new(move || DynStep::new(steps()));
+        let sink = Box::new(|context: &SinkContext| sink.into_sink(context).map(JobSinks::new));
+        Self { job: DynJob::new(name, erase_job_source(source), steps, sink), types: PhantomData }
     }
 
     /// Writes unreadable and rejected inputs to this sink, in the same transaction as the output. Without it, the first
@@ -75,76 +63,71 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     where
         K: IntoSink<Sink: TwoPhaseSink<Record = R>>,
     {
-        let invalid = |cause: Cause| RunError::setup(format!("invalid dead-letter sink: {cause}"));
-        self.configured = self.configured.and_then(|(name, sinks)| {
-            let context = SinkContext::new(name, true);
-            let sink = sink.into_sink(&context).map_err(invalid)?;
-            let erased =
-                Composite::builder().member("dead-letters", sink, move |letter, emit| emit.push(convert(letter)));
-            let sinks = erased.build().map_err(Cause::new).and_then(|letters| sinks.with_letters(letters));
-            Ok((context.job, sinks.map_err(invalid)?))
-        });
+        self.job = self.job.with_dead_letters(Box::new(|context| {
+            let sink = sink.into_sink(context)?;
+            Ok(Composite::builder().member("dead-letters", sink, move |letter, emit| emit.push(convert(letter))))
+        }));
         self
     }
 
     /// Limits the inputs that may become dead letters. Default: [`DeadLetterBudget::default`].
     pub fn dead_letter_budget(mut self, budget: DeadLetterBudget) -> Self {
-        self.settings.config.budget = budget;
+        self.job.settings.config.budget = budget;
         self
     }
 
     /// How the job restarts after temporary failures. Default: without limit, after 0.1 to 10 seconds.
     pub fn retry_policy(mut self, policy: RetryPolicy) -> Self {
-        self.settings.retry = policy;
+        self.job.settings.retry = policy;
         self
     }
 
     /// Uses a shared coordinator at one URL, or a comma-separated list. Credentials come from the same variables as for
     /// `ratify`: `RATIFY_TOKEN_FILE` or `RATIFY_TOKEN`, `RATIFY_CA`, `RATIFY_CERT` and `RATIFY_KEY`.
     pub fn coordinator(mut self, urls: impl AsRef<str>) -> Self {
-        self.process.coordinator = Some(connect(urls.as_ref()));
+        self.job.process.coordinator = Some(connect(urls.as_ref()));
         self
     }
 
     /// Uses a shared coordinator through a client with its own [options](crate::ApiOptions).
     pub fn coordinator_api(mut self, api: CoordinatorApi) -> Self {
-        self.process.coordinator = Some(Ok(api));
+        self.job.process.coordinator = Some(Ok(api));
         self
     }
 
     /// Where transform state is kept once it outgrows the commit payload. Default: under `state_dir`.
     pub fn state_store(mut self, store: impl StateStore) -> Self {
-        self.settings.config.state_store = Some(Arc::new(store));
+        self.job.settings.config.state_store = Some(Arc::new(store));
         self
     }
 
     /// The number of input rows per checkpoint. Default: the sink's [hint](crate::Capabilities::checkpoint_hint).
     pub fn checkpoint_records(mut self, count: u64) -> Self {
-        self.settings.config.set_checkpoint_records(count);
+        self.job.settings.config.set_checkpoint_records(count);
         self
     }
 
     /// The staged bytes per checkpoint. Default: the sink's hint.
     pub fn checkpoint_bytes(mut self, bytes: u64) -> Self {
-        self.settings.config.set_checkpoint_bytes(bytes);
+        self.job.settings.config.set_checkpoint_bytes(bytes);
         self
     }
 
     /// The time between checkpoints. Default: the sink's hint.
     pub fn checkpoint_interval(mut self, interval: Duration) -> Self {
-        self.settings.config.checkpoint_interval = interval;
+        self.job.settings.config.checkpoint_interval = interval;
         self
     }
 
     /// The number of inputs per read.
     pub fn batch_records(mut self, count: usize) -> Self {
-        self.settings.config.batch_records = count.max(1);
+        self.job.settings.config.batch_records = count.max(1);
         self
     }
 
     /// See [`Job::replay_buffer_bytes`](crate::job::Job::replay_buffer_bytes).
     pub fn replay_buffer_bytes(mut self, bytes: usize) -> Self {
-        self.settings.config.replay_buffer_bytes = bytes;
+        self.job.settings.config.replay_buffer_bytes = bytes;
         self
     }
 
@@ -163,13 +146,13 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
         mut self,
         change: impl FnOnce(JobSinkBuilder<()>) -> JobSinkBuilder<()> + Send + 'static,
     ) -> Self {
-        self.process.sink_options.push(Box::new(change));
+        self.job.process.sink_options.push(Box::new(change));
         self
     }
 
     /// See [`Job::on_progress`](crate::job::Job::on_progress). Each split of a partitioned source reports separately.
     pub fn on_progress(mut self, observe: impl FnMut(&Progress) + Send + 'static) -> Self {
-        self.settings.on_progress = Some(Arc::new(Mutex::new(observe)));
+        self.job.settings.on_progress = Some(Arc::new(Mutex::new(observe)));
         self
     }
 
@@ -178,33 +161,33 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// A repeated signal, or one that arrives after the last job has ended, exits the process. Turn this off in a program
     /// that handles signals itself, and use [`stop_handle`](Self::stop_handle).
     pub fn stop_on_signals(mut self, is_enabled: bool) -> Self {
-        self.process.ignores_signals = !is_enabled;
+        self.job.process.ignores_signals = !is_enabled;
         self
     }
 
     /// Makes a fenced job wait until it is stopped before it returns its error. Use this under a supervisor that restarts
     /// every exited process, such as Kubernetes, since a new process takes the job over. Default: `false`.
     pub fn idle_when_fenced(mut self, is_enabled: bool) -> Self {
-        self.process.idles_when_fenced = is_enabled;
+        self.job.process.idles_when_fenced = is_enabled;
         self
     }
 
     /// A handle that stops the job gracefully.
     pub fn stop_handle(&self) -> StopHandle {
-        self.process.stop.clone()
+        self.job.process.stop.clone()
     }
 
     /// For the `ratified` crate, which alone links the coordinator.
     #[doc(hidden)]
     pub fn with_state_dir(mut self, dir: PathBuf, launcher: Option<EmbeddedLauncher>) -> Self {
-        (self.process.state_dir, self.process.launcher) = (Some(dir), launcher);
+        (self.job.process.state_dir, self.job.process.launcher) = (Some(dir), launcher);
         self
     }
 
     /// For the `ratified` crate: the metrics server.
     #[doc(hidden)]
     pub fn with_service(mut self, service: Service) -> Self {
-        self.process.service = Some(service);
+        self.job.process.service = Some(service);
         self
     }
 
@@ -216,7 +199,7 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// unreachable for the first `open_deadline`. A signal that stops the job before the end of a bounded input is an
     /// [error](RunError::interrupted) too. The next run resumes from the last commit.
     pub async fn run(self) -> Result<Summary, RunError> {
-        self.launch(|splits, source| Box::pin(splits.run(source))).await
+        self.job.run().await
     }
 
     /// Carries out a command instead of running the job. `run_cli`, of the feature `cli`, offers the same on the command
@@ -225,39 +208,14 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// # Errors
     /// The job is running, the command cannot be right for this source or transform, or a server fails. Repeating a
     /// command is always safe.
-    pub async fn execute(mut self, command: Command, options: CommandOptions) -> Result<CommandReport, RunError> {
-        // A running job has the metrics port, and Ctrl-C must end a prompt.
-        (self.process.service, self.process.ignores_signals, self.process.idles_when_fenced) = (None, true, false);
-        if command == Command::Status {
-            self.process.attach();
-        }
-        let request = Arc::new(Request { command, options, report: Mutex::default() });
-        let shared = request.clone();
-        self.launch(|splits, source| {
-            let summary = Summary::new(splits.name.clone());
-            Box::pin(async move { splits.operate(source, shared).await.map(|()| summary) })
-        })
-        .await?;
-        Ok(std::mem::take(&mut request.report.lock().unwrap_or_else(PoisonError::into_inner)))
+    pub async fn execute(self, command: Command, options: CommandOptions) -> Result<CommandReport, RunError> {
+        self.job.execute(command, options).await
     }
 
     /// Declares that the program offers the job's commands on its command line, which errors then refer to. `run_cli`
     /// and `run_command` do this themselves.
     pub fn with_commands(mut self) -> Self {
-        self.process.has_commands = true;
+        self.job.process.has_commands = true;
         self
-    }
-
-    async fn launch(
-        self,
-        start: impl FnOnce(Splits<J, S>, J) -> BoxFuture<'static, Result<Summary, RunError>> + Send + 'static,
-    ) -> Result<Summary, RunError> {
-        let Self { source, steps, configured, mut settings, process } = self;
-        let ((name, sinks), has_commands) = (configured?, process.has_commands);
-        if let Some(dir) = &process.state_dir {
-            settings.config.state_store.get_or_insert_with(|| Arc::new(StateDirectory::new(dir.join("state"))));
-        }
-        let job = move |context| start(Splits::new(name, steps, sinks, settings, context), source);
-        process.run(Box::new(job)).await.map_err(|error| error.with_usage(has_commands))
     }
 }

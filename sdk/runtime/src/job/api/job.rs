@@ -2,25 +2,35 @@
 
 use std::{marker::PhantomData, sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use ratified_protocol::ClientName;
 
 use crate::{
-    connector::TwoPhaseSink,
+    connector::{
+        TwoPhaseSink,
+        erased::{Batch, DynSource, Position, erase_source},
+    },
     error::Cause,
     job::{
         DeadLetterBudget, JobError, JobReport, OwnFiles, Progress, Rejection, Source, StateStore, Step, StopHandle,
-        Transform, config::JobConfig, driver::Driver, progress::Reporter, rejects::Transformation,
+        Transform, config::JobConfig, driver::Driver, progress::Reporter, rejects::Transformation, step::DynStep,
     },
-    runtime::JobSinkBuilder,
+    runtime::{DynSinkBuilder, JobSinkBuilder},
 };
 
 /// A job: set it up, then [`run`](Self::run) it.
 pub struct Job<Src: Source, T, S: TwoPhaseSink> {
-    client: ClientName,
-    source: Src,
-    transformation: Transformation<Src::Record, S::Record>,
+    inner: SingleRun,
     transform: PhantomData<T>,
-    sink: JobSinkBuilder<S>,
+    connectors: PhantomData<fn() -> (Src, S)>,
+}
+
+/// A [`Job`] without its types.
+struct SingleRun {
+    client: ClientName,
+    source: Box<dyn DynSource>,
+    transformation: Transformation,
+    sink: DynSinkBuilder,
     config: JobConfig,
     reporter: Reporter,
     stop: StopHandle,
@@ -47,30 +57,37 @@ impl<Src: Source, S: TwoPhaseSink> Job<Src, Step<Src::Record, S::Record>, S> {
 
 impl<Src: Source, T, S: TwoPhaseSink> Job<Src, T, S> {
     fn assemble(client: ClientName, source: Src, step: Step<Src::Record, S::Record>, sink: JobSinkBuilder<S>) -> Self {
-        let (transformation, config) = (Transformation::new(step), JobConfig::basic());
-        let (transform, reporter, stop) = Default::default();
-        Self { client, source, transformation, transform, sink, config, reporter, stop }
+        let inner = SingleRun {
+            client,
+            source: erase_source(source),
+            transformation: Transformation::new(DynStep::new(step)),
+            sink: sink.erase().0,
+            config: JobConfig::basic(),
+            reporter: Reporter::default(),
+            stop: StopHandle::default(),
+        };
+        Self { inner, transform: PhantomData, connectors: PhantomData }
     }
 
     /// Reads and transforms a few batches ahead of the sink, on two more threads if the runtime is multi-threaded. Reads
     /// shrink to keep a batch near 1 MiB, and each batch goes to the sink whole. Default: `false`.
     #[must_use]
     pub fn pipelined(mut self, is_pipelined: bool) -> Self {
-        self.config.reads_ahead = is_pipelined;
+        self.inner.config.reads_ahead = is_pipelined;
         self
     }
 
     /// The store for [state](crate::job::State) of more than 16 KiB. Default: none.
     #[must_use]
     pub fn state_store(mut self, store: impl StateStore) -> Self {
-        self.config.state_store = Some(Arc::new(store));
+        self.inner.config.state_store = Some(Arc::new(store));
         self
     }
 
     /// Calls `hook` between batches, at most every 100 ms, and at the end of a successful run. It must not block.
     #[must_use]
     pub fn on_progress(mut self, hook: impl FnMut(&Progress) + Send + 'static) -> Self {
-        self.reporter.hook = Some(Box::new(hook));
+        self.inner.reporter.hook = Some(Box::new(hook));
         self
     }
 
@@ -78,35 +95,35 @@ impl<Src: Source, T, S: TwoPhaseSink> Job<Src, T, S> {
     /// [staged bytes](crate::SinkWriter::staged_bytes). Default: no limit.
     #[must_use]
     pub fn checkpoint_bytes(mut self, bytes: u64) -> Self {
-        self.config.set_checkpoint_bytes(bytes);
+        self.inner.config.set_checkpoint_bytes(bytes);
         self
     }
 
     /// The number of input rows per checkpoint, rounded up to a batch. Default: 10,000; minimum: 1.
     #[must_use]
     pub fn checkpoint_records(mut self, count: u64) -> Self {
-        self.config.set_checkpoint_records(count);
+        self.inner.config.set_checkpoint_records(count);
         self
     }
 
     /// The time between checkpoints. A changed position is committed even without records. Default: 10 seconds.
     #[must_use]
     pub fn checkpoint_interval(mut self, interval: Duration) -> Self {
-        self.config.checkpoint_interval = interval;
+        self.inner.config.checkpoint_interval = interval;
         self
     }
 
     /// The number of inputs per read. Default: 512; minimum: 1.
     #[must_use]
     pub fn batch_records(mut self, count: usize) -> Self {
-        self.config.batch_records = count.max(1);
+        self.inner.config.batch_records = count.max(1);
         self
     }
 
     /// The delay before an idle source is polled again. Default: 50 ms.
     #[must_use]
     pub fn idle_pause(mut self, pause: Duration) -> Self {
-        self.config.idle_pause = pause;
+        self.inner.config.idle_pause = pause;
         self
     }
 
@@ -115,14 +132,14 @@ impl<Src: Source, T, S: TwoPhaseSink> Job<Src, T, S> {
     /// drops the outputs, and runs the transform again if it needs them.
     #[must_use]
     pub fn replay_buffer_bytes(mut self, bytes: usize) -> Self {
-        self.config.replay_buffer_bytes = bytes;
+        self.inner.config.replay_buffer_bytes = bytes;
         self
     }
 
     /// Limits the inputs that may become dead letters. Default: [`DeadLetterBudget::default`].
     #[must_use]
     pub fn dead_letter_budget(mut self, budget: DeadLetterBudget) -> Self {
-        self.config.budget = budget;
+        self.inner.config.budget = budget;
         self
     }
 
@@ -138,17 +155,23 @@ impl<Src: Source, T, S: TwoPhaseSink> Job<Src, T, S> {
     /// Otherwise it runs again. The job detects a changed number of outputs ([`JobError::ReplayDiverged`]), but not changed
     /// values, such as a running total.
     #[must_use]
-    pub fn on_rejected<F>(mut self, handler: F) -> Self
+    pub fn on_rejected<F>(mut self, mut handler: F) -> Self
     where
         F: FnMut(Src::Record, &Rejection, &mut Vec<S::Record>) -> Result<(), Cause> + Send + 'static,
     {
-        self.transformation.handler = Some(Box::new(handler));
+        self.inner.transformation.handler = Some(Box::new(move |rejected, rejection| {
+            let mut outputs = Vec::new();
+            for record in rejected.into_vec() {
+                handler(record, rejection, &mut outputs)?;
+            }
+            Ok(Batch::new(outputs))
+        }));
         self
     }
 
     /// A handle that stops the job gracefully.
     pub fn stop_handle(&self) -> StopHandle {
-        self.stop.clone()
+        self.inner.stop.clone()
     }
 
     /// Runs until the input ends or the job is stopped. On success, all committed output is visible.
@@ -156,7 +179,17 @@ impl<Src: Source, T, S: TwoPhaseSink> Job<Src, T, S> {
     /// # Errors
     /// See [`JobError`]. Uncommitted output is removed, and the next run resumes from the last commit.
     pub async fn run(self) -> Result<JobReport<Src::Position>, JobError> {
-        let Self { client, mut source, transformation, sink, config, reporter, stop, .. } = self;
+        Ok(self.inner.start().await?.typed())
+    }
+}
+
+impl SingleRun {
+    fn start(self) -> BoxFuture<'static, Result<JobReport<Position>, JobError>> {
+        Box::pin(self.run())
+    }
+
+    async fn run(self) -> Result<JobReport<Position>, JobError> {
+        let Self { client, mut source, transformation, sink, config, reporter, stop } = self;
         source.exclude(&OwnFiles::new(std::slice::from_ref(&client), &sink.sink.capabilities(), None));
         if transformation.handler.is_some() && source.capabilities().has_boundaries {
             return Err(JobError::HandlerWithBoundaries);

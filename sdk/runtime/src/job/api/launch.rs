@@ -15,7 +15,8 @@ use super::{
     signals, warnings,
 };
 use crate::{
-    ApiOptions, CoordinatorApi, Credential,
+    api::{ApiOptions, CoordinatorApi},
+    credential::Credential,
     error::Cause,
     job::StopHandle,
     pending::{FileStore, MemoryStore},

@@ -7,6 +7,7 @@ mod commands;
 mod connectors;
 mod job;
 mod launch;
+mod named;
 mod outcome;
 mod pipeline;
 mod positions;
@@ -29,7 +30,7 @@ pub use positions::{SplitPositions, StoredPosition};
 pub use runner::{Runner, Split};
 
 use super::MemorySource;
-use crate::sinks::composite::Composite;
+use crate::connectors::composite::Composite;
 
 // The type arguments are placeholders, so that `Job::named` needs no annotation.
 impl Job<MemorySource<()>, (), Composite<()>> {

@@ -39,7 +39,8 @@ pub struct Summary {
     pub earlier_destination: Option<EarlierDestination>,
     /// A bounded source was stopped before its end.
     pub(super) has_unread_input: bool,
-    pub(super) report: Option<Arc<dyn Any + Send + Sync>>,
+    /// How the last attempt ended, and its `JobReport`.
+    pub(super) report: Option<(Ended, Arc<dyn Any + Send + Sync>)>,
 }
 
 impl Summary {
@@ -66,7 +67,7 @@ impl Summary {
     /// The driver's report since the job last opened, with the final position. `None` if `P` is not the source's
     /// position type, the source is partitioned, or the job was stopped while it opened.
     pub fn last_attempt<P: 'static>(&self) -> Option<&JobReport<P>> {
-        self.report.as_ref()?.downcast_ref()
+        self.report.as_ref()?.1.downcast_ref()
     }
 }
 

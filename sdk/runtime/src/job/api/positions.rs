@@ -2,22 +2,18 @@
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use ratified_protocol::{ClientName, Epoch, ShortText, TxnId, TxnState};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::OnceCell;
 
-use super::{commands::InspectorOf, connectors::JobSource, runner::Split, splits::Splits};
+use super::{runner::Split, splits::Splits};
 use crate::{
-    connector::TwoPhaseSink,
     job::{
-        JobError, StopHandle, decode_position, encode_position,
-        position::Checkpoint,
-        rejects::{JobSinks, RecentRejections},
-        state::CommittedState,
-        supervisor::Ownership,
+        JobError, StopHandle, decode_position, encode_position, position::Checkpoint, rejects::RecentRejections,
+        state::CommittedState, supervisor::Ownership,
     },
-    runtime::{Action, Inspection, Inspector, JobSinkBuilder, Revision, RuntimeError, reposition},
+    runtime::{Action, DynSinkBuilder, Inspection, Inspector, Revision, RuntimeError, reposition},
 };
 
 /// A client's committed position, as it was read or written at one moment.
@@ -43,7 +39,7 @@ pub struct StoredPosition<P> {
 ///
 /// A change is conditional on the [`StoredPosition`] that it is given. If the client has been opened since, it fails with
 /// [`RuntimeError::Fenced`] or [`RuntimeError::Contended`].
-pub struct SplitPositions(pub(super) Box<dyn Store>);
+pub struct SplitPositions(pub(super) JobStore);
 
 impl std::fmt::Debug for SplitPositions {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -133,78 +129,64 @@ fn is_settled(found: &Inspection) -> bool {
     found.item.as_ref().is_none_or(|item| unfinished.into_iter().all(|state| item.count(state) == 0))
 }
 
-/// Erases the types of the job's source and sink.
-#[async_trait]
-pub(super) trait Store: Send + Sync {
-    async fn read(&self, client: &ClientName) -> Result<Inspection, JobError>;
-
-    /// Skips the comparison for a client that has never had output.
-    async fn inspect(&self, client: &ClientName) -> Result<Inspection, JobError>;
-
-    async fn recover(&self, client: &ClientName, epoch: Option<Epoch>) -> Result<Epoch, JobError>;
-
-    async fn replace(
-        &self,
-        client: &ClientName,
-        expected: Revision,
-        checkpoint: Vec<u8>,
-        state: &[u8],
-    ) -> Result<Revision, JobError>;
+pub(super) struct JobStore {
+    splits: Arc<Splits>,
+    builder: DynSinkBuilder,
+    inspector: OnceCell<Inspector>,
 }
 
-pub(super) struct JobStore<J: JobSource, S: TwoPhaseSink> {
-    splits: Arc<Splits<J, S>>,
-    builder: JobSinkBuilder<JobSinks<S>>,
-    inspector: OnceCell<InspectorOf<S>>,
-}
-
-impl<J: JobSource, S: TwoPhaseSink> JobStore<J, S> {
-    pub(super) fn new(splits: Arc<Splits<J, S>>, owner: ShortText) -> Self {
+impl JobStore {
+    pub(super) fn new(splits: Arc<Splits>, owner: ShortText) -> Self {
         let builder = splits.sink_builder(Some(&Split::new(splits.name.clone(), StopHandle::default()).owner(owner)));
         Self { splits, builder, inspector: OnceCell::new() }
     }
-}
 
-#[async_trait]
-impl<J: JobSource, S: TwoPhaseSink> Store for JobStore<J, S> {
-    async fn read(&self, client: &ClientName) -> Result<Inspection, JobError> {
-        Ok(Inspection::of(&self.builder.coordinator, client).await?)
+    fn read<'a>(&'a self, client: &'a ClientName) -> BoxFuture<'a, Result<Inspection, JobError>> {
+        Box::pin(async move { Ok(Inspection::of(&self.builder.coordinator, client).await?) })
     }
 
-    async fn inspect(&self, client: &ClientName) -> Result<Inspection, JobError> {
-        let inspector = self.inspector.get_or_try_init(|| Inspector::new(&self.builder, false)).await?;
-        let mut found = self.read(client).await?;
-        if found.lineage.previous.is_some() || !inspector.lacks_records(client).await? {
-            found = inspector.inspect(client).await?;
-        }
-        self.splits.has_opened.store(true, Relaxed);
-        Ok(found)
+    /// Skips the comparison for a client that has never had output.
+    fn inspect<'a>(&'a self, client: &'a ClientName) -> BoxFuture<'a, Result<Inspection, JobError>> {
+        Box::pin(async move {
+            let inspector = self.inspector.get_or_try_init(|| Inspector::new(&self.builder, false)).await?;
+            let mut found = self.read(client).await?;
+            if found.lineage.previous.is_some() || !inspector.lacks_records(client).await? {
+                found = inspector.inspect(client).await?;
+            }
+            self.splits.has_opened.store(true, Relaxed);
+            Ok(found)
+        })
     }
 
-    async fn recover(&self, client: &ClientName, epoch: Option<Epoch>) -> Result<Epoch, JobError> {
-        let mut builder = self.builder.clone();
-        let (owner, has_opened) = (builder.settings.owner.clone(), self.splits.has_opened.clone());
-        // An action keeps `open` from creating a writer. Without a commit, it is not recorded.
-        builder.settings.action = Some(Action::now(owner.to_string(), "", ""));
-        builder.settings.opener = Some(Arc::new(Ownership::new(owner, has_opened, epoch)));
-        let opened = Box::pin(builder.open(client.clone())).await?;
-        let epoch = Epoch::new(opened.next_sequence().0);
-        opened.close().await?;
-        Ok(epoch)
+    fn recover<'a>(&'a self, client: &'a ClientName, epoch: Option<Epoch>) -> BoxFuture<'a, Result<Epoch, JobError>> {
+        Box::pin(async move {
+            let mut builder = self.builder.clone();
+            let (owner, has_opened) = (builder.settings.owner.clone(), self.splits.has_opened.clone());
+            // An action keeps `open` from creating a writer. Without a commit, it is not recorded.
+            builder.settings.action = Some(Action::now(owner.to_string(), "", ""));
+            builder.settings.opener = Some(Arc::new(Ownership::new(owner, has_opened, epoch)));
+            let opened = builder.open(client.clone()).await?;
+            let epoch = Epoch::new(opened.next_sequence().0);
+            opened.close().await?;
+            Ok(epoch)
+        })
     }
 
-    async fn replace(
-        &self,
-        client: &ClientName,
+    fn replace<'a>(
+        &'a self,
+        client: &'a ClientName,
         expected: Revision,
         checkpoint: Vec<u8>,
-        state: &[u8],
-    ) -> Result<Revision, JobError> {
-        if !state.is_empty() {
-            let store = self.splits.settings.config.state_store.clone();
-            let state = CommittedState::load(client.to_string(), store, Some(state)).await.map_err(JobError::State)?;
-            state.restore(self.splits.transformation().step.states()).map_err(JobError::State)?;
-        }
-        Ok(reposition(&self.builder.coordinator, &self.builder.settings, client, expected, checkpoint).await?)
+        state: &'a [u8],
+    ) -> BoxFuture<'a, Result<Revision, JobError>> {
+        Box::pin(async move {
+            if !state.is_empty() {
+                let store = self.splits.settings.config.state_store.clone();
+                let state =
+                    CommittedState::load(client.to_string(), store, Some(state)).await.map_err(JobError::State)?;
+                state.restore(self.splits.transformation().step.states()).map_err(JobError::State)?;
+            }
+            Ok(reposition(&self.builder.coordinator, &self.builder.settings, client, expected, checkpoint).await?)
+        })
     }
 }

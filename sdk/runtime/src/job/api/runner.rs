@@ -1,113 +1,98 @@
 //! The interface through which a source runs its job, once or once per partition.
 
 use std::{
-    any::Any,
-    path::{Path, PathBuf},
-    sync::Arc,
+    path::Path,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
 use futures_util::future::BoxFuture;
 use ratified_protocol::{ClientName, Epoch, Generation, ShortText};
 
-use super::{SharedPositions, SplitPositions, StoredPosition};
+use super::{
+    SharedPositions, SplitPositions, StoredPosition,
+    commands::{Operator, Request, erase_shared},
+    positions::JobStore,
+    splits::Splits,
+};
 use crate::{
     api::CoordinatorApi,
-    job::{Command, JobError, Source, StopHandle},
+    connector::{
+        Source,
+        erased::{DynSink, DynSource, Position, erase_source},
+    },
+    job::{Command, JobError, StopHandle, supervisor::is_temporary},
 };
-
-type Start<Src> = dyn Fn(Src, Option<Split>) -> BoxFuture<'static, Result<(), JobError>> + Send + Sync;
-
-/// An `Arc<dyn SharedPositions<_>>` of the source's position type, which `Runner` cannot name.
-pub(super) type Shared = Option<Box<dyn Any + Send>>;
-
-type Operate<Src> =
-    dyn Fn(Vec<(Src, Option<Split>)>, Shared) -> BoxFuture<'static, Result<bool, JobError>> + Send + Sync;
-
-type RetryDelay = dyn Fn(&JobError, u32) -> Option<Duration> + Send + Sync;
 
 /// A configured job that only lacks its source. See [`JobSource::run`](super::JobSource::run).
 pub struct Runner<Src> {
-    pub(super) name: ClientName,
-    pub(super) coordinator: CoordinatorApi,
-    pub(super) is_embedded: bool,
-    pub(super) state_dir: Option<PathBuf>,
-    pub(super) stop: StopHandle,
-    pub(super) destination: String,
-    pub(super) is_stateful: bool,
-    pub(super) start: Arc<Start<Src>>,
-    pub(super) positions: Arc<dyn Fn(ShortText) -> SplitPositions + Send + Sync>,
-    pub(super) retry_delay: Arc<RetryDelay>,
-    pub(super) command: Option<(Command, Arc<Operate<Src>>)>,
+    inner: DynRunner,
+    erase: fn(Src) -> Box<dyn DynSource>,
 }
 
 impl<Src> Clone for Runner<Src> {
     fn clone(&self) -> Self {
-        Self {
-            name: self.name.clone(),
-            coordinator: self.coordinator.clone(),
-            state_dir: self.state_dir.clone(),
-            stop: self.stop.clone(),
-            destination: self.destination.clone(),
-            start: self.start.clone(),
-            positions: self.positions.clone(),
-            retry_delay: self.retry_delay.clone(),
-            command: self.command.clone(),
-            ..*self
-        }
+        Self { inner: self.inner.clone(), erase: self.erase }
+    }
+}
+
+impl<Src: Source> Runner<Src> {
+    pub(super) fn new(inner: DynRunner) -> Self {
+        Self { inner, erase: erase_source }
     }
 }
 
 impl<Src> Runner<Src> {
     /// The job's name.
     pub fn name(&self) -> &ClientName {
-        &self.name
+        &self.inner.splits.name
     }
 
     /// The job's coordinator.
     pub fn coordinator(&self) -> &CoordinatorApi {
-        &self.coordinator
+        &self.inner.splits.context.options.coordinator
     }
 
     /// Whether the coordinator runs in this process, so that other copies of the job do not share it.
     pub fn is_embedded(&self) -> bool {
-        self.is_embedded
+        self.inner.splits.context.is_embedded
     }
 
     /// The job's state directory, if it has one.
     pub fn state_dir(&self) -> Option<&Path> {
-        self.state_dir.as_deref()
+        self.inner.splits.context.state_dir.as_deref()
     }
 
     /// The handle that stops the whole job.
     pub fn stop_handle(&self) -> StopHandle {
-        self.stop.clone()
+        self.inner.splits.context.stop.clone()
     }
 
     /// Where the job's output goes; see [`Capabilities::destinations`](crate::Capabilities::destinations).
     pub fn destination(&self) -> &str {
-        &self.destination
+        &self.inner.destination
     }
 
     /// Whether the job's transform has state.
     pub fn is_stateful(&self) -> bool {
-        self.is_stateful
+        self.inner.is_stateful
     }
 
     /// Access to the positions of the job's splits. `owner` names this process at the coordinator.
     pub fn positions(&self, owner: ShortText) -> SplitPositions {
-        (self.positions)(owner)
+        SplitPositions(JobStore::new(self.inner.splits.clone(), owner))
     }
 
     /// The delay before a source retries its own work after this error, given its earlier `failures` in a row. `None` if
     /// the job must stop instead.
     pub fn retry_delay(&self, error: &JobError, failures: u32) -> Option<Duration> {
-        (self.retry_delay)(error, failures)
+        let splits = &self.inner.splits;
+        splits.settings.retry.delay(failures).filter(|_| is_temporary(error) && splits.has_opened.load(Relaxed))
     }
 
     /// The command that is carried out instead of a run.
     pub fn command(&self) -> Option<&Command> {
-        self.command.as_ref().map(|(command, _)| command)
+        self.inner.request.as_ref().map(|request| &request.command)
     }
 
     /// Carries out the [command](Self::command) on all these partitions, in their order and with one preview. Returns
@@ -116,7 +101,7 @@ impl<Src> Runner<Src> {
     /// # Errors
     /// The command failed, or there is none.
     pub async fn operate(&self, splits: Vec<(Src, Split)>) -> Result<bool, JobError> {
-        self.operate_with(splits, None).await
+        self.inner.operate(self.erase_splits(splits), None).await
     }
 
     /// Like [`operate`](Self::operate), for partitions that store positions for each other.
@@ -131,14 +116,11 @@ impl<Src> Runner<Src> {
     where
         Src: Source,
     {
-        self.operate_with(splits, Some(Box::new(shared))).await
+        self.inner.operate(self.erase_splits(splits), Some(erase_shared::<Src>(shared))).await
     }
 
-    async fn operate_with(&self, splits: Vec<(Src, Split)>, shared: Shared) -> Result<bool, JobError> {
-        let Some((_, operate)) = &self.command else {
-            return Err(JobError::Command("no command was given".to_owned()));
-        };
-        operate(splits.into_iter().map(|(source, split)| (source, Some(split))).collect(), shared).await
+    fn erase_splits(&self, splits: Vec<(Src, Split)>) -> Vec<(Box<dyn DynSource>, Option<Split>)> {
+        splits.into_iter().map(|(source, split)| ((self.erase)(source), Some(split))).collect()
     }
 
     /// Runs the job under its own name until the input ends or it is stopped.
@@ -146,10 +128,7 @@ impl<Src> Runner<Src> {
     /// # Errors
     /// A permanent error, or fencing.
     pub async fn run(&self, source: Src) -> Result<(), JobError> {
-        match &self.command {
-            Some((_, operate)) => operate(vec![(source, None)], None).await.map(drop),
-            None => (self.start)(source, None).await,
-        }
+        self.inner.run((self.erase)(source), None).await
     }
 
     /// Takes over one partition's client, and runs it with its own transform state. Its pending store is in memory.
@@ -157,16 +136,53 @@ impl<Src> Runner<Src> {
     /// # Errors
     /// A permanent error, or fencing. Other splits keep running.
     pub async fn run_split(&self, source: Src, split: Split) -> Result<(), JobError> {
-        if self.command.is_some() {
-            return self.operate(vec![(source, split)]).await.map(drop);
-        }
-        let stop = split.stop.clone();
-        let mut running = (self.start)(source, Some(split));
-        tokio::select! {
-            result = &mut running => return result,
-            () = self.stop.stopped() => stop.stop(),
-        }
-        running.await
+        self.inner.run((self.erase)(source), Some(split)).await
+    }
+}
+
+/// A [`Runner`] without its source type.
+#[derive(Clone)]
+pub(super) struct DynRunner {
+    splits: Arc<Splits>,
+    /// The command that replaces the run.
+    request: Option<Arc<Request>>,
+    destination: String,
+    is_stateful: bool,
+}
+
+impl DynRunner {
+    pub(super) fn new(splits: Arc<Splits>, request: Option<Arc<Request>>) -> Self {
+        let destination = splits.sinks.capabilities().described().join(", ");
+        let is_stateful = splits.transformation().step.properties.is_stateful;
+        Self { splits, request, destination, is_stateful }
+    }
+
+    fn operate(
+        &self,
+        sources: Vec<(Box<dyn DynSource>, Option<Split>)>,
+        shared: Option<Arc<dyn SharedPositions<Position>>>,
+    ) -> BoxFuture<'_, Result<bool, JobError>> {
+        Box::pin(async move {
+            let request = self.request.clone().ok_or_else(|| JobError::Command("no command was given".to_owned()))?;
+            Operator::operate(self.splits.clone(), request, sources, shared).await
+        })
+    }
+
+    fn run(&self, source: Box<dyn DynSource>, split: Option<Split>) -> BoxFuture<'_, Result<(), JobError>> {
+        Box::pin(async move {
+            if self.request.is_some() {
+                return self.operate(vec![(source, split)], None).await.map(drop);
+            }
+            let split_stop = split.as_ref().map(|split| split.stop.clone());
+            let mut running = Box::pin(self.splits.run_split(source, split));
+            if let Some(split_stop) = split_stop {
+                tokio::select! {
+                    result = &mut running => return result,
+                    () = self.splits.context.stop.stopped() => split_stop.stop(),
+                }
+            }
+            running.await
+        })
     }
 }
 

@@ -9,26 +9,25 @@ use ratified_protocol::ClientName;
 use tokio::time::Instant;
 
 use super::{
-    commands::{Operator, Request, check_redriven, redrive_client},
-    connectors::{JobSource, RecordOf},
+    commands::{Request, check_redriven, redrive_client},
     launch::Context,
+    named::{DynJobSource, DynSteps, SourceType},
     outcome::{RunError, Summary, reason},
-    pipeline::Steps,
-    positions::{JobStore, SplitPositions},
-    runner::{Runner, Split},
+    runner::{DynRunner, Split},
 };
 use crate::{
-    connector::TwoPhaseSink,
+    connector::erased::{DynSink, DynSource},
+    error::Cause,
     job::{
-        Ended, JobError, OwnFiles, Progress, RetryPolicy, Source,
+        Ended, JobError, OwnFiles, Progress, RetryPolicy,
         config::JobConfig,
         driver::Driver,
         progress::Reporter,
-        rejects::{Item, JobSinks, Siblings, Transformation},
-        supervisor::{Supervisor, is_temporary},
+        rejects::{JobSinks, Siblings, Transformation},
+        supervisor::Supervisor,
     },
     pending::MemoryStore,
-    runtime::JobSinkBuilder,
+    runtime::{DynSinkBuilder, JobSinkBuilder},
 };
 
 type ProgressObserver = Arc<Mutex<dyn FnMut(&Progress) + Send>>;
@@ -39,10 +38,11 @@ pub(super) struct Settings {
     pub(super) on_progress: Option<ProgressObserver>,
 }
 
-pub(super) struct Splits<J: JobSource, S: TwoPhaseSink> {
+pub(super) struct Splits {
     pub(super) name: ClientName,
-    steps: Steps<J, S::Record>,
-    pub(super) sinks: Arc<JobSinks<S>>,
+    pub(super) source_type: SourceType,
+    steps: DynSteps,
+    pub(super) sinks: Arc<JobSinks>,
     pub(super) settings: Settings,
     pub(super) context: Context,
     summary: Mutex<Summary>,
@@ -52,17 +52,19 @@ pub(super) struct Splits<J: JobSource, S: TwoPhaseSink> {
     has_checked_redriven: AtomicBool,
 }
 
-impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
+impl Splits {
     pub(super) fn new(
         name: ClientName,
-        steps: Steps<J, S::Record>,
-        sinks: JobSinks<S>,
+        source_type: SourceType,
+        steps: DynSteps,
+        sinks: JobSinks,
         settings: Settings,
         context: Context,
     ) -> Self {
         let summary = Mutex::new(Summary::new(name.clone()));
         Self {
             name,
+            source_type,
             steps,
             sinks: Arc::new(sinks),
             settings,
@@ -75,19 +77,19 @@ impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
         }
     }
 
-    pub(super) async fn run(self, source: J) -> Result<Summary, RunError> {
+    pub(super) async fn run(self, source: Box<dyn DynJobSource>) -> Result<Summary, RunError> {
         let (this, started) = (Arc::new(self), Instant::now());
         let fenced = metrics::gauge!(description: "1 if another instance took the job over.", "ratified_job_fenced", "client" => this.name.to_string());
         fenced.set(0);
-        let runner = this.runner();
+        let runner = DynRunner::new(this.clone(), None);
         source
             .run(runner)
             .await
             .map_err(|error| RunError::of(error, this.has_boundaries.load(Relaxed)))
             .inspect_err(|error| fenced.set(u8::from(error.is_fenced())))?;
         let summary = this.update(|summary| summary.clone());
-        let ended = match summary.last_attempt::<<J::Source as Source>::Position>() {
-            Some(report) => report.ended,
+        let ended = match summary.report {
+            Some((ended, _)) => ended,
             None if this.context.stop.is_stopped() => Ended::Stopped,
             None => Ended::EndOfInput,
         };
@@ -95,56 +97,33 @@ impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
     }
 
     /// Carries out a command. Its result is in the request.
-    pub(super) async fn operate(self, source: J, request: Arc<Request>) -> Result<(), RunError> {
-        let (this, command) = (Arc::new(self), request.command.clone());
-        let mut runner = this.runner();
-        runner.command = Some((
-            command,
-            Arc::new(move |sources, shared| {
-                let shared = shared.and_then(|shared| Some(*shared.downcast().ok()?));
-                Box::pin(Operator::operate(this.clone(), request.clone(), sources, shared))
-            }),
-        ));
-        Ok(source.operate(runner).await?)
-    }
-
-    fn runner(self: &Arc<Self>) -> Runner<J::Source> {
-        let (shared, store, retry, has_opened) =
-            (self.clone(), self.clone(), self.settings.retry, self.has_opened.clone());
-        Runner {
-            name: self.name.clone(),
-            coordinator: self.context.options.coordinator.clone(),
-            is_embedded: self.context.is_embedded,
-            state_dir: self.context.state_dir.clone(),
-            stop: self.context.stop.clone(),
-            destination: self.sinks.capabilities().described().join(", "),
-            is_stateful: (self.steps)().properties.is_stateful,
-            start: Arc::new(move |source, split| Box::pin(shared.clone().run_split(source, split))),
-            positions: Arc::new(move |owner| SplitPositions(Box::new(JobStore::new(store.clone(), owner)))),
-            retry_delay: Arc::new(move |error, failures| {
-                retry.delay(failures).filter(|_| is_temporary(error) && has_opened.load(Relaxed))
-            }),
-            command: None,
-        }
+    pub(super) async fn operate(
+        self,
+        source: Box<dyn DynJobSource>,
+        request: Arc<Request>,
+    ) -> Result<Summary, RunError> {
+        let summary = Summary::new(self.name.clone());
+        source.operate(DynRunner::new(Arc::new(self), Some(request))).await?;
+        Ok(summary)
     }
 
     fn update<T>(&self, change: impl FnOnce(&mut Summary) -> T) -> T {
         change(&mut self.summary.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    async fn run_split(self: Arc<Self>, mut source: J::Source, split: Option<Split>) -> Result<(), JobError> {
+    pub(super) async fn run_split(&self, mut source: Box<dyn DynSource>, split: Option<Split>) -> Result<(), JobError> {
         source.exclude(&self.own_files());
         let (is_bounded, is_whole_job) = (source.capabilities().is_bounded, split.is_none());
         self.has_boundaries.fetch_or(source.capabilities().has_boundaries, Relaxed);
         let has_resumed = split.as_ref().and_then(|split| split.has_resumed);
-        let mut counted = Counted { supervisor: self.supervisor(source, split), splits: &self, has_resumed };
+        let mut counted = Counted { supervisor: self.supervisor(source, split), splits: self, has_resumed };
         let report = counted.supervisor.run().await?;
         self.update(|summary| {
             summary.has_unread_input |=
                 is_bounded && report.as_ref().is_none_or(|report| report.ended == Ended::Stopped);
             summary.waiting_files += report.as_ref().map_or(0, |report| report.waiting_files);
             if let Some(report) = report.filter(|_| is_whole_job) {
-                summary.report = Some(Arc::new(report));
+                summary.report = Some((report.ended, (self.source_type.typed_report)(report)));
             }
         });
         Ok(())
@@ -155,8 +134,8 @@ impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
         OwnFiles::new(&clients, &self.sinks.capabilities(), self.context.state_dir.as_deref())
     }
 
-    pub(super) fn sink_builder(&self, split: Option<&Split>) -> JobSinkBuilder<JobSinks<S>> {
-        let JobSinkBuilder { coordinator, mut pending, mut settings, driver, .. } = self.context.options.clone();
+    pub(super) fn sink_builder(&self, split: Option<&Split>) -> DynSinkBuilder {
+        let JobSinkBuilder { coordinator, mut pending, mut settings, .. } = self.context.options.clone();
         if let Some(split) = split {
             // A partition moves between processes, so it must hold no file lock.
             pending = Arc::new(MemoryStore::new());
@@ -164,10 +143,10 @@ impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
             settings.generation = split.generation.or(settings.generation);
             settings.owner = split.owner.clone().unwrap_or(settings.owner);
         }
-        JobSinkBuilder { sink: self.sinks.clone(), coordinator, pending, settings, driver }
+        DynSinkBuilder { sink: self.sinks.clone(), coordinator, pending, settings }
     }
 
-    fn supervisor(&self, source: J::Source, split: Option<Split>) -> Supervisor<J::Source, JobSinks<S>> {
+    fn supervisor(&self, source: Box<dyn DynSource>, split: Option<Split>) -> Supervisor {
         let sink = self.sink_builder(split.as_ref());
         let split = split.unwrap_or_else(|| Split::new(self.name.clone(), self.context.stop.clone()));
         let mut reporter = Reporter::default();
@@ -185,15 +164,17 @@ impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
         supervisor
     }
 
-    pub(super) fn transformation(&self) -> Transformation<RecordOf<J>, Item<S::Record>> {
+    pub(super) fn transformation(&self) -> Transformation {
         let mut transformation = Transformation::new((self.steps)());
-        transformation.locate = |record| J::dead_letter(record, String::new()).position;
+        let dead_letter = self.source_type.dead_letter;
+        transformation.dead_letter = Some(dead_letter);
         if self.sinks.has_letters() {
-            transformation.reason = |item| item.as_ref().err().map(|letter| &**letter);
-            transformation.handler = Some(Box::new(|record, rejection, emit| {
-                let letter = J::dead_letter(&record, reason(&rejection.error)).or_position(&rejection.position);
-                emit.push(Err(Box::new(letter)));
-                Ok(())
+            let items = self.sinks.items;
+            transformation.find_letters = items.find_letters;
+            transformation.handler = Some(Box::new(move |rejected, rejection| {
+                let letter = rejected.get(0).map(|record| dead_letter(record, reason(&rejection.error)));
+                let letter = letter.ok_or_else(|| Cause::new("the rejected input is missing"))?;
+                Ok((items.from_letter)(letter.or_position(&rejection.position)))
             }));
         }
         transformation
@@ -201,14 +182,14 @@ impl<J: JobSource, S: TwoPhaseSink> Splits<J, S> {
 }
 
 /// Adds a split's totals to the summary, also when its future is dropped.
-struct Counted<'a, J: JobSource, S: TwoPhaseSink> {
-    supervisor: Supervisor<J::Source, JobSinks<S>>,
-    splits: &'a Splits<J, S>,
+struct Counted<'a> {
+    supervisor: Supervisor,
+    splits: &'a Splits,
     /// Known in advance for a split whose position this process has written.
     has_resumed: Option<bool>,
 }
 
-impl<J: JobSource, S: TwoPhaseSink> Drop for Counted<'_, J, S> {
+impl Drop for Counted<'_> {
     fn drop(&mut self) {
         let totals = self.supervisor.totals();
         self.splits.update(|summary| {

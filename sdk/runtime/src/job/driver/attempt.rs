@@ -6,41 +6,40 @@ use tokio::{sync::watch, time::Instant};
 
 use super::{Driver, checkpoint::Checkpointer, feed::Feed, history::History};
 use crate::{
-    connector::TwoPhaseSink,
+    connector::erased::{Batch, Position},
     error::Cause,
     job::{
-        Ended, JobError, JobReport, Source, StopHandle,
+        Ended, JobError, JobReport, StopHandle,
         batch::Mark,
         config::JobConfig,
-        decode_position,
         position::Checkpoint,
         progress::Totals,
         rejects::{Checkpoints, Inputs, RecentRejections, Rejects},
         state::CommittedState,
     },
-    runtime::JobSink,
+    runtime::DynJobSink,
 };
 
-pub(in crate::job) struct Attempt<'d, Src: Source, S: TwoPhaseSink> {
+pub(in crate::job) struct Attempt<'d> {
     pub(super) config: &'d JobConfig,
-    pub(super) checkpoints: Checkpointer<'d, Src, S>,
-    pub(super) rejects: Rejects<'d, Src, S::Record>,
-    pub(super) feed: Option<Feed<Src, S::Record>>,
+    pub(super) checkpoints: Checkpointer<'d>,
+    pub(super) rejects: Rejects<'d>,
+    pub(super) feed: Option<Feed>,
     /// The end of the last batch received.
-    pub(super) mark: Mark<Src::Position>,
+    pub(super) mark: Mark,
     /// The outputs that the sink has not seen yet.
-    pub(super) unsent: Vec<S::Record>,
+    pub(super) unsent: Batch,
     pub(super) checkpointed_at: Instant,
     /// Limits the inputs of the open checkpoint after a slow start.
     pub(super) max_inputs: u64,
-    published: &'d watch::Sender<Option<Src::Position>>,
+    published: &'d watch::Sender<Option<Position>>,
     stop: StopHandle,
     close_deadline: Duration,
-    resumed_from: Option<Src::Position>,
+    resumed_from: Option<Position>,
 }
 
-impl<'d, Src: Source, S: TwoPhaseSink> Attempt<'d, Src, S> {
-    pub(super) async fn resume(driver: &'d mut Driver<Src, S>, mut runtime: JobSink<S>) -> Result<Self, JobError> {
+impl<'d> Attempt<'d> {
+    pub(super) async fn resume(driver: &'d mut Driver, mut runtime: DynJobSink) -> Result<Self, JobError> {
         let Driver {
             client,
             sink,
@@ -55,8 +54,8 @@ impl<'d, Src: Source, S: TwoPhaseSink> Attempt<'d, Src, S> {
             ..
         } = driver;
         let stored = Checkpoint::of_commit(runtime.position())?;
-        let resumed_from: Option<Src::Position> =
-            stored.as_ref().map(|stored| decode_position(stored.position)).transpose()?;
+        let decode_position = shared.lock().await.position_decoder();
+        let resumed_from = stored.as_ref().map(|stored| decode_position(stored.position)).transpose()?;
         published.send_replace(resumed_from.clone());
         let recent = stored.as_ref().map_or_else(RecentRejections::default, |stored| stored.recent);
         let state =
@@ -97,8 +96,8 @@ impl<'d, Src: Source, S: TwoPhaseSink> Attempt<'d, Src, S> {
                 reporter,
             ),
             feed: None,
-            mark: Mark::of(&*source, config.describes_positions),
-            unsent: Vec::new(),
+            mark: Mark::of(&**source, config.describes_positions),
+            unsent: Batch::default(),
             checkpointed_at: Instant::now(),
             max_inputs: if *starts_slowly { 1 } else { u64::MAX },
             published,
@@ -110,7 +109,7 @@ impl<'d, Src: Source, S: TwoPhaseSink> Attempt<'d, Src, S> {
     }
 
     /// Runs until the input ends or the job is stopped. On success, everything committed is visible.
-    pub(in crate::job) async fn run(mut self) -> Result<JobReport<Src::Position>, JobError> {
+    pub(in crate::job) async fn run(mut self) -> Result<JobReport<Position>, JobError> {
         let (stop, close_deadline) = (self.stop.clone(), self.close_deadline);
         let ended = tokio::select! {
             biased;
@@ -136,7 +135,7 @@ impl<'d, Src: Source, S: TwoPhaseSink> Attempt<'d, Src, S> {
         let result = self.write_all().await;
         self.close_feed().await;
         let ended = result?;
-        self.checkpoints.sink().drain().await?;
+        self.checkpoints.sink().flush_commits().await?;
         self.acknowledge().await?;
         Ok(ended)
     }
@@ -179,7 +178,7 @@ impl<'d, Src: Source, S: TwoPhaseSink> Attempt<'d, Src, S> {
         }
     }
 
-    pub(super) fn feed(&mut self) -> Result<&mut Feed<Src, S::Record>, JobError> {
+    pub(super) fn feed(&mut self) -> Result<&mut Feed, JobError> {
         match &mut self.feed {
             Some(feed) => Ok(feed),
             closed => {
@@ -205,8 +204,8 @@ impl<'d, Src: Source, S: TwoPhaseSink> Attempt<'d, Src, S> {
         self.checkpoints.sink().discard().await?;
         self.rejects.rewind(self.checkpoints.open).await?;
         self.checkpoints.rewind().await?;
-        self.mark = Mark::of(&*self.rejects.inputs.source.lock().await, self.config.describes_positions);
-        (self.unsent, self.checkpointed_at) = (Vec::new(), Instant::now());
+        self.mark = Mark::of(&**self.rejects.inputs.source.lock().await, self.config.describes_positions);
+        (self.unsent, self.checkpointed_at) = (Batch::default(), Instant::now());
         Ok(())
     }
 

@@ -7,43 +7,40 @@ use tokio::time::Instant;
 
 use super::history::History;
 use crate::{
-    connector::TwoPhaseSink,
+    connector::erased::Position,
     job::{
-        Ended, JobError, JobReport, Source, SourceProgress,
+        Ended, JobError, JobReport, SourceProgress,
         batch::{Mark, Shared},
-        encode_position,
         position::Checkpoint,
         progress::{Reporter, Totals},
         rejects::{Checkpoints, Commit, Transformation},
         state::CommittedState,
         step::Properties,
     },
-    runtime::JobSink,
+    runtime::DynJobSink,
 };
 
-pub(super) struct Checkpointer<'d, Src: Source, S: TwoPhaseSink> {
-    runtime: JobSink<S>,
+pub(super) struct Checkpointer<'d> {
+    runtime: DynJobSink,
     state: CommittedState,
     /// `None` for a transform without state, which may be busy with a later batch.
-    stateful: Option<Shared<Transformation<Src::Record, S::Record>>>,
+    stateful: Option<Shared<Transformation>>,
     pub(super) history: Shared<History>,
     reporter: &'d mut Reporter,
     /// The counts since the last commit.
     pub(super) open: Totals,
     committed: Totals,
-    unacknowledged: VecDeque<(TxnId, Src::Position)>,
+    unacknowledged: VecDeque<(TxnId, Position)>,
 }
 
-impl<Src: Source, S: TwoPhaseSink> Checkpoints<Src::Position> for Checkpointer<'_, Src, S> {
-    type Sink = S;
-
-    fn sink(&mut self) -> &mut JobSink<S> {
+impl Checkpoints for Checkpointer<'_> {
+    fn sink(&mut self) -> &mut DynJobSink {
         &mut self.runtime
     }
 
-    async fn commit(&mut self, commit: Commit<Src::Position>) -> Result<(), JobError> {
+    async fn commit(&mut self, commit: Commit) -> Result<(), JobError> {
         let Commit { position, description, mut totals, recent } = commit;
-        let (encoded, next, mut saved) = (encode_position(&position)?, self.runtime.next_sequence(), None);
+        let (encoded, next, mut saved) = (position.encode()?, self.runtime.next_sequence(), None);
         if let Some(transformation) = &self.stateful {
             let mut transformation = transformation.lock().await;
             saved = Some(self.state.save(transformation.step.states(), next).await.map_err(JobError::State)?);
@@ -74,11 +71,11 @@ impl<Src: Source, S: TwoPhaseSink> Checkpoints<Src::Position> for Checkpointer<'
     }
 }
 
-impl<'d, Src: Source, S: TwoPhaseSink> Checkpointer<'d, Src, S> {
+impl<'d> Checkpointer<'d> {
     pub(super) fn new(
-        runtime: JobSink<S>,
+        runtime: DynJobSink,
         state: CommittedState,
-        transformation: Shared<Transformation<Src::Record, S::Record>>,
+        transformation: Shared<Transformation>,
         step: Properties,
         history: Shared<History>,
         reporter: &'d mut Reporter,
@@ -96,13 +93,13 @@ impl<'d, Src: Source, S: TwoPhaseSink> Checkpointer<'d, Src, S> {
     }
 
     /// The newest position whose output has become visible since the last call.
-    pub(super) fn take_visible(&mut self) -> Option<Src::Position> {
+    pub(super) fn take_visible(&mut self) -> Option<Position> {
         let finished = self.runtime.finished();
         let visible = self.unacknowledged.partition_point(|(txn_id, _)| Some(*txn_id) <= finished);
         self.unacknowledged.drain(..visible).next_back().map(|(_, position)| position)
     }
 
-    pub(super) fn report(&mut self, mark: &Mark<Src::Position>) {
+    pub(super) fn report(&mut self, mark: &Mark) {
         if mark.is_idle && self.open.records_in == 0 {
             self.reporter.caught_up_at = Some(Instant::now());
         }
@@ -138,11 +135,11 @@ impl<'d, Src: Source, S: TwoPhaseSink> Checkpointer<'d, Src, S> {
 
     pub(super) async fn finish(
         mut self,
-        resumed_from: Option<Src::Position>,
-        position: Src::Position,
+        resumed_from: Option<Position>,
+        position: Position,
         progress: SourceProgress,
         ended: Ended,
-    ) -> Result<JobReport<Src::Position>, JobError> {
+    ) -> Result<JobReport<Position>, JobError> {
         let opened = self.runtime.report().clone();
         let replays = opened.already_committed + self.runtime.already_committed();
         self.state.published(self.runtime.next_sequence()).await;

@@ -14,11 +14,11 @@ use super::{
     worker::{Producer, Stage, Worker},
 };
 use crate::job::{
-    JobError, Source, StopHandle,
+    JobError, StopHandle,
     batch::{ReadInfo, Shared},
     config::JobConfig,
     rejects::{Inputs, Rejects, Transformation},
-    step::Emitted,
+    step::EmittedBatch,
 };
 
 /// How long a stopping job keeps transforming batches that were read ahead. The next run reads the rest again.
@@ -26,11 +26,11 @@ const DRAIN_TIME: Duration = Duration::from_secs(1);
 /// How long a read may take to return before it is cancelled. Sources need not expect cancellation.
 const READ_GRACE: Duration = Duration::from_secs(5);
 
-struct Transformer<Src: Source, O> {
-    reader: Stage<Reader<Src>>,
-    transformation: Shared<Transformation<Src::Record, O>>,
+struct Transformer {
+    reader: Stage<Reader>,
+    transformation: Shared<Transformation>,
     /// The current batch, for steps that need an input again.
-    inputs: Inputs<Src>,
+    inputs: Inputs,
     has_boundaries: bool,
     history: Option<Shared<History>>,
     gate: Shared<()>,
@@ -40,8 +40,8 @@ struct Transformer<Src: Source, O> {
     unstopped_at: Instant,
 }
 
-impl<Src: Source, O: Send + 'static> Producer for Transformer<Src, O> {
-    type Item = (ReadInfo<Src>, Emitted<O>);
+impl Producer for Transformer {
+    type Item = (ReadInfo, EmittedBatch);
 
     async fn next(&mut self) -> Result<Option<Self::Item>, JobError> {
         if self.stop.is_stopped() && self.unstopped_at.elapsed() > DRAIN_TIME {
@@ -68,17 +68,17 @@ impl<Src: Source, O: Send + 'static> Producer for Transformer<Src, O> {
     }
 }
 
-pub(super) struct Feed<Src: Source, O: Send + 'static> {
-    transformer: Stage<Transformer<Src, O>>,
+pub(super) struct Feed {
+    transformer: Stage<Transformer>,
     workers: [Option<Worker>; 2],
     gate: Shared<()>,
     pub(super) pace: Arc<Pace>,
 }
 
-impl<Src: Source, O: Send + 'static> Feed<Src, O> {
+impl Feed {
     /// Starts where the open checkpoint does.
     pub(super) fn start(
-        rejects: &Rejects<'_, Src, O>,
+        rejects: &Rejects<'_>,
         history: Shared<History>,
         config: &JobConfig,
         stop: StopHandle,
@@ -107,12 +107,12 @@ impl<Src: Source, O: Send + 'static> Feed<Src, O> {
 
     /// Waits for the transform's current batch, and holds back the next. A search needs this, because it locks the source
     /// before the transform, and a retry locks them in the other order.
-    pub(super) fn pause(&self) -> impl Future<Output = OwnedMutexGuard<()>> + use<Src, O> {
+    pub(super) fn pause(&self) -> impl Future<Output = OwnedMutexGuard<()>> + use<> {
         self.gate.clone().lock_owned()
     }
 
     /// The next batch; `None` after a stop.
-    pub(super) async fn next(&mut self) -> Result<Option<(ReadInfo<Src>, Emitted<O>)>, JobError> {
+    pub(super) async fn next(&mut self) -> Result<Option<(ReadInfo, EmittedBatch)>, JobError> {
         self.transformer.next().await
     }
 

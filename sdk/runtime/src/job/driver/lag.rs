@@ -8,6 +8,7 @@ use tokio::{
 };
 
 use crate::{
+    connector::erased::Position,
     job::LagProbe,
     runtime::{OwnedTask, metrics::JobGauges},
 };
@@ -17,9 +18,9 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// A slow probe runs less often, so that it takes at most this part of the time.
 const DUTY: u32 = 10;
 
-pub(super) fn start<P: Clone + Send + Sync + 'static>(
-    probe: Arc<dyn LagProbe<P>>,
-    published: watch::Receiver<Option<P>>,
+pub(super) fn start(
+    probe: Arc<dyn LagProbe<Position>>,
+    published: watch::Receiver<Option<Position>>,
     gauges: Arc<JobGauges>,
 ) -> OwnedTask {
     OwnedTask::spawn(async move {
@@ -28,7 +29,7 @@ pub(super) fn start<P: Clone + Send + Sync + 'static>(
             sleep(pause).await;
             let (started, position) = (Instant::now(), published.borrow().clone());
             let measured = timeout(TIMEOUT, probe.lag(position.as_ref())).await;
-            match measured.unwrap_or_else(|_| Err(crate::Cause::new("timed out"))) {
+            match measured.unwrap_or_else(|_| Err(crate::error::Cause::new("timed out"))) {
                 Ok(lag) => {
                     gauges.probed(lag.lag_records, lag.lag_bytes, lag.lag_time);
                     (pause, has_failed) = ((started.elapsed() * DUTY).clamp(PERIOD, TIMEOUT), false);

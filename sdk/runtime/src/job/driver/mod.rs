@@ -20,16 +20,20 @@ use tokio::sync::{Mutex, watch};
 pub(super) use self::attempt::Attempt;
 use self::history::History;
 use super::{
-    JobError, Source, StopHandle, batch::Shared, config::JobConfig, progress::Reporter, rejects::Transformation,
+    JobError, StopHandle,
+    batch::{Shared, SharedSource},
+    config::JobConfig,
+    progress::Reporter,
+    rejects::Transformation,
 };
 use crate::{
-    connector::TwoPhaseSink,
-    runtime::{EarlierDestination, JobSinkBuilder, OwnedTask},
+    connector::erased::{DynSource, Position},
+    runtime::{DynSinkBuilder, EarlierDestination, OwnedTask},
 };
 
-pub(super) struct Driver<Src: Source, S: TwoPhaseSink> {
+pub(super) struct Driver {
     pub(super) client: ClientName,
-    pub(super) sink: JobSinkBuilder<S>,
+    pub(super) sink: DynSinkBuilder,
     pub(super) reporter: Reporter,
     pub(super) stop: StopHandle,
     /// The next attempt starts with a checkpoint of one input, and doubles their size.
@@ -37,19 +41,19 @@ pub(super) struct Driver<Src: Source, S: TwoPhaseSink> {
     pub(super) earlier_destination: Option<EarlierDestination>,
     config: JobConfig,
     /// The newest position whose output is visible.
-    published: watch::Sender<Option<Src::Position>>,
+    published: watch::Sender<Option<Position>>,
     _lag: Option<OwnedTask>,
-    source: Shared<Src>,
-    transformation: Shared<Transformation<Src::Record, S::Record>>,
+    source: SharedSource,
+    transformation: Shared<Transformation>,
     history: Shared<History>,
 }
 
-impl<Src: Source, S: TwoPhaseSink> Driver<Src, S> {
+impl Driver {
     pub(super) fn new(
         client: ClientName,
-        source: Src,
-        transformation: Transformation<Src::Record, S::Record>,
-        sink: JobSinkBuilder<S>,
+        source: Box<dyn DynSource>,
+        transformation: Transformation,
+        sink: DynSinkBuilder,
         config: JobConfig,
         reporter: Reporter,
         stop: StopHandle,
@@ -74,7 +78,7 @@ impl<Src: Source, S: TwoPhaseSink> Driver<Src, S> {
     }
 
     /// Opens the sink, and returns the source and the state to the last commit. It can be called again after an error.
-    pub(super) async fn open(&mut self) -> Result<Attempt<'_, Src, S>, JobError> {
+    pub(super) async fn open(&mut self) -> Result<Attempt<'_>, JobError> {
         self.reporter.start();
         let runtime = self.sink.clone().open(self.client.clone()).await?;
         self.earlier_destination = self.earlier_destination.take().or(runtime.report().earlier_destination.clone());

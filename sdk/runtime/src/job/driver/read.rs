@@ -5,58 +5,55 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::{pace::Pace, worker::Producer};
-use crate::job::{
-    JobError, Read, Source, StopHandle,
-    batch::{Mark, ReadInfo, Shared},
-    config::JobConfig,
+use crate::{
+    connector::erased::{Batch, BatchSize, DynRead},
+    job::{
+        JobError, StopHandle,
+        batch::{Mark, ReadInfo, SharedSource},
+        config::JobConfig,
+    },
 };
 
 /// How long short reads are combined into one batch for an async transform.
 const COMBINE_TIME: Duration = Duration::from_millis(50);
 
-type Batch<Src> = (ReadInfo<Src>, Vec<<Src as Source>::Record>);
+type Inputs = (ReadInfo, Batch);
 
-pub(super) struct Reader<Src: Source> {
-    source: Shared<Src>,
+pub(super) struct Reader {
+    source: SharedSource,
     config: JobConfig,
     pace: Arc<Pace>,
     stop: StopHandle,
     records_read: usize,
     has_ended: bool,
     /// The result that ended a combined batch.
-    deferred: Option<Result<Batch<Src>, JobError>>,
+    deferred: Option<Result<Inputs, JobError>>,
 }
 
-impl<Src: Source> Reader<Src> {
-    pub(super) fn new(source: Shared<Src>, config: JobConfig, pace: Arc<Pace>, stop: StopHandle) -> Self {
+impl Reader {
+    pub(super) fn new(source: SharedSource, config: JobConfig, pace: Arc<Pace>, stop: StopHandle) -> Self {
         Self { source, config, pace, stop, records_read: 0, has_ended: false, deferred: None }
     }
 
-    async fn read(&mut self) -> Result<Batch<Src>, JobError> {
+    async fn read(&mut self) -> Result<Inputs, JobError> {
         let allowed = self.config.reads_singly_after.saturating_sub(self.records_read).max(1);
         let requested = self.pace.next_read(self.records_read).min(allowed);
         let mut source = self.source.lock().await;
         let bytes_before = source.progress().bytes_read.unwrap_or(0);
         let (records, is_idle, is_last) = match source.read(requested).await.map_err(JobError::Source)? {
-            Read::Records(records) => (records, false, false),
-            Read::Idle => (Vec::new(), true, false),
-            Read::End => (Vec::new(), false, true),
+            DynRead::Records(records) => (records, false, false),
+            DynRead::Idle => (Batch::default(), true, false),
+            DynRead::End => (Batch::default(), false, true),
         };
-        let (count, end) = (records.len(), Mark { is_idle, ..Mark::of(&*source, self.config.describes_positions) });
-        let (mut rows, mut memory, mut batches, mut copies) = (0, 0, Vec::new(), Vec::new());
-        for (index, size) in records.iter().map(|record| source.record_size(record)).enumerate() {
-            batches.extend(size.filter(|size| size.rows > 1).map(|_| index));
-            rows += size.map_or(1, |size| size.rows);
-            memory += size.map_or(0, |size| size.bytes);
-        }
-        if self.pace.needs_copies() {
-            copies.extend(records.iter().map_while(|record| source.copy_record(record)));
-        }
+        let (count, end) = (records.len(), Mark { is_idle, ..Mark::of(&**source, self.config.describes_positions) });
+        let BatchSize { rows, bytes: memory, multi_row: batches } = source.measure(&records);
+        let memory = memory.unwrap_or(0);
+        let copies = if self.pace.needs_copies() { source.copy_records(&records, 0..count) } else { Batch::default() };
         drop(source);
         let counted =
             end.progress.bytes_read.and_then(|after| usize::try_from(after.saturating_sub(bytes_before)).ok());
         let bytes = counted.unwrap_or(memory);
-        self.pace.read(count, bytes.max(memory) + size_of_val(records.as_slice()));
+        self.pace.read(count, bytes.max(memory) + records.shallow_bytes());
         (self.records_read, self.has_ended) = (self.records_read.saturating_add(count), is_last);
         if is_idle {
             let _ = tokio::time::timeout(self.config.idle_pause, self.stop.stopped()).await;
@@ -65,10 +62,10 @@ impl<Src: Source> Reader<Src> {
     }
 }
 
-impl<Src: Source> Producer for Reader<Src> {
-    type Item = Batch<Src>;
+impl Producer for Reader {
+    type Item = Inputs;
 
-    async fn next(&mut self) -> Result<Option<Batch<Src>>, JobError> {
+    async fn next(&mut self) -> Result<Option<Inputs>, JobError> {
         let (mut info, mut records) = match self.deferred.take() {
             Some(result) => result?,
             None if self.has_ended || self.stop.is_stopped() => return Ok(None),
@@ -85,8 +82,8 @@ impl<Src: Source> Producer for Reader<Src> {
                 Ok((more, more_records)) if more.count > 0 && more.end.is_boundary == info.end.is_boundary => {
                     info.batches.extend(more.batches.iter().map(|index| index + records.len()));
                     info.memory += more.memory;
-                    records.extend(more_records);
-                    info.copies.extend(more.copies);
+                    records.append(more_records);
+                    info.copies.append(more.copies);
                     (info.count, info.rows, info.bytes) =
                         (records.len(), info.rows + more.rows, info.bytes + more.bytes);
                     info.end = more.end;

@@ -4,22 +4,22 @@ use tokio::time::Instant;
 
 use super::Attempt;
 use crate::{
-    connector::TwoPhaseSink,
+    connector::erased::Batch,
     job::{
-        Ended, JobError, Source,
+        Ended, JobError,
         batch::ReadInfo,
         progress::Totals,
         rejects::{Checkpoints, Commit, RecentRejections, Timing, measure},
-        step::Emitted,
+        step::EmittedBatch,
     },
     runtime::metrics,
 };
 
-impl<Src: Source, S: TwoPhaseSink> Attempt<'_, Src, S> {
-    pub(super) async fn write(&mut self, mut read: ReadInfo<Src>, emitted: Emitted<S::Record>) -> Result<(), JobError> {
+impl Attempt<'_> {
+    pub(super) async fn write(&mut self, mut read: ReadInfo, emitted: EmittedBatch) -> Result<(), JobError> {
         let (open, count) = (self.checkpoints.open, emitted.records.len());
         let (written, reported_bytes) =
-            measure(self.checkpoints.sink().sink(), self.rejects.traits.reason, &emitted.records);
+            measure(self.checkpoints.sink().sink(), self.rejects.traits.find_letters, &emitted.records);
         let rejected = self.rejects.receive(&mut read, &emitted, open.records_in, written.records_out)?;
         let (records_in, rows_in, bytes_in) = (read.count as u64, read.rows, read.bytes as u64);
         self.checkpoints.open = open + Totals { records_in, rows_in, bytes_in, rejected, ..written };
@@ -27,6 +27,7 @@ impl<Src: Source, S: TwoPhaseSink> Attempt<'_, Src, S> {
         if self.rejects.has_rejected_batch() {
             return Ok(());
         }
+        let record_bytes = emitted.records.record_bytes();
         self.send(emitted.records).await?;
 
         // A sink that compresses or reports nothing says little about memory, so the size of the inputs counts too.
@@ -34,28 +35,24 @@ impl<Src: Source, S: TwoPhaseSink> Attempt<'_, Src, S> {
         let estimate = like_inputs.max(count.saturating_mul(self.checkpoints.sink().bytes_per_record()));
         // A batch of one row occupies much more than its values.
         let least = if self.rejects.is_split() { read.memory } else { 0 };
-        let bytes = reported_bytes.unwrap_or(estimate).max(least).saturating_add(count * size_of::<S::Record>());
+        let bytes = reported_bytes.unwrap_or(estimate).max(least).saturating_add(count * record_bytes);
         let (is_rejecting, pace) = (self.rejects.is_rejecting(), &self.feed()?.pace);
         pace.emitted(read.count, bytes);
         pace.set_rejecting(is_rejecting);
-        self.rejects.account(read.count, bytes);
+        self.rejects.account(read.count, bytes, record_bytes);
         Ok(())
     }
 
     /// Batches that were read ahead already have a suitable size. Others are cut to the sink's.
-    async fn send(&mut self, records: Vec<S::Record>) -> Result<(), JobError> {
+    async fn send(&mut self, records: Batch) -> Result<(), JobError> {
         let sink = self.checkpoints.sink();
         if self.config.reads_ahead {
             self.unsent = records;
             return self.rejects.stage(sink, &mut self.unsent).await;
         }
-        let (mut records, size) = (records.into_iter(), sink.batch_records());
-        while records.len() > 0 {
-            let free = size - self.unsent.len();
-            self.unsent.extend(records.by_ref().take(free));
-            if self.unsent.len() == size {
-                self.rejects.stage(sink, &mut self.unsent).await?;
-            }
+        self.unsent.append(records);
+        for mut chunk in self.unsent.take_chunks(sink.batch_records()) {
+            self.rejects.stage(sink, &mut chunk).await?;
         }
         if !self.rejects.is_rejecting() && !self.unsent.is_empty() {
             // The keep-alives of an open transaction let a slow job notice that it was fenced.

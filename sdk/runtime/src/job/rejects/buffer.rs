@@ -2,7 +2,8 @@
 
 use std::{collections::VecDeque, mem};
 
-use super::outputs::{Group, Outputs};
+use super::outputs::{Group, Groups, Outputs};
+use crate::connector::erased::Batch;
 
 /// How the outputs of a rejected checkpoint are obtained again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,30 +29,40 @@ impl Retention {
     }
 }
 
-pub(super) struct ReplayBuffer<O> {
+pub(super) struct ReplayBuffer {
     pub(super) retention: Retention,
-    pub(super) outputs: Outputs<O>,
+    pub(super) outputs: Outputs,
     /// The estimated memory of the checkpoint's outputs, whether or not they are kept.
     pub(super) output_bytes: usize,
     /// The checkpoints since the sink last rejected one.
     pub(super) clean_checkpoints: u32,
     inputs: usize,
+    /// The `size_of` one output.
+    record_bytes: usize,
     /// Batches of the previous checkpoint. They are freed one by one, so that no checkpoint waits for all of them.
-    retired: VecDeque<Vec<O>>,
+    retired: VecDeque<Batch>,
 }
 
-impl<O> ReplayBuffer<O> {
+impl ReplayBuffer {
     pub(super) fn new(retention: Retention) -> Self {
-        let (outputs, output_bytes, clean_checkpoints, inputs, retired) = Default::default();
-        Self { retention, outputs, output_bytes, clean_checkpoints, inputs, retired }
+        Self {
+            retention,
+            outputs: Outputs::default(),
+            output_bytes: 0,
+            clean_checkpoints: 0,
+            inputs: 0,
+            record_bytes: 0,
+            retired: VecDeque::new(),
+        }
     }
 
-    pub(super) fn keep(&mut self, batch: &mut Vec<O>, sent: usize) {
+    pub(super) fn keep(&mut self, batch: &mut Batch, sent: usize) {
         self.outputs.keep_batch(batch, sent);
         self.retired.pop_front();
     }
 
-    pub(super) fn account(&mut self, inputs: usize, bytes: usize) {
+    pub(super) fn account(&mut self, inputs: usize, bytes: usize, record_bytes: usize) {
+        self.record_bytes = record_bytes;
         (self.inputs, self.output_bytes) = (self.inputs + inputs, self.output_bytes.saturating_add(bytes));
         if inputs == 0 {
             self.retired.pop_front();
@@ -60,10 +71,10 @@ impl<O> ReplayBuffer<O> {
 
     /// The estimated memory that a search needs. Inputs without outputs count too.
     pub(super) fn bytes(&self) -> usize {
-        self.output_bytes.saturating_add(self.inputs * size_of::<Group<O>>())
+        self.output_bytes.saturating_add(self.inputs * (size_of::<Group>() + self.record_bytes))
     }
 
-    pub(super) fn take_groups(&mut self) -> Vec<Group<O>> {
+    pub(super) fn take_groups(&mut self) -> Groups {
         self.retired.clear();
         mem::take(&mut self.outputs).into_groups()
     }

@@ -54,7 +54,7 @@ impl DeadLetterLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::SinkError;
+    use crate::error::SinkError;
 
     #[test]
     fn errors_that_differ_only_in_their_values_have_one_cause() {

@@ -7,11 +7,9 @@ use tokio::{sync::OwnedMutexGuard, time::Instant};
 
 use super::Rejection;
 use crate::{
+    connector::erased::{Batch, DynRead, DynSource, Position},
     error::Cause,
-    job::{
-        Read, Source,
-        batch::{ReadInfo, Shared},
-    },
+    job::batch::{ReadInfo, SharedSource},
     runtime::RuntimeError,
 };
 
@@ -20,39 +18,40 @@ const REREAD_TIMEOUT: Duration = Duration::from_secs(60);
 const REREAD_PAUSE: Duration = Duration::from_millis(10);
 
 /// Records, and the position after the last of them if the source can report it.
-type Fetched<Src> = (Vec<<Src as Source>::Record>, Option<<Src as Source>::Position>);
+type Fetched = (Batch, Option<Position>);
 
+/// The inputs of one batch.
 #[derive(Clone)]
-struct Batch<P> {
+struct Span {
     inputs: Range<usize>,
     /// The `max_records` of the first read.
     requested: usize,
-    end: P,
+    end: Position,
     /// A second read has ended at the same position.
     is_verified: bool,
 }
 
-pub(in crate::job) struct Inputs<Src: Source> {
-    pub(in crate::job) source: Shared<Src>,
+pub(in crate::job) struct Inputs {
+    pub(in crate::job) source: SharedSource,
     /// False for a source with boundaries.
     pub(in crate::job) may_seek: bool,
     /// The reader's position, which may be ahead of the checkpoint, and its source.
-    paused: Option<(Src::Position, OwnedMutexGuard<Src>)>,
+    paused: Option<(Position, OwnedMutexGuard<Box<dyn DynSource>>)>,
     /// The position before input 0.
-    start: Src::Position,
+    start: Position,
     /// `start` is reached by `seek(None)`.
     is_at_beginning: bool,
-    batches: Vec<Batch<Src::Position>>,
+    batches: Vec<Span>,
     /// `Some` for a source that copies its records, and so must not be read twice.
-    copies: Option<Vec<Src::Record>>,
+    copies: Option<Batch>,
     copied_bytes: usize,
     /// Where the last reread ended, so that many rejections in one batch do not each read all of it.
-    cursor: Option<(usize, Src::Position)>,
+    cursor: Option<(usize, Position)>,
     has_rewound: bool,
 }
 
-impl<Src: Source> Inputs<Src> {
-    pub(in crate::job) fn new(source: Shared<Src>, start: Src::Position, is_at_beginning: bool) -> Self {
+impl Inputs {
+    pub(in crate::job) fn new(source: SharedSource, start: Position, is_at_beginning: bool) -> Self {
         let (paused, batches, copies, copied_bytes, cursor, has_rewound) = Default::default();
         Self {
             source,
@@ -74,7 +73,7 @@ impl<Src: Source> Inputs<Src> {
     }
 
     /// Takes the source from the reader until the next checkpoint starts.
-    async fn pause(&mut self) -> &mut Src {
+    async fn pause(&mut self) -> &mut dyn DynSource {
         let paused = match self.paused.take() {
             Some(paused) => paused,
             None => {
@@ -82,18 +81,18 @@ impl<Src: Source> Inputs<Src> {
                 (source.position(), source)
             }
         };
-        &mut self.paused.insert(paused).1
+        &mut **self.paused.insert(paused).1
     }
 
     pub(in crate::job) fn is_paused(&self) -> bool {
         self.paused.is_some()
     }
 
-    pub(super) async fn describe(&mut self, position: &Src::Position) -> String {
+    pub(super) async fn describe(&mut self, position: &Position) -> String {
         self.pause().await.describe(position)
     }
 
-    pub(in crate::job) fn start(&self) -> &Src::Position {
+    pub(in crate::job) fn start(&self) -> &Position {
         &self.start
     }
 
@@ -101,7 +100,7 @@ impl<Src: Source> Inputs<Src> {
         self.has_rewound
     }
 
-    pub(in crate::job) fn take_copies(&mut self) -> Vec<Src::Record> {
+    pub(in crate::job) fn take_copies(&mut self) -> Batch {
         self.copies.take().unwrap_or_default()
     }
 
@@ -114,16 +113,13 @@ impl<Src: Source> Inputs<Src> {
     }
 
     /// Registers the next batch, and takes its copies.
-    pub(in crate::job) fn push(&mut self, read: &mut ReadInfo<Src>, keeps_copies: bool) {
+    pub(in crate::job) fn push(&mut self, read: &mut ReadInfo, keeps_copies: bool) {
         let first = self.count();
         let (inputs, end) = (first..first + read.count, read.end.position.clone());
-        self.batches.push(Batch { inputs, requested: read.requested, end, is_verified: false });
+        self.batches.push(Span { inputs, requested: read.requested, end, is_verified: false });
         if keeps_copies && !read.copies.is_empty() {
-            self.copied_bytes += size_of_val(read.copies.as_slice()) + read.bytes;
-            match &mut self.copies {
-                Some(copies) => copies.append(&mut read.copies),
-                none => *none = Some(std::mem::take(&mut read.copies)),
-            }
+            self.copied_bytes += read.copies.shallow_bytes() + read.bytes;
+            self.copies.get_or_insert_default().append(std::mem::take(&mut read.copies));
         }
     }
 
@@ -146,7 +142,7 @@ impl<Src: Source> Inputs<Src> {
     }
 
     /// Releases the source, and starts a new set of inputs at this position.
-    pub(in crate::job) async fn restart(&mut self, position: Src::Position) -> Result<(), Cause> {
+    pub(in crate::job) async fn restart(&mut self, position: Position) -> Result<(), Cause> {
         self.release().await?;
         (self.start, self.is_at_beginning, self.copies, self.copied_bytes) = (position, false, None, 0);
         self.batches.clear();
@@ -154,7 +150,7 @@ impl<Src: Source> Inputs<Src> {
     }
 
     /// The last batch end at or before `end`, with its position.
-    pub(super) fn batch_end_before(&self, end: usize) -> Option<(usize, Src::Position)> {
+    pub(super) fn batch_end_before(&self, end: usize) -> Option<(usize, Position)> {
         let batch = self.batches.get(self.batch_of(end).checked_sub(1)?)?;
         Some((batch.inputs.end, batch.end.clone()))
     }
@@ -163,19 +159,15 @@ impl<Src: Source> Inputs<Src> {
         self.batches.partition_point(|batch| batch.inputs.end <= input)
     }
 
-    /// One input, and the position after it (or else after its batch).
-    pub(super) async fn fetch_one(&mut self, input: usize) -> Result<(Src::Record, Src::Position), Cause> {
-        let (mut records, position) = self.fetch(input..input + 1).await?;
+    /// A batch of one input, and the position after it (or else after its batch).
+    pub(super) async fn fetch_one(&mut self, input: usize) -> Result<(Batch, Position), Cause> {
+        let (records, position) = self.fetch(input..input + 1).await?;
         let position = position.or_else(|| Some(self.batches.get(self.batch_of(input))?.end.clone()));
-        records.pop().zip(position).ok_or_else(differs)
+        Some(records).filter(|records| !records.is_empty()).zip(position).ok_or_else(differs)
     }
 
     /// A rejected input, and its rejection with the position filled in.
-    pub(super) async fn rejection(
-        &mut self,
-        input: usize,
-        error: RuntimeError,
-    ) -> Result<(Src::Record, Rejection), Cause> {
+    pub(super) async fn rejection(&mut self, input: usize, error: RuntimeError) -> Result<(Batch, Rejection), Cause> {
         let (record, after) = self.fetch_one(input).await?;
         let position = self.describe(&after).await;
         Ok((record, Rejection { behind: format!("{after:?}"), position, error }))
@@ -189,14 +181,14 @@ impl<Src: Source> Inputs<Src> {
     }
 
     /// The wanted inputs, up to the end of the batch that holds the first.
-    pub(super) async fn fetch(&mut self, wanted: Range<usize>) -> Result<Fetched<Src>, Cause> {
+    pub(super) async fn fetch(&mut self, wanted: Range<usize>) -> Result<Fetched, Cause> {
         self.pause().await;
         let index = self.batch_of(wanted.start);
         let batch = self.batches.get(index).cloned().ok_or_else(differs)?;
         let wanted = wanted.start..wanted.end.min(batch.inputs.end);
         let cursor = self.cursor.take().filter(|(at, _)| (batch.inputs.start..=wanted.start).contains(at));
         let (first, from) = cursor.or_else(|| self.batch_end_before(wanted.start)).unwrap_or((0, self.start.clone()));
-        let (records, position) = match self.copies {
+        let (mut records, position) = match self.copies {
             Some(_) => self.copy(first..wanted.end, from)?,
             None => self.reread(&batch, first..wanted.end, &from).await?,
         };
@@ -204,24 +196,20 @@ impl<Src: Source> Inputs<Src> {
             batch.is_verified = true;
         }
         self.cursor = position.clone().map(|position| (wanted.end, position));
-        Ok((records.into_iter().skip(wanted.start - first).take(wanted.len()).collect(), position))
+        records.truncate(wanted.end - first);
+        Ok((records.split_off(wanted.start - first), position))
     }
 
-    fn copy(&self, inputs: Range<usize>, from: Src::Position) -> Result<Fetched<Src>, Cause> {
+    fn copy(&self, inputs: Range<usize>, from: Position) -> Result<Fetched, Cause> {
         let (_, source) = self.paused.as_ref().ok_or_else(differs)?;
         let dropped = || Cause::new("the checkpoint exceeds replay_buffer_bytes; raise it or lower checkpoint_records");
-        let kept = self.copies.as_ref().and_then(|copies| copies.get(inputs)).ok_or_else(dropped)?;
-        let position = kept.iter().try_fold(from, |position, record| source.advance(&position, record));
-        let records: Option<_> = kept.iter().map(|record| source.copy_record(record)).collect();
-        Ok((records.ok_or_else(differs)?, position))
+        let kept = self.copies.as_ref().filter(|copies| inputs.end <= copies.len()).ok_or_else(dropped)?;
+        let position = source.advance(&from, kept, inputs.clone());
+        let records = source.copy_records(kept, inputs.clone());
+        if records.len() == inputs.len() { Ok((records, position)) } else { Err(differs()) }
     }
 
-    async fn reread(
-        &mut self,
-        batch: &Batch<Src::Position>,
-        inputs: Range<usize>,
-        from: &Src::Position,
-    ) -> Result<Fetched<Src>, Cause> {
+    async fn reread(&mut self, batch: &Span, inputs: Range<usize>, from: &Position) -> Result<Fetched, Cause> {
         if !self.may_seek {
             return Err(Cause::new("it has boundaries, and does not implement copy_record"));
         } else if *from == batch.end {
@@ -230,35 +218,30 @@ impl<Src: Source> Inputs<Src> {
         let from = (inputs.start > 0 || !self.is_at_beginning).then_some(from);
         self.pause().await.seek(from).await?;
         self.has_rewound = true;
-        let mut records = Vec::new();
+        let mut records = Batch::default();
         self.read_until(&mut records, inputs.len(), 1).await?;
         let position = Some(self.pause().await.position()).filter(|_| records.len() == inputs.len());
         if !batch.is_verified && !self.ends_as_before(batch, &mut records, 1).await? {
             // A source that skips entries may end elsewhere when it is read in smaller steps.
             self.pause().await.seek(from).await?;
-            if !self.ends_as_before(batch, &mut Vec::new(), batch.requested).await? {
+            if !self.ends_as_before(batch, &mut Batch::default(), batch.requested).await? {
                 return Err(differs());
             }
         }
         Ok((records, position))
     }
 
-    async fn ends_as_before(
-        &mut self,
-        batch: &Batch<Src::Position>,
-        records: &mut Vec<Src::Record>,
-        min_read: usize,
-    ) -> Result<bool, Cause> {
+    async fn ends_as_before(&mut self, batch: &Span, records: &mut Batch, min_read: usize) -> Result<bool, Cause> {
         self.read_until(records, batch.inputs.len(), min_read).await?;
         Ok(records.len() == batch.inputs.len() && self.pause().await.position() == batch.end)
     }
 
-    async fn read_until(&mut self, records: &mut Vec<Src::Record>, count: usize, min_read: usize) -> Result<(), Cause> {
+    async fn read_until(&mut self, records: &mut Batch, count: usize, min_read: usize) -> Result<(), Cause> {
         let deadline = Instant::now() + REREAD_TIMEOUT;
         while records.len() < count {
             match self.pause().await.read(min_read.max(count - records.len())).await? {
-                Read::Records(more) if !more.is_empty() || Instant::now() < deadline => records.extend(more),
-                Read::Idle if Instant::now() < deadline => tokio::time::sleep(REREAD_PAUSE).await,
+                DynRead::Records(more) if !more.is_empty() || Instant::now() < deadline => records.append(more),
+                DynRead::Idle if Instant::now() < deadline => tokio::time::sleep(REREAD_PAUSE).await,
                 _ => return Err(differs()),
             }
         }

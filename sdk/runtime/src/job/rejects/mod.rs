@@ -7,6 +7,7 @@ mod budget;
 mod buffer;
 mod causes;
 mod inputs;
+mod items;
 mod letter;
 mod outputs;
 mod search;
@@ -21,9 +22,10 @@ pub use self::{budget::DeadLetterBudget, letter::DeadLetter, transformation::Rej
 pub(super) use self::{
     budget::RecentRejections,
     inputs::Inputs,
+    items::{FindLetters, rejected_inputs},
     letter::Item,
     siblings::Siblings,
-    sink::{JobSinks, Unreadable},
+    sink::{JobSinks, Unreadable, without_letters},
     transformation::Transformation,
 };
 use self::{
@@ -32,37 +34,35 @@ use self::{
     causes::{Causes, DeadLetterLog},
     search::Search,
     splitting::Splitting,
-    transformation::{LetterReason, Traits},
+    transformation::Traits,
 };
 use super::{
-    Ended, JobError, Source, SourceCapabilities,
+    Ended, JobError, SourceCapabilities,
     batch::{Mark, ReadInfo, Shared},
     config::JobConfig,
     progress::Totals,
-    step::Emitted,
+    step::EmittedBatch,
 };
 use crate::{
-    connector::TwoPhaseSink,
+    connector::erased::{Batch, DynSink, Position},
     error::ErrorScope,
-    runtime::{JobSink, RuntimeError},
+    runtime::{DynJobSink, RuntimeError},
 };
 
 /// What a search needs of the driver.
-pub(super) trait Checkpoints<P>: Send {
-    type Sink: TwoPhaseSink;
-
+pub(super) trait Checkpoints: Send {
     /// Stages and discards.
-    fn sink(&mut self) -> &mut JobSink<Self::Sink>;
+    fn sink(&mut self) -> &mut DynJobSink;
 
     /// Commits what is staged. The transform's state must be that at the commit's position.
-    fn commit(&mut self, commit: Commit<P>) -> impl Future<Output = Result<(), JobError>> + Send;
+    fn commit(&mut self, commit: Commit) -> impl Future<Output = Result<(), JobError>> + Send;
 
     /// Returns the transform's state to the last commit.
     fn restore_state(&mut self) -> impl Future<Output = Result<(), JobError>> + Send;
 }
 
-pub(super) struct Commit<P> {
-    pub(super) position: P,
+pub(super) struct Commit {
+    pub(super) position: Position,
     pub(super) description: String,
     pub(super) totals: Totals,
     pub(super) recent: RecentRejections,
@@ -76,13 +76,13 @@ pub(super) struct Timing {
     pub(super) is_full: bool,
 }
 
-pub(super) struct Rejects<'d, Src: Source, O> {
-    pub(super) inputs: Inputs<Src>,
+pub(super) struct Rejects<'d> {
+    pub(super) inputs: Inputs,
     pub(super) source: SourceCapabilities,
-    pub(super) transformation: Shared<Transformation<Src::Record, O>>,
-    pub(super) traits: Traits<O>,
+    pub(super) transformation: Shared<Transformation>,
+    pub(super) traits: Traits,
     config: &'d JobConfig,
-    buffer: ReplayBuffer<O>,
+    buffer: ReplayBuffer,
     splitting: Splitting,
     /// A step has rejected a record that holds several rows.
     is_batch_diverted: bool,
@@ -100,13 +100,13 @@ pub(super) struct Rejects<'d, Src: Source, O> {
     has_replayed: bool,
 }
 
-impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
+impl<'d> Rejects<'d> {
     pub(super) fn new(
         config: &'d JobConfig,
-        inputs: Inputs<Src>,
+        inputs: Inputs,
         source: SourceCapabilities,
-        transformation: Shared<Transformation<Src::Record, O>>,
-        traits: Traits<O>,
+        transformation: Shared<Transformation>,
+        traits: Traits,
         recent: RecentRejections,
         is_first_load: bool,
     ) -> Self {
@@ -231,8 +231,8 @@ impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
     /// number of its inputs that were replaced.
     pub(super) fn receive(
         &mut self,
-        read: &mut ReadInfo<Src>,
-        emitted: &Emitted<O>,
+        read: &mut ReadInfo,
+        emitted: &EmittedBatch,
         first: u64,
         written: u64,
     ) -> Result<u64, JobError> {
@@ -252,16 +252,12 @@ impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
             return Ok(0);
         }
         let (inputs, causes) = &mut self.diverted;
-        let (before, mut records) = (inputs.len(), emitted.records.iter());
-        for (index, count) in emitted.counts.iter().enumerate() {
-            let letter = records.by_ref().take(count).filter_map(self.traits.reason).last();
-            letter.iter().for_each(|letter| self.last_rejected.clone_from(&letter.position));
-            let reason = letter.map(|letter| letter.reason.clone());
-            if let Some(reason) = reason.or_else(|| emitted.failures.get(&index).map(ToString::to_string)) {
-                inputs.insert(first as usize + index);
-                causes.note(&reason);
-                self.is_batch_diverted |= read.batches.binary_search(&index).is_ok();
-            }
+        let before = inputs.len();
+        for input in rejected_inputs(emitted, self.traits.find_letters) {
+            input.letter.iter().for_each(|letter| self.last_rejected.clone_from(&letter.position));
+            inputs.insert(first as usize + input.index);
+            causes.note(&input.reason);
+            self.is_batch_diverted |= read.batches.binary_search(&input.index).is_ok();
         }
         let rejected = (inputs.len() - before) as u64;
         self.config.siblings.receive(received, rejected);
@@ -269,8 +265,8 @@ impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
     }
 
     /// Accounts for the memory of a batch that was sent, and drops the outputs if they no longer fit.
-    pub(super) fn account(&mut self, inputs: usize, bytes: usize) {
-        self.buffer.account(inputs, bytes);
+    pub(super) fn account(&mut self, inputs: usize, bytes: usize, record_bytes: usize) {
+        self.buffer.account(inputs, bytes, record_bytes);
         if !self.is_buffering() || (self.is_buffer_exceeded() && !self.needs_outputs() && self.error.is_none()) {
             self.buffer.outputs.release();
             // The checkpoint now needs a replay in any case, and a rewind does that in bounded memory.
@@ -281,11 +277,7 @@ impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
     }
 
     /// Sends a batch to the sink, unless the sink has already rejected the checkpoint. Leaves `batch` empty.
-    pub(super) async fn stage<S: TwoPhaseSink<Record = O>>(
-        &mut self,
-        sink: &mut JobSink<S>,
-        batch: &mut Vec<O>,
-    ) -> Result<(), JobError> {
+    pub(super) async fn stage(&mut self, sink: &mut DynJobSink, batch: &mut Batch) -> Result<(), JobError> {
         let sent = batch.len();
         if sent == 0 {
             return Ok(());
@@ -296,7 +288,7 @@ impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
     }
 
     /// Flushes a checkpoint of this many inputs, unless the sink has already rejected it.
-    pub(super) async fn seal<S: TwoPhaseSink>(&mut self, sink: &mut JobSink<S>, inputs: u64) -> Result<(), JobError> {
+    pub(super) async fn seal(&mut self, sink: &mut DynJobSink, inputs: u64) -> Result<(), JobError> {
         if self.error.is_some() && inputs > 0 {
             return Ok(());
         }
@@ -305,11 +297,7 @@ impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
         self.note(sink, sealed).await
     }
 
-    async fn note<S: TwoPhaseSink>(
-        &mut self,
-        sink: &mut JobSink<S>,
-        staged: Result<(), RuntimeError>,
-    ) -> Result<(), JobError> {
+    async fn note(&mut self, sink: &mut DynJobSink, staged: Result<(), RuntimeError>) -> Result<(), JobError> {
         let Err(error) = staged else { return Ok(()) };
         // Even an error of the sink gets one more attempt if that is safe for the transform: a new writer sees a changed
         // schema, and `try_write` can distinguish a broken trigger from one that validates rows.
@@ -366,16 +354,13 @@ impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
     }
 
     /// Commits a checkpoint that the sink has rejected. Returns `false` if the budget postpones it.
-    pub(super) async fn search<C>(
+    pub(super) async fn search(
         &mut self,
-        checkpoints: &mut C,
-        end: &Mark<Src::Position>,
+        checkpoints: &mut impl Checkpoints,
+        end: &Mark,
         open: Totals,
         timing: Timing,
-    ) -> Result<bool, JobError>
-    where
-        C: Checkpoints<Src::Position, Sink: TwoPhaseSink<Record = O>>,
-    {
+    ) -> Result<bool, JobError> {
         let Some(error) = self.error.clone() else { return Ok(true) };
         self.buffer.retention = self.buffer.retention.after(open.records_in, true, self.traits.step.is_repeatable);
         self.buffer.clean_checkpoints = 0;
@@ -407,7 +392,7 @@ impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
     }
 
     /// Starts the next checkpoint at this position.
-    pub(super) async fn restart(&mut self, position: Src::Position) -> Result<(), JobError> {
+    pub(super) async fn restart(&mut self, position: Position) -> Result<(), JobError> {
         self.buffer.clear();
         self.config.siblings.start_checkpoint();
         self.diverted = Default::default();
@@ -442,19 +427,12 @@ impl<'d, Src: Source, O: Send + 'static> Rejects<'d, Src, O> {
 }
 
 /// Counts the outputs that are not dead letters. Also returns their memory, if the sink reports it.
-pub(super) fn measure<S: TwoPhaseSink>(
-    sink: &S,
-    reason: LetterReason<S::Record>,
-    records: &[S::Record],
-) -> (Totals, Option<usize>) {
-    let (mut totals, mut bytes) = (Totals::default(), None);
-    for record in records.iter().filter(|record| reason(record).is_none()) {
-        let size = sink.record_size(record);
-        totals.records_out += 1;
-        totals.rows_out += size.map_or(1, |size| size.rows);
-        if let Some(size) = size {
-            *bytes.get_or_insert(0) += size.bytes;
-        }
-    }
-    (totals, bytes)
+pub(super) fn measure(sink: &dyn DynSink, find_letters: FindLetters, records: &Batch) -> (Totals, Option<usize>) {
+    let size = sink.measure(records);
+    // A dead letter has no size, so it was counted as one row.
+    let letters = find_letters(records).len() as u64;
+    (
+        Totals { records_out: records.len() as u64 - letters, rows_out: size.rows - letters, ..Totals::default() },
+        size.bytes,
+    )
 }

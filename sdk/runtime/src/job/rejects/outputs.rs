@@ -1,73 +1,54 @@
 //! The outputs of the current checkpoint, kept so that they can be staged again without running the transform twice.
 
-use crate::job::step::Counts;
+use crate::{
+    connector::erased::{Batch, Portion, Slots},
+    job::step::Counts,
+};
 
 /// The outputs of one input.
-pub(super) struct Group<O> {
+pub(super) struct Group {
+    pub(super) slot: usize,
     pub(super) count: usize,
-    /// `None` if the sink has consumed them, or they did not fit in memory.
-    pub(super) records: Option<Records<O>>,
+    /// `false` if the sink has consumed them, or they did not fit in memory.
+    pub(super) is_present: bool,
     /// They have passed `SinkWriter::check_record`.
     pub(super) is_checked: bool,
 }
 
-impl<O> Group<O> {
-    /// Takes the next `count` records.
-    pub(super) fn new(records: &mut impl Iterator<Item = O>, count: usize) -> Self {
-        Self { count, records: Some(Records::take(records, count)), is_checked: false }
+impl Group {
+    pub(super) const fn new(slot: usize, count: usize) -> Self {
+        Self { slot, count, is_present: true, is_checked: false }
+    }
+
+    pub(super) const fn portion(&self) -> Portion {
+        Portion { slot: Some(self.slot), count: self.count }
     }
 }
 
-/// A list that holds a single record without an allocation.
-pub(super) enum Records<O> {
-    One(O),
-    Many(Vec<O>),
+/// The outputs of a checkpoint, by input. The slot of each group is the number of its input.
+#[derive(Default)]
+pub(super) struct Groups {
+    pub(super) by_input: Vec<Group>,
+    pub(super) slots: Slots,
 }
 
-impl<O> Records<O> {
-    pub(super) fn take(records: &mut impl Iterator<Item = O>, count: usize) -> Self {
-        if count == 1
-            && let Some(record) = records.next()
-        {
-            return Self::One(record);
-        }
-        let mut many = Vec::with_capacity(count);
-        many.extend(records.take(count));
-        Self::Many(many)
-    }
-
-    pub(super) fn move_to(self, batch: &mut Vec<O>) {
-        match self {
-            Self::One(record) => batch.push(record),
-            Self::Many(records) => batch.extend(records),
-        }
-    }
-}
-
-pub(super) struct Outputs<O> {
+#[derive(Default)]
+pub(super) struct Outputs {
     /// The first inputs, if a search has already grouped them.
-    pub(super) grouped: Vec<Group<O>>,
+    pub(super) grouped: Groups,
     pub(super) counts: Counts,
     /// How many of the first outputs are gone.
     lost: usize,
     /// The outputs after those, in whole batches.
-    kept: Vec<Vec<O>>,
+    kept: Vec<Batch>,
 }
 
-impl<O> Default for Outputs<O> {
-    fn default() -> Self {
-        Self { grouped: Vec::new(), counts: Counts::default(), lost: 0, kept: Vec::new() }
-    }
-}
-
-impl<O> Outputs<O> {
+impl Outputs {
     /// Takes the batch, and keeps it if the sink has left all `sent` records in it.
-    pub(super) fn keep_batch(&mut self, batch: &mut Vec<O>, sent: usize) {
+    pub(super) fn keep_batch(&mut self, batch: &mut Batch, sent: usize) {
         if batch.len() == sent {
             // A filter leaves most of a batch's capacity unused.
-            if batch.capacity() > sent + sent / 4 {
-                batch.shrink_to_fit();
-            }
+            batch.shrink();
             self.kept.push(std::mem::take(batch));
         } else {
             self.release();
@@ -81,7 +62,7 @@ impl<O> Outputs<O> {
         self.lost += self.kept.drain(..).map(|batch| batch.len()).sum::<usize>();
     }
 
-    pub(super) fn into_batches(self) -> Vec<Vec<O>> {
+    pub(super) fn into_batches(self) -> Vec<Batch> {
         self.kept
     }
 
@@ -89,18 +70,24 @@ impl<O> Outputs<O> {
         self.lost == 0
     }
 
-    pub(super) fn into_groups(self) -> Vec<Group<O>> {
-        let (mut lost, mut kept) = (self.lost, self.kept.into_iter().flatten());
-        let group = |count: usize| {
+    pub(super) fn into_groups(self) -> Groups {
+        let Groups { mut by_input, mut slots } = self.grouped;
+        let first = by_input.len();
+        by_input.reserve_exact(self.counts.inputs());
+        let mut lost = self.lost;
+        // The kept outputs start with the remainder of an input that lost only some of its own.
+        let mut remainder = Portion { slot: None, count: 0 };
+        for count in self.counts.iter() {
             let missing = count.min(lost);
             lost -= missing;
-            let records = Records::take(&mut kept, count - missing);
-            Group { count, records: (missing == 0).then_some(records), is_checked: false }
-        };
-        let mut groups = self.grouped;
-        groups.reserve_exact(self.counts.inputs());
-        groups.extend(self.counts.iter().map(group));
-        groups
+            if missing > 0 {
+                remainder.count = count - missing;
+            }
+            by_input.push(Group { is_present: missing == 0, ..Group::new(by_input.len(), count) });
+        }
+        let kept = |group: &Group| Portion { count: if group.is_present { group.count } else { 0 }, ..group.portion() };
+        slots.put([remainder].into_iter().chain(by_input.iter().skip(first).map(kept)), self.kept);
+        Groups { by_input, slots }
     }
 }
 
@@ -114,15 +101,12 @@ mod tests {
         for count in [2, 0, 2, 2] {
             outputs.counts.push(count, 1);
         }
-        outputs.keep_batch(&mut vec![], 3);
-        outputs.keep_batch(&mut vec![4, 5], 2);
-        outputs.keep_batch(&mut vec![6], 1);
-        let list = |records: Records<u8>| {
-            let mut list = Vec::new();
-            records.move_to(&mut list);
-            list
-        };
-        let groups: Vec<_> = outputs.into_groups().into_iter().map(|group| group.records.map(list)).collect();
+        outputs.keep_batch(&mut Batch::new::<u8>(vec![]), 3);
+        outputs.keep_batch(&mut Batch::new::<u8>(vec![4, 5]), 2);
+        outputs.keep_batch(&mut Batch::new::<u8>(vec![6]), 1);
+        let Groups { by_input, mut slots } = outputs.into_groups();
+        let list = |group: &Group| group.is_present.then(|| slots.take([group.slot]).into_vec::<u8>());
+        let groups: Vec<_> = by_input.iter().map(list).collect();
         assert_eq!(groups, [None, Some(vec![]), None, Some(vec![5, 6])]);
     }
 }

@@ -1,21 +1,22 @@
 //! A job's transform together with its dead-letter handler.
 
+use std::{any::Any, ops::Range};
+
 use async_trait::async_trait;
 
-use super::Inputs;
+use super::{DeadLetter, Inputs, items::FindLetters};
 use crate::{
+    connector::erased::Batch,
     error::Cause,
     job::{
-        JobError, Source, Step,
-        step::{Emitted, Failure, Properties, Refetch, Refetched},
+        JobError,
+        step::{DynStep, EmittedBatch, Failure, Properties, RefetchBatch},
     },
     runtime::RuntimeError,
 };
 
-type Handler<I, O> = Box<dyn FnMut(I, &Rejection, &mut Vec<O>) -> Result<(), Cause> + Send>;
-
-/// Returns an output that is a dead letter.
-pub(in crate::job) type LetterReason<O> = fn(&O) -> Option<&super::DeadLetter>;
+/// Maps a batch of one rejected input to the outputs that replace it.
+type Handler = Box<dyn FnMut(Batch, &Rejection) -> Result<Batch, Cause> + Send>;
 
 /// Why the sink or the transform rejected an input, and where that input is.
 #[derive(Debug, Clone)]
@@ -29,51 +30,44 @@ pub struct Rejection {
     pub error: RuntimeError,
 }
 
-pub(in crate::job) struct Transformation<I, O> {
-    pub(in crate::job) step: Step<I, O>,
-    pub(in crate::job) handler: Option<Handler<I, O>>,
-    pub(in crate::job) reason: LetterReason<O>,
-    /// The position that a record carries, or an empty text.
-    pub(in crate::job) locate: fn(&I) -> String,
+pub(in crate::job) struct Transformation {
+    pub(in crate::job) step: DynStep,
+    pub(in crate::job) handler: Option<Handler>,
+    pub(in crate::job) find_letters: FindLetters,
+    /// Creates the dead letter of a record, for the position that it carries.
+    pub(in crate::job) dead_letter: Option<fn(&dyn Any, String) -> DeadLetter>,
 }
 
 /// The facts about a [`Transformation`] that the writer needs while another thread runs it.
-pub(in crate::job) struct Traits<O> {
+#[derive(Clone, Copy)]
+pub(in crate::job) struct Traits {
     pub(in crate::job) step: Properties,
     pub(in crate::job) has_handler: bool,
-    pub(in crate::job) reason: LetterReason<O>,
+    pub(in crate::job) find_letters: FindLetters,
 }
 
-impl<O> Clone for Traits<O> {
-    fn clone(&self) -> Self {
-        *self
-    }
-}
-
-impl<O> Copy for Traits<O> {}
-
-impl<I: Send + 'static, O: Send + 'static> Transformation<I, O> {
-    pub(in crate::job) fn new(step: Step<I, O>) -> Self {
-        Self { step, handler: None, reason: |_| None, locate: |_| String::new() }
+impl Transformation {
+    pub(in crate::job) fn new(step: DynStep) -> Self {
+        Self { step, handler: None, find_letters: |_| Vec::new(), dead_letter: None }
     }
 
-    pub(in crate::job) fn traits(&self) -> Traits<O> {
-        Traits { step: self.step.properties, has_handler: self.handler.is_some(), reason: self.reason }
+    pub(in crate::job) fn traits(&self) -> Traits {
+        Traits { step: self.step.properties, has_handler: self.handler.is_some(), find_letters: self.find_letters }
     }
 
     /// Transforms the inputs from `first` on. The handler's outputs stand in for those that a step rejects.
-    pub(in crate::job) async fn apply<Src: Source<Record = I>>(
+    pub(in crate::job) async fn apply(
         &mut self,
-        records: Vec<I>,
-        inputs: &mut Inputs<Src>,
+        records: Batch,
+        inputs: &mut Inputs,
         first: usize,
-    ) -> Result<Emitted<O>, JobError> {
-        let mut emitted = match self.step.apply(records, &mut Batch { inputs, first }).await {
+    ) -> Result<EmittedBatch, JobError> {
+        let mut emitted = match self.step.apply(records, &mut Refetcher { inputs, first }).await {
             Ok(emitted) if emitted.failures.is_empty() => return Ok(emitted),
             Ok(emitted) => emitted,
             Err(Failure { input, cause }) => return Err(self.failed(inputs, first + input, cause).await),
         };
-        let (rejected, mut letters) = (std::mem::take(&mut emitted.failures), Emitted::with_capacity(0));
+        let (rejected, mut letters) = (std::mem::take(&mut emitted.failures), EmittedBatch::default());
         for (input, cause) in rejected.iter().map(|(input, cause)| (first + input, cause.clone())) {
             if self.handler.is_none() {
                 return Err(self.failed(inputs, input, cause).await);
@@ -90,34 +84,27 @@ impl<I: Send + 'static, O: Send + 'static> Transformation<I, O> {
                     ));
                 }
             };
-            letters.push(&mut self.handle(record, &rejection)?);
+            letters.push(self.handle(record, &rejection)?);
         }
         let indexes: Vec<_> = rejected.keys().copied().collect();
-        Ok(Emitted { failures: rejected, ..emitted.replace(&indexes, letters) })
+        Ok(EmittedBatch { failures: rejected, ..emitted.replace(&indexes, letters) })
     }
 
     /// The outputs that replace a rejected input.
-    pub(super) fn handle(&mut self, record: I, rejection: &Rejection) -> Result<Vec<O>, JobError> {
-        let (handler, mut outputs) =
-            (self.handler.as_mut().ok_or_else(|| JobError::Rejected(rejection.clone()))?, Vec::new());
-        let handled = handler(record, rejection, &mut outputs);
-        handled
-            .map(|()| outputs)
+    pub(super) fn handle(&mut self, record: Batch, rejection: &Rejection) -> Result<Batch, JobError> {
+        let handler = self.handler.as_mut().ok_or_else(|| JobError::Rejected(rejection.clone()))?;
+        handler(record, rejection)
             .map_err(|cause| JobError::Transform(cause.or_position(ending_at(&rejection.position))))
     }
 
-    async fn failed<Src: Source<Record = I>>(
-        &mut self,
-        inputs: &mut Inputs<Src>,
-        input: usize,
-        cause: Cause,
-    ) -> JobError {
+    async fn failed(&mut self, inputs: &mut Inputs, input: usize, cause: Cause) -> JobError {
         if cause.position().is_some() {
             return JobError::Transform(cause);
         }
         JobError::Transform(match inputs.fetch_one(input).await {
             Ok((record, after)) => {
-                let cause = cause.or_position((self.locate)(&record));
+                let letter = self.dead_letter.zip(record.get(0)).map(|(create, record)| create(record, String::new()));
+                let cause = cause.or_position(letter.map(|letter| letter.position).unwrap_or_default());
                 cause.or_position(ending_at(&inputs.describe(&after).await))
             }
             Err(_) => cause.or_position(inputs.approximate_position(input).await),
@@ -129,24 +116,20 @@ fn ending_at(position: &str) -> String {
     format!("the record that ends at {position}")
 }
 
-/// The source's side of a retry.
-struct Batch<'a, Src: Source> {
-    inputs: &'a mut Inputs<Src>,
+/// Supplies the inputs of the batch that starts at input `first`.
+struct Refetcher<'a> {
+    inputs: &'a mut Inputs,
     first: usize,
 }
 
 #[async_trait]
-impl<Src: Source> Refetch<Src::Record> for Batch<'_, Src> {
-    async fn fetch(&mut self, wanted: Vec<usize>) -> Result<Refetched<Src::Record>, Cause> {
-        let (Some(&start), Some(&last)) = (wanted.first(), wanted.last()) else { return Ok(None) };
-        match self.inputs.fetch(self.first + start..self.first + last + 1).await {
-            Ok((records, _)) => {
-                let records = (start..).zip(records).filter(|(index, _)| wanted.binary_search(index).is_ok());
-                Ok(Some(records.unzip()))
-            }
+impl RefetchBatch for Refetcher<'_> {
+    async fn fetch_range(&mut self, inputs: Range<usize>) -> Option<Batch> {
+        match self.inputs.fetch(self.first + inputs.start..self.first + inputs.end).await {
+            Ok((records, _)) => Some(records),
             Err(why) => {
                 tracing::warn!(%why, "cannot retry a failed call by itself, because the source cannot repeat its input");
-                Ok(None)
+                None
             }
         }
     }

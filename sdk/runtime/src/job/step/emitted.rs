@@ -3,49 +3,76 @@
 use std::collections::BTreeMap;
 
 use super::Counts;
-use crate::error::Cause;
+use crate::{
+    connector::erased::{Batch, Portion, Slots},
+    error::Cause,
+};
 
 /// The outputs of a batch, and how many of them belong to each input.
-pub(in crate::job) struct Emitted<O> {
-    pub(in crate::job) records: Vec<O>,
-    pub(in crate::job) counts: Counts,
+pub(super) struct Emitted<O> {
+    pub(super) records: Vec<O>,
+    pub(super) counts: Counts,
     /// The inputs that a step has rejected or will retry.
-    pub(in crate::job) failures: BTreeMap<usize, Cause>,
+    pub(super) failures: BTreeMap<usize, Cause>,
 }
 
 impl<O> Emitted<O> {
-    pub(in crate::job) fn with_capacity(records: usize) -> Self {
+    pub(super) fn with_capacity(records: usize) -> Self {
         Self { records: Vec::with_capacity(records), counts: Counts::default(), failures: BTreeMap::new() }
     }
 
     /// Appends the outputs of the next input, and leaves `outputs` empty.
     #[inline]
-    pub(in crate::job) fn push(&mut self, outputs: &mut Vec<O>) {
+    pub(super) fn push(&mut self, outputs: &mut Vec<O>) {
         self.counts.push(outputs.len(), 1);
         if outputs.len() == 1 { self.records.extend(outputs.pop()) } else { self.records.append(outputs) }
+    }
+}
+
+impl<O: Send + 'static> Emitted<O> {
+    pub(super) fn erase(self) -> EmittedBatch {
+        EmittedBatch { records: Batch::new(self.records), counts: self.counts, failures: self.failures }
+    }
+
+    /// See [`EmittedBatch::replace`].
+    pub(super) fn replace(self, inputs: &[usize], new: Self) -> Self {
+        let EmittedBatch { records, counts, failures } = self.erase().replace(inputs, new.erase());
+        Self { records: records.into_vec(), counts, failures }
+    }
+}
+
+/// An [`Emitted`] without its record type.
+#[derive(Default)]
+pub(in crate::job) struct EmittedBatch {
+    pub(in crate::job) records: Batch,
+    pub(in crate::job) counts: Counts,
+    pub(in crate::job) failures: BTreeMap<usize, Cause>,
+}
+
+impl EmittedBatch {
+    /// Appends the outputs of the next input.
+    pub(in crate::job) fn push(&mut self, outputs: Batch) {
+        self.counts.push(outputs.len(), 1);
+        self.records.append(outputs);
     }
 
     /// Replaces the results of these ascending inputs with those of `new`, which has one for each.
     pub(in crate::job) fn replace(self, inputs: &[usize], new: Self) -> Self {
-        let mut merged =
-            Self { failures: self.failures, ..Self::with_capacity(self.records.len() + new.records.len()) };
-        merged.failures.retain(|input, _| inputs.binary_search(input).is_err());
-        merged
-            .failures
-            .extend(new.failures.into_iter().filter_map(|(index, cause)| Some((*inputs.get(index)?, cause))));
-        let (mut old_records, mut new_records) = (self.records.into_iter(), new.records.into_iter());
-        let mut replaced = inputs.iter().zip(new.counts.iter()).peekable();
+        let mut failures = self.failures;
+        failures.retain(|input, _| inputs.binary_search(input).is_err());
+        failures.extend(new.failures.into_iter().filter_map(|(index, cause)| Some((*inputs.get(index)?, cause))));
+
+        let portion = |(input, count)| Portion { slot: Some(input), count };
+        let replacements = || inputs.iter().copied().zip(new.counts.iter());
+        let mut slots = Slots::default();
+        slots.put(self.counts.iter().enumerate().map(portion), vec![self.records]);
+        slots.put(replacements().map(portion), vec![new.records]);
+
+        let mut counts = Counts::default();
+        let mut replacements = replacements().peekable();
         for (input, old_count) in self.counts.iter().enumerate() {
-            let (before, old) = (merged.records.len(), old_records.by_ref().take(old_count));
-            match replaced.next_if(|(next, _)| **next == input) {
-                Some((_, count)) => {
-                    old.for_each(drop);
-                    merged.records.extend(new_records.by_ref().take(count));
-                }
-                None => merged.records.extend(old),
-            }
-            merged.counts.push(merged.records.len() - before, 1);
+            counts.push(replacements.next_if(|(next, _)| *next == input).map_or(old_count, |(_, count)| count), 1);
         }
-        merged
+        Self { records: slots.take(0..counts.inputs()), counts, failures }
     }
 }

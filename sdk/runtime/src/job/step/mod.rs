@@ -4,6 +4,7 @@ mod chain;
 mod counts;
 mod divert;
 mod emitted;
+mod erased;
 mod kinds;
 mod retry;
 
@@ -14,13 +15,15 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use self::{
     chain::{PassErrors, Then},
+    emitted::Emitted,
     kinds::{Borrowing, Concurrent, Each, Pure, Stateful},
-    retry::Retried,
+    retry::{Refetch, Refetched, Retried},
 };
 pub(super) use self::{
     counts::Counts,
-    emitted::Emitted,
-    retry::{NoRefetch, Refetch, Refetched},
+    emitted::EmittedBatch,
+    erased::{DynStep, RefetchBatch},
+    retry::NoRefetch,
 };
 use super::{
     State,
@@ -180,12 +183,12 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
         self
     }
 
-    pub(super) async fn apply(&mut self, inputs: Vec<I>, source: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
+    async fn apply(&mut self, inputs: Vec<I>, source: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
         self.inner.apply(inputs, source).await
     }
 
     /// The states of the chain, in order.
-    pub(super) fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
+    fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
         self.inner.states()
     }
 }

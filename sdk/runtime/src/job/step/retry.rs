@@ -16,10 +16,10 @@ const MAX_RETRIES_WITHOUT_PROGRESS: u32 = 11;
 const MAX_CONSECUTIVE_FAILURES: u32 = 8;
 
 /// Ascending indexes in a batch, and those inputs. `None` if they cannot be obtained again.
-pub(in crate::job) type Refetched<I> = Option<(Vec<usize>, Vec<I>)>;
+pub(super) type Refetched<I> = Option<(Vec<usize>, Vec<I>)>;
 
 #[async_trait]
-pub(in crate::job) trait Refetch<I>: Send {
+pub(super) trait Refetch<I>: Send {
     /// Obtains these inputs again. The result also has all other inputs that stem from the same source records: those
     /// must be repeated too, so that one record's outputs never mix two runs of an earlier step.
     async fn fetch(&mut self, wanted: Vec<usize>) -> Result<Refetched<I>, Cause>;
@@ -96,7 +96,7 @@ impl<A> Retried<A> {
 }
 
 #[async_trait]
-impl<I: Send + 'static, O: Send, A: Apply<I, O>> Apply<I, O> for Retried<A> {
+impl<I: Send + 'static, O: Send + 'static, A: Apply<I, O>> Apply<I, O> for Retried<A> {
     async fn apply(&mut self, inputs: Vec<I>, source: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
         let mut emitted = self.inner.apply(inputs, source).await?;
         let (mut fewest, mut retries) = (usize::MAX, 0);

@@ -18,12 +18,12 @@ use tokio::time::{Instant, timeout};
 pub use self::policy::RetryPolicy;
 pub(super) use self::{ownership::Ownership, policy::is_temporary};
 use super::{
-    JobError, JobReport, Source,
+    JobError, JobReport,
     driver::{Attempt, Driver},
     progress::Totals,
 };
 use crate::{
-    connector::TwoPhaseSink,
+    connector::erased::Position,
     retry::jittered,
     runtime::{EarlierDestination, RuntimeError},
 };
@@ -31,8 +31,8 @@ use crate::{
 /// An attempt that has caught up after this time has made progress, even if it committed nothing.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 
-pub(super) struct Supervisor<Src: Source, S: TwoPhaseSink> {
-    driver: Driver<Src, S>,
+pub(super) struct Supervisor {
+    driver: Driver,
     policy: RetryPolicy,
     /// `None` if fencing ends the job.
     reclaim_after: Option<Duration>,
@@ -46,9 +46,9 @@ pub(super) struct Supervisor<Src: Source, S: TwoPhaseSink> {
     pub(super) start_check: Option<BoxFuture<'static, Result<(), JobError>>>,
 }
 
-impl<Src: Source, S: TwoPhaseSink> Supervisor<Src, S> {
+impl Supervisor {
     pub(super) fn new(
-        mut driver: Driver<Src, S>,
+        mut driver: Driver,
         policy: RetryPolicy,
         reclaim_after: Option<Duration>,
         has_opened: Arc<AtomicBool>,
@@ -74,7 +74,7 @@ impl<Src: Source, S: TwoPhaseSink> Supervisor<Src, S> {
     }
 
     /// Returns the report of the last attempt, or `None` if a stop left it nothing to report.
-    pub(super) async fn run(&mut self) -> Result<Option<JobReport<Src::Position>>, JobError> {
+    pub(super) async fn run(&mut self) -> Result<Option<JobReport<Position>>, JobError> {
         let (client, stop) = (self.driver.client.clone(), self.driver.stop.clone());
         let counter = metrics::counter!(description: "Temporary failures after which the job reopened.", "ratified_job_restarts_total", "client" => client.to_string());
         // `outage` is the failure that the next `open` recovers from. Commits may be unpublished until it has.
@@ -114,7 +114,7 @@ impl<Src: Source, S: TwoPhaseSink> Supervisor<Src, S> {
         }
     }
 
-    async fn open(&mut self) -> Result<Attempt<'_, Src, S>, JobError> {
+    async fn open(&mut self) -> Result<Attempt<'_>, JobError> {
         let attempt = self.driver.open().await?;
         let Some(check) = self.start_check.take() else { return Ok(attempt) };
         match check.await {

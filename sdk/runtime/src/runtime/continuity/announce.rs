@@ -13,19 +13,16 @@ use super::{
 use crate::{
     author::Version,
     retry::Limit,
-    runtime::{
-        env::{Applier, Env},
-        error::RuntimeError,
-    },
+    runtime::{env::Env, error::RuntimeError},
 };
 
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Guard {
     /// Checks the predecessor, writes the record, and then checks the claim.
-    pub(crate) async fn announce<C: Applier>(
+    pub(crate) async fn announce(
         &self,
-        env: &Env<C>,
+        env: &Env,
         limit: Limit,
         txn: TxnId,
         payload: &Payload,

@@ -17,10 +17,7 @@ use crate::{
     author::Version,
     error::{ErrorScope, SinkError},
     retry::{Limit, jittered},
-    runtime::{
-        env::{Applier, Env},
-        error::RuntimeError,
-    },
+    runtime::{env::Env, error::RuntimeError},
 };
 
 /// How long a writer that has lost its claim waits for the newcomer to find its data and withdraw.
@@ -30,7 +27,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Guard {
     /// Takes the claim, unless there is foreign data, which it returns.
-    pub(super) async fn take<C: Applier>(&self, env: &Env<C>, limit: Limit) -> Result<Foreign, RuntimeError> {
+    pub(super) async fn take(&self, env: &Env, limit: Limit) -> Result<Foreign, RuntimeError> {
         let own = Key::Claim(self.claim);
         while !self.stores.is_empty() {
             self.evict_others(env).await?;
@@ -49,7 +46,7 @@ impl Guard {
         Ok(Foreign::default())
     }
 
-    pub(super) async fn evict_others<C: Applier>(&self, env: &Env<C>) -> Result<(), RuntimeError> {
+    pub(super) async fn evict_others(&self, env: &Env) -> Result<(), RuntimeError> {
         let (owner, process, own) = (env.owner.to_string(), Process::this(), Key::Claim(self.claim));
         let value = ClaimValue { version: Version, owner, process, is_command: self.is_command };
         self.set_held(false);
@@ -59,7 +56,7 @@ impl Guard {
     }
 
     /// Confirms that this process is the only writer. Call it between staging a transaction and deciding it.
-    pub(crate) async fn confirm<C: Applier>(&self, env: &Env<C>, limit: Limit) -> Result<(), RuntimeError> {
+    pub(crate) async fn confirm(&self, env: &Env, limit: Limit) -> Result<(), RuntimeError> {
         if self.stores.is_empty() {
             return Ok(());
         }
@@ -67,12 +64,7 @@ impl Guard {
     }
 
     /// Checks the claim in a fresh listing, and takes it back from a newcomer that has withdrawn.
-    pub(super) async fn hold<C: Applier>(
-        &self,
-        env: &Env<C>,
-        limit: Limit,
-        lists: &[Records],
-    ) -> Result<(), RuntimeError> {
+    pub(super) async fn hold(&self, env: &Env, limit: Limit, lists: &[Records]) -> Result<(), RuntimeError> {
         if self.is_intact(lists) {
             return Ok(());
         }
@@ -100,7 +92,7 @@ impl Guard {
         }
     }
 
-    async fn fenced<C: Applier>(&self, env: &Env<C>, lists: &[Records]) -> RuntimeError {
+    async fn fenced(&self, env: &Env, lists: &[Records]) -> RuntimeError {
         let rival = lists.iter().flat_map(Records::claims).find(|claim| claim.rivals(self.claim));
         RuntimeError::Fenced {
             client: self.client.clone(),
@@ -111,7 +103,7 @@ impl Guard {
     }
 
     /// A copy with another coordinator fences this owner in the sink too, whose error cannot name that copy.
-    pub(crate) async fn unless_displaced<C: Applier>(&self, env: &Env<C>, error: RuntimeError) -> RuntimeError {
+    pub(crate) async fn unless_displaced(&self, env: &Env, error: RuntimeError) -> RuntimeError {
         let blames_rows = matches!(error.staging_scope(), Some(ErrorScope::Record | ErrorScope::Capacity));
         if blames_rows || !matches!(error, RuntimeError::Sink { error: SinkError::Rejected(_), .. }) {
             return error;
@@ -120,7 +112,7 @@ impl Guard {
     }
 
     /// The error that names another copy of the job, if one is writing to the destination.
-    pub(crate) async fn displacement<C: Applier>(&self, env: &Env<C>) -> Option<RuntimeError> {
+    pub(crate) async fn displacement(&self, env: &Env) -> Option<RuntimeError> {
         let lists = timeout(GRACE, self.list()).await.ok()?.ok()?;
         let has_rival = lists.iter().flat_map(Records::claims).any(|claim| claim.rivals(self.claim));
         if has_rival || !self.foreign_commits(&lists).is_empty() { Some(self.fenced(env, &lists).await) } else { None }

@@ -21,11 +21,7 @@ use crate::{
     connector::{Claims, TxnContext},
     error::SinkError,
     retry::Limit,
-    runtime::{
-        env::{Applier, Env},
-        error::RuntimeError,
-        payload::{Envelope, decode_handle},
-    },
+    runtime::{env::Env, error::RuntimeError, payload::Envelope},
 };
 
 /// The `call` of the error for a destination whose records end before the job's last commit.
@@ -96,7 +92,7 @@ pub(super) fn of_claims(error: SinkError) -> RuntimeError {
 }
 
 impl Guard {
-    pub(super) fn new<C: Applier>(env: &Env<C>, client: ClientName, epoch: Epoch, known: Known) -> Self {
+    pub(super) fn new(env: &Env, client: ClientName, epoch: Epoch, known: Known) -> Self {
         let stores: Vec<_> = env.committer.claims(&client).into_iter().filter(|claims| claims.is_guarded).collect();
         let places = stores.iter().map(|claims| crc32fast::hash(claims.place.to_string().as_bytes())).collect();
         let store = env.coordinator.known_store().map(|store| store.cluster_id()).unwrap_or_default();
@@ -131,8 +127,8 @@ impl Guard {
     }
 
     /// Repeats all steps of `attempt` after a temporary error of the sink, which may have been a failover.
-    pub(super) async fn retry<C: Applier, T: Send, Fut>(
-        env: &Env<C>,
+    pub(super) async fn retry<T: Send, Fut>(
+        env: &Env,
         call: &'static str,
         limit: Limit,
         attempt: impl Fn() -> Fut + Send + Sync,
@@ -190,17 +186,13 @@ impl Guard {
         Ok(None)
     }
 
-    pub(crate) async fn published_position<C: Applier>(
-        &self,
-        env: &Env<C>,
-        limit: Limit,
-    ) -> Result<Option<Vec<u8>>, RuntimeError> {
+    pub(crate) async fn published_position(&self, env: &Env, limit: Limit) -> Result<Option<Vec<u8>>, RuntimeError> {
         let Some(txn) = self.known().published.as_ref().map(|write| write.txn) else { return Ok(None) };
         let record = Self::retry(env, "sink.claims", limit, || self.get::<CommitValue>(Key::Commit(txn))).await?;
         Ok(record.and_then(|record| Envelope::from_payload(&record.payload).ok()?.position))
     }
 
-    pub(super) async fn staged<C: Applier>(&self, env: &Env<C>) -> Result<Vec<TxnId>, RuntimeError> {
+    pub(super) async fn staged(&self, env: &Env) -> Result<Vec<TxnId>, RuntimeError> {
         let staged = env.committer.list_staged(&self.client).await;
         staged.map_err(|error| RuntimeError::Sink { call: "sink.list_staged", error })
     }
@@ -222,11 +214,7 @@ impl Guard {
     }
 
     /// Lists the staged transactions and then the records. In this order, one that is published meanwhile is seen.
-    pub(super) async fn look<C: Applier>(
-        &self,
-        env: &Env<C>,
-        limit: Limit,
-    ) -> Result<(Foreign, Vec<Records>), RuntimeError> {
+    pub(super) async fn look(&self, env: &Env, limit: Limit) -> Result<(Foreign, Vec<Records>), RuntimeError> {
         let mut foreign = Foreign::default();
         let staged = if self.stores.is_empty() { Vec::new() } else { self.staged(env).await? };
         let lists = self.list().await?;
@@ -249,7 +237,7 @@ impl Guard {
     }
 
     /// Whether the transaction was begun at this owner's coordinator.
-    async fn is_own<C: Applier>(&self, env: &Env<C>, limit: Limit, txn: TxnId) -> Result<bool, RuntimeError> {
+    async fn is_own(&self, env: &Env, limit: Limit, txn: TxnId) -> Result<bool, RuntimeError> {
         match env.limited(limit).get(&self.client, txn, None).await {
             Err(error) if matches!(error.code(), Some(Code::TxnNotFound | Code::ClientNotFound)) => Ok(false),
             Err(error) if error.code() != Some(Code::OutcomeExpired) => Err(error.into()),
@@ -290,13 +278,8 @@ impl Guard {
     }
 
     /// Asks the sink for its own evidence of a commit.
-    pub(super) async fn verify<C: Applier>(
-        &self,
-        env: &Env<C>,
-        write: &Write,
-        lists: &[Records],
-    ) -> Result<(), RuntimeError> {
-        let handle = decode_handle::<C::Handle>(write.handle.as_bytes()).ok();
+    pub(super) async fn verify(&self, env: &Env, write: &Write, lists: &[Records]) -> Result<(), RuntimeError> {
+        let handle = env.decode_handle(write.handle.as_bytes()).ok();
         let is_of_another_sink = handle.is_none() && !write.handle.is_empty();
         if is_of_another_sink {
             return Ok(());

@@ -1,5 +1,7 @@
 //! Reads a client's state from the coordinator and the destination for a command. It fences nothing and writes nothing.
 
+use std::sync::Arc;
+
 use ratified_protocol::{ClientItem, ClientName, Epoch, LastCommitted, Payload, Told, TxnId, TxnState, deciding_sink};
 use tokio::time::Instant;
 
@@ -12,13 +14,12 @@ use super::{
 use crate::{
     api::TxnQuery,
     author::lost,
-    connector::TwoPhaseSink,
+    connector::erased::DynCommitter,
     retry::Limit,
     runtime::{
-        JobSinkBuilder,
-        builder::Settings,
+        builder::{DynSinkBuilder, Settings},
         decide::Progress,
-        env::{Applier, Env, sink_call},
+        env::{Env, sink_call},
         error::RuntimeError,
         open::list,
         payload::Envelope,
@@ -62,19 +63,16 @@ pub(crate) struct Inspection {
     pub(crate) has_other_store: bool,
 }
 
-pub(crate) struct Inspector<C> {
-    env: Env<C>,
+pub(crate) struct Inspector {
+    env: Env,
     settings: Settings,
     place: String,
     /// This process holds the lock of the state directory, so no job runs on its coordinator.
     is_exclusive: bool,
 }
 
-impl<C: Applier> Inspector<C> {
-    pub(crate) async fn new<S>(builder: &JobSinkBuilder<S>, is_exclusive: bool) -> Result<Self, RuntimeError>
-    where
-        S: TwoPhaseSink<Committer = C>,
-    {
+impl Inspector {
+    pub(crate) async fn new(builder: &DynSinkBuilder, is_exclusive: bool) -> Result<Self, RuntimeError> {
         let (sink, settings) = (&builder.sink, builder.settings.clone());
         let limit = Limit::Until(Instant::now() + settings.open_deadline);
         let committer = sink_call("sink.committer", builder.coordinator.delays(), limit, || sink.committer()).await?;
@@ -185,7 +183,7 @@ impl<C: Applier> Inspector<C> {
     }
 
     /// An inspector of a part of the sink.
-    pub(crate) fn narrowed(&self, narrow: impl FnOnce(&C) -> C) -> Self {
+    pub(crate) fn narrowed(&self, narrow: impl FnOnce(&Arc<dyn DynCommitter>) -> Arc<dyn DynCommitter>) -> Self {
         let env = Env::new(self.env.coordinator.clone(), narrow(&self.env.committer), &self.settings);
         Self { env, settings: self.settings.clone(), place: self.place.clone(), is_exclusive: self.is_exclusive }
     }
@@ -241,7 +239,9 @@ impl<C: Applier> Inspector<C> {
             let verified =
                 if published.is_done { guard.verify(&self.env, &published.write, &[]).await } else { Ok(()) };
             return match verified {
-                Err(RuntimeError::Sink { error: crate::SinkError::Rejected(why), .. }) => Ok(Err(why.to_string())),
+                Err(RuntimeError::Sink { error: crate::error::SinkError::Rejected(why), .. }) => {
+                    Ok(Err(why.to_string()))
+                }
                 verified => verified.map(|()| Ok(Some(published))),
             };
         }
@@ -259,7 +259,10 @@ impl Inspection {
     }
 
     /// The part that the coordinator knows.
-    pub(crate) async fn of(coordinator: &crate::CoordinatorApi, client: &ClientName) -> Result<Self, RuntimeError> {
+    pub(crate) async fn of(
+        coordinator: &crate::api::CoordinatorApi,
+        client: &ClientName,
+    ) -> Result<Self, RuntimeError> {
         let item = crate::runtime::env::client_item(coordinator, client).await?.filter(|item| !item.forgotten);
         let last = if item.is_some() { coordinator.preserver(client).await?.last_committed } else { None };
         let position = Progress::resumed(last.as_ref())?.position().map(<[u8]>::to_vec);

@@ -14,12 +14,11 @@ use super::{
     records::{CommitValue, Evidence, Key, Records},
 };
 use crate::{
-    connector::{SinkCommitter, TwoPhaseSink},
     error::SinkError,
     retry::Limit,
     runtime::{
         direct::direct_payload,
-        env::{Applier, Env},
+        env::Env,
         error::RuntimeError,
         open::{Opening, Raised},
         payload::Envelope,
@@ -46,8 +45,8 @@ pub(crate) struct Repair {
 
 impl Known {
     /// What the coordinator's commits say about the destination.
-    pub(super) async fn load<C: Applier>(
-        env: &Env<C>,
+    pub(super) async fn load(
+        env: &Env,
         limit: Limit,
         last: &Lineage,
         unfinished: &[Txn],
@@ -72,11 +71,7 @@ impl Known {
 
 impl Guard {
     /// Looks for another writer's data without writing.
-    pub(super) async fn survey<C: Applier>(
-        &self,
-        env: &Env<C>,
-        limit: Limit,
-    ) -> Result<(Foreign, Vec<Records>), RuntimeError> {
+    pub(super) async fn survey(&self, env: &Env, limit: Limit) -> Result<(Foreign, Vec<Records>), RuntimeError> {
         let (mut foreign, lists) = self.look(env, limit).await?;
         // Another job's last commit may be older than this job's, if this job has written somewhere else so far.
         for newest in lists.iter().filter_map(|records| records.txns().max()) {
@@ -100,7 +95,7 @@ impl Guard {
     }
 
     /// The error for another writer's data.
-    pub(super) async fn ahead<C: Applier>(&self, env: &Env<C>, place: String, foreign: Foreign) -> RuntimeError {
+    pub(super) async fn ahead(&self, env: &Env, place: String, foreign: Foreign) -> RuntimeError {
         let other = self.other_writer(&self.list().await.unwrap_or_default()).await;
         let place = other.map_or(place.clone(), |other| format!("{place}, written by {}", Escaped(&other)));
         let (client, this) = (self.client.clone(), env.owner.to_string());
@@ -117,7 +112,7 @@ impl Action {
     }
 }
 
-impl<S: TwoPhaseSink> Opening<S> {
+impl Opening {
     /// The error for data in the sink that the coordinator does not know. It names the other writer if it can.
     pub(in crate::runtime) async fn ahead(
         &self,
@@ -253,7 +248,10 @@ impl<S: TwoPhaseSink> Opening<S> {
     }
 
     /// Ends a decided commit without its output.
-    pub(in crate::runtime) async fn drop_commit(&mut self, txn: &crate::TxnContext) -> Result<(), RuntimeError> {
+    pub(in crate::runtime) async fn drop_commit(
+        &mut self,
+        txn: &crate::connector::TxnContext,
+    ) -> Result<(), RuntimeError> {
         self.remove_staged(txn).await?;
         self.env.ack(self.limit, txn, Outcome::Committed).await?;
         self.report.dropped.push((txn.client.clone(), txn.txn_id));
@@ -271,7 +269,10 @@ impl<S: TwoPhaseSink> Opening<S> {
         Guard::retry(&self.env, "sink.claims", self.limit, remove).await
     }
 
-    pub(in crate::runtime) async fn remove_staged(&self, txn: &crate::TxnContext) -> Result<(), RuntimeError> {
+    pub(in crate::runtime) async fn remove_staged(
+        &self,
+        txn: &crate::connector::TxnContext,
+    ) -> Result<(), RuntimeError> {
         match self.env.sink_abort(self.limit, txn, None).await {
             Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
                 tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %why, "cannot remove a transaction; it may be published in part");
@@ -301,7 +302,7 @@ impl<S: TwoPhaseSink> Opening<S> {
 
 impl Guard {
     /// Removes the client's records and markers from all sinks, the claim of this process last.
-    pub(crate) async fn forget<C: Applier>(&self, env: &Env<C>, limit: Limit) -> Result<(), RuntimeError> {
+    pub(crate) async fn forget(&self, env: &Env, limit: Limit) -> Result<(), RuntimeError> {
         let forget = || async {
             for claims in env.committer.claims(&self.client) {
                 claims.store.forget_commits().await.map_err(of_claims)?;

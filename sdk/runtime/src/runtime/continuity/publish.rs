@@ -11,14 +11,10 @@ use super::{
 };
 use crate::{
     author::Version,
-    connector::{Committed, TxnContext},
+    connector::{Committed, TxnContext, erased::Handle},
     error::SinkError,
     retry::Limit,
-    runtime::{
-        env::{Applier, Env},
-        error::RuntimeError,
-        payload::decode_handle,
-    },
+    runtime::{env::Env, error::RuntimeError},
 };
 
 /// How often an idle job checks its destination.
@@ -26,24 +22,24 @@ pub(crate) const WATCH_PERIOD: Duration = Duration::from_secs(30);
 
 impl Guard {
     /// Publishes a decided transaction.
-    pub(crate) async fn publish<C: Applier>(
+    pub(crate) async fn publish(
         &self,
-        env: &Env<C>,
+        env: &Env,
         limit: Limit,
         txn: &TxnContext,
-        handle: &C::Handle,
+        handle: &Handle,
     ) -> Result<Committed, RuntimeError> {
         let how = Self::retry(env, "sink.commit", limit, || self.publish_once(env, limit, txn, handle)).await?;
         // The sink only confirms a direct commit, which is no replay in the process that made it.
         Ok(if self.known().committed_here == Some(txn.txn_id) { Committed::Now } else { how })
     }
 
-    async fn publish_once<C: Applier>(
+    async fn publish_once(
         &self,
-        env: &Env<C>,
+        env: &Env,
         limit: Limit,
         txn: &TxnContext,
-        handle: &C::Handle,
+        handle: &Handle,
     ) -> Result<Committed, RuntimeError> {
         let (id, lists) = (txn.txn_id, self.check(env, limit).await?);
         let lost = || RuntimeError::HandleLost { client: txn.client.clone(), txn_id: id };
@@ -101,7 +97,7 @@ impl Guard {
     }
 
     /// Checks the last published commit and the claim, and returns the records.
-    pub(super) async fn check<C: Applier>(&self, env: &Env<C>, limit: Limit) -> Result<Vec<Records>, RuntimeError> {
+    pub(super) async fn check(&self, env: &Env, limit: Limit) -> Result<Vec<Records>, RuntimeError> {
         let lists = self.list().await?;
         let evidence = self.check_predecessor(env, &lists).await?;
         self.hold(env, limit, &lists).await?;
@@ -112,11 +108,7 @@ impl Guard {
     }
 
     /// Fails if the destination has lost the last published commit. This changes nothing.
-    pub(super) async fn check_predecessor<C: Applier>(
-        &self,
-        env: &Env<C>,
-        lists: &[Records],
-    ) -> Result<Evidence, RuntimeError> {
+    pub(super) async fn check_predecessor(&self, env: &Env, lists: &[Records]) -> Result<Evidence, RuntimeError> {
         let Some(previous) = self.known().published.clone() else { return Ok(Evidence::Published) };
         match self.evidence(&previous, lists) {
             Evidence::Missing => Err(self.behind(&previous, lists)),
@@ -131,14 +123,14 @@ impl Guard {
     }
 
     /// The destination is as it was in the middle of the last commit. That commit can be repeated.
-    pub(super) async fn complete_predecessor<C: Applier>(&self, env: &Env<C>) -> Result<(), RuntimeError> {
+    pub(super) async fn complete_predecessor(&self, env: &Env) -> Result<(), RuntimeError> {
         let Some(mut previous) = self.known().published.clone() else { return Ok(()) };
         if previous.handle.is_empty()
             && let Some(CommitValue { payload, .. }) = self.get(Key::Commit(previous.txn)).await?
         {
             previous = Lineage::after(previous.txn, &payload)?.previous.unwrap_or(previous);
         }
-        let Ok(handle) = decode_handle(previous.handle.as_bytes()) else {
+        let Ok(handle) = env.decode_handle(previous.handle.as_bytes()) else {
             return Err(self.behind(&previous, &self.list().await?));
         };
         let committed = env.committer.commit(&self.context(previous.txn), &handle).await;
@@ -148,7 +140,7 @@ impl Guard {
     }
 
     /// The check of an idle job. An outage is left for the next commit to report.
-    pub(crate) async fn watch<C: Applier>(&self, env: &Env<C>) -> Result<(), RuntimeError> {
+    pub(crate) async fn watch(&self, env: &Env) -> Result<(), RuntimeError> {
         let end = Instant::now() + WATCH_PERIOD;
         match tokio::time::timeout_at(end, self.check(env, Limit::Until(end))).await {
             Ok(Err(

@@ -5,9 +5,11 @@ mod writer;
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use ratified_protocol::{
     BeginRequest, CheckpointId, ClientName, Epoch, Labels, MAX_PAYLOAD_BYTES, Outcome, ParticipantName, TxnId,
 };
+use sync_wrapper::SyncWrapper;
 use tokio::time::Instant;
 
 pub(super) use self::writer::Writer;
@@ -18,7 +20,10 @@ use super::{
 use crate::{
     api::MetStore,
     author::of_writer,
-    connector::{CommitOrder, SinkWriter, Slot, TwoPhaseSink, TxnContext},
+    connector::{
+        CommitOrder, Slot, TxnContext,
+        erased::{Batch, DynSink, DynWriter, Handle},
+    },
     error::{Certainty, SinkError},
     ids::IdSource,
     pending::PendingLog,
@@ -58,21 +63,22 @@ pub(crate) struct Drive {
 }
 
 /// The writing half of a runtime, common to both ways to drive it.
-pub(crate) struct Intervals<S: TwoPhaseSink> {
-    pub(crate) env: Arc<Env<S::Committer>>,
+pub(crate) struct Intervals {
+    pub(crate) env: Arc<Env>,
     pub(crate) owned: Owned,
     pub(crate) settings: Settings,
     drive: Drive,
-    pub(crate) committer: Committer<S::Handle>,
-    pub(crate) sink: Arc<S>,
-    writer: Option<S::Writer>,
+    pub(crate) committer: Committer,
+    pub(crate) sink: Arc<dyn DynSink>,
+    /// The wrapper keeps `JobSink` and `EngineSink` `Sync`, here and for `buffer`.
+    writer: Option<SyncWrapper<Box<dyn DynWriter>>>,
     /// The name of the sink that decides, if the writer commits directly.
     pub(crate) decider: Option<String>,
     keep_alive: KeepAlive,
     ids: IdSource,
     noted_store: Option<MetStore>,
-    open: Option<OpenTxn<S::Handle>>,
-    buffer: Vec<S::Record>,
+    open: Option<OpenTxn>,
+    buffer: SyncWrapper<Batch>,
     records: u64,
     counted_bytes: u64,
     /// Bytes staged in the open transaction.
@@ -82,26 +88,26 @@ pub(crate) struct Intervals<S: TwoPhaseSink> {
     is_busy: bool,
 }
 
-struct OpenTxn<H> {
+struct OpenTxn {
     txn: TxnContext,
-    handle: H,
+    handle: Handle,
 }
 
 /// A flushed transaction: its data survives a crash.
-pub(crate) struct Sealed<H> {
+pub(crate) struct Sealed {
     pub(crate) txn: TxnContext,
-    pub(crate) handle: H,
+    pub(crate) handle: Handle,
     pub(crate) encoded: Vec<u8>,
 }
 
-impl<S: TwoPhaseSink> Intervals<S> {
+impl Intervals {
     pub(crate) fn new(
-        env: Arc<Env<S::Committer>>,
+        env: Arc<Env>,
         owned: Owned,
         settings: Settings,
         drive: Drive,
-        sink: Arc<S>,
-        writer: Option<Writer<S::Writer>>,
+        sink: Arc<dyn DynSink>,
+        writer: Option<Writer>,
         ids: IdSource,
     ) -> Self {
         let committer = Committer::start(env.clone(), owned.log.clone());
@@ -121,7 +127,7 @@ impl<S: TwoPhaseSink> Intervals<S> {
             ids,
             noted_store,
             open: None,
-            buffer: Vec::new(),
+            buffer: SyncWrapper::default(),
             records: 0,
             counted_bytes: 0,
             bytes: 0,
@@ -160,23 +166,32 @@ impl<S: TwoPhaseSink> Intervals<S> {
         result
     }
 
-    /// Gathers a record and ends the call, if there is nothing to wait for; gives it back otherwise. So it is with most: the
-    /// future that waits is large, and to make one for each record would cost more than the record.
-    pub(crate) fn gather(&mut self, record: S::Record) -> Result<(), S::Record> {
-        if self.open.is_none() || self.buffer.len().saturating_add(1) >= self.settings.batch_records {
-            return Err(record);
+    /// Buffers a record and ends the call, unless the call must wait. The record is then returned for [`Self::write`].
+    /// Most records take this path, because a future for each would cost more than the record.
+    pub(crate) fn gather<R: Send + 'static>(&mut self, record: R) -> Option<Batch> {
+        let buffer = self.buffer.get_mut().as_vec();
+        if self.open.is_none() || buffer.len().saturating_add(1) >= self.settings.batch_records {
+            return Some(Batch::new(vec![record]));
         }
-        self.buffer.push(record);
+        buffer.push(record);
         self.records = self.records.saturating_add(1);
         self.is_busy = false;
-        Ok(())
+        None
     }
 
-    pub(crate) async fn write(&mut self, record: S::Record) -> Result<(), RuntimeError> {
+    /// Buffers records, sends a full buffer to the sink, and ends the call.
+    pub(crate) fn write(&mut self, records: Batch) -> BoxFuture<'_, Result<(), RuntimeError>> {
+        Box::pin(async move {
+            let result = self.buffer_and_flush(records).await;
+            self.leave(result).await
+        })
+    }
+
+    async fn buffer_and_flush(&mut self, records: Batch) -> Result<(), RuntimeError> {
         self.ensure_open().await?;
-        self.buffer.push(record);
-        self.records = self.records.saturating_add(1);
-        if self.buffer.len() >= self.settings.batch_records {
+        self.records = self.records.saturating_add(records.len() as u64);
+        self.buffer.get_mut().append(records);
+        if self.buffer.get_mut().len() >= self.settings.batch_records {
             self.env.status.until_fewer_than(self.settings.max_pending).await?;
             self.flush().await?;
         }
@@ -189,7 +204,7 @@ impl<S: TwoPhaseSink> Intervals<S> {
         }
         let is_ordered = self.drive.deciding == Deciding::FromOpen
             && (self.sink.capabilities().is_ordered
-                || self.writer.as_ref().is_none_or(|writer| writer.capabilities().reads_earlier_commits));
+                || self.writer.as_mut().is_none_or(|writer| writer.get_mut().capabilities().reads_earlier_commits));
         self.env.status.until_fewer_than(if is_ordered { 1 } else { self.settings.max_pending }).await?;
         self.begin().await
     }
@@ -208,7 +223,7 @@ impl<S: TwoPhaseSink> Intervals<S> {
         }
         let handle = self.begin_at_the_sink(&txn).await?;
         if self.drive.deciding != Deciding::Never {
-            let encoded = encode_handle(&handle)?;
+            let encoded = encode_handle(handle.as_dyn())?;
             if encoded.len() > MAX_PAYLOAD_BYTES {
                 return Err(RuntimeError::PayloadTooLarge { bytes: encoded.len() });
             }
@@ -240,7 +255,7 @@ impl<S: TwoPhaseSink> Intervals<S> {
         Ok(())
     }
 
-    async fn begin_at_the_sink(&mut self, txn: &TxnContext) -> Result<S::Handle, RuntimeError> {
+    async fn begin_at_the_sink(&mut self, txn: &TxnContext) -> Result<Handle, RuntimeError> {
         if self.writer.is_none() {
             // Only now that the coordinator has confirmed the epoch: a new writer may fence other writers of the client.
             let limit = Limit::Until(Instant::now() + self.settings.open_deadline);
@@ -261,11 +276,11 @@ impl<S: TwoPhaseSink> Intervals<S> {
     /// Hands the gathered records to the sink.
     pub(crate) async fn flush(&mut self) -> Result<(), RuntimeError> {
         let Some(open) = &mut self.open else { return Ok(()) };
-        if self.buffer.is_empty() {
+        if self.buffer.get_mut().is_empty() {
             return Ok(());
         }
-        let next = Vec::with_capacity(self.buffer.len());
-        let records = std::mem::replace(&mut self.buffer, next);
+        // The buffer keeps its capacity.
+        let records = self.buffer.get_mut().split_off(0);
         let count = records.len() as u64;
         let writer = writer_of(&mut self.writer)?;
         let written = writer.write(&open.txn, &mut open.handle, records).await;
@@ -275,7 +290,7 @@ impl<S: TwoPhaseSink> Intervals<S> {
     }
 
     fn count_written(&mut self, records: u64) {
-        let total = self.writer.as_ref().map_or(0, SinkWriter::staged_bytes);
+        let total = self.writer.as_mut().map_or(0, |writer| writer.get_mut().staged_bytes());
         let bytes = total.saturating_sub(std::mem::replace(&mut self.counted_bytes, total));
         metrics::written(records, bytes);
         self.bytes = self.bytes.saturating_add(bytes);
@@ -283,10 +298,7 @@ impl<S: TwoPhaseSink> Intervals<S> {
     }
 
     /// Flushes the OPEN transaction, so that it can be prepared or committed; `None` if there is none.
-    pub(crate) async fn seal(
-        &mut self,
-        checkpoint: Option<CheckpointId>,
-    ) -> Result<Option<Sealed<S::Handle>>, RuntimeError> {
+    pub(crate) async fn seal(&mut self, checkpoint: Option<CheckpointId>) -> Result<Option<Sealed>, RuntimeError> {
         self.flush().await?;
         let mut retrier = self.step_retrier("sink.pre_commit");
         let Some(open) = &mut self.open else { return Ok(None) };
@@ -296,7 +308,7 @@ impl<S: TwoPhaseSink> Intervals<S> {
             pause_if_determinate("sink.pre_commit", &mut retrier, error).await?;
         }
         self.env.observer.pass(Point::PreCommitted);
-        let encoded = encode_handle(&open.handle)?;
+        let encoded = encode_handle(open.handle.as_dyn())?;
         let sealed = Sealed { txn, handle: open.handle.clone(), encoded };
         // Bytes that the flush staged belong to this transaction, not to the next.
         self.count_written(0);
@@ -343,11 +355,10 @@ impl<S: TwoPhaseSink> Intervals<S> {
     }
 
     /// Returns `false` if a commit has won at the coordinator. The next `open` then finishes it.
-    // Takes `&mut self` so that the future is `Send` for records and writers that are not `Sync`.
     pub(super) async fn abort_staged(
-        &mut self,
+        &self,
         txn: &TxnContext,
-        handle: &S::Handle,
+        handle: &Handle,
         limit: Limit,
     ) -> Result<bool, RuntimeError> {
         if self.drive.deciding != Deciding::Never && self.env.decide_abort(limit, txn).await?.is_none() {
@@ -368,8 +379,8 @@ impl<S: TwoPhaseSink> Intervals<S> {
 }
 
 /// An open transaction always has a writer.
-fn writer_of<W>(writer: &mut Option<W>) -> Result<&mut W, RuntimeError> {
-    writer.as_mut().ok_or(RuntimeError::Interrupted)
+fn writer_of<W>(writer: &mut Option<SyncWrapper<W>>) -> Result<&mut W, RuntimeError> {
+    writer.as_mut().map(SyncWrapper::get_mut).ok_or(RuntimeError::Interrupted)
 }
 
 /// Waits for another attempt if the failure is known to have changed nothing; any other ends the writer.

@@ -3,16 +3,12 @@
 use tokio::time::Instant;
 
 use super::{Intervals, failed_send, writer_of};
-use crate::{
-    connector::{SinkWriter, TwoPhaseSink},
-    retry::Limit,
-    runtime::error::RuntimeError,
-};
+use crate::{connector::erased::Batch, retry::Limit, runtime::error::RuntimeError};
 
 const CALL: &str = "sink.write";
 
-impl<S: TwoPhaseSink> Intervals<S> {
-    pub(crate) async fn stage(&mut self, records: &mut Vec<S::Record>) -> Result<(), RuntimeError> {
+impl Intervals {
+    pub(crate) async fn stage(&mut self, records: &mut Batch) -> Result<(), RuntimeError> {
         self.ensure_open().await?;
         let (open, count) = (self.open.as_mut().ok_or(RuntimeError::Interrupted)?, records.len() as u64);
         let written = writer_of(&mut self.writer)?.write_borrowed(&open.txn, &mut open.handle, records).await;
@@ -25,13 +21,13 @@ impl<S: TwoPhaseSink> Intervals<S> {
     /// Checks the records from `checked` on, advancing it, then tries to stage all. An inner error has staged nothing.
     pub(crate) async fn try_stage(
         &mut self,
-        records: &mut Vec<S::Record>,
+        records: &mut Batch,
         checked: &mut usize,
     ) -> Result<Result<(), RuntimeError>, RuntimeError> {
         self.ensure_open().await?;
         let (open, count) = (self.open.as_mut().ok_or(RuntimeError::Interrupted)?, records.len() as u64);
         let writer = writer_of(&mut self.writer)?;
-        for record in records.iter().skip(*checked) {
+        while let Some(record) = records.get(*checked) {
             if let Err(error) = writer.check_record(record) {
                 return Ok(Err(RuntimeError::Sink { call: CALL, error: error.at_record(*checked) }));
             }
@@ -60,7 +56,7 @@ impl<S: TwoPhaseSink> Intervals<S> {
         if self.open.is_some() { self.bytes } else { 0 }
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        self.open.is_some() && self.writer.as_ref().is_some_and(SinkWriter::is_full)
+    pub(crate) fn is_full(&mut self) -> bool {
+        self.open.is_some() && self.writer.as_mut().is_some_and(|writer| writer.get_mut().is_full())
     }
 }

@@ -10,8 +10,8 @@ use super::{
     names::FileSinkError,
 };
 use crate::{
-    RecordSize,
     author::{Extension, Partition, TargetName, json_line},
+    connector::RecordSize,
     error::{Cause, ErrorScope, SinkError},
     job::{IntoSink, SinkContext},
 };

@@ -101,7 +101,7 @@ impl<R: Send + 'static> TwoPhaseSink for FileSink<R> {
 
     crate::deprecated_flags!(sink);
 
-    fn record_size(&self, record: &R) -> Option<crate::RecordSize> {
+    fn record_size(&self, record: &R) -> Option<crate::connector::RecordSize> {
         self.settings.record_size.map(|size| size(record))
     }
 

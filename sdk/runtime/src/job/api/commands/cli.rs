@@ -11,10 +11,12 @@ use std::{
 };
 
 use clap::{Args, Parser, Subcommand};
+use futures_util::future::BoxFuture;
 
 use super::{Command, CommandOptions, CommandReport, SeekTarget};
 use crate::{
     connector::TwoPhaseSink,
+    job::api::named::DynJob,
     job::{JobBuilder, JobSource, RunError},
 };
 
@@ -110,49 +112,55 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// Like [`run_cli`](Self::run_cli), for a program with arguments of its own. Add
     /// `#[command(subcommand)] command: Option<JobCommand>` to them.
     pub async fn run_command(self, command: Option<JobCommand>) -> ExitCode {
-        let sends_again = matches!(command, Some(JobCommand::Redrive { again: true, .. }));
-        let (command, flags) = match command.unwrap_or(JobCommand::Run) {
-            JobCommand::Run => {
-                let result = self.with_commands().run().await;
-                return exit(result.map(|summary| print(&format!("{summary}\n"))));
-            }
-            JobCommand::Status => (Command::Status, ChangeFlags::default()),
-            JobCommand::Seek { to, flags } => (Command::Seek(to), flags),
-            JobCommand::Skip(flags) => (Command::Skip, flags),
-            JobCommand::Redrive { file, flags, .. } => (Command::Redrive(file), flags),
-            JobCommand::Accept(flags) => (Command::Accept, flags),
-            JobCommand::Reset(flags) => (Command::Reset, flags),
-        };
-        let (is_shown, is_status) = (Arc::new(AtomicBool::new(false)), command == Command::Status);
-        let options = CommandOptions::default().dry_run(flags.dry_run).force(flags.force).again(sends_again);
-        let shown = is_shown.clone();
-        let options = options.reason(flags.reason.unwrap_or_default()).confirm(move |preview| {
-            print(&CommandReport { notes: Vec::new(), ..preview.clone() }.to_string());
-            shown.store(true, Ordering::Relaxed);
-            flags.yes || ask()
-        });
-        let result = self.with_commands().execute(command, options).await;
-        exit(result.and_then(|mut report| {
-            let was_asked = is_shown.load(Ordering::Relaxed);
-            if was_asked {
-                report.changes.clear();
-            }
-            print(&report.to_string());
-            match report.undelivered {
-                _ if was_asked && !report.is_applied => {
-                    Err(RunError::setup("nothing was changed; confirm with y, or add --yes"))
-                }
-                0 if is_status => Ok(()),
-                0 => {
-                    print(if report.is_applied { "done\n" } else { "nothing was changed\n" });
-                    Ok(())
-                }
-                count => {
-                    Err(RunError::setup(format!("{count} dead letters were not delivered; the lines above say why")))
-                }
-            }
-        }))
+        run_command(self.with_commands().job, command).await
     }
+}
+
+fn run_command(job: DynJob, command: Option<JobCommand>) -> BoxFuture<'static, ExitCode> {
+    Box::pin(dispatch(job, command))
+}
+
+async fn dispatch(job: DynJob, command: Option<JobCommand>) -> ExitCode {
+    let sends_again = matches!(command, Some(JobCommand::Redrive { again: true, .. }));
+    let (command, flags) = match command.unwrap_or(JobCommand::Run) {
+        JobCommand::Run => {
+            let result = job.run().await;
+            return exit(result.map(|summary| print(&format!("{summary}\n"))));
+        }
+        JobCommand::Status => (Command::Status, ChangeFlags::default()),
+        JobCommand::Seek { to, flags } => (Command::Seek(to), flags),
+        JobCommand::Skip(flags) => (Command::Skip, flags),
+        JobCommand::Redrive { file, flags, .. } => (Command::Redrive(file), flags),
+        JobCommand::Accept(flags) => (Command::Accept, flags),
+        JobCommand::Reset(flags) => (Command::Reset, flags),
+    };
+    let (is_shown, is_status) = (Arc::new(AtomicBool::new(false)), command == Command::Status);
+    let options = CommandOptions::default().dry_run(flags.dry_run).force(flags.force).again(sends_again);
+    let shown = is_shown.clone();
+    let options = options.reason(flags.reason.unwrap_or_default()).confirm(move |preview| {
+        print(&CommandReport { notes: Vec::new(), ..preview.clone() }.to_string());
+        shown.store(true, Ordering::Relaxed);
+        flags.yes || ask()
+    });
+    let result = job.execute(command, options).await;
+    exit(result.and_then(|mut report| {
+        let was_asked = is_shown.load(Ordering::Relaxed);
+        if was_asked {
+            report.changes.clear();
+        }
+        print(&report.to_string());
+        match report.undelivered {
+            _ if was_asked && !report.is_applied => {
+                Err(RunError::setup("nothing was changed; confirm with y, or add --yes"))
+            }
+            0 if is_status => Ok(()),
+            0 => {
+                print(if report.is_applied { "done\n" } else { "nothing was changed\n" });
+                Ok(())
+            }
+            count => Err(RunError::setup(format!("{count} dead letters were not delivered; the lines above say why"))),
+        }
+    }))
 }
 
 fn ask() -> bool {

@@ -8,9 +8,8 @@ use siphasher::sip128::SipHasher13;
 
 use crate::{
     author::Version,
-    connector::TwoPhaseSink,
     job::{DeadLetter, JobError, decode_position, encode_position, position::Checkpoint, rejects::RecentRejections},
-    runtime::{BEHIND, Inspector, JobSinkBuilder, RuntimeError, client_item},
+    runtime::{BEHIND, DynSinkBuilder, Inspector, RuntimeError, client_item},
 };
 
 /// By the hash of a letter's position: the hash of its content, and [`Memory::replays`] at its delivery.
@@ -69,10 +68,7 @@ pub(in crate::job::api) fn redrive_client(job: &ClientName) -> Option<ClientName
 }
 
 /// Fails if the destination has lost redriven rows, which are not among the job's own commits.
-pub(in crate::job::api) async fn check_redriven<S: TwoPhaseSink>(
-    builder: JobSinkBuilder<S>,
-    client: ClientName,
-) -> Result<(), JobError> {
+pub(in crate::job::api) async fn check_redriven(builder: DynSinkBuilder, client: ClientName) -> Result<(), JobError> {
     // A token that cannot see the client has not used it.
     if !matches!(client_item(&builder.coordinator, &client).await, Ok(Some(_))) {
         return Ok(());

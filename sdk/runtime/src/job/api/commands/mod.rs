@@ -16,7 +16,8 @@ use std::{fmt, path::PathBuf, sync::Arc, time::SystemTime};
 pub use self::cli::{ChangeFlags, JobCommand};
 pub(super) use self::{
     delivered::{check_redriven, redrive_client},
-    operator::{InspectorOf, Operator, Request},
+    operator::{Operator, Request},
+    shared::erase_shared,
 };
 pub use self::{
     report::{ClientStatus, CommandReport},

@@ -5,16 +5,19 @@ use ratified_protocol::{ClientName, describe_position};
 use super::{
     Command, SeekTarget,
     delivered::Memory,
-    operator::{InspectorOf, Operator, Part, PositionOf},
+    operator::{Operator, Part},
     shared::{has_diverged, write_back},
 };
 use crate::{
-    connector::TwoPhaseSink,
+    connector::erased::Position,
     job::{
-        JobError, JobSource, Relocate, Relocation, Source, api::advice, decode_position, encode_position,
-        position::Checkpoint, rejects::RecentRejections, state::CommittedState,
+        JobError, Relocate, Relocation,
+        api::advice,
+        position::Checkpoint,
+        rejects::{RecentRejections, without_letters},
+        state::CommittedState,
     },
-    runtime::{Published, Repair, RuntimeError},
+    runtime::{Inspector, Published, Repair, RuntimeError},
 };
 
 const IN_DOUBT: &str = "a dead letter that may have been redriven before is sent only with `redrive --again`";
@@ -35,11 +38,7 @@ impl Move {
     }
 }
 
-pub(super) fn repair<J: JobSource>(
-    part: &Part<J>,
-    discards_pending: bool,
-    adopts: Option<Published>,
-) -> Option<Repair> {
+pub(super) fn repair(part: &Part, discards_pending: bool, adopts: Option<Published>) -> Option<Repair> {
     Some(Repair {
         discards_pending,
         adopts,
@@ -49,11 +48,11 @@ pub(super) fn repair<J: JobSource>(
     })
 }
 
-impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
+impl Operator {
     pub(super) async fn relocate(
         &mut self,
-        inspector: &InspectorOf<S>,
-        mut parts: Vec<Part<J>>,
+        inspector: &Inspector,
+        mut parts: Vec<Part>,
         command: &Command,
     ) -> Result<(), JobError> {
         let mut moves: Vec<Option<Move>> = Vec::new();
@@ -83,7 +82,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         // The letters go first: once the job has moved, a repeated command no longer sees a replay.
         let mut planned: Vec<_> = parts.into_iter().zip(moves).collect();
         // A repeated command needs the leads' positions, or for a shared return a part that still differs.
-        let is_last = |part: &Part<J>| (is_shared_return && has_diverged(part), part.is_lead);
+        let is_last = |part: &Part| (is_shared_return && has_diverged(part), part.is_lead);
         planned.sort_by_key(|(part, _)| (part.source.is_some(), is_last(part)));
         for (mut part, planned) in planned {
             let Some(planned) = planned.or_else(|| write_back(&part)) else { continue };
@@ -92,7 +91,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         Ok(())
     }
 
-    pub(super) async fn apply(&mut self, part: &mut Part<J>, planned: Move, is_reset: bool) -> Result<(), JobError> {
+    pub(super) async fn apply(&mut self, part: &mut Part, planned: Move, is_reset: bool) -> Result<(), JobError> {
         let builder = self.conditional(part, &planned.effect, planned.repair).await?;
         let mut sink = builder.open(part.client.clone()).await?;
         // While the position is stored, a repeated command can still recognize what belongs to the job.
@@ -116,15 +115,15 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
 
     pub(super) fn load_state<'a>(
         &self,
-        part: &Part<J>,
+        part: &Part,
         stored: Option<&'a [u8]>,
-    ) -> impl Future<Output = Result<CommittedState, JobError>> + use<'a, J, S> {
+    ) -> impl Future<Output = Result<CommittedState, JobError>> + use<'a> {
         let loading =
             CommittedState::load(part.client.to_string(), self.splits.settings.config.state_store.clone(), stored);
         async move { loading.await.map_err(JobError::State) }
     }
 
-    async fn plan_seek(&mut self, part: &mut Part<J>, target: &SeekTarget) -> Result<Option<Move>, JobError> {
+    async fn plan_seek(&mut self, part: &mut Part, target: &SeekTarget) -> Result<Option<Move>, JobError> {
         let request = match target {
             SeekTarget::End => Relocate::End,
             SeekTarget::Time(time) => Relocate::Time(*time),
@@ -150,11 +149,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
     }
 
     /// Continues after a commit that only the destination knows, and that some of the job's sinks may never get.
-    async fn plan_partial_commit(
-        &mut self,
-        inspector: &InspectorOf<S>,
-        part: &mut Part<J>,
-    ) -> Result<Option<Move>, JobError> {
+    async fn plan_partial_commit(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Move>, JobError> {
         let mut planned = match self.plan_return(inspector, part, true).await {
             Err(JobError::Command(_)) => None,
             planned => planned?,
@@ -167,7 +162,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         Ok(planned.filter(|_| is_partial))
     }
 
-    async fn plan_accept(&mut self, inspector: &InspectorOf<S>, part: &mut Part<J>) -> Result<Option<Move>, JobError> {
+    async fn plan_accept(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Move>, JobError> {
         if matches!(part.found.problem, Some(RuntimeError::SinkAhead { .. }))
             && let Some(planned) = self.plan_partial_commit(inspector, part).await?
         {
@@ -191,9 +186,9 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
     /// Encodes a source's move, together with the state that belongs to the new position.
     pub(super) async fn plan_move(
         &mut self,
-        part: &mut Part<J>,
+        part: &mut Part,
         command: &str,
-        relocation: Option<Relocation<PositionOf<J>>>,
+        relocation: Option<Relocation<Position>>,
         starts_over: bool,
     ) -> Result<Option<Move>, JobError> {
         let Some(Relocation { position, effect, repeats }) = relocation else { return Ok(None) };
@@ -219,7 +214,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
             kept => kept.unwrap_or_default(),
         };
         let checkpoint =
-            Checkpoint { position: &encode_position(&position)?, recent: RecentRejections::default(), state: &state };
+            Checkpoint { position: &position.encode()?, recent: RecentRejections::default(), state: &state };
         let effect = format!("{command}: {effect}; continues after {description}");
         Ok(Some(Move { repeats, ..Move::new(checkpoint.encode(&description), effect, None) }))
     }
@@ -227,12 +222,12 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
     /// The part's last commit in the destination, or why that is unknown. `has_records`: whether the destination has
     /// records of any of the job's clients.
     pub(super) async fn published(
-        inspector: &InspectorOf<S>,
-        part: &mut Part<J>,
+        inspector: &Inspector,
+        part: &mut Part,
         has_records: bool,
     ) -> Result<Result<Option<Published>, String>, JobError> {
         // Dead letters may be elsewhere, and then survive a restore of the output.
-        let output = inspector.narrowed(|committer| committer.without_letters());
+        let output = inspector.narrowed(without_letters);
         Ok(match output.published(&part.client).await? {
             // The rows may have been restored without the records.
             Ok(None) if !has_records && part.found.has_published => Err("it has no record of any commit".to_owned()),
@@ -242,8 +237,8 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
 
     async fn plan_return(
         &mut self,
-        inspector: &InspectorOf<S>,
-        part: &mut Part<J>,
+        inspector: &Inspector,
+        part: &mut Part,
         has_records: bool,
     ) -> Result<Option<Move>, JobError> {
         if part.found.problem.is_none() && part.found.pending == 0 {
@@ -277,7 +272,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
             loaded => drop(loaded?),
         }
         if let Some((source, stored)) = part.source.as_mut().zip(stored) {
-            match source.seek(Some(&decode_position(stored.position)?)).await {
+            match source.seek(Some(&source.position_decoder()(stored.position)?)).await {
                 Err(error) if error.is_lost() && !source.capabilities().has_boundaries => {
                     self.report.notes.push(format!("the job will stop again, until you accept this loss: {error}"));
                 }
@@ -301,17 +296,17 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
     }
 }
 
-fn plan_reset<J: JobSource>(part: &Part<J>) -> Move {
+fn plan_reset(part: &Part) -> Move {
     let effect = "reset: removes the position, state, claims, markers and slots. The output stays, and the next run writes all input again";
     Move::new(Vec::new(), effect, repair(part, false, None))
 }
 
-fn unchanged<J: JobSource>(part: &Part<J>) -> Vec<u8> {
+fn unchanged(part: &Part) -> Vec<u8> {
     part.encoded().unwrap_or_default().to_vec()
 }
 
 /// Makes a move also resolve the difference between the job and its destination, if there is one.
-pub(super) fn resolving<J: JobSource>(part: &Part<J>, planned: Option<Move>, starts_over: bool) -> Option<Move> {
+pub(super) fn resolving(part: &Part, planned: Option<Move>, starts_over: bool) -> Option<Move> {
     let Some(problem) = &part.found.problem else {
         if !part.found.has_other_store {
             // Pending commits may have lost their data, and a new start does not need them.
@@ -333,7 +328,7 @@ pub(super) fn resolving<J: JobSource>(part: &Part<J>, planned: Option<Move>, sta
 }
 
 /// The move of `redrive`'s client, when it can no longer tell which letters the destination has.
-fn plan_doubt<J: JobSource>(part: &Part<J>, is_replay: bool) -> Result<Option<Move>, JobError> {
+fn plan_doubt(part: &Part, is_replay: bool) -> Result<Option<Move>, JobError> {
     let (stored, problem) = (part.checkpoint()?, part.found.problem.as_ref());
     if problem.is_none() && !(is_replay && stored.is_some()) {
         return Ok(resolving(part, None, false));
@@ -346,7 +341,7 @@ fn plan_doubt<J: JobSource>(part: &Part<J>, is_replay: bool) -> Result<Option<Mo
     Ok(Some(Move::new(position, IN_DOUBT, repair(part, false, None).filter(|_| is_repair))))
 }
 
-pub(super) fn refused(why: crate::Cause) -> JobError {
+pub(super) fn refused(why: crate::error::Cause) -> JobError {
     JobError::Command(why.to_string())
 }
 

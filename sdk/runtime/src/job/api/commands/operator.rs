@@ -14,25 +14,21 @@ use uuid::Uuid;
 use super::{ClientStatus, Command, CommandOptions, CommandReport, SharedPositions, redrive_client};
 use crate::{
     api::CoordinatorApi,
-    connector::TwoPhaseSink,
+    connector::erased::{DynSource, Position, PositionDecoder},
     error::ApiError,
     job::{
-        JobError, JobSource, Source, SourceProgress, Split,
+        JobError, SourceProgress, Split,
         api::{advice, splits::Splits},
-        decode_position,
         position::Checkpoint,
-        rejects::JobSinks,
     },
     runtime::{
-        Action, ClientOpener, FirstStartProof, Inspection, Inspector, JobSinkBuilder, Liveness, Repair, RuntimeError,
+        Action, ClientOpener, DynSinkBuilder, FirstStartProof, Inspection, Inspector, Liveness, Repair, RuntimeError,
         client_item, of_client,
     },
 };
 
 /// `status` is needed most while the destination is down.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
-
-pub(super) type PositionOf<J> = <<J as JobSource>::Source as Source>::Position;
 
 /// A command and its result.
 pub(in crate::job::api) struct Request {
@@ -42,21 +38,27 @@ pub(in crate::job::api) struct Request {
 }
 
 /// One client of the job.
-pub(super) struct Part<J: JobSource> {
+pub(super) struct Part {
     pub(super) client: ClientName,
     pub(super) split: Option<Split>,
     /// `None` for the client of `redrive`.
-    pub(super) source: Option<J::Source>,
+    pub(super) source: Option<Box<dyn DynSource>>,
     pub(super) found: Inspection,
     /// The part's own checkpoint, if the stored one is shared with other parts.
     pub(super) resolved: Option<Vec<u8>>,
     /// Whether the stored checkpoint holds the positions of other parts.
     pub(super) is_lead: bool,
+    decode_position: PositionDecoder,
 }
 
-impl<J: JobSource> Part<J> {
-    fn new(client: ClientName, split: Option<Split>, source: Option<J::Source>) -> Self {
-        Self { client, split, source, found: Inspection::default(), resolved: None, is_lead: false }
+impl Part {
+    fn new(
+        client: ClientName,
+        split: Option<Split>,
+        source: Option<Box<dyn DynSource>>,
+        decode_position: PositionDecoder,
+    ) -> Self {
+        Self { client, split, source, found: Inspection::default(), resolved: None, is_lead: false, decode_position }
     }
 
     pub(super) fn encoded(&self) -> Option<&[u8]> {
@@ -67,38 +69,42 @@ impl<J: JobSource> Part<J> {
         Ok(Checkpoint::of_commit(self.encoded())?)
     }
 
-    pub(super) fn position(&self) -> Result<Option<PositionOf<J>>, JobError> {
-        Ok(self.checkpoint()?.map(|stored| decode_position(stored.position)).transpose()?)
+    pub(super) fn position(&self) -> Result<Option<Position>, JobError> {
+        self.decode(self.encoded())
+    }
+
+    /// The source's position in a commit's checkpoint.
+    pub(super) fn decode(&self, checkpoint: Option<&[u8]>) -> Result<Option<Position>, JobError> {
+        Ok(Checkpoint::of_commit(checkpoint)?.map(|stored| (self.decode_position)(stored.position)).transpose()?)
     }
 }
 
-pub(in crate::job::api) struct Operator<J: JobSource, S: TwoPhaseSink> {
-    pub(super) splits: Arc<Splits<J, S>>,
+pub(in crate::job::api) struct Operator {
+    pub(super) splits: Arc<Splits>,
     pub(super) request: Arc<Request>,
     pub(super) report: CommandReport,
-    pub(super) shared: Option<Arc<dyn SharedPositions<PositionOf<J>>>>,
+    pub(super) shared: Option<Arc<dyn SharedPositions<Position>>>,
 }
 
-pub(in crate::job::api) type InspectorOf<S> = Inspector<<JobSinks<S> as TwoPhaseSink>::Committer>;
-
-impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
+impl Operator {
     /// Runs the command on all these sources together. Returns whether it changed something.
     pub(in crate::job::api) async fn operate(
-        splits: Arc<Splits<J, S>>,
+        splits: Arc<Splits>,
         request: Arc<Request>,
-        sources: Vec<(J::Source, Option<Split>)>,
-        shared: Option<Arc<dyn SharedPositions<PositionOf<J>>>>,
+        sources: Vec<(Box<dyn DynSource>, Option<Split>)>,
+        shared: Option<Arc<dyn SharedPositions<Position>>>,
     ) -> Result<bool, JobError> {
         let name = splits.name.clone();
+        let decode_position = splits.source_type.decode_position;
         let mut parts = Vec::new();
         for (mut source, split) in sources {
             source.exclude(&splits.own_files());
             let client = split.as_ref().map_or(&name, |split| &split.client).clone();
-            parts.push(Part::new(client, split, Some(source)));
+            parts.push(Part::new(client, split, Some(source), decode_position));
         }
         if let Some(client) = redrive_client(&name) {
             let split = Some(Split::new(client.clone(), Default::default()));
-            parts.push(Part::new(client, split, None));
+            parts.push(Part::new(client, split, None, decode_position));
         }
         let mut this = Self { splits, request: request.clone(), report: CommandReport::default(), shared };
         match &request.command {
@@ -110,7 +116,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         Ok(is_applied)
     }
 
-    async fn change(&mut self, command: &Command, mut parts: Vec<Part<J>>) -> Result<(), JobError> {
+    async fn change(&mut self, command: &Command, mut parts: Vec<Part>) -> Result<(), JobError> {
         let inspector = Inspector::new(&self.splits.sink_builder(None), self.splits.context.is_embedded).await?;
         for part in &mut parts {
             part.found = inspector.inspect(&part.client).await?;
@@ -132,7 +138,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
     }
 
     /// Settles a direct commit that a crash left undecided, as the job's next start would. The preview needs its outcome.
-    async fn settle(&mut self, inspector: &InspectorOf<S>, part: &mut Part<J>) -> Result<(), JobError> {
+    async fn settle(&mut self, inspector: &Inspector, part: &mut Part) -> Result<(), JobError> {
         let Some(txn) = part.found.undecided else { return Ok(()) };
         if self.request.options.is_dry_run {
             self.report
@@ -141,7 +147,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
             return Ok(());
         }
         // An `open` that records a commit fails, because the client has changed. The command meets any other error again.
-        let failure = match Box::pin(self.conditional(part, "settle", None).await?.open(part.client.clone())).await {
+        let failure = match self.conditional(part, "settle", None).await?.open(part.client.clone()).await {
             Ok(opened) => opened.close().await.err(),
             Err(error) => Some(error),
         };
@@ -170,11 +176,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
     }
 
     /// Shows the preview. Returns `true` if it is confirmed, and no part has changed since it was inspected.
-    pub(super) async fn confirm(
-        &mut self,
-        inspector: &InspectorOf<S>,
-        parts: &mut [Part<J>],
-    ) -> Result<bool, JobError> {
+    pub(super) async fn confirm(&mut self, inspector: &Inspector, parts: &mut [Part]) -> Result<bool, JobError> {
         let options = &self.request.options;
         if self.report.changes.is_empty() || options.is_dry_run {
             return Ok(false);
@@ -202,10 +204,10 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
     /// Options that open a part only if it is as it was inspected, and record this effect with its next commit.
     pub(super) async fn conditional(
         &mut self,
-        part: &mut Part<J>,
+        part: &mut Part,
         effect: &str,
         repair: Option<Repair>,
-    ) -> Result<JobSinkBuilder<JobSinks<S>>, JobError> {
+    ) -> Result<DynSinkBuilder, JobError> {
         let (mut builder, reason) = (self.splits.sink_builder(part.split.as_ref()), &self.request.options.reason);
         if part.found.item.as_ref().is_some_and(|item| item.unaccepted) && repair.is_some() {
             let request =
@@ -220,7 +222,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         Ok(builder)
     }
 
-    async fn status(&mut self, mut parts: Vec<Part<J>>) -> Result<(), JobError> {
+    async fn status(&mut self, mut parts: Vec<Part>) -> Result<(), JobError> {
         let mut builder = self.splits.sink_builder(None);
         builder.settings.open_deadline = STATUS_TIMEOUT;
         let mut inspector = Inspector::new(&builder, false).await;
@@ -249,7 +251,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         Ok(())
     }
 
-    async fn status_of(&mut self, part: Part<J>) -> ClientStatus {
+    async fn status_of(&mut self, part: Part) -> ClientStatus {
         let (position, Part { client, source, found, .. }) = (part.position().ok(), part);
         let described =
             source.as_ref().zip(position.as_ref().and_then(Option::as_ref)).map(|(source, at)| source.describe(at));
@@ -283,7 +285,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
 }
 
 /// Whether the pending store has seen a store that the coordinator no longer has.
-async fn remembers_other_store<S>(builder: JobSinkBuilder<S>, client: &ClientName) -> Result<bool, RuntimeError> {
+async fn remembers_other_store(builder: DynSinkBuilder, client: &ClientName) -> Result<bool, RuntimeError> {
     let Some(store) = builder.pending.open(client).await?.contents().store else { return Ok(false) };
     let coordinator = builder.coordinator.with_own_store();
     coordinator.expect_store(&store)?;
@@ -309,9 +311,9 @@ impl Unchanged {
     }
 
     /// Raises the epoch at the coordinator only.
-    pub(super) async fn fence<S>(
+    pub(super) async fn fence(
         &self,
-        builder: &JobSinkBuilder<S>,
+        builder: &DynSinkBuilder,
         client: &ClientName,
     ) -> Result<OpenAnswer, RuntimeError> {
         let (incarnation, owner) = (self.next_incarnation(), Some(builder.settings.owner.clone()));

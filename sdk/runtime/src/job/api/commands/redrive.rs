@@ -11,30 +11,31 @@ use std::{
 
 use super::{
     delivered::{Delivered, Memory, Verdict, identity},
-    operator::{InspectorOf, Operator, Part},
+    operator::{Operator, Part},
     skip::first_rejection,
 };
 use crate::{
-    connector::TwoPhaseSink,
+    connector::erased::{Batch, DynSource},
     error::ErrorScope,
     job::{
-        DeadLetter, JobError, JobSource, Source, State, Step,
-        api::{connectors::RecordOf, outcome::reason},
-        rejects::{Item, JobSinks},
+        DeadLetter, JobError, State,
+        api::outcome::reason,
+        rejects::FindLetters,
         state::{CommittedState, StateCell},
-        step::{Failure, NoRefetch},
+        step::{DynStep, Failure, NoRefetch},
     },
-    runtime::JobSink,
+    runtime::{DynJobSink, Inspector},
 };
 
 const MAX_INPUT_BYTES: u64 = 512 << 20;
 const BATCH: usize = 5000;
 const MAX_SHOWN: u64 = 20;
 
-struct Delivery<J: JobSource, S: TwoPhaseSink> {
-    source: J::Source,
-    step: Step<RecordOf<J>, Item<S::Record>>,
-    sink: JobSink<JobSinks<S>>,
+struct Delivery {
+    source: Box<dyn DynSource>,
+    step: DynStep,
+    find_letters: FindLetters,
+    sink: DynJobSink,
     state: CommittedState,
     delivered: StateCell<Delivered>,
     memory: Memory,
@@ -42,11 +43,11 @@ struct Delivery<J: JobSource, S: TwoPhaseSink> {
     failed: BTreeMap<String, String>,
 }
 
-impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
+impl Operator {
     pub(super) async fn redrive(
         &mut self,
-        inspector: &InspectorOf<S>,
-        mut parts: Vec<Part<J>>,
+        inspector: &Inspector,
+        mut parts: Vec<Part>,
         path: &Path,
     ) -> Result<(), JobError> {
         let step = self.splits.transformation().step;
@@ -87,7 +88,9 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
             return Ok(());
         }
         let sink = self.conditional(&mut own, &effect, None).await?.open(own.client).await?;
-        let mut delivery = Delivery::<J, S> { source, step, sink, state, delivered, memory, failed: BTreeMap::new() };
+        let find_letters = self.splits.sinks.items.find_letters;
+        let mut delivery =
+            Delivery { source, step, find_letters, sink, state, delivered, memory, failed: BTreeMap::new() };
         let result = delivery.send_all(&letters).await;
         let closed = delivery.sink.close().await;
         result.and(closed.map_err(JobError::from))?;
@@ -135,7 +138,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
     }
 }
 
-impl<J: JobSource, S: TwoPhaseSink> Delivery<J, S> {
+impl Delivery {
     /// Commits the letters in order, and halves a batch that the sink rejects.
     async fn send_all(&mut self, letters: &[DeadLetter]) -> Result<(), JobError> {
         let mut batches: Vec<_> = letters.chunks(BATCH).rev().collect();
@@ -154,18 +157,19 @@ impl<J: JobSource, S: TwoPhaseSink> Delivery<J, S> {
                 (sent, _) => sent?,
             }
         }
-        Ok(self.sink.drain().await?)
+        Ok(self.sink.flush_commits().await?)
     }
 
     async fn send(&mut self, batch: &[DeadLetter]) -> Result<(), JobError> {
-        let (mut outputs, mut sent) = (Vec::new(), Vec::new());
+        let mut outputs = Batch::default();
+        let mut sent = Vec::new();
         for letter in batch {
             if self.failed.contains_key(&letter.position) {
                 continue;
             }
             match self.transform(letter).await? {
                 Ok(more) => {
-                    outputs.extend(more);
+                    outputs.append(more);
                     sent.push(identity(letter));
                 }
                 Err(why) => drop(self.failed.insert(letter.position.clone(), why)),
@@ -186,13 +190,15 @@ impl<J: JobSource, S: TwoPhaseSink> Delivery<J, S> {
     }
 
     /// A letter's outputs, or the reason why it is still rejected.
-    async fn transform(&mut self, letter: &DeadLetter) -> Result<Result<Vec<Item<S::Record>>, String>, JobError> {
+    async fn transform(&mut self, letter: &DeadLetter) -> Result<Result<Batch, String>, JobError> {
         let record = match self.source.parse_letter(letter).await {
             Err(error) if error.is_invalid_record() => return Ok(Err(error.to_string())),
             parsed => parsed.map_err(JobError::Source)?,
         };
-        Ok(match self.step.apply(vec![record], &mut NoRefetch).await {
-            Ok(emitted) => first_rejection(&emitted).map_or(Ok(emitted.records), |(_, why)| Err(why)),
+        Ok(match self.step.apply(record, &mut NoRefetch).await {
+            Ok(emitted) => {
+                first_rejection(&emitted, self.find_letters).map_or(Ok(emitted.records), |(_, why)| Err(why))
+            }
             Err(Failure { cause, .. }) => Err(cause.to_string()),
         })
     }

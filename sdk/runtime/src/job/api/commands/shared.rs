@@ -1,18 +1,21 @@
 //! Commands on a source whose splits store positions for each other.
 
+use std::sync::Arc;
+
 use ratified_protocol::{ClientName, Told, TxnState};
 
 use super::{
     moves::{Move, lacks_position, refused, repair, resolving},
-    operator::{InspectorOf, Operator, Part, PositionOf, Unchanged, changed},
+    operator::{Operator, Part, Unchanged, changed},
 };
 use crate::{
-    connector::TwoPhaseSink,
-    error::Cause,
-    job::{
-        JobError, JobSource, Source, decode_position, encode_position, position::Checkpoint, rejects::RecentRejections,
+    connector::{
+        Source,
+        erased::{DynSource, Position},
     },
-    runtime::Published,
+    error::Cause,
+    job::{JobError, position::Checkpoint, rejects::RecentRejections},
+    runtime::{Inspector, Published},
 };
 
 /// Tells commands where each split stands, if a *lead* split commits the positions of others together with its own.
@@ -54,28 +57,64 @@ impl<P> SplitRecords<P> {
     }
 }
 
-pub(super) fn has_diverged<J: JobSource>(part: &Part<J>) -> bool {
+pub(in crate::job::api) fn erase_shared<Src: Source>(
+    shared: Arc<dyn SharedPositions<Src::Position>>,
+) -> Arc<dyn SharedPositions<Position>> {
+    Arc::new(Erased::<Src>(shared))
+}
+
+struct Erased<Src: Source>(Arc<dyn SharedPositions<Src::Position>>);
+
+impl<Src: Source> Erased<Src> {
+    fn typed(position: Option<&Position>) -> Option<Src::Position> {
+        position.map(Position::typed).cloned()
+    }
+
+    fn erased(positions: Vec<Option<Src::Position>>) -> Vec<Option<Position>> {
+        positions.into_iter().map(|position| position.map(Position::new)).collect()
+    }
+}
+
+impl<Src: Source> SharedPositions<Position> for Erased<Src> {
+    fn is_lead(&self, position: &Position) -> bool {
+        self.0.is_lead(position.typed())
+    }
+
+    fn resolve(&self, stored: &[(ClientName, Option<Position>)]) -> Result<Vec<Option<Position>>, Cause> {
+        let stored: Vec<_> =
+            stored.iter().map(|(client, position)| (client.clone(), Self::typed(position.as_ref()))).collect();
+        self.0.resolve(&stored).map(Self::erased)
+    }
+
+    fn restore(&self, splits: &[SplitRecords<Position>]) -> Result<Option<Vec<Option<Position>>>, Cause> {
+        let typed = |split: &SplitRecords<Position>| SplitRecords {
+            client: split.client.clone(),
+            committed: Self::typed(split.committed.as_ref()),
+            published: Self::typed(split.published.as_ref()),
+            has_diverged: split.has_diverged,
+        };
+        Ok(self.0.restore(&splits.iter().map(typed).collect::<Vec<_>>())?.map(Self::erased))
+    }
+}
+
+pub(super) fn has_diverged(part: &Part) -> bool {
     part.found.problem.is_some() || part.found.pending > 0
 }
 
-fn decoded<J: JobSource>(checkpoint: Option<&[u8]>) -> Result<Option<PositionOf<J>>, JobError> {
-    Ok(Checkpoint::of_commit(checkpoint)?.map(|stored| decode_position(stored.position)).transpose()?)
-}
-
-fn encoded<Src: Source>(source: &Src, position: Option<&Src::Position>, state: &[u8]) -> Result<Vec<u8>, JobError> {
+fn encoded(source: &dyn DynSource, position: Option<&Position>, state: &[u8]) -> Result<Vec<u8>, JobError> {
     let Some(position) = position else { return Ok(Vec::new()) };
-    let checkpoint = Checkpoint { position: &encode_position(position)?, recent: RecentRejections::default(), state };
+    let checkpoint = Checkpoint { position: &position.encode()?, recent: RecentRejections::default(), state };
     Ok(checkpoint.encode(&source.describe(position)))
 }
 
 /// The move that gives a part the position that another has stored for it.
-pub(super) fn write_back<J: JobSource>(part: &Part<J>) -> Option<Move> {
+pub(super) fn write_back(part: &Part) -> Option<Move> {
     Some(Move::new(part.resolved.clone()?, "stores the position that it shared with other partitions", None))
 }
 
-impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
+impl Operator {
     /// Makes each part show its own position.
-    pub(super) fn resolve_shared(&self, parts: &mut [Part<J>]) -> Result<(), JobError> {
+    pub(super) fn resolve_shared(&self, parts: &mut [Part]) -> Result<(), JobError> {
         let Some(shared) = &self.shared else { return Ok(()) };
         let sources = parts.iter().filter(|part| part.source.is_some());
         let stored: Vec<_> = sources.map(|part| (part.client.clone(), part.position().ok().flatten())).collect();
@@ -84,14 +123,14 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         for ((part, (_, stored)), own) in sources.zip(stored).zip(resolved) {
             part.is_lead = stored.as_ref().is_some_and(|stored| shared.is_lead(stored));
             if let Some(source) = part.source.as_ref().filter(|_| own != stored) {
-                part.resolved = Some(encoded(source, own.as_ref(), &[])?);
+                part.resolved = Some(encoded(&**source, own.as_ref(), &[])?);
             }
         }
         Ok(())
     }
 
     /// Keeps a frozen owner from committing for other parts once those have their own positions again.
-    pub(super) async fn fence_leads(&mut self, parts: &mut [Part<J>]) -> Result<(), JobError> {
+    pub(super) async fn fence_leads(&mut self, parts: &mut [Part]) -> Result<(), JobError> {
         for part in parts.iter_mut().filter(|part| part.is_lead && !part.found.has_other_store) {
             let builder = self.splits.sink_builder(part.split.as_ref());
             let opened = Unchanged::since(&part.found).fence(&builder, &part.client).await?;
@@ -105,7 +144,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
     }
 
     /// Gives every part its own position, the leads last.
-    pub(super) async fn dissolve(&mut self, inspector: &InspectorOf<S>, parts: &mut [Part<J>]) -> Result<(), JobError> {
+    pub(super) async fn dissolve(&mut self, inspector: &Inspector, parts: &mut [Part]) -> Result<(), JobError> {
         for is_lead in [false, true] {
             for part in parts.iter_mut().filter(|part| part.is_lead == is_lead) {
                 let Some(planned) = write_back(part) else { continue };
@@ -119,8 +158,8 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
     /// The moves of `seek --to destination` for the parts with a source. `None` if each part has only its own records.
     pub(super) async fn plan_shared_return(
         &mut self,
-        inspector: &InspectorOf<S>,
-        parts: &mut [Part<J>],
+        inspector: &Inspector,
+        parts: &mut [Part],
         has_records: bool,
     ) -> Result<Option<Vec<Option<Move>>>, JobError> {
         let Some(shared) = self.shared.clone().filter(|_| parts.iter().any(has_diverged)) else { return Ok(None) };
@@ -128,13 +167,8 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         for part in parts.iter_mut().filter(|part| part.source.is_some()) {
             let published = Self::published(inspector, part, has_records).await?;
             let position = published.as_ref().ok().and_then(Option::as_ref).map(|commit| &commit.position[..]);
-            let committed = decoded::<J>(part.found.position.as_deref()).ok().flatten();
-            records.push(SplitRecords::new(
-                part.client.clone(),
-                committed,
-                decoded::<J>(position)?,
-                has_diverged(part),
-            ));
+            let committed = part.decode(part.found.position.as_deref()).ok().flatten();
+            records.push(SplitRecords::new(part.client.clone(), committed, part.decode(position)?, has_diverged(part)));
             commits.push(published);
         }
         let Some(positions) = shared.restore(&records).map_err(refused)? else { return Ok(None) };
@@ -147,9 +181,9 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
 
     fn return_to(
         &self,
-        part: &Part<J>,
+        part: &Part,
         published: Option<Published>,
-        position: Option<PositionOf<J>>,
+        position: Option<Position>,
     ) -> Result<Option<Move>, JobError> {
         let is_unchanged = !has_diverged(part) && position == part.position()?;
         let Some(source) = part.source.as_ref().filter(|_| !is_unchanged) else {
@@ -159,13 +193,13 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         let state = stored.map_or(&[][..], |stored| stored.state);
         let description =
             position.as_ref().map_or_else(|| "its start".to_owned(), |position| source.describe(position));
-        let own = decoded::<J>(published.as_ref().map(|commit| &commit.position[..]))?;
+        let own = part.decode(published.as_ref().map(|commit| &commit.position[..]))?;
         if self.splits.transformation().step.properties.is_stateful
             && own.map(|own| source.describe(&own)) != position.as_ref().map(|_| description.clone())
         {
             return Err(lacks_position(&part.client, "it has no transform state for its last output"));
         }
-        let checkpoint = encoded(source, position.as_ref(), state)?;
+        let checkpoint = encoded(&**source, position.as_ref(), state)?;
         let effect = format!("seek: continues after {description}, where the destination's output ends");
         let repair = repair(part, true, published).filter(|_| has_diverged(part) || part.found.has_other_store);
         Ok(Some(Move::new(checkpoint, effect, repair)))

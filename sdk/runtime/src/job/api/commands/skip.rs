@@ -14,20 +14,21 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     moves::{Move, refused},
-    operator::{InspectorOf, Operator, Part},
+    operator::{Operator, Part},
 };
 use crate::{
     beginning::beginning,
-    connector::TwoPhaseSink,
+    connector::erased::{Batch, DynRead, DynSource},
     error::{Cause, ErrorScope},
     job::{
-        DeadLetter, DeadLetterBudget, JobError, JobSource, Read, Relocate, Source, StopHandle,
+        DeadLetter, DeadLetterBudget, JobError, Relocate, StopHandle,
         api::outcome::reason,
         driver::Driver,
         progress::Reporter,
-        rejects::Item,
-        step::{Emitted, Failure, NoRefetch},
+        rejects::{FindLetters, rejected_inputs},
+        step::{EmittedBatch, Failure, NoRefetch},
     },
+    runtime::Inspector,
 };
 
 const BATCH: usize = 512;
@@ -48,8 +49,8 @@ enum Skip {
     File(Move),
 }
 
-impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
-    pub(super) async fn skip(&mut self, inspector: &InspectorOf<S>, mut parts: Vec<Part<J>>) -> Result<(), JobError> {
+impl Operator {
+    pub(super) async fn skip(&mut self, inspector: &Inspector, mut parts: Vec<Part>) -> Result<(), JobError> {
         parts.retain(|part| part.source.is_some());
         let mut skips = Vec::new();
         for part in &mut parts {
@@ -100,7 +101,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         format!("skip: {input} {fate}: {}. Its content is {:?}", letter.reason, beginning(&letter.content, SHOWN_BYTES))
     }
 
-    async fn plan_aside(&mut self, part: &mut Part<J>) -> Result<Option<Move>, JobError> {
+    async fn plan_aside(&mut self, part: &mut Part) -> Result<Option<Move>, JobError> {
         let committed = part.position()?;
         let Some(source) = &mut part.source else { return Ok(None) };
         let relocation = source.relocate(&Relocate::PastFailure, committed.as_ref()).await.map_err(refused)?;
@@ -108,7 +109,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
     }
 
     /// Reads and transforms from the last commit, and drops the outputs.
-    async fn find(&mut self, inspector: &InspectorOf<S>, part: &mut Part<J>) -> Result<Option<Culprit>, JobError> {
+    async fn find(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Culprit>, JobError> {
         let (committed, stored) = (part.position()?, part.checkpoint()?.map(|stored| stored.state.to_vec()));
         let (mut step, has_letters) = (self.splits.transformation().step, self.splits.sinks.has_letters());
         self.load_state(part, stored.as_deref()).await?.restore(step.states()).map_err(JobError::State)?;
@@ -121,13 +122,14 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         source.split_records(true);
         source.seek(committed.as_ref()).await.map_err(JobError::Source)?;
         let (mut preceding, mut unnamed, hasher) = (0, HashSet::new(), RandomState::new());
+        let dead_letter = self.splits.source_type.dead_letter;
         while let Some(records) = next_batch(&mut part.source, preceding).await? {
-            let mut letters: Vec<_> = records.iter().map(|record| J::dead_letter(record, String::new())).collect();
+            let mut letters: Vec<_> = records.iter().map(|record| dead_letter(record, String::new())).collect();
             let failure = match step.apply(records, &mut NoRefetch).await {
                 Err(Failure { cause, .. }) if cause.is_temporary() => return Err(JobError::Transform(cause)),
                 Err(Failure { input, cause }) => Some((input, cause.to_string())),
                 Ok(_) if has_letters => None,
-                Ok(emitted) => match first_rejection(&emitted) {
+                Ok(emitted) => match first_rejection(&emitted, self.splits.sinks.items.find_letters) {
                     // A job stops directly before an input that the sink rejects.
                     None if preceding == 0 => {
                         self.try_sink(inspector, part, emitted.records).await?.map(|why| (0, why))
@@ -158,9 +160,9 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
     /// Stages one input's outputs and aborts them. Returns the sink's reason if it rejects them.
     async fn try_sink(
         &mut self,
-        inspector: &InspectorOf<S>,
-        part: &mut Part<J>,
-        mut outputs: Vec<Item<S::Record>>,
+        inspector: &Inspector,
+        part: &mut Part,
+        mut outputs: Batch,
     ) -> Result<Option<String>, JobError> {
         if outputs.is_empty() || part.found.item.is_none() {
             return Ok(None);
@@ -182,7 +184,7 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
     }
 
     /// Runs the job until the culprit, which bypasses the transform, and commits directly after it.
-    async fn run_past(&mut self, mut part: Part<J>, culprit: Culprit) -> Result<(), JobError> {
+    async fn run_past(&mut self, mut part: Part, culprit: Culprit) -> Result<(), JobError> {
         let effect = self.effect_of(&culprit);
         let builder = self.conditional(&mut part, &effect, None).await?;
         let Some(source) = part.source else { return Ok(()) };
@@ -192,16 +194,18 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
         let (stop, is_passed) = (StopHandle::default(), Arc::new(AtomicBool::new(false)));
         let (stopper, passed, has_letters, mut seen) =
             (stop.clone(), is_passed.clone(), self.splits.sinks.has_letters(), 0);
+        let dead_letter = self.splits.source_type.dead_letter;
+        let from_letter = self.splits.sinks.items.from_letter;
         let mut transformation = self.splits.transformation();
         transformation.step = transformation.step.diverting(move |record| {
-            let (letter, wanted) = (J::dead_letter(record, culprit.letter.reason.clone()), &culprit.letter);
+            let (letter, wanted) = (dead_letter(record, culprit.letter.reason.clone()), &culprit.letter);
             let is_culprit = (&letter.position, &letter.content) == (&wanted.position, &wanted.content);
             seen += 1;
             if is_culprit || seen > MAX_INPUTS {
                 stopper.stop();
             }
             passed.fetch_or(is_culprit, Ordering::Relaxed);
-            is_culprit.then(|| has_letters.then(|| Err(Box::new(letter.or_position("skipped")))).into_iter().collect())
+            is_culprit.then(|| if has_letters { from_letter(letter.or_position("skipped")) } else { Batch::default() })
         });
         let mut driver = Driver::new(part.client, source, transformation, builder, config, Reporter::default(), stop);
         Box::pin(driver.open()).await?.run().await?;
@@ -213,12 +217,12 @@ impl<J: JobSource, S: TwoPhaseSink> Operator<J, S> {
 }
 
 /// The next inputs, starting with a single one. `None` once the source has caught up.
-async fn next_batch<Src: Source>(source: &mut Option<Src>, read: usize) -> Result<Option<Vec<Src::Record>>, JobError> {
+async fn next_batch(source: &mut Option<Box<dyn DynSource>>, read: usize) -> Result<Option<Batch>, JobError> {
     let deadline = Instant::now() + IDLE_TIME;
     while let Some(source) = source.as_mut().filter(|_| read < MAX_INPUTS && Instant::now() < deadline) {
         match source.read(if read == 0 { 1 } else { BATCH }).await.map_err(JobError::Source)? {
-            Read::Records(records) if !records.is_empty() => return Ok(Some(records)),
-            Read::End => break,
+            DynRead::Records(records) if !records.is_empty() => return Ok(Some(records)),
+            DynRead::End => break,
             _ if source.progress().lag_records.or(source.progress().lag_bytes) == Some(0) => break,
             _ => sleep(Duration::from_millis(20)).await,
         }
@@ -227,11 +231,6 @@ async fn next_batch<Src: Source>(source: &mut Option<Src>, read: usize) -> Resul
 }
 
 /// The first input that is unreadable or that a step rejects, and the reason.
-pub(super) fn first_rejection<V>(emitted: &Emitted<Item<V>>) -> Option<(usize, String)> {
-    let mut outputs = emitted.records.iter();
-    emitted.counts.iter().enumerate().find_map(|(input, count)| {
-        let letter = outputs.by_ref().take(count).filter_map(|item| item.as_ref().err()).last();
-        let reason = letter.map(|letter| letter.reason.clone());
-        Some((input, reason.or_else(|| emitted.failures.get(&input).map(ToString::to_string))?))
-    })
+pub(super) fn first_rejection(emitted: &EmittedBatch, find_letters: FindLetters) -> Option<(usize, String)> {
+    rejected_inputs(emitted, find_letters).into_iter().next().map(|input| (input.index, input.reason))
 }

@@ -20,12 +20,12 @@ use super::{
     Checkpoints, Commit, RecentRejections, Rejects,
     budget::{Load, Tally},
     causes::Causes,
-    outputs::Group,
+    outputs::{Group, Groups},
 };
 use crate::{
-    connector::TwoPhaseSink,
+    connector::erased::{Batch, Position, Slots},
     error::ErrorScope,
-    job::{JobError, Source, batch::Mark, progress::Totals},
+    job::{JobError, batch::Mark, progress::Totals},
     runtime::RuntimeError,
 };
 
@@ -66,9 +66,9 @@ struct Failure {
 }
 
 /// The inputs that the next commit is to cover.
-struct Piece<P> {
+struct Piece {
     inputs: Range<usize>,
-    position: P,
+    position: Position,
     /// The inputs before this one are known to pass.
     passing: usize,
     /// Inputs that bisection has found.
@@ -83,25 +83,27 @@ struct Piece<P> {
     stop: Option<JobError>,
 }
 
-impl<P> Piece<P> {
-    fn new(inputs: Range<usize>, position: P) -> Self {
+impl Piece {
+    fn new(inputs: Range<usize>, position: Position) -> Self {
         let (passing, bisected) = (inputs.start, BTreeMap::new());
         Self { inputs, position, passing, bisected, is_final: false, inconclusive: 0, sent: None, stop: None }
     }
 }
 
-pub(super) struct Search<'a, 'd, Src: Source, O, C> {
-    rejects: &'a mut Rejects<'d, Src, O>,
+pub(super) struct Search<'a, 'd, C> {
+    rejects: &'a mut Rejects<'d>,
     checkpoints: &'a mut C,
     /// The end of the checkpoint.
-    end: &'a Mark<Src::Position>,
+    end: &'a Mark,
     /// The counts of the inputs that are not committed yet.
     open: Totals,
     /// The transform's outputs, by input.
-    groups: Vec<Group<O>>,
+    groups: Vec<Group>,
     /// The handler's outputs, by input.
-    letters: BTreeMap<usize, Group<O>>,
-    piece: Piece<Src::Position>,
+    letters: BTreeMap<usize, Group>,
+    /// The records of `groups`, followed by those of `letters`.
+    slots: Slots,
+    piece: Piece,
     /// The inputs that the current pass has rejected.
     rejected: BTreeMap<usize, RuntimeError>,
     /// The end of the inputs that the current pass has sent.
@@ -119,14 +121,12 @@ pub(super) struct Search<'a, 'd, Src: Source, O, C> {
     reported_at: Instant,
 }
 
-impl<'a, 'd, Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink: TwoPhaseSink<Record = O>>>
-    Search<'a, 'd, Src, O, C>
-{
+impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
     pub(super) fn new(
-        rejects: &'a mut Rejects<'d, Src, O>,
+        rejects: &'a mut Rejects<'d>,
         checkpoints: &'a mut C,
-        groups: Vec<Group<O>>,
-        end: &'a Mark<Src::Position>,
+        Groups { by_input: groups, slots }: Groups,
+        end: &'a Mark,
         open: Totals,
         last_error: RuntimeError,
     ) -> Self {
@@ -146,24 +146,25 @@ impl<'a, 'd, Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink:
             end,
             open,
             groups,
+            slots,
             last_error,
         }
     }
 
     /// Commits every input. If the budget postpones the checkpoint, it commits nothing and returns the outputs.
-    pub(super) async fn run(mut self, load: Load) -> Result<Option<Vec<Group<O>>>, JobError> {
+    pub(super) async fn run(mut self, load: Load) -> Result<Option<Groups>, JobError> {
         loop {
             // No record may be blamed for a commit that is not visible yet.
-            self.checkpoints.sink().drain().await?;
+            self.checkpoints.sink().flush_commits().await?;
             self.stage_piece().await?;
             let load = if self.piece.inputs.len() == self.groups.len() { load } else { Load::Established };
             let Some(recent) = self.check_budget(self.piece.inputs.end, load)? else {
                 self.checkpoints.sink().discard().await?;
-                return Ok(Some(self.groups));
+                return Ok(Some(Groups { by_input: self.groups, slots: self.slots }));
             };
             self.commit_piece(recent).await?;
             if let Some(error) = self.piece.stop.take() {
-                self.checkpoints.sink().drain().await?;
+                self.checkpoints.sink().flush_commits().await?;
                 return Err(error);
             }
             if self.piece.inputs.end == self.groups.len() {
@@ -322,7 +323,7 @@ impl<'a, 'd, Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink:
         let sink = self.checkpoints.sink();
         let staged = async {
             sink.discard().await?;
-            sink.stage(&mut Vec::new()).await?;
+            sink.stage(&mut Batch::default()).await?;
             sink.seal().await
         };
         staged.await.map_err(|error| Interrupt::Fatal(error.into()))
@@ -346,7 +347,7 @@ impl<'a, 'd, Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink:
     }
 
     /// `end` and its position, or the batch end before it if the source has no position for `end`.
-    async fn find_cut(&mut self, end: usize) -> Result<Option<(usize, Src::Position)>, JobError> {
+    async fn find_cut(&mut self, end: usize) -> Result<Option<(usize, Position)>, JobError> {
         let (start, inputs) = (self.piece.inputs.start, &mut self.rejects.inputs);
         let cut = inputs.batch_end_before(end).filter(|(at, _)| *at > start);
         if end == self.piece.inputs.end {
@@ -361,7 +362,7 @@ impl<'a, 'd, Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink:
         }
     }
 
-    fn cut(&mut self, (end, position): (usize, Src::Position)) {
+    fn cut(&mut self, (end, position): (usize, Position)) {
         (self.piece.inputs.end, self.piece.position, self.piece.stop) = (end, position, None);
         self.piece.bisected.retain(|input, _| *input < end);
     }

@@ -4,17 +4,11 @@ use std::ops::Range;
 
 use super::{Failure, Interrupt, Search, stride::Stride};
 use crate::{
-    connector::TwoPhaseSink,
     error::ErrorScope,
     job::{
-        JobError, Source,
+        JobError,
         progress::Totals,
-        rejects::{
-            Checkpoints,
-            budget::Load,
-            measure,
-            outputs::{Group, Records},
-        },
+        rejects::{Checkpoints, budget::Load, measure, outputs::Group},
     },
     runtime::RuntimeError,
 };
@@ -29,9 +23,7 @@ struct Declined {
     suspect: Option<usize>,
 }
 
-impl<Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink: TwoPhaseSink<Record = O>>>
-    Search<'_, '_, Src, O, C>
-{
+impl<C: Checkpoints> Search<'_, '_, C> {
     /// Aborts the previous pass, then stages and flushes these inputs.
     pub(super) async fn pass(&mut self, inputs: Range<usize>) -> Result<(), Interrupt> {
         self.checkpoints.sink().discard().await.map_err(JobError::from)?;
@@ -99,7 +91,7 @@ impl<Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink: TwoPhas
     }
 
     /// The outputs that stand for an input in this pass.
-    pub(super) fn group(&mut self, input: usize) -> Option<&mut Group<O>> {
+    pub(super) fn group(&mut self, input: usize) -> Option<&mut Group> {
         // Most inputs come after the last rejection, and need no search.
         let is_rejected = self.rejected.last_key_value().is_some_and(|(last, _)| input <= *last)
             && self.rejected.contains_key(&input);
@@ -109,32 +101,37 @@ impl<Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink: TwoPhas
     async fn try_chunk(&mut self, chunk: &[usize]) -> Result<Option<Declined>, Interrupt> {
         self.produce_outputs(chunk).await?;
         self.reached = chunk.iter().fold(self.reached, |reached, input| reached.max(input + 1));
-        let (mut records, mut ends, mut checked) =
-            (Vec::with_capacity(chunk.len()), Vec::with_capacity(chunk.len()), 0);
+        let mut portions = Vec::with_capacity(chunk.len());
+        let mut ends = Vec::with_capacity(chunk.len());
+        let mut checked = 0;
+        let mut sent = 0;
         for &input in chunk {
-            if let Some(group) = self.group(input).filter(|group| group.count > 0)
-                && let Some(own) = group.records.take()
-            {
-                checked += if group.is_checked && checked == records.len() { group.count } else { 0 };
-                own.move_to(&mut records);
+            if let Some(group) = self.group(input).filter(|group| group.count > 0 && group.is_present) {
+                checked += if group.is_checked && checked == sent { group.count } else { 0 };
+                sent += group.count;
+                portions.push(group.portion());
             }
-            ends.push(records.len());
+            ends.push(sent);
         }
-        let sent = records.len();
         if sent == 0 {
             return Ok(None);
         }
-        let (written, _) = measure(self.checkpoints.sink().sink(), self.rejects.traits.reason, &records);
-        if let Some(letter) = records.iter().rev().find_map(self.rejects.traits.reason) {
+        let mut records = self.slots.take(portions.iter().filter_map(|portion| portion.slot));
+        let find_letters = self.rejects.traits.find_letters;
+        let (written, _) = measure(self.checkpoints.sink().sink(), find_letters, &records);
+        if let Some((_, letter)) = find_letters(&records).last() {
             self.rejects.last_rejected.clone_from(&letter.position);
         }
         self.piece.sent = self.piece.sent.map(|sent| sent + chunk.len());
         let staged = self.checkpoints.sink().try_stage(&mut records, &mut checked).await;
-        let (is_kept, mut records) = (records.len() == sent, records.into_iter());
+        let is_kept = records.len() == sent;
+        if is_kept {
+            self.slots.put(portions, vec![records]);
+        }
         for (&input, &end) in chunk.iter().zip(&ends) {
             let Some(group) = self.group(input).filter(|group| group.count > 0) else { continue };
             group.is_checked |= end <= checked;
-            group.records = is_kept.then(|| Records::take(&mut records, group.count));
+            group.is_present &= is_kept;
         }
         match staged {
             Ok(Ok(())) => {

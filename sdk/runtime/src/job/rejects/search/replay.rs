@@ -4,25 +4,23 @@ use std::ops::Range;
 
 use super::Search;
 use crate::{
-    connector::TwoPhaseSink,
+    connector::erased::{Batch, Portion},
     error::{Cause, SinkError},
     job::{
-        JobError, Rejection, Source,
+        JobError, Rejection,
         rejects::{Checkpoints, outputs::Group},
     },
     runtime::RuntimeError,
 };
 
-impl<Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink: TwoPhaseSink<Record = O>>>
-    Search<'_, '_, Src, O, C>
-{
+impl<C: Checkpoints> Search<'_, '_, C> {
     pub(super) async fn produce_outputs(&mut self, chunk: &[usize]) -> Result<(), JobError> {
         let end = chunk.iter().max().map_or(0, |last| last + 1);
         for &input in chunk {
             while self.transformed <= input {
                 self.transformed += self.replay(self.transformed..self.piece.inputs.end).await?;
             }
-            if self.group(input).is_some_and(|group| group.records.is_some()) {
+            if self.group(input).is_some_and(|group| group.is_present) {
                 continue;
             }
             match self.rejected.get(&input).cloned() {
@@ -41,8 +39,11 @@ impl<Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink: TwoPhas
         let (record, rejection) = self.rejection(input, error).await?;
         let emitted = self.rejects.transformation.lock().await.handle(record, &rejection)?;
         let count = emitted.len();
-        match self.letters.insert(input, Group::new(&mut emitted.into_iter(), count)).zip(self.letters.get(&input)) {
-            Some((first, second)) => self.check_repeated(first.count, second.count),
+        let slot = self.letters.get(&input).map_or(self.groups.len() + self.letters.len(), |group| group.slot);
+        let group = Group::new(slot, count);
+        self.slots.put([group.portion()], vec![emitted]);
+        match self.letters.insert(input, group) {
+            Some(first) => self.check_repeated(first.count, count),
             None => Ok(()),
         }
     }
@@ -53,7 +54,7 @@ impl<Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink: TwoPhas
         let Range { start, end } = self.piece.inputs;
         let is_stale = self.rejects.traits.step.is_stateful
             && (self.transformed > end
-                || self.groups.iter().take(self.transformed).skip(start).any(|group| group.records.is_none()));
+                || self.groups.iter().take(self.transformed).skip(start).any(|group| !group.is_present));
         if is_stale {
             self.checkpoints.restore_state().await?;
             self.transformed = start;
@@ -68,15 +69,18 @@ impl<Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink: TwoPhas
         let (records, _) = fetched.map_err(|cause| self.cannot_reread(&cause))?;
         let emitted =
             self.rejects.transformation.lock().await.apply(records, &mut self.rejects.inputs, inputs.start).await?;
-        let mut records = emitted.records.into_iter();
-        for (input, second) in inputs.zip(emitted.counts.iter()) {
+        let mut portions = Vec::new();
+        for (input, count) in inputs.zip(emitted.counts.iter()) {
             let Some(group) = self.groups.get_mut(input) else { break };
-            let (first, repeated) = (group.count, Group::new(&mut records, second));
-            if group.records.is_none() || self.rejects.traits.step.is_stateful {
-                *group = repeated;
+            let first = group.count;
+            let is_replaced = !group.is_present || self.rejects.traits.step.is_stateful;
+            if is_replaced {
+                *group = Group::new(input, count);
             }
-            self.check_repeated(first, second)?;
+            portions.push(Portion { slot: is_replaced.then_some(input), count });
+            self.check_repeated(first, count)?;
         }
+        self.slots.put(portions, vec![emitted.records]);
         Ok(emitted.counts.inputs())
     }
 
@@ -91,7 +95,7 @@ impl<Src: Source, O: Send + 'static, C: Checkpoints<Src::Position, Sink: TwoPhas
         &mut self,
         input: usize,
         error: RuntimeError,
-    ) -> Result<(Src::Record, Rejection), JobError> {
+    ) -> Result<(Batch, Rejection), JobError> {
         self.last_error = error.clone();
         let fetched = self.rejects.inputs.rejection(input, error).await;
         fetched.map_err(|cause| self.cannot_reread(&cause))

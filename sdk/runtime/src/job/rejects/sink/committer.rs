@@ -1,30 +1,40 @@
 //! Applies a decision to both sinks.
 
+use std::{any::Any, sync::Arc};
+
 use async_trait::async_trait;
 use ratified_protocol::{ClientName, Epoch, Outcome, TxnId};
 
-use super::handle::Handle;
+use super::handle::JobHandle;
 use crate::{
-    Claims, Committed, SinkCommitter, SinkError, TxnContext, author::Newest, sinks::composite::CompositeCommitter,
+    author::Newest,
+    connector::{
+        Claims, Committed, SinkCommitter, TxnContext,
+        erased::{DynCommitter, Handle, typed},
+    },
+    connectors::composite::CompositeCommitter,
+    error::SinkError,
 };
 
-#[derive(Clone)]
-pub(crate) struct Committer<C> {
-    pub(super) output: C,
+pub(super) struct Committer {
+    pub(super) output: Arc<dyn DynCommitter>,
     pub(super) letters: Option<CompositeCommitter>,
 }
 
-impl<C: Clone> Committer<C> {
-    pub(in crate::job) fn without_letters(&self) -> Self {
-        Self { output: self.output.clone(), letters: None }
-    }
+/// Restricts the committer of a [`JobSinks`](super::JobSinks) to the output sink.
+pub(in crate::job) fn without_letters(committer: &Arc<dyn DynCommitter>) -> Arc<dyn DynCommitter> {
+    let both: &Committer = typed(&**committer as &dyn Any);
+    Arc::new(Committer { output: both.output.clone(), letters: None })
 }
 
 #[async_trait]
-impl<C: SinkCommitter> SinkCommitter for Committer<C> {
-    type Handle = Handle<C::Handle>;
+impl DynCommitter for Committer {
+    fn decode_handle(&self, json: &[u8]) -> serde_json::Result<Handle> {
+        JobHandle::decode(json, |output| self.output.decode_handle(output)).map(Handle::new)
+    }
 
-    async fn commit(&self, txn: &TxnContext, handle: &Self::Handle) -> Result<Committed, SinkError> {
+    async fn commit(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed, SinkError> {
+        let handle: &JobHandle = handle.typed();
         let output = self.output.commit(txn, &handle.output).await?;
         let Some(part) = &handle.letters else { return Ok(output) };
         let missing = || SinkError::unusable("a pending transaction has dead letters; add the dead-letter sink again");
@@ -32,14 +42,16 @@ impl<C: SinkCommitter> SinkCommitter for Committer<C> {
         Ok(if letters == Committed::Now { letters } else { output })
     }
 
-    async fn abort(&self, txn: &TxnContext, handle: Option<&Self::Handle>) -> Result<(), SinkError> {
+    async fn abort(&self, txn: &TxnContext, handle: Option<&Handle>) -> Result<(), SinkError> {
+        let handle = handle.map(Handle::typed::<JobHandle>);
         let output = self.output.abort(txn, handle.map(|handle| &handle.output)).await;
         let Some(letters) = &self.letters else { return output };
         // The handle may predate the first dead letter.
         output.and(letters.abort(txn, handle.and_then(|handle| handle.letters.as_ref())).await)
     }
 
-    async fn settle(&self, txn: &TxnContext, handle: &Self::Handle) -> Result<Option<Outcome>, SinkError> {
+    async fn settle(&self, txn: &TxnContext, handle: &Handle) -> Result<Option<Outcome>, SinkError> {
+        let handle: &JobHandle = handle.typed();
         self.output.settle(txn, &handle.output).await
     }
 
@@ -62,7 +74,8 @@ impl<C: SinkCommitter> SinkCommitter for Committer<C> {
         Ok(Some(newest.into_ids()).filter(|visible| is_complete || !visible.is_empty()))
     }
 
-    async fn verify_committed(&self, txn: &TxnContext, handle: Option<&Self::Handle>) -> Result<(), SinkError> {
+    async fn verify_committed(&self, txn: &TxnContext, handle: Option<&Handle>) -> Result<(), SinkError> {
+        let handle = handle.map(Handle::typed::<JobHandle>);
         self.output.verify_committed(txn, handle.map(|handle| &handle.output)).await?;
         let Some(letters) = &self.letters else { return Ok(()) };
         letters.verify_committed(txn, handle.and_then(|handle| handle.letters.as_ref())).await

@@ -1,18 +1,21 @@
 //! The stored handle: the output sink's own, or `{"ratifiedDeadLetters":1,"handles":[output, letters]}`.
 
-use serde::{
-    Deserialize, Deserializer, Serialize, Serializer,
-    de::{DeserializeOwned, Error as _},
-};
-use serde_json::value::RawValue;
+use std::any::Any;
 
-use crate::{author::Version, sinks::composite::CompositeHandle};
+use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
+
+use crate::{
+    author::Version,
+    connector::erased::{AnyHandle, Handle},
+    connectors::composite::CompositeHandle,
+};
 
 const PREFIX: &str = r#"{"ratifiedDeadLetters":"#;
 
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Handle<H> {
-    pub(super) output: H,
+#[derive(Clone, PartialEq)]
+pub(super) struct JobHandle {
+    pub(super) output: Handle,
     pub(super) letters: Option<CompositeHandle>,
 }
 
@@ -23,24 +26,38 @@ struct Stored<T> {
     handles: T,
 }
 
-impl<H: Serialize> Serialize for Handle<H> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match &self.letters {
-            Some(letters) => Stored { version: Version, handles: (&self.output, letters) }.serialize(serializer),
-            None => self.output.serialize(serializer),
+impl JobHandle {
+    pub(super) fn decode(
+        json: &[u8],
+        decode_output: impl FnOnce(&[u8]) -> serde_json::Result<Handle>,
+    ) -> serde_json::Result<Self> {
+        if !json.trim_ascii_start().starts_with(PREFIX.as_bytes()) {
+            return Ok(Self { output: decode_output(json)?, letters: None });
         }
+        let Stored::<(&RawValue, _)> { handles: (output, letters), .. } = serde_json::from_slice(json)?;
+        Ok(Self { output: decode_output(output.get().as_bytes())?, letters })
     }
 }
 
-impl<'de, H: DeserializeOwned> Deserialize<'de> for Handle<H> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let json = Box::<RawValue>::deserialize(deserializer)?;
-        let handle = if json.get().starts_with(PREFIX) {
-            serde_json::from_str(json.get()).map(|Stored { handles: (output, letters), .. }| Self { output, letters })
-        } else {
-            serde_json::from_str(json.get()).map(|output| Self { output, letters: None })
-        };
-        handle.map_err(D::Error::custom)
+impl AnyHandle for JobHandle {
+    fn to_json(&self) -> serde_json::Result<Box<RawValue>> {
+        let output = self.output.as_dyn().to_json()?;
+        match &self.letters {
+            Some(letters) => to_raw_value(&Stored { version: Version, handles: (output, letters) }),
+            None => Ok(output),
+        }
+    }
+
+    fn decode_like(&self, json: &[u8]) -> serde_json::Result<Handle> {
+        Self::decode(json, |output| self.output.as_dyn().decode_like(output)).map(Handle::new)
+    }
+
+    fn equals(&self, other: &dyn Any) -> bool {
+        other.downcast_ref() == Some(self)
+    }
+
+    fn duplicate(&self) -> Handle {
+        Handle::new(self.clone())
     }
 }
 
@@ -54,15 +71,21 @@ mod tests {
     #[test]
     fn the_format_is_these_bytes() {
         for (json, has_letters) in [("7", false), (BOTH, true)] {
-            let handle: Handle<u8> = serde_json::from_str(json).unwrap();
-            assert_eq!((handle.output, handle.letters.is_some()), (7, has_letters));
-            assert_eq!(serde_json::to_string(&handle).unwrap(), json);
+            let handle = JobHandle::decode(json.as_bytes(), Handle::decode::<u8>).unwrap();
+            assert_eq!((*handle.output.typed::<u8>(), handle.letters.is_some()), (7, has_letters));
+            assert_eq!(crate::handle::encode(&handle).unwrap().get(), json);
         }
     }
 
     #[test]
     fn a_newer_version_is_rejected() {
-        let error = serde_json::from_str::<Handle<u8>>(&BOTH.replacen('1', "2", 1)).unwrap_err();
+        let error = JobHandle::decode(BOTH.replacen('1', "2", 1).as_bytes(), Handle::decode::<u8>).err().unwrap();
         assert!(error.to_string().contains("version 2"), "{error}");
+    }
+
+    #[test]
+    fn an_output_handle_that_changes_in_a_round_trip_is_rejected() {
+        let handle = JobHandle { output: Handle::new(Some(f64::INFINITY)), letters: None };
+        assert!(crate::handle::encode(&handle).unwrap_err().contains("deserializes to a different value"));
     }
 }

@@ -7,25 +7,42 @@ mod committer;
 mod handle;
 mod writer;
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use futures_util::future::OptionFuture;
 
-pub(in crate::job) use self::writer::Unreadable;
-use self::{committer::Committer, handle::Handle, writer::Writer};
-use super::letter::{DeadLetter, Item};
+use self::{committer::Committer, writer::Writer};
+pub(in crate::job) use self::{committer::without_letters, writer::Unreadable};
+use super::{
+    items::ItemType,
+    letter::{DeadLetter, Item},
+};
 use crate::{
-    Capabilities, Cause, Decider, ErrorScope, RecordSize, SinkError, SinkWriter, TwoPhaseSink,
-    sinks::composite::{Composite, CompositeWriter},
+    connector::{
+        Capabilities, Decider, SinkWriter, TwoPhaseSink,
+        erased::{Batch, BatchSize, DynCommitter, DynSink, DynWriter, erase_sink},
+    },
+    connectors::composite::{Composite, CompositeWriter},
+    error::{Cause, ErrorScope, SinkError},
 };
 
-pub(in crate::job) struct JobSinks<S> {
-    output: S,
+/// Its records are [`Item`]s of the output sink's records.
+pub(in crate::job) struct JobSinks {
+    output: Arc<dyn DynSink>,
+    pub(in crate::job) items: ItemType,
+    measure: Box<dyn Fn(&Batch) -> BatchSize + Send + Sync>,
     letters: Option<Composite<DeadLetter>>,
 }
 
-impl<S: TwoPhaseSink> JobSinks<S> {
-    pub(in crate::job) fn new(output: S) -> Self {
-        Self { output, letters: None }
+impl JobSinks {
+    pub(in crate::job) fn new<S: TwoPhaseSink>(output: S) -> Self {
+        let sink = Arc::new(output);
+        let output = erase_sink(sink.clone());
+        let measure = move |items: &Batch| {
+            BatchSize::of(items.as_slice(), |item: &Item<S::Record>| sink.record_size(item.as_ref().ok()?))
+        };
+        Self { output, items: ItemType::of::<S::Record>(), measure: Box::new(measure), letters: None }
     }
 
     pub(in crate::job) fn with_letters(self, letters: Composite<DeadLetter>) -> Result<Self, Cause> {
@@ -54,12 +71,7 @@ impl<S: TwoPhaseSink> JobSinks<S> {
 }
 
 #[async_trait]
-impl<S: TwoPhaseSink> TwoPhaseSink for JobSinks<S> {
-    type Record = Item<S::Record>;
-    type Handle = Handle<S::Handle>;
-    type Writer = Writer<S::Writer>;
-    type Committer = Committer<S::Committer>;
-
+impl DynSink for JobSinks {
     fn capabilities(&self) -> Capabilities {
         let output = self.output.capabilities();
         // Dead letters are rare, so their sink does not choose the checkpoint size.
@@ -68,23 +80,23 @@ impl<S: TwoPhaseSink> TwoPhaseSink for JobSinks<S> {
         Capabilities { checkpoint_hint, destinations, ..both }
     }
 
-    fn record_size(&self, record: &Self::Record) -> Option<RecordSize> {
-        self.output.record_size(record.as_ref().ok()?)
+    fn measure(&self, records: &Batch) -> BatchSize {
+        (self.measure)(records)
     }
 
-    async fn writer(&self) -> Result<Self::Writer, SinkError> {
+    async fn writer(&self) -> Result<Box<dyn DynWriter>, SinkError> {
         let letters = self.letter_writer().await?;
-        Ok(Writer::new(self.output.writer().await?, letters))
+        Ok(Writer::boxed(self.output.writer().await?, self.items, letters))
     }
 
-    async fn direct_writer(&self) -> Result<Option<Decider<Self::Writer>>, SinkError> {
+    async fn direct_writer(&self) -> Result<Option<Decider<Box<dyn DynWriter>>>, SinkError> {
         let Some(output) = self.output.direct_writer().await? else { return Ok(None) };
         let letters = self.letter_writer().await?;
-        Ok(Some(output.map(|output| Writer::new(output, letters))))
+        Ok(Some(output.map(|output| Writer::boxed(output, self.items, letters))))
     }
 
-    async fn committer(&self) -> Result<Self::Committer, SinkError> {
+    async fn committer(&self) -> Result<Arc<dyn DynCommitter>, SinkError> {
         let letters = OptionFuture::from(self.letters.as_ref().map(|sink| sink.committer()));
-        Ok(Committer { output: self.output.committer().await?, letters: letters.await.transpose()? })
+        Ok(Arc::new(Committer { output: self.output.committer().await?, letters: letters.await.transpose()? }))
     }
 }

@@ -1,14 +1,23 @@
 //! Splits each batch between the two sinks, and reassembles it for the driver.
 
+use std::any::Any;
+
 use async_trait::async_trait;
 use ratified_protocol::Escaped;
 use thiserror::Error;
 
-use super::handle::Handle;
+use super::handle::JobHandle;
 use crate::{
-    ErrorScope, SinkError, SinkWriter, TxnContext, WriterCapabilities,
-    job::rejects::letter::{DeadLetter, Item},
-    sinks::composite::CompositeWriter,
+    connector::{
+        SinkWriter, TxnContext, WriterCapabilities,
+        erased::{Batch, DynWriter, Handle},
+    },
+    connectors::composite::CompositeWriter,
+    error::{ErrorScope, SinkError},
+    job::rejects::{
+        items::{ItemType, Parts},
+        letter::DeadLetter,
+    },
 };
 
 /// Rejects an unreadable record in a job without a dead-letter sink.
@@ -34,72 +43,52 @@ fn of_letters(error: SinkError) -> SinkError {
     if error.scope() == ErrorScope::Capacity { error } else { error.with_scope(ErrorScope::Sink) }
 }
 
-/// A batch while it is split. The buffers are reused.
-struct Batch<R> {
-    outputs: Vec<R>,
-    letters: Vec<DeadLetter>,
-    /// The index of each letter in the whole batch.
-    indexes: Vec<usize>,
-    len: usize,
+/// Converts an index among the outputs to one in the whole batch.
+fn locate(batch: &Parts, error: SinkError) -> SinkError {
+    let Some(index) = error.record_index() else { return error };
+    error.at_record(batch.indexes.iter().fold(index, |index, letter| index.saturating_add((*letter <= index).into())))
 }
 
-impl<R> Batch<R> {
-    fn split(&mut self, items: &mut Vec<Item<R>>) {
-        self.outputs.clear();
-        self.letters.clear();
-        self.indexes.clear();
-        self.len = items.len();
-        for (index, item) in items.drain(..).enumerate() {
-            match item {
-                Ok(output) => self.outputs.push(output),
-                Err(letter) => {
-                    self.letters.push(*letter);
-                    self.indexes.push(index);
-                }
-            }
-        }
-    }
-
-    /// Leaves `items` empty if the output sink consumed its records.
-    fn restore(&mut self, items: &mut Vec<Item<R>>) {
-        if self.outputs.len() + self.letters.len() != self.len {
-            return;
-        }
-        let mut outputs = self.outputs.drain(..).map(Ok);
-        for (index, letter) in self.indexes.iter().zip(self.letters.drain(..)) {
-            items.extend(outputs.by_ref().take(index - items.len()));
-            items.push(Err(Box::new(letter)));
-        }
-        items.extend(outputs);
-    }
-
-    /// Converts an index among the outputs to one in the whole batch.
-    fn locate(&self, error: SinkError) -> SinkError {
-        let Some(index) = error.record_index() else { return error };
-        error
-            .at_record(self.indexes.iter().fold(index, |index, letter| index.saturating_add((*letter <= index).into())))
-    }
-}
-
-pub(crate) struct Writer<W: SinkWriter> {
-    output: W,
+pub(super) struct Writer {
+    output: Box<dyn DynWriter>,
     letters: Option<CompositeWriter<DeadLetter>>,
-    batch: Batch<W::Record>,
+    items: ItemType,
+    batch: Parts,
     has_letters: bool,
     is_output_flushed: bool,
 }
 
-impl<W: SinkWriter> Writer<W> {
-    pub(super) fn new(output: W, letters: Option<CompositeWriter<DeadLetter>>) -> Self {
-        let batch = Batch { outputs: Vec::new(), letters: Vec::new(), indexes: Vec::new(), len: 0 };
-        Self { output, letters, batch, has_letters: false, is_output_flushed: false }
+impl Writer {
+    pub(super) fn boxed(
+        output: Box<dyn DynWriter>,
+        items: ItemType,
+        letters: Option<CompositeWriter<DeadLetter>>,
+    ) -> Box<dyn DynWriter> {
+        Box::new(Self { output, letters, items, batch: Parts::default(), has_letters: false, is_output_flushed: false })
+    }
+
+    /// Leaves `items` as they were, or empty if the output sink consumed its records.
+    async fn stage_items(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut Handle,
+        items: &mut Batch,
+        is_trial: bool,
+    ) -> Result<Result<(), SinkError>, SinkError> {
+        let count = items.len();
+        (self.items.split)(items, &mut self.batch);
+        let staged = self.stage(txn, handle.typed_mut(), is_trial).await;
+        if self.batch.outputs.len() + self.batch.letters.len() == count {
+            (self.items.join)(&mut self.batch, items);
+        }
+        staged
     }
 
     /// Stages the split batch. Dead letters go last, since they cannot be undone.
     async fn stage(
         &mut self,
         txn: &TxnContext,
-        handle: &mut Handle<W::Handle>,
+        handle: &mut JobHandle,
         is_trial: bool,
     ) -> Result<Result<(), SinkError>, SinkError> {
         let batch = &mut self.batch;
@@ -114,8 +103,8 @@ impl<W: SinkWriter> Writer<W> {
         } else {
             self.output.write_borrowed(txn, &mut handle.output, &mut batch.outputs).await.map(Ok)
         };
-        if let Err(error) = written.map_err(|error| batch.locate(error))? {
-            return Ok(Err(batch.locate(error)));
+        if let Err(error) = written.map_err(|error| locate(batch, error))? {
+            return Ok(Err(locate(batch, error)));
         }
         let Some((writer, index)) = self.letters.as_mut().zip(first_letter) else { return Ok(Ok(())) };
         let part = match &mut handle.letters {
@@ -130,38 +119,27 @@ impl<W: SinkWriter> Writer<W> {
 }
 
 #[async_trait]
-impl<W: SinkWriter> SinkWriter for Writer<W> {
-    type Record = Item<W::Record>;
-    type Handle = Handle<W::Handle>;
-
-    async fn begin(&mut self, txn: &TxnContext) -> Result<Self::Handle, SinkError> {
+impl DynWriter for Writer {
+    async fn begin(&mut self, txn: &TxnContext) -> Result<Handle, SinkError> {
         (self.has_letters, self.is_output_flushed) = (false, false);
-        Ok(Handle { output: self.output.begin(txn).await?, letters: None })
+        Ok(Handle::new(JobHandle { output: self.output.begin(txn).await?, letters: None }))
     }
 
-    async fn write(
-        &mut self,
-        txn: &TxnContext,
-        handle: &mut Self::Handle,
-        mut records: Vec<Self::Record>,
-    ) -> Result<(), SinkError> {
+    async fn write(&mut self, txn: &TxnContext, handle: &mut Handle, mut records: Batch) -> Result<(), SinkError> {
         self.write_borrowed(txn, handle, &mut records).await
     }
 
     async fn write_borrowed(
         &mut self,
         txn: &TxnContext,
-        handle: &mut Self::Handle,
-        records: &mut Vec<Self::Record>,
+        handle: &mut Handle,
+        records: &mut Batch,
     ) -> Result<(), SinkError> {
-        self.batch.split(records);
-        let staged = self.stage(txn, handle, false).await;
-        self.batch.restore(records);
-        staged?
+        self.stage_items(txn, handle, records, false).await?
     }
 
-    fn check_record(&mut self, record: &Self::Record) -> Result<(), SinkError> {
-        match record {
+    fn check_record(&mut self, record: &dyn Any) -> Result<(), SinkError> {
+        match (self.items.view)(record) {
             Ok(output) => self.output.check_record(output),
             Err(letter) if self.letters.is_none() => Err(unreadable(letter)),
             Err(_) => Ok(()),
@@ -171,13 +149,14 @@ impl<W: SinkWriter> SinkWriter for Writer<W> {
     async fn try_write(
         &mut self,
         txn: &TxnContext,
-        handle: &mut Self::Handle,
-        records: &mut Vec<Self::Record>,
+        handle: &mut Handle,
+        records: &mut Batch,
     ) -> Result<Result<(), SinkError>, SinkError> {
-        self.batch.split(records);
-        let staged = self.stage(txn, handle, true).await;
-        self.batch.restore(records);
-        staged
+        self.stage_items(txn, handle, records, true).await
+    }
+
+    async fn undo_write(&mut self, _: &TxnContext, _: &mut Handle) -> Result<(), SinkError> {
+        Err(SinkError::unusable("a batch with dead letters cannot be undone"))
     }
 
     fn capabilities(&self) -> WriterCapabilities {
@@ -189,7 +168,8 @@ impl<W: SinkWriter> SinkWriter for Writer<W> {
         self.output.is_full() || (self.has_letters && self.letters.as_ref().is_some_and(SinkWriter::is_full))
     }
 
-    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut Self::Handle) -> Result<(), SinkError> {
+    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut Handle) -> Result<(), SinkError> {
+        let handle: &mut JobHandle = handle.typed_mut();
         // A retry after a failure of the dead-letter sink must not flush the output twice.
         if !self.is_output_flushed {
             self.output.pre_commit(txn, &mut handle.output).await?;
@@ -199,8 +179,8 @@ impl<W: SinkWriter> SinkWriter for Writer<W> {
         writer.pre_commit(txn, part).await.map_err(of_letters)
     }
 
-    async fn decide(&mut self, txn: &TxnContext, handle: &Self::Handle) -> Result<(), SinkError> {
-        self.output.decide(txn, &handle.output).await
+    async fn decide(&mut self, txn: &TxnContext, handle: &Handle) -> Result<(), SinkError> {
+        self.output.decide(txn, &handle.typed::<JobHandle>().output).await
     }
 
     fn staged_bytes(&self) -> u64 {

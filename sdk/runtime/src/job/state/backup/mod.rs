@@ -21,7 +21,7 @@ use super::{
     hold,
 };
 use crate::{
-    BackupError, CoordinatorApi,
+    api::{BackupError, CoordinatorApi},
     author::{at, sync_dir},
     error::Cause,
 };

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs::File, io::Read as _, path::Path};
 use ratified_protocol::{BackupReader, Payload};
 
 use crate::{
-    BackupError,
+    api::BackupError,
     author::at,
     job::{position::Checkpoint, state::format::Reference},
     runtime::Envelope,

@@ -1,0 +1,41 @@
+//! Connectors behind trait objects, so that the runtime and the job driver are compiled once, in this crate.
+//!
+//! The typed public APIs convert their connector here. Records cross the boundary as a [`Batch`], so a dynamic call
+//! is made per batch, not per record.
+//!
+//! An `async fn` is compiled in every crate that awaits it. A function that a typed API calls therefore returns a
+//! `BoxFuture`, which keeps its code in this crate.
+
+mod batch;
+mod handle;
+mod position;
+mod sink;
+mod size;
+mod slots;
+mod source;
+
+use std::any::Any;
+
+pub(crate) use self::{
+    batch::Batch,
+    handle::{AnyHandle, Handle},
+    position::{Position, PositionDecoder},
+    sink::{DynCommitter, DynSink, DynWriter, erase_sink},
+    size::BatchSize,
+    slots::{Portion, Slots},
+    source::{DynRead, DynSource, erase_source},
+};
+
+/// Adapts a typed value to the matching trait of this module.
+struct Erased<T>(T);
+
+/// The result of a downcast. The typed APIs pair each connector with its own records, handles and positions.
+#[allow(clippy::expect_used, reason = "a mismatch is a bug in this crate, and continuing would lose records")]
+fn matched<T>(downcast: Option<T>) -> T {
+    downcast.expect("a value reached a connector of another type")
+}
+
+/// A record, handle or position as its own type.
+pub(crate) fn typed<T: 'static>(value: &dyn Any) -> &T {
+    matched(value.downcast_ref())
+}

@@ -1,0 +1,193 @@
+//! The sink traits without their types. No method has a default, so an implementation cannot omit one.
+
+use std::{any::Any, sync::Arc};
+
+use async_trait::async_trait;
+use ratified_protocol::{ClientName, Epoch, Outcome, TxnId};
+use serde::de::DeserializeOwned;
+
+use super::{AnyHandle, Batch, BatchSize, Erased, Handle, typed};
+use crate::{
+    connector::{
+        Capabilities, Claims, Committed, Decider, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext,
+        WriterCapabilities,
+    },
+    error::SinkError,
+};
+
+/// See [`TwoPhaseSink`].
+#[async_trait]
+pub(crate) trait DynSink: Send + Sync {
+    fn capabilities(&self) -> Capabilities;
+    fn measure(&self, records: &Batch) -> BatchSize;
+    async fn writer(&self) -> Result<Box<dyn DynWriter>, SinkError>;
+    async fn direct_writer(&self) -> Result<Option<Decider<Box<dyn DynWriter>>>, SinkError>;
+    async fn committer(&self) -> Result<Arc<dyn DynCommitter>, SinkError>;
+}
+
+/// See [`SinkWriter`].
+#[async_trait]
+pub(crate) trait DynWriter: Send {
+    fn capabilities(&self) -> WriterCapabilities;
+    async fn begin(&mut self, txn: &TxnContext) -> Result<Handle, SinkError>;
+    async fn write(&mut self, txn: &TxnContext, handle: &mut Handle, records: Batch) -> Result<(), SinkError>;
+    async fn write_borrowed(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut Handle,
+        records: &mut Batch,
+    ) -> Result<(), SinkError>;
+    fn check_record(&mut self, record: &dyn Any) -> Result<(), SinkError>;
+    async fn try_write(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut Handle,
+        records: &mut Batch,
+    ) -> Result<Result<(), SinkError>, SinkError>;
+    async fn undo_write(&mut self, txn: &TxnContext, handle: &mut Handle) -> Result<(), SinkError>;
+    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut Handle) -> Result<(), SinkError>;
+    async fn decide(&mut self, txn: &TxnContext, handle: &Handle) -> Result<(), SinkError>;
+    fn is_full(&self) -> bool;
+    fn staged_bytes(&self) -> u64;
+}
+
+/// See [`SinkCommitter`].
+#[async_trait]
+pub(crate) trait DynCommitter: Any + Send + Sync {
+    fn decode_handle(&self, json: &[u8]) -> serde_json::Result<Handle>;
+    async fn commit(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed, SinkError>;
+    async fn abort(&self, txn: &TxnContext, handle: Option<&Handle>) -> Result<(), SinkError>;
+    async fn settle(&self, txn: &TxnContext, handle: &Handle) -> Result<Option<Outcome>, SinkError>;
+    async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError>;
+    async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError>;
+    async fn verify_committed(&self, txn: &TxnContext, handle: Option<&Handle>) -> Result<(), SinkError>;
+    async fn fence(&self, client: &ClientName, epoch: Epoch) -> Result<(), SinkError>;
+    fn claims(&self, client: &ClientName) -> Vec<Claims>;
+}
+
+pub(crate) fn erase_sink<S: TwoPhaseSink>(sink: Arc<S>) -> Arc<dyn DynSink> {
+    Arc::new(Erased(sink))
+}
+
+fn erase_writer<W: SinkWriter<Handle: AnyHandle>>(writer: W) -> Box<dyn DynWriter> {
+    Box::new(Erased(writer))
+}
+
+#[async_trait]
+impl<S: TwoPhaseSink> DynSink for Erased<Arc<S>> {
+    fn capabilities(&self) -> Capabilities {
+        self.0.capabilities()
+    }
+
+    fn measure(&self, records: &Batch) -> BatchSize {
+        BatchSize::of(records.as_slice(), |record| self.0.record_size(record))
+    }
+
+    async fn writer(&self) -> Result<Box<dyn DynWriter>, SinkError> {
+        self.0.writer().await.map(erase_writer)
+    }
+
+    async fn direct_writer(&self) -> Result<Option<Decider<Box<dyn DynWriter>>>, SinkError> {
+        Ok(self.0.direct_writer().await?.map(|decider| decider.map(erase_writer)))
+    }
+
+    async fn committer(&self) -> Result<Arc<dyn DynCommitter>, SinkError> {
+        Ok(Arc::new(Erased(self.0.committer().await?)))
+    }
+}
+
+#[async_trait]
+impl<W: SinkWriter<Handle: AnyHandle>> DynWriter for Erased<W> {
+    fn capabilities(&self) -> WriterCapabilities {
+        self.0.capabilities()
+    }
+
+    async fn begin(&mut self, txn: &TxnContext) -> Result<Handle, SinkError> {
+        self.0.begin(txn).await.map(Handle::new)
+    }
+
+    async fn write(&mut self, txn: &TxnContext, handle: &mut Handle, records: Batch) -> Result<(), SinkError> {
+        self.0.write(txn, handle.typed_mut(), records.into_vec()).await
+    }
+
+    async fn write_borrowed(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut Handle,
+        records: &mut Batch,
+    ) -> Result<(), SinkError> {
+        self.0.write_borrowed(txn, handle.typed_mut(), records.as_vec()).await
+    }
+
+    fn check_record(&mut self, record: &dyn Any) -> Result<(), SinkError> {
+        self.0.check_record(typed(record))
+    }
+
+    async fn try_write(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut Handle,
+        records: &mut Batch,
+    ) -> Result<Result<(), SinkError>, SinkError> {
+        self.0.try_write(txn, handle.typed_mut(), records.as_vec()).await
+    }
+
+    async fn undo_write(&mut self, txn: &TxnContext, handle: &mut Handle) -> Result<(), SinkError> {
+        self.0.undo_write(txn, handle.typed_mut()).await
+    }
+
+    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut Handle) -> Result<(), SinkError> {
+        self.0.pre_commit(txn, handle.typed_mut()).await
+    }
+
+    async fn decide(&mut self, txn: &TxnContext, handle: &Handle) -> Result<(), SinkError> {
+        self.0.decide(txn, handle.typed()).await
+    }
+
+    fn is_full(&self) -> bool {
+        self.0.is_full()
+    }
+
+    fn staged_bytes(&self) -> u64 {
+        self.0.staged_bytes()
+    }
+}
+
+#[async_trait]
+impl<C: SinkCommitter<Handle: AnyHandle + DeserializeOwned>> DynCommitter for Erased<C> {
+    fn decode_handle(&self, json: &[u8]) -> serde_json::Result<Handle> {
+        Handle::decode::<C::Handle>(json)
+    }
+
+    async fn commit(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed, SinkError> {
+        self.0.commit(txn, handle.typed()).await
+    }
+
+    async fn abort(&self, txn: &TxnContext, handle: Option<&Handle>) -> Result<(), SinkError> {
+        self.0.abort(txn, handle.map(Handle::typed)).await
+    }
+
+    async fn settle(&self, txn: &TxnContext, handle: &Handle) -> Result<Option<Outcome>, SinkError> {
+        self.0.settle(txn, handle.typed()).await
+    }
+
+    async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
+        self.0.list_staged(client).await
+    }
+
+    async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
+        self.0.list_visible(client).await
+    }
+
+    async fn verify_committed(&self, txn: &TxnContext, handle: Option<&Handle>) -> Result<(), SinkError> {
+        self.0.verify_committed(txn, handle.map(Handle::typed)).await
+    }
+
+    async fn fence(&self, client: &ClientName, epoch: Epoch) -> Result<(), SinkError> {
+        self.0.fence(client, epoch).await
+    }
+
+    fn claims(&self, client: &ClientName) -> Vec<Claims> {
+        self.0.claims(client)
+    }
+}

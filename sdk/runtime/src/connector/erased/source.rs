@@ -1,0 +1,150 @@
+//! The source trait without its types.
+
+use std::{ops::Range, sync::Arc};
+
+use async_trait::async_trait;
+
+use super::{Batch, BatchSize, Erased, Position, PositionDecoder};
+use crate::{
+    connector::{LagProbe, OwnFiles, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
+    error::Cause,
+    job::DeadLetter,
+};
+
+/// See [`Read`].
+pub(crate) enum DynRead {
+    Records(Batch),
+    Idle,
+    End,
+}
+
+/// See [`Source`].
+#[async_trait]
+pub(crate) trait DynSource: Send {
+    fn capabilities(&self) -> SourceCapabilities;
+    fn position_decoder(&self) -> PositionDecoder;
+    async fn seek(&mut self, position: Option<&Position>) -> Result<(), Cause>;
+    async fn read(&mut self, max_records: usize) -> Result<DynRead, Cause>;
+    fn position(&self) -> Position;
+    fn at_boundary(&self) -> bool;
+    /// Copies these records, up to the first that the source cannot copy.
+    fn copy_records(&self, records: &Batch, range: Range<usize>) -> Batch;
+    /// The position after these records, given the position before them.
+    fn advance(&self, position: &Position, records: &Batch, range: Range<usize>) -> Option<Position>;
+    fn progress(&self) -> SourceProgress;
+    fn measure(&self, records: &Batch) -> BatchSize;
+    fn split_records(&mut self, is_split: bool);
+    fn describe(&self, position: &Position) -> String;
+    async fn acknowledge(&mut self, position: &Position) -> Result<(), Cause>;
+    fn exclude(&mut self, own: &OwnFiles);
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<Position>>>;
+    async fn relocate(
+        &mut self,
+        request: &Relocate,
+        committed: Option<&Position>,
+    ) -> Result<Option<Relocation<Position>>, Cause>;
+    /// Returns a batch of one record.
+    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<Batch, Cause>;
+    async fn release(&mut self, committed: Option<&Position>) -> Result<(), Cause>;
+}
+
+pub(crate) fn erase_source<Src: Source>(source: Src) -> Box<dyn DynSource> {
+    Box::new(Erased(source))
+}
+
+#[async_trait]
+impl<Src: Source> DynSource for Erased<Src> {
+    fn capabilities(&self) -> SourceCapabilities {
+        self.0.capabilities()
+    }
+
+    fn position_decoder(&self) -> PositionDecoder {
+        Position::decoder::<Src>()
+    }
+
+    async fn seek(&mut self, position: Option<&Position>) -> Result<(), Cause> {
+        self.0.seek(position.map(Position::typed)).await
+    }
+
+    async fn read(&mut self, max_records: usize) -> Result<DynRead, Cause> {
+        Ok(match self.0.read(max_records).await? {
+            Read::Records(records) => DynRead::Records(Batch::new(records)),
+            Read::Idle => DynRead::Idle,
+            Read::End => DynRead::End,
+        })
+    }
+
+    fn position(&self) -> Position {
+        Position::new(self.0.position())
+    }
+
+    fn at_boundary(&self) -> bool {
+        self.0.at_boundary()
+    }
+
+    fn copy_records(&self, records: &Batch, range: Range<usize>) -> Batch {
+        let records = records.as_slice().get(range).unwrap_or_default();
+        Batch::new(records.iter().map_while(|record| self.0.copy_record(record)).collect())
+    }
+
+    fn advance(&self, position: &Position, records: &Batch, range: Range<usize>) -> Option<Position> {
+        let mut position = position.typed::<Src::Position>().clone();
+        for record in records.as_slice().get(range)? {
+            position = self.0.advance(&position, record)?;
+        }
+        Some(Position::new(position))
+    }
+
+    fn progress(&self) -> SourceProgress {
+        self.0.progress()
+    }
+
+    fn measure(&self, records: &Batch) -> BatchSize {
+        BatchSize::of(records.as_slice(), |record| self.0.record_size(record))
+    }
+
+    fn split_records(&mut self, is_split: bool) {
+        self.0.split_records(is_split);
+    }
+
+    fn describe(&self, position: &Position) -> String {
+        self.0.describe(position.typed())
+    }
+
+    async fn acknowledge(&mut self, position: &Position) -> Result<(), Cause> {
+        self.0.acknowledge(position.typed()).await
+    }
+
+    fn exclude(&mut self, own: &OwnFiles) {
+        self.0.exclude(own);
+    }
+
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<Position>>> {
+        Some(Arc::new(Erased(self.0.lag_probe()?)))
+    }
+
+    async fn relocate(
+        &mut self,
+        request: &Relocate,
+        committed: Option<&Position>,
+    ) -> Result<Option<Relocation<Position>>, Cause> {
+        let Some(moved) = self.0.relocate(request, committed.map(Position::typed)).await? else { return Ok(None) };
+        let Relocation { position, effect, repeats } = moved;
+        Ok(Some(Relocation { position: position.map(Position::new), effect, repeats }))
+    }
+
+    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<Batch, Cause> {
+        Ok(Batch::new(vec![self.0.parse_letter(letter).await?]))
+    }
+
+    async fn release(&mut self, committed: Option<&Position>) -> Result<(), Cause> {
+        self.0.release(committed.map(Position::typed)).await
+    }
+}
+
+#[async_trait]
+impl<P: Sync + 'static> LagProbe<Position> for Erased<Arc<dyn LagProbe<P>>> {
+    async fn lag(&self, committed: Option<&Position>) -> Result<SourceProgress, Cause> {
+        self.0.lag(committed.map(Position::typed)).await
+    }
+}

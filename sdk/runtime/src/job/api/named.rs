@@ -1,0 +1,157 @@
+//! A named job without its types: what [`JobBuilder`](super::JobBuilder) configures and runs.
+
+use std::{
+    any::Any,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use futures_util::future::BoxFuture;
+use ratified_protocol::ClientName;
+
+use super::{
+    commands::{Command, CommandOptions, CommandReport, Request},
+    connectors::{JobSource, SinkContext},
+    launch::Process,
+    outcome::{RunError, Summary},
+    runner::{DynRunner, Runner},
+    splits::{Settings, Splits},
+};
+use crate::{
+    connector::{
+        Source,
+        erased::{DynSink, Position, PositionDecoder, typed},
+    },
+    connectors::composite::{Composite, CompositeBuilder},
+    error::Cause,
+    job::{
+        DeadLetter, JobError, JobReport, RetryPolicy, StateDirectory, config::JobConfig, rejects::JobSinks,
+        step::DynStep,
+    },
+};
+
+/// Creates the transform, once per split.
+pub(super) type DynSteps = Box<dyn Fn() -> DynStep + Send + Sync>;
+
+/// See [`JobSource`].
+pub(super) trait DynJobSource: Send {
+    fn source_type(&self) -> SourceType;
+    fn run(self: Box<Self>, job: DynRunner) -> BoxFuture<'static, Result<(), JobError>>;
+    fn operate(self: Box<Self>, job: DynRunner) -> BoxFuture<'static, Result<(), JobError>>;
+}
+
+/// The functions that depend on the source's record and position types.
+#[derive(Clone, Copy)]
+pub(super) struct SourceType {
+    /// See [`JobSource::dead_letter`].
+    pub(super) dead_letter: fn(&dyn Any, String) -> DeadLetter,
+    pub(super) decode_position: PositionDecoder,
+    /// Converts a report for [`Summary::last_attempt`].
+    pub(super) typed_report: fn(JobReport<Position>) -> Arc<dyn Any + Send + Sync>,
+}
+
+struct Erased<J>(J);
+
+pub(super) fn erase_job_source(source: impl JobSource) -> Box<dyn DynJobSource> {
+    Box::new(Erased(source))
+}
+
+impl<J: JobSource> DynJobSource for Erased<J> {
+    fn source_type(&self) -> SourceType {
+        SourceType {
+            dead_letter: |record, reason| J::dead_letter(typed(record), reason),
+            decode_position: Position::decoder::<J::Source>(),
+            typed_report: |report| Arc::new(report.typed::<<J::Source as Source>::Position>()),
+        }
+    }
+
+    fn run(self: Box<Self>, job: DynRunner) -> BoxFuture<'static, Result<(), JobError>> {
+        self.0.run(Runner::new(job))
+    }
+
+    fn operate(self: Box<Self>, job: DynRunner) -> BoxFuture<'static, Result<(), JobError>> {
+        self.0.operate(Runner::new(job))
+    }
+}
+
+pub(super) struct DynJob {
+    source: Box<dyn DynJobSource>,
+    steps: DynSteps,
+    /// The name and the sinks, or the first configuration error.
+    configured: Result<(ClientName, JobSinks), RunError>,
+    pub(super) settings: Settings,
+    pub(super) process: Process,
+}
+
+type CreateSink<'a, T> = Box<dyn FnOnce(&SinkContext) -> Result<T, Cause> + 'a>;
+
+impl DynJob {
+    pub(super) fn new(
+        name: &str,
+        source: Box<dyn DynJobSource>,
+        steps: DynSteps,
+        sink: CreateSink<'_, JobSinks>,
+    ) -> Self {
+        let parsed = name.parse().map_err(|error| RunError::setup(format!("invalid job name {name:?}: {error}")));
+        let configured = parsed.and_then(|name| {
+            let context = SinkContext::new(name, false);
+            let sinks = sink(&context).map_err(|cause| RunError::setup(format!("invalid sink: {cause}")))?;
+            Ok((context.job, sinks))
+        });
+        let hint = configured.as_ref().map(|(_, sinks)| sinks.capabilities().checkpoint_hint).unwrap_or_default();
+        let settings = Settings { config: JobConfig::for_sink(hint), retry: RetryPolicy::default(), on_progress: None };
+        Self { source, steps, configured, settings, process: Process::default() }
+    }
+
+    /// `sink` creates a composite whose only member is the dead-letter sink.
+    pub(super) fn with_dead_letters(mut self, sink: CreateSink<'_, CompositeBuilder<DeadLetter>>) -> Self {
+        let invalid = |cause: Cause| RunError::setup(format!("invalid dead-letter sink: {cause}"));
+        self.configured = self.configured.and_then(|(name, sinks)| {
+            let context = SinkContext::new(name, true);
+            let letters: Composite<_> =
+                sink(&context).and_then(|sink| sink.build().map_err(Cause::new)).map_err(invalid)?;
+            Ok((context.job, sinks.with_letters(letters).map_err(invalid)?))
+        });
+        self
+    }
+
+    pub(super) fn run(self) -> BoxFuture<'static, Result<Summary, RunError>> {
+        Box::pin(self.launch(None))
+    }
+
+    pub(super) fn execute(
+        mut self,
+        command: Command,
+        options: CommandOptions,
+    ) -> BoxFuture<'static, Result<CommandReport, RunError>> {
+        // A running job has the metrics port, and Ctrl-C must end a prompt.
+        self.process.service = None;
+        self.process.ignores_signals = true;
+        self.process.idles_when_fenced = false;
+        if command == Command::Status {
+            self.process.attach();
+        }
+        let request = Arc::new(Request { command, options, report: Mutex::default() });
+        Box::pin(async move {
+            self.launch(Some(request.clone())).await?;
+            Ok(std::mem::take(&mut *request.report.lock().unwrap_or_else(PoisonError::into_inner)))
+        })
+    }
+
+    /// Runs the job, or the command of `request` instead.
+    async fn launch(self, request: Option<Arc<Request>>) -> Result<Summary, RunError> {
+        let Self { source, steps, configured, mut settings, process } = self;
+        let (name, sinks) = configured?;
+        let has_commands = process.has_commands;
+        if let Some(dir) = &process.state_dir {
+            settings.config.state_store.get_or_insert_with(|| Arc::new(StateDirectory::new(dir.join("state"))));
+        }
+        let job = move |context| -> BoxFuture<'static, _> {
+            let splits = Splits::new(name, source.source_type(), steps, sinks, settings, context);
+            match request {
+                Some(request) => Box::pin(splits.operate(source, request)),
+                None => Box::pin(splits.run(source)),
+            }
+        };
+        process.run(Box::new(job)).await.map_err(|error| error.with_usage(has_commands))
+    }
+}

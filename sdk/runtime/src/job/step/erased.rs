@@ -1,0 +1,77 @@
+//! A step without its record types, as the driver runs it.
+
+use std::ops::Range;
+
+use async_trait::async_trait;
+
+use super::{Checkpointed, EmittedBatch, Failure, NoRefetch, Properties, Refetch, Refetched, Step};
+use crate::{connector::erased::Batch, error::Cause};
+
+pub(in crate::job) struct DynStep {
+    pub(super) inner: Box<dyn ApplyBatch>,
+    pub(in crate::job) properties: Properties,
+}
+
+#[async_trait]
+pub(super) trait ApplyBatch: Send {
+    async fn apply(&mut self, inputs: Batch, source: &mut dyn RefetchBatch) -> Result<EmittedBatch, Failure>;
+
+    fn states(&mut self) -> Vec<&mut dyn Checkpointed>;
+}
+
+/// The source's side of a retry.
+#[async_trait]
+pub(in crate::job) trait RefetchBatch: Send {
+    /// Obtains these inputs of the batch again; `None` if that is impossible.
+    async fn fetch_range(&mut self, inputs: Range<usize>) -> Option<Batch>;
+}
+
+#[async_trait]
+impl RefetchBatch for NoRefetch {
+    async fn fetch_range(&mut self, _: Range<usize>) -> Option<Batch> {
+        None
+    }
+}
+
+impl DynStep {
+    pub(in crate::job) fn new<I: Send + 'static, O: Send + 'static>(step: Step<I, O>) -> Self {
+        Self { properties: step.properties, inner: Box::new(step) }
+    }
+
+    pub(in crate::job) async fn apply(
+        &mut self,
+        inputs: Batch,
+        source: &mut dyn RefetchBatch,
+    ) -> Result<EmittedBatch, Failure> {
+        self.inner.apply(inputs, source).await
+    }
+
+    /// The states of the chain, in order.
+    pub(in crate::job) fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
+        self.inner.states()
+    }
+}
+
+#[async_trait]
+impl<I: Send + 'static, O: Send + 'static> ApplyBatch for Step<I, O> {
+    async fn apply(&mut self, inputs: Batch, source: &mut dyn RefetchBatch) -> Result<EmittedBatch, Failure> {
+        Ok(self.inner.apply(inputs.into_vec(), &mut SourceInputs(source)).await?.erase())
+    }
+
+    fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
+        self.inner.states()
+    }
+}
+
+/// Supplies the inputs of a chain's first step.
+struct SourceInputs<'a>(&'a mut dyn RefetchBatch);
+
+#[async_trait]
+impl<I: Send + 'static> Refetch<I> for SourceInputs<'_> {
+    async fn fetch(&mut self, wanted: Vec<usize>) -> Result<Refetched<I>, Cause> {
+        let (Some(&start), Some(&last)) = (wanted.first(), wanted.last()) else { return Ok(None) };
+        let Some(records) = self.0.fetch_range(start..last + 1).await else { return Ok(None) };
+        let records = (start..).zip(records.into_vec::<I>());
+        Ok(Some(records.filter(|(index, _)| wanted.binary_search(index).is_ok()).unzip()))
+    }
+}
