@@ -4,16 +4,42 @@ on:
   push:
     branches: [main]
   pull_request:
+  # These two run scripts/campaign instead.
+  schedule:
+    - cron: "17 2 * * 0"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
+  plan:
+    runs-on: ubuntu-24.04
+    outputs:
+      commands: ${{ steps.plan.outputs.commands }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - id: plan
+        run: |
+          case "$GITHUB_EVENT_NAME" in
+            push | pull_request) commands="scripts/test" ;;
+            *) commands="$(scripts/campaign --list | sed 's|^|scripts/campaign |')" ;;
+          esac
+          echo "commands=$(jq --compact-output --raw-input --null-input '[inputs]' <<<"$commands")" >>"$GITHUB_OUTPUT"
+
   test:
+    needs: plan
+    name: ${{ matrix.command }}
+    strategy:
+      fail-fast: false
+      matrix:
+        command: ${{ fromJSON(needs.plan.outputs.commands) }}
     runs-on: ubuntu-24.04
     # scripts/test installs Debian packages, and one fixture needs this release's PostgreSQL 15.
     container:
@@ -24,6 +50,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          # The upgrade campaign builds earlier releases.
+          fetch-depth: 0
       - name: Install Rust
         run: |
           version="$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
@@ -31,4 +59,6 @@ jobs:
           rustup default "$version"
       # With micromamba, scripts/test installs prebuilt servers and tools from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
-      - run: scripts/test
+      - run: |
+          git config --global --add safe.directory "$PWD"
+          ${{ matrix.command }}

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Installs what the tests need and the machine lacks. Sourced by scripts/test, which sets TARGET.
+# Installs what the tests need and the machine lacks. Sourced by scripts/test and scripts/campaign, which set TARGET.
 # Only need_packages needs root. Everything else goes into the target directory.
 
 TOOLS="$TARGET/test-tools"

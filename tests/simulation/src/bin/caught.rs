@@ -1,5 +1,4 @@
-//! Seeds each defect that a test has to catch, and looks whether that test fails. `scripts/test` says with which features, so that
-//! nothing is built anew.
+//! Seeds each defect that a test has to catch, and checks that the test fails.
 
 use std::process::ExitCode;
 
