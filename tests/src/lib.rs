@@ -13,7 +13,6 @@ pub mod binary;
 pub mod browser;
 pub mod config;
 pub mod fiu;
-pub mod leg;
 pub mod load;
 pub mod openapi;
 pub mod oracle;

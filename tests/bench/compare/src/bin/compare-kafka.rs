@@ -15,7 +15,7 @@ const CHECKPOINTS: u32 = 200;
 fn main() -> Result<()> {
     let options = Options::with_parts(&["direct", "checkpoints", "topic", "directory"]);
     let rows = options.rows.unwrap_or(10_000_000);
-    let program = release_bin("ratified-tests", "kafka_rows", &["kafka"])?;
+    let program = release_bin("ratified-bench", "kafka_rows", &["kafka"])?;
     ensure!(Kafka::install(), "cannot install Kafka; it needs Java and Maven");
     let (kafka, coordinator, directory) =
         (Kafka::start_for_figures(1, &SETTINGS), Coordinator::start()?, tempfile::tempdir()?);

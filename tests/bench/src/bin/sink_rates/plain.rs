@@ -4,9 +4,9 @@ use std::pin::pin;
 
 use bytes::Bytes;
 use futures_util::SinkExt as _;
+use ratified_bench::leg::{INTERVAL, ROWS, Rate};
 use ratified_postgres::tokio_postgres::{self, NoTls};
 use ratified_servers::Postgres;
-use ratified_tests::leg::{INTERVAL, ROWS, Rate};
 use tokio::time::Instant;
 
 use crate::row::NOTE;

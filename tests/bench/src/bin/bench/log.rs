@@ -38,7 +38,7 @@ fn run(argument: &str) -> String {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command.args(["bench", "--quiet", "-p", "ratified-coordinator", "--bench", "log"]);
-    command.args(["--manifest-path", concat!(env!("CARGO_MANIFEST_DIR"), "/../Cargo.toml"), "--", argument]);
+    command.args(["--manifest-path", concat!(env!("CARGO_MANIFEST_DIR"), "/../../Cargo.toml"), "--", argument]);
     let output = command.stderr(Stdio::inherit()).output().expect("cargo runs");
     assert!(output.status.success(), "the bench of the log failed: {}", output.status);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use ratified::Mode;
+use ratified_bench::leg::{self, INTERVAL, ROWS, Rate};
 use ratified_kafka::Staging;
 use ratified_servers::Kafka;
-use ratified_tests::{
-    leg::{self, INTERVAL, ROWS, Rate},
-    process::Ratifyd,
-};
+use ratified_tests::process::Ratifyd;
 use tokio::time::Instant;
 
 use super::{

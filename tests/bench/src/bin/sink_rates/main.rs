@@ -18,8 +18,8 @@ mod sinks;
 use std::process::ExitCode;
 
 use ratified::Mode;
+use ratified_bench::leg::{self, Rate};
 use ratified_servers::{Postgres, SeaweedFs};
-use ratified_tests::leg::{self, Rate};
 
 use self::{row::Row, sinks::Site};
 

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 /// The root of the repository.
 pub fn workspace() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
 }
 
 fn target_dir() -> PathBuf {

@@ -15,7 +15,7 @@ fn main() -> Result<()> {
     let (rows, job) = (options.rows.unwrap_or(2_000_000), release_bin("ratified-loads", "pulsar-load", &["pulsar"])?);
     let (broker, top, mut report) = (Pulsar::start_for_benchmark(), tempfile::tempdir()?, Report::default());
     let classpath = format!("{}:{}", top.path().display(), Pulsar::jars().join("*").display());
-    let source = workspace().join("tests/compare/peers/pulsar/Produce.java");
+    let source = workspace().join("tests/bench/compare/peers/pulsar/Produce.java");
     output(Command::new("javac").args(["-proc:none", "-cp", &classpath, "-d"]).arg(top.path()).arg(source))?;
     let run = |command: &mut Command, rows: u64| -> Result<Sample> {
         let (dir, topic) = (tempfile::tempdir_in(&top)?, broker.create_topic(4));
