@@ -3,16 +3,21 @@
 use std::{
     env,
     fs::{self, File},
-    io::{BufRead, BufReader},
-    net::{Ipv4Addr, SocketAddr},
-    path::PathBuf,
-    process::{Child, Command, Stdio},
+    io::{BufRead, BufReader, Read, Write as _},
+    net::{Ipv4Addr, SocketAddr, TcpStream},
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
 };
 
 use tempfile::TempDir;
 
-use crate::{SeaweedFs, program::target};
+use crate::{
+    SeaweedFs,
+    program::target,
+    shared::{self, Detached, Home},
+};
 
+const LAUNCHER: &str = include_str!("../iceberg/Catalog.java");
 const IDENTITIES: &str = r#"{"identities": [{"name": "admin", "actions": ["Admin", "Read", "Write", "List", "Tagging"],
     "credentials": [{"accessKey": "lake-key", "secretKey": "lake-secret"}]}]}"#;
 
@@ -25,7 +30,8 @@ pub struct IcebergCatalog {
 
 #[derive(Debug)]
 enum Server {
-    Apache { child: Child, _dir: TempDir },
+    /// The catalog stops when the control connection closes.
+    Apache { _control: TcpStream, _warehouse: TempDir, _jvm: Home },
     SeaweedFs(SeaweedFs),
 }
 
@@ -39,30 +45,17 @@ impl IcebergCatalog {
 
     /// Starts Apache's catalog, with a local warehouse and no authentication.
     ///
+    /// The tests of a run share one JVM. Each catalog in it has its own port, tables and warehouse.
+    ///
     /// # Panics
     /// If it cannot be installed or started.
     pub fn apache() -> Self {
-        let installed = jars().join("Catalog.java").exists() || Self::install();
-        assert!(installed, "cannot install the Iceberg catalog; it needs JDK 17 and Maven");
-        let dir = tempfile::Builder::new().prefix("ratified-iceberg-").tempdir().unwrap();
-        let log = dir.path().join("log");
-        let mut java = Command::new("java");
-        java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m", "-Xlog:disable"]);
-        java.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
-        java.arg(format!("-Djava.io.tmpdir={}", dir.path().display()));
-        java.arg(format!("-XX:SharedArchiveFile={}", jars().join("classes.jsa").display()));
-        java.arg("-cp").arg(jars().join("*")).arg("Catalog").arg(dir.path());
-        // The catalog writes the metadata of a table in S3 to a relative path.
-        java.current_dir(dir.path());
-        java.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(&log).unwrap());
-        let mut child = java.spawn().expect("Java is installed");
-        let mut port = String::new();
-        BufReader::new(child.stdout.take().unwrap()).read_line(&mut port).unwrap();
-        let server = Server::Apache { child, _dir: dir };
-        let Ok(port) = port.trim().parse() else {
-            panic!("the catalog did not start\n{}", fs::read_to_string(log).unwrap());
-        };
-        Self { address: (Ipv4Addr::LOCALHOST, port).into(), server }
+        let (jvm, ports) = shared::join("iceberg", start_jvm);
+        let warehouse = tempfile::Builder::new().prefix("ratified-warehouse-").tempdir().unwrap();
+        let mut control = TcpStream::connect((Ipv4Addr::LOCALHOST, ports[0])).unwrap();
+        writeln!(control, "{}", warehouse.path().display()).unwrap();
+        let address = (Ipv4Addr::LOCALHOST, read_port(&control, jvm.path())).into();
+        Self { address, server: Server::Apache { _control: control, _warehouse: warehouse, _jvm: jvm } }
     }
 
     /// Starts SeaweedFS, with a warehouse in its S3 store. The catalog requires OAuth, and the store requires signatures.
@@ -100,13 +93,30 @@ impl IcebergCatalog {
     }
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        if let Self::Apache { child, .. } = self {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
+#[allow(clippy::zombie_processes, reason = "the JVM outlives this process")]
+fn start_jvm() -> Detached {
+    let is_current = fs::read_to_string(jars().join("Catalog.java")).is_ok_and(|installed| installed == LAUNCHER);
+    assert!(is_current || IcebergCatalog::install(), "cannot install the Iceberg catalog; it needs JDK 17 and Maven");
+    let dir = tempfile::Builder::new().prefix("ratified-iceberg-").tempdir().unwrap();
+    let mut java = Command::new("java");
+    java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx768m", "-Xlog:disable"]);
+    java.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
+    java.arg(format!("-Djava.io.tmpdir={}", dir.path().display()));
+    java.arg(format!("-XX:SharedArchiveFile={}", jars().join("classes.jsa").display()));
+    java.arg("-cp").arg(jars().join("*")).args(["Catalog", "--shared"]);
+    // The catalog writes the metadata of a table in S3 to a relative path.
+    java.current_dir(dir.path());
+    java.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(File::create(dir.path().join("log")).unwrap());
+    let mut child = java.spawn().expect("Java is installed");
+    let port = read_port(child.stdout.take().unwrap(), dir.path());
+    Detached { id: child.id(), dir: dir.keep(), ports: vec![port] }
+}
+
+fn read_port(from: impl Read, jvm_dir: &Path) -> u16 {
+    let mut line = String::new();
+    BufReader::new(from).read_line(&mut line).unwrap();
+    let log = || fs::read_to_string(jvm_dir.join("log")).unwrap();
+    line.trim().parse().unwrap_or_else(|_| panic!("the catalog did not start\n{}", log()))
 }
 
 fn jars() -> PathBuf {

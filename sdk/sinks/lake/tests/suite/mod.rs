@@ -32,7 +32,7 @@ pub(crate) trait Fixture: Send + Sync + 'static {
     fn tool_config(&self, name: &str) -> Value;
 }
 
-/// Scenarios are grouped, because each test starts Python and possibly a catalog.
+/// Scenarios are grouped, because each test starts Python and possibly SeaweedFS.
 macro_rules! tests {
     ($fixture:ty) => {
         $crate::suite::tests!($fixture, false, passes_the_testkit: contract::testkit);
