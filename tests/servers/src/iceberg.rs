@@ -31,7 +31,11 @@ pub struct IcebergCatalog {
 #[derive(Debug)]
 enum Server {
     /// The catalog stops when the control connection closes.
-    Apache { _control: TcpStream, _warehouse: TempDir, _jvm: Home },
+    Apache {
+        _control: TcpStream,
+        _warehouse: TempDir,
+        _jvm: Home,
+    },
     SeaweedFs(SeaweedFs),
 }
 

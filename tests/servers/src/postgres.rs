@@ -62,13 +62,15 @@ impl Postgres {
         Self::start_from(binaries(), settings)
     }
 
-    /// Like [`start_with`](Self::start_with), with the PostgreSQL 18 in `PG18_BIN`. Returns `None` if there is none.
-    pub fn start_18(settings: &[(&str, &str)]) -> Option<Self> {
+    /// Like [`start_with`](Self::start_with), with the PostgreSQL 18 in `PG18_BIN`. Put `postgres18` in the name of the
+    /// test, so that `scripts/test` can skip it.
+    ///
+    /// # Panics
+    /// When PostgreSQL 18 is not installed, or does not start.
+    pub fn start_18(settings: &[(&str, &str)]) -> Self {
         let programs = env::var_os("PG18_BIN").map(PathBuf::from).filter(|dir| dir.join("initdb").is_file());
-        if programs.is_none() {
-            eprintln!("skipped: PG18_BIN does not name the programs of PostgreSQL 18");
-        }
-        Some(Self::start_from(programs?, settings))
+        let missing = "PostgreSQL 18 is not installed; set PG18_BIN to the directory of its initdb, or skip the tests named postgres18";
+        Self::start_from(programs.expect(missing), settings)
     }
 
     fn start_from(programs: PathBuf, settings: &[(&str, &str)]) -> Self {

@@ -1,6 +1,7 @@
 //! Generated DDL and DML, with a job that is running, paused, stopped or killed.
 //!
-//! `MIGRATION_SEEDS=FIRST..END` chooses the seeds, and `MIGRATION_STEPS` the length of each run.
+//! `MIGRATION_SEEDS=FIRST..END` chooses the seeds, and `MIGRATION_STEPS` the length of each run. Odd seeds run on
+//! PostgreSQL 18.
 
 use std::{
     collections::BTreeMap,
@@ -147,8 +148,7 @@ impl Drop for Run {
 impl Run {
     async fn start(seed: u64) -> Self {
         let settings = [("wal_level", "logical"), ("fsync", "off"), ("jit", "off"), ("log_min_messages", "fatal")];
-        let newer = (seed % 2 == 1).then(|| Postgres::start_18(&settings)).flatten();
-        let server = newer.unwrap_or_else(|| Postgres::start_with(&settings));
+        let server = if uses_18(seed) { Postgres::start_18(&settings) } else { Postgres::start_with(&settings) };
         let mut random = StdRng::seed_from_u64(seed);
         let members = ["TABLE clock, a, b, p", "ALL TABLES", "TABLES IN SCHEMA public"].choose(&mut random).unwrap();
         let publication = format!(
@@ -354,11 +354,26 @@ async fn check(seed: u64) {
     assert!(verified.status.success(), "{}", text(&verified));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn every_read_of_the_target_is_a_state_of_the_source() {
+fn uses_18(seed: u64) -> bool {
+    seed % 2 == 1
+}
+
+fn seeds() -> std::ops::Range<u64> {
     let seeds = env::var("MIGRATION_SEEDS").unwrap_or_else(|_| "0..3".to_owned());
     let (first, end) = seeds.split_once("..").unwrap();
-    for seed in first.parse().unwrap()..end.parse().unwrap() {
+    first.parse().unwrap()..end.parse().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn every_read_of_the_target_is_a_state_of_the_source() {
+    for seed in seeds().filter(|seed| !uses_18(*seed)) {
+        Box::pin(check(seed)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn every_read_of_the_target_is_a_state_of_the_source_on_postgres18() {
+    for seed in seeds().filter(|seed| uses_18(*seed)) {
         Box::pin(check(seed)).await;
     }
 }

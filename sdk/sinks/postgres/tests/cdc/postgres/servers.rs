@@ -9,8 +9,8 @@ use super::reader::*;
 const SETTINGS: [(&str, &str); 3] = [("wal_level", "logical"), ("fsync", "off"), ("hot_standby_feedback", "on")];
 
 #[tokio::test]
-async fn the_slot_follows_a_promoted_standby() {
-    let Some(mut primary) = Postgres::start_18(&SETTINGS) else { return };
+async fn the_slot_follows_a_promoted_standby_on_postgres18() {
+    let mut primary = Postgres::start_18(&SETTINGS);
     let standby = primary.standby();
     primary.sql(&format!("{TABLE} INSERT INTO t VALUES (1); SELECT pg_create_physical_replication_slot('standby')"));
     standby.sql("ALTER SYSTEM SET primary_slot_name = 'standby'; ALTER SYSTEM SET sync_replication_slots = on; SELECT pg_reload_conf()");
@@ -31,8 +31,8 @@ async fn the_slot_follows_a_promoted_standby() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standby_is_a_source_before_and_after_its_promotion() {
-    let Some(mut primary) = Postgres::start_18(&SETTINGS) else { return };
+async fn a_standby_is_a_source_before_and_after_its_promotion_on_postgres18() {
+    let mut primary = Postgres::start_18(&SETTINGS);
     primary.sql(&format!("{TABLE} INSERT INTO t VALUES (1)"));
     let (standby, mut reader) = (primary.standby(), Reader::default());
     let mut running = source(&standby);
@@ -114,7 +114,11 @@ async fn a_full_identity_is_not_advised_where_it_would_fail_updates() {
         server("CREATE TABLE t (id int PRIMARY KEY, v text, secret text); CREATE PUBLICATION p FOR TABLE t (id, v)");
     let error = Reader::default().fails(source(&listed).whole_rows(true), "has a column list").await;
     assert!(!error.contains("ALTER TABLE"), "{error}");
-    let Some(newer) = Postgres::start_18(&SETTINGS) else { return };
+}
+
+#[tokio::test]
+async fn whole_rows_need_generated_columns_to_be_published_on_postgres18() {
+    let newer = Postgres::start_18(&SETTINGS);
     newer.sql(&format!("{TABLE} ALTER TABLE t ADD n int GENERATED ALWAYS AS (length(v)) STORED"));
     Reader::default().fails(source(&newer).whole_rows(true), "publish_generated_columns = stored").await;
 }
