@@ -1,5 +1,5 @@
-//! What the integration tests share: real processes, a client written from the protocol alone, a fault proxy, an
-//! oracle that keeps acknowledged, refused and unknown apart, and a load generator.
+//! What the integration tests share: real processes, a client written from the protocol alone, an oracle
+//! that keeps acknowledged, refused and unknown apart, and a load generator.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -19,11 +19,10 @@ pub mod oracle;
 pub mod participant;
 pub mod poll;
 pub mod process;
-pub mod proxy;
 pub mod raw;
 pub mod session;
 pub mod shape;
 pub mod site;
 pub mod strace;
 pub use ratified_crash::from_environment;
-pub use ratified_servers::{around, clock, tally};
+pub use ratified_servers::{around, clock, proxy, tally};

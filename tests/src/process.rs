@@ -1,48 +1,27 @@
 //! The real coordinator as a process of its own, in a directory of its own, on a port of its own.
 
 use std::{
-    fs::{self, File},
-    net::SocketAddr,
+    fs,
     os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
-    sync::{Arc, Mutex},
+    process::{Command, ExitStatus, Stdio},
     time::{Duration, Instant},
 };
 
-use rustix::process::{Pid, Signal, kill_process};
+pub use ratified_servers::launcher::Address;
+use ratified_servers::launcher::{Launcher, Signal};
 use tempfile::TempDir;
 
 use crate::{around::Around, binary, config::Config, poll, raw::Raw, tally};
-
-/// Where a coordinator can be reached at the moment; shared by all who want to follow it over restarts.
-#[derive(Debug, Clone, Default)]
-pub struct Address(Arc<Mutex<Option<SocketAddr>>>);
-
-impl Address {
-    /// An address that does not change.
-    pub fn fixed(address: SocketAddr) -> Self {
-        Self(Arc::new(Mutex::new(Some(address))))
-    }
-
-    /// The current address; `None` while nothing runs.
-    pub fn current(&self) -> Option<SocketAddr> {
-        *self.0.lock().unwrap()
-    }
-
-    fn set(&self, address: Option<SocketAddr>) {
-        *self.0.lock().unwrap() = address;
-    }
-}
 
 /// A coordinator that can be killed and started again on the same data. It is killed when dropped; what it wrote to
 /// stderr is printed if the test fails.
 #[derive(Debug)]
 pub struct Ratifyd {
+    // Dropped before the directory, which holds its log.
+    launcher: Launcher,
     dir: TempDir,
-    address: Address,
     around: Around,
-    child: Option<Child>,
 }
 
 impl Ratifyd {
@@ -62,7 +41,7 @@ impl Ratifyd {
     /// When the directory cannot be made.
     pub fn stopped(config: &Config) -> Self {
         let dir = tempfile::Builder::new().prefix("ratified-").tempdir().unwrap();
-        let ratifyd = Self { dir, address: Address::default(), around: Around::nothing(), child: None };
+        let ratifyd = Self { launcher: Launcher::new(dir.path().join("ratifyd.log")), dir, around: Around::nothing() };
         ratifyd.configure(config);
         ratifyd
     }
@@ -95,13 +74,7 @@ impl Ratifyd {
     /// # Panics
     /// When it ends, or does not come to it.
     pub async fn until_listening(&mut self) {
-        let port_file = self.dir.path().join("port");
-        let address = poll::until_some("the port file of ratifyd", || {
-            self.assert_runs();
-            read_port_file(&port_file)
-        })
-        .await;
-        self.address.set(Some(address));
+        poll::until_some("the port file of ratifyd", || self.launcher.poll_listening().unwrap()).await;
     }
 
     /// Waits until a listening process has loaded its store.
@@ -119,9 +92,7 @@ impl Ratifyd {
     /// # Panics
     /// When it runs already or cannot be started.
     pub fn spawn(&mut self) {
-        assert!(self.child.is_none(), "it runs already");
-        let _ = fs::remove_file(self.dir.path().join("port"));
-        self.child = Some(self.command().spawn().unwrap());
+        self.launcher.spawn(&mut self.command()).unwrap();
     }
 
     /// The command that runs a coordinator on this directory.
@@ -129,7 +100,6 @@ impl Ratifyd {
     /// # Panics
     /// When the log cannot be opened.
     pub fn command(&self) -> Command {
-        let log = File::options().create(true).append(true).open(self.log_file()).unwrap();
         let mut command = self.around.command(binary::ratifyd());
         command
             .args(["serve", "--config"])
@@ -137,22 +107,20 @@ impl Ratifyd {
             .arg("--data-dir")
             .arg(self.data_dir())
             .args(["--listen", "127.0.0.1:0"])
-            .arg("--port-file")
-            .arg(self.dir.path().join("port"))
             .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log);
+            .stdout(Stdio::null());
+        self.launcher.prepare(&mut command).unwrap();
         command
     }
 
     /// A client that follows this coordinator over restarts.
     pub fn raw(&self) -> Raw {
-        Raw::new(self.address.clone())
+        Raw::new(self.address())
     }
 
     /// Where it can be reached.
     pub fn address(&self) -> Address {
-        self.address.clone()
+        self.launcher.address()
     }
 
     /// Its URL.
@@ -160,7 +128,7 @@ impl Ratifyd {
     /// # Panics
     /// When it does not run.
     pub fn url(&self) -> String {
-        format!("http://{}", self.address.current().expect("ratifyd runs"))
+        format!("http://{}", self.address().current().expect("ratifyd runs"))
     }
 
     /// Puts a copy of another store in the place of its own, as restoring a backup does.
@@ -168,7 +136,7 @@ impl Ratifyd {
     /// # Panics
     /// When it runs, or the disk fails.
     pub fn restore(&self, backup: &Path) {
-        assert!(self.child.is_none(), "it runs");
+        assert!(self.launcher.id().is_none(), "it runs");
         let _ = fs::remove_dir_all(self.data_dir());
         copy_dir(backup, &self.data_dir());
     }
@@ -188,7 +156,7 @@ impl Ratifyd {
     /// # Panics
     /// When it does not run.
     pub fn pid(&self) -> u32 {
-        self.child.as_ref().expect("ratifyd runs").id()
+        self.launcher.id().expect("ratifyd runs")
     }
 
     /// Kills it as a power cut does to a process: SIGKILL.
@@ -196,12 +164,10 @@ impl Ratifyd {
     /// # Panics
     /// When it does not run, or has ended by itself.
     pub fn kill(&mut self) {
-        let mut child = self.child.take().expect("ratifyd runs");
-        child.kill().unwrap();
-        let status = child.wait().unwrap();
+        self.assert_started();
+        let status = self.launcher.kill().unwrap();
         assert_eq!(status.signal(), Some(Signal::KILL.as_raw()), "it had ended before it was killed: {status}");
         tally::fault("SIGKILL coordinator");
-        self.address.set(None);
     }
 
     /// Kills it and starts it again.
@@ -215,17 +181,16 @@ impl Ratifyd {
     /// # Panics
     /// When it comes to neither.
     pub async fn until_ready_or_ended(&mut self) -> Option<ExitStatus> {
-        let port_file = self.dir.path().join("port");
-        let (raw, end) = (self.raw(), Instant::now() + poll::PATIENCE);
+        self.assert_started();
+        let raw = self.raw();
+        let end = Instant::now() + poll::PATIENCE;
         loop {
             assert!(Instant::now() < end, "ratifyd neither becomes ready nor ends");
-            let child = self.child.as_mut().expect("ratifyd runs");
-            if let Some(status) = child.try_wait().unwrap() {
-                self.child = None;
-                self.address.set(None);
+            // Updates the address. An exit is reported below.
+            let _ = self.launcher.poll_listening();
+            if let Some(status) = self.launcher.try_wait().unwrap() {
                 return Some(status);
             }
-            self.address.set(read_port_file(&port_file));
             if raw.try_call("GET", "/readyz", None).await.is_ok_and(|reply| reply.status == 200) {
                 return None;
             }
@@ -247,11 +212,8 @@ impl Ratifyd {
     /// # Panics
     /// When it does not end.
     pub async fn wait_for_exit(&mut self) -> ExitStatus {
-        let child = self.child.as_mut().expect("ratifyd runs");
-        let status = poll::until_some("ratifyd to end", || child.try_wait().unwrap()).await;
-        self.child = None;
-        self.address.set(None);
-        status
+        self.assert_started();
+        poll::until_some("ratifyd to end", || self.launcher.try_wait().unwrap()).await
     }
 
     /// Sends a signal: `STOP` and `CONT` suspend and wake it.
@@ -259,8 +221,8 @@ impl Ratifyd {
     /// # Panics
     /// When it does not run.
     pub fn signal(&self, signal: Signal) {
-        let child = self.child.as_ref().expect("ratifyd runs");
-        kill_process(Pid::from_child(child), signal).unwrap();
+        self.assert_started();
+        self.launcher.signal(signal);
         if signal == Signal::STOP {
             tally::fault("SIGSTOP coordinator");
         }
@@ -268,7 +230,7 @@ impl Ratifyd {
 
     /// What it wrote to stderr so far.
     pub fn log(&self) -> String {
-        fs::read_to_string(self.log_file()).unwrap_or_default()
+        self.launcher.log()
     }
 
     /// Waits until this stands in its log: an answer may be there before the line about it.
@@ -280,31 +242,12 @@ impl Ratifyd {
             .await;
     }
 
-    fn assert_runs(&mut self) {
-        if let Some(status) = self.child.as_mut().and_then(|child| child.try_wait().unwrap()) {
-            self.child = None;
-            panic!("ratifyd ended while it was waited for: {status}\n{}", self.log());
-        }
+    fn assert_started(&self) {
+        assert!(self.launcher.id().is_some(), "ratifyd is not running\n{}", self.log());
     }
 
     fn config_file(&self) -> PathBuf {
         self.dir.path().join("ratifyd.toml")
-    }
-
-    fn log_file(&self) -> PathBuf {
-        self.dir.path().join("ratifyd.log")
-    }
-}
-
-impl Drop for Ratifyd {
-    fn drop(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-        if std::thread::panicking() {
-            eprintln!("--- stderr of ratifyd ---\n{}", tail(&self.log()));
-        }
     }
 }
 
@@ -355,19 +298,6 @@ pub fn copy_dir(from: &Path, to: &Path) {
 pub fn one_line_of(log: &str) -> &str {
     assert!(!log.contains("panicked"), "{log}");
     let lines: Vec<_> = log.lines().filter_map(|line| line.strip_prefix("ratifyd: ")).collect();
-    let [line] = lines[..] else { panic!("{} lines say why it ended:\n{}", lines.len(), tail(log)) };
+    let [line] = lines[..] else { panic!("{} lines say why it ended:\n{log}", lines.len()) };
     line
-}
-
-/// A port, or an address with a port, alone in a file.
-fn read_port_file(path: &Path) -> Option<SocketAddr> {
-    let text = fs::read_to_string(path).ok()?;
-    let text = text.trim();
-    text.parse().ok().or_else(|| Some(SocketAddr::from(([127, 0, 0, 1], text.parse().ok()?))))
-}
-
-fn tail(log: &str) -> String {
-    const LINES: usize = 200;
-    let lines: Vec<_> = log.lines().collect();
-    lines[lines.len().saturating_sub(LINES)..].join("\n")
 }

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::{
     process::Ratifyd,
-    proxy::{Proxy, pass},
+    proxy::{FaultProxy, pass},
 };
 
 /// Jobs that write files, and what they need.
@@ -16,7 +16,7 @@ pub struct Site {
     /// The coordinator.
     pub ratifyd: Ratifyd,
     /// Where jobs find it, over its restarts.
-    pub proxy: Proxy,
+    pub proxy: FaultProxy,
     /// Where everything of the jobs lies.
     pub dir: TempDir,
     program: &'static str,
@@ -28,7 +28,7 @@ impl Site {
     /// # Panics
     /// When it cannot be made.
     pub async fn new(ratifyd: Ratifyd, program: &'static str) -> Self {
-        let proxy = Proxy::start(ratifyd.address(), pass()).await;
+        let proxy = FaultProxy::start(ratifyd.address(), pass());
         Self { ratifyd, proxy, dir: tempfile::tempdir().unwrap(), program }
     }
 

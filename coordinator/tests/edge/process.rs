@@ -1,17 +1,15 @@
 //! `ratifyd` as a process whose stderr and limits a test chooses.
 
-use std::{
-    fs,
-    process::{Child, Command, Stdio},
-};
+use std::process::{Command, Stdio};
 
+use ratified_servers::launcher::{Launcher, Signal};
 use serde_json::Value;
 use tempfile::TempDir;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_ratifyd");
 
 pub(crate) struct Process {
-    child: Child,
+    launcher: Launcher,
     client: reqwest::Client,
     _dir: TempDir,
     pub(crate) address: std::net::SocketAddr,
@@ -32,22 +30,17 @@ impl Process {
 
     async fn start_with(mut command: Command, keys: &[&str], flags: &[&str], stderr: impl Into<Stdio>) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let port_file = dir.path().join("port");
         command.args(["serve", "--listen", "127.0.0.1:0", "--data-dir"]).arg(dir.path().join("data"));
-        command.arg("--port-file").arg(&port_file).args(flags);
+        command.args(flags);
         for key in keys {
             command.args(["--set", key]);
         }
-        let mut child = command.stderr(stderr).spawn().unwrap();
-        let address = loop {
-            if let Ok(address) = fs::read_to_string(&port_file) {
-                break address.trim().parse().unwrap();
-            }
-            assert!(child.try_wait().unwrap().is_none(), "it ended");
-            std::thread::yield_now();
-        };
+        let mut launcher = Launcher::new(dir.path().join("log"));
+        launcher.prepare(&mut command).unwrap();
+        launcher.spawn(command.stderr(stderr)).unwrap();
+        let address = launcher.until_listening().unwrap();
         let process = Self {
-            child,
+            launcher,
             client: reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap(),
             _dir: dir,
             address,
@@ -84,23 +77,15 @@ impl Process {
     }
 
     pub(crate) fn id(&self) -> u32 {
-        self.child.id()
+        self.launcher.id().unwrap()
     }
 
     pub(crate) fn terminate(&self) {
-        let id = self.child.id().to_string();
-        assert!(Command::new("kill").args(["-TERM", &id]).status().unwrap().success());
+        self.launcher.signal(Signal::TERM);
     }
 
     /// Its exit code.
     pub(crate) fn wait(mut self) -> Option<i32> {
-        self.child.wait().unwrap().code()
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.launcher.wait().unwrap().code()
     }
 }

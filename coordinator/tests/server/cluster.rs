@@ -10,12 +10,17 @@ mod peers;
 
 use std::{
     fs,
-    path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
+    path::Path,
+    process::{Command, ExitStatus, Stdio},
     time::Duration,
 };
 
-use ratified_servers::{Cutter, Etcd, cutter::Side, process::wait_for};
+use ratified_servers::{
+    Cutter, Etcd,
+    cutter::Side,
+    launcher::{Launcher, Signal},
+    process::wait_for,
+};
 use reqwest::header::HeaderMap;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
@@ -24,9 +29,8 @@ const BINARY: &str = env!("CARGO_BIN_EXE_ratifyd");
 
 /// One of the coordinators.
 struct Node {
-    child: Child,
+    launcher: Launcher,
     base: String,
-    log: PathBuf,
 }
 
 /// An answer: its status, and its body.
@@ -46,14 +50,11 @@ impl Node {
     }
 
     fn launch(dir: &Path, name: usize, arguments: &[&str]) -> Self {
-        let port_file = dir.join(format!("port-{name}"));
-        let _ = fs::remove_file(&port_file);
         let mut command = Command::new(BINARY);
-        command.args(["serve", "--listen", "127.0.0.1:0", "--port-file"]).arg(&port_file).args(arguments);
-        let log = fs::File::options().create(true).append(true).open(dir.join(format!("log-{name}"))).unwrap();
-        let child = command.current_dir(dir).stderr(log).stdin(Stdio::null()).spawn().unwrap();
-        let address = wait_for("a coordinator to listen", || fs::read_to_string(&port_file).ok());
-        Self { child, base: format!("http://{}", address.trim()), log: dir.join(format!("log-{name}")) }
+        command.args(["serve", "--listen", "127.0.0.1:0"]).args(arguments).current_dir(dir).stdin(Stdio::null());
+        let mut launcher = Launcher::new(dir.join(format!("log-{name}")));
+        let base = format!("http://{}", launcher.start(&mut command).unwrap());
+        Self { launcher, base }
     }
 
     fn send(&self, method: &str, path: &str, body: &Value) -> Option<Answer> {
@@ -83,8 +84,8 @@ impl Node {
         told.and_then(|owners| Some(owners.as_array()?.iter().filter(is_served).count())).unwrap_or_default()
     }
 
-    fn signal(&self, signal: &str) {
-        assert!(Command::new("kill").args([signal, &self.child.id().to_string()]).status().unwrap().success());
+    fn signal(&self, signal: Signal) {
+        self.launcher.signal(signal);
     }
 
     /// Carries a transaction from its beginning to its commit; the answers have been heard.
@@ -101,14 +102,7 @@ impl Node {
     }
 
     fn end(mut self) -> ExitStatus {
-        self.child.wait().unwrap()
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.launcher.wait().unwrap()
     }
 }
 
@@ -160,11 +154,11 @@ fn an_owner_that_was_stopped_past_its_lease_tells_nothing_that_has_changed() {
     let stopped = nodes.remove(owner(&nodes));
     stopped.commit(&id(1));
     stopped.begin(&id(2));
-    stopped.signal("-STOP");
+    stopped.signal(Signal::STOP);
     owner(&nodes);
     let commit = nodes[0].send("POST", &format!("{}/commit", txn(&id(2))), &json!({"epoch": 1})).unwrap();
     assert_eq!((commit.0, &commit.1["state"]), (200, &json!("COMMITTED")));
-    stopped.signal("-CONT");
+    stopped.signal(Signal::CONT);
     // It says that it does not know, or what the new owner says.
     let (status, told) = stopped.send("GET", &txn(&id(2)), &Value::Null).unwrap();
     assert!(status == 503 || (status, &told["state"]) == (200, &json!("COMMITTED")), "{status} {told}");
@@ -268,7 +262,7 @@ fn a_call_is_not_left_with_an_owner_that_does_not_even_say_that_it_lives() {
     // An answer may take long where somebody lives.
     let (status, told) = nodes[0].send("GET", &format!("{}?waitMs=2000", txn(&id(1))), &Value::Null).unwrap();
     assert_eq!((status, &told["state"]), (200, &json!("OPEN")));
-    owner.signal("-STOP");
+    owner.signal(Signal::STOP);
     // The owner's threads may run for a moment after the signal.
     let ask = || nodes[0].send("GET", &txn(&id(1)), &Value::Null).unwrap();
     let (status, told) = wait_for("the owner to stop", || Some(ask()).filter(|(status, _)| *status != 200));
@@ -296,7 +290,7 @@ fn who_is_told_to_stop_hands_over_at_once() {
     let mut nodes: Vec<_> = (0..2).map(|name| Node::start(dir.path(), name, &etcd, 60)).collect();
     let first = nodes.remove(owner(&nodes));
     first.commit(&id(1));
-    first.signal("-TERM");
+    first.signal(Signal::TERM);
     assert_eq!(first.end().code(), Some(0));
     let members = etcd.ctl(&["get", "ratified/members/", "--prefix", "--keys-only"]);
     assert_eq!(members.split_whitespace().count(), 1, "{members}");

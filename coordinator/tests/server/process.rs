@@ -5,16 +5,16 @@ use crate::support;
 
 use std::{
     fs,
-    io::Read,
     os::{
         linux::net::SocketAddrExt as _,
         unix::net::{SocketAddr, UnixDatagram},
     },
     path::Path,
-    process::{Child, Command, Output, Stdio},
+    process::{Command, Output},
     time::Duration,
 };
 
+use ratified_servers::launcher::{Launcher, Signal};
 use serde_json::{Value, json};
 use support::{T1, T2};
 use tempfile::TempDir;
@@ -22,8 +22,9 @@ use tempfile::TempDir;
 const BINARY: &str = env!("CARGO_BIN_EXE_ratifyd");
 
 struct Process {
-    child: Child,
+    launcher: Launcher,
     base: String,
+    _log_dir: TempDir,
 }
 
 impl Process {
@@ -33,31 +34,20 @@ impl Process {
 
     /// Starts and waits until it listens.
     fn start_with(dir: &Path, mut command: Command) -> Self {
-        let port_file = dir.join("port");
-        let _ = fs::remove_file(&port_file);
+        let log_dir = tempfile::tempdir().unwrap();
+        let mut launcher = Launcher::new(log_dir.path().join("log"));
         command.args(["serve", "--listen", "127.0.0.1:0", "--data-dir"]).arg(dir.join("data"));
-        command.arg("--port-file").arg(&port_file);
-        let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
-        loop {
-            if let Ok(address) = fs::read_to_string(&port_file) {
-                return Self { child, base: format!("http://{}", address.trim()) };
-            }
-            if child.try_wait().unwrap().is_some() {
-                panic!("it ended: {}", log_of(&mut child));
-            }
-            std::thread::yield_now();
-        }
+        let base = format!("http://{}", launcher.start(&mut command).unwrap());
+        Self { launcher, base, _log_dir: log_dir }
     }
 
     fn terminate(&self) {
-        let id = self.child.id().to_string();
-        assert!(Command::new("kill").args(["-TERM", &id]).status().unwrap().success());
+        self.launcher.signal(Signal::TERM);
     }
 
     /// Exit code and log.
     fn end(mut self) -> (Option<i32>, String) {
-        let log = log_of(&mut self.child);
-        (self.child.wait().unwrap().code(), log)
+        (self.launcher.wait().unwrap().code(), self.launcher.log())
     }
 
     async fn send(&self, method: &str, path: &str, body: Value) -> Option<(u16, Value)> {
@@ -76,19 +66,6 @@ impl Process {
         let body = json!({"incarnation": "6ba7b810-9dad-41d1-80b4-00c04fd430c8", "create": true});
         assert_eq!(self.send("POST", "/v1/clients/c/open", body).await.unwrap().0, 200);
     }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-fn log_of(child: &mut Child) -> String {
-    let mut log = String::new();
-    child.stderr.take().unwrap().read_to_string(&mut log).unwrap();
-    log
 }
 
 fn run(args: &[&str]) -> Output {
@@ -370,16 +347,11 @@ async fn a_data_directory_is_the_one_that_was_named() {
         let name = std::ffi::OsStr::from_bytes(name);
         let mut command = Command::new(BINARY);
         command.current_dir(dir.path()).arg("serve").arg("--data-dir").arg(name);
-        command.args(["--listen", "127.0.0.1:0", "--port-file", "port"]).stderr(Stdio::piped());
-        let mut child = command.spawn().unwrap();
-        while !dir.path().join("port").exists() {
-            assert!(child.try_wait().unwrap().is_none(), "{name:?}: {}", log_of(&mut child));
-            std::thread::yield_now();
-        }
-        child.kill().unwrap();
-        child.wait().unwrap();
-        let mut made: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-        made.retain(|entry| entry != "port");
+        let log_dir = tempfile::tempdir().unwrap();
+        let mut launcher = Launcher::new(log_dir.path().join("log"));
+        launcher.start(command.args(["--listen", "127.0.0.1:0"])).unwrap();
+        launcher.kill().unwrap();
+        let made: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(made, [name]);
     }
 }

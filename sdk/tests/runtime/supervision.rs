@@ -16,11 +16,8 @@ use ratified::{
     prelude::*,
     protocol::{ClientItem, ForgetRequest, TimeoutMs},
 };
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpStream},
-    task::JoinHandle,
-};
+use ratified_servers::proxy::HttpProxy;
+use tokio::task::JoinHandle;
 
 use crate::support::{
     World, api_at, client, completed, name, one_committed_one_prepared,
@@ -274,26 +271,18 @@ async fn a_reopen_whose_response_was_lost_is_not_taken_for_fencing() {
 }
 
 /// Renames `ifEpoch` in requests, so that the coordinator rejects it as an earlier release does.
-async fn without_if_epoch(listener: TcpListener, upstream: std::net::SocketAddr) {
-    while let Ok((socket, _)) = listener.accept().await {
-        let (mut requests, mut to_job) = socket.into_split();
-        let (mut responses, mut to_coordinator) = TcpStream::connect(upstream).await.unwrap().into_split();
-        tokio::spawn(async move { tokio::io::copy(&mut responses, &mut to_job).await });
-        tokio::spawn(async move {
-            let mut buffer = [0; 4096];
-            while let Ok(length @ 1..) = requests.read(&mut buffer).await {
-                let request = String::from_utf8_lossy(&buffer[..length]).replace("ifEpoch", "unknown");
-                let _ = to_coordinator.write_all(request.as_bytes()).await;
-            }
-        });
-    }
+fn without_if_epoch(upstream: std::net::SocketAddr) -> HttpProxy {
+    HttpProxy::start(move |mut request| {
+        request.path = request.path.replace("ifEpoch", "unknown");
+        request.send(upstream)
+    })
 }
 
 #[tokio::test]
 async fn a_job_never_reopens_at_a_coordinator_without_the_condition() {
-    let (world, listener) = (World::start().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
-    let api = api_at(listener.local_addr().unwrap());
-    tokio::spawn(without_if_epoch(listener, world.addr()));
+    let world = World::start().await;
+    let proxy = without_if_epoch(world.addr());
+    let api = api_at(proxy.address());
     let old = Instance::start(&world, |job| job.coordinator_api(api.clone()));
     old.publish_up_to(1).await;
     let new = Instance::start(&world, |job| job.coordinator_api(api));

@@ -9,14 +9,12 @@ use ratified::{
     ApiOptions, CoordinatorApi, RetryDelays,
     protocol::{Incarnation, OpenRequest},
 };
+use ratified_servers::{Cutter, process::lasting_port};
 use support::{
     World, checkpoint, client, completed, name,
     proxy::{Mischief, Proxy},
 };
-use tokio::{
-    net::{TcpListener, TcpStream},
-    task::{JoinHandle, JoinSet},
-};
+use tokio::net::TcpListener;
 
 /// A client that would give up rather than wait once between two attempts.
 fn never_waits(urls: &str) -> CoordinatorApi {
@@ -44,55 +42,21 @@ async fn an_attempt_that_fails_goes_to_the_next_url_at_once() {
     }
 }
 
-/// A way to the coordinator that can be closed, with all that goes through it, and opened again.
-struct Door {
-    at: SocketAddr,
-    to: SocketAddr,
-    open: Option<JoinHandle<()>>,
-}
-
-impl Door {
-    async fn new(to: SocketAddr) -> Self {
-        let mut door = Self { at: closed_port().await, to, open: None };
-        door.open().await;
-        door
-    }
-
-    async fn open(&mut self) {
-        let (listener, to) = (TcpListener::bind(self.at).await.unwrap(), self.to);
-        self.open = Some(tokio::spawn(async move {
-            let mut through = JoinSet::new();
-            while let Ok((mut near, _)) = listener.accept().await {
-                through.spawn(async move {
-                    let mut far = TcpStream::connect(to).await.unwrap();
-                    drop(tokio::io::copy_bidirectional(&mut near, &mut far).await);
-                });
-            }
-        }));
-    }
-
-    async fn close(&mut self) {
-        let open = self.open.take().unwrap();
-        open.abort();
-        drop(open.await);
-    }
-}
-
 #[tokio::test]
 async fn a_job_goes_on_while_one_of_its_urls_leads_to_the_coordinator() {
     let world = World::start().await;
-    let mut doors = [Door::new(world.addr()).await, Door::new(world.addr()).await, Door::new(world.addr()).await];
-    let urls = doors.each_ref().map(|door| format!("http://{}", door.at)).join(",");
+    let doors = [(); 3].map(|()| Cutter::start_at(([127, 0, 0, 1], lasting_port()).into(), world.addr()));
+    let urls = doors.each_ref().map(|door| format!("http://{}", door.address())).join(",");
     let mut runtime = world.builder_at(never_waits(&urls)).first_start(true).open(name(), None, []).await.unwrap();
-    doors[0].close().await;
+    doors[0].close();
     for round in 0..12 {
         // Of three doors one is always open, and never the same for long.
-        doors[(round + 1) % 3].close().await;
+        doors[(round + 1) % 3].close();
         runtime.write(format!("{round:02}")).await.unwrap();
         runtime.pre_commit(checkpoint(round as u64 + 1)).await.unwrap();
         runtime.checkpoint_completed(completed(round as u64 + 1)).unwrap();
         runtime.flush_commits().await.unwrap();
-        doors[round % 3].open().await;
+        doors[round % 3].reopen();
     }
     assert_eq!(world.sink.visible(), (0..12).map(|round| format!("{round:02}")).collect::<Vec<_>>());
     assert_eq!(world.unfinished().await, []);

@@ -1,14 +1,14 @@
 //! Child processes of any release.
 
 use std::{
-    fs,
     path::Path,
-    process::{Child, Command, ExitStatus},
+    process::{Command, ExitStatus},
 };
 
+use ratified_servers::launcher::{Launcher, Signal};
 use ratified_tests::poll;
 use serde_json::Value;
-use tempfile::{NamedTempFile, TempDir};
+use tempfile::TempDir;
 
 /// Runs a command that must succeed, and returns its standard output.
 pub(crate) fn run(command: &mut Command) -> String {
@@ -23,19 +23,28 @@ pub(crate) fn http() -> reqwest::Client {
 
 /// A process that is killed when dropped. Its log is printed if the test fails.
 pub(crate) struct Process {
-    child: Child,
+    launcher: Launcher,
     command: String,
-    log: NamedTempFile,
+    _dir: TempDir,
 }
 
 impl Process {
     pub(crate) fn start(command: &mut Command) -> Self {
-        let log = NamedTempFile::new().unwrap();
-        Self { child: command.stderr(log.reopen().unwrap()).spawn().unwrap(), command: format!("{command:?}"), log }
+        Self::start_with(command, |launcher, command| {
+            command.stderr(launcher.open_log().unwrap());
+        })
+    }
+
+    fn start_with(command: &mut Command, prepare: fn(&Launcher, &mut Command)) -> Self {
+        let dir = TempDir::new().unwrap();
+        let mut launcher = Launcher::new(dir.path().join("log"));
+        prepare(&launcher, command);
+        launcher.spawn(command).unwrap();
+        Self { launcher, command: format!("{command:?}"), _dir: dir }
     }
 
     pub(crate) async fn wait(&mut self) -> ExitStatus {
-        poll::until_some("a process to exit", || self.child.try_wait().unwrap()).await
+        poll::until_some("a process to exit", || self.launcher.try_wait().unwrap()).await
     }
 
     pub(crate) async fn succeeds(mut self) {
@@ -44,25 +53,24 @@ impl Process {
 
     /// Stops the process gracefully.
     pub(crate) async fn stop(self) {
-        ratified_servers::process::terminate(self.child.id());
+        self.launcher.signal(Signal::TERM);
         self.succeeds().await;
     }
 
     pub(crate) fn assert_running(&mut self) {
-        assert_eq!(self.child.try_wait().unwrap(), None, "{} exited", self.command);
+        assert_eq!(self.launcher.try_wait().unwrap(), None, "{} exited", self.command);
     }
 
     pub(crate) fn log(&self) -> String {
-        fs::read_to_string(self.log.path()).unwrap_or_default()
+        self.launcher.log()
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        // The launcher prints the log next.
         if std::thread::panicking() {
-            eprintln!("--- {} ---\n{}", self.command, self.log());
+            eprintln!("--- {} ---", self.command);
         }
     }
 }
@@ -84,22 +92,10 @@ pub(crate) struct Coordinator {
 
 impl Coordinator {
     pub(crate) async fn start(program: &Path, data: &Path, settings: &[String]) -> Self {
-        let dir = TempDir::new().unwrap();
-        let port_file = dir.path().join("port");
-        let mut process = Process::start(ratifyd(program, "serve", data, settings).arg("--port-file").arg(&port_file));
-        let url = poll::until_some("the coordinator to listen", || {
-            process.assert_running();
-            fs::read_to_string(&port_file).ok().map(|address| format!("http://{}", address.trim()))
-        })
-        .await;
-        let http = http();
-        poll::until("the coordinator to be ready", || {
-            process.assert_running();
-            let response = http.get(format!("{url}/readyz")).send();
-            async { response.await.ok()?.error_for_status().ok() }
-        })
-        .await;
-        Self { process, http, url }
+        let mut command = ratifyd(program, "serve", data, settings);
+        let mut process = Process::start_with(&mut command, |launcher, command| launcher.prepare(command).unwrap());
+        let address = poll::until_some("the coordinator to be ready", || process.launcher.poll_ready().unwrap()).await;
+        Self { process, http: http(), url: format!("http://{address}") }
     }
 
     /// Stops the coordinator gracefully.

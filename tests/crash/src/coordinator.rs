@@ -1,20 +1,28 @@
 //! A coordinator in a child process that can be killed and restarted at the same address.
 
 use std::{
+    io,
     net::{Ipv4Addr, SocketAddr},
+    os::unix::process::ExitStatusExt as _,
     path::{Path, PathBuf},
-    process::Command,
+    process::{Command, Stdio},
 };
 
 use ratified_coordinator::{Config, Coordinator};
-use ratified_servers::process::lasting_port;
+use ratified_servers::{
+    launcher::{LaunchError, Launcher, Signal},
+    process::lasting_port,
+};
 
 use crate::{
-    control::{Control, tell},
+    control::Control,
     error::{DrillError, of_subject},
-    message::Event,
-    process::{Heard, PATIENCE, Process},
+    process::PATIENCE,
 };
+
+const NAME: &str = "coordinator";
+/// How much of the log an error shows.
+const LOG_LINES: usize = 12;
 
 /// The parent's side. Dropping it kills the coordinator.
 #[derive(Debug)]
@@ -22,14 +30,17 @@ pub struct CoordinatorProcess {
     program: PathBuf,
     dir: PathBuf,
     address: SocketAddr,
-    process: Process,
+    launcher: Launcher,
 }
 
 impl CoordinatorProcess {
-    /// Runs `program serve --data-dir DIR --listen ADDRESS`, which must call [`serve`], and waits until it listens.
+    /// Runs `program serve --data-dir DIR --listen ADDRESS`, which must call [`serve`], and waits until it is ready.
     pub fn start(program: &Path, dir: &Path) -> Result<Self, DrillError> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, lasting_port()));
-        Ok(Self { program: program.to_owned(), dir: dir.to_owned(), address, process: spawn(program, dir, address)? })
+        let launcher = Launcher::at(address, dir.join("coordinator.log"));
+        let mut coordinator = Self { program: program.to_owned(), dir: dir.to_owned(), address, launcher };
+        coordinator.start_again()?;
+        Ok(coordinator)
     }
 
     /// The address, which survives restarts.
@@ -39,35 +50,37 @@ impl CoordinatorProcess {
 
     /// Sends SIGKILL. Returns `false` if the coordinator had already exited.
     pub fn kill(&mut self) -> Result<bool, DrillError> {
-        Ok(self.process.kill()?.is_some())
+        Ok(self.launcher.kill().map_err(failed)?.signal() == Some(Signal::KILL.as_raw()))
     }
 
     /// Restarts a killed coordinator on its store.
     pub fn start_again(&mut self) -> Result<(), DrillError> {
-        self.process = spawn(&self.program, &self.dir, self.address)?;
-        Ok(())
+        let mut command = Command::new(&self.program);
+        command.args(["serve", "--data-dir"]).arg(self.dir.join("coordinator"));
+        // The child exits when its stdin closes, so it never outlives this process.
+        command.args(["--listen", &self.address.to_string()]).stdin(Stdio::piped()).stdout(Stdio::null());
+        self.launcher.prepare(&mut command).and_then(|()| self.launcher.spawn(&mut command)).map_err(failed)?;
+        let Err(error) = self.launcher.until_ready(PATIENCE) else { return Ok(()) };
+        let log = self.launcher.log_tail(LOG_LINES);
+        Err(match error {
+            LaunchError::Io(source) => failed(source),
+            LaunchError::Exited(status) => DrillError::Died { name: NAME, status, log },
+            LaunchError::TimedOut => DrillError::Silent { name: NAME, what: "to start", log },
+        })
     }
 }
 
-fn spawn(program: &Path, dir: &Path, address: SocketAddr) -> Result<Process, DrillError> {
-    let mut command = Command::new(program);
-    command.args(["serve", "--data-dir"]).arg(dir.join("coordinator")).args(["--listen", &address.to_string()]);
-    let mut process = Process::start("coordinator", &mut command, &dir.join("coordinator.log"))?;
-    match process.hear(PATIENCE)? {
-        Heard::Said(_) => Ok(process),
-        Heard::Nothing => Err(process.silent("to start")),
-        Heard::Ended => Err(process.ended()),
-    }
+fn failed(source: io::Error) -> DrillError {
+    DrillError::Process { name: NAME, source }
 }
 
 /// The child's side: serves until it is killed or its parent exits.
 pub async fn serve(data_dir: &Path, listen: SocketAddr) -> Result<(), DrillError> {
     // Only to exit at the end of stdin.
-    Control::start().map_err(|source| DrillError::Process { name: "coordinator", source })?;
+    Control::start().map_err(failed)?;
     let mut config = Config::local(data_dir);
     config.listen = listen;
     let coordinator = Coordinator::start(config).await.map_err(of_subject)?;
-    tell(&Event::Listening(coordinator.local_addr()));
     coordinator.wait().await.map_err(of_subject)?;
     Ok(())
 }

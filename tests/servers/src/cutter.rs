@@ -1,48 +1,33 @@
 //! A proxy of bytes that cuts connections, or keeps back what goes one way: for servers of any protocol.
 
 use std::{
-    collections::BTreeMap,
     io::{Read, Write},
-    net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream},
+    net::{SocketAddr, TcpStream},
     sync::{
         Arc, Condvar, Mutex, MutexGuard,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
-    thread::{self, JoinHandle},
 };
 
-/// Who sends bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Side {
-    /// Whoever connects: a cut loses a request, or a part of it.
-    Caller,
-    /// The server: a cut loses an answer, or a part of it, to what was done.
-    Server,
-}
+pub use crate::proxy::Side;
+use crate::proxy::{Connection, Relay};
 
 /// Forwards bytes between its callers and a server, and cuts all connections when one side has sent so many bytes, or at
 /// once; or carries nothing one way for a while. It ends with the process.
 #[derive(Debug)]
 pub struct Cutter {
-    address: SocketAddr,
-    server: SocketAddr,
+    relay: Relay,
     shared: Arc<Shared>,
-    /// Takes the connections; nothing while the address is closed.
-    listening: Mutex<Option<JoinHandle<()>>>,
 }
 
 #[derive(Debug, Default)]
 struct Shared {
     /// How many bytes callers, and the server, may still send; `u64::MAX`: any number.
     allowances: [AtomicU64; 2],
-    /// The two ends of each connection, by its number.
-    open: Mutex<BTreeMap<u64, Arc<[TcpStream; 2]>>>,
-    connections: AtomicU64,
     /// What does not get through, and how many troubles there have been.
     trouble: Mutex<(u64, Trouble)>,
     delivered: Condvar,
     stopped: AtomicU64,
-    is_closed: AtomicBool,
 }
 
 /// What does not get through.
@@ -62,7 +47,7 @@ impl Cutter {
     /// # Panics
     /// When it cannot listen.
     pub fn start(server: SocketAddr) -> Self {
-        Self::start_at(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), server)
+        Self::start_at(Relay::ANY_PORT, server)
     }
 
     /// The same at an address of one's choice, for servers that tell their clients where to connect.
@@ -70,16 +55,14 @@ impl Cutter {
     /// # Panics
     /// When it cannot listen there.
     pub fn start_at(address: SocketAddr, server: SocketAddr) -> Self {
-        let listener = TcpListener::bind(address).unwrap();
-        let address = listener.local_addr().unwrap();
         let shared = Arc::new(Shared { allowances: [u64::MAX; 2].map(AtomicU64::new), ..Shared::default() });
-        let listening = Mutex::new(Some(shared.clone().listen(listener, server)));
-        Self { address, server, shared, listening }
+        let serving = shared.clone();
+        Self { relay: Relay::listen(address, move |connection| serving.serve(connection, server)), shared }
     }
 
     /// Where callers connect.
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.relay.address()
     }
 
     /// Cuts every connection as soon as this side has sent so many bytes from now on, on all connections together. Later
@@ -93,7 +76,7 @@ impl Cutter {
     /// # Panics
     /// When a connection has panicked.
     pub fn cut(&self) {
-        self.shared.cut();
+        self.relay.cut();
     }
 
     /// Refuses callers, as where nothing listens, and cuts every connection.
@@ -101,12 +84,7 @@ impl Cutter {
     /// # Panics
     /// When a connection has panicked.
     pub fn close(&self) {
-        let Some(listening) = self.listening.lock().unwrap().take() else { return };
-        self.shared.is_closed.store(true, Ordering::SeqCst);
-        // It looks when somebody comes.
-        drop(TcpStream::connect(self.address));
-        listening.join().unwrap();
-        self.cut();
+        self.relay.close();
     }
 
     /// Takes callers again after [`close`](Self::close).
@@ -114,12 +92,7 @@ impl Cutter {
     /// # Panics
     /// When somebody else has taken the address.
     pub fn reopen(&self) {
-        let mut listening = self.listening.lock().unwrap();
-        if listening.is_none() {
-            self.shared.is_closed.store(false, Ordering::SeqCst);
-            let listener = TcpListener::bind(self.address).unwrap();
-            *listening = Some(self.shared.clone().listen(listener, self.server));
-        }
+        self.relay.reopen();
     }
 
     /// Keeps from the server what callers send, from the first piece on that has this text: a network that is slow.
@@ -177,35 +150,13 @@ impl Cutter {
 }
 
 impl Shared {
-    fn listen(self: Arc<Self>, listener: TcpListener, server: SocketAddr) -> JoinHandle<()> {
-        thread::spawn(move || {
-            for caller in listener.incoming().flatten() {
-                if self.is_closed.load(Ordering::SeqCst) {
-                    break;
-                }
-                if let Ok(server) = TcpStream::connect(server) {
-                    self.join(caller, server);
-                }
-            }
-        })
-    }
-
-    fn join(self: &Arc<Self>, caller: TcpStream, server: TcpStream) {
-        for end in [&caller, &server] {
-            // A piece of a request would wait for the acknowledgement of the one before.
-            let _ = end.set_nodelay(true);
-        }
-        let (number, ends) = (self.connections.fetch_add(1, Ordering::SeqCst), Arc::new([caller, server]));
-        self.open.lock().unwrap().insert(number, ends.clone());
-        let named = Arc::<AtomicU64>::default();
-        for side in [Side::Caller, Side::Server] {
-            let (shared, ends, named) = (self.clone(), ends.clone(), named.clone());
-            thread::spawn(move || {
-                let (from, to) = (&ends[side as usize], &ends[1 - side as usize]);
-                copy(from, to, |piece| shared.admits(side, piece, &named) && shared.spend(side, piece.len() as u64));
-                shared.open.lock().unwrap().remove(&number);
+    fn serve(&self, connection: &Connection, server: SocketAddr) {
+        let named = AtomicU64::new(0);
+        connection.splice(server, |side, from, to| {
+            copy(from, to, |piece| {
+                self.admits(side, piece, &named) && self.spend(connection, side, piece.len() as u64)
             });
-        }
+        });
     }
 
     fn trouble(&self) -> MutexGuard<'_, (u64, Trouble)> {
@@ -248,7 +199,7 @@ impl Shared {
     }
 
     /// Whether the bytes may pass.
-    fn spend(&self, side: Side, bytes: u64) -> bool {
+    fn spend(&self, connection: &Connection, side: Side, bytes: u64) -> bool {
         let allowance = &self.allowances[side as usize];
         let spent = allowance.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| match left {
             u64::MAX => None,
@@ -256,22 +207,10 @@ impl Shared {
         });
         if spent.is_ok_and(|left| left <= bytes) {
             allowance.store(u64::MAX, Ordering::SeqCst);
-            self.cut();
+            connection.cut_all();
             return false;
         }
         true
-    }
-
-    fn cut(&self) {
-        for ends in std::mem::take(&mut *self.open.lock().unwrap()).into_values() {
-            shut(&ends);
-        }
-    }
-}
-
-fn shut(ends: &[TcpStream; 2]) {
-    for end in ends {
-        let _ = end.shutdown(Shutdown::Both);
     }
 }
 
@@ -282,6 +221,4 @@ fn copy(mut from: &TcpStream, mut to: &TcpStream, may_pass: impl Fn(&[u8]) -> bo
             break;
         }
     }
-    let _ = from.shutdown(Shutdown::Both);
-    let _ = to.shutdown(Shutdown::Both);
 }

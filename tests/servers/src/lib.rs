@@ -1,6 +1,8 @@
 //! Real servers for the tests, one module per server. Each is started in a temporary directory, on a free port of the
 //! loopback interface, and is gone when its value is dropped.
 //!
+//! [`launcher`] runs coordinators, and [`proxy`] has the proxies.
+//!
 //! Calls block for as long as a server needs to start or to end: in an asynchronous test, use several threads.
 #![allow(
     clippy::unwrap_used,
@@ -18,11 +20,13 @@ pub mod disk;
 pub mod etcd;
 mod iceberg;
 pub mod kafka;
+pub mod launcher;
 pub mod moto;
 pub mod nats;
 pub mod postgres;
 pub mod process;
 pub mod program;
+pub mod proxy;
 mod pulsar;
 pub mod registry;
 mod s3;

@@ -3,7 +3,6 @@
 
 use std::{
     fs,
-    io::{Read, Write},
     net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     os::unix::{fs::chown, process::CommandExt},
     path::Path,
@@ -15,10 +14,12 @@ use std::{
 
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
+use crate::proxy::Request;
+
 /// How long anything may take before the test gives up. Generous: it is never waited out on the good path.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-const STEP: Duration = Duration::from_millis(5);
+pub(crate) const STEP: Duration = Duration::from_millis(5);
 
 /// Looks again and again until there is an answer.
 ///
@@ -71,13 +72,12 @@ fn reserve(port: u16) -> bool {
 
 /// Asks for this path by this method; the status, or `None` if there was no answer.
 pub(crate) fn http_status(address: SocketAddr, method: &str, path: &str) -> Option<u16> {
-    let mut stream = TcpStream::connect(address).ok()?;
-    write!(stream, "{method} {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
-        .ok()?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).ok()?;
-    let head = String::from_utf8_lossy(&answer);
-    head.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok()
+    let stream = TcpStream::connect(address).ok()?;
+    stream.set_read_timeout(Some(PATIENCE)).ok()?;
+    let mut request = Request::new(method, path, "");
+    request.headers.insert("content-length".to_owned(), "0".to_owned());
+    request.headers.insert("connection".to_owned(), "close".to_owned());
+    Some(request.send_on(&stream).ok()?.status)
 }
 
 /// A user that is not root, for servers that refuse to run as root.

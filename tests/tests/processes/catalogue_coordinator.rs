@@ -6,7 +6,7 @@ use ratified_tests::{
     config::Config,
     poll,
     process::{Address, Ratifyd},
-    proxy::{Fault, Proxy},
+    proxy::{Fault, FaultProxy},
     raw::Raw,
     session::{Session, id},
     shape::in_short,
@@ -20,9 +20,8 @@ async fn a_commit_whose_answer_was_lost_is_answered_the_same_ever_after() {
     let c = Session::open(&ratifyd.raw(), "c", 1).await;
     c.begin(1, json!({})).await.ok(201);
     c.prepare(1, json!({"checkpointId": 1})).await.ok(200);
-    let proxy = Proxy::start(ratifyd.address(), Box::new(|_| Fault::DropAnswer)).await;
-    let address = proxy.url().trim_start_matches("http://").parse().unwrap();
-    let lossy = Session { raw: Raw::new(Address::fixed(address)), ..c.clone() };
+    let proxy = FaultProxy::start(ratifyd.address(), Box::new(|_| Fault::DropAnswer));
+    let lossy = Session { raw: Raw::new(Address::fixed(proxy.address())), ..c.clone() };
     let path = format!("{}/commit", lossy.path(1));
     assert!(lossy.raw.try_call("POST", &path, Some(&json!({}))).await.is_err());
     for _ in 0..3 {

@@ -1,9 +1,8 @@
 //! The dashboard in a real Chromium.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a failure here is a failed test")]
 
-use std::{env, fs, path::PathBuf, process::Command};
+use std::{env, fs, net::SocketAddr, path::PathBuf, process::Command};
 
-use axum::{Router, body::to_bytes, extract::Request};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use futures_util::{StreamExt as _, stream};
 use ratified_tests::{
@@ -11,6 +10,7 @@ use ratified_tests::{
     browser::{Browser, key},
     config::Config,
     process::Ratifyd,
+    proxy::{HttpProxy, Response},
     session::{Session, id, incarnation},
 };
 use rustix::process::Signal;
@@ -329,21 +329,16 @@ async fn thousands_of_clients_are_grouped_paged_and_searched() {
     assert_eq!(browser.run("return document.querySelectorAll('tbody tr').length").await, 100);
 }
 
-/// A reverse proxy that serves the coordinator below `/ops/ratified` and rewrites `Host`. Returns its base URL.
-async fn proxy(upstream: String, dropped_headers: &'static [&str]) -> String {
-    let client = reqwest::Client::builder().no_proxy().build().unwrap();
-    let forward = async move |request: Request| {
-        let (mut head, body) = request.into_parts();
-        dropped_headers.iter().for_each(|name| drop(head.headers.remove(*name)));
-        let request = client.request(head.method, format!("{upstream}{}", head.uri)).headers(head.headers);
-        let response = request.body(to_bytes(body, usize::MAX).await.unwrap()).send().await.unwrap();
-        (response.status(), response.headers().clone(), response.bytes().await.unwrap())
-    };
-    let router = Router::new().nest_service("/ops/ratified", Router::new().fallback(forward));
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}/ops/ratified", listener.local_addr().unwrap());
-    tokio::spawn(axum::serve(listener, router).into_future());
-    url
+/// A reverse proxy that serves the coordinator below `/ops/ratified` and rewrites `Host`.
+fn proxy(upstream: SocketAddr, dropped_headers: &'static [&str]) -> HttpProxy {
+    HttpProxy::start(move |mut request| {
+        let Some(path) = request.path.strip_prefix("/ops/ratified") else {
+            return Ok(Response::new(404, "text/plain", ""));
+        };
+        request.path = path.to_owned();
+        request.headers.retain(|name, _| !dropped_headers.contains(&name.as_str()));
+        request.send(upstream)
+    })
 }
 
 #[tokio::test]
@@ -355,7 +350,8 @@ async fn behind_a_proxy_with_a_path_prefix_an_abort_works_and_shows_the_next_ste
         let job = Session::open(&ratifyd.raw(), client, 1).await;
         job.begin(1, json!({"participants": ["shard"]})).await.ok(201);
         job.prepare(1, json!({})).await.ok(200);
-        let url = proxy(ratifyd.url(), dropped).await;
+        let proxy = proxy(ratifyd.address().current().unwrap(), dropped);
+        let url = format!("{}/ops/ratified", proxy.url());
         browser.go(&format!("{url}/{page}#/stuck?olderThanMs=0&prefix={client}")).await;
         browser.until("document.querySelector('td.acts .danger') !== null").await;
         browser.run("document.querySelector('td.acts .danger').click()").await;

@@ -17,7 +17,7 @@ use ratified_tests::{
     config::Config,
     poll,
     process::Ratifyd,
-    proxy::{Proxy, pass},
+    proxy::{FaultProxy, pass},
 };
 use tempfile::TempDir;
 use tokio::{
@@ -32,7 +32,7 @@ const ROWS: u64 = 10;
 /// A coordinator, a stable address in front of it, and an owner of transactions.
 struct Site {
     ratifyd: Ratifyd,
-    proxy: Proxy,
+    proxy: FaultProxy,
     dir: TempDir,
     owner: CoordinatorApi,
     client: ClientName,
@@ -42,7 +42,7 @@ struct Site {
 impl Site {
     async fn new() -> Self {
         let ratifyd = Ratifyd::start(Config::new()).await;
-        let proxy = Proxy::start(ratifyd.address(), pass()).await;
+        let proxy = FaultProxy::start(ratifyd.address(), pass());
         let delays = RetryDelays { first: Duration::from_millis(2), longest: Duration::from_millis(50) };
         let owner = CoordinatorApi::with_options(&proxy.url(), ApiOptions::default().delays(delays)).unwrap();
         let mut site = Self {

@@ -9,15 +9,15 @@ use ratified_crash::{
 use ratified_tests::{
     config::Config,
     process::Ratifyd,
-    proxy::{Fault, Policy, Proxy, only, seeded},
+    proxy::{Fault, FaultProxy, Policy, only, seeded},
     tally,
 };
 use serde_json::json;
 
 /// Runs a pipeline through a proxy with this policy and checks what came out.
-async fn run(api: Api, policy: Policy) -> Proxy {
+async fn run(api: Api, policy: Policy) -> FaultProxy {
     let ratifyd = Ratifyd::start(Config::new()).await;
-    let proxy = Proxy::start(ratifyd.address(), policy).await;
+    let proxy = FaultProxy::start(ratifyd.address(), policy);
     let dir = tempfile::tempdir().unwrap();
     let job = JobSpec { records: 40, ..JobSpec::new("", api, proxy.url(), dir.path(), "pipeline") };
     Workload::in_process(job.clone()).run_files().await.unwrap();

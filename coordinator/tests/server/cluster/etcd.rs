@@ -5,7 +5,7 @@ mod identity;
 mod proxy;
 mod security;
 
-use std::{fs, thread, time::Duration};
+use std::{thread, time::Duration};
 
 use ratified_servers::{Etcd, process::wait_for};
 use serde_json::{Value, json};
@@ -35,7 +35,7 @@ impl Node {
     }
 
     fn log(&self) -> String {
-        fs::read_to_string(&self.log).unwrap()
+        self.launcher.log()
     }
 
     /// Repeats a request until it succeeds, as the SDK does.
@@ -77,7 +77,7 @@ impl Node {
     }
 
     fn assert_exits(mut self, code: i32, message: &str) {
-        let status = wait_for(message, || self.child.try_wait().unwrap());
+        let status = wait_for(message, || self.launcher.try_wait().unwrap());
         assert!(status.code() == Some(code) && self.log().contains(message), "{status}, {message}: {}", self.log());
     }
 }

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified_servers::Etcd;
+use ratified_servers::{Etcd, launcher::Signal};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use uuid::Uuid;
@@ -283,9 +283,9 @@ fn a_clients_history_is_that_of_one_coordinator_while_owners_are_stopped_and_kil
     let running: Vec<_> = (0..CALLERS).map(|caller| runtime.spawn(callers.clone().run(caller))).collect();
 
     // It is the owner no more when it goes on, and does not know it.
-    stopped.signal("-STOP");
+    stopped.signal(Signal::STOP);
     let next = owner(&nodes);
-    stopped.signal("-CONT");
+    stopped.signal(Signal::CONT);
     let heard = |callers: &Callers| callers.history.lock().unwrap().heard.iter().map(Vec::len).sum::<usize>();
     let until = heard(&callers) + 200;
     ratified_servers::process::wait_for("answers after the first takeover", || (heard(&callers) > until).then_some(()));

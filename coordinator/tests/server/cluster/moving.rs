@@ -10,7 +10,7 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use ratified_cluster::Partitions;
 use ratified_coordinator::{Config, Coordinator, backup, moving};
-use ratified_servers::Etcd;
+use ratified_servers::{Etcd, launcher::Signal};
 use reqwest::header::HeaderMap;
 use serde_json::{Value, json};
 
@@ -82,7 +82,7 @@ fn prepare(node: &Node, id: &str) {
 }
 
 fn stop(node: Node) {
-    node.signal("-TERM");
+    node.signal(Signal::TERM);
     assert_eq!(node.end().code(), Some(0));
 }
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use ratified_servers::process::wait_for;
+use ratified_servers::launcher::Launcher;
 use tempfile::TempDir;
 
 /// The root of the repository.
@@ -92,7 +92,7 @@ impl Drop for Background {
 pub struct Coordinator {
     /// Its base URL.
     pub url: String,
-    _process: Background,
+    _launcher: Launcher,
     _dir: TempDir,
 }
 
@@ -101,10 +101,15 @@ impl Coordinator {
     pub fn start() -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let mut command = Command::new(release_bin("ratified-coordinator", "ratifyd", &[])?);
-        command.args(["serve", "--data-dir", "store", "--listen", "127.0.0.1:0", "--port-file", "port"]);
-        let process = Background(command.current_dir(&dir).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?);
-        let read = || fs::read_to_string(dir.path().join("port")).ok().filter(|address| !address.is_empty());
-        let url = format!("http://{}", wait_for("the coordinator to listen", read).trim());
-        Ok(Self { url, _process: process, _dir: dir })
+        command
+            .args(["serve", "--data-dir", "store", "--listen", "127.0.0.1:0"])
+            .current_dir(&dir)
+            .stdout(Stdio::null());
+        let mut launcher = Launcher::new(dir.path().join("ratifyd.log"));
+        launcher.prepare(&mut command)?;
+        // Writing the log to a file would be part of the measurement.
+        launcher.spawn(command.stderr(Stdio::null()))?;
+        let url = format!("http://{}", launcher.until_listening()?);
+        Ok(Self { url, _launcher: launcher, _dir: dir })
     }
 }

@@ -9,6 +9,9 @@
 
 mod cutter;
 mod etcd;
+mod iceberg;
 mod kafka;
+mod launcher;
 mod postgres;
+mod proxy;
 mod s3;

@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use axum::http::StatusCode;
-use ratified_servers::Etcd;
+use ratified_servers::{Etcd, launcher::Signal};
 use serde_json::{Value, json};
 use tempfile::tempdir;
 
@@ -116,7 +116,7 @@ fn a_large_partition_loads_through_a_gateway_with_a_4_mib_limit() {
         let prepare = json!({"epoch": 1, "checkpointId": number, "payload": "abcd".repeat(20_000)});
         node.retry("POST", &format!("{}/prepare", txn(&id(number))), &prepare);
     }
-    node.signal("-TERM");
+    node.signal(Signal::TERM);
     node.end();
     let rejects = has_rejected.clone();
     let proxy = Proxy::start(&etcd, move |_, _, response| {

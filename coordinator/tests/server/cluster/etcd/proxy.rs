@@ -1,42 +1,39 @@
 //! An HTTP proxy in front of a real etcd, for responses that only other etcd versions give.
 
-use std::sync::{Arc, Mutex};
-
-use axum::{
-    Router,
-    http::{StatusCode, Uri},
+use std::{
+    net::SocketAddr,
+    sync::{Arc, Mutex},
 };
-use ratified_servers::Etcd;
+
+use axum::http::StatusCode;
+use ratified_servers::{
+    Etcd,
+    proxy::{self, HttpProxy},
+};
 use serde_json::json;
-use tokio::{net::TcpListener, runtime::Runtime};
 
 pub(super) type Response = (StatusCode, String);
 
 pub(super) struct Proxy {
     pub(super) url: String,
-    target: Arc<Mutex<String>>,
-    _runtime: Runtime,
+    target: Arc<Mutex<SocketAddr>>,
+    _http: HttpProxy,
 }
 
 impl Proxy {
-    /// `edit` receives the path, the request body and etcd's response.
+    /// `edit` receives the path, the request body and the response of etcd's first member.
     pub(super) fn start(etcd: &Etcd, edit: impl FnMut(&str, &str, Response) -> Response + Send + 'static) -> Self {
-        let target = Arc::new(Mutex::new(etcd.endpoints()));
-        let (upstream, edit) = (target.clone(), Arc::new(Mutex::new(edit)));
-        let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
-        let router = Router::new().fallback(async move |uri: Uri, body: String| {
-            let url = format!("{}{uri}", upstream.lock().unwrap());
-            let Ok(response) = client.post(url).body(body.clone()).send().await else {
-                return (StatusCode::BAD_GATEWAY, String::new());
-            };
-            let response = (response.status(), response.text().await.unwrap_or_default());
-            edit.lock().unwrap()(uri.path(), &body, response)
+        let target = Arc::new(Mutex::new(etcd.address(0)));
+        let upstream = target.clone();
+        let edit = Mutex::new(edit);
+        let http = HttpProxy::start(move |request| {
+            let address = *upstream.lock().unwrap();
+            let Ok(response) = request.send(address) else { return Ok(proxy::Response::new(502, "text/plain", "")) };
+            let response = (StatusCode::from_u16(response.status).unwrap(), response.text());
+            let (status, body) = edit.lock().unwrap()(&request.path, &request.text(), response);
+            Ok(proxy::Response::new(status.as_u16(), "application/json", body))
         });
-        let runtime = Runtime::new().unwrap();
-        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
-        runtime.spawn(async { axum::serve(listener, router).await });
-        Self { url, target, _runtime: runtime }
+        Self { url: http.url(), target, _http: http }
     }
 
     pub(super) fn setting(&self) -> String {
@@ -45,7 +42,7 @@ impl Proxy {
 
     /// Puts another etcd at the same address, without closing a connection.
     pub(super) fn redirect(&self, etcd: &Etcd) {
-        *self.target.lock().unwrap() = etcd.endpoints();
+        *self.target.lock().unwrap() = etcd.address(0);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use ratified_servers::{Authority, Cutter, Etcd, authority::Identity};
+use ratified_servers::{Authority, Cutter, Etcd, authority::Identity, launcher::Signal};
 use tempfile::tempdir;
 
 use super::{start, until};
@@ -54,16 +54,16 @@ fn a_client_certificate_is_reloaded_and_a_mismatched_pair_is_not() {
     node.commit_retrying(1);
 
     fs::copy(authority.issue_without_common_name(dir.path(), "other").key, &identity.key).unwrap();
-    node.signal("-HUP");
+    node.signal(Signal::HUP);
     node.await_metric("ratified_reload_success 0");
     network.cut();
     node.commit_retrying(2);
 
     Authority::new("untrusted").issue_without_common_name(dir.path(), "client");
-    node.signal("-HUP");
+    node.signal(Signal::HUP);
     node.await_warning("client certificate that etcd trusts");
     authority.issue_without_common_name(dir.path(), "client");
-    node.signal("-HUP");
+    node.signal(Signal::HUP);
     node.commit_retrying(3);
     node.await_metric("ratified_reload_success 1");
 }

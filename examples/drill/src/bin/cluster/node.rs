@@ -3,11 +3,10 @@
 use std::{
     error::Error,
     ffi::OsString,
-    fs::File,
     net::{Ipv4Addr, SocketAddr},
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
-    process::{Child, Stdio},
+    process::Stdio,
     time::{Duration, Instant},
 };
 
@@ -18,7 +17,8 @@ use ratified_drill::{DrillError, of_subject};
 use ratified_servers::{
     Cutter, Etcd,
     clock::FakeClock,
-    process::{lasting_port, pause, resume, terminate},
+    launcher::{Launcher, Signal},
+    process::lasting_port,
 };
 use tokio::{
     runtime::Handle,
@@ -73,7 +73,7 @@ pub(crate) struct Node {
     dir: PathBuf,
     log: PathBuf,
     args: Vec<String>,
-    child: Option<Child>,
+    launcher: Launcher,
 }
 
 fn failed(source: std::io::Error) -> DrillError {
@@ -113,25 +113,26 @@ impl Node {
         let api = CoordinatorApi::with_options(&format!("http://{}", front.address()), patient).map_err(of_subject)?;
         let clock = FakeClock::new(&dir.join(format!("clock-{number}")));
         let (dir, log) = (dir.to_owned(), dir.join(format!("node-{number}.log")));
-        let mut node = Self { front, links, clock, api, dir, log, args, child: None };
+        let launcher = Launcher::at(listen, log.clone());
+        let mut node = Self { front, links, clock, api, dir, log, args, launcher };
         node.start_again()?;
         Ok(node)
     }
 
     pub(crate) fn start_again(&mut self) -> Result<(), DrillError> {
-        let log = File::options().create(true).append(true).open(&self.log).map_err(failed)?;
         let mut command = self.clock.around().command(&std::env::current_exe().map_err(failed)?);
         command.arg("node").args(&self.args).current_dir(&self.dir);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        command.stdin(Stdio::null()).stdout(Stdio::null());
+        self.launcher.prepare(&mut command).map_err(failed)?;
         // Who interrupts the drill wants it to end well.
-        self.child = Some(command.process_group(0).spawn().map_err(failed)?);
+        self.launcher.spawn(command.process_group(0)).map_err(failed)?;
         self.front.reopen();
         Ok(())
     }
 
     /// Starts it again if it has ended by itself, as a supervisor does; whether it had.
     pub(crate) fn keep(&mut self) -> Result<bool, DrillError> {
-        let has_ended = self.child.is_some() && self.has_ended()?;
+        let has_ended = self.launcher.id().is_some() && self.has_ended()?;
         if has_ended {
             self.start_again()?;
         }
@@ -139,18 +140,18 @@ impl Node {
     }
 
     fn has_ended(&mut self) -> Result<bool, DrillError> {
-        let Some(child) = &mut self.child else { return Ok(true) };
-        let has_ended = child.try_wait().map_err(failed)?.is_some();
+        let Some(id) = self.launcher.id() else { return Ok(true) };
+        let has_ended = self.launcher.try_wait().map_err(failed)?.is_some();
         if has_ended {
-            self.is_gone();
+            self.is_gone(id);
         }
         Ok(has_ended)
     }
 
     /// Nobody listens where it did.
-    fn is_gone(&mut self) {
+    fn is_gone(&self, id: u32) {
         self.front.close();
-        self.child.take().iter().for_each(|child| FakeClock::forget(child.id()));
+        FakeClock::forget(id);
     }
 
     pub(crate) fn url(&self) -> String {
@@ -164,9 +165,9 @@ impl Node {
 
     /// SIGKILL.
     pub(crate) fn kill(&mut self) -> Result<(), DrillError> {
-        let Some(child) = &mut self.child else { return Ok(()) };
-        child.kill().and_then(|()| child.wait()).map_err(failed)?;
-        self.is_gone();
+        let Some(id) = self.launcher.id() else { return Ok(()) };
+        self.launcher.kill().map_err(failed)?;
+        self.is_gone(id);
         Ok(())
     }
 
@@ -177,7 +178,7 @@ impl Node {
 
     /// The same, and does this again and again meanwhile.
     pub(crate) fn end_while(&mut self, meanwhile: impl Fn()) -> Result<(), DrillError> {
-        self.child.iter().for_each(|child| terminate(child.id()));
+        self.launcher.signal(Signal::TERM);
         let since = Instant::now();
         while !self.has_ended()? {
             if since.elapsed() > PATIENCE {
@@ -191,12 +192,12 @@ impl Node {
 
     /// SIGSTOP.
     pub(crate) fn pause(&self) {
-        self.child.iter().for_each(|child| pause(child.id()));
+        self.launcher.signal(Signal::STOP);
     }
 
     /// SIGCONT.
     pub(crate) fn resume(&self) {
-        self.child.iter().for_each(|child| resume(child.id()));
+        self.launcher.signal(Signal::CONT);
     }
 }
 

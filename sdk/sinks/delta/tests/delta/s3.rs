@@ -1,14 +1,10 @@
 //! Credentials, lost responses and conditional writes on SeaweedFS.
 
-use std::{
-    io::{self, Read as _, Write as _},
-    net::{SocketAddr, TcpListener, TcpStream},
-    thread,
-};
+use std::net::SocketAddr;
 
 use ratified_delta::{DeltaSink, DeltaTable};
 use ratified_runtime::{Committed, TwoPhaseSink as _};
-use ratified_servers::{Cutter, SeaweedFs};
+use ratified_servers::{Cutter, SeaweedFs, proxy::HttpProxy};
 
 use crate::{
     Delta,
@@ -41,25 +37,12 @@ pub(crate) fn table(url: &str, address: SocketAddr) -> DeltaTable {
     options(address).into_iter().fold(DeltaTable::at(url), |table, (key, value)| table.storage_option(key, value))
 }
 
-/// A proxy that renames the `If-None-Match` header, so that the store ignores it.
-fn without_conditions(server: SocketAddr) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
-    thread::spawn(move || {
-        for mut client in listener.incoming().flatten() {
-            let mut store = TcpStream::connect(server).unwrap();
-            let (mut from, mut to) = (store.try_clone().unwrap(), client.try_clone().unwrap());
-            thread::spawn(move || io::copy(&mut from, &mut to));
-            thread::spawn(move || {
-                let mut buffer = [0; 8192];
-                while let Ok(length @ 1..) = client.read(&mut buffer) {
-                    let request = String::from_utf8_lossy(&buffer[..length]).replace("if-none-match", "x-ignored");
-                    store.write_all(request.as_bytes()).unwrap();
-                }
-            });
-        }
-    });
-    address
+/// A proxy that removes the `If-None-Match` header, like a store that ignores it.
+fn without_conditions(server: SocketAddr) -> HttpProxy {
+    HttpProxy::start(move |mut request| {
+        request.headers.remove("if-none-match");
+        request.send(server)
+    })
 }
 
 #[tokio::test]
@@ -67,6 +50,7 @@ async fn unusable_stores_are_rejected_at_open_and_lost_responses_are_resolved() 
     let lake = Lake::<Delta>::start(true);
     let Delta::S3(server) = &lake.fixture else { unreachable!() };
     let staged = lake.stage(1).await;
+    let unconditional = without_conditions(server.address());
     let at = |address| table("s3://lake/t0", address);
     let with = |key, value| at(server.address()).storage_option(key, value);
     for (table, text) in [
@@ -75,7 +59,7 @@ async fn unusable_stores_are_rejected_at_open_and_lost_responses_are_resolved() 
         (with("aws_typo", "1"), "aws_typo"),
         (with("aws_conditional_put", "disabled"), "conditionally write"),
         (table("s3://missing/t0", server.address()), "bucket"),
-        (at(without_conditions(server.address())).storage_option("aws_skip_signature", "true"), "ignores conditional"),
+        (at(unconditional.address()).storage_option("aws_skip_signature", "true"), "ignores conditional"),
     ] {
         assert_stops(DeltaSink::<Row>::records(table).create_table().writer().await, text);
     }

@@ -6,13 +6,14 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use axum::{
-    Router,
-    http::{HeaderMap, Method, StatusCode, Uri},
-};
 use ratified_iceberg::{IcebergSink, IcebergTable};
 use ratified_runtime::{Committed, SinkCommitter as _, TwoPhaseSink as _};
-use ratified_servers::{IcebergCatalog, SeaweedFs, python, table_tool::TableTool};
+use ratified_servers::{
+    IcebergCatalog, SeaweedFs,
+    proxy::{self, HttpProxy, Response},
+    python,
+    table_tool::TableTool,
+};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -22,6 +23,7 @@ use crate::{
 };
 
 const DELEGATION: &str = "x-iceberg-access-delegation";
+const JSON: &str = "application/json";
 
 #[derive(Clone, Serialize)]
 struct Request {
@@ -41,30 +43,26 @@ impl Request {
     }
 }
 
-/// `before` may edit a request or refuse it with a status. `after` may edit the response. Returns the proxy's URL.
-async fn proxy(
+/// `before` may edit a request or refuse it with a status. `after` may edit the response.
+fn proxy(
     catalog: &IcebergCatalog,
-    before: impl Fn(&mut Request) -> Option<u16> + Clone + Send + Sync + 'static,
-    after: impl Fn(&Request, &mut Value) + Clone + Send + Sync + 'static,
-) -> String {
-    let (upstream, client) = (catalog.url(), reqwest::Client::builder().tls_certs_only([]).build().unwrap());
-    let respond = move |method: Method, uri: Uri, headers: HeaderMap, body: String| async move {
-        let headers =
-            headers.iter().map(|(name, value)| (name.to_string(), value.to_str().unwrap().to_owned())).collect();
-        let mut request = Request { method: method.to_string(), path: uri.to_string(), headers, body };
+    before: impl Fn(&mut Request) -> Option<u16> + Send + Sync + 'static,
+    after: impl Fn(&Request, &mut Value) + Send + Sync + 'static,
+) -> HttpProxy {
+    let upstream = catalog.address();
+    HttpProxy::start(move |incoming| {
+        let body = incoming.text();
+        let mut request = Request { method: incoming.method, path: incoming.path, headers: incoming.headers, body };
         if let Some(status) = before(&mut request) {
-            return (StatusCode::from_u16(status).unwrap(), "{}".to_owned());
+            return Ok(Response::new(status, JSON, "{}"));
         }
-        let forwarded = client.request(method, format!("{upstream}{}", request.path)).body(request.body.clone());
-        let response = forwarded.header("content-type", "application/json").send().await.unwrap();
-        let (status, mut body) = (response.status(), response.json().await.unwrap());
+        let mut forwarded = proxy::Request::new(&request.method, &request.path, request.body.as_str());
+        forwarded.headers.insert("content-type".to_owned(), JSON.to_owned());
+        let response = forwarded.send(upstream)?;
+        let mut body = serde_json::from_slice(&response.body).unwrap();
         after(&request, &mut body);
-        (status, body.to_string())
-    };
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    tokio::spawn(axum::serve(listener, Router::new().fallback(respond)).into_future());
-    url
+        Ok(Response::new(response.status, JSON, body.to_string()))
+    })
 }
 
 fn sink(table: IcebergTable) -> IcebergSink<Row> {
@@ -90,7 +88,9 @@ async fn a_dropped_head_stops_the_sink(catalog: &IcebergCatalog) {
         }
         None
     };
-    let (remote, url) = (Remote::new(catalog, "dropping"), proxy(catalog, drop_properties, |_, _| ()).await);
+    let remote = Remote::new(catalog, "dropping");
+    let proxy = proxy(catalog, drop_properties, |_, _| ());
+    let url = proxy.url();
     let open = || sink(IcebergTable::rest(&url, remote.full_name()));
     let staged = stage(&open(), vec![row(1)]).await.unwrap();
     let txn = staged.0.txn_id.to_string();
@@ -128,7 +128,9 @@ async fn the_uri_override_and_the_table_token_are_used(catalog: &IcebergCatalog)
         true => body["config"] = json!({"token": "for-table"}),
         false => body["overrides"] = json!({"uri": format!("http://{}/base/", request.headers["host"])}),
     };
-    let (remote, url) = (Remote::new(catalog, "branch"), proxy(catalog, route, configure).await);
+    let remote = Remote::new(catalog, "branch");
+    let proxy = proxy(catalog, route, configure);
+    let url = proxy.url();
     append(&sink(IcebergTable::rest(format!("{url}/branch"), remote.full_name()).token("for-catalog")), vec![row(1)])
         .await;
     assert_eq!(remote.files().await.len(), 1);
@@ -139,7 +141,9 @@ async fn a_refusal_to_vend_falls_back(catalog: &IcebergCatalog) {
     let count = Arc::clone(&refusals);
     let refuse =
         move |request: &mut Request| request.headers.get(DELEGATION).map(|_| *count.lock().unwrap() += 1).map(|()| 403);
-    let (remote, url) = (Remote::new(catalog, "unvended"), proxy(catalog, refuse, |_, _| ()).await);
+    let remote = Remote::new(catalog, "unvended");
+    let proxy = proxy(catalog, refuse, |_, _| ());
+    let url = proxy.url();
     append(&sink(remote.table()), vec![row(1)]).await;
     let (table, outside) = (|| IcebergTable::rest(&url, remote.full_name()), tempfile::tempdir().unwrap());
     append(&sink(table()), vec![row(2)]).await;
@@ -161,7 +165,8 @@ async fn botocore_computes_the_same_signatures(catalog: &IcebergCatalog) {
         request.path = request.path.replace(&format!("/{PREFIX}"), "");
         None
     };
-    let url = proxy(catalog, record, |_, body| body["defaults"] = json!({"prefix": PREFIX})).await;
+    let proxy = proxy(catalog, record, |_, body| body["defaults"] = json!({"prefix": PREFIX}));
+    let url = proxy.url();
     let credentials =
         [("rest.access-key-id", "key"), ("rest.secret-access-key", "secret"), ("rest.session-token", "session")];
     let table = IcebergTable::rest(url, "signed.東京.a b").warehouse("arn:aws:s3tables:eu-west-1:1:bucket/lake");
@@ -207,7 +212,8 @@ async fn vended_credentials_work_with_a_separate_staging_location() {
             body["storage-credentials"] = vended.clone();
         }
     };
-    let url = proxy(&catalog, |_| None, vend).await;
+    let proxy = proxy(&catalog, |_| None, vend);
+    let url = proxy.url();
     let open = || {
         let table =
             IcebergTable::rest(&url, "shop.t").location("s3://lake/t").table_property("write.data.path", "s3://data/t");

@@ -2,40 +2,24 @@
 
 use std::{
     io::{self, Read as _, Write as _},
-    net::{Shutdown, TcpListener, TcpStream},
-    sync::Arc,
-    thread,
+    net::TcpStream,
 };
 
 use magnetar_proto::pb::BaseCommand;
 use prost::Message as _;
 use ratified::prelude::Pulsar;
+use ratified_servers::proxy::Relay;
 
 use crate::Broker;
 
-/// Sees each command in both directions, and may block. `false` drops it and closes the connection.
-type Rule = Arc<dyn Fn(&mut BaseCommand) -> bool + Send + Sync>;
-
+/// `rule` sees each command in both directions, and may block. `false` drops the command and closes the connection.
 pub(crate) fn proxied(broker: &Broker, rule: impl Fn(&mut BaseCommand) -> bool + Send + Sync + 'static) -> Pulsar {
-    let (listener, target) = (TcpListener::bind("127.0.0.1:0").unwrap(), broker.url().replace("pulsar://", ""));
-    let (url, rule): (_, Rule) = (format!("pulsar://{}", listener.local_addr().unwrap()), Arc::new(rule));
-    thread::spawn(move || {
-        for client in listener.incoming().map(Result::unwrap) {
-            let server = TcpStream::connect(&target).unwrap();
-            for (from, to) in [(&client, &server), (&server, &client)] {
-                let (from, to, rule) = (from.try_clone().unwrap(), to.try_clone().unwrap(), rule.clone());
-                thread::spawn(move || {
-                    let _ = forward(&from, &to, &rule);
-                    [from, to].map(|stream| stream.shutdown(Shutdown::Both).is_ok())
-                });
-            }
-        }
-    });
-    Pulsar::new(&url, &broker.admin_url()).unwrap()
+    let server = broker.url().replace("pulsar://", "").parse().unwrap();
+    let relay = Relay::start(server, move |from, to| drop(forward(from, to, &rule)));
+    Pulsar::new(&format!("pulsar://{}", relay.address()), &broker.admin_url()).unwrap()
 }
 
-fn forward(mut from: &TcpStream, mut to: &TcpStream, rule: &Rule) -> io::Result<()> {
-    to.set_nodelay(true)?;
+fn forward(mut from: &TcpStream, mut to: &TcpStream, rule: &impl Fn(&mut BaseCommand) -> bool) -> io::Result<()> {
     loop {
         let mut sizes = [[0; 4]; 2];
         from.read_exact(sizes.as_flattened_mut())?;

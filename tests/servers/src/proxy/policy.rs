@@ -7,9 +7,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 pub enum Fault {
     /// Nothing.
     Pass,
-    /// It is never forwarded; the connection is reset.
+    /// It is never forwarded; the connection is ended.
     DropRequest,
-    /// It is forwarded and answered, and the connection is reset instead.
+    /// It is forwarded and answered, and the connection is ended instead.
     DropAnswer,
     /// It is forwarded; the answer is held back until another transaction has begun or the caller has given up.
     DelayAnswer,
@@ -27,10 +27,20 @@ pub enum Fault {
     Html,
     /// It is not forwarded; the answer is 200 without a body.
     EmptyBody,
+    /// It is not forwarded, and the connection stays open without a response.
+    Silence,
+    /// It is not forwarded; the response is 502.
+    BadGateway,
+    /// It is forwarded; half of the response, counting its headers, is passed on.
+    TruncateMessage,
+    /// It is forwarded; the response is replaced as for [`Html`](Self::Html).
+    HtmlAnswer,
+    /// It is forwarded; the response is replaced as for [`EmptyBody`](Self::EmptyBody).
+    EmptyAnswer,
 }
 
 impl Fault {
-    /// Everything that can go wrong.
+    /// The faults that [`seeded`] draws from. Changing the list changes what each seed does.
     pub const ALL: [Self; 10] = [
         Self::DropRequest,
         Self::DropAnswer,
@@ -52,6 +62,8 @@ pub struct Call<'a> {
     pub kind: &'a str,
     /// How many calls of this kind were seen before.
     pub nth: u64,
+    /// The HTTP method.
+    pub method: &'a str,
     /// The path, with the query.
     pub path: &'a str,
 }

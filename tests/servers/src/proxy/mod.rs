@@ -1,0 +1,23 @@
+//! Proxies between a client and a server. All are built on [`Relay`], and run on their own threads.
+//!
+//! | Type | Use |
+//! |---|---|
+//! | [`Cutter`](crate::Cutter) | Cut or hold the bytes of any protocol |
+//! | [`HttpProxy`] | Edit or record HTTP requests and responses |
+//! | [`FaultProxy`] | Lose, repeat, delay or damage calls to a coordinator |
+//! | [`Relay`] | Edit the frames of another protocol |
+
+mod faults;
+mod http;
+mod message;
+mod policy;
+mod relay;
+
+pub(crate) use self::relay::Connection;
+pub use self::{
+    faults::FaultProxy,
+    http::{Hangup, HttpProxy},
+    message::{Headers, Request, Response},
+    policy::{Call, Fault, Policy, only, pass, seeded},
+    relay::{Relay, Side},
+};
