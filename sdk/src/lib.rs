@@ -47,7 +47,7 @@
 //! * Files: `csv`, `gzip`, `zstd`, `object_store`, `parquet`.
 //! * Tables: `postgres`, `cdc`, `delta`, `iceberg`.
 //! * Streams: `kafka`, `kafka-tls`, `avro`, `pulsar`, `topic`, `nats`.
-//! * `embedded` for an in-process coordinator, `prometheus` for a metrics endpoint, `testkit` for sink contract tests.
+//! * `embedded` for an in-process coordinator, `prometheus` for a metrics endpoint, `testkit` for testing sinks and jobs.
 //!
 //! # Requirements
 //!

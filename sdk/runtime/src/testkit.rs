@@ -1,5 +1,7 @@
 //! Contract tests for sink authors. Each function checks one behaviour that the runtime relies on.
 //!
+//! To test a job or an engine integration instead, write to a [`MemorySink`].
+//!
 //! Implement [`SinkHarness`] and [`KillHarness`] for your sink, and call [`run_every_mode`] in a test of its own:
 //!
 //! ```no_run
@@ -31,6 +33,7 @@ mod commit;
 mod direct;
 mod kill;
 mod listing;
+mod memory;
 mod optional;
 mod probe;
 mod recovery;
@@ -38,7 +41,7 @@ mod report;
 mod scene;
 mod stage;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 mod trial;
 mod wrapper;
 
@@ -80,6 +83,7 @@ pub use self::{
         fence_leaves_prepared_data, list_staged_names_staged_data_only, list_staged_tells_clients_apart,
         list_visible_names_what_was_committed, one_id_of_two_clients_is_two_transactions,
     },
+    memory::{MemoryContents, MemoryHandle, MemoryHooks, MemorySink, MemoryWriter, SinkCall, SinkMethod},
     optional::{
         check_record_stages_nothing, try_write_stages_all_or_nothing, undo_write_removes_the_last_batch,
         write_borrowed_leaves_its_records,

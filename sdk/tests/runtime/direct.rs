@@ -12,6 +12,7 @@ use ratified::{
     prelude::*,
     protocol::{Resolution, ResolveRequest, deciding_sink},
     sinks::composite::Composite,
+    testkit::MemorySink,
 };
 use tokio::task::JoinHandle;
 
@@ -45,7 +46,7 @@ fn sums(end: u64) -> Vec<u64> {
 impl Shop {
     async fn new(fates: impl IntoIterator<Item = Fate>) -> Self {
         let database = Database::default();
-        database.lock().fates.extend(fates);
+        database.script().fates.extend(fates);
         Self { world: World::start().await, database, letters: TestSink::default() }
     }
 
@@ -74,8 +75,8 @@ impl Shop {
             .stop_on_signals(false)
     }
 
-    fn job(&self) -> JobBuilder<CustomSource<Numbers>, Database> {
-        self.job_into(INPUTS, self.database.clone())
+    fn job(&self) -> JobBuilder<CustomSource<Numbers>, MemorySink<u64>> {
+        self.job_into(INPUTS, self.database.sink())
     }
 
     /// Starts a job whose second commit is held.
@@ -126,7 +127,7 @@ async fn a_named_job_commits_directly_unless_it_opts_out() {
         let summary = job.run().await.unwrap();
         shop.assert_exact().await;
         assert_eq!(summary.commits, 3);
-        assert_eq!(shop.database.lock().decided.len(), if is_direct { 3 } else { 0 });
+        assert_eq!(shop.database.script().decided.len(), if is_direct { 3 } else { 0 });
     }
 }
 
@@ -134,7 +135,7 @@ async fn a_named_job_commits_directly_unless_it_opts_out() {
 async fn a_job_sink_commits_directly_only_on_request() {
     for is_direct in [true, false] {
         let (world, database) = (World::start().await, Database::default());
-        let builder = ratified::JobSinkBuilder::new(database.clone(), world.api()).first_start(true);
+        let builder = ratified::JobSinkBuilder::new(database.sink(), world.api()).first_start(true);
         let builder = if is_direct { builder.direct_commit(true) } else { builder };
         let mut sink = builder.open("load".parse().unwrap()).await.unwrap();
         sink.write(7).await.unwrap();
@@ -142,7 +143,7 @@ async fn a_job_sink_commits_directly_only_on_request() {
         sink.flush_commits().await.unwrap();
         assert_eq!(sink.already_committed(), 0, "confirming a direct commit is no replay");
         sink.close().await.unwrap();
-        assert_eq!((database.rows(), database.lock().decided.len()), (vec![7], usize::from(is_direct)));
+        assert_eq!((database.rows(), database.script().decided.len()), (vec![7], usize::from(is_direct)));
     }
 }
 
@@ -152,7 +153,7 @@ async fn a_failed_commit_is_settled_and_only_an_aborted_one_is_read_again() {
         let shop = Shop::new([fate, Fate::Succeeds, fate]).await;
         assert_eq!(shop.job().run().await.unwrap().restarts, restarts, "{fate:?}");
         shop.assert_exact().await;
-        assert!(shop.database.lock().open.is_empty(), "{fate:?}");
+        assert!(!shop.database.has_open_transaction(), "{fate:?}");
     }
 }
 
@@ -172,7 +173,7 @@ async fn a_restart_takes_its_position_and_state_after_settling() {
         let shop = Shop::crashed(fate).await;
         let [prepared] = &shop.world.unfinished().await[..] else { panic!("one transaction is unfinished") };
         let payload = shop.world.api().get(&prepared.client_name, prepared.txn_id, None).await.unwrap().payload;
-        assert_eq!(deciding_sink(payload.unwrap().as_bytes()), Some("database shop"));
+        assert_eq!(deciding_sink(payload.unwrap().as_bytes()), Some("the memory sink"));
         assert_eq!(shop.letters.visible().len(), 1, "the other sinks wait for the recorded outcome");
         assert_eq!(shop.job().run().await.unwrap().records_in, inputs_left);
         shop.assert_exact().await;
@@ -196,7 +197,7 @@ async fn an_owner_that_wakes_after_its_successor_commits_nothing_more() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn an_owner_that_is_fenced_before_it_prepares_never_commits() {
     let (shop, gate) = (Shop::new([]).await, Arc::new(Barrier::new(2)));
-    shop.database.lock().lacks_claims = true;
+    shop.database.script().lacks_claims = true;
     let held = Mutex::new(Some(gate.clone()));
     let hold = move |point| {
         let gate = held.lock().unwrap().take_if(|_| point == Point::PreCommitted);
@@ -213,13 +214,13 @@ async fn an_owner_that_is_fenced_before_it_prepares_never_commits() {
 #[tokio::test]
 async fn a_transaction_stays_prepared_while_its_destination_is_down() {
     let shop = Shop::crashed(Fate::HeldAfter).await;
-    shop.database.lock().fails_settles = true;
+    shop.database.script().fails_settles = true;
     let job = tokio::spawn(shop.job().run());
-    while shop.database.lock().settles < 5 {
+    while shop.database.script().settles < 5 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert_eq!(shop.world.unfinished().await[0].state.known(), Some(TxnState::Prepared));
-    shop.database.lock().fails_settles = false;
+    shop.database.script().fails_settles = false;
     job.await.unwrap().unwrap();
     shop.assert_exact().await;
 }
@@ -234,7 +235,7 @@ async fn a_forced_outcome_that_contradicts_the_marker_stops_the_job_until_a_comm
         shop.force(outcome).await;
         let mut errors = Vec::new();
         if is_running {
-            shop.database.lock().open.clear();
+            shop.database.roll_back_open_transactions();
             shop.database.release();
             errors.push(job.await.unwrap().unwrap_err());
         } else {
@@ -242,7 +243,7 @@ async fn a_forced_outcome_that_contradicts_the_marker_stops_the_job_until_a_comm
         }
         errors.extend([shop.job().run().await.unwrap_err(), shop.job().run().await.unwrap_err()]);
         for error in errors {
-            assert!(error.to_string().contains("database shop") && advised(&error)[0] == RETURN, "{error}");
+            assert!(error.to_string().contains("the memory sink") && advised(&error)[0] == RETURN, "{error}");
         }
         assert_eq!(shop.letters.visible().len(), 1, "no other sink follows the forced outcome");
         shop.execute(RETURN).await;
@@ -257,7 +258,7 @@ async fn a_forced_outcome_that_agrees_with_the_marker_is_harmless() {
         let shop = Shop::crashed(fate).await;
         shop.force(outcome).await;
         shop.job().run().await.unwrap();
-        assert!(shop.database.lock().open.is_empty(), "the crashed owner's transaction could still commit");
+        assert!(!shop.database.has_open_transaction(), "the crashed owner's transaction could still commit");
         shop.assert_exact().await;
     }
 }
@@ -265,13 +266,13 @@ async fn a_forced_outcome_that_agrees_with_the_marker_is_harmless() {
 #[tokio::test]
 async fn a_commit_that_was_settled_against_a_stale_replica_is_found_after_failing_back() {
     let shop = Shop::new([Fate::Succeeds, Fate::HeldAfter]).await;
-    shop.job_into(10, shop.database.clone()).run().await.unwrap();
+    shop.job_into(10, shop.database.sink()).run().await.unwrap();
     let replica = Database::default();
-    *replica.lock() = shop.database.lock().clone();
+    replica.restore(shop.database.backup());
     let job = tokio::spawn(shop.job().run());
     shop.database.until_held().await;
     job.abort();
-    shop.job_into(10, replica).run().await.unwrap();
+    shop.job_into(10, replica.sink()).run().await.unwrap();
     let error = shop.job().run().await.unwrap_err();
     assert!(matches!(error.job_error(), Some(JobError::Runtime(RuntimeError::SinkAhead { .. }))), "{error}");
 }
@@ -279,14 +280,13 @@ async fn a_commit_that_was_settled_against_a_stale_replica_is_found_after_failin
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_commits_nothing_onto_a_destination_that_has_lost_a_commit() {
     let shop = Shop::new([]).await;
-    shop.job_into(10, shop.database.clone()).run().await.unwrap();
-    let backup = Mutex::new(Some(shop.database.lock().clone()));
-    shop.job_into(20, shop.database.clone()).run().await.unwrap();
+    shop.job_into(10, shop.database.sink()).run().await.unwrap();
+    let backup = Mutex::new(Some(shop.database.backup()));
+    shop.job_into(20, shop.database.sink()).run().await.unwrap();
     let database = shop.database.clone();
     let restore = move |point| {
         if let Some(backup) = backup.lock().unwrap().take_if(|_| point == Point::PreCommitted) {
-            let open = std::mem::replace(&mut *database.lock(), backup).open;
-            database.lock().open = open;
+            database.restore(backup);
         }
     };
     let error = shop.job().sink_options(|options| options.on_point(restore)).run().await.unwrap_err();
@@ -299,8 +299,8 @@ async fn the_first_member_that_can_decide_does_and_the_others_stage() {
         (Shop::new([Fate::LosesRequest, Fate::HeldAfter]).await, TestSink::default(), Database::default());
     let all = || {
         let all = Composite::builder().member("copy", copy.clone(), |row: &u64, emit| emit.push(row.to_string()));
-        let all = all.member("main", shop.database.clone(), |row, emit| emit.push(*row));
-        all.member("second", second.clone(), |row, emit| emit.push(*row)).build().unwrap()
+        let all = all.member("main", shop.database.sink(), |row, emit| emit.push(*row));
+        all.member("second", second.sink(), |row, emit| emit.push(*row)).build().unwrap()
     };
     let job = tokio::spawn(shop.job_into(INPUTS, all()).run());
     shop.database.until_held().await;
@@ -308,7 +308,7 @@ async fn the_first_member_that_can_decide_does_and_the_others_stage() {
     assert_eq!((shop.database.rows(), second.rows(), copy.visible()), (sums(10), vec![], vec![]));
     shop.job_into(INPUTS, all()).run().await.unwrap();
     shop.assert_exact().await;
-    assert_eq!((second.rows(), copy.visible().len(), second.lock().decided.len()), (sums(INPUTS), 27, 0));
+    assert_eq!((second.rows(), copy.visible().len(), second.script().decided.len()), (sums(INPUTS), 27, 0));
 }
 
 #[tokio::test]
@@ -321,7 +321,7 @@ async fn a_job_switches_between_staging_and_direct_commits_with_work_pending() {
     shop.letters.open_gate();
     shop.letters.fail("commit", ratified::SinkError::rejected("read-only"));
     job.await.unwrap().unwrap_err();
-    assert_eq!((shop.world.unfinished().await.len(), shop.database.lock().decided.len()), (1, 2));
+    assert_eq!((shop.world.unfinished().await.len(), shop.database.script().decided.len()), (1, 2));
     shop.job().run().await.unwrap();
     shop.assert_exact().await;
 }
@@ -331,7 +331,7 @@ async fn no_other_sink_can_settle_a_transaction() {
     let shop = Shop::crashed(Fate::HeldAfter).await;
     let files = FileSink::json_lines(shop.world.dir.path().join("out"), "out".parse().unwrap()).build().unwrap();
     let error = shop.job_into(INPUTS, files).run().await.unwrap_err();
-    assert!(error.to_string().contains("only database shop knows the outcome"), "{error}");
+    assert!(error.to_string().contains("only the memory sink knows the outcome"), "{error}");
     shop.job().run().await.unwrap();
     shop.assert_exact().await;
 }
@@ -343,7 +343,7 @@ async fn a_command_settles_before_its_preview_and_a_dry_run_does_not() {
         let status = shop.job().execute(Command::Status, CommandOptions::default()).await.unwrap().clients.remove(0);
         assert_eq!((status.pending, status.problem), (1, None));
         let _ = shop.job().execute(Command::Reset, CommandOptions::default().dry_run(true)).await;
-        assert_eq!(shop.database.lock().settles, 0);
+        assert_eq!(shop.database.script().settles, 0);
         shop.execute(Command::Reset).await;
         assert_eq!((shop.database.rows(), shop.letters.visible().len() as u64), (sums(position), position / 10));
         assert_eq!(shop.world.unfinished().await, []);

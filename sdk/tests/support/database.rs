@@ -1,4 +1,4 @@
-//! A database in memory that can commit directly or stage, and whose commits fail as a test plans them.
+//! Scripts the direct commits of a [`MemorySink`].
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -7,13 +7,10 @@ use std::{
 
 use async_trait::async_trait;
 use ratified::{
-    ClaimStore, Claims, ClientName, Committed, Decider, Outcome, Place, SinkCommitter, SinkError, SinkWriter,
-    TwoPhaseSink, TxnContext, TxnId,
+    SinkError, TxnContext, TxnId,
+    testkit::{MemoryContents, MemoryHooks, MemorySink, SinkCall, SinkMethod},
 };
 use tokio::sync::watch;
-
-/// The only client that writes.
-const JOB: &str = "load";
 
 /// What happens to a direct commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,33 +26,55 @@ pub(crate) enum Fate {
     HeldAfter,
 }
 
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Contents {
-    pub(crate) open: BTreeMap<TxnId, Vec<u64>>,
-    pub(crate) staged: BTreeMap<TxnId, Vec<u64>>,
-    committed: BTreeMap<TxnId, Vec<u64>>,
-    records: BTreeMap<String, Vec<u8>>,
+#[derive(Debug, Default)]
+pub(crate) struct Script {
     pub(crate) fates: VecDeque<Fate>,
-    pub(crate) decided: Vec<TxnId>,
+    pub(crate) decided: BTreeMap<TxnId, Fate>,
     pub(crate) lacks_claims: bool,
     pub(crate) fails_settles: bool,
     pub(crate) settles: usize,
 }
 
-/// Clones share the contents.
+/// Clones share the contents and the script.
 #[derive(Clone, Default)]
 pub(crate) struct Database {
-    contents: Arc<Mutex<Contents>>,
+    memory: MemorySink<u64>,
+    script: Arc<Mutex<Script>>,
     is_holding: watch::Sender<bool>,
 }
 
 impl Database {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Contents> {
-        self.contents.lock().unwrap()
+    pub(crate) fn sink(&self) -> MemorySink<u64> {
+        let has_claims = !self.script().lacks_claims;
+        self.memory.clone().direct_commit(true).store_claims(has_claims).hooks(self.clone())
+    }
+
+    pub(crate) fn script(&self) -> MutexGuard<'_, Script> {
+        self.script.lock().unwrap()
     }
 
     pub(crate) fn rows(&self) -> Vec<u64> {
-        self.lock().committed.values().flatten().copied().collect()
+        self.memory.visible()
+    }
+
+    pub(crate) fn has_open_transaction(&self) -> bool {
+        self.memory.with_contents(|contents| !contents.open.is_empty())
+    }
+
+    pub(crate) fn roll_back_open_transactions(&self) {
+        self.memory.with_contents(|contents| contents.open.clear());
+    }
+
+    pub(crate) fn backup(&self) -> MemoryContents<u64> {
+        self.memory.with_contents(|contents| contents.clone())
+    }
+
+    /// Open transactions stay open.
+    pub(crate) fn restore(&self, backup: MemoryContents<u64>) {
+        self.memory.with_contents(|contents| {
+            let replaced = std::mem::replace(contents, backup);
+            contents.open = replaced.open;
+        });
     }
 
     pub(crate) async fn until_held(&self) {
@@ -71,150 +90,41 @@ impl Database {
         self.is_holding.subscribe().wait_for(|is_holding| !is_holding).await.unwrap();
     }
 
-    fn commit_open(&self, id: TxnId) -> Result<(), SinkError> {
-        let mut contents = self.lock();
-        let rows = contents.open.remove(&id).ok_or_else(|| SinkError::determinate("the session was ended"))?;
-        contents.committed.insert(id, rows);
-        Ok(())
-    }
-}
-
-pub(crate) struct Session {
-    database: Database,
-    is_direct: bool,
-}
-
-/// The handle is whether the transaction commits directly.
-#[async_trait]
-impl TwoPhaseSink for Database {
-    type Record = u64;
-    type Handle = bool;
-    type Writer = Session;
-    type Committer = Self;
-
-    async fn writer(&self) -> Result<Session, SinkError> {
-        Ok(Session { database: self.clone(), is_direct: false })
-    }
-
-    async fn direct_writer(&self) -> Result<Option<Decider<Session>>, SinkError> {
-        Ok(Some(Decider::new(Session { database: self.clone(), is_direct: true }, "database shop")))
-    }
-
-    async fn committer(&self) -> Result<Self, SinkError> {
-        Ok(self.clone())
+    fn next_fate(&self, txn: &TxnContext) -> Fate {
+        let mut script = self.script();
+        let fate = script.fates.pop_front().unwrap_or(Fate::Succeeds);
+        assert_eq!(script.decided.insert(txn.txn_id, fate), None, "a decision was retried under the same id");
+        fate
     }
 }
 
 #[async_trait]
-impl SinkWriter for Session {
-    type Record = u64;
-    type Handle = bool;
-
-    async fn begin(&mut self, txn: &TxnContext) -> Result<bool, SinkError> {
-        let contents = &mut *self.database.lock();
-        if self.is_direct { &mut contents.open } else { &mut contents.staged }.insert(txn.txn_id, Vec::new());
-        Ok(self.is_direct)
-    }
-
-    async fn write(&mut self, txn: &TxnContext, _: &mut bool, records: Vec<u64>) -> Result<(), SinkError> {
-        let contents = &mut *self.database.lock();
-        let rows = if self.is_direct { &mut contents.open } else { &mut contents.staged }.get_mut(&txn.txn_id);
-        rows.map(|rows| rows.extend(records)).ok_or_else(|| SinkError::determinate("the session was ended"))
-    }
-
-    async fn pre_commit(&mut self, _: &TxnContext, _: &mut bool) -> Result<(), SinkError> {
+impl MemoryHooks<u64> for Database {
+    async fn before(&self, call: SinkCall<'_>) -> Result<(), SinkError> {
+        if call.method == SinkMethod::Settle {
+            let mut script = self.script();
+            script.settles += 1;
+            return if script.fails_settles { Err(SinkError::determinate("the database is down")) } else { Ok(()) };
+        }
+        let (SinkMethod::Decide, Some(txn)) = (call.method, call.txn) else { return Ok(()) };
+        match self.next_fate(txn) {
+            Fate::LosesRequest => return Err(SinkError::indeterminate("no response")),
+            Fate::ViolatesConstraint => return Err(SinkError::invalid_record("a constraint is violated")),
+            Fate::TimesOut => self.memory.with_contents(|contents| contents.open.retain(|key, _| key.1 != txn.txn_id)),
+            Fate::HeldBefore => self.hold().await,
+            Fate::Succeeds | Fate::LosesResponse | Fate::HeldAfter => {}
+        }
         Ok(())
     }
 
-    async fn decide(&mut self, txn: &TxnContext, _: &bool) -> Result<(), SinkError> {
-        let (database, id) = (&self.database, txn.txn_id);
-        assert!(!database.lock().decided.contains(&id), "a decision was retried under the same id");
-        database.lock().decided.push(id);
-        let fate = database.lock().fates.pop_front().unwrap_or(Fate::Succeeds);
+    async fn after(&self, call: SinkCall<'_>, error: Option<&SinkError>) -> Result<(), SinkError> {
+        let (SinkMethod::Decide, Some(txn), None) = (call.method, call.txn, error) else { return Ok(()) };
+        let fate = self.script().decided[&txn.txn_id];
         match fate {
-            Fate::Succeeds => database.commit_open(id),
-            Fate::LosesResponse => database.commit_open(id).and(Err(SinkError::indeterminate("no response"))),
-            Fate::LosesRequest => Err(SinkError::indeterminate("no response")),
-            Fate::TimesOut => {
-                database.lock().open.remove(&id);
-                database.commit_open(id)
-            }
-            Fate::ViolatesConstraint => Err(SinkError::invalid_record("a constraint is violated")),
-            Fate::HeldBefore => {
-                database.hold().await;
-                database.commit_open(id)
-            }
-            Fate::HeldAfter => {
-                database.commit_open(id)?;
-                database.hold().await;
-                Ok(())
-            }
+            Fate::LosesResponse => return Err(SinkError::indeterminate("no response")),
+            Fate::HeldAfter => self.hold().await,
+            _ => {}
         }
-    }
-}
-
-#[async_trait]
-impl SinkCommitter for Database {
-    type Handle = bool;
-
-    async fn commit(&self, txn: &TxnContext, _: &bool) -> Result<Committed, SinkError> {
-        let mut contents = self.lock();
-        if contents.committed.contains_key(&txn.txn_id) {
-            return Ok(Committed::Already);
-        }
-        let rows = contents.staged.remove(&txn.txn_id).ok_or_else(|| SinkError::lost("no marker"))?;
-        contents.committed.insert(txn.txn_id, rows);
-        Ok(Committed::Now)
-    }
-
-    /// Leaves an open transaction alone, so that only `settle` stops a frozen owner.
-    async fn abort(&self, txn: &TxnContext, _: Option<&bool>) -> Result<(), SinkError> {
-        self.lock().staged.remove(&txn.txn_id);
-        Ok(())
-    }
-
-    async fn settle(&self, txn: &TxnContext, is_direct: &bool) -> Result<Option<Outcome>, SinkError> {
-        let mut contents = self.lock();
-        contents.settles += 1;
-        if contents.fails_settles {
-            return Err(SinkError::determinate("the database is down"));
-        }
-        contents.open.remove(&txn.txn_id);
-        let has_marker = contents.committed.contains_key(&txn.txn_id);
-        Ok(is_direct.then_some(if has_marker { Outcome::Committed } else { Outcome::Aborted }))
-    }
-
-    async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
-        Ok(self.lock().staged.keys().copied().filter(|_| client.as_str() == JOB).collect())
-    }
-
-    async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
-        Ok(Some(self.lock().committed.keys().copied().filter(|_| client.as_str() == JOB).collect()))
-    }
-
-    fn claims(&self, client: &ClientName) -> Vec<Claims> {
-        let has_claims = client.as_str() == JOB && !self.lock().lacks_claims;
-        has_claims.then(|| Claims::new(Place::named("database"), self.clone())).into_iter().collect()
-    }
-}
-
-#[async_trait]
-impl ClaimStore for Database {
-    async fn list(&self) -> Result<Vec<String>, SinkError> {
-        Ok(self.lock().records.keys().cloned().collect())
-    }
-
-    async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
-        Ok(self.lock().records.get(key).cloned())
-    }
-
-    async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
-        self.lock().records.insert(key.to_owned(), value.to_vec());
-        Ok(())
-    }
-
-    async fn delete(&self, key: &str) -> Result<(), SinkError> {
-        self.lock().records.remove(key);
         Ok(())
     }
 }

@@ -1,51 +1,55 @@
-//! A sink in memory that keeps to the contract, notes every call, and fails when told to.
+//! Scripts a [`MemorySink`]: logs its calls, holds its commits and rejects chosen records.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::{Arc, Mutex},
-};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use async_trait::async_trait;
-use ratified::{ClientName, Committed, Epoch, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext, TxnId};
-use serde::{Deserialize, Serialize};
+use futures_util::future::BoxFuture;
+use ratified::{
+    Capabilities, ClientName, SinkError, TwoPhaseSink, TxnContext, TxnId,
+    testkit::{MemoryHandle, MemoryHooks, MemorySink, MemoryWriter, SinkCall, SinkMethod},
+};
 use tokio::sync::watch;
 
-type Key = (ClientName, TxnId);
 type Rule = Box<dyn Fn(&[String]) -> Option<SinkError> + Send>;
+type FenceHook = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
+
+/// The calls that are logged, and that tests name as strings.
+const LOGGED: [SinkMethod; 5] =
+    [SinkMethod::Begin, SinkMethod::Write, SinkMethod::PreCommit, SinkMethod::Commit, SinkMethod::Abort];
+
+fn method_named(name: &str) -> SinkMethod {
+    LOGGED.into_iter().find(|method| method.to_string() == name).unwrap()
+}
 
 #[derive(Default)]
-struct World {
-    staged: BTreeMap<Key, Vec<String>>,
-    /// In the order they became visible; the key is the proof.
-    visible: Vec<(Key, Vec<String>)>,
+struct Script {
     calls: Vec<String>,
-    failures: BTreeMap<&'static str, VecDeque<SinkError>>,
-    ids: Vec<Key>,
-    padding: usize,
-    rule: Option<(&'static str, Rule)>,
+    begun: Vec<(ClientName, TxnId)>,
+    padding_bytes: usize,
+    rule: Option<(SinkMethod, Rule)>,
+    on_fence: Option<FenceHook>,
 }
 
 /// Clones share what is staged and visible: it outlives every runtime, as a real sink does.
 #[derive(Clone)]
 pub(crate) struct TestSink {
-    world: Arc<Mutex<World>>,
+    memory: MemorySink<String>,
+    script: Arc<Mutex<Script>>,
     gate: watch::Sender<bool>,
-    hook: Hook,
     pub(crate) is_ordered: bool,
 }
 
-type Hook = Arc<Mutex<Option<Box<dyn Fn() -> futures_util::future::BoxFuture<'static, ()> + Send + Sync>>>>;
-
 impl Default for TestSink {
     fn default() -> Self {
-        Self { world: Arc::default(), gate: watch::Sender::new(true), hook: Arc::default(), is_ordered: false }
+        let memory = MemorySink::new().store_claims(false);
+        Self { memory, script: Arc::default(), gate: watch::Sender::new(true), is_ordered: false }
     }
 }
 
 impl TestSink {
     /// What a reader of the sink sees, in order.
     pub(crate) fn visible(&self) -> Vec<String> {
-        self.world.lock().unwrap().visible.iter().flat_map(|(_, records)| records.clone()).collect()
+        self.memory.visible()
     }
 
     /// As `visible`, sorted: for jobs of several workers.
@@ -57,27 +61,26 @@ impl TestSink {
 
     /// How many transactions are staged and not visible.
     pub(crate) fn staged(&self) -> usize {
-        self.world.lock().unwrap().staged.len()
+        self.memory.pending_transactions()
     }
 
     /// The ids a client has begun in this sink, ascending.
     pub(crate) fn ids(&self, client: &ClientName) -> Vec<TxnId> {
-        let world = self.world.lock().unwrap();
-        world.ids.iter().filter(|(owner, _)| owner == client).map(|(_, id)| *id).collect()
+        self.script().begun.iter().filter(|(owner, _)| owner == client).map(|(_, id)| *id).collect()
     }
 
     /// Every call so far: its name and the how-manieth transaction of the sink it was about.
     pub(crate) fn calls(&self) -> Vec<String> {
-        self.world.lock().unwrap().calls.clone()
+        self.script().calls.clone()
     }
 
     pub(crate) fn forget_calls(&self) {
-        self.world.lock().unwrap().calls.clear();
+        self.script().calls.clear();
     }
 
     /// Lets the next call of this name fail.
     pub(crate) fn fail(&self, call: &'static str, error: SinkError) {
-        self.world.lock().unwrap().failures.entry(call).or_default().push_back(error);
+        self.memory.fail_next(method_named(call), error);
     }
 
     /// From now on this call (`write` or `pre_commit`) is refused where it is about this record.
@@ -88,42 +91,34 @@ impl TestSink {
 
     /// From now on this rule checks the batch of each `write`, or the whole transaction at `pre_commit`.
     pub(crate) fn validate(&self, call: &'static str, rule: impl Fn(&[String]) -> Option<SinkError> + Send + 'static) {
-        self.world.lock().unwrap().rule = Some((call, Box::new(rule)));
-    }
-
-    fn judge(&self, call: &str, records: &[String]) -> Result<(), SinkError> {
-        match &self.world.lock().unwrap().rule {
-            Some((at, rule)) if *at == call => rule(records).map_or(Ok(()), Err),
-            _ => Ok(()),
-        }
+        self.script().rule = Some((method_named(call), Box::new(rule)));
     }
 
     /// Takes back every failure that was planned.
     pub(crate) fn forgive(&self) {
-        self.world.lock().unwrap().failures.clear();
+        self.memory.clear_failures();
     }
 
     /// Puts something under an id that nobody began.
     pub(crate) fn plant(&self, client: &ClientName, id: TxnId) {
-        self.world.lock().unwrap().staged.insert((client.clone(), id), vec!["planted".to_owned()]);
+        self.memory.with_contents(|contents| contents.staged.insert((client.clone(), id), vec!["planted".to_owned()]));
     }
 
     /// Makes visible what is staged, as a commit does whose answer is lost.
     pub(crate) fn show(&self, client: &ClientName, id: TxnId) {
-        let mut world = self.world.lock().unwrap();
-        let key = (client.clone(), id);
-        let records = world.staged.remove(&key).unwrap();
-        world.visible.push((key, records));
+        self.memory.with_contents(|contents| {
+            contents.committed.push(contents.staged.remove_entry(&(client.clone(), id)).unwrap());
+        });
     }
 
     /// Takes away what is staged, as a careless operator would.
     pub(crate) fn lose_staged(&self) {
-        self.world.lock().unwrap().staged.clear();
+        self.memory.with_contents(|contents| contents.staged.clear());
     }
 
-    /// Makes every handle longer by this many bytes.
+    /// Makes the handles of later writers longer by this many bytes.
     pub(crate) fn pad_handles(&self, bytes: usize) {
-        self.world.lock().unwrap().padding = bytes;
+        self.script().padding_bytes = bytes;
     }
 
     /// Holds every commit until [`Self::open_gate`].
@@ -136,11 +131,8 @@ impl TestSink {
     }
 
     /// Is run by the next `fence`.
-    pub(crate) fn on_fence(
-        &self,
-        hook: impl Fn() -> futures_util::future::BoxFuture<'static, ()> + Send + Sync + 'static,
-    ) {
-        *self.hook.lock().unwrap() = Some(Box::new(hook));
+    pub(crate) fn on_fence(&self, hook: impl Fn() -> BoxFuture<'static, ()> + Send + Sync + 'static) {
+        self.script().on_fence = Some(Box::new(hook));
     }
 
     /// Waits until a call of this name was made.
@@ -150,122 +142,73 @@ impl TestSink {
         }
     }
 
-    fn note(&self, call: &'static str, txn: &TxnContext) -> Result<(), SinkError> {
-        let mut world = self.world.lock().unwrap();
+    fn script(&self) -> MutexGuard<'_, Script> {
+        self.script.lock().unwrap()
+    }
+
+    fn scripted(&self) -> MemorySink<String> {
+        self.memory.clone().handle_padding_bytes(self.script().padding_bytes).hooks(self.clone())
+    }
+
+    fn log(&self, method: SinkMethod, txn: &TxnContext) {
+        let mut script = self.script();
         let key = (txn.client.clone(), txn.txn_id);
-        let number = world.ids.iter().position(|known| *known == key).map_or_else(|| "?".to_owned(), |n| n.to_string());
-        world.calls.push(format!("{call} {number}"));
-        world.failures.get_mut(call).and_then(VecDeque::pop_front).map_or(Ok(()), Err)
+        if method == SinkMethod::Begin {
+            script.begun.push(key.clone());
+        }
+        let index = script.begun.iter().position(|known| *known == key);
+        let number = index.map_or_else(|| "?".to_owned(), |index| index.to_string());
+        script.calls.push(format!("{method} {number}"));
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct TestHandle {
-    pub(crate) records: u64,
-    pub(crate) padding: String,
+#[async_trait]
+impl MemoryHooks<String> for TestSink {
+    async fn before(&self, call: SinkCall<'_>) -> Result<(), SinkError> {
+        if let Some(txn) = call.txn.filter(|_| LOGGED.contains(&call.method)) {
+            self.log(call.method, txn);
+        }
+        if call.method == SinkMethod::Commit {
+            self.gate.subscribe().wait_for(|is_open| *is_open).await.unwrap();
+        }
+        let on_fence = self.script().on_fence.take_if(|_| call.method == SinkMethod::Fence);
+        if let Some(hook) = on_fence {
+            hook().await;
+        }
+        Ok(())
+    }
+
+    fn check_records(&self, call: SinkCall<'_>, records: &[String]) -> Result<(), SinkError> {
+        match &self.script().rule {
+            Some((method, rule)) if *method == call.method => rule(records).map_or(Ok(()), Err),
+            _ => Ok(()),
+        }
+    }
+
+    async fn after(&self, call: SinkCall<'_>, _: Option<&SinkError>) -> Result<(), SinkError> {
+        if let (SinkMethod::Abort, Some(txn)) = (call.method, call.txn) {
+            assert!(!self.memory.with_contents(|contents| contents.is_committed(txn)), "aborting what is visible");
+        }
+        Ok(())
+    }
 }
 
 #[async_trait]
 impl TwoPhaseSink for TestSink {
     type Record = String;
-    type Handle = TestHandle;
-    type Writer = TestSink;
-    type Committer = TestSink;
+    type Handle = MemoryHandle;
+    type Writer = MemoryWriter<String>;
+    type Committer = MemorySink<String>;
 
-    fn is_ordered(&self) -> bool {
-        self.is_ordered
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::default().ordered(self.is_ordered)
     }
 
-    async fn writer(&self) -> Result<TestSink, SinkError> {
-        Ok(self.clone())
+    async fn writer(&self) -> Result<MemoryWriter<String>, SinkError> {
+        self.scripted().writer().await
     }
 
-    async fn committer(&self) -> Result<TestSink, SinkError> {
-        Ok(self.clone())
-    }
-}
-
-#[async_trait]
-impl SinkWriter for TestSink {
-    type Record = String;
-    type Handle = TestHandle;
-
-    async fn begin(&mut self, txn: &TxnContext) -> Result<TestHandle, SinkError> {
-        self.world.lock().unwrap().ids.push((txn.client.clone(), txn.txn_id));
-        self.note("begin", txn)?;
-        let mut world = self.world.lock().unwrap();
-        world.staged.insert((txn.client.clone(), txn.txn_id), Vec::new());
-        Ok(TestHandle { records: 0, padding: "x".repeat(world.padding) })
-    }
-
-    async fn write(
-        &mut self,
-        txn: &TxnContext,
-        handle: &mut TestHandle,
-        records: Vec<String>,
-    ) -> Result<(), SinkError> {
-        self.note("write", txn)?;
-        self.judge("write", &records)?;
-        handle.records += records.len() as u64;
-        let mut world = self.world.lock().unwrap();
-        let staged = world.staged.get_mut(&(txn.client.clone(), txn.txn_id));
-        staged.ok_or_else(|| SinkError::rejected("nothing is staged under this id"))?.extend(records);
-        Ok(())
-    }
-
-    async fn pre_commit(&mut self, txn: &TxnContext, _handle: &mut TestHandle) -> Result<(), SinkError> {
-        let staged = self.world.lock().unwrap().staged.get(&(txn.client.clone(), txn.txn_id)).cloned();
-        self.judge("pre_commit", &staged.unwrap_or_default())?;
-        self.note("pre_commit", txn)
-    }
-}
-
-#[async_trait]
-impl SinkCommitter for TestSink {
-    type Handle = TestHandle;
-
-    async fn commit(&self, txn: &TxnContext, handle: &TestHandle) -> Result<Committed, SinkError> {
-        let noted = self.note("commit", txn);
-        self.gate.subscribe().wait_for(|is_open| *is_open).await.unwrap();
-        noted?;
-        let mut world = self.world.lock().unwrap();
-        let key = (txn.client.clone(), txn.txn_id);
-        if world.visible.iter().any(|(known, _)| *known == key) {
-            return Ok(Committed::Already);
-        }
-        let Some(records) = world.staged.remove(&key) else {
-            return Err(SinkError::rejected("neither staged nor visible"));
-        };
-        assert_eq!(records.len() as u64, handle.records, "the handle is of the flushed state");
-        world.visible.push((key, records));
-        Ok(Committed::Now)
-    }
-
-    async fn abort(&self, txn: &TxnContext, _handle: Option<&TestHandle>) -> Result<(), SinkError> {
-        self.note("abort", txn)?;
-        let mut world = self.world.lock().unwrap();
-        let key = (txn.client.clone(), txn.txn_id);
-        assert!(!world.visible.iter().any(|(known, _)| *known == key), "aborting what is visible");
-        world.staged.remove(&key);
-        Ok(())
-    }
-
-    async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
-        let world = self.world.lock().unwrap();
-        Ok(world.staged.keys().filter(|(owner, _)| owner == client).map(|(_, id)| *id).collect())
-    }
-
-    async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
-        let world = self.world.lock().unwrap();
-        let of_client = world.visible.iter().filter(|((owner, _), _)| owner == client);
-        Ok(Some(of_client.map(|((_, id), _)| *id).collect()))
-    }
-
-    async fn fence(&self, _client: &ClientName, _epoch: Epoch) -> Result<(), SinkError> {
-        let hook = self.hook.lock().unwrap().take();
-        if let Some(hook) = hook {
-            hook().await;
-        }
-        Ok(())
+    async fn committer(&self) -> Result<MemorySink<String>, SinkError> {
+        Ok(self.scripted())
     }
 }

@@ -2,6 +2,7 @@
 
 mod committer;
 mod fault;
+mod memory;
 mod sink;
 mod wrappers;
 mod writer;

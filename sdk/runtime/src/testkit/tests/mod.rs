@@ -1,11 +1,11 @@
 //! The checks must be able to fail: each is shown a sink that is broken in just its way.
 
-pub(crate) mod memory;
+mod broken;
 
 use std::collections::BTreeSet;
 
 use super::{BEHAVIOURS, Report, run_all};
-use memory::{Fault, Harness};
+use broken::{Fault, Harness};
 
 /// Every way to break the sink, and the check that is there for it.
 const CAUGHT_BY: &[(Fault, &str)] = &[

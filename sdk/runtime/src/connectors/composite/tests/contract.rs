@@ -19,8 +19,8 @@ use crate::{
         file::{FileSink, FileStep, read_target},
     },
     testkit::{
-        BEHAVIOURS, CANCELLATION_CHECKS, HarnessError, KILL_CHECKS, KillHarness, Medium, SinkHarness, run_all,
-        run_cancellations, run_kills, run_optional_methods, tests::memory,
+        BEHAVIOURS, CANCELLATION_CHECKS, HarnessError, KILL_CHECKS, KillHarness, Medium, MemorySink, SinkHarness,
+        run_all, run_cancellations, run_kills, run_optional_methods,
     },
 };
 
@@ -40,7 +40,7 @@ struct Place {
     _owner: Option<TempDir>,
     /// The second directory's disk is full.
     full: Arc<AtomicBool>,
-    memory: <memory::Harness as SinkHarness>::Location,
+    memory: MemorySink<u64>,
 }
 
 impl Place {
@@ -60,8 +60,6 @@ impl Place {
     }
 }
 
-const MEMORY: memory::Harness = memory::Harness { fault: None, is_able: true };
-
 fn read(root: &Path) -> Result<Vec<u64>, HarnessError> {
     let text = String::from_utf8(read_target(root, &"numbers".parse()?)?)?;
     Ok(text.lines().map(str::parse).collect::<Result<_, _>>()?)
@@ -78,14 +76,14 @@ impl SinkHarness for Made {
 
     async fn fresh(&self) -> Result<Place, HarnessError> {
         let dir = TempDir::new()?;
-        Ok(Place { dir: dir.path().to_owned(), _owner: Some(dir), full: Arc::default(), memory: MEMORY.fresh().await? })
+        Ok(Place { dir: dir.path().to_owned(), _owner: Some(dir), full: Arc::default(), memory: MemorySink::new() })
     }
 
     async fn instance(&self, at: &Place) -> Result<Composite<u64>, HarnessError> {
         let builder = Composite::builder();
         let builder = match self {
             Self::TwoFiles => builder.member("first", at.file("first")?, all),
-            Self::MemoryAndFile => builder.member("memory", MEMORY.instance(&at.memory).await?, all),
+            Self::MemoryAndFile => builder.member("memory", at.memory.clone(), all),
             Self::Parted => {
                 let high = |n: &u64, out: &mut Vec<u64>| out.extend(Some(*n).filter(|n| *n >= 1000));
                 let low = |n: &u64, out: &mut Vec<u64>| out.extend(Some(*n).filter(|n| *n < 1000));
@@ -106,7 +104,7 @@ impl SinkHarness for Made {
         let second = read(&at.root("second"))?;
         let first = match self {
             Self::TwoFiles => read(&at.root("first"))?,
-            Self::MemoryAndFile => MEMORY.visible(&at.memory).await?,
+            Self::MemoryAndFile => at.memory.visible(),
             Self::Parted => return Ok([read(&at.root("low"))?, second].concat()),
         };
         // In which order two clients are read is each member's own.
@@ -135,7 +133,7 @@ impl KillHarness for Made {
     }
 
     async fn instance_at(&self, dir: PathBuf) -> Result<Composite<u64>, HarnessError> {
-        self.instance(&Place { dir, _owner: None, full: Arc::default(), memory: MEMORY.fresh().await? }).await
+        self.instance(&Place { dir, _owner: None, full: Arc::default(), memory: MemorySink::new() }).await
     }
 }
 

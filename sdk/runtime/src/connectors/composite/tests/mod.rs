@@ -1,6 +1,5 @@
 //! What a composite adds to its members: routing, one outcome for all, and errors that say which of them.
 
-#[cfg(feature = "testkit")]
 mod contract;
 mod places;
 mod scripted;
@@ -12,6 +11,7 @@ use super::*;
 use crate::{
     connector::{Committed, SinkCommitter, SinkWriter, TxnContext},
     error::Certainty,
+    testkit::SinkMethod,
 };
 
 fn txn() -> TxnContext {
@@ -21,8 +21,8 @@ fn txn() -> TxnContext {
 /// Odd numbers go to `a`, and everything twice to `b`.
 fn composite(a: &Scripted, b: &Scripted) -> Composite<u64> {
     Composite::builder()
-        .member("a", a.clone(), |n: &u64, odd| odd.extend(Some(*n).filter(|n| n % 2 == 1)))
-        .member("b", b.clone(), |n: &u64, twice| twice.extend([*n, *n]))
+        .member("a", a.sink(), |n: &u64, odd| odd.extend(Some(*n).filter(|n| n % 2 == 1)))
+        .member("b", b.sink(), |n: &u64, twice| twice.extend([*n, *n]))
         .build()
         .unwrap()
 }
@@ -76,7 +76,9 @@ async fn already_needs_every_member_to_say_so() {
     let handle = stage(&sink, &[1]).await;
     let committer = sink.committer().await.unwrap();
     // As after a crash between the two.
-    assert_eq!(a.committer().await.unwrap().commit(&txn(), &String::new()).await.unwrap(), Committed::Now);
+    b.fail(SinkMethod::Commit, SinkError::indeterminate("crash"));
+    committer.commit(&txn(), &handle).await.unwrap_err();
+    assert_eq!((a.visible(), b.visible()), (vec![1], vec![]));
     assert_eq!(committer.commit(&txn(), &handle).await.unwrap(), Committed::Now);
     assert_eq!(committer.commit(&txn(), &handle).await.unwrap(), Committed::Already);
     assert_eq!((a.visible(), b.visible()), (vec![1], vec![1, 1]));
@@ -87,7 +89,7 @@ async fn a_member_that_cannot_commit_for_now_does_not_keep_the_others_from_it() 
     let (a, b) = (Scripted::new("a"), Scripted::new("b"));
     let sink = composite(&a, &b);
     let handle = stage(&sink, &[1]).await;
-    a.fail("commit", SinkError::determinate("busy"));
+    a.fail(SinkMethod::Commit, SinkError::determinate("busy"));
     let committer = sink.committer().await.unwrap();
     let error = committer.commit(&txn(), &handle).await.unwrap_err();
     let SinkError::Retry { certainty, cause, .. } = &error else { panic!("{error}") };
@@ -106,7 +108,7 @@ async fn a_refusal_after_the_decision_names_its_member_once_the_others_have_comm
     let sink = composite(&a, &b);
     let handle = stage(&sink, &[1]).await;
     a.lose_staged();
-    b.fail("commit", SinkError::indeterminate("reset"));
+    b.fail(SinkMethod::Commit, SinkError::indeterminate("reset"));
     let committer = sink.committer().await.unwrap();
     let error = committer.commit(&txn(), &handle).await.unwrap_err();
     assert!(matches!(error, SinkError::Retry { .. }), "b may still succeed: {error}");
@@ -127,7 +129,7 @@ async fn an_abort_reaches_every_member_whatever_is_left_of_the_handle() {
         let handle = left(&stage(&sink, &[1]).await);
         let committer = sink.committer().await.unwrap();
         assert_eq!(committer.list_staged(&txn().client).await.unwrap(), [txn().txn_id]);
-        a.fail("abort", SinkError::indeterminate("reset"));
+        a.fail(SinkMethod::Abort, SinkError::indeterminate("reset"));
         let error = committer.abort(&txn(), handle.as_ref()).await.unwrap_err();
         assert!(error.to_string().contains("member a failed temporarily: reset"), "{error}");
         // What is staged in one is enough for the transaction to be listed.
@@ -143,11 +145,11 @@ async fn an_abort_reaches_every_member_whatever_is_left_of_the_handle() {
 async fn every_member_is_fenced_and_a_list_that_fails_is_none() {
     let (a, b) = (Scripted::new("a"), Scripted::new("b"));
     let committer = composite(&a, &b).committer().await.unwrap();
-    a.fail("fence", SinkError::determinate("busy"));
+    a.fail(SinkMethod::Fence, SinkError::determinate("busy"));
     let error = committer.fence(&txn().client, Epoch::FIRST).await.unwrap_err();
     assert!(error.to_string().contains("member a failed temporarily: busy"), "{error}");
     assert_eq!((a.calls(), b.calls()), (vec!["a fence".to_owned()], vec!["b fence".to_owned()]));
-    b.fail("list_staged", SinkError::determinate("busy"));
+    b.fail(SinkMethod::ListStaged, SinkError::determinate("busy"));
     assert!(committer.list_staged(&txn().client).await.is_err());
 }
 
@@ -156,13 +158,13 @@ async fn only_members_that_failed_are_asked_again() {
     let (a, b) = (Scripted::new("a"), Scripted::new("b"));
     let sink = composite(&a, &b);
     let mut writer = sink.writer().await.unwrap();
-    b.fail("begin", SinkError::determinate("busy"));
+    b.fail(SinkMethod::Begin, SinkError::determinate("busy"));
     let error = writer.begin(&txn()).await.unwrap_err();
     let SinkError::Retry { certainty: Certainty::Determinate, cause, .. } = &error else { panic!("{error}") };
     assert_eq!(cause.to_string(), "member b failed temporarily: busy");
     let mut handle = writer.begin(&txn()).await.unwrap();
     writer.write(&txn(), &mut handle, vec![1]).await.unwrap();
-    b.fail("pre_commit", SinkError::determinate("busy"));
+    b.fail(SinkMethod::PreCommit, SinkError::determinate("busy"));
     assert!(writer.pre_commit(&txn(), &mut handle).await.is_err());
     writer.pre_commit(&txn(), &mut handle).await.unwrap();
     assert_eq!(a.calls(), ["a begin", "a write", "a pre_commit"]);
@@ -174,7 +176,7 @@ async fn a_write_that_fails_in_one_member_says_in_which() {
     let (a, b) = (Scripted::new("a"), Scripted::new("b"));
     let mut writer = composite(&a, &b).writer().await.unwrap();
     let mut handle = writer.begin(&txn()).await.unwrap();
-    a.fail("write", SinkError::rejected("too long"));
+    a.fail(SinkMethod::Write, SinkError::rejected("too long"));
     let error = writer.write(&txn(), &mut handle, vec![1]).await.unwrap_err();
     assert_eq!(error.to_string(), "permanent sink error: member a failed: too long");
 }
@@ -183,7 +185,7 @@ async fn a_write_that_fails_in_one_member_says_in_which() {
 async fn a_removed_member_is_missed_loudly_and_an_added_one_takes_no_part() {
     let (a, b) = (Scripted::new("a"), Scripted::new("b"));
     let handle = again(&stage(&composite(&a, &b), &[1]).await);
-    let only_b = Composite::builder().member("b", b.clone(), |n: &u64, out| out.push(*n)).build().unwrap();
+    let only_b = Composite::builder().member("b", b.sink(), |n: &u64, out| out.push(*n)).build().unwrap();
     let committer = only_b.committer().await.unwrap();
     let expected =
         "permanent sink error: member a failed: a pending transaction needs this removed member; add it again";
@@ -200,10 +202,10 @@ async fn a_removed_member_is_missed_loudly_and_an_added_one_takes_no_part() {
 
 #[tokio::test]
 async fn handles_that_are_too_large_together_are_refused_with_their_names() {
-    let (a, b) = (Scripted::new("a"), Scripted::new("b").with_handles_of(7));
+    let (a, b) = (Scripted::new("a"), Scripted::new("b").with_handles_of(30));
     let mut writer = composite(&a.with_handles_of(64_500), &b).writer().await.unwrap();
     let error = writer.begin(&txn()).await.unwrap_err();
-    let expected = "over the limit of 64512 (a 64500, b 7): take checkpoints more often";
+    let expected = "over the limit of 64512 (a 64500, b 30): take checkpoints more often";
     assert!(matches!(error, SinkError::Rejected(_)) && error.to_string().contains(expected), "{error}");
 }
 
@@ -211,7 +213,7 @@ async fn handles_that_are_too_large_together_are_refused_with_their_names() {
 fn names_and_numbers_of_members_are_checked() {
     let with = |names: &[&str]| {
         let add = |builder: CompositeBuilder<u64>, name: &&str| {
-            builder.member(name, Scripted::new("x"), |n: &u64, out| out.push(*n))
+            builder.member(name, Scripted::new("x").sink(), |n: &u64, out| out.push(*n))
         };
         names.iter().fold(Composite::builder(), add).build()
     };
