@@ -27,6 +27,7 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use crate::{
+    clock::START_UNIX_MS,
     disk::Disk,
     mistake::Mistake,
     world::{COORDINATOR, World},
@@ -46,7 +47,7 @@ impl Clock for SimClock {
     fn now(&self) -> Now {
         let now_ms = self.world.now_ms();
         let uptime = Uptime::from_millis(now_ms - self.started_ms).plus_millis(self.offset_ms.load(Ordering::SeqCst));
-        Now { uptime, wall: WallTime::from_unix_millis(1_700_000_000_000 + now_ms) }
+        Now { uptime, wall: WallTime::from_unix_millis(START_UNIX_MS + now_ms) }
     }
 
     fn resume(&self, from: Uptime) {

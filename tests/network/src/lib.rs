@@ -19,6 +19,7 @@
 
 pub mod answers;
 pub mod chaos;
+pub mod clock;
 pub mod coordinator;
 pub mod disk;
 pub mod engine_job;

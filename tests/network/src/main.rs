@@ -69,11 +69,6 @@ fn run_apart(seed: u64) -> Printed {
     printed
 }
 
-fn repeats(seed: u64, hashes: [&String; 2]) -> bool {
-    let third = run_apart(seed);
-    third.violation.is_none() && hashes.contains(&&third.hash)
-}
-
 fn print(outcomes: &Outcomes) {
     if let Some(violation) = &outcomes.violation {
         println!("violation {}", violation.replace('\n', " "));
@@ -104,8 +99,7 @@ fn main() -> ExitCode {
         let problem = match (&first.violation, again) {
             (Some(violation), _) => Some(violation.clone()),
             (None, Some(again)) if again.violation.is_some() => again.violation,
-            // Transaction ids hold the real time, so a rare run can differ. A seed must repeat in two runs of three.
-            (None, Some(again)) if first.hash != again.hash && !repeats(seed, [&first.hash, &again.hash]) => {
+            (None, Some(again)) if first != again => {
                 Some(format!("two runs differ: {} and {} lines", first.lines, again.lines))
             }
             _ => None,

@@ -7,6 +7,7 @@ use turmoil::{Builder, Sim};
 
 use crate::{
     chaos::{Chaos, unfinished},
+    clock::set_thread_time,
     coordinator, engine_job,
     entropy::{Dice, align_task_ids, seed_thread},
     ledger,
@@ -39,6 +40,7 @@ pub fn run(seed: u64, mistake: Mistake, verbose: bool) -> Outcomes {
     let thread = std::thread::Builder::new().name(format!("seed {seed}"));
     let running = thread.spawn(move || {
         seed_thread(seed);
+        set_thread_time(0);
         align_task_ids();
         run_here(seed, mistake, verbose)
     });

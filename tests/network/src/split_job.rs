@@ -139,7 +139,7 @@ pub fn is_never(error: &RuntimeError) -> bool {
     }
 }
 
-/// An error without what differs from run to run.
+/// A short form of an error, for the trace.
 fn kind(error: &JobError) -> String {
     match error {
         JobError::Runtime(error) => runtime_kind(error),
@@ -147,7 +147,7 @@ fn kind(error: &JobError) -> String {
     }
 }
 
-/// The variant's name: the rest holds ids, which differ from run to run.
+/// The variant's name. The rest can hold the process id, which differs from run to run.
 pub fn runtime_kind(error: &RuntimeError) -> String {
     let text = format!("{error:?}");
     text.split([' ', '(', '{']).next().unwrap_or_default().to_owned()

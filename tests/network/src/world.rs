@@ -9,8 +9,9 @@ use std::{
 use ratified_runtime::{ApiOptions, CoordinatorApi, RetryDelays, TxnId};
 
 use crate::{
-    answers::Answers, disk::Platter, engine_job::EngineState, entropy::Dice, ledger::LedgerState, letters::Variant,
-    mistake::Mistake, net::SimTransport, pending::PendingDisks, sink::SinkState, split_job::SplitState,
+    answers::Answers, clock::set_thread_time, disk::Platter, engine_job::EngineState, entropy::Dice,
+    ledger::LedgerState, letters::Variant, mistake::Mistake, net::SimTransport, pending::PendingDisks, sink::SinkState,
+    split_job::SplitState,
 };
 
 /// A host by its name.
@@ -143,6 +144,7 @@ impl Shared {
     /// Time goes on.
     pub fn set_now_ms(&self, now_ms: u64) {
         self.core().now_ms = now_ms;
+        set_thread_time(now_ms);
     }
 
     /// Whether no more faults come.
@@ -191,11 +193,17 @@ impl Shared {
         (core.hash, core.lines)
     }
 
-    /// An id as the trace may show it: the how-manieth of the run it is.
+    /// A short name for an id. The trace gets the id itself once, so that real time or randomness in it fails every
+    /// comparison of two runs.
     pub fn name(&self, id: TxnId) -> String {
         let mut core = self.core();
         let next = core.ids.len();
-        format!("t{}", core.ids.entry(id).or_insert(next))
+        let number = *core.ids.entry(id).or_insert(next);
+        drop(core);
+        if number == next {
+            self.note(format!("t{number} is {id}"));
+        }
+        format!("t{number}")
     }
 
     /// Counts something that happened.

@@ -1,0 +1,40 @@
+//! The system's clocks, replaced by the simulated time on the thread of a run.
+//!
+//! Turmoil controls only tokio's clock. Transaction ids contain the wall clock, and `Uuid::now_v7` draws more random
+//! bytes when the millisecond has changed, so real time would change the rest of a run.
+
+use std::cell::Cell;
+
+/// The wall clock at the start of every run, in milliseconds since 1970.
+pub const START_UNIX_MS: u64 = 1_700_000_000_000;
+
+thread_local! {
+    static ELAPSED_MS: Cell<Option<u64>> = const { Cell::new(None) };
+}
+
+/// From now on, this thread's clocks stand at this many milliseconds after the start of the run.
+pub fn set_thread_time(elapsed_ms: u64) {
+    ELAPSED_MS.set(Some(elapsed_ms));
+}
+
+fn simulated(clock: libc::clockid_t) -> Option<libc::timespec> {
+    let start_ms = if matches!(clock, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE) { START_UNIX_MS } else { 0 };
+    let now_ms = start_ms + ELAPSED_MS.get()?;
+    Some(libc::timespec { tv_sec: (now_ms / 1000) as _, tv_nsec: (now_ms % 1000 * 1_000_000) as _ })
+}
+
+/// Replaces the C library's function, which `SystemTime` and `Instant` call.
+///
+/// # Safety
+/// `time` must be valid for writing.
+#[allow(unsafe_code, reason = "the standard library has no safe way to replace its clocks")]
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> libc::c_int {
+    let Some(now) = simulated(clock) else {
+        // SAFETY: the system call has the same contract as this function.
+        return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) } as libc::c_int;
+    };
+    // SAFETY: the caller vouches for `time`.
+    unsafe { time.write(now) };
+    0
+}
