@@ -9,7 +9,7 @@ use std::{
     process::ExitCode,
 };
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand};
 use ratified_crash::coordinator::serve;
 use tokio::runtime::Handle;
 use tracing_subscriber::filter::LevelFilter;
@@ -97,34 +97,6 @@ where
             })
             .await
         }
-    }
-}
-
-/// How any job is run inside a drill.
-#[derive(Debug, Clone, Args)]
-pub struct CommonArgs {
-    /// Where the pending store is kept, and the store of an embedded coordinator.
-    #[arg(long)]
-    pub data_dir: PathBuf,
-    /// The coordinator's URL; without one, a coordinator in the job's process.
-    #[arg(long)]
-    pub coordinator: Option<String>,
-    /// How the sink is broken.
-    #[arg(long, value_enum)]
-    pub sabotage: Option<Sabotage>,
-}
-
-impl CommonArgs {
-    /// The arguments that say so.
-    pub(crate) fn to_args(data_dir: &Path, coordinator: Option<SocketAddr>, sabotage: Option<Sabotage>) -> Vec<String> {
-        let mut args = vec!["--data-dir".to_owned(), data_dir.display().to_string()];
-        if let Some(address) = coordinator {
-            args.extend(["--coordinator".to_owned(), format!("http://{address}")]);
-        }
-        if let Some(value) = sabotage.and_then(|sabotage| sabotage.to_possible_value()) {
-            args.extend(["--sabotage".to_owned(), value.get_name().to_owned()]);
-        }
-        args
     }
 }
 

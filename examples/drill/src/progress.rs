@@ -7,7 +7,7 @@ use std::{
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::pass::Home;
+use crate::Pass;
 
 /// Shows the kills as they are survived.
 pub(crate) struct Progress {
@@ -18,7 +18,7 @@ pub(crate) struct Progress {
 
 impl Progress {
     pub(crate) fn new(kills: usize) -> Self {
-        let bar = stderr().is_terminal().then(|| {
+        let bar = (kills > 0 && stderr().is_terminal()).then(|| {
             let bar = ProgressBar::new(kills as u64);
             match ProgressStyle::with_template("{bar:40} {pos} of {len} kills survived, {elapsed}, {msg}") {
                 Ok(style) => bar.with_style(style),
@@ -28,11 +28,9 @@ impl Progress {
         Self { bar, kills, done: Cell::new(0) }
     }
 
-    pub(crate) fn pass(&self, number: usize, home: Home) {
-        let home = match home {
-            Home::Own => "coordinator as its own process",
-            Home::Embedded => "coordinator inside the job",
-        };
+    pub(crate) fn pass(&self, pass: &Pass) {
+        let number = pass.number;
+        let home = if pass.is_embedded() { "coordinator inside the job" } else { "coordinator as its own process" };
         match &self.bar {
             Some(bar) => bar.set_message(format!("pass {number}: {home}")),
             None => eprintln!("pass {number}: {home}"),

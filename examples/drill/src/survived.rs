@@ -1,42 +1,34 @@
 //! The kills that were survived, as a table.
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{fmt, time::Duration};
 
+use ratified::Committed;
 use ratified_crash::{
-    KillPoint,
-    plan::{Moment, Order, Victim},
+    plan::{Moment, Order},
+    scenario::Trial,
 };
 
-use super::pass::Home;
+use crate::{Fault, KillPoint, Pass, Targets};
 
-/// Who died, in the columns of the table.
+/// A column of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Dead {
-    Job,
-    Coordinator,
-    Both,
-    JobWithCoordinator,
-    Server(usize),
-}
-
-/// What restarted jobs did for those that were killed.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Replayed {
-    /// Commits that were carried out for an earlier life.
-    pub(crate) all: u64,
-    /// How many of them the sink had made visible before.
-    pub(crate) already: u64,
-    /// Jobs that ended with an error when a server was killed under them.
-    pub(crate) gave_up: u64,
+    Of(Fault),
+    /// The job with its embedded coordinator.
+    Embedded,
 }
 
 /// What was killed when, and what it took.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Survived {
-    points: &'static [KillPoint],
-    servers: &'static [&'static str],
-    kills: BTreeMap<(Option<KillPoint>, Dead), u64>,
-    replayed: Replayed,
+    points: Vec<KillPoint>,
+    servers: Vec<&'static str>,
+    /// A kill at a random moment has no point.
+    kills: Vec<(Option<KillPoint>, Dead)>,
+    /// The results of the commits that a process applied for its predecessor.
+    replays: Vec<Committed>,
+    /// Jobs that ended with an error when a server was killed under them.
+    exits: u64,
     /// How often the input was gone through.
     pub passes: u64,
     /// How long all of it took.
@@ -44,45 +36,48 @@ pub struct Survived {
 }
 
 impl Survived {
-    pub(crate) fn new(points: &'static [KillPoint], servers: &'static [&'static str]) -> Self {
-        let (kills, replayed) = (BTreeMap::new(), Replayed::default());
-        Self { points, servers, kills, replayed, passes: 0, took: Duration::ZERO }
+    pub(crate) fn new(targets: &Targets) -> Self {
+        Self { points: targets.points.to_vec(), servers: targets.servers.clone(), ..Self::default() }
     }
 
-    pub(crate) fn struck(&mut self, order: &Order, home: Home) {
-        let point = match order.moment {
-            Moment::At { point, .. } => Some(point),
-            Moment::After(_) => None,
+    pub(crate) fn add(&mut self, order: &Order, pass: &Pass) {
+        let point = match &order.moment {
+            Moment::At { point, .. } => self.points.iter().copied().find(|known| known.word == point),
+            Moment::After { .. } => None,
         };
-        let dead = match (home, order.victim) {
-            (_, Victim::Server(server)) => Dead::Server(server),
-            (Home::Embedded, _) => Dead::JobWithCoordinator,
-            (Home::Own, Victim::Job) => Dead::Job,
-            (Home::Own, Victim::Coordinator) => Dead::Coordinator,
-            (Home::Own, Victim::Both) => Dead::Both,
-        };
-        *self.kills.entry((point, dead)).or_default() += 1;
+        let is_embedded = pass.is_embedded() && order.fault.with_embedded_coordinator() == Fault::KillJob;
+        self.kills.push((point, if is_embedded { Dead::Embedded } else { Dead::Of(order.fault) }));
     }
 
-    pub(crate) fn passed(&mut self, replayed: Replayed) {
-        self.passes += 1;
-        self.replayed.all += replayed.all;
-        self.replayed.already += replayed.already;
-        self.replayed.gave_up += replayed.gave_up;
+    pub(crate) fn finish(&mut self, trial: &Trial, took: Duration) {
+        self.replays.clone_from(&trial.replays);
+        self.exits = trial.exits;
+        self.took = took;
     }
 
-    fn count(&self, is_counted: impl Fn(Option<KillPoint>, Dead) -> bool) -> u64 {
-        self.kills.iter().filter(|((point, dead), _)| is_counted(*point, *dead)).map(|(_, count)| count).sum()
+    /// Adds a later phase, which has the same servers and other points.
+    pub fn append(&mut self, later: Self) {
+        self.points.extend(later.points);
+        self.kills.extend(later.kills);
+        self.replays.extend(later.replays);
+        self.exits += later.exits;
+        self.passes += later.passes;
+        self.took += later.took;
+    }
+
+    fn count(&self, is_counted: impl Fn(Option<KillPoint>, Dead) -> bool) -> usize {
+        self.kills.iter().filter(|(point, dead)| is_counted(*point, *dead)).count()
     }
 
     fn columns(&self) -> Vec<(Dead, &'static str)> {
         let mut columns = vec![
-            (Dead::Job, "job"),
-            (Dead::Coordinator, "coord."),
-            (Dead::Both, "both"),
-            (Dead::JobWithCoordinator, "embedded"),
+            (Dead::Of(Fault::KillJob), "job"),
+            (Dead::Of(Fault::KillCoordinator), "coord."),
+            (Dead::Of(Fault::KillJobAndCoordinator), "both"),
+            (Dead::Embedded, "embedded"),
         ];
-        columns.extend(self.servers.iter().enumerate().map(|(index, name)| (Dead::Server(index), *name)));
+        columns
+            .extend(self.servers.iter().enumerate().map(|(index, name)| (Dead::Of(Fault::KillServer(index)), *name)));
         columns
     }
 }
@@ -108,12 +103,13 @@ impl fmt::Display for Survived {
             write!(f, "{:>width$}", self.count(|_, d| d == *dead), width = width(name))?;
         }
         writeln!(f, "{:>7}", self.count(|_, _| true))?;
-        let Replayed { all, already, gave_up } = self.replayed;
+        let all = self.replays.len();
+        let already = self.replays.iter().filter(|how| **how == Committed::Already).count();
         writeln!(f)?;
         writeln!(f, "{:<44}{all:>14}", "commits replayed after a restart")?;
         writeln!(f, "{:<44}{already:>14}", "  of which already published")?;
         if !self.servers.is_empty() {
-            writeln!(f, "{:<44}{gave_up:>14}", "job exits caused by a server kill")?;
+            writeln!(f, "{:<44}{:>14}", "job exits caused by a server kill", self.exits)?;
         }
         Ok(())
     }

@@ -1,12 +1,12 @@
 //! A short run of the crash test of change capture.
 
 use ratified_servers::{
-    program::{note_kills, numbers, run, text},
+    program::{numbers, run, text},
     tally,
 };
 
 #[test]
-fn a_mirror_and_a_change_log_are_exact_whichever_process_is_killed() {
+fn slow_a_mirror_and_a_change_log_are_exact_whichever_process_is_killed() {
     let dir = tempfile::tempdir().unwrap();
     let args = ["--dir", "drill", "--kills", "15", "--seed", "7", "--rate", "50"];
     let output = run(env!("CARGO_BIN_EXE_drill-cdc"), dir.path(), &args);
@@ -14,5 +14,4 @@ fn a_mirror_and_a_change_log_are_exact_whichever_process_is_killed() {
     assert!(output.status.success() && report.contains("\nexactly once; seed 7"), "{report}");
     assert_eq!(numbers(&report, "reads with unequal balances"), [0], "{report}");
     tally::seed("drill of change capture", 7);
-    note_kills(15);
 }

@@ -37,7 +37,7 @@ fn survives(seed: u64, faults: u64, kinds: &str, security: &[&str]) {
 }
 
 #[test]
-fn jobs_write_each_record_once_while_processes_links_and_clocks_fail() {
+fn slow_jobs_write_each_record_once_while_processes_links_and_clocks_fail() {
     thread::scope(|scope| {
         for seed in 1..=CLUSTERS {
             // TLS and logins double the CPU time, and hide from the proxy which responses belong to writes.
@@ -48,6 +48,6 @@ fn jobs_write_each_record_once_while_processes_links_and_clocks_fail() {
 }
 
 #[test]
-fn jobs_write_each_record_once_while_etcd_is_lost_full_or_cut_off_and_tokens_expire() {
+fn slow_jobs_write_each_record_once_while_etcd_is_lost_full_or_cut_off_and_tokens_expire() {
     survives(6, 10, LONG, &["--secure"]);
 }

@@ -4,7 +4,7 @@
 use std::{fs, path::Path, process::Output};
 
 use ratified_servers::{
-    program::{note_kills, numbers, run, text},
+    program::{numbers, run, text},
     tally,
 };
 
@@ -37,11 +37,10 @@ fn a_drill_of_twelve_kills_loses_and_doubles_nothing() {
     }
     assert_eq!(numbers(&told, "all").last(), Some(&12), "{told}");
     tally::seed("drill", 7);
-    note_kills(12);
 }
 
 #[test]
-fn a_drill_finds_a_sink_that_shows_its_data_too_early() {
+fn slow_a_drill_finds_a_sink_that_shows_its_data_too_early() {
     let dir = tempfile::tempdir().unwrap();
     let output = drill_with(dir.path(), "eager");
     let told = text(&output);
@@ -56,13 +55,13 @@ fn a_drill_finds_a_sink_that_shows_its_data_too_early() {
 }
 
 #[test]
-fn a_drill_finds_a_sink_that_takes_a_repeated_commit_for_done() {
+fn slow_a_drill_finds_a_sink_that_takes_a_repeated_commit_for_done() {
     let told = failed_drill("forgetful");
     assert!(numbers(&told, "lost")[0] > 0, "{told}");
 }
 
 #[test]
-fn a_drill_removes_nothing_but_an_earlier_drill() {
+fn slow_a_drill_removes_nothing_but_an_earlier_drill() {
     let dir = tempfile::tempdir().unwrap();
     let precious = dir.path().join("drill/precious");
     fs::create_dir_all(precious.parent().unwrap()).unwrap();
@@ -74,7 +73,7 @@ fn a_drill_removes_nothing_but_an_earlier_drill() {
 }
 
 #[test]
-fn a_drill_that_cannot_make_its_kills_says_so() {
+fn slow_a_drill_that_cannot_make_its_kills_says_so() {
     let dir = tempfile::tempdir().unwrap();
     for (records, why) in [("1", "at least 2"), ("100000", "use a smaller --checkpoint-records")] {
         let args = ["--dir", "drill", "--kills", "6", "--seed", "7", "--checkpoint-records", records];

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
 use ratified_servers::{
-    program::{note_kills, numbers, run, text},
+    program::{numbers, run, text},
     tally,
 };
 
@@ -16,7 +16,6 @@ fn drill(program: &str, kills: usize, options: &str, code: i32) -> String {
     let report = text(&output);
     assert_eq!(output.status.code(), Some(code), "{report}");
     tally::seed("lakehouse crash test", SEED);
-    note_kills(kills);
     report
 }
 
@@ -38,24 +37,24 @@ fn detects_sabotage(program: &str) {
 
 #[cfg(feature = "delta")]
 #[test]
-fn delta_keeps_every_row_exactly_once() {
+fn slow_delta_keeps_every_row_exactly_once() {
     is_exact(env!("CARGO_BIN_EXE_drill-delta"));
 }
 
 #[cfg(feature = "delta")]
 #[test]
-fn a_sabotaged_delta_sink_fails() {
+fn slow_a_sabotaged_delta_sink_fails() {
     detects_sabotage(env!("CARGO_BIN_EXE_drill-delta"));
 }
 
 #[cfg(feature = "iceberg")]
 #[test]
-fn iceberg_keeps_every_row_exactly_once() {
+fn slow_iceberg_keeps_every_row_exactly_once() {
     is_exact(env!("CARGO_BIN_EXE_drill-iceberg"));
 }
 
 #[cfg(feature = "iceberg")]
 #[test]
-fn a_sabotaged_iceberg_sink_fails() {
+fn slow_a_sabotaged_iceberg_sink_fails() {
     detects_sabotage(env!("CARGO_BIN_EXE_drill-iceberg"));
 }

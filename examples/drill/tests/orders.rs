@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
 use ratified_servers::{
-    program::{note_kills, numbers, run, text},
+    program::{numbers, run, text},
     tally,
 };
 
@@ -17,7 +17,7 @@ fn amounts<'a>(told: &'a str, name: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn a_drill_that_kills_the_servers_too_loses_and_doubles_nothing_in_either_place() {
+fn slow_a_drill_that_kills_the_servers_too_loses_and_doubles_nothing_in_either_place() {
     let told = drill(&["--kills", "11", "--seed", "5", "--seaweedfs", "--checkpoint-baskets", "6"], 0);
     assert!(told.contains("exactly once, to the cent; seed 5"), "{told}");
     for name in ["lost", "duplicated", "wrong"] {
@@ -47,21 +47,19 @@ fn a_drill_that_kills_the_servers_too_loses_and_doubles_nothing_in_either_place(
     assert_eq!(all.last(), Some(&11), "{told}");
     assert!(all[4] > 0 && all[5] > 0, "a server of either kind is killed by this plan: {told}");
     tally::seed("drill of orders", 5);
-    note_kills(11);
 }
 
 #[test]
-fn a_drill_finds_a_sink_that_takes_a_repeated_commit_for_done() {
+fn slow_a_drill_finds_a_sink_that_takes_a_repeated_commit_for_done() {
     // The job dies when a commit is decided, and when it is visible in PostgreSQL only.
     let args = ["--kills", "4", "--seed", "165", "--checkpoint-baskets", "8", "--sabotage", "forgetful"];
     let told = drill(&args, 1);
     assert!(told.contains("NOT exactly once; seed 165"), "{told}");
     assert!(numbers(&told, "lost")[0] > 0, "{told}");
-    note_kills(4);
 }
 
 #[test]
-fn a_shop_without_an_outbox_table_has_a_message_for_each_order_whoever_is_killed() {
+fn slow_a_shop_without_an_outbox_table_has_a_message_for_each_order_whoever_is_killed() {
     let told = drill_of(OUTBOX, &["--kills", "11", "--seed", "8", "--orders", "500"], 0);
     assert!(told.contains("\neach order has its message; seed 8"), "{told}");
     assert_eq!((numbers(&told, "orders"), numbers(&told, "messages")), (vec![1000], vec![1000]), "{told}");
@@ -73,15 +71,13 @@ fn a_shop_without_an_outbox_table_has_a_message_for_each_order_whoever_is_killed
         assert_eq!(numbers(&told, point).last(), Some(&1), "{point}: {told}");
     }
     tally::seed("drill of outbox", 8);
-    note_kills(11);
 }
 
 #[test]
-fn a_drill_finds_a_shop_that_takes_a_missing_row_for_a_proof() {
+fn slow_a_drill_finds_a_shop_that_takes_a_missing_row_for_a_proof() {
     let told = drill_of(OUTBOX, &["--kills", "2", "--seed", "8", "--orders", "500", "--abort-from-absence"], 1);
     assert!(told.contains("NOT each order has its message; seed 8"), "{told}");
     assert!(numbers(&told, "lost")[0] > 0, "{told}");
-    note_kills(2);
 }
 
 fn drill(args: &[&str], code: i32) -> String {

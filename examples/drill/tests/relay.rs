@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
 use ratified_servers::{
-    program::{note_kills, numbers, run, text},
+    program::{numbers, run, text},
     tally,
 };
 
@@ -18,25 +18,23 @@ fn check(args: &[&str]) {
     }
     assert_eq!(numbers(&told, "all").last(), Some(&12), "{told}");
     tally::seed("drill of relay", 7);
-    note_kills(12);
 }
 
 #[test]
-fn a_relay_between_topics_in_directories_is_exact_whoever_is_killed() {
+fn slow_a_relay_between_topics_in_directories_is_exact_whoever_is_killed() {
     check(&[]);
 }
 
 #[test]
-fn a_relay_between_topics_in_nats_is_exact_whoever_is_killed() {
+fn slow_a_relay_between_topics_in_nats_is_exact_whoever_is_killed() {
     check(&["--nats-server"]);
 }
 
 #[test]
-fn a_drill_finds_a_sink_that_takes_a_repeated_commit_for_done() {
+fn slow_a_drill_finds_a_sink_that_takes_a_repeated_commit_for_done() {
     let told = drill(&["--kills", "12", "--seed", "7", "--sabotage", "forgetful"], 1);
     assert!(told.contains("NOT exactly once; seed 7"), "{told}");
     assert!(numbers(&told, "lost")[0] > 0, "{told}");
-    note_kills(12);
 }
 
 fn drill(args: &[&str], code: i32) -> String {

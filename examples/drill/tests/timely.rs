@@ -2,14 +2,14 @@
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
 use ratified_servers::{
-    program::{note_kills, numbers, run, text},
+    program::{numbers, run, text},
     tally,
 };
 
 const DRILL: &str = env!("CARGO_BIN_EXE_drill-timely");
 
 #[test]
-fn a_dataflow_killed_with_changing_numbers_of_workers_writes_what_an_uninterrupted_one_does() {
+fn slow_a_dataflow_killed_with_changing_numbers_of_workers_writes_what_an_uninterrupted_one_does() {
     let told = drill(&["--kills", "12", "--seed", "3"], 0);
     assert!(told.contains("exactly once; seed 3"), "{told}");
     assert!(told.contains(" 2 of 2 passes\n"), "{told}");
@@ -20,14 +20,12 @@ fn a_dataflow_killed_with_changing_numbers_of_workers_writes_what_an_uninterrupt
     }
     assert_eq!(numbers(&told, "all").last(), Some(&12), "{told}");
     tally::seed("drill of timely", 3);
-    note_kills(12);
 }
 
 #[test]
-fn a_drill_finds_a_sink_that_takes_a_repeated_commit_for_done() {
+fn slow_a_drill_finds_a_sink_that_takes_a_repeated_commit_for_done() {
     let told = drill(&["--kills", "12", "--seed", "3", "--sabotage", "forgetful"], 1);
     assert!(told.contains("NOT exactly once; seed 3"), "{told}");
-    note_kills(12);
 }
 
 fn drill(args: &[&str], code: i32) -> String {

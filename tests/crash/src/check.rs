@@ -8,7 +8,7 @@ use std::{
 
 use ratified::TxnId;
 
-use crate::job::Row;
+use crate::{Difference, job::Row};
 
 const TXN_ID_CHARS: usize = 36;
 
@@ -18,22 +18,22 @@ const TXN_ID_CHARS: usize = 36;
 /// # Errors
 /// The rows that are lost, duplicated, unexpected or out of order.
 pub fn compare(expected: &[Row], found: &[Row]) -> Result<(), String> {
-    let count = |row: &Row| found.iter().filter(|other| *other == row).count();
-    let list = |rows: &[Row], is_wrong: &dyn Fn(&Row) -> bool| -> Vec<_> {
-        rows.iter().filter(|row| is_wrong(row)).map(|row| format!("{}={}", row.n, row.value)).collect()
-    };
-    let problems = [
-        ("lost", list(expected, &|row| count(row) == 0)),
-        ("duplicated", list(expected, &|row| count(row) > 1)),
-        ("unexpected", list(found, &|row| !expected.contains(row))),
-    ];
-    let problems = problems.iter().filter(|(_, rows)| !rows.is_empty());
-    let problems: Vec<_> = problems.map(|(kind, rows)| format!("{kind} rows: {}", rows.join(" "))).collect();
+    let texts = |rows: &[Row]| -> Vec<_> { rows.iter().map(|row| format!("{}={}", row.n, row.value)).collect() };
+    let expected_texts = texts(expected);
+    let found_texts = texts(found);
+    let Difference { lost, duplicated, unexpected } = Difference::between(&expected_texts, &found_texts);
+    let mut problems = Vec::new();
+    for (kind, rows) in [("lost", lost), ("duplicated", duplicated), ("unexpected", unexpected)] {
+        if !rows.is_empty() {
+            let rows: Vec<_> = rows.into_iter().map(String::as_str).collect();
+            problems.push(format!("{kind} rows: {}", rows.join(" ")));
+        }
+    }
     if !problems.is_empty() {
         return Err(problems.join("; "));
     }
     let is_ordered = [0, 1].iter().all(|parity| found.iter().map(|row| row.n).filter(|n| n % 2 == *parity).is_sorted());
-    if is_ordered { Ok(()) } else { Err(format!("rows out of order: {}", list(found, &|_| true).join(" "))) }
+    if is_ordered { Ok(()) } else { Err(format!("rows out of order: {}", found_texts.join(" "))) }
 }
 
 /// Checks that a directory holds the numbers below `records` once, in order, and nothing staged.

@@ -1,4 +1,9 @@
-use std::{error::Error, io, path::PathBuf, process::ExitStatus};
+use std::{
+    error::Error,
+    io,
+    path::{Path, PathBuf},
+    process::ExitStatus,
+};
 
 use thiserror::Error;
 
@@ -76,6 +81,13 @@ pub enum DrillError {
     /// What is drilled says that it cannot be.
     #[error(transparent)]
     Subject(Box<dyn Error + Send + Sync>),
+}
+
+impl DrillError {
+    /// Adds the path to an I/O error.
+    pub fn of_file(path: &Path) -> impl FnOnce(io::Error) -> Self + '_ {
+        move |source| Self::Io { path: path.to_owned(), source }
+    }
 }
 
 /// An error of what is drilled.

@@ -1,8 +1,9 @@
 //! The crash harness: runs jobs in child processes, kills them at named points and checks their output.
 //!
-//! * [`Control`], [`process`], [`plan`] and [`DrilledSink`] kill any job. The `ratified-drill` programs use them too.
-//! * [`job`] is a job whose output is known exactly. It runs with any sink and any API.
-//! * [`Life`] is one process of that job, and [`check`] compares its output with the input.
+//! * [`scenario`] kills any job at the moments of a [`plan`], and [`RowCounts`] compares its output. The matrix and the
+//!   `ratified-drill` programs both run these.
+//! * [`Life`] is one process of a job. [`Control`] and [`DrilledSink`] are the kill points inside it.
+//! * [`job`] is a job whose output is known exactly. It runs with any sink and any API, and [`check`] reads its files.
 //!
 //! The matrix of connectors, APIs and kill points is in `tests/matrix`. See `docs/internals/testing.md`.
 
@@ -10,6 +11,7 @@ pub mod check;
 mod claims;
 mod control;
 pub mod coordinator;
+mod difference;
 mod error;
 pub mod job;
 mod life;
@@ -18,10 +20,12 @@ pub mod plan;
 mod point;
 pub mod process;
 mod sabotage;
+pub mod scenario;
 
 pub use self::{
     claims::{LISTED, TracedCommitter},
     control::{ANY_POINT, Control, RECOVERY},
+    difference::{Difference, RowCounts},
     error::{DrillError, of_subject},
     life::{Ended, Life},
     plan::Draw,

@@ -1,7 +1,13 @@
-//! One process of a [`JobSpec`], as its parent sees it.
+//! One process of a job, as its parent sees it.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "test harness: a failure here is a failed test")]
 
-use std::{fs, thread};
+use std::{
+    fs,
+    path::Path,
+    process::{self, ExitStatus},
+    thread,
+    time::Instant,
+};
 
 use ratified::Committed;
 use ratified_servers::{
@@ -28,6 +34,14 @@ pub enum Ended {
     Fenced,
 }
 
+/// The state of a job after a wait.
+#[derive(Debug)]
+pub(crate) enum Progress {
+    Held,
+    Running,
+    Exited(ExitStatus),
+}
+
 /// A job's process. It is killed when dropped, and its log is printed if the test fails.
 ///
 /// The methods block. They panic if the job hangs or panics.
@@ -37,10 +51,13 @@ pub struct Life {
     /// The length of the log before this process.
     earlier_bytes: usize,
     has_command_line: bool,
+    is_killed: bool,
     /// The points that the job has passed, in order.
     pub trace: Vec<String>,
     /// The results of the commits that it applied for earlier processes.
     pub replays: Vec<Committed>,
+    /// The line that it [reported](crate::Control::done) at the end of its input.
+    pub summary: Option<String>,
 }
 
 impl JobSpec {
@@ -55,10 +72,9 @@ impl JobSpec {
         let mut command = around.command(&self.program);
         command.args(["job", &serde_json::to_string(self).unwrap()]);
         let log = self.state_dir.as_ref().map_or_else(|| self.dir.join("job.log"), |dir| dir.with_extension("log"));
-        let earlier_bytes = fs::metadata(&log).map_or(0, |log| log.len() as usize);
-        let (process, has_command_line) =
-            (Process::start("job", &mut command, &log).unwrap(), self.arguments.is_some());
-        Life { process, earlier_bytes, has_command_line, trace: Vec::new(), replays: Vec::new() }
+        let mut life = Life::start(&mut command, &log).unwrap();
+        life.has_command_line = self.arguments.is_some();
+        life
     }
 
     /// Runs the job until it exits.
@@ -81,25 +97,51 @@ impl JobSpec {
 }
 
 impl Life {
+    /// Starts a program that has a [`Control`](crate::Control), and appends its stderr to the log.
+    ///
+    /// # Errors
+    /// The program cannot be started.
+    pub fn start(command: &mut process::Command, log: &Path) -> Result<Self, DrillError> {
+        let earlier_bytes = fs::metadata(log).map_or(0, |log| log.len() as usize);
+        Ok(Self {
+            process: Process::start("job", command, log)?,
+            earlier_bytes,
+            has_command_line: false,
+            is_killed: false,
+            trace: Vec::new(),
+            replays: Vec::new(),
+            summary: None,
+        })
+    }
+
+    /// Waits until the job blocks or exits, or until the deadline.
+    pub(crate) fn watch(&mut self, deadline: Option<Instant>) -> Result<Progress, DrillError> {
+        loop {
+            // After its summary, the job has no work left that a fault could interrupt.
+            let deadline = deadline.filter(|_| self.summary.is_none());
+            let timeout = deadline.map_or(PATIENCE, |deadline| deadline.saturating_duration_since(Instant::now()));
+            let heard = match self.process.hear(timeout) {
+                // A command line prints its report.
+                Err(DrillError::Garbled { .. }) if self.has_command_line => continue,
+                heard => heard?,
+            };
+            match heard {
+                Heard::Said(Event::At(_)) => return Ok(Progress::Held),
+                Heard::Said(event) => self.note(event),
+                Heard::Nothing if deadline.is_some() => return Ok(Progress::Running),
+                Heard::Nothing => return Err(self.process.silent("to pass a point or to end")),
+                Heard::Ended => return self.process.outcome().map(Progress::Exited),
+            }
+        }
+    }
+
     /// Waits until the job blocks at its [point](JobSpec::held_at).
     ///
     /// # Errors
     /// The job exited first.
     pub fn until_held(&mut self) -> Result<(), Ended> {
-        loop {
-            let heard = match self.process.hear(PATIENCE) {
-                // A command line prints its report.
-                Err(DrillError::Garbled { .. }) if self.has_command_line => continue,
-                heard => heard.unwrap(),
-            };
-            match heard {
-                Heard::Said(Event::At(_)) => return Ok(()),
-                Heard::Said(event) => self.note(event),
-                Heard::Nothing => panic!("the job hangs after {:?}", self.trace),
-                Heard::Ended => break,
-            }
-        }
-        let status = self.process.outcome().unwrap();
+        let progress = self.watch(None).unwrap_or_else(|error| panic!("{error}\nafter {:?}", self.trace));
+        let Progress::Exited(status) = progress else { return Ok(()) };
         match status.code() {
             Some(0) => Err(Ended::Finished),
             Some(1) => Err(Ended::Failed),
@@ -118,7 +160,17 @@ impl Life {
         let Some(unheard) = self.process.kill().unwrap() else { return false };
         unheard.into_iter().for_each(|event| self.note(event));
         tally::fault("SIGKILL job");
+        self.is_killed = true;
         true
+    }
+
+    /// Whether the process has died of [`kill`](Self::kill).
+    pub fn is_killed(&self) -> bool {
+        self.is_killed
+    }
+
+    pub(crate) fn died(&self, status: ExitStatus) -> DrillError {
+        self.process.died(status)
     }
 
     /// Sends SIGSTOP, which also stops the keep-alives of a held job.
@@ -134,12 +186,22 @@ impl Life {
 
     /// Chooses the next point at which a held job blocks, once it is resumed.
     pub fn hold_at(&mut self, point: &str) {
-        self.process.say(&Command::Arm(point.to_owned(), 1));
+        self.arm(point, 1);
+    }
+
+    /// Makes the job block at the `nth` pass of a point from now on.
+    pub fn arm(&mut self, point: &str, nth: u32) {
+        self.process.say(&Command::Arm(point.to_owned(), nth));
+    }
+
+    /// Lets the job continue if it is held.
+    pub(crate) fn release(&mut self) {
+        self.process.say(&Command::Go);
     }
 
     /// Lets a held or suspended job continue.
     pub fn resume(&mut self) {
-        self.process.say(&Command::Go);
+        self.release();
         resume(self.id());
     }
 
@@ -167,6 +229,7 @@ impl Life {
         match event {
             Event::Passed(point) => self.trace.push(point),
             Event::Replayed(how) => self.replays.push(how),
+            Event::Done(summary) => self.summary = Some(summary),
             _ => {}
         }
     }

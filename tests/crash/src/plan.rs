@@ -38,57 +38,90 @@ impl Draw {
     }
 }
 
-/// When to kill.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// When to inject a fault.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Moment {
-    /// When a point is passed for the `nth` time from now on.
+    /// While the job is held at the `nth` pass of a point from now on.
     At {
-        /// Which point.
-        point: KillPoint,
+        /// The point's name.
+        point: String,
         /// At least 1.
         nth: u32,
     },
-    /// After this long, wherever the job is then.
-    After(Duration),
+    /// After a delay, wherever the job is then.
+    After {
+        /// The point whose next pass starts the delay. Without one, the delay starts at once.
+        origin: Option<String>,
+        /// The delay.
+        delay: Duration,
+    },
 }
 
-/// Whom to kill. In a pass in which the coordinator is no process of its own the job dies instead of it, and the
-/// coordinator with the job.
+impl Moment {
+    /// The point at which the job has to block, and which pass of it.
+    pub(crate) fn hold(&self) -> Option<(&str, u32)> {
+        match self {
+            Self::At { point, nth } => Some((point, *nth)),
+            Self::After { origin, .. } => origin.as_deref().map(|point| (point, 1)),
+        }
+    }
+}
+
+/// What happens at a moment. Servers are numbered by the [`Subject`](crate::scenario::Subject).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Victim {
-    /// The job.
+pub enum Fault {
+    /// The job is killed.
     #[default]
-    Job,
-    /// The coordinator, while the job waits.
-    Coordinator,
-    /// Both at once.
-    Both,
-    /// A server that the job writes to, by its place in the subject's list, while the job works.
-    Server(usize),
+    KillJob,
+    /// The coordinator is killed and restarted, and the job continues.
+    KillCoordinator,
+    /// The job is killed while the coordinator is down.
+    KillJobAndCoordinator,
+    /// A server is killed and restarted, and the job continues.
+    KillServer(usize),
+    /// The job is killed together with a server.
+    KillJobAndServer(usize),
+    /// The job is suspended. The caller takes it from the [`Trial`](crate::scenario::Trial), runs a successor, and resumes it.
+    Zombie,
 }
 
-/// One kill.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Order<V = Victim> {
-    /// When.
+impl Fault {
+    /// Whether the job's process dies.
+    pub fn kills_job(self) -> bool {
+        matches!(self, Self::KillJob | Self::KillJobAndCoordinator | Self::KillJobAndServer(_))
+    }
+
+    /// An embedded coordinator can only be killed by killing the job.
+    #[must_use]
+    pub fn with_embedded_coordinator(self) -> Self {
+        if matches!(self, Self::KillCoordinator | Self::KillJobAndCoordinator) { Self::KillJob } else { self }
+    }
+}
+
+/// One fault at one moment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Order {
+    /// The moment.
     pub moment: Moment,
-    /// Whom.
-    pub victim: V,
+    /// The fault.
+    pub fault: Fault,
 }
 
 /// What a plan is drawn from.
 #[derive(Debug, Clone, Copy)]
-pub struct Choices<'a, V = Victim> {
+pub struct Choices<'a> {
     /// The points at which to kill.
     pub points: &'a [KillPoint],
-    /// Each as often as it stands there.
-    pub victims: &'a [V],
-    /// The latest random moment.
+    /// A fault that is listed twice is drawn twice as often.
+    pub faults: &'a [Fault],
+    /// The point that starts a random delay. Without one, random kills also hit the job's start and its recovery.
+    pub origin: Option<KillPoint>,
+    /// The longest random delay.
     pub longest: Duration,
 }
 
 /// The kills of a seed. Every round of them holds each point once and four random moments, in any order.
-pub fn plan<V: Copy + Default>(seed: u64, kills: usize, choices: Choices<'_, V>) -> Vec<Order<V>> {
+pub fn plan(seed: u64, kills: usize, choices: Choices<'_>) -> Vec<Order> {
     let mut draw = Draw::new(seed);
     let longest_ms = u64::try_from(choices.longest.as_millis()).unwrap_or(u64::MAX);
     let mut orders = Vec::with_capacity(kills.saturating_add(choices.points.len() + 4));
@@ -97,12 +130,17 @@ pub fn plan<V: Copy + Default>(seed: u64, kills: usize, choices: Choices<'_, V>)
         moments.extend([None; 4]);
         for point in draw.shuffled(moments) {
             let moment = match point {
-                Some(point) => Moment::At { point, nth: 1 + u32::try_from(draw.below(3)).unwrap_or(0) },
-                None => Moment::After(Duration::from_millis(draw.below(longest_ms))),
+                Some(point) => {
+                    Moment::At { point: point.to_string(), nth: 1 + u32::try_from(draw.below(3)).unwrap_or(0) }
+                }
+                None => Moment::After {
+                    origin: choices.origin.map(|point| point.to_string()),
+                    delay: Duration::from_millis(draw.below(longest_ms)),
+                },
             };
-            let drawn = draw.index(choices.victims.len());
-            let victim = choices.victims.get(drawn).copied().unwrap_or_default();
-            orders.push(Order { moment, victim });
+            let drawn = draw.index(choices.faults.len());
+            let fault = choices.faults.get(drawn).copied().unwrap_or_default();
+            orders.push(Order { moment, fault });
         }
     }
     orders.truncate(kills);
@@ -121,10 +159,12 @@ mod tests {
         KillPoint::APPLIED,
         KillPoint::ACKED,
     ];
-    const VICTIMS: [Victim; 5] = [Victim::Coordinator, Victim::Both, Victim::Job, Victim::Job, Victim::Server(0)];
+    const FAULTS: [Fault; 5] =
+        [Fault::KillCoordinator, Fault::KillJobAndCoordinator, Fault::KillJob, Fault::KillJob, Fault::KillServer(0)];
 
     fn plan(seed: u64, kills: usize) -> Vec<Order> {
-        super::plan(seed, kills, Choices { points: &POINTS, victims: &VICTIMS, longest: Duration::from_millis(150) })
+        let longest = Duration::from_millis(150);
+        super::plan(seed, kills, Choices { points: &POINTS, faults: &FAULTS, origin: None, longest })
     }
 
     #[test]
@@ -139,19 +179,19 @@ mod tests {
     fn every_ten_kills_hold_each_of_six_points_and_four_random_moments() {
         for seed in 0..20 {
             for ten in plan(seed, 50).chunks(10) {
-                let count = |point| {
-                    ten.iter().filter(|o| matches!(o.moment, Moment::At { point: p, .. } if p == point)).count()
+                let count = |point: KillPoint| {
+                    ten.iter().filter(|o| matches!(&o.moment, Moment::At { point: p, .. } if p == point.word)).count()
                 };
                 assert_eq!(POINTS.map(count), [1; 6]);
-                assert_eq!(ten.iter().filter(|o| matches!(o.moment, Moment::After(_))).count(), 4);
+                assert_eq!(ten.iter().filter(|o| matches!(o.moment, Moment::After { .. })).count(), 4);
             }
         }
     }
 
     #[test]
-    fn everybody_is_a_victim() {
-        for victim in VICTIMS {
-            assert!(plan(1, 50).iter().any(|order| order.victim == victim));
+    fn every_fault_is_drawn() {
+        for fault in FAULTS {
+            assert!(plan(1, 50).iter().any(|order| order.fault == fault));
         }
     }
 }

@@ -98,28 +98,13 @@ impl Process {
 
     /// Kills the child; `None` if it had ended before. Tells what it had said and nobody had heard.
     pub fn kill(&mut self) -> Result<Option<Vec<Event>>, DrillError> {
-        let status = self.end()?;
-        let said = self.events.iter().filter_map(Result::ok).collect();
-        Ok((status.signal() == Some(SIGKILL)).then_some(said))
+        let is_killed = self.end()?.signal() == Some(SIGKILL);
+        Ok(is_killed.then(|| self.events.iter().filter_map(Result::ok).collect()))
     }
 
     /// How a child that has closed its output has ended.
     pub fn outcome(&mut self) -> Result<ExitStatus, DrillError> {
         self.child.wait().map_err(|source| DrillError::Process { name: self.name, source })
-    }
-
-    /// Waits until a child that has said its last word has ended well.
-    pub fn finish(mut self) -> Result<(), DrillError> {
-        loop {
-            match self.hear(PATIENCE)? {
-                Heard::Said(_) => {}
-                Heard::Nothing => return Err(self.silent("to end")),
-                Heard::Ended => break,
-            }
-        }
-        // Its output is closed: it is gone, or about to be, and killing what is gone changes nothing.
-        let status = self.outcome()?;
-        if status.success() { Ok(()) } else { Err(self.died(status)) }
     }
 
     /// The error of a child that ended too early.
@@ -135,7 +120,7 @@ impl Process {
         DrillError::Silent { name: self.name, what, log: self.log_end() }
     }
 
-    fn died(&self, status: ExitStatus) -> DrillError {
+    pub(crate) fn died(&self, status: ExitStatus) -> DrillError {
         DrillError::Died { name: self.name, status, log: self.log_end() }
     }
 

@@ -1,14 +1,13 @@
 //! The crash test of `pulsar-relay`.
 
-use std::{collections::BTreeSet, error::Error, path::Path, process::ExitCode, time::Duration};
+use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
 use pulsar_relay::{Purchase, sink};
-use ratified::{pending::FileStore, prelude::*};
+use ratified::{BoxError, prelude::*};
 use ratified_drill::{
-    Control, DrillError, DrilledSink, KillPoint, NO_POSTGRES, NearCoordinator, Plan, Subject, Victim, cli, need,
-    places::{Place, PlacesReport},
-    purchases::{Expected, found_rows, in_order, purchases, tables},
+    DrillError, Fault, JobOptions, KillPoint, NO_POSTGRES, Pass, Plan, Report, Targets, cli, need,
+    relay::{self, Broker, Pair, RelayArgs, RelayFindings, purchases},
 };
 use ratified_servers::{Postgres, Pulsar as Brokers};
 use serde_json::{Value, json};
@@ -25,15 +24,15 @@ const POINTS: [KillPoint; 7] = [
     KillPoint::APPLIED,
     KillPoint::ACKED,
 ];
-const VICTIMS: [Victim; 8] = [
-    Victim::Coordinator,
-    Victim::Both,
-    Victim::Both,
-    Victim::Job,
-    Victim::Job,
-    Victim::Job,
-    Victim::Server(0),
-    Victim::Server(1),
+const FAULTS: [Fault; 8] = [
+    Fault::KillCoordinator,
+    Fault::KillJobAndCoordinator,
+    Fault::KillJobAndCoordinator,
+    Fault::KillJob,
+    Fault::KillJob,
+    Fault::KillJob,
+    Fault::KillServer(0),
+    Fault::KillServer(1),
 ];
 
 /// Crash test: runs `pulsar-relay` while killing the job, coordinator, PostgreSQL and Pulsar, then verifies both outputs.
@@ -61,15 +60,8 @@ struct JobArgs {
     from: String,
     #[arg(long)]
     to: String,
-    #[arg(long)]
-    postgres: String,
-    /// Also the job's name.
-    #[arg(long)]
-    schema: String,
-    #[arg(long)]
-    checkpoint_records: u64,
     #[command(flatten)]
-    common: cli::CommonArgs,
+    relay: RelayArgs,
 }
 
 #[tokio::main]
@@ -78,30 +70,24 @@ async fn main() -> ExitCode {
 }
 
 impl JobArgs {
-    async fn run(self) -> Result<(), Box<dyn Error + Send + Sync>> {
-        let (control, cli::CommonArgs { data_dir, coordinator, sabotage }) = (Control::start()?, self.common);
-        let (pulsar, database, schema) =
-            (Pulsar::new(&self.url, &self.admin_url)?, Database::new(&self.postgres)?, self.schema);
-        let coordinator = NearCoordinator::start(coordinator.as_deref(), &data_dir.join("coordinator")).await?;
+    async fn run(self) -> Result<(), BoxError> {
+        let RelayArgs { postgres, schema, checkpoint_records, common } = self.relay;
+        let drilled = common.start().await?;
+        let pulsar = Pulsar::new(&self.url, &self.admin_url)?;
+        let database = Database::new(&postgres)?;
         let both = sink(&pulsar, &self.to, PostgresSink::table(&database, &format!("{schema}.sale")))?;
-        let (pending, points) = (FileStore::new(data_dir.join("pending")), control.clone());
-        let summary = Job::named(&schema)
+        let job = Job::named(&schema)
             .source(PulsarSource::<Purchase>::json(&pulsar, &self.from)?.until_end())
-            .sink(DrilledSink::new(both, control.clone(), sabotage))
+            .sink(drilled.sink(both))
             .dead_letters(PostgresSink::table(&database, &format!("{schema}.refused")))
-            .coordinator_api(coordinator.api()?)
-            .sink_options(move |options| options.pending(pending).on_point(move |point| points.point(point)))
-            .checkpoint_records(self.checkpoint_records)
-            .run()
-            .await?;
-        coordinator.stop().await?;
-        control.done(&summary.records_in.to_string());
-        Ok(())
+            .checkpoint_records(checkpoint_records);
+        let summary = drilled.run(job).await?;
+        Ok(drilled.finish(&summary.records_in.to_string()).await?)
     }
 }
 
 impl Cli {
-    fn run(self, plan: Plan, _: Handle) -> Result<PlacesReport, DrillError> {
+    fn run(self, plan: Plan, _: Handle) -> Result<Report<RelayFindings>, DrillError> {
         need(Postgres::is_installed(), NO_POSTGRES)?;
         need(Brokers::install(), NO_PULSAR)?;
         let brokers = if self.two_brokers { Brokers::cluster() } else { Brokers::start(&[]) };
@@ -110,105 +96,67 @@ impl Cli {
         brokers.call(
             &json!({"command": "produce", "topic": from, "batch": 7, "compression": "LZ4", "messages": messages}),
         );
-        let (to, passes, topic, tables) = Default::default();
-        let mut subject =
-            Drilled { cli: self, brokers, postgres: Postgres::start(), from, to, passes, expected, topic, tables };
-        let (survived, Plan { dir, seed, .. }) = (plan.run(&mut subject)?, plan);
-        let Drilled { cli, postgres, topic, tables, .. } = subject;
-        Ok(PlacesReport {
-            seed,
-            dir,
-            servers: postgres.version() + ", Pulsar",
-            purchases: cli.purchases,
-            topic,
-            tables,
-            survived,
-        })
+        let mut cluster = Cluster { brokers, victim: usize::from(self.two_brokers), from, to: String::new() };
+        relay::run(plan, &mut cluster, expected, self.checkpoint_records)
     }
 }
 
-struct Drilled {
-    cli: Cli,
+struct Cluster {
     brokers: Brokers,
-    postgres: Postgres,
+    /// The broker that is killed.
+    victim: usize,
     from: String,
     /// The output of the current pass.
     to: String,
-    passes: BTreeSet<String>,
-    expected: Vec<Expected>,
-    topic: Place,
-    tables: Place,
 }
 
-fn schema_of(dir: &Path) -> String {
-    dir.file_name().unwrap_or_default().to_string_lossy().replace('-', "_")
-}
-
-impl Subject for Drilled {
-    fn points(&self) -> &'static [KillPoint] {
-        &POINTS
-    }
-
-    fn victims(&self) -> &'static [Victim] {
-        &VICTIMS
-    }
-
-    fn servers(&self) -> &'static [&'static str] {
-        &["PostgreSQL", "Pulsar"]
-    }
-
-    fn longest_random(&self) -> Duration {
-        Duration::from_secs(1)
-    }
-
-    fn checkpoint_flag(&self) -> &'static str {
-        "--checkpoint-records"
-    }
-
-    fn job_args(&mut self, dir: &Path) -> Result<Vec<(&'static str, String)>, DrillError> {
-        let schema = schema_of(dir);
-        if self.passes.insert(schema.clone()) {
-            let (namespace, deduplicates) = (self.brokers.create_namespace(), self.passes.len().is_multiple_of(2));
-            self.brokers.admin("POST", &format!("v2/namespaces/{namespace}/deduplication"), &deduplicates.to_string());
-            self.to = format!("{namespace}/sales");
-            self.brokers.create_named_topic(&self.to, 2);
-            self.brokers.topic_admin("PUT", &self.to, "/subscription/keep", "");
-            self.postgres.sql(&tables(&schema));
+impl Broker for Cluster {
+    fn targets(&self) -> Targets {
+        Targets {
+            points: &POINTS,
+            faults: &FAULTS,
+            servers: vec!["PostgreSQL", "Pulsar"],
+            longest_delay: Duration::from_secs(1),
+            checkpoint_flag: "--checkpoint-records",
         }
-        Ok(vec![
+    }
+
+    fn create_topic(&mut self, pass: &Pass) -> Result<(), DrillError> {
+        let namespace = self.brokers.create_namespace();
+        let deduplicates = pass.number.is_multiple_of(2);
+        self.brokers.admin("POST", &format!("v2/namespaces/{namespace}/deduplication"), &deduplicates.to_string());
+        self.to = format!("{namespace}/sales");
+        self.brokers.create_named_topic(&self.to, 2);
+        self.brokers.topic_admin("PUT", &self.to, "/subscription/keep", "");
+        Ok(())
+    }
+
+    fn job_options(&self) -> JobOptions {
+        vec![
             ("url", self.brokers.url()),
             ("admin-url", self.brokers.admin_url()),
             ("from", self.from.clone()),
             ("to", self.to.clone()),
-            ("postgres", self.postgres.url()),
-            ("schema", schema),
-            ("checkpoint-records", self.cli.checkpoint_records.to_string()),
-        ])
+        ]
     }
 
-    fn crash_server(&mut self, server: usize) -> Result<(), DrillError> {
-        let node = usize::from(self.cli.two_brokers);
-        if server == 0 {
-            self.postgres.crash();
-            return Ok(());
+    fn crash(&mut self) -> Result<(), DrillError> {
+        if self.victim > 0 {
+            for topic in [&self.from, &self.to, "pulsar/system/transaction_coordinator_assign"] {
+                self.brokers.move_topic(&format!("{topic}-partition-0"), self.victim);
+            }
         }
-        for topic in [&self.from, &self.to, "pulsar/system/transaction_coordinator_assign"].iter().filter(|_| node > 0)
-        {
-            self.brokers.move_topic(&format!("{topic}-partition-0"), node);
-        }
-        self.brokers.kill(node);
-        self.brokers.start_again(node);
+        self.brokers.kill(self.victim);
+        self.brokers.start_again(self.victim);
         Ok(())
     }
 
-    fn passed(&mut self, dir: &Path, _: &str) -> Result<(), DrillError> {
+    fn read(&self) -> Result<Vec<Pair>, DrillError> {
         let text = |message: &Value, name| message.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
-        let sales =
-            self.brokers.read(&self.to).into_iter().map(|message| (text(&message, "key"), text(&message, "value")));
-        self.topic
-            .compare(&in_order(self.expected.iter().filter_map(|expected| expected.sale.clone())), &in_order(sales));
-        let rows = in_order(self.expected.iter().map(|expected| expected.row.clone()));
-        self.tables.compare(&rows, &found_rows(&schema_of(dir), |query| self.postgres.sql(query)));
-        Ok(())
+        Ok(self.brokers.read(&self.to).iter().map(|message| (text(message, "key"), text(message, "value"))).collect())
+    }
+
+    fn version(&self) -> Option<String> {
+        Some("Pulsar".to_owned())
     }
 }

@@ -11,7 +11,6 @@ use clap::Args;
 use ratified::{
     author::Wrapped,
     job::{Job, MemorySource},
-    pending::FileStore,
     sinks::file::{FileSink, read_target},
 };
 use ratified_lake::{
@@ -24,7 +23,7 @@ use super::{
     Address, Lakehouse,
     faults::{Faults, Raced},
 };
-use crate::{Control, DrillError, DrilledSink, NearCoordinator, cli, of_subject};
+use crate::{CommonArgs, DrillError, of_subject};
 
 /// One purchase that the table rejects follows every so many valid ones.
 const REJECT_EVERY: usize = 60;
@@ -110,38 +109,29 @@ pub(super) struct JobArgs {
     #[arg(long, default_value = DEAD_LETTERS)]
     dead_letters: PathBuf,
     #[command(flatten)]
-    common: cli::CommonArgs,
+    common: CommonArgs,
 }
 
 impl JobArgs {
     pub(super) async fn run<L: Lakehouse>(self) -> Result<(), Box<dyn Error>> {
-        let control = Control::start()?;
-        let cli::CommonArgs { data_dir, coordinator, sabotage } = self.common;
-        let coordinator = NearCoordinator::start(coordinator.as_deref(), &data_dir.join("coordinator")).await?;
+        let drilled = self.common.start().await?;
         let (address, faults) = (serde_json::from_str(&self.address)?, Faults::new(self.fault_seed, &self.fault_log)?);
-        let own = faults.inject(sink::<L>(&address), control.clone());
+        let own = faults.inject(sink::<L>(&address), drilled.control.clone());
         let sink = Wrapped::new(own, Raced::new(sink::<L>(&address), faults));
-        let (points, pending) = (control.clone(), FileStore::new(data_dir.join("pending")));
         let inputs = purchases(&self.input, self.rows)?.into_iter().flat_map(|purchase| {
             let invalid = purchase.invalid_copy();
             [purchase].into_iter().chain(invalid)
         });
         let letters = FileSink::raw(&self.dead_letters, DEAD_LETTERS.parse()?);
-        Job::named("purchases")
+        let job = Job::named("purchases")
             .source(MemorySource::new(inputs))
-            .sink(DrilledSink::new(sink, control.clone(), sabotage))
+            .sink(drilled.sink(sink))
             .dead_letters_with(letters, |letter| format!("{}\n", letter.content))
-            .coordinator_api(coordinator.api()?)
             // With more pending commits, the writer runs far ahead, and few transactions are left to kill.
-            .sink_options(move |options| {
-                options.pending(pending).max_pending(2).on_point(move |point| points.point(point))
-            })
+            .sink_options(|options| options.max_pending(2))
             .checkpoint_records(self.checkpoint_records.into())
-            .batch_records(self.checkpoint_records.into())
-            .run()
-            .await?;
-        coordinator.stop().await?;
-        control.done("finished");
-        Ok(())
+            .batch_records(self.checkpoint_records.into());
+        drilled.run(job).await?;
+        Ok(drilled.finish("finished").await?)
     }
 }

@@ -24,8 +24,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::runtime::Handle;
 
-use self::{foreign::ForeignWriter, job::JobArgs, report::Findings};
-use crate::{DrillError, KillPoint, Plan, Subject, Victim, cli, of_subject};
+use self::{foreign::ForeignWriter, job::JobArgs, report::LakeFindings};
+use crate::{Drill, DrillError, Fault, JobOptions, KillPoint, Pass, Plan, Report, Targets, cli, of_subject};
 
 const POINTS: [KillPoint; 7] = [
     KillPoint::BEGUN,
@@ -36,6 +36,8 @@ const POINTS: [KillPoint; 7] = [
     faults::RECEIPT_WRITTEN,
     KillPoint::APPLIED,
 ];
+const FAULTS: [Fault; 5] =
+    [Fault::KillJob, Fault::KillJob, Fault::KillJob, Fault::KillJobAndCoordinator, Fault::KillCoordinator];
 const FAULT_LOG: &str = "faults.log";
 
 /// A table format's servers.
@@ -94,18 +96,18 @@ pub async fn main<L: Lakehouse>() -> ExitCode {
     cli::start(L::NAME, run::<L>, JobArgs::run::<L>).await
 }
 
-fn run<L: Lakehouse>(cli: Cli, plan: Plan, runtime: Handle) -> Result<report::LakeReport, DrillError> {
+fn run<L: Lakehouse>(cli: Cli, plan: Plan, runtime: Handle) -> Result<Report<LakeFindings>, DrillError> {
     let purchases = job::purchases(&cli.input, cli.rows)?;
     let expected = purchases.iter().map(job::Purchase::line).collect();
     let rejected = purchases.iter().filter_map(job::Purchase::invalid_copy).map(|copy| format!("{copy:?}")).collect();
-    let (servers, findings) = (L::start(cli.s3), Findings::default());
+    let (servers, findings) = (L::start(cli.s3), LakeFindings::default());
     let mut drill =
-        Drill { cli, runtime, expected, rejected, seed: plan.seed, starts: 0, pass: None, servers, findings };
+        LakeDrill { cli, runtime, expected, rejected, seed: plan.seed, starts: 0, pass: None, servers, findings };
     let survived = plan.run(&mut drill)?;
-    Ok(report::LakeReport { plan, survived, findings: drill.findings })
+    Ok(Report { plan, survived, servers: Vec::new(), findings: drill.findings })
 }
 
-struct Drill<L> {
+struct LakeDrill<L> {
     cli: Cli,
     runtime: Handle,
     expected: Vec<String>,
@@ -115,37 +117,31 @@ struct Drill<L> {
     starts: u64,
     pass: Option<(Address, ForeignWriter)>,
     servers: L,
-    findings: Findings,
+    findings: LakeFindings,
 }
 
-impl<L: Lakehouse> Subject for Drill<L> {
-    fn points(&self) -> &'static [KillPoint] {
-        &POINTS
+impl<L: Lakehouse> Drill for LakeDrill<L> {
+    fn targets(&self) -> Targets {
+        Targets {
+            points: &POINTS,
+            faults: &FAULTS,
+            servers: Vec::new(),
+            longest_delay: Duration::from_millis(400),
+            checkpoint_flag: "--checkpoint-records",
+        }
     }
 
-    fn victims(&self) -> &'static [Victim] {
-        &[Victim::Job, Victim::Job, Victim::Job, Victim::Both, Victim::Coordinator]
+    fn begin_pass(&mut self, pass: &Pass) -> Result<(), DrillError> {
+        let dir = std::path::absolute(&pass.dir).map_err(of_subject)?;
+        let address = self.servers.address(&dir, &format!("purchases{}", pass.number));
+        self.runtime.block_on(job::sink::<L>(&address).writer()).map_err(of_subject)?;
+        self.pass = Some((address.clone(), ForeignWriter::start(L::NAME, &address)));
+        Ok(())
     }
 
-    fn longest_random(&self) -> Duration {
-        Duration::from_millis(400)
-    }
-
-    fn checkpoint_flag(&self) -> &'static str {
-        "--checkpoint-records"
-    }
-
-    fn job_args(&mut self, dir: &Path) -> Result<Vec<(&'static str, String)>, DrillError> {
+    fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError> {
         self.starts += 1;
-        let (address, foreign) = match &mut self.pass {
-            Some(pass) => pass,
-            empty => {
-                let dir = std::path::absolute(dir).map_err(of_subject)?;
-                let address = self.servers.address(&dir, &format!("purchases{}", self.starts));
-                self.runtime.block_on(job::sink::<L>(&address).writer()).map_err(of_subject)?;
-                empty.insert((address.clone(), ForeignWriter::start(L::NAME, &address)))
-            }
-        };
+        let (address, foreign) = self.pass.as_ref().ok_or_else(|| of_subject("the pass has no table"))?;
         if self.starts.is_multiple_of(2) {
             foreign.maintain();
             self.findings.maintenance_runs += 1;
@@ -156,13 +152,13 @@ impl<L: Lakehouse> Subject for Drill<L> {
             ("checkpoint-records", self.cli.checkpoint_records.to_string()),
             ("address", json!(address).to_string()),
             ("fault-seed", self.seed.wrapping_add(self.starts).to_string()),
-            ("fault-log", dir.join(FAULT_LOG).display().to_string()),
-            ("dead-letters", dir.join(job::DEAD_LETTERS).display().to_string()),
+            ("fault-log", pass.dir.join(FAULT_LOG).display().to_string()),
+            ("dead-letters", pass.dir.join(job::DEAD_LETTERS).display().to_string()),
         ])
     }
 
-    fn passed(&mut self, dir: &Path, _: &str) -> Result<(), DrillError> {
-        let (address, foreign) = self.pass.take().ok_or_else(|| of_subject("the job never started"))?;
+    fn check_pass(&mut self, pass: &Pass, _summary: &str) -> Result<(), DrillError> {
+        let (address, foreign) = self.pass.take().ok_or_else(|| of_subject("the pass has no table"))?;
         let (table, findings) = (foreign.stop()?, &mut self.findings);
         let mut expected = table.foreign_lines();
         findings.foreign_appends += expected.len();
@@ -171,11 +167,11 @@ impl<L: Lakehouse> Subject for Drill<L> {
         if self.cli.spark {
             findings.compare("Spark", &expected, spark_lines(L::NAME, &json!(address)));
         }
-        findings.compare("dead letters", &self.rejected, job::dead_letters(&dir.join(job::DEAD_LETTERS))?);
+        findings.compare("dead letters", &self.rejected, job::dead_letters(&pass.dir.join(job::DEAD_LETTERS))?);
         let (filters, wrong) = table.tool.check_filters(1);
         findings.filters += filters;
         findings.wrong_filters.extend(wrong);
-        for fault in fs::read_to_string(dir.join(FAULT_LOG)).map_err(of_subject)?.lines() {
+        for fault in fs::read_to_string(pass.dir.join(FAULT_LOG)).map_err(of_subject)?.lines() {
             *findings.faults.entry(fault.to_owned()).or_default() += 1;
         }
         Ok(())

@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use crate::{Plan, Survived, cli::Report, places::Place};
+use crate::{Findings, RowCounts, Survived};
 
 #[derive(Default)]
-pub(super) struct Findings {
-    readers: BTreeMap<&'static str, Place>,
+pub(super) struct LakeFindings {
+    readers: BTreeMap<&'static str, RowCounts>,
     pub(super) faults: BTreeMap<String, u64>,
     pub(super) foreign_appends: usize,
     pub(super) maintenance_runs: u64,
@@ -14,7 +14,7 @@ pub(super) struct Findings {
     pub(super) wrong_filters: Vec<String>,
 }
 
-impl Findings {
+impl LakeFindings {
     pub(super) fn compare(&mut self, reader: &'static str, expected: &[String], mut found: Vec<String>) {
         let mut expected = expected.to_vec();
         expected.sort();
@@ -23,36 +23,25 @@ impl Findings {
     }
 }
 
-pub(super) struct LakeReport {
-    pub(super) plan: Plan,
-    pub(super) survived: Survived,
-    pub(super) findings: Findings,
-}
-
-impl Report for LakeReport {
-    fn is_exact(&self) -> bool {
-        self.findings.readers.values().all(Place::is_exact) && self.findings.wrong_filters.is_empty()
+impl Findings for LakeFindings {
+    fn is_exact(&self, _passes: u64) -> bool {
+        self.readers.values().all(RowCounts::is_exact) && self.wrong_filters.is_empty()
     }
-}
 
-impl fmt::Display for LakeReport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { plan, survived, findings } = self;
-        writeln!(f, "\n{:<22}{:>12}{:>12}{:>12}{:>12}", "reader", "rows", "lost", "duplicated", "wrong")?;
-        for (reader, Place { found, lost, doubled, phantom, .. }) in &findings.readers {
-            writeln!(f, "{reader:<22}{found:>12}{lost:>12}{doubled:>12}{phantom:>12}")?;
+    fn write(&self, f: &mut fmt::Formatter<'_>, _: &Survived) -> fmt::Result {
+        writeln!(f, "{:<22}{:>12}{:>12}{:>12}{:>12}", "reader", "rows", "lost", "duplicated", "wrong")?;
+        for (reader, RowCounts { found, lost, duplicated, unexpected, .. }) in &self.readers {
+            writeln!(f, "{reader:<22}{found:>12}{lost:>12}{duplicated:>12}{unexpected:>12}")?;
         }
-        writeln!(f, "\n{:<22}{:>12}", "foreign appends", findings.foreign_appends)?;
-        writeln!(f, "{:<22}{:>12}", "maintenance runs", findings.maintenance_runs)?;
-        for (fault, count) in &findings.faults {
+        writeln!(f, "\n{:<22}{:>12}", "foreign appends", self.foreign_appends)?;
+        writeln!(f, "{:<22}{:>12}", "maintenance runs", self.maintenance_runs)?;
+        for (fault, count) in &self.faults {
             writeln!(f, "{fault:<22}{count:>12}")?;
         }
-        writeln!(f, "{:<22}{:>12}", "filtered reads", findings.filters)?;
-        for filter in &findings.wrong_filters {
+        writeln!(f, "{:<22}{:>12}", "filtered reads", self.filters)?;
+        for filter in &self.wrong_filters {
             writeln!(f, "wrong result for {filter}")?;
         }
-        let verdict = if self.is_exact() { "exactly once" } else { "NOT exactly once" };
-        let seconds = survived.took.as_secs_f64();
-        writeln!(f, "\n{survived}\n{verdict}; seed {}, {seconds:.1} s, files are in {}", plan.seed, plan.dir.display())
+        Ok(())
     }
 }

@@ -9,24 +9,27 @@ use std::{
     path::{Path, PathBuf},
     process,
     sync::atomic::{AtomicU32, Ordering},
-    thread,
-    time::Duration,
 };
 
-use ratified::Committed;
 use ratified_crash::{
-    Ended, Life, RECOVERY,
+    DrillError, Ended, Life, RECOVERY,
     check::{compare, read_files, staged_files},
     coordinator::CoordinatorProcess,
     job::{Api, COPY, Connector, JobSpec, LETTERS, OUT, Row},
+    plan::{Fault, Moment, Order},
+    scenario::{self, Subject, Trial, is_error_exit},
 };
-use ratified_servers::tally;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::changes::{Steps, copy_dir, remove_dir};
+use crate::{
+    changes::{Steps, copy_dir, remove_dir},
+    schedules::passes,
+};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_crash-job");
+/// The transactions that are added when a job runs out of input. Any job passes each of its points three times in them.
+const ROUND_TXNS: u64 = 6;
 const FENCED: [&str; 2] = ["was opened by a newer owner", "was superseded by attempt"];
 
 /// A connector's servers and its independent reader.
@@ -101,25 +104,6 @@ pub(crate) fn backup(job: &JobSpec) -> PathBuf {
     job.dir.with_file_name("backup")
 }
 
-/// What happens while the job is held at a point.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Fault {
-    #[default]
-    KillJob,
-    KillCoordinator,
-    KillJobAndCoordinator,
-    KillServer,
-    KillJobAndServer,
-    /// The job is suspended, a successor on another host finishes the input, and the job wakes up.
-    Zombie,
-}
-
-impl Fault {
-    fn kills_job(self) -> bool {
-        matches!(self, Self::KillJob | Self::KillJobAndCoordinator | Self::KillJobAndServer)
-    }
-}
-
 /// A broken guarantee. Canaries expect one; other tests return it.
 pub(crate) struct Failure(pub(crate) String);
 
@@ -160,8 +144,16 @@ impl<D: Destination> Harness<D> {
         let traces_claims = connector == Connector::Files || Steps::affordable() == Steps::Every;
         let job = JobSpec { connector, bad_every, traces_claims, records: 0, ..job };
         self.destination.create(&job);
-        let (replays, history, omitted, repeated, redriven) = Default::default();
-        Case { harness: self, job, replays, history, omitted, repeated, redriven, has_input: false }
+        Case {
+            harness: self,
+            job,
+            trial: Trial::default(),
+            history: Vec::new(),
+            omitted: 0..0,
+            repeated: 0..0,
+            redriven: Vec::new(),
+            has_input: false,
+        }
     }
 }
 
@@ -169,8 +161,7 @@ pub(crate) struct Case<'a, D> {
     pub(crate) harness: &'a mut Harness<D>,
     /// The next process runs this job, so a test may change it between two strikes.
     pub(crate) job: JobSpec,
-    /// The results of all commits that a process applied for its predecessor.
-    pub(crate) replays: Vec<Committed>,
+    pub(crate) trial: Trial,
     pub(crate) history: Vec<String>,
     /// The inputs that a command gives up.
     pub(crate) omitted: Range<u64>,
@@ -179,6 +170,49 @@ pub(crate) struct Case<'a, D> {
     /// The inputs that `redrive` adds.
     pub(crate) redriven: Vec<u64>,
     has_input: bool,
+}
+
+impl<D: Destination> Subject for Case<'_, D> {
+    fn trial(&mut self) -> &mut Trial {
+        &mut self.trial
+    }
+
+    fn start_job(&mut self, hold: Option<(&str, u32)>) -> Result<Life, DrillError> {
+        Ok(hold.map_or_else(|| self.job.start(), |(point, nth)| self.job.held_at(point, nth).start()))
+    }
+
+    fn coordinator(&mut self) -> Option<&mut CoordinatorProcess> {
+        self.job.state_dir.is_none().then_some(&mut self.harness.coordinator)
+    }
+
+    fn crash_server(&mut self, _server: usize, release: &mut dyn FnMut()) -> Result<(), DrillError> {
+        self.harness.destination.crash(release);
+        Ok(())
+    }
+
+    /// Only `Job::named` restarts by itself after it has lost staged rows with the server.
+    fn may_exit_with_server(&self) -> bool {
+        !matches!(self.job.api, Api::Named | Api::Stateful)
+    }
+
+    fn checkpoint_setting(&self) -> &'static str {
+        "JobSpec::per_txn"
+    }
+
+    fn begin_round(&mut self, _round: usize) -> Result<(), DrillError> {
+        self.extend(ROUND_TXNS);
+        Ok(())
+    }
+
+    /// The rounds share one output, which [`Case::verify`] checks.
+    fn end_round(&mut self) -> Result<(), DrillError> {
+        self.has_input = false;
+        Ok(())
+    }
+
+    fn injected(&mut self, order: &Order) {
+        self.history.push(format!("{:?} {:?}", order.fault, order.moment));
+    }
 }
 
 impl<D: Destination> Case<'_, D> {
@@ -201,62 +235,51 @@ impl<D: Destination> Case<'_, D> {
 
     /// Kills the job at the `nth` pass of a point, and returns the points that it passed.
     pub(crate) fn kill_at(&mut self, point: &str, nth: u32) -> Checked<Vec<String>> {
-        self.strike(point, nth, None, Fault::KillJob)
+        self.strike(point, nth, Fault::KillJob)?;
+        Ok(self.last_trace())
     }
 
-    /// Runs the job to the `nth` pass of a point, lets it continue for `delay`, and injects the fault.
-    pub(crate) fn strike(
-        &mut self,
-        point: &str,
-        nth: u32,
-        delay: Option<Duration>,
-        fault: Fault,
-    ) -> Checked<Vec<String>> {
-        self.history.push(format!("{fault:?} at {point} #{nth}"));
-        // A job that survives reads all of its input.
-        let mut life = self.run_to(point, nth, if fault.kills_job() { 6 } else { self.enough_txns() })?;
-        if let Some(delay) = delay {
-            life.resume();
-            thread::sleep(delay);
-        }
-        let mut release = || if fault.kills_job() { _ = life.kill() } else { life.resume() };
-        match fault {
-            Fault::KillJob => release(),
-            Fault::KillServer | Fault::KillJobAndServer => self.harness.destination.crash(&mut release),
-            Fault::KillCoordinator | Fault::KillJobAndCoordinator => {
-                assert!(self.harness.coordinator.kill().unwrap(), "the coordinator had exited");
-                tally::fault("SIGKILL coordinator");
-                release();
-                self.harness.coordinator.start_again().unwrap();
-            }
-            Fault::Zombie => return self.replace(life.suspended()),
-        }
-        // Only `Job::named` restarts by itself after it has lost staged rows with the server.
-        let may_fail = fault == Fault::KillServer && !matches!(self.job.api, Api::Named | Api::Stateful);
-        if !fault.kills_job() {
-            self.has_input = life.wait() == Ended::Failed;
-            self.require(may_fail || !self.has_input, || format!("the job failed\n{}", life.log()))?;
-        }
-        Ok(self.record(life))
-    }
-
-    fn run_to(&mut self, point: &str, nth: u32, txns: u64) -> Checked<Life> {
+    /// Injects the fault at the `nth` pass of a point. A job that survives the fault finishes its input.
+    pub(crate) fn strike(&mut self, point: &str, nth: u32, fault: Fault) -> Checked {
         if !self.has_input {
-            self.extend(txns);
+            self.extend(if fault.kills_job() { ROUND_TXNS } else { self.enough_txns() });
         }
-        for _ in 0..2 {
-            let mut life = self.job.held_at(point, nth).start();
-            let Err(ended) = life.until_held() else { return Ok(life) };
-            self.require(ended == Ended::Finished, || format!("the job failed\n{}", life.log()))?;
+        let order = Order { moment: Moment::At { point: point.to_owned(), nth }, fault };
+        if !self.run(|case| scenario::inject(case, &order))? {
             // More input would not repeat the recovery.
-            self.require(!point.starts_with(RECOVERY), || format!("the job only passed {:?}", life.trace))?;
-            self.record(life);
-            self.extend(6);
+            self.require(!point.starts_with(RECOVERY), || format!("no {point} in {:?}", self.last_trace()))?;
+            self.extend(ROUND_TXNS);
+            let is_injected = self.run(|case| scenario::inject(case, &order))?;
+            self.require(is_injected, || format!("the job does not pass {point} {nth} times"))?;
         }
-        Err(self.failure(&format!("the job does not pass {point} {nth} times")))
+        match fault {
+            Fault::Zombie => self.replace_zombie(),
+            _ if fault.kills_job() => self.check_killed_at(point, nth),
+            _ => self.finish().map(drop),
+        }
     }
 
-    fn replace(&mut self, mut zombie: Life) -> Checked<Vec<String>> {
+    /// Checks that the last process died of SIGKILL, and that its trace ends at the `nth` pass of the point.
+    fn check_killed_at(&self, point: &str, nth: u32) -> Checked {
+        let trace = self.last_trace();
+        let is_killed = self.trial.ended.as_ref().is_some_and(Life::is_killed);
+        let is_at_point = trace.last().is_some_and(|last| last == point) && passes(&trace, point) == nth;
+        self.require(is_killed && is_at_point, || format!("the job was not killed at {point} #{nth}: {trace:?}"))
+    }
+
+    /// Runs a scenario. Only an error of the job is a [`Failure`], so a canary cannot pass because of a hang or a panic.
+    pub(crate) fn run<T>(&mut self, scenario: impl FnOnce(&mut Self) -> Result<T, DrillError>) -> Checked<T> {
+        scenario(self).map_err(|error| match (&error, &self.trial.ended) {
+            (DrillError::Died { status, .. }, Some(job)) if is_error_exit(*status) => {
+                self.failure(&format!("the job failed\n{}", job.log()))
+            }
+            _ => panic!("{:?}", self.failure(&error.to_string())),
+        })
+    }
+
+    /// A successor on another host finishes the input, and then the suspended job wakes up.
+    fn replace_zombie(&mut self) -> Checked {
+        let mut zombie = self.trial.running.take().unwrap();
         self.job = self.job.on_another_host();
         self.finish()?;
         let (outcomes, passed, logged) = (self.outcomes(), zombie.trace.len(), zombie.log().len());
@@ -273,7 +296,8 @@ impl<D: Destination> Case<'_, D> {
         if fences_writers {
             self.check_leftovers()?;
         }
-        Ok(self.record(zombie))
+        self.trial.retire(zombie);
+        Ok(())
     }
 
     fn outcomes(&self) -> Vec<(Value, Value)> {
@@ -284,11 +308,9 @@ impl<D: Destination> Case<'_, D> {
 
     /// Runs the job to the end of its input, and returns the points that it passed.
     pub(crate) fn finish(&mut self) -> Checked<Vec<String>> {
-        let mut life = self.job.start();
-        let ended = life.wait();
-        self.require(ended == Ended::Finished, || format!("the job failed\n{}", life.log()))?;
+        self.run(|case| scenario::finish(case))?;
         self.has_input = false;
-        Ok(self.record(life))
+        Ok(self.last_trace())
     }
 
     /// Finishes the job and checks it: every row once, every dead letter once, nothing staged or unfinished.
@@ -344,8 +366,8 @@ impl<D: Destination> Case<'_, D> {
         Failure(format!("{what}\n{connector:?}, {api:?}, composite: {is_composite}, after {:#?}", self.history))
     }
 
-    fn record(&mut self, mut life: Life) -> Vec<String> {
-        self.replays.append(&mut life.replays);
-        std::mem::take(&mut life.trace)
+    /// The points that the last ended process passed.
+    fn last_trace(&self) -> Vec<String> {
+        self.trial.ended.as_ref().map(|job| job.trace.clone()).unwrap_or_default()
     }
 }

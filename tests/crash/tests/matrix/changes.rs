@@ -12,7 +12,7 @@ use ratified_crash::{
 use crate::{
     case::{Case, Checked, Destination, Harness},
     commands::Task,
-    scenarios::passes,
+    schedules::passes,
 };
 
 const COMMANDS: [&str; 5] = ["seek", "skip", "redrive", "accept", "reset"];

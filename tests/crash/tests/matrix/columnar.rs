@@ -18,7 +18,7 @@ import glob, json, sys, pyarrow.parquet as pq
 for file in sorted(glob.glob(sys.argv[1] + '/**/*.parquet', recursive=True)):
     for row in pq.read_table(file).to_pylist(): print(json.dumps(row))";
 
-struct Batches;
+pub(crate) struct Batches;
 
 impl Destination for Batches {
     fn connector(&self) -> Connector {

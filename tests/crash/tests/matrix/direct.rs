@@ -3,9 +3,10 @@
 use ratified_crash::{
     Lost, Sabotage,
     job::{Api, OUT},
+    plan::Fault,
 };
 
-use crate::case::{Checked, Destination, Fault, Harness};
+use crate::case::{Checked, Destination, Harness};
 
 /// The end of each of the five steps: write, add the marker, prepare, commit in the destination, record the outcome.
 pub(crate) const STEPS: [&str; 5] = ["out.pre_commit", "pre-committed", "prepared", "local", "decided"];
@@ -15,7 +16,7 @@ impl<D: Destination> Harness<D> {
     pub(crate) fn strike_direct_steps(&mut self, faults: &[Fault]) -> Checked {
         let mut case = self.case(Api::Named);
         for (fault, step) in faults.iter().flat_map(|fault| STEPS.map(|step| (*fault, step))) {
-            case.strike(step, 2, None, fault)?;
+            case.strike(step, 2, fault)?;
         }
         case.verify()
     }

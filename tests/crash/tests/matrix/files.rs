@@ -4,10 +4,11 @@ use ratified_crash::{
     Sabotage,
     check::{files_below, read_files},
     job::{Api, COPY, Connector, JobSpec, LETTERS, OUT, Row},
+    plan::Fault,
 };
 
 use crate::{
-    case::{Checked, Destination, Fault, Harness},
+    case::{Checked, Destination, Harness},
     changes::Steps,
     commands::Task,
 };
@@ -15,7 +16,7 @@ use crate::{
 const WITH_COORDINATOR: [Fault; 4] =
     [Fault::KillJob, Fault::KillJob, Fault::KillCoordinator, Fault::KillJobAndCoordinator];
 
-struct Files;
+pub(crate) struct Files;
 
 impl Destination for Files {
     fn connector(&self) -> Connector {
@@ -54,7 +55,7 @@ fn a_composite_survives_kills_everywhere() -> Checked {
     let mut harness = Harness::new(Files);
     let mut case = harness.case(Api::Named);
     case.job.is_composite = true;
-    case.strike("copy.Rename.0", 1, None, Fault::KillJobAndCoordinator)?;
+    case.strike("copy.Rename.0", 1, Fault::KillJobAndCoordinator)?;
     assert!(!case.read(OUT).is_empty() && case.read(COPY).is_empty(), "the kill fell between the members' commits");
     case.kill_in_recovery()?.kill_while_running()?.verify()
 }
@@ -96,12 +97,12 @@ fn second_copies_duplicate_nothing_at_every_step() -> Checked {
 }
 
 #[test]
-fn losses_at_every_step_stop_the_job_with_a_way_out() -> Checked {
+fn slow_losses_at_every_step_stop_the_job_with_a_way_out() -> Checked {
     Harness::new(Files).survives_losses(Steps::Every)
 }
 
 #[test]
-fn commands_survive_kills_at_every_step() -> Checked {
+fn slow_commands_survive_kills_at_every_step() -> Checked {
     Harness::new(Files).kill_commands(&Task::ALL)
 }
 

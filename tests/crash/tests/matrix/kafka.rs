@@ -3,6 +3,7 @@
 use ratified_crash::{
     check::parse_rows,
     job::{Api, Connector, JobSpec, KafkaMode, LETTERS, OUT, Row},
+    plan::Fault,
 };
 use ratified_servers::{
     Kafka,
@@ -18,17 +19,17 @@ use rdkafka::{
 };
 
 use crate::{
-    case::{Checked, Destination, Fault, Harness, backup, block_on},
+    case::{Checked, Destination, Harness, backup, block_on},
     changes::{copy_dir, is_campaign},
 };
 
-struct Topics {
+pub(crate) struct Topics {
     server: Kafka,
     mode: KafkaMode,
 }
 
 impl Topics {
-    fn start(mode: KafkaMode) -> Harness<Self> {
+    pub(crate) fn start(mode: KafkaMode) -> Harness<Self> {
         Harness::new(Self { server: Kafka::shared(), mode })
     }
 
@@ -125,13 +126,8 @@ impl Destination for Topics {
 }
 
 #[test]
-fn a_named_job_that_stages_in_a_topic_survives_kills() -> Checked {
-    Topics::start(KafkaMode::Topic).kill_affordably(Api::Named)
-}
-
-#[test]
-fn a_named_job_that_stages_in_files_survives_kills() -> Checked {
-    Topics::start(KafkaMode::Files).kill_each(&[Api::Named])
+fn slow_a_named_job_that_stages_in_a_topic_survives_kills_everywhere() -> Checked {
+    Topics::start(KafkaMode::Topic).kill_everywhere(Api::Named)
 }
 
 fn survive_changes(mode: KafkaMode) -> Checked {
@@ -140,7 +136,7 @@ fn survive_changes(mode: KafkaMode) -> Checked {
 }
 
 #[test]
-fn a_job_survives_changes() -> Checked {
+fn slow_a_job_survives_changes() -> Checked {
     survive_changes(KafkaMode::Direct)?;
     if is_campaign() { survive_changes(KafkaMode::Topic) } else { Ok(()) }
 }
@@ -153,16 +149,16 @@ fn direct_commits_survive_kills_of_job_and_coordinator_and_lost_responses() -> C
 }
 
 #[test]
-fn direct_commits_survive_kills_of_the_broker() -> Checked {
+fn slow_direct_commits_survive_kills_of_the_broker() -> Checked {
     let mut harness = Harness::new(Topics { server: Kafka::start(), mode: KafkaMode::Direct });
     if is_campaign() {
-        return harness.strike_direct_steps(&[Fault::KillServer, Fault::KillJobAndServer]);
+        return harness.strike_direct_steps(&[Fault::KillServer(0), Fault::KillJobAndServer(0)]);
     }
-    harness.strike_direct_steps(&[Fault::KillServer])
+    harness.strike_direct_steps(&[Fault::KillServer(0)])
 }
 
 #[test]
-fn the_other_apis_survive_kills() -> Checked {
+fn slow_the_other_apis_survive_kills() -> Checked {
     let mut harness = Topics::start(KafkaMode::Topic);
     harness.kill_each(&[Api::Engine, Api::HalfTakeover])?;
     harness.kill_composite()?;

@@ -14,7 +14,7 @@ const DELTA_LOG: &str = "_delta_log";
 
 /// Without a catalog, the tables are Delta tables. A backup has only the log or the catalog, so the sink's own files
 /// survive a restore.
-struct Lake {
+pub(crate) struct Lake {
     catalog: Option<IcebergCatalog>,
     tool: TableTool,
     /// The name and the metadata file of each Iceberg table at the last backup.
@@ -22,7 +22,7 @@ struct Lake {
 }
 
 impl Lake {
-    fn start(catalog: Option<IcebergCatalog>) -> Self {
+    pub(crate) fn start(catalog: Option<IcebergCatalog>) -> Self {
         let (format, uri) = catalog.as_ref().map_or(("delta", String::new()), |catalog| ("iceberg", catalog.url()));
         Self { tool: TableTool::start(format, json!({"uri": uri, "table": ""})), catalog, saved: Vec::new() }
     }
@@ -105,7 +105,7 @@ impl Destination for Lake {
 }
 
 #[test]
-fn jobs_survive_kills_and_changes_with_delta() -> Checked {
+fn slow_jobs_survive_kills_and_changes_with_delta() -> Checked {
     let mut harness = Harness::new(Lake::start(None));
     harness.catches_broken_sinks();
     harness.kill_everywhere(Api::Named)?;
@@ -114,9 +114,9 @@ fn jobs_survive_kills_and_changes_with_delta() -> Checked {
 }
 
 #[test]
-fn a_named_job_survives_kills_and_changes_with_iceberg() -> Checked {
+fn slow_a_named_job_survives_kills_and_changes_with_iceberg() -> Checked {
     let mut harness = Harness::new(Lake::start(Some(IcebergCatalog::apache())));
     harness.catches_broken_sinks();
-    harness.kill_affordably(Api::Named)?;
+    harness.kill_everywhere(Api::Named)?;
     harness.survives_changes()
 }

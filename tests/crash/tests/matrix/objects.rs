@@ -3,16 +3,17 @@
 use ratified_crash::{
     check::{files_below, parse_rows, read_files},
     job::{Api, Connector, JobSpec, LETTERS, OUT, Row},
+    plan::Fault,
 };
 
 use crate::{
-    case::{Checked, Destination, Fault, Harness, block_on},
+    case::{Checked, Destination, Harness, block_on},
     changes::is_campaign,
 };
 
 const CLAIMS: &str = "/_ratified/.claims/";
 
-struct Directory;
+pub(crate) struct Directory;
 
 impl Destination for Directory {
     fn connector(&self) -> Connector {
@@ -46,15 +47,15 @@ fn a_local_directory_survives_changes() -> Checked {
     Harness::new(Directory).survives_changes()
 }
 
-mod s3 {
+pub(crate) mod s3 {
     use ratified_servers::{SeaweedFs, process::wait_for, tally};
 
     use super::*;
 
-    struct Bucket(SeaweedFs);
+    pub(crate) struct Bucket(SeaweedFs);
 
     impl Bucket {
-        fn start() -> Harness<Self> {
+        pub(crate) fn start() -> Harness<Self> {
             let server = SeaweedFs::start();
             server.make_bucket("lake");
             Harness::new(Self(server))
@@ -150,10 +151,14 @@ mod s3 {
     }
 
     #[test]
-    fn every_api_survives_kills_and_a_job_survives_changes() -> Checked {
+    fn slow_a_named_job_survives_kills_everywhere() -> Checked {
+        Bucket::start().kill_everywhere(Api::Named)
+    }
+
+    #[test]
+    fn slow_the_other_apis_survive_kills_and_a_job_survives_changes() -> Checked {
         let mut harness = Bucket::start();
         harness.catches_broken_sinks();
-        harness.kill_affordably(Api::Named)?;
         harness.kill_each(&[Api::Engine, Api::Half])?;
         if is_campaign() {
             harness.kill_composite()?;
@@ -162,12 +167,12 @@ mod s3 {
     }
 
     #[test]
-    fn jobs_survive_kills_of_the_store() -> Checked {
+    fn slow_jobs_survive_kills_of_the_store() -> Checked {
         let mut harness = Bucket::start();
         for api in [Api::Named].into_iter().chain(is_campaign().then_some(Api::Engine)) {
             let mut case = harness.case(api);
             for point in ["out.PutPart", "decided", "out.Reveal.1"] {
-                case.strike(point, 2, None, Fault::KillServer)?;
+                case.strike(point, 2, Fault::KillServer(0))?;
             }
             case.verify()?;
         }

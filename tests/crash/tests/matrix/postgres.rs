@@ -3,11 +3,12 @@
 use ratified_crash::{
     Sabotage,
     job::{Api, Connector, JobSpec, LETTERS, OUT, PostgresMode, Row},
+    plan::Fault,
 };
 use ratified_servers::{Postgres, tally};
 
 use crate::{
-    case::{Checked, Destination, Fault, Harness, backup},
+    case::{Checked, Destination, Harness, backup},
     changes::{copy_dir, is_campaign},
 };
 
@@ -24,13 +25,13 @@ const KEYED: &str = "
     CREATE TRIGGER log AFTER INSERT OR UPDATE ON out_even FOR EACH ROW EXECUTE FUNCTION log_upsert();
     CREATE TRIGGER log AFTER INSERT OR UPDATE ON out_odd FOR EACH ROW EXECUTE FUNCTION log_upsert();";
 
-struct Tables {
+pub(crate) struct Tables {
     server: Postgres,
     mode: PostgresMode,
 }
 
 impl Tables {
-    fn start(mode: PostgresMode) -> Self {
+    pub(crate) fn start(mode: PostgresMode) -> Self {
         let can_prepare = if is_direct(mode) { "0" } else { "100" };
         Self { server: Postgres::start_with(&[NO_FSYNC, ("max_prepared_transactions", can_prepare)]), mode }
     }
@@ -130,22 +131,22 @@ macro_rules! appends {
     ($($module:ident: $mode:ident),*) => {$(
         mod $module {
             #[test]
-            fn every_api_survives_kills() -> super::Checked {
-                super::kill_jobs(super::PostgresMode::$mode)
+            fn slow_a_named_job_survives_kills_everywhere() -> super::Checked {
+                super::Harness::new(super::Tables::start(super::PostgresMode::$mode)).kill_everywhere(super::Api::Named)
             }
 
             #[test]
-            fn a_job_survives_changes() -> super::Checked {
+            fn slow_a_job_survives_changes() -> super::Checked {
                 super::Harness::new(super::Tables::start(super::PostgresMode::$mode)).survives_changes()
             }
 
             #[test]
-            fn jobs_survive_kills_of_the_server() -> super::Checked {
+            fn slow_jobs_survive_kills_of_the_server() -> super::Checked {
                 super::kill_the_server(super::PostgresMode::$mode)
             }
 
             #[test]
-            fn a_job_that_wakes_up_after_its_successor_stages_nothing() -> super::Checked {
+            fn slow_a_job_that_wakes_up_after_its_successor_stages_nothing() -> super::Checked {
                 super::wake_zombies(super::PostgresMode::$mode)
             }
         }
@@ -154,9 +155,18 @@ macro_rules! appends {
 
 appends!(prepared: Prepared, ledger: Ledger);
 
-fn kill_jobs(mode: PostgresMode) -> Checked {
+#[test]
+fn the_other_apis_survive_kills_with_prepared_transactions() -> Checked {
+    kill_other_apis(PostgresMode::Prepared)
+}
+
+#[test]
+fn slow_the_other_apis_survive_kills_with_the_ledger() -> Checked {
+    kill_other_apis(PostgresMode::Ledger)
+}
+
+fn kill_other_apis(mode: PostgresMode) -> Checked {
     let mut harness = Harness::new(Tables::start(mode));
-    harness.kill_affordably(Api::Named)?;
     harness.kill_each(&[Api::Engine, Api::Half])?;
     if is_campaign() {
         harness.kill_composite()?;
@@ -176,14 +186,14 @@ fn apis(mode: PostgresMode) -> &'static [Api] {
 
 fn kill_the_server(mode: PostgresMode) -> Checked {
     let mut harness = Harness::new(Tables::start(mode));
-    let faults = [Fault::KillJob, Fault::KillServer, Fault::KillJobAndServer];
+    let faults = [Fault::KillJob, Fault::KillServer(0), Fault::KillJobAndServer(0)];
     for (api, seed) in apis(mode).iter().zip([500, 600]) {
         let mut case = harness.case(*api);
-        case.strike("recovery:out.Fence", 1, None, Fault::KillServer)?;
-        case.strike_at_steps(Fault::KillServer)?.verify()?;
+        case.strike("recovery:out.Fence", 1, Fault::KillServer(0))?;
+        case.strike_at_steps(Fault::KillServer(0))?.verify()?;
         harness.case(*api).strike_at_random(&faults, 5, seed)?.verify()?;
     }
-    if is_campaign() { harness.case(Api::Named).strike_at_steps(Fault::KillJobAndServer)?.verify() } else { Ok(()) }
+    if is_campaign() { harness.case(Api::Named).strike_at_steps(Fault::KillJobAndServer(0))?.verify() } else { Ok(()) }
 }
 
 fn wake_zombies(mode: PostgresMode) -> Checked {
@@ -192,9 +202,9 @@ fn wake_zombies(mode: PostgresMode) -> Checked {
 }
 
 #[test]
-fn keyed_writes_survive_kills() -> Checked {
+fn slow_keyed_writes_survive_kills() -> Checked {
     let mut harness = Harness::new(Tables::start(PostgresMode::Keyed));
-    harness.kill_each(&[Api::Named, Api::New])?;
+    harness.kill_each(&[Api::New])?;
     harness.catches(OUT, Sabotage::Forgetful);
     Harness::new(Tables::start(PostgresMode::DirectKeyed)).kill_everywhere(Api::Named)
 }
@@ -210,8 +220,9 @@ fn direct_commits_survive_kills_of_job_and_coordinator_and_lost_responses() -> C
 }
 
 #[test]
-fn direct_commits_survive_kills_of_the_server() -> Checked {
-    Harness::new(Tables::start(PostgresMode::Direct)).strike_direct_steps(&[Fault::KillServer, Fault::KillJobAndServer])
+fn slow_direct_commits_survive_kills_of_the_server() -> Checked {
+    Harness::new(Tables::start(PostgresMode::Direct))
+        .strike_direct_steps(&[Fault::KillServer(0), Fault::KillJobAndServer(0)])
 }
 
 #[test]
@@ -220,9 +231,16 @@ fn direct_commits_survive_changes() -> Checked {
 }
 
 /// Each source transaction appends to a table without a key, where a duplicate would stay, and updates a keyed total.
-struct Mirror {
+pub(crate) struct Mirror {
     source: Postgres,
     target: Tables,
+}
+
+impl Mirror {
+    pub(crate) fn start() -> Self {
+        let source = Postgres::start_with(&[NO_FSYNC, ("wal_level", "logical")]);
+        Self { source, target: Tables::start(PostgresMode::Direct) }
+    }
 }
 
 impl Destination for Mirror {
@@ -276,8 +294,7 @@ impl Destination for Mirror {
 
 #[test]
 fn a_mirror_survives_kills_in_its_snapshot_and_its_stream() -> Checked {
-    let source = Postgres::start_with(&[NO_FSYNC, ("wal_level", "logical")]);
-    let mut harness = Harness::new(Mirror { source, target: Tables::start(PostgresMode::Direct) });
+    let mut harness = Harness::new(Mirror::start());
     harness.kill_everywhere(Api::Named)?;
     harness.catches(LETTERS, Sabotage::Forgetful);
     Ok(())

@@ -3,21 +3,22 @@
 use ratified_crash::{
     check::parse_rows,
     job::{Api, Connector, JobSpec, LETTERS, OUT, Row},
+    plan::Fault,
 };
 use ratified_servers::Pulsar;
 
 use crate::{
-    case::{Checked, Destination, Fault, Harness},
+    case::{Checked, Destination, Harness},
     changes::Steps,
 };
 
-struct Topics {
+pub(crate) struct Topics {
     server: Pulsar,
     namespace: String,
 }
 
 impl Topics {
-    fn start(server: Pulsar, deduplicates: bool) -> Harness<Self> {
+    pub(crate) fn start(server: Pulsar, deduplicates: bool) -> Harness<Self> {
         let namespace = server.create_namespace();
         server.admin("POST", &format!("v2/namespaces/{namespace}/deduplication"), &deduplicates.to_string());
         server.admin(
@@ -95,11 +96,11 @@ fn slow_kills_of_the_broker() -> Checked {
     let mut harness = Topics::start(Pulsar::start(&[]), true);
     let mut case = harness.case(Api::Named);
     for (step, fault) in [
-        ("pre-committed", Fault::KillServer),
-        ("prepared", Fault::KillJobAndServer),
-        ("local", Fault::KillJobAndServer),
+        ("pre-committed", Fault::KillServer(0)),
+        ("prepared", Fault::KillJobAndServer(0)),
+        ("local", Fault::KillJobAndServer(0)),
     ] {
-        case.strike(step, 2, None, fault)?;
+        case.strike(step, 2, fault)?;
     }
     case.verify()
 }

@@ -2,9 +2,12 @@
 
 use std::{fs, process::Command};
 
-use ratified_crash::job::{Api, Connector, JobSpec, Row};
+use ratified_crash::{
+    job::{Api, Connector, JobSpec, Row},
+    plan::Fault,
+};
 
-use crate::case::{Checked, Destination, Fault, Harness};
+use crate::case::{Checked, Destination, Harness};
 
 const RUN: &str = "
 import sqlite3, sys
@@ -12,7 +15,7 @@ db = sqlite3.connect(sys.argv[1], isolation_level=None)
 for statement in sys.argv[2:]:
     for row in db.execute(statement): print(*row)";
 
-struct Sqlite;
+pub(crate) struct Sqlite;
 
 fn sql(job: &JobSpec, statements: &[&str]) -> String {
     let output = Command::new("python3").args(["-c", RUN]).arg(job.dir.join("output.db")).args(statements).output();
@@ -47,7 +50,7 @@ impl Destination for Sqlite {
 }
 
 #[test]
-fn direct_commits_survive_kills_of_job_and_coordinator_and_lost_responses() -> Checked {
+fn slow_direct_commits_survive_kills_of_job_and_coordinator_and_lost_responses() -> Checked {
     let mut harness = Harness::new(Sqlite);
     harness.kill_everywhere(Api::Named)?;
     harness.strike_direct_steps(&[Fault::KillCoordinator, Fault::KillJobAndCoordinator])?;
@@ -57,6 +60,6 @@ fn direct_commits_survive_kills_of_job_and_coordinator_and_lost_responses() -> C
 }
 
 #[test]
-fn the_write_ahead_adapter_survives_kills() -> Checked {
+fn slow_the_write_ahead_adapter_survives_kills() -> Checked {
     Harness::new(Sqlite).kill_each(&[Api::Engine, Api::Half])
 }

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Without a server, the logs are local.
-struct Logs(Option<Nats>);
+pub(crate) struct Logs(pub(crate) Option<Nats>);
 
 impl Logs {
     async fn open(&self, job: &JobSpec, part: &str) -> Topic {
@@ -106,12 +106,12 @@ fn a_job_survives_changes_with_a_local_log() -> Checked {
 
 mod nats {
     #[test]
-    fn a_job_survives_changes() -> super::Checked {
+    fn slow_a_job_survives_changes() -> super::Checked {
         super::Harness::new(super::Logs(Some(super::Nats::start(1)))).survives_changes()
     }
 
     #[test]
-    fn every_api_survives_kills() -> super::Checked {
+    fn slow_every_api_survives_kills() -> super::Checked {
         super::kill_jobs(Some(super::Nats::start(1)))
     }
 }

@@ -4,7 +4,7 @@ use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 
 use clap::Args;
 use ratified::{BoxError, Cause, Point, job::Job, sinks::composite::Composite};
-use ratified_drill::{Control, DrilledSink, KillPoint, NearCoordinator, cli};
+use ratified_drill::{CommonArgs, Control, DrilledJob, KillPoint};
 use ratified_postgres::{
     CopyRow, Database, MirrorSink, PgRecord, PostgresSink, Table,
     cdc::{CdcSource, Change, Operation, Value},
@@ -31,7 +31,7 @@ pub(crate) struct JobArgs {
     #[arg(long)]
     signals: PathBuf,
     #[command(flatten)]
-    common: cli::CommonArgs,
+    common: CommonArgs,
 }
 
 struct Entry(Change);
@@ -62,39 +62,30 @@ fn passing(control: &Arc<Control>, point: KillPoint) -> impl Fn(&Change) -> Chan
 
 impl JobArgs {
     pub(crate) async fn run(self) -> Result<(), BoxError> {
-        let control = Control::start()?;
-        let store = self.common.data_dir.join("coordinator");
-        let coordinator = NearCoordinator::start(self.common.coordinator.as_deref(), &store).await?;
+        let drilled = self.common.start().await?;
         if !self.signals.join(ENOUGH).exists() {
-            self.mirror(&control, &coordinator, false).await?;
+            self.mirror(&drilled, false).await?;
             fs::write(self.signals.join(ENOUGH), "")?;
         }
         while !self.signals.join(STOPPED).exists() {
             tokio::time::sleep(INTERVAL).await;
         }
-        self.mirror(&control, &coordinator, true).await?;
-        coordinator.stop().await?;
-        control.done("done");
-        Ok(())
+        self.mirror(&drilled, true).await?;
+        Ok(drilled.finish("done").await?)
     }
 
-    async fn mirror(
-        &self,
-        control: &Arc<Control>,
-        coordinator: &NearCoordinator,
-        is_last: bool,
-    ) -> Result<(), BoxError> {
+    async fn mirror(&self, drilled: &DrilledJob, is_last: bool) -> Result<(), BoxError> {
         let source = CdcSource::new(&Database::new(&self.source)?, "bench", "drill")?.until_caught_up(is_last);
         let target = Database::new(&self.target)?;
         let log = Table::new("change_log", ["lsn", "index", "operation", "name", "new_row"])?;
         let log = PostgresSink::builder(target.clone(), [log]).name("log").build()?;
         let [read, mirrored, logged] =
-            [SNAPSHOT_READ, SNAPSHOT_MIRRORED, SNAPSHOT_LOGGED].map(|point| passing(control, point));
+            [SNAPSHOT_READ, SNAPSHOT_MIRRORED, SNAPSHOT_LOGGED].map(|point| passing(&drilled.control, point));
         let both = Composite::builder()
             .member("mirror", MirrorSink::new(&target, &source), move |change, out| out.push(mirrored(change)))
             .member("log", log, move |change, out| out.push(Entry(logged(change))))
             .build()?;
-        let (points, (count, mut commits)) = (control.clone(), watch::channel(0));
+        let (points, (count, mut commits)) = (drilled.control.clone(), watch::channel(0));
         let on_point = move |point| {
             count.send_modify(|count| *count += u32::from(matches!(point, Point::Acked)));
             points.point(point);
@@ -102,8 +93,8 @@ impl JobArgs {
         let job = Job::named("drill")
             .source(source)
             .map(move |change| read(&change))
-            .sink(DrilledSink::new(both, control.clone(), self.common.sabotage))
-            .coordinator_api(coordinator.api()?)
+            .sink(drilled.sink(both))
+            .coordinator_api(drilled.api.clone())
             .sink_options(move |options| options.on_point(on_point))
             .checkpoint_interval(INTERVAL);
         let stop = job.stop_handle();

@@ -4,22 +4,22 @@ mod job;
 mod load;
 mod report;
 
-use std::{path::Path, process::ExitCode, time::Duration};
+use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
-use ratified_drill::{DrillError, KillPoint, NO_POSTGRES, Plan, Subject, Victim, cli, need, of_subject};
+use ratified_drill::{
+    Drill, DrillError, Fault, JobOptions, KillPoint, NO_POSTGRES, Pass, Plan, Report, Targets, cli, need, of_subject,
+};
 use ratified_servers::{Postgres, process::wait_for};
 use tokio::runtime::Handle;
 
-use self::{
-    load::Load,
-    report::{Findings, Report},
-};
+use self::{load::Load, report::MirrorFindings};
 
 const STREAM_POINTS: [KillPoint; 5] =
     [KillPoint::BEGUN, KillPoint::PRE_COMMITTED, KillPoint::DECIDED, KillPoint::APPLIED, KillPoint::ACKED];
 const SNAPSHOT_POINTS: [KillPoint; 3] = [job::SNAPSHOT_READ, job::SNAPSHOT_MIRRORED, job::SNAPSHOT_LOGGED];
-const VICTIMS: [Victim; 5] = [Victim::Job, Victim::Coordinator, Victim::Both, Victim::Server(0), Victim::Server(1)];
+const FAULTS: [Fault; 5] =
+    [Fault::KillJob, Fault::KillCoordinator, Fault::KillJobAndCoordinator, Fault::KillServer(0), Fault::KillServer(1)];
 /// The log has no key, so only the job's transactions prevent duplicates.
 const LOG: &str = "CREATE TABLE public.change_log (lsn bigint, index bigint, operation text, name text, new_row text)";
 
@@ -38,7 +38,7 @@ async fn main() -> ExitCode {
 }
 
 impl Cli {
-    fn run(self, plan: Plan, _: Handle) -> Result<Report, DrillError> {
+    fn run(self, plan: Plan, _: Handle) -> Result<Report<MirrorFindings>, DrillError> {
         need(Postgres::is_installed(), NO_POSTGRES)?;
         let (source, target) = (Postgres::start_with(&[("wal_level", "logical")]), Postgres::start());
         let initialized = Postgres::program("pgbench").args(["-i", &source.url()]).output().map_err(of_subject)?;
@@ -46,14 +46,14 @@ impl Cli {
         source.sql("CREATE PUBLICATION bench FOR ALL TABLES");
         target.sql(&(source.schema() + LOG));
         let mut subject =
-            Mirror { load: None, source, target, rate: self.rate, points: &[], findings: Findings::default() };
+            Mirror { load: None, source, target, rate: self.rate, points: &[], findings: MirrorFindings::default() };
         let mut phase = |name, points: &'static [KillPoint], kills| {
             subject.points = points;
             Plan { dir: plan.dir.join(name), kills, ..plan }.run(&mut subject)
         };
-        let snapshot = phase("snapshot", &SNAPSHOT_POINTS, plan.kills / 3)?;
-        let stream = phase("stream", &STREAM_POINTS, plan.kills - plan.kills / 3)?;
-        Ok(Report { seed: plan.seed, snapshot, stream, findings: subject.findings })
+        let mut survived = phase("snapshot", &SNAPSHOT_POINTS, plan.kills / 3)?;
+        survived.append(phase("stream", &STREAM_POINTS, plan.kills - plan.kills / 3)?);
+        Ok(Report { plan, survived, servers: vec![subject.source.version()], findings: subject.findings })
     }
 }
 
@@ -63,34 +63,31 @@ struct Mirror {
     target: Postgres,
     rate: u32,
     points: &'static [KillPoint],
-    findings: Findings,
+    findings: MirrorFindings,
 }
 
-impl Subject for Mirror {
-    fn points(&self) -> &'static [KillPoint] {
-        self.points
+impl Drill for Mirror {
+    fn targets(&self) -> Targets {
+        Targets {
+            points: self.points,
+            faults: &FAULTS,
+            servers: vec!["source", "target"],
+            longest_delay: Duration::from_millis(700),
+            checkpoint_flag: "--kills",
+        }
     }
 
-    fn victims(&self) -> &'static [Victim] {
-        &VICTIMS
+    fn begin_pass(&mut self, pass: &Pass) -> Result<(), DrillError> {
+        self.load = Some(Load::start(&pass.dir, &self.source.url(), &self.target.url(), self.rate));
+        Ok(())
     }
 
-    fn servers(&self) -> &'static [&'static str] {
-        &["source", "target"]
-    }
-
-    fn longest_random(&self) -> Duration {
-        Duration::from_millis(700)
-    }
-
-    fn checkpoint_flag(&self) -> &'static str {
-        "--kills"
-    }
-
-    fn job_args(&mut self, dir: &Path) -> Result<Vec<(&'static str, String)>, DrillError> {
-        let (source, target) = (self.source.url(), self.target.url());
-        self.load.get_or_insert_with(|| Load::start(dir, &source, &target, self.rate));
-        Ok(vec![("source", source), ("target", target), ("signals", dir.display().to_string())])
+    fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError> {
+        Ok(vec![
+            ("source", self.source.url()),
+            ("target", self.target.url()),
+            ("signals", pass.dir.display().to_string()),
+        ])
     }
 
     fn crash_server(&mut self, server: usize) -> Result<(), DrillError> {
@@ -98,7 +95,7 @@ impl Subject for Mirror {
         Ok(())
     }
 
-    fn passed(&mut self, _: &Path, _: &str) -> Result<(), DrillError> {
+    fn check_pass(&mut self, _pass: &Pass, _summary: &str) -> Result<(), DrillError> {
         if let Some(load) = self.load.take() {
             self.findings.reads.extend(load.finish()?);
         }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use ratified_drill::{DrillError, Survived, cli, of_subject};
+use ratified_drill::{DrillError, Findings, Survived, of_subject};
 use ratified_servers::Postgres;
 
 pub(crate) const TABLES: [&str; 4] = ["pgbench_accounts", "pgbench_branches", "pgbench_tellers", "pgbench_history"];
@@ -23,13 +23,13 @@ const HISTORY: &str = "(SELECT concat_ws(' ', tid, bid, aid, delta, mtime) FROM 
 const LOGGED_HISTORY: &str = "(SELECT new_row FROM change_log WHERE name = 'pgbench_history')";
 
 #[derive(Default)]
-pub(crate) struct Findings {
+pub(crate) struct MirrorFindings {
     pub(crate) reads: Vec<bool>,
     streamed: u64,
     faults: BTreeMap<&'static str, u64>,
 }
 
-impl Findings {
+impl MirrorFindings {
     pub(crate) fn compare(&mut self, source: &Postgres, target: &Postgres) -> Result<(), DrillError> {
         let count = |sql| target.sql(sql).parse::<u64>().map_err(of_subject);
         let mut add = |fault, count| *self.faults.entry(fault).or_default() += count;
@@ -49,24 +49,14 @@ impl Findings {
     }
 }
 
-pub(crate) struct Report {
-    pub(crate) seed: u64,
-    pub(crate) snapshot: Survived,
-    pub(crate) stream: Survived,
-    pub(crate) findings: Findings,
-}
-
-impl cli::Report for Report {
-    fn is_exact(&self) -> bool {
-        let Findings { reads, streamed, faults } = &self.findings;
+impl Findings for MirrorFindings {
+    fn is_exact(&self, _passes: u64) -> bool {
+        let Self { reads, streamed, faults } = self;
         *streamed > 0 && !reads.is_empty() && !reads.contains(&false) && faults.values().all(|count| *count == 0)
     }
-}
 
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Findings { reads, streamed, faults } = &self.findings;
-        writeln!(f, "snapshot phase\n{}\nstream phase\n{}", self.snapshot, self.stream)?;
+    fn write(&self, f: &mut fmt::Formatter<'_>, _: &Survived) -> fmt::Result {
+        let Self { reads, streamed, faults } = self;
         let unbalanced = reads.iter().filter(|agrees| !**agrees).count() as u64;
         let totals = [
             ("changes streamed", *streamed),
@@ -76,6 +66,6 @@ impl fmt::Display for Report {
         for (name, count) in totals.into_iter().chain(faults.clone()) {
             writeln!(f, "{name:<44}{count:>14}")?;
         }
-        write!(f, "\n{}exactly once; seed {}", if cli::Report::is_exact(self) { "" } else { "NOT " }, self.seed)
+        Ok(())
     }
 }

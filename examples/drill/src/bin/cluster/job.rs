@@ -1,7 +1,6 @@
 //! A job that counts: every number must be in its output or its dead letters, once.
 
 use std::{
-    collections::HashSet,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -13,7 +12,7 @@ use ratified::{
     pending::FileStore,
     sinks::file::{FileSink, TargetName, read_target},
 };
-use ratified_drill::{DrillError, of_subject};
+use ratified_drill::{DrillError, RowCounts, of_subject};
 use tokio::{runtime::Handle, task::JoinHandle};
 
 /// Numbers of a read, and the pause before it: some hundred in a second.
@@ -132,10 +131,10 @@ impl Counting {
 
 /// Every expected number has to be there once. Any other line counts as a duplicate.
 fn compare(expected: impl Iterator<Item = u64>, visible: &str) -> Written {
-    let records = visible.lines().count() as u64;
-    let numbers: HashSet<u64> = visible.lines().filter_map(|line| line.parse().ok()).collect();
-    let (found, lost): (Vec<_>, Vec<_>) = expected.partition(|number| numbers.contains(number));
-    Written { records, lost: lost.len() as u64, doubled: records - found.len() as u64, ..Written::default() }
+    let expected: String = expected.map(|number| format!("{number}\n")).collect();
+    let mut rows = RowCounts::default();
+    rows.compare_lines(expected.as_bytes(), visible.as_bytes());
+    Written { records: rows.found, lost: rows.lost, doubled: rows.duplicated + rows.unexpected, ..Written::default() }
 }
 
 #[cfg(test)]

@@ -9,10 +9,9 @@ use clap::Args;
 use earthquakes::{Position, Tally, job};
 use ratified::{
     job::Job,
-    pending::FileStore,
     sinks::file::{FileSink, FileStep},
 };
-use ratified_drill::{Control, DrilledSink, KillPoint, NearCoordinator, cli};
+use ratified_drill::{CommonArgs, KillPoint};
 
 use crate::letters::{self, Events};
 
@@ -37,40 +36,32 @@ pub(crate) struct JobArgs {
     #[arg(long)]
     checkpoint_records: u64,
     #[command(flatten)]
-    common: cli::CommonArgs,
+    common: CommonArgs,
 }
 
 impl JobArgs {
     pub(crate) async fn run(self) -> Result<(), Box<dyn Error>> {
-        let control = Control::start()?;
-        let cli::CommonArgs { data_dir, coordinator, sabotage } = self.common;
-        let coordinator = NearCoordinator::start(coordinator.as_deref(), &data_dir.join("coordinator")).await?;
-        let (points, renames) = (control.clone(), control.clone());
+        let drilled = self.common.start().await?;
+        let renames = drilled.control.clone();
         let rejects = FileSink::raw(letters_dir(&self.output), job::REJECTS.parse()?).on_step(move |step| {
             if matches!(step, FileStep::Rename { .. }) {
                 renames.pass(BETWEEN_RENAMES);
             }
             Ok(())
         });
-        let pending = FileStore::new(data_dir.join("pending"));
         let batch =
             usize::try_from(self.checkpoint_records).map_or(BATCH_RECORDS, |records| records.min(BATCH_RECORDS));
-        let summary = Job::named(CLIENT)
+        let job = Job::named(CLIENT)
             .source(Events(job::CatalogueSource::new(&self.input)))
             .flat_map(job::transform)
-            .sink(DrilledSink::new(job::sink(&self.output)?.build()?, control.clone(), sabotage))
+            .sink(drilled.sink(job::sink(&self.output)?.build()?))
             .dead_letters_with(rejects, letters::to_line)
-            .coordinator_api(coordinator.api()?)
-            .sink_options(move |options| options.pending(pending).on_point(move |point| points.point(point)))
             .checkpoint_records(self.checkpoint_records)
-            .batch_records(batch)
-            .run()
-            .await?;
-        coordinator.stop().await?;
+            .batch_records(batch);
+        let summary = drilled.run(job).await?;
         let report = summary.last_attempt::<Position>().ok_or("the job was stopped before it opened")?;
         let Tally { lines, kept, filtered, rejected } = report.position.tally;
-        control.done(&format!("{lines} {kept} {filtered} {rejected}"));
-        Ok(())
+        Ok(drilled.finish(&format!("{lines} {kept} {filtered} {rejected}")).await?)
     }
 }
 

@@ -4,7 +4,6 @@ mod damage;
 mod job;
 mod letters;
 mod report;
-mod verdict;
 
 use std::{
     fs,
@@ -14,11 +13,11 @@ use std::{
 };
 
 use clap::Args;
-use earthquakes::{Tally, Written};
-use ratified_drill::{DrillError, KillPoint, Plan, Subject, Victim, cli, of_subject};
+use earthquakes::Written;
+use ratified_drill::{Drill, DrillError, JobOptions, KillPoint, Pass, Plan, Report, Targets, cli, of_subject};
 use tokio::runtime::Handle;
 
-use self::{damage::damage, job::BETWEEN_RENAMES, report::DrillReport, verdict::Verdict};
+use self::{damage::damage, job::BETWEEN_RENAMES, report::QuakeFindings};
 
 /// The damaged copy of the catalogue.
 const INPUT: &str = "damaged.csv";
@@ -30,7 +29,6 @@ const POINTS: [KillPoint; 6] = [
     KillPoint::APPLIED,
     KillPoint::ACKED,
 ];
-const VICTIMS: [Victim; 4] = [Victim::Coordinator, Victim::Both, Victim::Job, Victim::Job];
 
 /// Crash test: repeatedly kills the `earthquakes` job and its coordinator, then compares the output with an
 /// uninterrupted run.
@@ -51,29 +49,23 @@ async fn main() -> ExitCode {
 
 impl Cli {
     /// Kills as planned, and compares.
-    fn run(self, plan: Plan, _: Handle) -> Result<DrillReport, DrillError> {
+    fn run(self, plan: Plan, _: Handle) -> Result<Report<QuakeFindings>, DrillError> {
         if self.checkpoint_records < 2 {
             let why = "--checkpoint-records must be at least 2, so that the test can kill a commit between two renames";
             return Err(of_subject(why));
         }
-        let failed = |path: &Path| {
-            let path = path.to_owned();
-            move |source| DrillError::Io { path, source }
-        };
         let input = plan.dir.join(INPUT);
-        let catalogue = fs::read(&self.input).map_err(failed(&self.input))?;
-        fs::write(&input, damage(&catalogue, plan.seed)).map_err(failed(&input))?;
+        let catalogue = fs::read(&self.input).map_err(DrillError::of_file(&self.input))?;
+        fs::write(&input, damage(&catalogue, plan.seed)).map_err(DrillError::of_file(&input))?;
         let (mut expected, of_one_pass) = Written::without_sink(&input).map_err(of_subject)?;
         expected.rejects = letters::expected(&input).map_err(of_subject)?;
-        let mut quakes = Quakes { cli: self, input, expected, tally: Tally::default(), verdict: Verdict::default() };
+        let mut quakes = Quakes { cli: self, input, expected, findings: QuakeFindings::new(of_one_pass) };
 
         let uninterrupted = plan.dir.join("uninterrupted");
         plan.run_uninterrupted(&mut quakes, &uninterrupted)?;
-        let uninterrupted = Verdict::of(&written(&uninterrupted)?, &quakes.expected);
+        quakes.findings.is_uninterrupted_exact = written(&uninterrupted)? == quakes.expected;
         let survived = plan.run(&mut quakes)?;
-        let (verdict, tally) = (quakes.verdict, quakes.tally);
-        let Plan { dir, seed, .. } = plan;
-        Ok(DrillReport { seed, dir, expected: of_one_pass, tally, verdict, uninterrupted, survived })
+        Ok(Report { plan, survived, servers: Vec::new(), findings: quakes.findings })
     }
 }
 
@@ -82,41 +74,32 @@ struct Quakes {
     cli: Cli,
     input: PathBuf,
     expected: Written,
-    tally: Tally,
-    verdict: Verdict,
+    findings: QuakeFindings,
 }
 
-impl Subject for Quakes {
-    fn points(&self) -> &'static [KillPoint] {
-        &POINTS
+impl Drill for Quakes {
+    fn targets(&self) -> Targets {
+        Targets {
+            points: &POINTS,
+            faults: Targets::JOB_AND_COORDINATOR,
+            servers: Vec::new(),
+            longest_delay: Duration::from_millis(150),
+            checkpoint_flag: "--checkpoint-records",
+        }
     }
 
-    fn victims(&self) -> &'static [Victim] {
-        &VICTIMS
-    }
-
-    fn longest_random(&self) -> Duration {
-        Duration::from_millis(150)
-    }
-
-    fn checkpoint_flag(&self) -> &'static str {
-        "--checkpoint-records"
-    }
-
-    fn job_args(&mut self, dir: &Path) -> Result<Vec<(&'static str, String)>, DrillError> {
+    fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError> {
         Ok(vec![
             ("input", self.input.display().to_string()),
-            ("output", output_dir(dir).display().to_string()),
+            ("output", output_dir(&pass.dir).display().to_string()),
             ("checkpoint-records", self.cli.checkpoint_records.to_string()),
         ])
     }
 
-    fn passed(&mut self, dir: &Path, words: &str) -> Result<(), DrillError> {
+    fn check_pass(&mut self, pass: &Pass, summary: &str) -> Result<(), DrillError> {
         let tally =
-            job::parse_tally(words).ok_or_else(|| DrillError::Garbled { name: "job", line: words.to_owned() })?;
-        self.tally.lines += tally.lines;
-        self.tally.filtered += tally.filtered;
-        self.verdict = self.verdict.plus(Verdict::of(&written(dir)?, &self.expected));
+            job::parse_tally(summary).ok_or_else(|| DrillError::Garbled { name: "job", line: summary.to_owned() })?;
+        self.findings.add(tally, &self.expected, &written(&pass.dir)?);
         Ok(())
     }
 }

@@ -1,43 +1,63 @@
 //! The table at the end of a drill.
 
-use std::{fmt, path::PathBuf};
+use std::fmt;
 
-use earthquakes::Tally;
-use ratified_drill::{Survived, cli::Report};
-
-use crate::Verdict;
+use earthquakes::{Tally, Written};
+use ratified_drill::{Findings, RowCounts, Survived};
 
 /// What a drill found.
-#[derive(Debug, Clone)]
-pub(crate) struct DrillReport {
-    pub(crate) seed: u64,
-    pub(crate) dir: PathBuf,
-    pub(crate) expected: Tally,
-    /// What the passes say they have read and left out, and what is visible of it.
-    pub(crate) tally: Tally,
-    pub(crate) verdict: Verdict,
-    pub(crate) uninterrupted: Verdict,
-    pub(crate) survived: Survived,
+#[derive(Debug, Default)]
+pub(crate) struct QuakeFindings {
+    /// The counts of one pass.
+    expected: Tally,
+    /// The lines that the passes report as read and as filtered.
+    lines: u64,
+    filtered: u64,
+    events: RowCounts,
+    rejects: RowCounts,
+    /// The passes whose output is the expected one, byte for byte.
+    equal: u64,
+    /// Whether the run without kills wrote those bytes too.
+    pub(crate) is_uninterrupted_exact: bool,
 }
 
-impl DrillReport {
-    /// Whether records in = out + filtered + rejected.
-    fn is_balanced(&self) -> bool {
-        self.tally.lines == self.verdict.out + self.tally.filtered + self.verdict.rejected
+impl QuakeFindings {
+    pub(crate) fn new(expected: Tally) -> Self {
+        Self { expected, ..Self::default() }
     }
 
-    fn write_records(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Tally { lines, kept, filtered, rejected } = self.expected;
-        let (verdict, passes) = (&self.verdict, self.survived.passes);
+    /// Adds one pass.
+    pub(crate) fn add(&mut self, reported: Tally, expected: &Written, written: &Written) {
+        self.lines += reported.lines;
+        self.filtered += reported.filtered;
+        self.events.compare_lines(&expected.events, &written.events);
+        self.rejects.compare_lines(&expected.rejects, &written.rejects);
+        self.equal += u64::from(written == expected);
+    }
+
+    /// Whether records in = out + filtered + rejected.
+    fn is_balanced(&self) -> bool {
+        self.lines == self.events.found + self.filtered + self.rejects.found
+    }
+}
+
+impl Findings for QuakeFindings {
+    fn is_exact(&self, passes: u64) -> bool {
+        self.equal == passes && self.is_uninterrupted_exact && self.is_balanced()
+    }
+
+    fn write(&self, f: &mut fmt::Formatter<'_>, survived: &Survived) -> fmt::Result {
+        let Self { expected, events, rejects, .. } = self;
+        let passes = survived.passes;
         writeln!(f, "{:<44}{:>14}{:>14}", "", "one pass", format!("{passes} passes"))?;
         let rows = [
-            ("records in", Some(lines), self.tally.lines),
-            ("out", Some(kept), verdict.out),
-            ("filtered", Some(filtered), self.tally.filtered),
-            ("rejected", Some(rejected), verdict.rejected),
-            ("lost", None, verdict.lost),
-            ("duplicated", None, verdict.doubled),
-            ("corrupt or unexpected", None, verdict.foreign),
+            ("records in", Some(expected.lines), self.lines),
+            ("out", Some(expected.kept), events.found),
+            ("filtered", Some(expected.filtered), self.filtered),
+            ("rejected", Some(expected.rejected), rejects.found),
+            ("lost", None, events.lost + rejects.lost),
+            ("duplicated", None, events.duplicated + rejects.duplicated),
+            ("corrupt or unexpected", None, events.unexpected + rejects.unexpected),
         ];
         for (name, one, all) in rows {
             let one = one.map(|count| count.to_string()).unwrap_or_default();
@@ -45,33 +65,7 @@ impl DrillReport {
         }
         let sum = if self.is_balanced() { "yes" } else { "NO" };
         writeln!(f, "{:<44}{:>28}", "in = out + filtered + rejected", sum)?;
-        let equal = passes.saturating_sub(verdict.unequal);
-        let equal = format!("{equal} of {passes} passes");
+        let equal = format!("{} of {passes} passes", self.equal);
         writeln!(f, "{:<44}{equal:>28}", "equal to an uninterrupted run, byte for byte")
-    }
-}
-
-impl Report for DrillReport {
-    /// Whether every pass, and the run that was not killed, wrote exactly what had to be written, and every line that was
-    /// read is accounted for.
-    fn is_exact(&self) -> bool {
-        self.verdict.is_exact() && self.uninterrupted.is_exact() && self.is_balanced()
-    }
-}
-
-impl fmt::Display for DrillReport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f)?;
-        self.write_records(f)?;
-        writeln!(f)?;
-        writeln!(f, "{}", self.survived)?;
-        let verdict = if self.is_exact() { "exactly once" } else { "NOT exactly once" };
-        writeln!(
-            f,
-            "{verdict}; seed {}, {:.1} s, files are in {}",
-            self.seed,
-            self.survived.took.as_secs_f64(),
-            self.dir.display()
-        )
     }
 }

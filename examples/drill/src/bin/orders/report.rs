@@ -1,30 +1,27 @@
 //! The table at the end of a drill.
 
-use std::{fmt, path::PathBuf};
+use std::fmt;
 
 use orders::{AMOUNT_NAMES, Cents};
-use ratified_drill::{Survived, cli::Report};
+use ratified_drill::{Findings, Survived};
 
 use crate::{expected::Expected, verdict::Verdict};
 
 /// What a drill found.
 #[derive(Debug, Clone)]
-pub(crate) struct OrdersReport {
-    pub(crate) seed: u64,
-    pub(crate) dir: PathBuf,
-    pub(crate) servers: Vec<String>,
+pub(crate) struct OrdersFindings {
     pub(crate) expected: Expected,
     /// Rows that the passes say they have read.
     pub(crate) rows: u64,
     pub(crate) verdict: Verdict,
-    pub(crate) survived: Survived,
 }
 
-impl Report for OrdersReport {
+impl Findings for OrdersFindings {
+    const EXACT: &str = "exactly once, to the cent";
+
     /// Whether every pass left exactly what it had to, in both places, by row, by basket and by cent.
-    fn is_exact(&self) -> bool {
-        let Self { expected, rows, verdict, .. } = self;
-        let passes = self.survived.passes;
+    fn is_exact(&self, passes: u64) -> bool {
+        let Self { expected, rows, verdict } = self;
         let of_all = |one: u64| one.checked_mul(passes);
         let items = of_all(expected.lines.len() as u64).and_then(|items| i64::try_from(items).ok());
         let cents = |cents: i64| i64::try_from(passes).ok().and_then(|passes| cents.checked_mul(passes));
@@ -38,11 +35,10 @@ impl Report for OrdersReport {
                 .iter()
                 .all(|found| items == Some(found.items) && found.cents.map(Some) == sums)
     }
-}
 
-impl OrdersReport {
-    fn write_rows(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (expected, verdict, passes) = (&self.expected, &self.verdict, self.survived.passes);
+    fn write(&self, f: &mut fmt::Formatter<'_>, survived: &Survived) -> fmt::Result {
+        let Self { expected, verdict, .. } = self;
+        let passes = survived.passes;
         let times = |one: u64| one.saturating_mul(passes).to_string();
         let header = format!("in {passes} passes");
         writeln!(f, "{:<26}{:>14}{header:>16}{:>16}{:>16}", "", "one pass", "PostgreSQL", "store")?;
@@ -80,25 +76,7 @@ impl OrdersReport {
         for (name, value) in [("lost", verdict.lost), ("duplicated", verdict.doubled), ("wrong", verdict.wrong)] {
             writeln!(f, "{name:<26}{:>14}{value:>16}", "")?;
         }
-        Ok(())
-    }
-}
-
-impl fmt::Display for OrdersReport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f)?;
-        self.write_rows(f)?;
-        writeln!(f)?;
-        writeln!(f, "{}", self.survived)?;
-        writeln!(f, "servers: {}", self.servers.join(", "))?;
-        let seconds = self.survived.took.as_secs_f64();
-        let rate = self.rows as f64 / seconds.max(0.001);
-        let verdict = if self.is_exact() { "exactly once, to the cent" } else { "NOT exactly once" };
-        writeln!(
-            f,
-            "{verdict}; seed {}, {seconds:.1} s, {rate:.0} rows/s including recovery, files are in {}",
-            self.seed,
-            self.dir.display()
-        )
+        let rate = self.rows as f64 / survived.took.as_secs_f64().max(0.001);
+        writeln!(f, "{:<40}{rate:>16.0}", "rows/s including recovery")
     }
 }

@@ -1,8 +1,9 @@
 //! What was lost, what was doubled: every basket, every item and every refused row, in both places.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, hash::Hash};
 
 use orders::{Lake, Tables, VisibleError};
+use ratified_drill::Difference;
 
 use crate::expected::{Expected, Known};
 
@@ -43,7 +44,7 @@ impl Verdict {
         tables
             .each_reject(|(line, _)| {
                 verdict.rejects += 1;
-                *found.rejects.entry(u64::try_from(line).unwrap_or(0)).or_default() += 1;
+                found.rejects.push(u64::try_from(line).unwrap_or(0));
             })
             .await
             .map_err(VisibleError::Tables)?;
@@ -63,26 +64,19 @@ impl Verdict {
         let lines: Vec<_> = expected.lines.iter().map(|(line, basket)| (*line, *basket)).collect();
         self.compare(&lines, &found.items);
         for (basket, known) in &expected.baskets {
-            let times = found.baskets.get(basket).copied().unwrap_or(0);
             // The sums of a basket that is there exactly once, told by PostgreSQL and by its items in the store.
-            let in_tables = found.sums.get(basket).is_some_and(|sums| times == 1 && sums != known);
+            let in_tables =
+                found.sums.get(basket).is_some_and(|copies| matches!(copies.as_slice(), [sums] if sums != known));
             let has_all = found.stored.get(basket).is_some_and(|stored| stored.items == known.items && stored != known);
             self.wrong += u64::from(in_tables) + u64::from(has_all);
         }
     }
 
-    fn compare<K: std::hash::Hash + Eq>(&mut self, expected: &[K], found: &HashMap<K, u64>) {
-        let mut known = 0;
-        for key in expected {
-            match found.get(key) {
-                None => self.lost += 1,
-                Some(times) => {
-                    known += times;
-                    self.doubled += times - 1;
-                }
-            }
-        }
-        self.wrong += found.values().sum::<u64>() - known;
+    fn compare<K: Hash + Eq>(&mut self, expected: &[K], found: &[K]) {
+        let Difference { lost, duplicated, unexpected } = Difference::between(expected, found);
+        self.lost += lost.len() as u64;
+        self.doubled += duplicated.len() as u64;
+        self.wrong += unexpected.len() as u64;
     }
 
     /// Both together.
@@ -107,21 +101,21 @@ impl Verdict {
 /// What is there, and how often.
 #[derive(Debug, Default)]
 struct Found {
-    baskets: HashMap<i64, u64>,
-    sums: HashMap<i64, Known>,
-    items: HashMap<(u64, i64), u64>,
+    baskets: Vec<i64>,
+    sums: HashMap<i64, Vec<Known>>,
+    items: Vec<(u64, i64)>,
     stored: HashMap<i64, Known>,
-    rejects: HashMap<u64, u64>,
+    rejects: Vec<u64>,
 }
 
 impl Found {
     fn basket(&mut self, basket: i64, sums: Known) {
-        *self.baskets.entry(basket).or_default() += 1;
-        self.sums.insert(basket, sums);
+        self.baskets.push(basket);
+        self.sums.entry(basket).or_default().push(sums);
     }
 
     fn item(&mut self, line: u64, basket: i64, cents: [i64; 4]) {
-        *self.items.entry((line, basket)).or_default() += 1;
+        self.items.push((line, basket));
         self.stored.entry(basket).or_default().add(cents);
     }
 }
@@ -150,7 +144,7 @@ mod tests {
             found.basket(*basket, Known { items: *items, cents: [*cents, 0, 0, 0] });
         }
         for line in rejects {
-            *found.rejects.entry(*line).or_default() += 1;
+            found.rejects.push(*line);
         }
         let mut verdict = Verdict::default();
         verdict.judge(&found, &expected());

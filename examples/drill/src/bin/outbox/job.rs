@@ -8,7 +8,7 @@ use ratified::{
     protocol::Verdict,
     topic::{LocalLog, Topic},
 };
-use ratified_drill::{Control, DrilledSink, NearCoordinator, cli};
+use ratified_drill::CommonArgs;
 
 /// Longer than a local transaction takes, also on a busy machine: one whose message is asked for before it has begun can never commit,
 /// and its order is taken again.
@@ -41,21 +41,18 @@ pub(crate) struct JobArgs {
     #[arg(long, action = ArgAction::Set)]
     abort_from_absence: bool,
     #[command(flatten)]
-    common: cli::CommonArgs,
+    common: CommonArgs,
 }
 
 impl JobArgs {
     pub(crate) async fn run(self) -> Result<(), Error> {
-        let control = Control::start()?;
-        let cli::CommonArgs { data_dir, coordinator, sabotage } = self.common;
+        let drilled = self.common.start().await?;
         let schema = Schema::new(&self.postgres, &self.schema)?;
         schema.make().await?;
-        let near = NearCoordinator::start(coordinator.as_deref(), &data_dir.join("coordinator")).await?;
-        let coordinator = near.api()?;
         let messages = Topic::new(LocalLog::open(&self.topic).await?)?;
-        let sink = DrilledSink::new(messages.sink(), control.clone(), sabotage);
-        let points = control.clone();
-        let mut half = half_messages(&schema, &self.instance, sink, coordinator.clone())?
+        let sink = drilled.sink(messages.sink());
+        let points = drilled.control.clone();
+        let mut half = half_messages(&schema, &self.instance, sink, drilled.api.clone())?
             .checks(if self.abort_from_absence { HASTY_CHECK } else { FIRST_CHECK }, NEXT_CHECK)
             .takeover(TAKEOVER)
             .on_point(move |point| points.point(point));
@@ -64,11 +61,9 @@ impl JobArgs {
             half = half.serve_checks(move |check| absent_is_aborted(schema.clone(), check.txn_id.to_string()));
         }
         let shop = Arc::new(Shop::new(schema, half.open().await?)?);
-        shop.run(self.orders, &coordinator, &messages).await?;
+        shop.run(self.orders, &drilled.api, &messages).await?;
         drop(shop);
-        near.stop().await?;
-        control.done(&self.orders.to_string());
-        Ok(())
+        Ok(drilled.finish(&self.orders.to_string()).await?)
     }
 }
 

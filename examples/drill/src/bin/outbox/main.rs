@@ -3,15 +3,17 @@
 mod job;
 mod report;
 
-use std::{path::Path, process::ExitCode, time::Duration};
+use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
 use outbox::{Error, Found, Schema, compare};
-use ratified_drill::{DrillError, KillPoint, NO_POSTGRES, Plan, Subject, Victim, cli, need, of_subject};
+use ratified_drill::{
+    Drill, DrillError, JobOptions, KillPoint, NO_POSTGRES, Pass, Plan, Report, Targets, cli, need, of_subject,
+};
 use ratified_servers::Postgres;
 use tokio::runtime::Handle;
 
-use self::report::ShopReport;
+use self::report::ShopFindings;
 
 /// Instances of the shop, one after the other: each life finds what others have left.
 const INSTANCES: u64 = 3;
@@ -24,7 +26,6 @@ const POINTS: [KillPoint; 7] = [
     KillPoint::APPLIED,
     KillPoint::ACKED,
 ];
-const VICTIMS: [Victim; 5] = [Victim::Coordinator, Victim::Both, Victim::Job, Victim::Job, Victim::Server(0)];
 
 /// Crash test: runs `outbox` while killing the service, coordinator and PostgreSQL, then compares orders with messages.
 /// Starts its own PostgreSQL (Debian: apt-get install postgresql).
@@ -45,14 +46,14 @@ async fn main() -> ExitCode {
 
 impl Cli {
     /// Starts PostgreSQL, kills as planned, and compares. Blocks; the runtime is for looking at the tables.
-    fn run(self, plan: Plan, runtime: Handle) -> Result<ShopReport, DrillError> {
+    fn run(self, plan: Plan, runtime: Handle) -> Result<Report<ShopFindings>, DrillError> {
         need(Postgres::is_installed(), NO_POSTGRES)?;
         let postgres = Postgres::start();
         let mut subject = Drilled { cli: self, runtime, postgres, lives: 0, found: Found::default() };
         let survived = plan.run(&mut subject)?;
         let Drilled { cli, postgres, found, .. } = subject;
-        let Plan { dir, seed, .. } = plan;
-        Ok(ShopReport { seed, dir, server: postgres.version(), orders: cli.orders, found, survived })
+        let findings = ShopFindings { orders: cli.orders, found };
+        Ok(Report { plan, survived, servers: vec![postgres.version()], findings })
     }
 }
 
@@ -65,38 +66,23 @@ struct Drilled {
     found: Found,
 }
 
-/// A pass has a schema of its own, named as its directory.
-fn schema_of(dir: &Path) -> String {
-    dir.file_name().unwrap_or_default().to_string_lossy().replace('-', "_")
-}
-
-impl Subject for Drilled {
-    fn points(&self) -> &'static [KillPoint] {
-        &POINTS
+impl Drill for Drilled {
+    fn targets(&self) -> Targets {
+        Targets {
+            points: &POINTS,
+            faults: Targets::WITH_SERVERS,
+            servers: vec!["PostgreSQL"],
+            longest_delay: Duration::from_millis(300),
+            checkpoint_flag: "--kills",
+        }
     }
 
-    fn victims(&self) -> &'static [Victim] {
-        &VICTIMS
-    }
-
-    fn servers(&self) -> &'static [&'static str] {
-        &["PostgreSQL"]
-    }
-
-    fn longest_random(&self) -> Duration {
-        Duration::from_millis(300)
-    }
-
-    fn checkpoint_flag(&self) -> &'static str {
-        "--kills"
-    }
-
-    fn job_args(&mut self, dir: &Path) -> Result<Vec<(&'static str, String)>, DrillError> {
+    fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError> {
         self.lives += 1;
         Ok(vec![
             ("postgres", self.postgres.url()),
-            ("schema", schema_of(dir)),
-            ("topic", dir.join("topic").display().to_string()),
+            ("schema", pass.schema()),
+            ("topic", pass.dir.join("topic").display().to_string()),
             ("orders", self.cli.orders.to_string()),
             ("instance", format!("i{}", self.lives % INSTANCES)),
             ("abort-from-absence", self.cli.abort_from_absence.to_string()),
@@ -108,10 +94,10 @@ impl Subject for Drilled {
         Ok(())
     }
 
-    fn passed(&mut self, dir: &Path, _words: &str) -> Result<(), DrillError> {
+    fn check_pass(&mut self, pass: &Pass, _summary: &str) -> Result<(), DrillError> {
         let url = self.postgres.url();
         let found: Result<Found, Error> = self.runtime.block_on(async {
-            let schema = Schema::new(&url, &schema_of(dir))?;
+            let schema = Schema::new(&url, &pass.schema())?;
             compare(&schema.connect().await?).await
         });
         self.found = self.found.plus(found.map_err(of_subject)?);

@@ -1,5 +1,6 @@
 //! Invalid rows mixed into the purchases, and the output that must result.
 
+use ratified_drill::relay::Expected;
 use relay::{Output, read};
 
 /// One invalid row follows every so many purchases.
@@ -20,26 +21,16 @@ pub(crate) fn damage(file: &str) -> String {
 }
 
 /// What one pass must write.
-#[derive(Default)]
-pub(crate) struct Expected {
-    /// In input order.
-    pub(crate) sales: Vec<String>,
-    /// The original rows, sorted.
-    pub(crate) dead_letters: Vec<String>,
-}
-
-impl Expected {
-    pub(crate) fn of(file: &str) -> Self {
-        let mut expected = Self::default();
-        for row in file.lines().skip(1) {
-            match read(row) {
-                Output::Sale { basket, product, cents: cents @ 0.. } => {
-                    expected.sales.push(format!("{basket} {product} {cents}"));
-                }
-                _ => expected.dead_letters.push(row.to_owned()),
+pub(crate) fn expected(file: &str) -> Expected {
+    let mut expected = Expected::default();
+    for row in file.lines().skip(1) {
+        match read(row) {
+            Output::Sale { basket, product, cents: cents @ 0.. } => {
+                expected.rows.push((basket.to_string(), format!("{product} {cents}")));
             }
+            _ => expected.dead_letters.push(row.to_owned()),
         }
-        expected.dead_letters.sort();
-        expected
     }
+    expected.messages = expected.rows.clone();
+    expected
 }

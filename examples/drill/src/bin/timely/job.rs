@@ -3,8 +3,8 @@
 use std::{error::Error, path::PathBuf};
 
 use clap::Args;
-use ratified::{EngineSinkBuilder, pending::FileStore};
-use ratified_drill::{Control, DrilledSink, NearCoordinator, cli};
+use ratified::EngineSinkBuilder;
+use ratified_drill::CommonArgs;
 use timely_sink::{Flow, sink};
 
 /// How the dataflow is run.
@@ -26,30 +26,25 @@ pub(crate) struct JobArgs {
     #[arg(long)]
     workers: u32,
     #[command(flatten)]
-    common: cli::CommonArgs,
+    common: CommonArgs,
 }
 
 impl JobArgs {
     pub(crate) async fn run(self) -> Result<(), Box<dyn Error>> {
-        let control = Control::start()?;
         let Self { input, dir, passes, epoch_events, workers, common } = self;
-        let cli::CommonArgs { data_dir, coordinator, sabotage } = common;
-        let coordinator = NearCoordinator::start(coordinator.as_deref(), &data_dir.join("coordinator")).await?;
+        let drilled = common.start().await?;
         let flow = Flow { input, passes, epoch_events, workers, dir: dir.clone() };
-        let (api, pending, drilled) = (coordinator.api()?, data_dir.join("pending"), control.clone());
+        let api = drilled.api.clone();
+        let wrap = drilled.sink_wrapper();
+        let options = drilled.sink_options();
         let sinks = move |worker| {
-            let points = drilled.clone();
-            Ok(EngineSinkBuilder::new(DrilledSink::new(sink(&dir)?, drilled.clone(), sabotage), api.clone())
+            Ok(options(EngineSinkBuilder::new(wrap(sink(&dir)?), api.clone()))
                 .worker(worker)
-                .pending(FileStore::new(&pending))
                 // The drill keeps what the coordinator knows, but may kill the dataflow before it is known.
-                .first_start(true)
-                .on_point(move |point| points.point(point)))
+                .first_start(true))
         };
         let tokio = tokio::runtime::Handle::current();
         tokio::task::spawn_blocking(move || flow.run(&tokio, sinks)).await??;
-        coordinator.stop().await?;
-        control.done("all");
-        Ok(())
+        Ok(drilled.finish("all").await?)
     }
 }

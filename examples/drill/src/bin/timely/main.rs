@@ -3,24 +3,21 @@
 mod job;
 mod report;
 
-use std::{
-    path::{Path, PathBuf},
-    process::ExitCode,
-    time::Duration,
-};
+use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::Args;
-use ratified_drill::{Draw, DrillError, KillPoint, Plan, Subject, Victim, cli, of_subject};
+use ratified_drill::{
+    Draw, Drill, DrillError, JobOptions, KILLS_PER_PASS, KillPoint, Pass, Plan, Report, RowCounts, Targets, cli,
+    of_subject,
+};
 use timely_sink::{events_of, expected_rows, visible_rows};
 use tokio::runtime::Handle;
 
-use self::report::FlowReport;
+use self::report::FlowFindings;
 
 const MAX_WORKERS: u64 = 4;
 /// Epochs per kill: a life gets a few of them far, and the last kill must still meet work.
 const EPOCHS_PER_KILL: u64 = 8;
-/// Kills of a pass, about.
-const KILLS_PER_PASS: u64 = 25;
 const POINTS: [KillPoint; 6] = [
     KillPoint::BEGUN,
     KillPoint::PRE_COMMITTED,
@@ -29,7 +26,6 @@ const POINTS: [KillPoint; 6] = [
     KillPoint::APPLIED,
     KillPoint::ACKED,
 ];
-const VICTIMS: [Victim; 4] = [Victim::Coordinator, Victim::Both, Victim::Job, Victim::Job];
 
 /// Crash test: repeatedly kills and rescales the `timely_sink` dataflow, kills its coordinator, then compares the
 /// output with independently computed totals.
@@ -50,24 +46,19 @@ async fn main() -> ExitCode {
 
 impl Cli {
     /// Kills as planned, and compares.
-    fn run(self, plan: Plan, _: Handle) -> Result<FlowReport, DrillError> {
+    fn run(self, plan: Plan, _: Handle) -> Result<Report<FlowFindings>, DrillError> {
         let epoch_events = usize::try_from(self.epoch_events).map_err(of_subject)?;
         let once = events_of(&self.input, 1, epoch_events).map_err(of_subject)?;
-        let kills = KILLS_PER_PASS.min(plan.kills as u64);
+        let kills = KILLS_PER_PASS.min(plan.kills) as u64;
         let passes = 1 + kills * EPOCHS_PER_KILL / once.last().map_or(1, |event| event.epoch);
         let events = events_of(&self.input, passes, epoch_events).map_err(of_subject)?;
         let expected = expected_rows(&events).map_err(of_subject)?;
-        let mut subject = Dataflow { draw: Draw::new(plan.seed), passes, expected, rows: 0, equal: 0, cli: self };
-        let survived = plan.run(&mut subject)?;
-        Ok(FlowReport {
-            seed: plan.seed,
-            dir: plan.dir,
-            epochs: events.last().map_or(0, |event| event.epoch),
-            expected: lines(&subject.expected),
-            rows: subject.rows,
-            equal: subject.equal,
-            survived,
-        })
+        let epochs = events.last().map_or(0, |event| event.epoch);
+        let expected_rows = expected.iter().filter(|byte| **byte == b'\n').count() as u64;
+        let findings = FlowFindings { epochs, expected_rows, rows: RowCounts::default() };
+        let mut dataflow = Dataflow { draw: Draw::new(plan.seed), passes, expected, findings, cli: self };
+        let survived = plan.run(&mut dataflow)?;
+        Ok(Report { plan, survived, servers: Vec::new(), findings: dataflow.findings })
     }
 }
 
@@ -78,45 +69,32 @@ struct Dataflow {
     /// How often the catalogue is read.
     passes: u64,
     expected: Vec<u8>,
-    rows: u64,
-    equal: u64,
+    findings: FlowFindings,
 }
 
-impl Subject for Dataflow {
-    fn points(&self) -> &'static [KillPoint] {
-        &POINTS
+impl Drill for Dataflow {
+    fn targets(&self) -> Targets {
+        Targets {
+            points: &POINTS,
+            faults: Targets::JOB_AND_COORDINATOR,
+            servers: Vec::new(),
+            longest_delay: Duration::from_millis(150),
+            checkpoint_flag: "--epoch-events",
+        }
     }
 
-    fn victims(&self) -> &'static [Victim] {
-        &VICTIMS
-    }
-
-    fn longest_random(&self) -> Duration {
-        Duration::from_millis(150)
-    }
-
-    fn checkpoint_flag(&self) -> &'static str {
-        "--epoch-events"
-    }
-
-    fn job_args(&mut self, dir: &Path) -> Result<Vec<(&'static str, String)>, DrillError> {
+    fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError> {
         Ok(vec![
             ("input", self.cli.input.display().to_string()),
-            ("dir", dir.display().to_string()),
+            ("dir", pass.dir.display().to_string()),
             ("passes", self.passes.to_string()),
             ("epoch-events", self.cli.epoch_events.to_string()),
             ("workers", (1 + self.draw.below(MAX_WORKERS)).to_string()),
         ])
     }
 
-    fn passed(&mut self, dir: &Path, _words: &str) -> Result<(), DrillError> {
-        let visible = visible_rows(dir).map_err(of_subject)?;
-        self.rows += lines(&visible);
-        self.equal += u64::from(visible == self.expected);
+    fn check_pass(&mut self, pass: &Pass, _summary: &str) -> Result<(), DrillError> {
+        self.findings.rows.compare_lines(&self.expected, &visible_rows(&pass.dir).map_err(of_subject)?);
         Ok(())
     }
-}
-
-fn lines(text: &[u8]) -> u64 {
-    text.iter().filter(|byte| **byte == b'\n').count() as u64
 }

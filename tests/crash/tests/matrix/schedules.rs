@@ -6,13 +6,14 @@ use ratified::Committed;
 use ratified_crash::{
     KillPoint, LISTED, RECOVERY, Sabotage, from_environment,
     job::{Api, LETTERS, OUT},
-    plan::{Choices, Moment, plan},
+    plan::{Choices, Fault, plan},
+    scenario,
 };
 use ratified_servers::tally;
 
 use crate::{
-    case::{Case, Checked, Destination, Fault, Harness},
-    changes::{is_campaign, steps_of},
+    case::{Case, Checked, Destination, Harness},
+    changes::steps_of,
 };
 
 /// The runtime's points that every API passes.
@@ -68,7 +69,7 @@ impl<D: Destination> Case<'_, D> {
     /// Injects the fault once at each commit step and each step of the connector.
     pub(crate) fn strike_at_steps(&mut self, fault: Fault) -> Checked<&mut Self> {
         for point in self.known_points().iter().map(String::as_str).chain(["acked"]) {
-            self.strike(point, 2, None, fault)?;
+            self.strike(point, 2, fault)?;
         }
         Ok(self)
     }
@@ -118,21 +119,18 @@ impl<D: Destination> Case<'_, D> {
         tally::seed(&format!("{kills} random kills of a job with {:?}", self.job.api), seed);
         // Transactions with and without dead letters.
         self.job.bad_every = self.job.bad_every.map(|_| 25);
-        let choices = Choices { points: &COMMIT, victims: faults, longest: Duration::from_millis(20) };
-        for order in plan(seed, kills as usize, choices) {
-            match order.moment {
-                Moment::At { point, nth } => self.strike(point.word, nth, None, order.victim)?,
-                Moment::After(delay) => self.strike("begun", 1, Some(delay), order.victim)?,
-            };
-        }
+        let longest = Duration::from_millis(20);
+        let choices = Choices { points: &COMMIT, faults, origin: Some(KillPoint::BEGUN), longest };
+        let orders = plan(seed, kills as usize, choices);
+        self.run(|case| scenario::run(case, &orders, 1))?;
         Ok(self)
     }
 
     /// Checks that the sink told repeated commits from new ones. Only its own process makes a direct commit.
     fn check_replays(&mut self) -> Checked {
-        let has = [Committed::Now, Committed::Already].map(|how| self.replays.contains(&how));
+        let has = [Committed::Now, Committed::Already].map(|how| self.trial.replays.contains(&how));
         self.require(has == [!self.is_direct(), true], || {
-            format!("commits after a restart returned only {:?}", self.replays)
+            format!("commits after a restart returned only {:?}", self.trial.replays)
         })
     }
 }
@@ -143,11 +141,6 @@ impl<D: Destination> Harness<D> {
         let mut case = self.case(api);
         case.kill_in_recovery()?.kill_while_running()?.verify()?;
         case.check_replays()
-    }
-
-    /// Kills a slow job everywhere in a campaign, and otherwise at its main points.
-    pub(crate) fn kill_affordably(&mut self, api: Api) -> Checked {
-        if is_campaign() { self.kill_everywhere(api) } else { self.kill_each(&[api]) }
     }
 
     /// Kills a job of each API at its main points.
@@ -184,7 +177,7 @@ impl<D: Destination> Harness<D> {
         case.require(is_decided || visible.is_empty(), || format!("visible before the decision: {visible:?}"))?;
         let expected = if case.check_rows(OUT).is_ok() { Committed::Already } else { Committed::Now };
         case.verify()?;
-        let is_right = case.replays.first().is_none_or(|how| *how == expected);
+        let is_right = case.trial.replays.first().is_none_or(|how| *how == expected);
         case.require(is_right, || format!("the repeated commit did not return {expected:?}"))
     }
 

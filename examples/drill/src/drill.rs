@@ -1,0 +1,93 @@
+//! The parts that each crash test supplies: its job, its servers and its reader.
+
+use std::{path::PathBuf, time::Duration};
+
+use crate::{DrillError, Fault, KillPoint, of_subject};
+
+/// The job's options without their dashes, each with its value.
+pub type JobOptions = Vec<(&'static str, String)>;
+
+/// An example job with its servers and the reader of its output. Any error ends the crash test.
+pub trait Drill {
+    /// What is killed, and when.
+    fn targets(&self) -> Targets;
+
+    /// Creates the output of a pass.
+    fn begin_pass(&mut self, _pass: &Pass) -> Result<(), DrillError> {
+        Ok(())
+    }
+
+    /// The options for the next start of the job, in addition to [`CommonArgs`](crate::CommonArgs).
+    fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError>;
+
+    /// Kills one of [`Targets::servers`] with SIGKILL, and restarts it.
+    fn crash_server(&mut self, server: usize) -> Result<(), DrillError> {
+        Err(of_subject(format!("the crash test has no server {server}")))
+    }
+
+    /// Reads and compares the output of a finished pass. A difference belongs in the report and is not an error.
+    /// `summary` is the line that the job passed to [`DrilledJob::finish`](crate::DrilledJob::finish).
+    fn check_pass(&mut self, pass: &Pass, summary: &str) -> Result<(), DrillError>;
+}
+
+/// The choices for a kill schedule.
+#[derive(Debug, Clone)]
+pub struct Targets {
+    /// The points at which the job is held for a kill. Other kills come at random times.
+    pub points: &'static [KillPoint],
+    /// A fault that is listed twice is drawn twice as often. Kills of servers beyond `servers` are left out.
+    pub faults: &'static [Fault],
+    /// The names of the servers that are killed.
+    pub servers: Vec<&'static str>,
+    /// The longest random delay: about the time from the job's start to its first commits.
+    pub longest_delay: Duration,
+    /// The flag that limits the size of a transaction.
+    pub checkpoint_flag: &'static str,
+}
+
+impl Targets {
+    /// Kills of the job, of its coordinator and of both.
+    pub const JOB_AND_COORDINATOR: &[Fault] =
+        &[Fault::KillCoordinator, Fault::KillJobAndCoordinator, Fault::KillJob, Fault::KillJob];
+
+    /// The same, and kills of up to two servers.
+    pub const WITH_SERVERS: &[Fault] = &[
+        Fault::KillCoordinator,
+        Fault::KillJobAndCoordinator,
+        Fault::KillJob,
+        Fault::KillJob,
+        Fault::KillServer(0),
+        Fault::KillServer(1),
+    ];
+
+    pub(crate) fn possible_faults(&self) -> Vec<Fault> {
+        let is_possible = |fault: &Fault| !matches!(fault, Fault::KillServer(server) if *server >= self.servers.len());
+        self.faults.iter().copied().filter(is_possible).collect()
+    }
+}
+
+/// One run of the job through its whole input, into a new output.
+#[derive(Debug, Clone, Default)]
+pub struct Pass {
+    /// Counted from 1. The uninterrupted run is 0.
+    pub number: usize,
+    /// The directory for its state, logs and local output.
+    pub dir: PathBuf,
+}
+
+impl Pass {
+    /// A name for the pass's topic or key prefix.
+    pub fn name(&self) -> String {
+        format!("pass-{}", self.number)
+    }
+
+    /// The same as an SQL identifier.
+    pub fn schema(&self) -> String {
+        format!("pass_{}", self.number)
+    }
+
+    /// Odd passes have a coordinator process. In the others, the coordinator is embedded in the job.
+    pub(crate) fn is_embedded(&self) -> bool {
+        self.number.is_multiple_of(2)
+    }
+}

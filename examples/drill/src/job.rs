@@ -1,0 +1,113 @@
+//! The job's side of a crash test: its kill points, its coordinator and its pending store.
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+use clap::{Args, ValueEnum as _};
+use ratified::{
+    ApiOptions, CoordinatorApi, RetryDelays, SinkBuilder, TwoPhaseSink,
+    job::{JobBuilder, JobSource, Summary},
+    pending::FileStore,
+};
+use ratified_coordinator::{Config, Coordinator, Handle};
+
+use crate::{Control, DrillError, DrilledSink, JobOptions, Sabotage, of_subject};
+
+/// Short, because the coordinator is local and restarts quickly.
+const RETRY_DELAYS: RetryDelays = RetryDelays { first: Duration::from_millis(10), longest: Duration::from_millis(500) };
+
+/// The options of every job in a crash test.
+#[derive(Debug, Clone, Args)]
+pub struct CommonArgs {
+    /// The directory of the pending store and of an embedded coordinator.
+    #[arg(long)]
+    pub(crate) data_dir: PathBuf,
+    /// The coordinator's URL. Without one, the job embeds a coordinator.
+    #[arg(long)]
+    pub(crate) coordinator: Option<String>,
+    /// A deliberate defect of the sink.
+    #[arg(long, value_enum)]
+    pub(crate) sabotage: Option<Sabotage>,
+}
+
+impl CommonArgs {
+    pub(crate) fn options(self) -> JobOptions {
+        let sabotage = self.sabotage.and_then(|sabotage| sabotage.to_possible_value());
+        let mut options = vec![("data-dir", self.data_dir.display().to_string())];
+        options.extend(self.coordinator.map(|url| ("coordinator", url)));
+        options.extend(sabotage.map(|value| ("sabotage", value.get_name().to_owned())));
+        options
+    }
+
+    /// Connects to the parent process and to the coordinator.
+    ///
+    /// # Errors
+    /// The coordinator's URL is invalid, or the embedded coordinator does not start.
+    pub async fn start(&self) -> Result<DrilledJob, DrillError> {
+        let control = Control::start().map_err(|source| DrillError::Process { name: "job", source })?;
+        let (url, embedded) = match &self.coordinator {
+            Some(url) => (url.clone(), None),
+            None => {
+                let started = Coordinator::start(Config::local(self.data_dir.join("coordinator"))).await;
+                let handle = started.map_err(|error| of_subject(format!("cannot start the coordinator: {error}")))?;
+                (handle.base_url(), Some(handle))
+            }
+        };
+        let api = CoordinatorApi::with_options(&url, ApiOptions::default().delays(RETRY_DELAYS)).map_err(of_subject)?;
+        Ok(DrilledJob { control, api, embedded, pending: self.data_dir.join("pending"), sabotage: self.sabotage })
+    }
+}
+
+/// Puts an unmodified example job under the control of its crash test.
+pub struct DrilledJob {
+    /// Receives the points that the job passes.
+    pub control: Arc<Control>,
+    /// The coordinator's client.
+    pub api: CoordinatorApi,
+    embedded: Option<Handle>,
+    pending: PathBuf,
+    sabotage: Option<Sabotage>,
+}
+
+impl DrilledJob {
+    /// A function that wraps the output sink, so that it reports replayed commits and can be sabotaged.
+    pub fn sink_wrapper<S: TwoPhaseSink>(&self) -> impl Fn(S) -> DrilledSink<S> + Send + Sync + use<S> {
+        let control = self.control.clone();
+        let sabotage = self.sabotage;
+        move |sink| DrilledSink::new(sink, control.clone(), sabotage)
+    }
+
+    /// Applies [`sink_wrapper`](Self::sink_wrapper) to one sink.
+    pub fn sink<S: TwoPhaseSink>(&self, sink: S) -> DrilledSink<S> {
+        self.sink_wrapper()(sink)
+    }
+
+    /// A function that sets the pending store and the kill points of the runtime.
+    pub fn sink_options<S, D>(&self) -> impl Fn(SinkBuilder<S, D>) -> SinkBuilder<S, D> + Send + Sync + use<S, D> {
+        let control = self.control.clone();
+        let pending = self.pending.clone();
+        move |options| {
+            let control = control.clone();
+            options.pending(FileStore::new(&pending)).on_point(move |point| control.point(point))
+        }
+    }
+
+    /// Runs a `Job::named` with the coordinator and the [`sink_options`](Self::sink_options).
+    ///
+    /// # Errors
+    /// The job fails.
+    pub async fn run<J: JobSource, S: TwoPhaseSink>(&self, job: JobBuilder<J, S>) -> Result<Summary, DrillError> {
+        job.coordinator_api(self.api.clone()).sink_options(self.sink_options()).run().await.map_err(of_subject)
+    }
+
+    /// Stops an embedded coordinator, and reports the end of the input with a summary of one line.
+    ///
+    /// # Errors
+    /// The embedded coordinator has failed.
+    pub async fn finish(self, summary: &str) -> Result<(), DrillError> {
+        if let Some(coordinator) = self.embedded {
+            coordinator.shutdown().await.map_err(|error| of_subject(format!("the coordinator failed: {error}")))?;
+        }
+        self.control.done(summary);
+        Ok(())
+    }
+}

@@ -1,0 +1,161 @@
+//! Runs a [`Drill`] through the scenarios of `ratified-crash`. Each round of a scenario is one [`Pass`].
+
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Instant,
+};
+
+use ratified_crash::{
+    Life,
+    coordinator::CoordinatorProcess,
+    plan::{Choices, Order, plan},
+    scenario::{self, Subject, Trial},
+};
+
+use crate::{CommonArgs, Drill, DrillError, Pass, Sabotage, Survived, of_subject, progress::Progress};
+
+/// Few enough that the commits of one pass suffice for them.
+pub const KILLS_PER_PASS: usize = 25;
+/// One with a coordinator process, and one with an embedded coordinator.
+const MIN_PASSES: usize = 2;
+
+/// The options that all crash tests share.
+#[derive(Debug, Clone)]
+pub struct Plan {
+    /// The working directory. Each pass has a subdirectory.
+    pub dir: PathBuf,
+    /// The total number of kills.
+    pub kills: usize,
+    /// The seed of the kill schedule.
+    pub seed: u64,
+    /// A deliberate defect of the sink.
+    pub sabotage: Option<Sabotage>,
+}
+
+impl Plan {
+    /// Injects all kills, and checks each pass.
+    ///
+    /// # Errors
+    /// See [`DrillError`].
+    pub fn run(&self, drill: &mut dyn Drill) -> Result<Survived, DrillError> {
+        let start = Instant::now();
+        let targets = drill.targets();
+        let faults = targets.possible_faults();
+        let choices = Choices { points: targets.points, faults: &faults, origin: None, longest: targets.longest_delay };
+        let orders = plan(self.seed, self.kills, choices);
+        let mut passes = Passes::new(self, drill, self.kills)?;
+        scenario::run(&mut passes, &orders, self.kills.div_ceil(KILLS_PER_PASS).max(MIN_PASSES))?;
+        passes.progress.finish();
+        passes.survived.finish(&passes.trial, start.elapsed());
+        Ok(passes.survived)
+    }
+
+    /// Runs the job once in this directory, without a kill.
+    ///
+    /// # Errors
+    /// See [`DrillError`].
+    pub fn run_uninterrupted(&self, drill: &mut dyn Drill, dir: &Path) -> Result<(), DrillError> {
+        let mut passes = Passes::new(self, drill, 0)?;
+        passes.begin(Pass { number: 0, dir: dir.to_owned() })?;
+        scenario::finish(&mut passes)
+    }
+}
+
+struct Passes<'a> {
+    plan: &'a Plan,
+    drill: &'a mut dyn Drill,
+    /// This executable, which is also the job and the coordinator.
+    program: PathBuf,
+    pass: Pass,
+    trial: Trial,
+    coordinator: Option<CoordinatorProcess>,
+    survived: Survived,
+    progress: Progress,
+}
+
+impl<'a> Passes<'a> {
+    fn new(plan: &'a Plan, drill: &'a mut dyn Drill, kills: usize) -> Result<Self, DrillError> {
+        Ok(Self {
+            plan,
+            survived: Survived::new(&drill.targets()),
+            drill,
+            program: env::current_exe().map_err(of_subject)?,
+            pass: Pass::default(),
+            trial: Trial::default(),
+            coordinator: None,
+            progress: Progress::new(kills),
+        })
+    }
+
+    fn begin(&mut self, pass: Pass) -> Result<(), DrillError> {
+        fs::create_dir_all(&pass.dir).map_err(DrillError::of_file(&pass.dir))?;
+        if !pass.is_embedded() {
+            self.coordinator = Some(CoordinatorProcess::start(&self.program, &pass.dir)?);
+        }
+        self.pass = pass;
+        self.drill.begin_pass(&self.pass)
+    }
+}
+
+impl Subject for Passes<'_> {
+    fn trial(&mut self) -> &mut Trial {
+        &mut self.trial
+    }
+
+    fn start_job(&mut self, hold: Option<(&str, u32)>) -> Result<Life, DrillError> {
+        let common = CommonArgs {
+            data_dir: self.pass.dir.join("data"),
+            coordinator: self.coordinator.as_ref().map(|coordinator| format!("http://{}", coordinator.address())),
+            sabotage: self.plan.sabotage,
+        };
+        let mut command = Command::new(&self.program);
+        command.arg("job");
+        for (name, value) in common.options().into_iter().chain(self.drill.job_options(&self.pass)?) {
+            command.args([format!("--{name}"), value]);
+        }
+        let mut job = Life::start(&mut command, &self.pass.dir.join("job.log"))?;
+        if let Some((point, nth)) = hold {
+            job.arm(point, nth);
+        }
+        Ok(job)
+    }
+
+    fn coordinator(&mut self) -> Option<&mut CoordinatorProcess> {
+        self.coordinator.as_mut()
+    }
+
+    fn crash_server(&mut self, server: usize, release: &mut dyn FnMut()) -> Result<(), DrillError> {
+        self.drill.crash_server(server)?;
+        release();
+        Ok(())
+    }
+
+    fn may_exit_with_server(&self) -> bool {
+        true
+    }
+
+    fn checkpoint_setting(&self) -> &'static str {
+        self.drill.targets().checkpoint_flag
+    }
+
+    fn begin_round(&mut self, number: usize) -> Result<(), DrillError> {
+        let pass = Pass { number, dir: self.plan.dir.join(format!("pass-{number}")) };
+        self.progress.pass(&pass);
+        self.begin(pass)
+    }
+
+    fn end_round(&mut self) -> Result<(), DrillError> {
+        self.coordinator = None;
+        self.survived.passes += 1;
+        let summary = self.trial.ended.take().and_then(|mut job| job.summary.take());
+        let summary = summary.ok_or_else(|| of_subject("the job exited before the end of its input; see job.log"))?;
+        self.drill.check_pass(&self.pass, &summary)
+    }
+
+    fn injected(&mut self, order: &Order) {
+        self.survived.add(order, &self.pass);
+        self.progress.struck();
+    }
+}

@@ -1,0 +1,52 @@
+//! The report at the end of a crash test: the findings, the kills and the verdict.
+
+use std::fmt;
+
+use crate::{Plan, Survived, cli};
+
+/// The results of a crash test's reader, summed over all passes.
+pub trait Findings: Send + 'static {
+    /// The verdict if the output is exact.
+    const EXACT: &str = "exactly once";
+    /// The verdict otherwise.
+    const NOT_EXACT: &str = "NOT exactly once";
+
+    /// Whether each of the passes wrote exactly the expected output.
+    fn is_exact(&self, passes: u64) -> bool;
+
+    /// Writes the findings as a table.
+    fn write(&self, f: &mut fmt::Formatter<'_>, survived: &Survived) -> fmt::Result;
+}
+
+/// The report of a crash test that kills a job.
+#[derive(Debug)]
+pub struct Report<F> {
+    /// The options of the run.
+    pub plan: Plan,
+    /// The kills.
+    pub survived: Survived,
+    /// The servers with their versions.
+    pub servers: Vec<String>,
+    /// The reader's results.
+    pub findings: F,
+}
+
+impl<F: Findings> cli::Report for Report<F> {
+    fn is_exact(&self) -> bool {
+        self.findings.is_exact(self.survived.passes)
+    }
+}
+
+impl<F: Findings> fmt::Display for Report<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f)?;
+        self.findings.write(f, &self.survived)?;
+        writeln!(f, "\n{}", self.survived)?;
+        if !self.servers.is_empty() {
+            writeln!(f, "servers: {}", self.servers.join(", "))?;
+        }
+        let verdict = if cli::Report::is_exact(self) { F::EXACT } else { F::NOT_EXACT };
+        let seconds = self.survived.took.as_secs_f64();
+        writeln!(f, "{verdict}; seed {}, {seconds:.1} s, files are in {}", self.plan.seed, self.plan.dir.display())
+    }
+}
