@@ -2,25 +2,24 @@
 #![cfg(any(feature = "delta", feature = "iceberg"))]
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
-use ratified_servers::{
-    program::{numbers, run, text},
-    tally,
-};
+mod common;
+
+use ratified_servers::{program::numbers, tally};
+
+use crate::common::drill;
 
 /// Its first two kills hit the job between the decision and the append.
 const SEED: u64 = 32;
 
-fn drill(program: &str, kills: usize, options: &str, code: i32) -> String {
-    let (dir, line) = (tempfile::tempdir().unwrap(), format!("--kills {kills} --seed {SEED} {options}"));
-    let output = run(program, dir.path(), &line.split(' ').collect::<Vec<_>>());
-    let report = text(&output);
-    assert_eq!(output.status.code(), Some(code), "{report}");
+fn drill_lake(program: &str, kills: usize, options: &str, code: i32) -> String {
+    let line = format!("--kills {kills} --seed {SEED} {options}");
+    let report = drill(program, &line.split(' ').collect::<Vec<_>>(), code);
     tally::seed("lakehouse crash test", SEED);
     report
 }
 
 fn is_exact(program: &str) {
-    let report = drill(program, 11, "--rows 480", 0);
+    let report = drill_lake(program, 11, "--rows 480", 0);
     assert!(matches!(numbers(&report, "Python")[..], [rows, 0, 0, 0] if rows > 960), "{report}");
     assert!(matches!(numbers(&report, "dead letters")[..], [letters, 0, 0, 0] if letters >= 16), "{report}");
     for event in
@@ -31,7 +30,7 @@ fn is_exact(program: &str) {
 }
 
 fn detects_sabotage(program: &str) {
-    let report = drill(program, 2, "--rows 240 --sabotage forgetful", 1);
+    let report = drill_lake(program, 2, "--rows 240 --sabotage forgetful", 1);
     assert!(numbers(&report, "Python")[1] > 0, "no rows were lost: {report}");
 }
 

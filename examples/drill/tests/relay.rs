@@ -1,15 +1,16 @@
 //! The drill of `relay`: exact over topics in directories and in a server, and failing with a sink that is broken on purpose.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
-use ratified_servers::{
-    program::{numbers, run, text},
-    tally,
-};
+mod common;
+
+use ratified_servers::{program::numbers, tally};
+
+use crate::common::drill;
 
 const DRILL: &str = env!("CARGO_BIN_EXE_drill-relay");
 
 fn check(args: &[&str]) {
-    let told = drill(&[&["--kills", "12", "--seed", "7"], args].concat(), 0);
+    let told = drill(DRILL, &[&["--kills", "12", "--seed", "7"], args].concat(), 0);
     assert!(told.contains("exactly once in both places; seed 7"), "{told}");
     // Each pass has 50 dead letters, which are in PostgreSQL only.
     assert_eq!(numbers(&told, "in 2 passes"), [4100, 4000, 4100], "{told}");
@@ -32,15 +33,7 @@ fn slow_a_relay_between_topics_in_nats_is_exact_whoever_is_killed() {
 
 #[test]
 fn slow_a_drill_finds_a_sink_that_takes_a_repeated_commit_for_done() {
-    let told = drill(&["--kills", "12", "--seed", "7", "--sabotage", "forgetful"], 1);
+    let told = drill(DRILL, &["--kills", "12", "--seed", "7", "--sabotage", "forgetful"], 1);
     assert!(told.contains("NOT exactly once; seed 7"), "{told}");
     assert!(numbers(&told, "lost")[0] > 0, "{told}");
-}
-
-fn drill(args: &[&str], code: i32) -> String {
-    let dir = tempfile::tempdir().unwrap();
-    let output = run(DRILL, dir.path(), &[&["--dir", "drill"], args].concat());
-    let told = text(&output);
-    assert_eq!(output.status.code(), Some(code), "{told}");
-    told
 }
