@@ -55,11 +55,20 @@ impl Clock for SimClock {
     }
 }
 
-/// Runs until it is crashed; asks to be when its store fails, as the real one exits.
-pub async fn run(world: World) {
+fn frontend() -> Frontend {
     let mut config = Config::local("not-used");
     config.server_names = vec!["coordinator".parse().expect("a DNS name")];
-    let frontend = Frontend::new(&config).expect("no rights are kept");
+    Frontend::new(&config).expect("no rights are kept")
+}
+
+/// Must run before the clocks are simulated: the first metrics recorder of a process spins until real time has passed.
+pub fn calibrate_metrics() {
+    drop(frontend());
+}
+
+/// Runs until it is crashed; asks to be when its store fails, as the real one exits.
+pub async fn run(world: World) {
+    let frontend = frontend();
     let listener = turmoil::net::TcpListener::bind("0.0.0.0:7117").await.expect("a free port");
     tokio::spawn(serve(listener, frontend.router()));
     world.linger(200).await;

@@ -10,13 +10,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ratified_runtime::{
     Barrier, CheckpointId, EngineSink, EngineSinkBuilder, RuntimeError, SinkName, Snapshot, SnapshotElement, Worker,
+    testkit::MemorySink,
 };
 
 use crate::{
     chaos,
     mistake::Mistake,
     pending::PendingDisk,
-    sink::SimSink,
+    sink::{self, Record},
     split_job::{is_never, owner, runtime_kind, timeout},
     world::{Host, RECORDS, World, client},
 };
@@ -54,7 +55,7 @@ struct Attempt {
     world: World,
     number: u64,
     offset: u64,
-    workers: Vec<EngineSink<SimSink>>,
+    workers: Vec<EngineSink<MemorySink<Record>>>,
 }
 
 /// Runs attempts whenever the job is placed on this host, until it is done.
@@ -124,8 +125,8 @@ fn name() -> SinkName {
     JOB.parse().expect("a name")
 }
 
-fn builder(world: &World, host: Host, is_first: bool, worker: Worker) -> EngineSinkBuilder<SimSink> {
-    EngineSinkBuilder::new(SimSink::output(world), client(world, host))
+fn builder(world: &World, host: Host, is_first: bool, worker: Worker) -> EngineSinkBuilder<MemorySink<Record>> {
+    EngineSinkBuilder::new(sink::output(world), client(world, host))
         .pending(PendingDisk { world: world.clone(), host })
         .owner(owner(host))
         .worker(worker)
@@ -143,7 +144,7 @@ impl Attempt {
         while self.offset < RECORDS {
             for _ in 0..=self.world.roll(4).min(RECORDS - self.offset - 1) {
                 let worker = self.world.roll(self.workers.len() as u64) as usize;
-                self.workers[worker].write((JOB, self.offset)).await?;
+                self.workers[worker].write(Record(JOB, self.offset)).await?;
                 self.offset += 1;
             }
             self.world.linger(200).await;
@@ -215,7 +216,7 @@ impl Attempt {
     }
 }
 
-async fn live_on(world: World, mut worker: EngineSink<SimSink>) {
+async fn live_on(world: World, mut worker: EngineSink<MemorySink<Record>>) {
     world.linger(1500).await;
     match world.roll(4) {
         0 => {
@@ -224,11 +225,11 @@ async fn live_on(world: World, mut worker: EngineSink<SimSink>) {
             world.linger(1500).await;
         }
         1 => {
-            drop(worker.write((JOB, STALE)).await);
+            drop(worker.write(Record(JOB, STALE)).await);
             world.linger(500).await;
         }
         2 => {
-            drop(worker.write((JOB, STALE)).await);
+            drop(worker.write(Record(JOB, STALE)).await);
             drop(worker.pre_commit(Barrier::checkpoint(CheckpointId::new(STALE))).await);
         }
         _ => drop(worker.close().await),

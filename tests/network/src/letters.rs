@@ -71,7 +71,7 @@ fn destination(place: u64) -> &'static str {
 /// # Errors
 /// The input is unreadable.
 pub fn parse(place: u64) -> Result<Record, BoxError> {
-    if destination(place) == UNREADABLE { Err(UNREADABLE.into()) } else { Ok((JOB, place)) }
+    if destination(place) == UNREADABLE { Err(UNREADABLE.into()) } else { Ok(Record(JOB, place)) }
 }
 
 /// The sink's check of its records in this call.
@@ -80,7 +80,8 @@ pub fn parse(place: u64) -> Result<Record, BoxError> {
 /// One of them is forbidden, and the run's sink reports that in this call.
 pub fn check(world: &World, call: Report, records: &[Record]) -> Result<(), SinkError> {
     let is_checked = matches!(world.variant, Variant::Named { report, .. } if report == call);
-    let found = records.iter().position(|(job, place)| is_checked && *job == JOB && destination(*place) == FORBIDDEN);
+    let found =
+        records.iter().position(|Record(job, place)| is_checked && *job == JOB && destination(*place) == FORBIDDEN);
     let Some(index) = found else { return Ok(()) };
     if call == Report::AtWrite {
         world.count("records rejected at write");
@@ -95,7 +96,7 @@ pub fn check(world: &World, call: Report, records: &[Record]) -> Result<(), Sink
 pub fn to_record(letter: &DeadLetter) -> Record {
     let reason = [UNREADABLE, FORBIDDEN].into_iter().find(|reason| letter.reason.contains(reason));
     // The job also converts a sample letter, which has no place and is never written.
-    (reason.unwrap_or(UNEXPLAINED), letter.content.parse().unwrap_or(RECORDS))
+    Record(reason.unwrap_or(UNEXPLAINED), letter.content.parse().unwrap_or(RECORDS))
 }
 
 /// The inputs that are visible as output or as dead letters.

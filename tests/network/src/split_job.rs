@@ -12,7 +12,7 @@ use ratified_runtime::{
 use crate::{
     chaos, letters,
     pending::PendingDisk,
-    sink::{Record, SimSink},
+    sink::{self, Record},
     world::{Host, RECORDS, World, client},
 };
 
@@ -64,8 +64,8 @@ async fn run_named(world: &World, host: Host, is_first: bool, source: SimSource)
     let job = Job::named(JOB)
         .source(CustomSource::new(source))
         .parse(|place| letters::parse(*place))
-        .sink(SimSink::output(world))
-        .dead_letters_with(SimSink::dead_letters(world), letters::to_record)
+        .sink(sink::output(world))
+        .dead_letters_with(sink::dead_letters(world), letters::to_record)
         .coordinator_api(client(world, host))
         .sink_options(move |options| configure(options, &shared, host, is_first))
         .checkpoint_records(CHECKPOINT_RECORDS)
@@ -78,9 +78,9 @@ async fn run_named(world: &World, host: Host, is_first: bool, source: SimSource)
 }
 
 async fn run_unsupervised(world: &World, host: Host, is_first: bool, source: SimSource) -> Result<u64, JobError> {
-    let sink = configure(JobSinkBuilder::new(SimSink::output(world), client(world, host)), world, host, is_first);
+    let sink = configure(JobSinkBuilder::new(sink::output(world), client(world, host)), world, host, is_first);
     let transform = |place: u64, emit: &mut Vec<Record>| {
-        emit.push((JOB, place));
+        emit.push(Record(JOB, place));
         Ok::<_, Cause>(())
     };
     let job = Job::new(JOB.parse().expect("a name"), source, transform, sink)

@@ -50,8 +50,8 @@ pub struct Shared {
     core: Mutex<Core>,
     platter: Mutex<Platter>,
     answers: Mutex<Answers>,
-    sink: Mutex<SinkState>,
-    dead_letters: Mutex<SinkState>,
+    sink: SinkState,
+    dead_letters: SinkState,
     pending: Mutex<PendingDisks>,
     split: Mutex<SplitState>,
     engine: Mutex<EngineState>,
@@ -83,8 +83,8 @@ impl Shared {
             }),
             platter: Mutex::default(),
             answers: Mutex::default(),
-            sink: Mutex::default(),
-            dead_letters: Mutex::default(),
+            sink: SinkState::default(),
+            dead_letters: SinkState::default(),
             pending: Mutex::default(),
             split: Mutex::default(),
             engine: Mutex::default(),
@@ -107,13 +107,13 @@ impl Shared {
     }
 
     /// The sink.
-    pub fn sink(&self) -> MutexGuard<'_, SinkState> {
-        self.sink.lock().expect("no panic")
+    pub fn sink(&self) -> &SinkState {
+        &self.sink
     }
 
     /// The split job's dead-letter sink.
-    pub fn dead_letters(&self) -> MutexGuard<'_, SinkState> {
-        self.dead_letters.lock().expect("no panic")
+    pub fn dead_letters(&self) -> &SinkState {
+        &self.dead_letters
     }
 
     /// The jobs' own disks.
