@@ -7,6 +7,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::{
     around::{Around, needed},
     fiu::{Errno, Times},
@@ -20,6 +22,8 @@ pub struct Strace {
     calls: String,
     paths: Vec<PathBuf>,
     fault: Option<Fault>,
+    /// An `inject` expression that kills or holds the process.
+    interruption: Option<String>,
 }
 
 /// A call that fails.
@@ -48,13 +52,35 @@ impl Strace {
     /// log is written anew.
     pub fn watch(log: &Path, calls: &str, paths: Vec<PathBuf>) -> Self {
         let _ = fs::remove_file(log);
-        Self { log: log.to_owned(), calls: calls.to_owned(), paths, fault: None }
+        Self { log: log.to_owned(), calls: calls.to_owned(), paths, fault: None, interruption: None }
     }
 
     /// Lets the n-th call that a thread makes fail, counted from 1; once, or from then on.
     #[must_use]
     pub fn failing(self, call: &str, errno: Errno, nth: u64, times: Times) -> Self {
         Self { fault: Some(Fault { call: call.to_owned(), errno, nth, times }), ..self }
+    }
+
+    /// Sends SIGKILL when a thread enters this call for the n-th time, counted from 1. The call must be watched.
+    #[must_use]
+    pub fn killing_before(self, call: &str, nth: u64) -> Self {
+        Self { interruption: Some(format!("inject={call}:signal=KILL:when={nth}")), ..self }
+    }
+
+    /// Blocks each thread that enters this call, until [`release`](Self::release). The call must be watched.
+    #[must_use]
+    pub fn holding_before(self, call: &str) -> Self {
+        Self { interruption: Some(format!("inject={call}:delay_enter={}", poll::PATIENCE.as_micros())), ..self }
+    }
+
+    /// Ends the tracer of a process, so that its held calls continue.
+    ///
+    /// # Panics
+    /// When the process is not traced.
+    pub fn release(process: u32) {
+        let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap();
+        let tracer = status.lines().find_map(|line| line.strip_prefix("TracerPid:")?.trim().parse().ok());
+        kill_process(tracer.and_then(Pid::from_raw).expect("a tracer"), Signal::KILL).unwrap();
     }
 
     /// Puts strace around a process. It traces as a grandchild, so that the process stays the child.
@@ -64,7 +90,7 @@ impl Strace {
     pub fn around(&self) -> Around {
         let program = needed("strace", &["/usr/bin/strace"]);
         let mut words: Vec<OsString> = vec![program.into()];
-        words.extend(["-D", "-f", "-y", "-q", "--seccomp-bpf", "-s", "0", "-e", "signal=KILL"].map(Into::into));
+        words.extend(["-D", "-f", "-y", "-q", "-s", "0", "-e", "signal=KILL"].map(Into::into));
         words.extend(["-o".into(), self.log.clone().into_os_string()]);
         words.extend(["-e".into(), format!("trace={}", self.calls).into()]);
         for path in &self.paths {
@@ -73,6 +99,11 @@ impl Strace {
         if let Some(Fault { call, errno, nth, times }) = &self.fault {
             let on = if *times == Times::Always { "+" } else { "" };
             words.extend(["-e".into(), format!("inject={call}:error={}:when={nth}{on}", errno.name()).into()]);
+        }
+        match &self.interruption {
+            Some(injection) => words.extend(["-e".into(), injection.into()]),
+            // The filter makes tracing faster, but it drops injected signals and fails calls once the tracer is gone.
+            None => words.push("--seccomp-bpf".into()),
         }
         Around::program(words)
     }

@@ -135,7 +135,9 @@ async fn a_job_rides_out_outages_of_its_source_sink_and_coordinator() {
     }
     world.stop_coordinator().await;
     job.feed.fails_once.store(true, SeqCst);
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    until(|| !job.feed.fails_once.load(SeqCst)).await;
+    // The outage lasts until the job has tried to reach the coordinator.
+    drop(tokio::net::TcpListener::bind(world.addr()).await.unwrap().accept().await.unwrap());
     world.start_coordinator().await;
     job.publish_up_to(6).await;
     let summary = job.stop().await.unwrap();

@@ -6,21 +6,38 @@
 
 use std::{
     fs::{self, File},
+    os::unix::process::ExitStatusExt,
     time::Duration,
 };
 
 use ratified_crash::Draw;
 use ratified_tests::{
+    around::Around,
     config::Config,
     from_environment,
     load::{Load, Mix},
     poll,
     process::{Ratifyd, run_to_end},
     session::Session,
+    strace::Strace,
     tally,
 };
 use rustix::process::Signal;
 use serde_json::json;
+
+/// Calls that every recovery makes while it replaces the last segment with a copy.
+const RECOVERY_CALLS: [&str; 4] = ["pwrite64", "fdatasync", "renameat", "fsync"];
+
+/// Starts the coordinator and kills it just before the first of these calls.
+async fn kill_in_recovery(ratifyd: &mut Ratifyd, call: &str) {
+    let strace = Strace::watch(&ratifyd.side_dir().join("trace"), call, Vec::new());
+    ratifyd.run_inside(strace.killing_before(call, 1).around());
+    ratifyd.spawn();
+    let signal = ratifyd.until_ready_or_ended().await.and_then(|status| status.signal());
+    assert_eq!(signal, Some(Signal::KILL.as_raw()), "the recovery did not reach {call}");
+    tally::fault("SIGKILL coordinator");
+    ratifyd.run_inside(Around::nothing());
+}
 
 /// Kills the coordinator so many times under load; some of the kills lie in the recovery from the one before.
 async fn survive(what: &str, config: Config, keep: Option<usize>, default_seed: u64) {
@@ -37,12 +54,15 @@ async fn survive(what: &str, config: Config, keep: Option<usize>, default_seed: 
         tokio::time::sleep(Duration::from_micros(draw.below(3000))).await;
         ratifyd.kill();
         killed += 1;
-        if killed < kills && killed % 4 == 0 {
+        if killed < kills && killed % 8 == 4 {
+            kill_in_recovery(&mut ratifyd, RECOVERY_CALLS[in_recovery % RECOVERY_CALLS.len()]).await;
+            killed += 1;
+            in_recovery += 1;
+        } else if killed < kills && killed % 8 == 0 {
             ratifyd.spawn();
             tokio::time::sleep(Duration::from_micros(draw.below(40_000))).await;
             ratifyd.kill();
             killed += 1;
-            in_recovery += 1;
         }
         ratifyd.start_again().await;
         // What may be evicted later has to be looked for while it must be there.
@@ -148,15 +168,15 @@ async fn a_wrong_command_line_has_an_exit_code_of_its_own() {
 async fn a_process_suspended_longer_than_every_timeout_judges_rightly_when_it_wakes() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let c = Session::open(&ratifyd.raw(), "c", 1).await;
+    // Nothing can be observed of a suspended process; a coordinator that is not suspended tells when as much time is over.
+    let peer = Ratifyd::start(Config::new()).await;
+    let timed = Session::open(&peer.raw(), "timed", 1).await;
     for n in 1..=3 {
         c.begin(n, json!({"timeoutMs": 1_000})).await.ok(201);
     }
     c.begin(4, json!({"timeoutMs": 600_000})).await.ok(201);
     c.prepare(2, json!({})).await.ok(200);
     c.prepare(3, json!({"preparedTimeoutMs": 1_000})).await.ok(200);
-    // Nothing can be observed of a suspended process; a coordinator that is not suspended tells when as much time is over.
-    let peer = Ratifyd::start(Config::new()).await;
-    let timed = Session::open(&peer.raw(), "timed", 1).await;
     ratifyd.signal(Signal::STOP);
     timed.begin(1, json!({"timeoutMs": 1_000})).await.ok(201);
     poll::until("the peer's transaction to time out", || async {

@@ -9,13 +9,7 @@ use ratified_crash::{
     job::{Api, JobSpec},
 };
 use ratified_tests::{
-    clock::FakeClock,
-    config::Config,
-    poll,
-    process::Ratifyd,
-    raw::Reply,
-    session::Session,
-    site::{check_job, visible_files},
+    clock::FakeClock, config::Config, poll, process::Ratifyd, raw::Reply, session::Session, site::check_job,
 };
 use serde_json::json;
 
@@ -105,20 +99,22 @@ async fn a_pipeline_whose_clocks_jump_all_the_time_writes_every_record_once() {
         let program = env!("CARGO_BIN_EXE_job");
         let job =
             JobSpec { records: 400, ..JobSpec::new(program, api, ratifyd.url(), dir.path(), &format!("{api:?}")) };
-        let mut running = job.start_inside(&ours.around());
+        // The job waits in each transaction until the clocks have jumped, so it cannot outrun the jumps.
+        let mut running = job.held_at("begun", 1).start_inside(&ours.around());
+        let mut offsets = [HOUR, -HOUR, 30 * DAY, -30 * DAY, 0].into_iter().cycle();
         let mut jumps = 0;
-        for offset in [HOUR, -HOUR, 30 * DAY, -30 * DAY, 0].into_iter().cycle() {
-            let seen = visible_files(&job);
-            poll::until_some("the job to go on", || (running.is_over() || visible_files(&job) > seen).then_some(()))
-                .await;
-            if running.is_over() {
-                break;
+        let ended = loop {
+            if let Err(ended) = running.until_held() {
+                break ended;
             }
+            let offset = offsets.next().unwrap();
             theirs.set(offset);
             ours.set(-offset);
             jumps += 1;
-        }
-        assert_eq!(running.wait(), Ended::Finished, "{api:?}: {}", running.log());
+            running.hold_at("begun");
+            running.resume();
+        };
+        assert_eq!(ended, Ended::Finished, "{api:?}: {}", running.log());
         println!("{api:?}: {jumps} jumps");
         assert!(jumps >= 5, "{api:?}: {jumps} jumps");
         check_job(&job, &job.name).await;

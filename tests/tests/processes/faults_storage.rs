@@ -8,6 +8,7 @@
 use std::{
     fs::{self, File},
     io::{Seek, SeekFrom, Write},
+    os::unix::process::ExitStatusExt,
     path::PathBuf,
     process::ExitStatus,
 };
@@ -25,7 +26,7 @@ use ratified_tests::{
     strace::{Progress, Strace},
     tally,
 };
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
+use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -134,8 +135,8 @@ async fn a_call_that_meets_a_failed_sync_is_never_acknowledged_and_has_one_answe
 /// many as it gets.
 const AFTER_LOAD: u64 = 8;
 
-/// Takes away what was written and certainly not synced: all of it, or some, or any of its sectors.
-fn lose_what_was_not_synced(path: &PathBuf, progress: Progress, rng: &mut StdRng) -> u64 {
+/// Takes away what was written and certainly not synced: all of it, or some, or any of its sectors, by round.
+fn lose_what_was_not_synced(path: &PathBuf, progress: Progress, round: u64, rng: &mut StdRng) -> u64 {
     const SECTOR: u64 = 512;
     let Progress { written, synced, .. } = progress;
     let Ok(mut file) = File::options().write(true).open(path) else { return 0 };
@@ -144,7 +145,7 @@ fn lose_what_was_not_synced(path: &PathBuf, progress: Progress, rng: &mut StdRng
         file.write_all(&vec![0; usize::try_from(to - from).unwrap()]).unwrap();
         to - from
     };
-    match rng.random_range(0..3) {
+    match round % 3 {
         0 => wipe(synced, written),
         1 => wipe(rng.random_range(synced..=written), written),
         _ => {
@@ -160,23 +161,33 @@ fn lose_what_was_not_synced(path: &PathBuf, progress: Progress, rng: &mut StdRng
     }
 }
 
+/// How one life of the coordinator ends.
+#[derive(Debug, Clone, Copy)]
+enum Ending {
+    /// This call fails, and the process exits.
+    Failure(&'static str, Errno, Times),
+    /// SIGKILL between a write and its sync.
+    KillBeforeSync,
+    /// SIGKILL after a random number of responses.
+    KillAnywhere,
+}
+
 /// Runs the load against a coordinator under strace, ends it as told, takes away what was not synced, and looks
 /// whether everything that was acknowledged is there, again and again on the same data.
-async fn lose_unsynced(test: &str, default_seed: u64, rounds: u64, faults: &[(&'static str, &[Times])]) {
+async fn lose_unsynced(test: &str, default_seed: u64, config: &Config, endings: impl Iterator<Item = Ending>) {
     let (seed, mut rng) = seeded(test, default_seed);
-    // Faults are counted by the calls of a thread: with small segments the one that makes them would meet them, too.
-    let config = if faults.is_empty() { Config::new().with("log_segment_bytes", 65_536) } else { Config::new() };
-    let mut ratifyd = Ratifyd::stopped(&config);
+    let mut ratifyd = Ratifyd::stopped(config);
     let trace = ratifyd.side_dir().join("trace");
     let mut load: Option<Load> = None;
-    let (mut fired, mut lost) = (0, 0);
-    for (round, (errno, _)) in (0..rounds).zip(every_kind()) {
-        let mut strace = Strace::watch(&trace, "pwrite64,fdatasync", Vec::new());
-        let fault = (!faults.is_empty()).then(|| faults[usize::try_from(round).unwrap() % faults.len()]);
-        if let Some((call, times)) = fault {
-            let times = times[rng.random_range(0..times.len())];
-            strace = strace.failing(call, errno, rng.random_range(AFTER_LOAD..60), times);
-        }
+    let mut lost = 0;
+    for (round, ending) in (0..).zip(endings) {
+        let strace = Strace::watch(&trace, "pwrite64,fdatasync", Vec::new());
+        let nth = rng.random_range(AFTER_LOAD..60);
+        let strace = match ending {
+            Ending::Failure(call, errno, times) => strace.failing(call, errno, nth, times),
+            Ending::KillBeforeSync => strace.killing_before("fdatasync", nth),
+            Ending::KillAnywhere => strace,
+        };
         ratifyd.run_inside(strace.around());
         let logged = ratifyd.log().len();
         ratifyd.spawn();
@@ -185,20 +196,28 @@ async fn lose_unsynced(test: &str, default_seed: u64, rounds: u64, faults: &[(&'
         let ended = ratifyd.until_ready_or_ended().await;
         let load =
             load.get_or_insert_with(|| Load::start(ratifyd.raw(), Mix { seed, clients: 4, contested: 1, keep: None }));
-        if fault.is_some() {
-            match ended {
-                Some(status) => ended_with_3(&ratifyd, status, logged),
-                None => ends_with_3(&mut ratifyd, logged).await,
-            };
-            assert!(strace.injected(process).await > 0, "round {round}: it ended, but not of the fault");
-            fired += 1;
-        } else {
-            assert_eq!(ended, None, "round {round}: {}", ratifyd.log());
-            load.until_answered(rng.random_range(1..120)).await;
-            ratifyd.kill();
+        match ending {
+            Ending::Failure(..) => {
+                let status = exit_status(&mut ratifyd, ended).await;
+                ended_with_3(&ratifyd, status, logged);
+                assert!(strace.injected(process).await > 0, "round {round}: it ended, but not of the fault");
+            }
+            Ending::KillBeforeSync => {
+                let status = exit_status(&mut ratifyd, ended).await;
+                assert_eq!(status.signal(), Some(Signal::KILL.as_raw()), "round {round}: {status}");
+                tally::fault("SIGKILL coordinator");
+                let files = strace.progress(process).await;
+                let has_unsynced = files.values().any(|file| file.written > file.synced);
+                assert!(has_unsynced, "round {round}: everything was synced: {files:?}");
+            }
+            Ending::KillAnywhere => {
+                assert_eq!(ended, None, "round {round}: {}", ratifyd.log());
+                load.until_answered(rng.random_range(1..120)).await;
+                ratifyd.kill();
+            }
         }
         for (path, progress) in strace.progress(process).await {
-            lost += lose_what_was_not_synced(&path, progress, &mut rng);
+            lost += lose_what_was_not_synced(&path, progress, round, &mut rng);
         }
         ratifyd.run_inside(Around::nothing());
         ratifyd.start_again().await;
@@ -209,21 +228,32 @@ async fn lose_unsynced(test: &str, default_seed: u64, rounds: u64, faults: &[(&'
     let mut load = load.unwrap();
     load.stop().await;
     load.verify().await;
-    println!("{test}: {fired} faults fired, {lost} bytes lost, {:?}", load.counts());
+    println!("{test}: {lost} bytes lost, {:?}", load.counts());
     assert!(lost > 100, "hardly anything was lost: {lost} bytes");
-    assert!(fired == if faults.is_empty() { 0 } else { rounds });
+}
+
+async fn exit_status(ratifyd: &mut Ratifyd, known: Option<ExitStatus>) -> ExitStatus {
+    match known {
+        Some(status) => status,
+        None => ratifyd.wait_for_exit().await,
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_write_or_sync_of_the_log_loses_nothing_acknowledged_though_all_else_is_lost() {
-    let rounds = from_environment("TEST_FAULTS", 20);
-    let faults: [(&str, &[Times]); 2] = [("pwrite64", &Times::ALL), ("fdatasync", &Times::ALL)];
-    lose_unsynced("failing segments, unsynced bytes lost", 41, rounds, &faults).await;
+    let rounds = usize::try_from(from_environment("TEST_FAULTS", 20)).unwrap();
+    let endings = every_kind()
+        .flat_map(|(errno, times)| ["pwrite64", "fdatasync"].map(|call| Ending::Failure(call, errno, times)));
+    // Faults are counted by the calls of a thread: with small segments the one that makes them would meet them, too.
+    lose_unsynced("failing segments, unsynced bytes lost", 41, &Config::new(), endings.take(rounds)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_power_cut_that_takes_all_that_was_not_synced_loses_nothing_acknowledged() {
-    lose_unsynced("power cuts, unsynced bytes lost", 51, from_environment("TEST_KILLS", 20), &[]).await;
+    let rounds = usize::try_from(from_environment("TEST_KILLS", 20)).unwrap();
+    let endings = [Ending::KillBeforeSync, Ending::KillAnywhere].into_iter().cycle();
+    let config = Config::new().with("log_segment_bytes", 65_536);
+    lose_unsynced("power cuts, unsynced bytes lost", 51, &config, endings.take(rounds)).await;
 }
 
 /// The segments of a coordinator, oldest first.

@@ -9,8 +9,9 @@ use ratified_tests::{
     process::Ratifyd,
     session::{Session, incarnation},
     shape::in_short,
+    strace::Strace,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 #[tokio::test]
 async fn paths_that_do_not_exist_and_methods_they_do_not_take_have_codes_of_their_own() {
@@ -301,34 +302,21 @@ async fn full_queues_are_answered_with_overloaded_and_nothing_is_lost() {
 
 #[tokio::test]
 async fn nothing_is_told_while_the_store_is_loaded() {
-    let mut ratifyd = Ratifyd::start(Config::new().with("max_open_per_client", 1_000_000)).await;
+    let mut ratifyd = Ratifyd::start(Config::new()).await;
     let c = Session::open(&ratifyd.raw(), "c", 1).await;
-    for from in 0..20 {
-        let begins: Vec<_> = (1..=1000)
-            .map(|n| json!({"op": "begin", "txnId": ratified_tests::session::id(from * 1000 + n), "epoch": 1}))
-            .collect();
-        assert_eq!(c.batch(json!(begins), true).await.ok(200)["stoppedAt"], Value::Null);
-    }
-    let mut seen_loading = 0;
-    for _ in 0..20 {
-        ratifyd.kill();
-        ratifyd.spawn();
-        ratifyd.until_listening().await;
-        loop {
-            let reply = c.raw.get("/v1/clients").await;
-            if reply.status == 200 {
-                break;
-            }
-            reply.refused("COORDINATOR_LOADING");
-            seen_loading += 1;
-            let open = json!({"incarnation": incarnation(2)});
-            let opened = c.raw.post("/v1/clients/stranger/open", open).await;
-            assert!(["COORDINATOR_LOADING", "CLIENT_NOT_FOUND"].contains(&opened.code()), "{}", opened.text);
-        }
-        ratifyd.until_ready().await;
-        if seen_loading > 0 {
-            return;
-        }
-    }
-    panic!("the load was never seen");
+    ratifyd.kill();
+    // Every load syncs a copy of the last segment.
+    let strace = Strace::watch(&ratifyd.side_dir().join("trace"), "fdatasync", Vec::new());
+    ratifyd.run_inside(strace.holding_before("fdatasync").around());
+    ratifyd.spawn();
+    ratifyd.until_listening().await;
+
+    c.raw.get("/v1/clients").await.refused("COORDINATOR_LOADING");
+    let request = json!({"incarnation": incarnation(2)});
+    c.raw.post("/v1/clients/stranger/open", request.clone()).await.refused("COORDINATOR_LOADING");
+
+    Strace::release(ratifyd.pid());
+    ratifyd.until_ready().await;
+    assert_eq!(c.raw.get("/v1/clients").await.ok(200)["items"][0]["clientName"], "c");
+    c.raw.post("/v1/clients/stranger/open", request).await.refused("CLIENT_NOT_FOUND");
 }
