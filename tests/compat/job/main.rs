@@ -1,16 +1,18 @@
 //! A job that copies rows and can kill itself mid-commit. It compiles against every release.
 //!
 //! Usage: `compat-job CASE NAME`. Input is read from the parent of the working directory; state and output stay in the
-//! working directory. `release.rs` and `named.rs` hold everything that differs between releases.
+//! working directory. `release.rs`, `named.rs` and `named/` hold everything that differs between releases.
 //!
 //! | Variable | Meaning |
 //! |---|---|
 //! | `COORDINATOR`, `SERVER` | Addresses of the coordinator and of the case's server |
 //! | `BATCH` | Rows per transaction |
 //! | `FIRST_START` | Set unless the job resumes |
-//! | `KILL_AT` | `staged`, `decided` or `applied` |
+//! | `KILL_AT` | `staged`, `decided` or `applied`. `named/extended/kill.rs` has more steps |
 //! | `KILL_SKIP` | How often a `named-` case passes that point first. Default: 1 |
 //! | `REJECT` | A file of the rows that a `named-` case turns into dead letters |
+//! | `COMMAND` | A job command to execute instead of running the job |
+//! | `MIN_RECORDS` | The number of inputs from which the dead-letter budget of `named-budget` applies |
 //! | `WAREHOUSE` | The directory of the Iceberg tables |
 //! | `ROW_LIMIT` | A file that holds the number of rows the job may read so far |
 #![allow(
@@ -101,11 +103,15 @@ fn kill_hook<P: PartialEq>(skip: usize, [staged, decided, applied]: [P; 3]) -> i
     let passed = AtomicUsize::new(0);
     move |point| {
         if Some(point) == wanted && passed.fetch_add(1, Ordering::SeqCst) == skip {
-            kill_process(getpid(), Signal::KILL).unwrap();
-            loop {
-                thread::park();
-            }
+            die();
         }
+    }
+}
+
+fn die() -> ! {
+    kill_process(getpid(), Signal::KILL).unwrap();
+    loop {
+        thread::park();
     }
 }
 

@@ -2,6 +2,8 @@
 //!
 //! A case that `main.rs` also has uses the same source and sink, so either API can resume it.
 
+mod extended;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     env, fs,
@@ -10,7 +12,7 @@ use std::{
 };
 
 use ratified::{
-    Point, TwoPhaseSink,
+    TwoPhaseSink,
     job::{JobBuilder, JobSource, Pipeline},
     postgres::cdc::Change,
     prelude::*,
@@ -20,8 +22,7 @@ use ratified_kafka::Staging as KafkaStaging;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    INPUT, TableRow, batch, bucket, composite, coordinator, csv_line, files, is_first_start, kill_hook, local_objects,
-    name,
+    INPUT, TableRow, batch, bucket, composite, csv_line, files, is_first_start, local_objects, name,
     release::{Staging, brokers, kafka_sink, kafka_source, topics},
     table_sink, table_source, variable,
 };
@@ -62,12 +63,7 @@ pub(crate) async fn run(case: &str) {
         }
         "kafka" => kafka_to_kafka(KafkaStaging::Topic).await,
         "spool" => kafka_to_kafka(KafkaStaging::Directory("./spool".into())).await,
-        "group" => {
-            // The killed member delays the next one for this long.
-            let brokers = brokers().set("session.timeout.ms", "3000").unwrap();
-            let brokers = brokers.set("heartbeat.interval.ms", "500").unwrap();
-            finish(rows_of(KafkaGroup::new(brokers, ["input"]).unwrap(), message_text).sink(files())).await;
-        }
+        "group" => finish(rows_of(group("input"), message_text).sink(files())).await,
         "changes" => finish(rows_of(changes(), changed_row).sink(files())).await,
         "mirror" => mirror().await,
         "delta" => {
@@ -75,12 +71,10 @@ pub(crate) async fn run(case: &str) {
             finish(lines().map(Quake::new).sink(sink)).await;
         }
         "iceberg" => {
-            let table = IcebergTable::rest(variable("SERVER"), format!("compat.{}", identifier()));
-            let table = table.location(format!("file://{}/{}", variable("WAREHOUSE"), identifier()));
-            let sink = IcebergSink::records(table).create_table().partition_by(["truncate(1, network)"]);
+            let sink = IcebergSink::records(iceberg_table()).create_table().partition_by(["truncate(1, network)"]);
             finish(lines().map(Quake::new).sink(sink)).await;
         }
-        other => panic!("unknown case named-{other}"),
+        other => extended::run(other).await,
     }
 }
 
@@ -102,10 +96,14 @@ fn csv() -> Pipeline<CsvSource<Vec<String>>, String> {
 }
 
 fn configure<J: JobSource, S: TwoPhaseSink>(job: JobBuilder<J, S>) -> JobBuilder<J, S> {
+    schedule(job.dead_letters(FileSink::json("rejects")))
+}
+
+/// Sets the size of transactions, and the step at which the job is killed.
+fn schedule<J: JobSource, S: TwoPhaseSink>(job: JobBuilder<J, S>) -> JobBuilder<J, S> {
     let skip = env::var("KILL_SKIP").map_or(1, |count| count.parse().unwrap());
-    let kill = kill_hook(skip, [Point::PreCommitted, Point::Decided, Point::Applied]);
-    job.dead_letters(FileSink::json("rejects"))
-        .state_dir(".")
+    let kill = extended::observer(skip);
+    job.state_dir(".")
         .sink_options(|options| options.on_point(kill))
         .checkpoint_interval(Duration::from_secs(600))
         .checkpoint_records(batch() as u64)
@@ -113,7 +111,7 @@ fn configure<J: JobSource, S: TwoPhaseSink>(job: JobBuilder<J, S>) -> JobBuilder
 }
 
 async fn finish<J: JobSource, S: TwoPhaseSink>(job: JobBuilder<J, S>) {
-    configure(job).coordinator_api(coordinator()).run().await.unwrap();
+    extended::launch(configure(job)).await;
 }
 
 /// The job's name as a table, publication or slot name.
@@ -168,6 +166,12 @@ async fn kafka_to_kafka(staging: KafkaStaging) {
     finish(records.sink(kafka_sink(staging))).await;
 }
 
+fn group(topic: &str) -> KafkaGroup {
+    // The killed member delays the next one for this long.
+    let brokers = brokers().set("session.timeout.ms", "3000").unwrap();
+    KafkaGroup::new(brokers.set("heartbeat.interval.ms", "500").unwrap(), [topic]).unwrap()
+}
+
 fn changes() -> CdcSource {
     let database = Database::new(&variable("SERVER")).unwrap();
     CdcSource::new(&database, &identifier(), &identifier()).unwrap().until_caught_up(true)
@@ -181,12 +185,21 @@ fn changed_row(change: &Change) -> String {
     change.after().unwrap().deserialize::<Columns>().unwrap().line
 }
 
+fn mirror_database() -> Database {
+    Database::new(&variable("SERVER").replace("/postgres?", "/mirror?")).unwrap()
+}
+
 async fn mirror() {
-    let (source, target) = (changes(), variable("SERVER").replace("/postgres?", "/mirror?"));
-    let sink = MirrorSink::new(&Database::new(&target).unwrap(), &source);
+    let source = changes();
+    let sink = MirrorSink::new(&mirror_database(), &source);
     let accepted =
         Job::named(name()).source(source).parse(|change| screen(changed_row(change)).map(|_| change.clone()));
     finish(accepted.sink(sink)).await;
+}
+
+fn iceberg_table() -> IcebergTable {
+    let table = IcebergTable::rest(variable("SERVER"), format!("compat.{}", identifier()));
+    table.location(format!("file://{}/{}", variable("WAREHOUSE"), identifier()))
 }
 
 #[derive(Serialize, Deserialize)]

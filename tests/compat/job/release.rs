@@ -39,7 +39,7 @@ pub(crate) async fn run(case: &str) {
     }
 }
 
-async fn local_topic(dir: &str) -> Topic {
+pub(crate) async fn local_topic(dir: &str) -> Topic {
     Topic::new(LocalLog::open(format!("./{dir}")).await.unwrap()).unwrap()
 }
 

@@ -12,9 +12,15 @@ use ratified_tests::process::copy_dir;
 
 use crate::job::Job;
 
-/// The settings other than `wal_level` keep the WAL small and compressible.
+/// Each job needs a slot. The last three settings keep the WAL small and compressible.
 pub(crate) fn start() -> Postgres {
-    let settings = [("wal_level", "logical"), ("fsync", "off"), ("full_page_writes", "off"), ("wal_recycle", "off")];
+    let settings = [
+        ("wal_level", "logical"),
+        ("max_replication_slots", "20"),
+        ("fsync", "off"),
+        ("full_page_writes", "off"),
+        ("wal_recycle", "off"),
+    ];
     Postgres::start_with(&settings)
 }
 
@@ -41,6 +47,25 @@ pub(crate) fn create_table(server: &Postgres, job: &Job) {
 pub(crate) fn insert(server: &Postgres, job: &Job, rows: &[String], batch: usize) {
     let copy = |rows: &[String]| format!("COPY {} (line) FROM stdin;\n{}\n\\.\n", job.identifier(), rows.join("\n"));
     server.sql(&rows.chunks(batch).map(copy).collect::<String>());
+}
+
+/// Inserts the second and third batch around a change that makes the mirror alter its table and copy it again.
+pub(crate) fn start_migration(server: &Postgres, job: &Job, rows: &[String], batch: usize) {
+    insert(server, job, &rows[batch..2 * batch], batch);
+    server.sql(&format!("ALTER TABLE {} ADD COLUMN token float8 DEFAULT random()", job.identifier()));
+    insert(server, job, &rows[2 * batch..3 * batch], batch);
+}
+
+/// Renames the column that the interrupted migration adds, and inserts the remaining rows.
+pub(crate) fn continue_migration(server: &Postgres, job: &Job, rows: &[String], batch: usize) {
+    server.sql(&format!("ALTER TABLE {} RENAME COLUMN token TO nonce", job.identifier()));
+    insert(server, job, &rows[3 * batch..], batch);
+}
+
+/// Compares the names and values of all columns.
+pub(crate) fn assert_mirrored(server: &Postgres, job: &Job) {
+    let select = format!("SELECT to_jsonb(t) FROM {} t ORDER BY id", job.identifier());
+    assert_eq!(in_mirror(server, &select), server.sql(&select), "{}", job.name);
 }
 
 pub(crate) fn in_mirror(server: &Postgres, sql: &str) -> String {

@@ -31,7 +31,8 @@ impl Iceberg {
     pub(crate) async fn load(&self, path: &Path) {
         copy_dir(path, Path::new(WAREHOUSE));
         self.post("namespaces", json!({"namespace": ["compat"]})).await;
-        for table in fs::read_dir(WAREHOUSE).unwrap().map(Result::unwrap) {
+        let dirs = fs::read_dir(WAREHOUSE).unwrap().map(Result::unwrap);
+        for table in dirs.filter(|dir| dir.path().join("metadata").exists()) {
             let mut versions = files(&table.path().join("metadata")).into_iter();
             let newest = versions.rfind(|file| file.to_string_lossy().ends_with(".metadata.json")).unwrap();
             let (name, location) = (table.file_name().into_string().unwrap(), format!("file://{}", newest.display()));

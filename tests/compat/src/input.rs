@@ -36,13 +36,13 @@ pub(crate) fn rows(dir: &Path) -> Vec<String> {
 
 /// The rows that a job must publish, and those that must become dead letters.
 pub(crate) fn expected(dir: &Path, job: &Job) -> (Vec<String>, Vec<String>) {
-    if !job.is_named() {
+    if !job.has_dead_letters() {
         return (rows(dir), Vec::new());
     }
     let rejected = lines(&fs::read_to_string(dir.join(REJECTED)).unwrap());
     let mut accepted = rows(dir);
-    accepted.retain(|row| !rejected.contains(row));
-    if job.kind().ends_with("-state") {
+    accepted.retain(|row| job.kind() == "redrive" || !rejected.contains(row));
+    if job.kind().ends_with("-state") || job.kind() == "hold" {
         let previous = [""].into_iter().chain(accepted.iter().map(String::as_str));
         let numbered = (1..).zip(previous).zip(&accepted);
         return (numbered.map(|((number, previous), row)| format!("{number}|{previous}|{row}")).collect(), rejected);

@@ -1,6 +1,7 @@
 //! Starts `compat-job`, and reads its output.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     process::Command,
@@ -9,26 +10,36 @@ use std::{
 use ratified_servers::table_tool::TableTool;
 use serde_json::{Value, json};
 
-use crate::{Api, cdc, iceberg::WAREHOUSE, input::REJECTED, process::run, server::Server};
+use crate::{Api, cdc, iceberg::WAREHOUSE, input::REJECTED, process::run, pulsar, python, server::Server};
 
 /// One job of a scenario.
 pub(crate) struct Job {
     pub(crate) case: &'static str,
+    /// The step at which the job is killed.
+    pub(crate) step: String,
     pub(crate) name: String,
     pub(crate) dir: PathBuf,
 }
 
 impl Job {
-    pub(crate) fn new(parent: &Path, case: &'static str, suffix: &str) -> Self {
-        let name = format!("{case}-{suffix}");
+    pub(crate) fn new(parent: &Path, case: &'static str, step: &str) -> Self {
+        let name = format!("{case}-{step}");
         let dir = parent.join(&name);
         fs::create_dir_all(&dir).unwrap();
-        Self { case, name, dir }
+        Self { case, step: step.to_owned(), name, dir }
     }
 
-    /// Whether `Job::named` first ran the job, which then has dead letters.
+    /// Whether `Job::named` first ran the job.
     pub(crate) fn is_named(&self) -> bool {
         self.case.starts_with("named-")
+    }
+
+    pub(crate) fn has_dead_letters(&self) -> bool {
+        self.is_named() && self.kind() != "migration"
+    }
+
+    pub(crate) fn captures_changes(&self) -> bool {
+        ["changes", "migration", "mirror"].contains(&self.kind())
     }
 
     /// The case without its API.
@@ -38,7 +49,9 @@ impl Job {
 
     /// Whether the sink keeps the order of the rows.
     pub(crate) fn is_ordered(&self) -> bool {
-        !["delta", "iceberg", "partitioned-files", "partitioned-objects"].contains(&self.kind())
+        let unordered =
+            ["delta", "external-iceberg", "iceberg", "partitioned-files", "partitioned-objects", "redrive", "shared"];
+        !unordered.contains(&self.kind())
     }
 
     /// The name of the job's own table.
@@ -52,7 +65,7 @@ impl Job {
         let mut command = Command::new(program);
         command.args([&case, &self.name]).current_dir(&self.dir);
         command.env("COORDINATOR", coordinator).env("BATCH", batch.to_string()).env("WAREHOUSE", WAREHOUSE);
-        if self.is_named() {
+        if self.has_dead_letters() {
             command.env("REJECT", Path::new("..").join(REJECTED));
         }
         command
@@ -65,19 +78,30 @@ impl Job {
 
     /// The input rows that the published dead letters hold. Each source has its own format for them.
     pub(crate) fn dead_letters(&self, input: &[String]) -> Vec<String> {
-        let row_of = |line: &str| {
-            let letter: Value = serde_json::from_str(line).unwrap();
-            let holds = |row: &&String| letter["content"].as_str().unwrap().contains(row.split(',').nth(1).unwrap());
-            input.iter().find(holds).unwrap_or_else(|| panic!("no input row matches {line}")).clone()
+        let content = |line| serde_json::from_str::<Value>(line).unwrap()["content"].as_str().unwrap().to_owned();
+        let contents = match self.kind() {
+            "direct-sqlite" => python::sqlite(&self.dir.join("out.db"), "SELECT content FROM rejects ORDER BY rowid"),
+            _ => self.published_text("rejects").lines().map(content).collect(),
         };
-        self.published_text("rejects").lines().map(row_of).collect()
+        let row_of = |content: &String| {
+            let holds = |row: &&String| content.contains(row.split(',').nth(1).unwrap());
+            input.iter().find(holds).unwrap_or_else(|| panic!("no input row matches {content}")).clone()
+        };
+        contents.iter().map(row_of).collect()
+    }
+
+    /// The expiry of each hold on the job's state snapshots, in Unix seconds.
+    pub(crate) fn hold_expiries(&self) -> Vec<u64> {
+        let expiry =
+            |path: &PathBuf| path.file_name()?.to_str()?.strip_suffix(".hold")?.split('.').next()?.parse().ok();
+        self.files("state").iter().filter_map(expiry).collect()
     }
 
     pub(crate) fn files(&self, dir: &str) -> Vec<PathBuf> {
         files(&self.dir.join(dir))
     }
 
-    fn published_text(&self, dir: &str) -> String {
+    pub(crate) fn published_text(&self, dir: &str) -> String {
         let files =
             self.files(dir).into_iter().filter(|path| !is_staged(path) && !path.iter().any(|part| part == ".claims"));
         files.map(|path| fs::read_to_string(path).unwrap()).collect()
@@ -97,7 +121,8 @@ impl Job {
             }
             _ => Vec::new(),
         };
-        let files = [files(&self.dir), files(&Path::new(WAREHOUSE).join(self.identifier()))].concat();
+        let tables = ["", "external"].map(|below| files(&Path::new(WAREHOUSE).join(below).join(self.identifier())));
+        let files = [files(&self.dir), tables.concat()].concat();
         staged.extend(files.iter().filter(|path| is_staged(path)).map(|path| path.display().to_string()));
         staged
     }
@@ -105,30 +130,34 @@ impl Job {
 
 /// Returns the rows that each job has published, in order. Topics are read by `program`, since only the SDK can read them.
 pub(crate) async fn outputs(jobs: impl Iterator<Item = &Job>, server: &Server, program: &Path) -> Vec<Vec<String>> {
-    let records = if let Server::Kafka(kafka) = server { kafka.consume_committed("output") } else { Vec::new() };
+    let mut topics = BTreeMap::new();
     let (mut outputs, mut tool) = (Vec::new(), None);
     for job in jobs {
         let (case, Job { name, dir, .. }) = (job.kind(), job);
         outputs.push(match (case, server) {
-            ("topic" | "nats", _) => {
+            ("topic" | "nats" | "reset", _) => {
                 let mut print = Command::new(program);
                 lines(&run(print
-                    .args([&format!("print-{case}"), name])
+                    .args([if case == "nats" { "print-nats" } else { "print-topic" }, name])
                     .current_dir(dir)
                     .env("SERVER", server.address())))
             }
-            ("prepared" | "ledger", Server::Postgres(server)) => {
+            ("prepared" | "ledger" | "direct-postgres" | "pruned", Server::Postgres(server) | Server::Cdc(server)) => {
                 lines(&server.sql(&format!("SELECT line FROM output WHERE job = '{name}' ORDER BY id")))
             }
-            ("mirror", Server::Cdc(server)) => {
+            ("mirror" | "migration", Server::Cdc(server)) => {
                 lines(&cdc::in_mirror(server, &format!("SELECT line FROM {} ORDER BY id", job.identifier())))
             }
             ("delta", _) => table_rows(&mut tool, case, json!({"uri": dir.join("table")})),
             (_, Server::Iceberg(server)) => {
                 let table = format!("compat.{}", job.identifier());
-                table_rows(&mut tool, case, json!({"uri": server.catalog.url(), "table": table}))
+                table_rows(&mut tool, "iceberg", json!({"uri": server.catalog.url(), "table": table}))
             }
-            ("kafka" | "spool", _) => {
+            ("direct-sqlite", _) => python::sqlite(&dir.join("out.db"), "SELECT line FROM output ORDER BY rowid"),
+            (_, Server::Pulsar(server)) => server.values(&pulsar::topic(name)),
+            ("kafka" | "spool" | "direct-kafka", Server::Kafka(server)) => {
+                let topic = if case == "direct-kafka" { "direct" } else { "output" };
+                let records = topics.entry(topic).or_insert_with(|| server.consume_committed(topic));
                 let own = records.iter().filter(|record| record.key.as_ref() == Some(name));
                 own.map(|record| record.value.clone().unwrap()).collect()
             }

@@ -7,13 +7,18 @@
     reason = "test harness: a failure here is a failed test"
 )]
 
+mod cases;
 mod cdc;
 mod etcd;
 mod iceberg;
+mod ingest;
 mod input;
+mod interrupt;
 mod job;
 mod postgres;
 mod process;
+mod pulsar;
+mod python;
 mod records;
 mod rolling;
 mod s3;
@@ -25,7 +30,7 @@ use std::path::{Path, PathBuf};
 pub use self::{rolling::rolling_upgrade, scenario::Scenario};
 
 /// An earlier release.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Release {
     /// Commit 8c024a7.
     First,
@@ -33,11 +38,13 @@ pub enum Release {
     Second,
     /// Commit 6a97d1f, version 0.2.0.
     Third,
+    /// Commit e223ad2, version 0.3.0.
+    Fourth,
 }
 
 impl Release {
     /// Every earlier release, oldest first.
-    pub const ALL: [Self; 3] = [Self::First, Self::Second, Self::Third];
+    pub const ALL: [Self; 4] = [Self::First, Self::Second, Self::Third, Self::Fourth];
 
     /// The release's commit.
     pub fn commit(self) -> &'static str {
@@ -45,16 +52,20 @@ impl Release {
             Self::First => "8c024a7",
             Self::Second => "35a2bae",
             Self::Third => "6a97d1f",
+            Self::Fourth => "e223ad2",
         }
     }
 
     /// The backends that the release supports.
     pub fn backends(self) -> &'static [Backend] {
-        use Backend::{Cdc, Delta, Etcd, Iceberg, Kafka, Local, Nats, Postgres, S3};
+        use Backend::{Cdc, Commands, Delta, Etcd, Iceberg, Kafka, Local, Nats, Parquet, Postgres, Pulsar, S3, Sqlite};
         match self {
             Self::First => &[Local, Postgres, S3],
             Self::Second => &[Local, Postgres, S3, Kafka, Nats, Etcd],
             Self::Third => &[Local, Postgres, S3, Kafka, Nats, Etcd, Cdc, Delta, Iceberg],
+            Self::Fourth => {
+                &[Local, Postgres, S3, Kafka, Nats, Etcd, Cdc, Delta, Iceberg, Pulsar, Sqlite, Parquet, Commands]
+            }
         }
     }
 
@@ -64,36 +75,6 @@ impl Release {
         let compression = if backend == Backend::Cdc { "xz" } else { "gz" };
         let name = format!("fixtures/{}/{backend:?}.tar.{compression}", self.commit()).to_lowercase();
         Path::new(env!("CARGO_MANIFEST_DIR")).join(name)
-    }
-
-    /// The cases of `compat-job` that run on a backend.
-    fn cases(self, backend: Backend) -> Vec<&'static str> {
-        let since: [&[&str]; 3] = match backend {
-            Backend::Local => [
-                &["files", "objects", "composite", "engine", "participant"],
-                &["topic"],
-                &[
-                    "named-files",
-                    "named-composite",
-                    "named-embedded",
-                    "named-partitioned-files",
-                    "named-partitioned-objects",
-                    "named-small-state",
-                    "named-large-state",
-                    "named-directory",
-                    "named-topic",
-                ],
-            ],
-            Backend::Postgres => [&["prepared", "ledger"], &["half"], &["named-prepared", "named-ledger"]],
-            Backend::S3 => [&["s3"], &[], &["named-s3"]],
-            Backend::Kafka => [&[], &["kafka", "spool"], &["named-kafka", "named-group"]],
-            Backend::Nats => [&[], &["nats"], &["named-nats"]],
-            Backend::Etcd => [&[], &["files", "engine"], &["named-files"]],
-            Backend::Cdc => [&[], &[], &["named-changes", "named-mirror"]],
-            Backend::Delta => [&[], &[], &["named-delta"]],
-            Backend::Iceberg => [&[], &[], &["named-iceberg"]],
-        };
-        since[..=self as usize].concat()
     }
 }
 
@@ -121,12 +102,20 @@ pub enum Backend {
     Nats,
     /// etcd as the coordinator's store.
     Etcd,
-    /// PostgreSQL as the source of change capture and as its mirror.
+    /// PostgreSQL as the source of change capture, as its mirror, and as a sink that commits directly.
     Cdc,
     /// No server: Delta tables in local directories.
     Delta,
     /// An Iceberg REST catalog as sink.
     Iceberg,
+    /// Pulsar as source and sink.
+    Pulsar,
+    /// No server: SQLite databases as direct sinks.
+    Sqlite,
+    /// No server: Parquet files as a source, and as the output of `ingest`.
+    Parquet,
+    /// No server: the records of job commands, backups and the dead-letter budget.
+    Commands,
 }
 
 /// The executables of one run.
@@ -134,7 +123,7 @@ pub enum Backend {
 pub struct Programs {
     /// The coordinator.
     pub ratifyd: PathBuf,
-    /// `compat-job`.
+    /// `compat-job`. The same directory holds `ingest`.
     pub job: PathBuf,
 }
 

@@ -1,43 +1,36 @@
 //! Jobs and a coordinator that one release interrupts and another resumes.
 
-use std::{fs, os::unix::process::ExitStatusExt as _, path::Path, process::Command};
+use std::{collections::BTreeSet, fs, path::Path, process::Command, time::UNIX_EPOCH};
 
 use ratified_tests::{poll, process::copy_dir};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
-    Api, Backend, Programs, Release, cdc, etcd, input,
+    Api, Backend, Programs, Release, cases, cdc, etcd, ingest, input,
     job::{self, Job},
-    postgres,
     process::{Coordinator, Process, ratifyd, run},
     records,
     server::Server,
 };
 
-/// Each case is killed once before the decision, once after it, and once between publishing and acknowledging.
-const KILL_POINTS: [&str; 3] = ["staged", "decided", "applied"];
-const TRANSACTIONS: usize = 4;
+pub(crate) const TRANSACTIONS: usize = 4;
 
 /// The state left by killed jobs and a killed coordinator.
 pub struct Scenario {
-    release: Release,
-    backend: Backend,
-    server: Server,
-    dir: TempDir,
+    pub(crate) release: Release,
+    pub(crate) backend: Backend,
+    pub(crate) server: Server,
+    pub(crate) dir: TempDir,
 }
 
 impl Scenario {
-    async fn new(release: Release, backend: Backend) -> Self {
-        Self { release, backend, server: Server::start(backend).await, dir: TempDir::new().unwrap() }
-    }
-
     /// Runs every case of the backend on up to `rows` rows. Kills each job mid-stream, then the coordinator.
     pub async fn interrupt(release: Release, backend: Backend, programs: &Programs, rows: usize) -> Self {
-        let scenario = Self::new(release, backend).await;
+        let scenario = Self { release, backend, server: Server::start(backend).await, dir: TempDir::new().unwrap() };
         let dir = scenario.dir.path();
         input::write(dir, rows);
-        if release.cases(backend).contains(&"named-directory") {
+        if scenario.has_case("named-directory") {
             input::write_inbox(dir);
         }
         // Records from before a restart or a move are in tables or map cells; later ones are in the journal or log.
@@ -70,11 +63,9 @@ impl Scenario {
 
     /// Recreates a scenario from its fixture.
     pub async fn load(release: Release, backend: Backend) -> Self {
-        let mut scenario = Self::new(release, backend).await;
-        let dir = scenario.dir.path();
-        run(Command::new("tar").args(["--no-same-owner", "-xf"]).arg(release.fixture(backend)).current_dir(dir));
-        scenario.server.load(&dir.join("server")).await;
-        scenario
+        let dir = TempDir::new().unwrap();
+        run(Command::new("tar").args(["--no-same-owner", "-xf"]).arg(release.fixture(backend)).current_dir(&dir));
+        Self { release, backend, server: Server::restore(backend, &dir.path().join("server")).await, dir }
     }
 
     /// Upgrades the coordinator and runs every job to the end. Returns the number of jobs.
@@ -91,16 +82,22 @@ impl Scenario {
         }
         let coordinator = self.coordinator(programs).await;
         records::compare(&coordinator, &dir.join("responses.json")).await;
-        for (job, _) in &jobs {
-            self.finish(job, Process::start(&mut self.command(job, api, programs, &coordinator))).await;
+        // The jobs that have lost their state start on an empty coordinator.
+        let replacement = Coordinator::start(&programs.ratifyd, &dir.join("replacement"), &[]).await;
+        let coordinator_of = |job: &Job| if job.step == "lost" { &replacement } else { &coordinator };
+        for job in &jobs {
+            self.finish(job, || self.command(job, api, programs, coordinator_of(job))).await;
         }
-        let outputs = job::outputs(jobs.iter().map(|(job, _)| job), &self.server, &programs.job).await;
-        for ((job, _), output) in jobs.iter().zip(outputs) {
+        let outputs = job::outputs(jobs.iter(), &self.server, &programs.job).await;
+        for (job, output) in jobs.iter().zip(outputs) {
             self.check_output(job, output);
             assert_eq!(job.staged(&self.server).await, [""; 0], "{}", job.name);
-            assert_eq!(unfinished(job, "", programs, &coordinator).await, json!([]), "{}", job.name);
+            assert_eq!(unfinished(job, "", programs, coordinator_of(job)).await, json!([]), "{}", job.name);
         }
         coordinator.stop().await;
+        if self.backend == Backend::Parquet {
+            ingest::resume(programs, dir);
+        }
         if self.has_backup() {
             records::compare_backup(&programs.ratifyd, dir).await;
         }
@@ -114,28 +111,58 @@ impl Scenario {
         run(Command::new(&programs.ratifyd).arg("check-store").arg(self.dir.path().join("importing")));
     }
 
-    /// Waits for the end of a job's input. A consumer group has no end, so it is stopped after the last row.
-    async fn finish(&self, job: &Job, mut process: Process) {
-        if job.kind() != "group" {
-            return process.succeeds().await;
+    /// Runs a job to the end of its input, with the commands that its case needs.
+    async fn finish(&self, job: &Job, command: impl Fn() -> Command) {
+        let rows = input::rows(self.dir.path());
+        let started = UNIX_EPOCH.elapsed().unwrap().as_secs();
+        match (job.kind(), &self.server) {
+            _ if job.step == "lost" => {
+                fs::remove_dir_all(job.dir.join("pending")).unwrap();
+                expect_stop(&mut command(), "seek --to destination").await;
+                run(command().env("COMMAND", "recover"));
+            }
+            ("migration", Server::Cdc(server)) => cdc::continue_migration(server, job, &rows, self.batch()),
+            ("redrive", _) => drop(run(command().env_remove("REJECT").env("COMMAND", "redrive rejects"))),
+            // The job reaches this number only with the counts in its stored position.
+            ("budget", _) => {
+                expect_stop(command().env("MIN_RECORDS", rows.len().to_string()), "records were rejected").await
+            }
+            _ => {}
         }
-        let last = input::expected(self.dir.path(), job).0.pop();
-        poll::until_some("a group to publish its last row", || {
-            process.assert_running();
-            (job.published("out").pop() == last).then_some(())
-        })
-        .await;
-        process.stop().await;
+        let mut process = Process::start(&mut command());
+        if ["group", "shared"].contains(&job.kind()) {
+            // A consumer group has no end, so it is stopped after the last row.
+            let expected = input::expected(self.dir.path(), job).0;
+            poll::until_some("a group to publish its last row", || {
+                process.assert_running();
+                let published: BTreeSet<_> = job.published("out").into_iter().collect();
+                expected.iter().all(|row| published.contains(row)).then_some(())
+            })
+            .await;
+            process.stop().await;
+        } else {
+            process.succeeds().await;
+        }
+        assert!(job.hold_expiries().iter().all(|expiry| *expiry >= started), "{} has kept an expired hold", job.name);
     }
 
     fn check_output(&self, job: &Job, mut output: Vec<String>) {
-        let (name, (mut rows, rejected)) = (&job.name, input::expected(self.dir.path(), job));
+        let name = &job.name;
+        let (mut rows, rejected) = input::expected(self.dir.path(), job);
+        let mut letters = job.dead_letters(&input::rows(self.dir.path()));
         if !job.is_ordered() {
             output.sort();
             rows.sort();
         }
+        // Partitions are read in any order. The rows start with their time, so sorting restores the input's.
+        if job.kind() == "shared" {
+            letters.sort();
+        }
         assert_eq!(output, rows, "{name}");
-        assert_eq!(job.dead_letters(&input::rows(self.dir.path())), rejected, "dead letters of {name}");
+        assert_eq!(letters, rejected, "dead letters of {name}");
+        if let ("migration", Server::Cdc(server)) = (job.kind(), &self.server) {
+            cdc::assert_mirrored(server, job);
+        }
         if job.kind() == "composite" {
             assert_eq!(job.published("copy"), rows, "{name}");
         }
@@ -145,16 +172,21 @@ impl Scenario {
         self.backend == Backend::Local && self.release != Release::First
     }
 
-    fn jobs(&self) -> Vec<(Job, &'static str)> {
-        let cases = self.release.cases(self.backend).into_iter();
-        cases.flat_map(|case| KILL_POINTS.map(|point| (Job::new(self.dir.path(), case, point), point))).collect()
+    pub(crate) fn has_case(&self, case: &str) -> bool {
+        cases::cases(self.release, self.backend).contains(&case)
     }
 
-    fn batch(&self) -> usize {
+    pub(crate) fn jobs(&self) -> Vec<Job> {
+        let dir = self.dir.path();
+        let jobs = |case| cases::steps(self.release, case).into_iter().map(move |step| Job::new(dir, case, step));
+        cases::cases(self.release, self.backend).into_iter().flat_map(jobs).collect()
+    }
+
+    pub(crate) fn batch(&self) -> usize {
         input::rows(self.dir.path()).len().div_ceil(TRANSACTIONS)
     }
 
-    fn command(&self, job: &Job, api: Api, programs: &Programs, coordinator: &Coordinator) -> Command {
+    pub(crate) fn command(&self, job: &Job, api: Api, programs: &Programs, coordinator: &Coordinator) -> Command {
         let mut command = job.command(&programs.job, api, &coordinator.url, self.batch());
         command.env("SERVER", self.server.address());
         command
@@ -163,65 +195,16 @@ impl Scenario {
     async fn coordinator(&self, programs: &Programs) -> Coordinator {
         Coordinator::start(&programs.ratifyd, &self.dir.path().join("data"), &self.server.coordinator_settings()).await
     }
+}
 
-    async fn set_up_server(&self, programs: &Programs, coordinator: Coordinator) {
-        let dir = self.dir.path();
-        match &self.server {
-            Server::Postgres(server) => postgres::create_tables(server, &input::rows(dir)),
-            Server::Kafka(server) => {
-                for topic in ["input", "output"] {
-                    server.create_topic(topic, 1, &[("retention.ms", "-1")]);
-                }
-                run(self
-                    .command(&Job::new(dir, "fill-kafka", "input"), Api::Original, programs, &coordinator)
-                    .env("FIRST_START", "1"));
-            }
-            Server::Etcd(server) => {
-                coordinator.stop().await;
-                let mut moving = ratifyd(&programs.ratifyd, "move", Path::new("data"), &etcd::settings(server));
-                run(moving.arg("--to-etcd").current_dir(dir));
-            }
-            // Each job commits its snapshot now, because prepared transactions would block the creation of slots.
-            Server::Cdc(server) => {
-                cdc::set_up(server);
-                let (rows, batch) = (input::rows(dir), self.batch());
-                for (job, _) in self.jobs() {
-                    cdc::create_table(server, &job);
-                    cdc::insert(server, &job, &rows[..batch], batch);
-                    run(&mut self.command(&job, Api::Original, programs, &coordinator));
-                    cdc::insert(server, &job, &rows[batch..], batch);
-                }
-            }
-            Server::None | Server::S3(_) | Server::Nats(_) | Server::Iceberg(_) => {}
-        }
-    }
-
-    async fn kill_jobs(&self, programs: &Programs, coordinator: &Coordinator) {
-        let mut jobs = self.jobs();
-        for (job, point) in &jobs {
-            let mut command = self.command(job, Api::Original, programs, coordinator);
-            if self.backend == Backend::Cdc {
-                command.env("KILL_SKIP", "0");
-            }
-            let mut process = Process::start(command.env("FIRST_START", "1").env("KILL_AT", point));
-            assert_eq!(process.wait().await.signal(), Some(9), "{} was not killed", job.name);
-        }
-        jobs.retain(|(_, point)| *point == "decided");
-        let outputs = job::outputs(jobs.iter().map(|(job, _)| job), &self.server, &programs.job).await;
-        for ((job, _), output) in jobs.iter().zip(outputs) {
-            let (name, letters) = (&job.name, job.dead_letters(&input::rows(self.dir.path())));
-            let decided = unfinished(job, "&state=COMMITTING", programs, coordinator).await;
-            assert!(decided[0].is_object(), "{name} has no decided commit");
-            assert!(output.len() + letters.len() < 2 * self.batch(), "{name} has applied its decided commit");
-            assert!(!job.is_named() || !job.files("rejects/.staged").is_empty(), "{name} has staged no dead letter");
-            assert!(job.kind() != "large-state" || !job.files("state").is_empty(), "{name} has no state snapshot");
-            assert!(job.kind() != "directory" || !job.files("files").is_empty(), "{name} has no index page");
-        }
-    }
+async fn expect_stop(command: &mut Command, reason: &str) {
+    let mut process = Process::start(command);
+    assert!(!process.wait().await.success(), "{command:?} did not stop");
+    assert!(process.log().contains(reason), "{command:?} did not stop with {reason:?}");
 }
 
 /// Lists a job's unfinished transactions. An embedded coordinator's store is read from a copy.
-async fn unfinished(job: &Job, filter: &str, programs: &Programs, shared: &Coordinator) -> Value {
+pub(crate) async fn unfinished(job: &Job, filter: &str, programs: &Programs, shared: &Coordinator) -> Value {
     let path = format!("/v1/txns?clientPrefix={}{filter}", job.name);
     if job.kind() != "embedded" {
         return shared.get(&path).await["items"].take();

@@ -2,13 +2,13 @@
 
 use std::{fs, path::Path};
 
-use ratified_servers::{Etcd, Kafka, Nats, Postgres};
+use ratified_servers::{Etcd, Kafka, Nats, Postgres, Pulsar};
 use ratified_tests::process::copy_dir;
 
 use crate::{
     Backend, cdc, etcd,
     iceberg::{Iceberg, WAREHOUSE},
-    postgres,
+    postgres, pulsar,
     s3::S3,
 };
 
@@ -21,12 +21,13 @@ pub(crate) enum Server {
     Etcd(Etcd),
     Cdc(Postgres),
     Iceberg(Iceberg),
+    Pulsar(Pulsar),
 }
 
 impl Server {
     pub(crate) async fn start(backend: Backend) -> Self {
         match backend {
-            Backend::Local | Backend::Delta => Self::None,
+            Backend::Local | Backend::Delta | Backend::Sqlite | Backend::Parquet | Backend::Commands => Self::None,
             Backend::Postgres => Self::Postgres(Postgres::start_with(&[("fsync", "off")])),
             Backend::S3 => Self::S3(S3::start().await),
             // Retention must not run: the fixture's records only get older.
@@ -35,6 +36,7 @@ impl Server {
             Backend::Etcd => Self::Etcd(Etcd::start(1)),
             Backend::Cdc => Self::Cdc(cdc::start()),
             Backend::Iceberg => Self::Iceberg(Iceberg::start()),
+            Backend::Pulsar => Self::Pulsar(pulsar::start()),
         }
     }
 
@@ -47,6 +49,7 @@ impl Server {
             Self::S3(server) => server.url.clone(),
             Self::Kafka(server) => server.brokers(),
             Self::Nats(server) => server.urls(),
+            Self::Pulsar(server) => format!("{} {}", server.url(), server.admin_url()),
         }
     }
 
@@ -71,16 +74,27 @@ impl Server {
             Self::Etcd(server) => drop(fs::copy(server.snapshot(), path).unwrap()),
             Self::Cdc(server) => cdc::save(server, path),
             Self::Iceberg(_) => copy_dir(Path::new(WAREHOUSE), path),
+            Self::Pulsar(server) => pulsar::save(server, path),
         }
     }
 
-    pub(crate) async fn load(&mut self, path: &Path) {
+    /// Starts a server with the state that [`save`](Self::save) has written.
+    pub(crate) async fn restore(backend: Backend, path: &Path) -> Self {
+        if backend == Backend::Pulsar {
+            return Self::Pulsar(pulsar::load(path));
+        }
+        let mut server = Self::start(backend).await;
+        server.load(path).await;
+        server
+    }
+
+    async fn load(&mut self, path: &Path) {
         let replace = |data: &Path| {
             fs::remove_dir_all(data).unwrap();
             copy_dir(path, data);
         };
         match self {
-            Self::None => {}
+            Self::None | Self::Pulsar(_) => {}
             Self::Postgres(server) => drop(server.sql(&fs::read_to_string(path).unwrap())),
             Self::S3(server) => server.load(&fs::read_to_string(path).unwrap()).await,
             Self::Kafka(server) => {

@@ -51,6 +51,31 @@ mod local {
     async fn killed_jobs_of_6a97d1f_finish_exactly_once_as_named_jobs() {
         assert_eq!(resume_named(Release::Third, Backend::Local).await, 45);
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_e223ad2_finish_exactly_once() {
+        assert_eq!(resume(Release::Fourth, Backend::Local).await, 46);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_e223ad2_finish_exactly_once_as_named_jobs() {
+        assert_eq!(resume_named(Release::Fourth, Backend::Local).await, 46);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn direct_sqlite_commits_of_e223ad2_finish_exactly_once() {
+        assert_eq!(resume(Release::Fourth, Backend::Sqlite).await, 9);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn parquet_sources_and_typed_ingest_of_e223ad2_finish_exactly_once() {
+        assert_eq!(resume(Release::Fourth, Backend::Parquet).await, 3);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn redrives_resets_holds_and_budgets_of_e223ad2_still_apply() {
+        assert_eq!(resume(Release::Fourth, Backend::Commands).await, 6);
+    }
 }
 
 mod postgres {
@@ -85,6 +110,16 @@ mod postgres {
     async fn change_capture_of_6a97d1f_on_postgres15_finishes_exactly_once() {
         assert_eq!(resume(Release::Third, Backend::Cdc).await, 6);
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_e223ad2_finish_exactly_once() {
+        assert_eq!(resume(Release::Fourth, Backend::Postgres).await, 16);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn direct_commits_and_mirrors_of_e223ad2_on_postgres15_finish_exactly_once() {
+        assert_eq!(resume(Release::Fourth, Backend::Cdc).await, 24);
+    }
 }
 
 mod s3 {
@@ -109,6 +144,11 @@ mod s3 {
     async fn killed_jobs_of_35a2bae_finish_exactly_once_as_named_jobs() {
         assert_eq!(resume_named(Release::Second, Backend::S3).await, 3);
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_e223ad2_finish_exactly_once() {
+        assert_eq!(resume(Release::Fourth, Backend::S3).await, 7);
+    }
 }
 
 mod kafka {
@@ -127,6 +167,20 @@ mod kafka {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn killed_jobs_of_35a2bae_finish_exactly_once_as_named_jobs() {
         assert_eq!(resume_named(Release::Second, Backend::Kafka).await, 6);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_e223ad2_finish_exactly_once() {
+        assert_eq!(resume(Release::Fourth, Backend::Kafka).await, 25);
+    }
+}
+
+mod pulsar {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_e223ad2_finish_exactly_once() {
+        assert_eq!(resume(Release::Fourth, Backend::Pulsar).await, 9);
     }
 }
 
@@ -147,6 +201,11 @@ mod nats {
     async fn killed_jobs_of_35a2bae_finish_exactly_once_as_named_jobs() {
         assert_eq!(resume_named(Release::Second, Backend::Nats).await, 3);
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_e223ad2_finish_exactly_once() {
+        assert_eq!(resume(Release::Fourth, Backend::Nats).await, 7);
+    }
 }
 
 mod etcd {
@@ -165,6 +224,13 @@ mod etcd {
         assert_eq!(scenario.resume(&current(), Api::Original).await, 9);
         scenario.finish_move(&current()).await;
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_cluster_and_an_interrupted_move_of_e223ad2_resume() {
+        let scenario = Scenario::load(Release::Fourth, Backend::Etcd).await;
+        assert_eq!(scenario.resume(&current(), Api::Original).await, 10);
+        scenario.finish_move(&current()).await;
+    }
 }
 
 mod lake {
@@ -178,5 +244,15 @@ mod lake {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn killed_iceberg_jobs_of_6a97d1f_finish_exactly_once() {
         assert_eq!(resume(Release::Third, Backend::Iceberg).await, 3);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_delta_jobs_of_e223ad2_finish_exactly_once() {
+        assert_eq!(resume(Release::Fourth, Backend::Delta).await, 4);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_iceberg_jobs_of_e223ad2_finish_exactly_once() {
+        assert_eq!(resume(Release::Fourth, Backend::Iceberg).await, 5);
     }
 }

@@ -17,6 +17,14 @@ async fn run(program: &str, dir: &TempDir, database_url: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// Runs a program that has its own state directory, and returns its output.
+fn run_embedded(program: &str, arguments: &[&str], dir: &TempDir, variables: &[(&str, &str)]) -> String {
+    let output =
+        Command::new(program).args(arguments).current_dir(dir).envs(variables.iter().copied()).output().unwrap();
+    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
 fn files(dir: &TempDir, below: &str) -> Vec<Vec<u8>> {
     let paths = fs::read_dir(dir.path().join(below)).unwrap().map(|entry| entry.unwrap().path());
     paths.filter(|path| path.is_file()).map(|path| fs::read(path).unwrap()).collect()
@@ -48,6 +56,37 @@ async fn an_engine_of_35a2bae_commits_only_the_restored_checkpoint() {
     let dir = tempdir().unwrap();
     run(env!("CARGO_BIN_EXE_engine-35a2bae"), &dir, "").await;
     assert_eq!(files(&dir, "out/numbers"), [b"7\n"]);
+}
+
+#[test]
+fn the_commands_of_e223ad2_work_on_a_custom_source_and_a_wrapped_direct_sink() {
+    run_embedded(env!("CARGO_BIN_EXE_features-e223ad2"), &["custom"], &tempdir().unwrap(), &[]);
+}
+
+mod pulsar {
+    use ratified_servers::Pulsar;
+
+    use super::*;
+
+    #[test]
+    fn the_relay_of_e223ad2_writes_each_large_order_once() {
+        let dir = tempdir().unwrap();
+        let server = Pulsar::shared();
+        let input = server.create_topic(0);
+        let output = server.create_topic(2);
+        let large = r#"{"customer":"a","cents":500}"#;
+        server.produce(&input, 2, [large, "not JSON", r#"{"customer":"b","cents":5}"#]);
+        let url = server.url();
+        let admin_url = server.admin_url();
+        let variables =
+            [("PULSAR_URL", &*url), ("PULSAR_ADMIN_URL", &admin_url), ("INPUT", &input), ("OUTPUT", &output)];
+        run_embedded(env!("CARGO_BIN_EXE_features-e223ad2"), &["pulsar"], &dir, &variables);
+        let messages = server.read(&output);
+        let [message] = &messages[..] else { panic!("{messages:?}") };
+        assert_eq!(message["value"], large);
+        assert_eq!(message["key"], "a");
+        assert_eq!(message["properties"]["cents"], "500");
+    }
 }
 
 mod postgres {
@@ -110,5 +149,48 @@ mod postgres {
         assert_eq!(server.sql("SELECT * FROM refunds"), "1|de|5");
         assert_eq!(server.sql("\\connect mirror\nSELECT * FROM orders ORDER BY id"), "1|de|5|\n2|fr|0|");
         assert!(matches!(&files(&dir, "lake/orders/country=fr")[..], [file] if file.ends_with(b"PAR1")));
+    }
+
+    #[test]
+    fn the_readme_job_of_e223ad2_stores_rows_and_has_its_commands() {
+        let dir = tempdir().unwrap();
+        let server = Postgres::start();
+        let url = server.url();
+        let job =
+            |arguments| run_embedded(env!("CARGO_BIN_EXE_readme-e223ad2"), arguments, &dir, &[("DATABASE_URL", &url)]);
+        let ids = || server.sql("SELECT string_agg(id::text, ' ' ORDER BY id) FROM orders");
+        server
+            .sql("CREATE TABLE orders (id bigint, customer text, cents bigint CONSTRAINT positive CHECK (cents > 0))");
+        fs::write(dir.path().join("orders.csv"), "id,customer,cents\n1,a,5\n2,b,-1\n3,c,6\n").unwrap();
+        job(&[]);
+        assert_eq!(server.sql("SELECT * FROM orders ORDER BY id"), "1|a|5\n3|c|6");
+        assert!(job(&["status"]).contains("orders.csv"));
+
+        server.sql("ALTER TABLE orders DROP CONSTRAINT positive");
+        job(&["redrive", "rejects", "--yes"]);
+        assert_eq!(ids(), "1 2 3");
+
+        job(&["seek", "--to", "4", "--yes", "--reason", "a test"]);
+        job(&["run"]);
+        assert_eq!(ids(), "1 2 3 3");
+
+        server.sql("TRUNCATE orders");
+        job(&["reset", "--yes"]);
+        job(&[]);
+        assert_eq!(ids(), "1 2 3");
+    }
+
+    #[test]
+    fn the_arrow_batches_and_the_mirror_of_e223ad2_keep_their_rows() {
+        let dir = tempdir().unwrap();
+        let server = Postgres::start_with(&[("wal_level", "logical"), ("fsync", "off")]);
+        server.sql(
+            "CREATE TABLE orders (id bigint PRIMARY KEY, customer text, cents bigint NOT NULL CHECK (cents > 0));
+             CREATE PUBLICATION shop FOR TABLE orders;
+             CREATE DATABASE mirror",
+        );
+        run_embedded(env!("CARGO_BIN_EXE_features-e223ad2"), &["postgres"], &dir, &[("DATABASE_URL", &server.url())]);
+        assert_eq!(server.sql("SELECT * FROM orders ORDER BY id"), "1|René|5\n4||6");
+        assert_eq!(server.sql("\\connect mirror\nSELECT * FROM orders ORDER BY id"), "1|René|5\n4||6");
     }
 }

@@ -1,6 +1,6 @@
 //! Runs the programs of earlier releases, which `build-release` has put into `DIR`.
 //!
-//! * `compat generate DIR` writes the fixtures that do not exist yet.
+//! * `compat generate DIR [NAME...]` writes the fixtures that do not exist yet, or only those of them that are named.
 //! * `compat campaign DIR` upgrades interrupted jobs and a live cluster, using the whole earthquake data.
 
 use std::{env, error::Error, path::Path};
@@ -12,18 +12,21 @@ const FIXTURE_ROWS: usize = 20;
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     match env::args().collect::<Vec<_>>().as_slice() {
-        [_, command, dir] if command == "generate" => generate(Path::new(dir)).await,
+        [_, command, dir, names @ ..] if command == "generate" => generate(Path::new(dir), names).await,
         [_, command, dir] if command == "campaign" => {
             campaign(Path::new(dir), &Programs::in_dir(&env::current_exe()?.with_file_name(""))).await;
         }
-        _ => return Err("usage: compat generate|campaign DIR".into()),
+        _ => return Err("usage: compat generate DIR [NAME...], or compat campaign DIR".into()),
     }
     Ok(())
 }
 
-async fn generate(dir: &Path) {
+async fn generate(dir: &Path, names: &[String]) {
+    let is_named = |backend: Backend| names.is_empty() || names.contains(&format!("{backend:?}").to_lowercase());
     for release in Release::ALL {
-        for &backend in release.backends().iter().filter(|backend| !release.fixture(**backend).exists()) {
+        for &backend in
+            release.backends().iter().filter(|backend| is_named(**backend) && !release.fixture(**backend).exists())
+        {
             let old = Programs::in_dir(&dir.join(release.commit()));
             Scenario::interrupt(release, backend, &old, FIXTURE_ROWS).await.save(&old);
             println!("wrote {}", release.fixture(backend).display());

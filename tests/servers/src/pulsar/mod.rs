@@ -1,5 +1,6 @@
 //! Apache Pulsar: a standalone broker, or two brokers over ZooKeeper.
 
+mod restore;
 mod tool;
 
 use std::{

@@ -1,0 +1,51 @@
+//! The example `ingest`, whose first run fixes the types of its Parquet columns.
+
+use std::{
+    fs::{self, File},
+    io::Write as _,
+    path::Path,
+    process::Command,
+};
+
+use serde_json::Value;
+
+use crate::{Programs, job::files, process::run, python};
+
+const COLUMNS: [&str; 5] = ["id", "zip", "price", "day", "note"];
+const FIRST_ROWS: &str = "id,zip,price,day,note\n1,01234,1.50,2026-01-01,a\n2,99999,20.25,2026-01-02,b\n";
+/// A new inference would widen `price` for this row. The stored schema rejects it.
+const MISFIT: &str = "4,00004,0.125,2026-01-04,d";
+
+fn command(programs: &Programs, dir: &Path) -> Command {
+    let program = programs.job.with_file_name("ingest");
+    assert!(program.exists(), "{} is missing; build the package ingest with its feature parquet", program.display());
+    let mut command = Command::new(program);
+    command.args(["orders.csv", "lake", "--parquet"]).current_dir(dir.join("ingest"));
+    command
+}
+
+/// Loads the first rows, with inferred types and a declared one.
+pub(crate) fn start(programs: &Programs, dir: &Path) {
+    fs::create_dir(dir.join("ingest")).unwrap();
+    fs::write(dir.join("ingest/orders.csv"), FIRST_ROWS).unwrap();
+    run(command(programs, dir).args(["--infer-types", "--column-type", "zip=integer"]));
+}
+
+/// Appends rows and loads them without the flags, so that the types must come from the stored schema.
+pub(crate) fn resume(programs: &Programs, dir: &Path) {
+    let mut input = File::options().append(true).open(dir.join("ingest/orders.csv")).unwrap();
+    write!(input, "3,00003,3.75,2026-01-03,c\n{MISFIT}\n").unwrap();
+    run(&mut command(programs, dir));
+
+    let mut rows = python::read_parquet(&dir.join("ingest/lake/parquet"), &COLUMNS);
+    rows.sort();
+    let expected = [
+        "int64 1|int32 1234|decimal128(18, 2) 1.50|date32[day] 2026-01-01|string a",
+        "int64 2|int32 99999|decimal128(18, 2) 20.25|date32[day] 2026-01-02|string b",
+        "int64 3|int32 3|decimal128(18, 2) 3.75|date32[day] 2026-01-03|string c",
+    ];
+    assert_eq!(rows, expected);
+    let rejected = files(&dir.join("ingest/lake/_rejected"));
+    let [letters] = &rejected[..] else { panic!("expected one file of dead letters, found {rejected:?}") };
+    assert_eq!(serde_json::from_slice::<Value>(&fs::read(letters).unwrap()).unwrap()["content"], MISFIT);
+}
