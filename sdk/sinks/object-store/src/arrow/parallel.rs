@@ -53,9 +53,8 @@ impl FileWriter {
         let ((file, factory), max_rows) = (writer.into_serialized_writer()?, properties.max_row_group_row_count());
         let plain = dictionaries.map(|dictionaries| {
             let properties = properties.clone().into_builder().set_dictionary_enabled(false).build();
-            let unused =
-                SerializedFileWriter::new(std::io::sink(), file.schema_descr().root_schema_ptr(), properties.into());
-            unused.map(|unused| (dictionaries, ArrowRowGroupWriterFactory::new(&unused, schema.clone())))
+            let unused = ArrowWriter::try_new(std::io::sink(), schema.clone(), Some(properties))?;
+            unused.into_serialized_writer().map(|(_, factory)| (dictionaries, factory))
         });
         let plain = plain.transpose()?;
         let (columns, encoding, rows, bytes) = Default::default();
