@@ -55,7 +55,7 @@ select_area() {
     simulation) PACKAGES=(ratified-simulation ratified-network ratified-fuzz-targets) ;;
     compat)
       PACKAGES=(ratified-compat ratified-programs)
-      PROGRAMS=(ratified-coordinator) NEEDS=(servers kafka iceberg pulsar)
+      PROGRAMS=(ratified-coordinator ingest) NEEDS=(servers kafka iceberg pulsar)
       ;;
     examples)
       PACKAGES=(quickstart mini-flink orders outbox sqlite-sink timely-sink kafka-to-lake)
