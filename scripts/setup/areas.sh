@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2034 # scripts/test reads the variables
 # The areas of `scripts/test AREA`. Sourced by scripts/test, whose lints check that each package is in one.
 
 AREAS=(driver files postgres cdc kafka pulsar object-store delta iceberg topics coordinator processes simulation
@@ -14,7 +14,6 @@ BENCHMARKS=(ratified-bench ratified-compare ratified-loads)
 #   PROGRAMS  other packages whose programs the tests start
 #   NEEDS     the need_* functions of install.sh
 #   HAS_DOCTESTS
-# shellcheck disable=SC2034 # read by scripts/test
 select_area() {
   ONLY='all()' KILLS='' PROGRAMS=() NEEDS=() HAS_DOCTESTS=true
   case "$1" in
