@@ -1,7 +1,5 @@
 //! Direct commit: the destination's own commit is the decision. `docs/internals/direct-commit.md` has the protocol.
 
-use std::sync::Arc;
-
 use ratified_protocol::{
     ClientName, CommitRequest, Escaped, Outcome, Payload, PrepareRequest, Txn, TxnId, deciding_sink,
 };
@@ -69,23 +67,17 @@ impl Env {
 }
 
 impl Intervals {
-    /// Prepares a sealed transaction, commits it in the destination, and records the outcome. Afterwards its context has
-    /// a commit record only if that is known to have replaced its predecessor's.
+    /// Prepares a sealed transaction, commits it in the destination, and records the outcome.
     pub(super) async fn commit_directly(
         &mut self,
-        sealed: &mut Sealed,
+        sealed: &Sealed,
         payload: &Payload,
         limit: Limit,
     ) -> Result<(), RuntimeError> {
-        let env = self.env.clone();
+        let (env, txn) = (self.env.clone(), &sealed.txn);
         let guard = env.guard().ok_or(RuntimeError::Interrupted)?;
         // The predecessor's records are complete only once it is published.
         env.status.until_fewer_than(1).await?;
-        let mut is_recorded = !self.has_other_parts();
-        if let Some(record) = &mut sealed.txn.record {
-            *record = Arc::new(guard.prepared(&env, record, sealed.txn.txn_id, payload, is_recorded));
-        }
-        let txn = &sealed.txn;
         if let Err(error) = prepare(&env, &guard, txn, payload, limit).await {
             self.drop_writer();
             guard.withdraw(txn.txn_id).await;
@@ -96,7 +88,6 @@ impl Intervals {
         env.observer.pass(Point::Prepared);
         if let Err(error) = self.decide_in_sink(sealed).await {
             self.drop_writer();
-            is_recorded = false;
             tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %error, "the commit failed or got no response; checking its outcome");
             // Settling may end the transaction of a successor, which settles this one anyway.
             if let Some(fenced) = env.successor(&txn.client, txn.epoch).await {
@@ -111,8 +102,6 @@ impl Intervals {
             }
         }
         env.observer.pass(Point::LocallyCommitted);
-        sealed.txn.record.take_if(|_| !is_recorded);
-        let txn = &sealed.txn;
         match record_commit(&env, Limit::Never, txn).await {
             Err(RuntimeError::TxnAborted { .. }) => Err(unrecorded(&env, &txn.client, txn.txn_id, payload)),
             recorded => recorded,
@@ -127,9 +116,7 @@ async fn prepare(
     payload: &Payload,
     limit: Limit,
 ) -> Result<(), RuntimeError> {
-    if txn.record.is_none() {
-        guard.announce(env, limit, txn.txn_id, payload).await?;
-    }
+    guard.announce(env, limit, txn.txn_id, payload).await?;
     let (epoch, checkpoint_id, payload) = (Some(txn.epoch), txn.checkpoint, Some(payload.clone()));
     let request = PrepareRequest { epoch, checkpoint_id, payload, ..PrepareRequest::default() };
     of_txn(&txn.client, txn.txn_id, env.coordinator.prepare(&txn.client, txn.txn_id, &request).await).map(drop)

@@ -113,10 +113,9 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
         self
     }
 
-    /// The time from the end of one checkpoint to the next. By default, a job with a transactional sink commits whenever
-    /// its source has no more input, at most ten times a second. Other sinks choose an interval.
+    /// The time between checkpoints. Default: the sink's hint.
     pub fn checkpoint_interval(mut self, interval: Duration) -> Self {
-        self.job.settings.config.set_checkpoint_interval(interval);
+        self.job.settings.config.checkpoint_interval = interval;
         self
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::{sync::watch, time::Instant};
 
-use super::{Driver, cadence::Cadence, checkpoint::Checkpointer, feed::Feed, history::History};
+use super::{Driver, checkpoint::Checkpointer, feed::Feed, history::History};
 use crate::{
     connector::erased::{Batch, Position},
     error::Cause,
@@ -29,9 +29,7 @@ pub(in crate::job) struct Attempt<'d> {
     pub(super) mark: Mark,
     /// The outputs that the sink has not seen yet.
     pub(super) unsent: Batch,
-    pub(super) cadence: Cadence,
-    /// The sink holds a transaction once it has records, so they are collected first.
-    pub(super) collects: bool,
+    pub(super) checkpointed_at: Instant,
     /// Limits the inputs of the open checkpoint after a slow start.
     pub(super) max_inputs: u64,
     published: &'d watch::Sender<Option<Position>>,
@@ -87,7 +85,6 @@ impl<'d> Attempt<'d> {
         known.resume(runtime.next_sequence().1);
         let inputs = Inputs::new(shared.clone(), source.position(), resumed_from.is_none());
         let is_first_load = !runtime.has_written();
-        let collects = runtime.sink().capabilities().holds_transaction;
         Ok(Self {
             rejects: Rejects::new(config, inputs, capabilities, transformation.clone(), traits, recent, is_first_load),
             checkpoints: Checkpointer::new(
@@ -101,8 +98,7 @@ impl<'d> Attempt<'d> {
             feed: None,
             mark: Mark::of(&**source, config.describes_positions),
             unsent: Batch::default(),
-            cadence: Cadence::new(config, capabilities.is_bounded, Instant::now()),
-            collects,
+            checkpointed_at: Instant::now(),
             max_inputs: if *starts_slowly { 1 } else { u64::MAX },
             published,
             stop: stop.clone(),
@@ -149,16 +145,17 @@ impl<'d> Attempt<'d> {
             self.commit(Totals::default(), self.rejects.recent()).await?;
             self.rejects.restart(self.mark.position.clone()).await?;
         }
-        // A checkpoint that was postponed waits for another batch.
-        let mut has_new_batch = false;
         loop {
-            let deadline =
-                (has_new_batch && self.mark.is_boundary && self.checkpoints.open.records_in > 0).then(|| self.due_at());
-            has_new_batch = match deadline {
-                Some(deadline) => self.feed()?.wait_until(deadline).await,
-                None => true,
+            let (ended, failure) = match self.feed()?.next().await {
+                Ok(Some((read, emitted))) => {
+                    let ended = read.is_last.then_some(Ended::EndOfInput);
+                    self.write(read, emitted).await?;
+                    (ended, None)
+                }
+                Ok(None) => (Some(Ended::Stopped), None),
+                Err(JobError::Source(cause)) if cause.commits_first() => (Some(Ended::Stopped), Some(cause)),
+                Err(error) => return Err(error),
             };
-            let (ended, failure) = if has_new_batch { self.receive().await? } else { (None, None) };
             self.checkpoints.sink().check()?;
             match (self.mark.is_boundary, ended) {
                 (true, _) if ended.is_some() || self.is_checkpoint_due() => self.checkpoint(ended).await?,
@@ -178,20 +175,6 @@ impl<'d> Attempt<'d> {
             }
             self.acknowledge().await?;
             self.checkpoints.report(&self.mark);
-        }
-    }
-
-    /// Writes the next batch. Returns how the attempt ends, if it does, and the source's error that ends it.
-    async fn receive(&mut self) -> Result<(Option<Ended>, Option<Cause>), JobError> {
-        match self.feed()?.next().await {
-            Ok(Some((read, emitted))) => {
-                let ended = read.is_last.then_some(Ended::EndOfInput);
-                self.write(read, emitted).await?;
-                Ok((ended, None))
-            }
-            Ok(None) => Ok((Some(Ended::Stopped), None)),
-            Err(JobError::Source(cause)) if cause.commits_first() => Ok((Some(Ended::Stopped), Some(cause))),
-            Err(error) => Err(error),
         }
     }
 
@@ -222,8 +205,7 @@ impl<'d> Attempt<'d> {
         self.rejects.rewind(self.checkpoints.open).await?;
         self.checkpoints.rewind().await?;
         self.mark = Mark::of(&**self.rejects.inputs.source.lock().await, self.config.describes_positions);
-        self.unsent = Batch::default();
-        self.cadence.restart(Instant::now());
+        (self.unsent, self.checkpointed_at) = (Batch::default(), Instant::now());
         Ok(())
     }
 
