@@ -17,18 +17,23 @@ use futures_util::{
 };
 use ratified_runtime::{SinkError, TxnContext, TxnId};
 use tokio::time::{Instant, sleep};
-use tokio_postgres::{CopyInSink, Error, Statement, types::Type};
+use tokio_postgres::{
+    CopyInSink, Error, Statement,
+    types::{Oid, Type},
+};
 
 use super::{
     binary::Array,
+    columns::list,
     commit,
     config::Settings,
     connect::Connected,
     direct, fence,
     handle::{Method, PostgresHandle, Staging},
     ledger,
+    targets::Target,
 };
-use crate::database::{Failure, Session};
+use crate::database::{Failure, Session, identifier};
 
 /// How long one call of `begin` waits for the previous commit.
 const COMMIT_WAIT: Duration = Duration::from_secs(2);
@@ -129,9 +134,25 @@ impl Line {
         Ok(counts)
     }
 
-    /// The parameter types of a statement. Its tables stay locked until the transaction or savepoint ends.
-    pub(super) async fn parameter_types(&mut self, sql: &str) -> Result<Vec<Type>, Failure> {
-        Ok(prepare(&self.connected.session, &mut self.statements, sql).await?.params().to_vec())
+    /// Locks a target until the transaction or savepoint ends, and returns the built-in type of each filled column.
+    ///
+    /// The types are read as values. If a statement's description named a user-defined type, the driver would look it
+    /// up with prepared statements that it never closes.
+    pub(super) async fn lock_and_describe(&mut self, target: &Target) -> Result<Vec<Option<Type>>, Failure> {
+        let session = &self.connected.session;
+        let Target { table, columns, filled, .. } = target;
+        let defaults = list(filled.iter().map(|_| "DEFAULT".to_owned()));
+        let insert = format!("INSERT INTO {table} ({columns}) VALUES ({defaults})");
+        // Unlike a query on pg_attribute, this does not depend on the transaction's snapshot.
+        let type_of = |name: &String| format!("pg_catalog.pg_typeof((NULL::{table}).{})", identifier(name));
+        let query = format!("SELECT ARRAY[{}]::pg_catalog.oid[]", list(filled.iter().map(type_of)));
+        let doing = format!("read the column types of table {table}");
+        // Preparing the insert takes the lock. The driver sends requests in the order in which they are first polled.
+        let (locked, row) =
+            join(prepare(session, &mut self.statements, &insert), session.query_one(&doing, &query, &[])).await;
+        locked?;
+        let oids: Vec<Oid> = row?.try_get(0).map_err(|error| Failure::new(&doing, error))?;
+        Ok(oids.into_iter().map(Type::from_oid).collect())
     }
 
     pub(super) fn is_prepared(&self, sql: &str) -> bool {

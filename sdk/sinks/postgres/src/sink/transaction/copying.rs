@@ -10,7 +10,6 @@ use crate::{
     sink::{
         binary::{self, Wire},
         blame::Fault,
-        columns::list,
         config::PostgresStep,
         targets::Target,
     },
@@ -57,13 +56,11 @@ impl Transaction {
         sent.map_err(|failure| Fault::of(failure, [target]))
     }
 
-    /// A binary value has no type of its own, so the column types must not change before the COPY. Describing an insert
-    /// returns them and locks the table. No savepoint may be open, because its rollback would release the lock.
+    /// A binary value has no type of its own, so the table is locked to keep its column types until the COPY.
+    /// No savepoint may be open, because its rollback would release the lock.
     pub(super) async fn find_wires(&mut self, target: &Target) -> Result<(), Failure> {
-        let (table, columns, values) =
-            (&target.table, &target.columns, list((1..=target.filled.len()).map(|at| format!("${at}"))));
-        let insert = format!("INSERT INTO {table} ({columns}) OVERRIDING SYSTEM VALUE VALUES ({values})");
-        let wires = self.line.parameter_types(&insert).await?.iter().map(Wire::of_type).collect();
+        let types = self.line.lock_and_describe(target).await?;
+        let wires = types.iter().map(|sql_type| sql_type.as_ref().and_then(Wire::of_type)).collect();
         self.wires.insert(target.index, wires);
         Ok(())
     }

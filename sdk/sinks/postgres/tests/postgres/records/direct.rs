@@ -60,6 +60,15 @@ async fn an_ordinary_role_appends_upserts_and_deletes_on_a_default_server_with_a
         assert_eq!(load("upsert", keyed, &[(1, 1), (1, 2), (2, 0), (6, 60), (5, -1)]).await, 1);
         assert_eq!(shop.rows(), "(1,2) (5,50) (6,60)");
         assert_eq!(shop.server.sql("SELECT count(*) FROM letters"), "4");
+
+        // Enough rows for the sink to look up the column types.
+        shop.create(&format!(
+            "CREATE TYPE mood AS ENUM ('calm'); CREATE TABLE t (id int, mood mood); \
+             GRANT USAGE ON SCHEMA public TO {JOB_ROLE}; GRANT INSERT ON t TO {JOB_ROLE}"
+        ));
+        let moods: Vec<_> = (0..200).map(|id| serde_json::json!({"id": id, "mood": "calm"})).collect();
+        assert_eq!(shop.load(PostgresSink::table(&database, "t"), &moods, 200).await, Ok(0));
+        assert_eq!(shop.server.sql("SELECT count(DISTINCT id) FROM t WHERE mood = 'calm'"), "200");
     }
 
     // Open transactions make the pooler lend each of its server sessions.
