@@ -22,6 +22,10 @@ pub(super) struct Behaviour {
     /// Constraints on columns that no record fills.
     pub(super) unrelated_constraints: Vec<String>,
     pub(super) has_triggers: bool,
+    /// It has a BEFORE row trigger other than `suppress_redundant_updates_trigger`.
+    pub(super) may_skip: bool,
+    /// It has that trigger, so an update that changes nothing is not counted.
+    pub(super) skips_redundant_updates: bool,
     /// Every `RAISE` in its triggers directly follows a condition on `NEW`.
     pub(super) raises_on_content: bool,
     /// A BEFORE trigger may store a row elsewhere.
@@ -66,6 +70,8 @@ impl Behaviour {
             touches_anything: row.try_get("touches_anything")?,
             unrelated_constraints: row.try_get("unrelated_constraints")?,
             has_triggers: row.try_get("has_triggers")?,
+            may_skip: row.try_get("may_skip")?,
+            skips_redundant_updates: row.try_get("skips_redundant_updates")?,
             raises_on_content: row.try_get("raises_on_content")?,
             related: row.try_get("related")?,
             may_route: row.try_get("may_route")?,

@@ -27,7 +27,8 @@ WITH family AS (
     SELECT connamespace, conname, condeferred FROM pg_constraint
     WHERE condeferrable AND (conrelid IN (TABLE family) OR confrelid IN (TABLE family) AND $3 <> '{INSERT}')
 ), opaque AS (
-    SELECT edits_rows FROM functions WHERE lanname <> 'plpgsql' OR 'execute' = ANY (words)
+    SELECT edits_rows FROM functions
+    WHERE lanname <> 'plpgsql' AND source <> 'suppress_redundant_updates_trigger' OR 'execute' = ANY (words)
         OR EXISTS (SELECT FROM pg_proc WHERE pronamespace <> 'pg_catalog'::regnamespace
                    AND prorettype <> 'trigger'::regtype AND provolatile <> 'i' AND lower(proname) = ANY (words))
 ), mentioned AS (
@@ -48,6 +49,8 @@ SELECT
     ) AS touches_anything,
     ARRAY(SELECT name::text FROM constraints WHERE ignores_record) AS unrelated_constraints,
     EXISTS (TABLE functions) AS has_triggers,
+    EXISTS (SELECT FROM functions WHERE edits_rows AND source <> 'suppress_redundant_updates_trigger') AS may_skip,
+    EXISTS (SELECT FROM functions WHERE source = 'suppress_redundant_updates_trigger') AS skips_redundant_updates,
     coalesce((SELECT bool_and(regexp_replace(source, '\m(els)?if\M[^;]*\mnew\.[^;]*\mthen\s+raise\M', '', 'g') !~ '\mraise\M')
               FROM functions WHERE 'raise' = ANY (words)), false) AS raises_on_content,
     EXISTS (SELECT FROM opaque WHERE edits_rows) OR EXISTS (

@@ -1,5 +1,6 @@
 //! Upserts, deletes and inserts that ignore existing keys. A statement takes a batch as one array per column.
 
+mod audit;
 mod index;
 pub(super) mod locks;
 mod turns;
@@ -12,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use ratified_runtime::SinkError;
 
-pub(super) use self::{index::Index, turns::Contention};
+pub(super) use self::{audit::Audit, index::Index, turns::Contention};
 use super::{
     binary::{Array, Wire},
     catalog::Behaviour,
@@ -83,6 +84,7 @@ pub(super) struct Keyed {
     /// The same for parameters in their columns' binary formats.
     typed: Option<(String, Vec<Wire>)>,
     batching: Batching,
+    pub(super) audit: Option<Audit>,
 }
 
 impl Keyed {
@@ -105,14 +107,12 @@ impl Keyed {
         key.iter().chain(&filled).chain(&version).try_for_each(|column| check_column(table, column))?;
         let types = || filled.iter().map(|column| column.cast_type.as_str());
         let rows = batch(types());
+        let same_key = index.matches(&key);
         let mut keyed = if table.mode == Mode::Delete {
             let is_older = version.map(|column| format!(" AND t.{} <= u.c{}", column.quoted(), key.len()));
-            let statement = format!(
-                "DELETE FROM {name} t USING {rows} WHERE {}{}",
-                index.matches(&key),
-                is_older.unwrap_or_default()
-            );
-            Self { statement, typed: None, batching: Batching::AllRows }
+            let statement =
+                format!("DELETE FROM {name} t USING {rows} WHERE {same_key}{}", is_older.unwrap_or_default());
+            Self { statement, typed: None, batching: Batching::AllRows, audit: None }
         } else {
             let observes_each_row = indexes.len() > 1 || behaviour.has_triggers || behaviour.has_foreign_keys;
             let can_skip = !observes_each_row && !key.iter().any(|column| column.has_loose_collation);
@@ -120,6 +120,7 @@ impl Keyed {
         };
         let wires: Option<Vec<_>> = filled.iter().map(|column| Wire::of_name(&column.base_type)).collect();
         keyed.typed = wires.map(|wires| (keyed.statement.replacen(&rows, &typed_batch(types(), &wires), 1), wires));
+        keyed.audit = Audit::plan(table, behaviour, &audit::Parts { name, rows: &rows, same_key: &same_key, version });
         if behaviour.refers_to_itself() || indexes.iter().any(|index| !index.is_immediate) {
             keyed.batching = Batching::OneRow;
         }
@@ -137,7 +138,7 @@ impl Keyed {
             )
         };
         if table.mode == Mode::InsertOrIgnore || others.is_empty() {
-            return Self { statement: insert(rows, "NOTHING"), typed: None, batching: Batching::AllRows };
+            return Self { statement: insert(rows, "NOTHING"), typed: None, batching: Batching::AllRows, audit: None };
         }
         let mut update =
             format!("UPDATE SET {}", list(others.iter().map(|other| format!("{0} = excluded.{0}", other.quoted()))));
@@ -157,7 +158,12 @@ impl Keyed {
             ]
         });
         compared.retain(|at| filled.get(*at).is_some_and(|column| column.has_plain_spelling));
-        Self { statement: insert(rows, &update), typed: None, batching: Batching::DistinctKeys { compared, last_wins } }
+        Self {
+            statement: insert(rows, &update),
+            typed: None,
+            batching: Batching::DistinctKeys { compared, last_wins },
+            audit: None,
+        }
     }
 
     /// One of the [`statements`](Self::statements) with its parameters, in binary formats if its rows allow that.

@@ -5,7 +5,13 @@ use bytes::Bytes;
 use super::Transaction;
 use crate::{
     database::Failure,
-    sink::{blame::Fault, config::PostgresStep, keyed::locks, targets::Target},
+    sink::{
+        blame::Fault,
+        config::PostgresStep,
+        keyed::{Audit, locks},
+        targets::Target,
+        text,
+    },
 };
 
 /// The response to a smaller statement is awaited at once.
@@ -19,15 +25,33 @@ impl Transaction {
         classify: impl FnOnce(Failure, &Target) -> Fault,
     ) -> Result<(), Fault> {
         self.finish_applying().await?;
-        let (mut statements, mut owners) = (Vec::new(), Vec::new());
+        let mut statements = Vec::new();
+        let mut owners = Vec::new();
+        let mut audited = Vec::new();
         for (target, rows) in runs {
             self.settings.step(PostgresStep::Copy);
-            statements.extend(target.keyed.iter().flat_map(|keyed| keyed.statements(rows.clone())));
+            let audit = self.audit(target);
+            for (statement, rows) in target.keyed.iter().flat_map(|keyed| keyed.statements(rows.clone())) {
+                self.keyed_statements += 1;
+                audited.extend(audit.map(|audit| (statements.len(), text::lines(&rows).count() as u64, audit, target)));
+                statements.push((statement, rows.clone()));
+                statements.extend(audit.and_then(Audit::query).map(|query| (query, rows)));
+            }
             owners.resize(statements.len(), target);
         }
-        self.keyed_statements += statements.len();
-        let Err((index, failure)) = self.line.execute(&statements).await else { return Ok(()) };
-        Err(self.blame(failure, owners.get(index).copied(), classify).await)
+        let counts = match self.line.execute(&statements).await {
+            Ok(counts) => counts,
+            Err((index, failure)) => return Err(self.blame(failure, owners.get(index).copied(), classify).await),
+        };
+        let count = |index: usize| counts.get(index).copied().unwrap_or(0);
+        audited.into_iter().try_for_each(|(index, sent, audit, target)| {
+            let found = audit.query().map_or(0, |_| count(index + 1));
+            Fault::check_skipped(audit.skipped(sent, count(index), found), target, &self.settings)
+        })
+    }
+
+    fn audit<'a>(&self, target: &'a Target) -> Option<&'a Audit> {
+        target.keyed.as_ref()?.audit.as_ref().filter(|_| self.settings.allows_skipped_rows != Some(true))
     }
 
     /// Like [`apply`](Self::apply), but may leave one large statement in flight.
@@ -35,7 +59,9 @@ impl Transaction {
         let classify = |failure, target: &Target| Fault::of(failure, [target]);
         let (target, keyed, rows) = match runs.as_slice() {
             [] => return Ok(()),
-            [(target @ Target { keyed: Some(keyed), .. }, rows)] if rows.len() >= MIN_PIPELINED_BYTES => {
+            [(target @ Target { keyed: Some(keyed), .. }, rows)]
+                if rows.len() >= MIN_PIPELINED_BYTES && self.audit(target).is_none() =>
+            {
                 (*target, keyed, rows)
             }
             _ => return self.apply(runs, classify).await,

@@ -111,6 +111,45 @@ async fn a_version_column_skips_older_upserts_and_deletes() {
     );
 }
 
+/// The function's text has no `RETURN NULL`, so the startup check accepts it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_that_a_trigger_skips_is_a_dead_letter_and_a_change_without_effect_is_not() {
+    let schema = "CREATE TABLE t (note text, v int NOT NULL, id int PRIMARY KEY); \
+         INSERT INTO t VALUES ('old', 5, 1), ('old', 5, 2), ('locked', 5, 3), ('old', 5, 4); \
+         CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+             IF OLD.note = 'locked' OR NEW.note = 'spam' THEN NEW := NULL; OLD := NULL; END IF; \
+             IF TG_OP = 'DELETE' THEN RETURN OLD; END IF; RETURN NEW; END $$; \
+         CREATE TRIGGER t BEFORE INSERT OR UPDATE OR DELETE ON t FOR EACH ROW EXECUTE FUNCTION f();";
+    let suppress =
+        "CREATE TRIGGER z BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()";
+    let row = |id: i32, v: i32, note: &str| json!({"note": note, "v": v, "id": id, "gone": note == "gone"});
+    let records = [
+        row(1, 4, "stale"),
+        row(2, 5, "old"),
+        row(4, 4, "gone"),
+        row(3, 6, "new"),
+        row(3, 7, "gone"),
+        row(5, 1, "spam"),
+        row(6, 1, "new"),
+        row(7, 1, "gone"),
+    ];
+    let by_arrival = "(locked,5,3) (new,1,6) (old,5,2) (stale,4,1)";
+    let by_version = "(locked,5,3) (new,1,6) (old,5,1) (old,5,2) (old,5,4)";
+    let ignored = "(locked,5,3) (new,1,6) (old,5,1) (old,5,2)";
+    let mut shop = Shop::start().await;
+    let sink = |shop: &Shop| upserts(shop).unknown_fields(ratified::UnknownFields::Ignore);
+    for (change, sink, letters, rows) in [
+        ("", sink(&shop), 3, by_arrival),
+        ("", sink(&shop).allow_skipped_rows(true), 0, by_arrival),
+        ("", sink(&shop).version_column("v"), 3, by_version),
+        (suppress, sink(&shop).version_column("v"), 3, by_version),
+        ("", sink(&shop).insert_or_ignore(["id"]), 2, ignored),
+    ] {
+        shop.create(&format!("{schema} {change}"));
+        assert_eq!((shop.load(sink, &records, 8).await, shop.rows().as_str()), (Ok(letters), rows), "{change}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_compare_as_their_type_and_values_are_never_truncated() {
     let mut shop = Shop::start().await;

@@ -1,0 +1,81 @@
+//! Counts the rows of a keyed statement that a BEFORE trigger skipped.
+//!
+//! A statement may rightly change fewer rows than it was given: a key exists, is absent, or has a newer version.
+//! A query with the same rows, run directly after the statement, tells these cases from skipped rows.
+
+use crate::sink::{
+    catalog::Behaviour,
+    columns::{Column, list},
+    table::{Mode, Table},
+};
+
+#[derive(Debug, Clone)]
+pub(in crate::sink) enum Audit {
+    /// Every row must be written.
+    AllWritten,
+    /// The query returns the rows that a newer version supersedes. The others must be written.
+    Superseded(String),
+    /// The query returns the rows whose effect is missing.
+    Missing(String),
+}
+
+/// The SQL that a keyed statement and its audit share.
+pub(super) struct Parts<'a> {
+    /// The table's qualified name.
+    pub(super) name: &'a str,
+    /// The parameters, as the relation `u`.
+    pub(super) rows: &'a str,
+    /// Compares the key of `t` with the first columns of `u`.
+    pub(super) same_key: &'a str,
+    pub(super) version: Option<&'a Column>,
+}
+
+impl Audit {
+    /// Returns `None` if no trigger of the table can skip a change.
+    pub(super) fn plan(table: &Table, behaviour: &Behaviour, parts: &Parts<'_>) -> Option<Self> {
+        if !behaviour.may_skip {
+            return None;
+        }
+        let Parts { name, rows, same_key, version } = parts;
+        let positions = table.key_indexes().into_iter().chain(table.version_index());
+        let key_first = list(positions.enumerate().map(|(to, from)| format!("c{from} AS c{to}")));
+        let select = |test: &str, operator: Option<&str>| {
+            let versions = version.zip(operator);
+            let condition = versions
+                .map(|(column, operator)| format!(" AND t.{} {operator} u.c{}", column.quoted(), table.key.len()));
+            format!(
+                "SELECT FROM (SELECT {key_first} FROM {rows}) u WHERE {test} (SELECT FROM {name} t WHERE {same_key}{})",
+                condition.unwrap_or_default()
+            )
+        };
+        let only_inserts = table.mode == Mode::InsertOrIgnore || table.columns.len() == table.key.len();
+        Some(if table.mode == Mode::Delete {
+            Self::Missing(select("EXISTS", Some("<=")))
+        } else if only_inserts {
+            Self::Missing(select("NOT EXISTS", None))
+        } else if behaviour.skips_redundant_updates {
+            Self::Missing(select("NOT EXISTS", Some(">=")))
+        } else if version.is_some() {
+            Self::Superseded(select("EXISTS", Some(">")))
+        } else {
+            Self::AllWritten
+        })
+    }
+
+    pub(in crate::sink) fn query(&self) -> Option<&str> {
+        match self {
+            Self::AllWritten => None,
+            Self::Superseded(query) | Self::Missing(query) => Some(query),
+        }
+    }
+
+    /// The statement was given `sent` rows and changed `changed`. The query returned `found`.
+    pub(in crate::sink) fn skipped(&self, sent: u64, changed: u64, found: u64) -> u64 {
+        let unchanged = sent.saturating_sub(changed);
+        match self {
+            Self::AllWritten => unchanged,
+            Self::Superseded(_) => unchanged.saturating_sub(found),
+            Self::Missing(_) => unchanged.min(found),
+        }
+    }
+}
