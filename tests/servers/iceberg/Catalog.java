@@ -1,9 +1,12 @@
 import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.nio.file.Files.createDirectories;
 
 import java.io.BufferedReader;
+import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
 import java.io.Reader;
+import java.io.UncheckedIOException;
 import java.io.Writer;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
@@ -88,7 +91,14 @@ public final class Catalog {
 
     @Override
     public OutputFile newOutputFile(String location) {
-      return Files.localOutput(path(location));
+      var file = path(location);
+      // Iceberg's own call of mkdirs fails when two requests create the same table at once.
+      try {
+        createDirectories(file.toPath().getParent());
+      } catch (IOException error) {
+        throw new UncheckedIOException(error);
+      }
+      return Files.localOutput(file);
     }
 
     @Override
