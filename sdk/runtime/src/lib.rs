@@ -50,8 +50,9 @@ pub use api::{
     ParticipantQuery, StuckQuery, TxnQuery,
 };
 pub use connector::{
-    Capabilities, CheckpointHint, ClaimStore, Claims, CommitOrder, Committed, Decider, MAX_VISIBLE, Place, RecordSize,
-    SinkCommitter, SinkWriter, Slot, TwoPhaseSink, TxnContext, UnknownFields, WriterCapabilities,
+    Capabilities, CheckpointHint, ClaimStore, Claims, CommitOrder, CommitRecord, Committed, Decider, MAX_VISIBLE,
+    Place, RecordChange, RecordSize, SinkCommitter, SinkWriter, Slot, TwoPhaseSink, TxnContext, UnknownFields,
+    WriterCapabilities,
 };
 pub use credential::Credential;
 pub use deprecated::*;

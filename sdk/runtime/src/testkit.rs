@@ -149,6 +149,16 @@ pub trait SinkHarness: Send + Sync {
         Ok(Medium::Unbreakable)
     }
 
+    /// Drops the table or other output and creates it again, empty, as an operator would. It leaves the sink's markers
+    /// alone. The default returns `false`, which skips the last part of [`decide_publishes_once`].
+    ///
+    /// # Errors
+    /// Any error fails the check.
+    async fn recreate_output(&self, at: &Self::Location) -> Result<bool, HarnessError> {
+        let _ = at;
+        Ok(false)
+    }
+
     /// The number of records in the large transaction. It should exceed the sink's buffers. Default: 10,000.
     fn large_records(&self) -> u64 {
         10_000

@@ -79,6 +79,11 @@ impl SinkHarness for Harness {
         number.cast_signed()
     }
 
+    async fn recreate_output(&self, at: &Database) -> Result<bool, HarnessError> {
+        at.recreate_and_keep_markers();
+        Ok(true)
+    }
+
     fn invalid_record(&self) -> Option<i64> {
         (*self == Self::RejectsTooLate).then_some(-1)
     }
@@ -122,6 +127,7 @@ broken_sinks! {
     late_marker_is_killed: Commits(Fault::MarkerAfterRows), killed_direct_commit_is_settled, "Aborted, [1, 2, 3, 4";
     early_marker_is_cancelled: Commits(Fault::MarkerBeforeRows), cancelled_direct_commit_is_settled, "Committed, [1, 2] are";
     no_comparison: Commits(Fault::IgnoresPrevious), decide_publishes_once, "differs from Marker::previous";
+    marker_outlives_table: Commits(Fault::NoTargetId), decide_publishes_once, "DirectSink::target_id";
     no_unique_key: NoUniqueKey, decide_publishes_once, "under a unique key";
     presumed_abort: Presumes(Outcome::Aborted), lost_response_is_settled_as_committed, "settle returned Aborted";
     presumed_commit: Presumes(Outcome::Committed), dropped_writer_is_settled_as_aborted, "settle returned Committed";

@@ -35,6 +35,12 @@ impl SinkHarness for Harness {
         Some(-1)
     }
 
+    // Does what an operator does to start over: the table goes, and the markers stay.
+    async fn recreate_output(&self, at: &TempDir) -> Result<bool, HarnessError> {
+        Connection::open(at.path().join("test.db"))?.execute_batch("DROP TABLE numbers; CREATE TABLE numbers (n)")?;
+        Ok(true)
+    }
+
     // Reads as a consumer would: in the order of insertion, and with duplicates.
     async fn visible(&self, at: &TempDir) -> Result<Vec<u64>, HarnessError> {
         let db = Connection::open(at.path().join("test.db"))?;

@@ -155,3 +155,21 @@ async fn a_recreated_table_stops_the_job_until_it_seeks_to_the_start() {
     plain(&db, "state", 4).run().await.unwrap();
     assert_eq!(db.rows("numbers"), up_to(4));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_target_id_stops_a_running_sink_and_its_next_start() {
+    let db = Database::new();
+    let (_coordinator, api) = db.coordinator().await;
+    let open = || {
+        let builder = ratified::JobSinkBuilder::new(Direct::new(db.buffered("numbers")), api.clone());
+        builder.first_start(true).direct_commit(true).open("job".parse().unwrap())
+    };
+    let mut sink = open().await.unwrap();
+    sink.write(1).await.unwrap();
+    sink.commit(b"1").await.unwrap();
+    db.recreate_and_keep_markers();
+    for error in [sink.write(2).await.unwrap_err(), open().await.err().unwrap()] {
+        assert!(error.to_string().contains("was recreated after commit"), "{error}");
+    }
+    assert_eq!(db.rows("numbers"), [0; 0]);
+}

@@ -36,6 +36,11 @@ impl Database {
         Connection::open(self.path("test.db")).unwrap().execute_batch(sql).unwrap();
     }
 
+    /// Empties `numbers` in a way that the SQLite sink does not notice, and that [`Buffered`] can.
+    pub(crate) fn recreate_and_keep_markers(&self) {
+        self.execute("DROP TABLE numbers; CREATE TABLE numbers (n); CREATE INDEX numbers_tag ON numbers (n); PRAGMA user_version = 1");
+    }
+
     pub(crate) fn select(&self, sql: &str) -> Vec<i64> {
         let db = Connection::open(self.path("test.db")).unwrap();
         db.prepare(sql).unwrap().query_map([], |row| row.get(0)).unwrap().map(Result::unwrap).collect()
@@ -70,6 +75,7 @@ pub(crate) enum Fault {
     MarkerAfterRows,
     MarkerBeforeRows,
     IgnoresPrevious,
+    NoTargetId,
 }
 
 /// Happens to the next commit that has records.
@@ -145,7 +151,7 @@ impl DirectSink for Buffered {
             None => {}
         }
         match self.fault {
-            None => self.apply(&rows, Some(marker)).await,
+            None | Some(Fault::NoTargetId) => self.apply(&rows, Some(marker)).await,
             Some(Fault::MarkerAfterRows) => self.apply(&rows, None).await.and(self.apply(&[], Some(marker)).await),
             Some(Fault::MarkerBeforeRows) => {
                 self.apply(&[], Some(marker)).await?;
@@ -161,5 +167,14 @@ impl DirectSink for Buffered {
 
     async fn marker(&self, key: &str) -> Result<Option<String>, SinkError> {
         self.inner.marker(key).await
+    }
+
+    async fn target_id(&self) -> Result<Option<String>, SinkError> {
+        if self.fault == Some(Fault::NoTargetId) {
+            return Ok(None);
+        }
+        let db = Connection::open(self.inner.destination().split_once(" in ").unwrap().1).unwrap();
+        let version = db.query_row("PRAGMA user_version", [], |row| row.get::<_, i64>(0));
+        version.map(|version| Some(version.to_string())).map_err(SinkError::determinate)
     }
 }

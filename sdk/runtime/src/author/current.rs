@@ -47,6 +47,14 @@ impl<O, P> Current<O, P> {
         self.txn = None;
     }
 
+    /// The state of the transaction, if it is open.
+    pub fn open(&self) -> Option<&O> {
+        match &self.txn {
+            Some((_, Kept::Whole(Stage::Open(open)))) => Some(open),
+            _ => None,
+        }
+    }
+
     /// Takes the state out. The transaction counts as failed until [`put`](Self::put) is called.
     ///
     /// # Errors

@@ -17,6 +17,9 @@ pub struct Capabilities {
     /// Where the output goes, as operators name it: "table public.orders in db.internal/shop". It must not contain
     /// credentials. A job reports a change between runs. If this is empty, it uses `places`.
     pub destinations: Vec<String>,
+    /// Whether the writer holds a transaction of the destination from its first write on. A job then collects records
+    /// before it writes them, and commits instead of waiting for input while that transaction is open.
+    pub holds_transaction: bool,
 }
 
 impl Capabilities {
@@ -47,6 +50,13 @@ impl Capabilities {
         self
     }
 
+    /// Sets `holds_transaction`.
+    #[must_use]
+    pub fn holds_transaction(mut self, holds: bool) -> Self {
+        self.holds_transaction = holds;
+        self
+    }
+
     /// Sets `checkpoint_hint`.
     #[must_use]
     pub fn checkpoint_hint(mut self, hint: CheckpointHint) -> Self {
@@ -62,6 +72,7 @@ impl Capabilities {
             destinations,
             places: self.places,
             is_ordered: self.is_ordered || other.is_ordered,
+            holds_transaction: self.holds_transaction || other.holds_transaction,
             checkpoint_hint: self.checkpoint_hint.merge(other.checkpoint_hint),
         }
     }

@@ -20,7 +20,8 @@ use crate::error::SinkError;
 #[async_trait]
 #[allow(clippy::missing_errors_doc, reason = "the trait documents the errors of all methods")]
 pub trait ClaimStore: Send + Sync + 'static {
-    /// Lists the keys, in any order. A job calls this three times per checkpoint.
+    /// Lists the keys, in any order. Without a [`CommitRecord`](super::CommitRecord), a job calls this three times per
+    /// checkpoint.
     async fn list(&self) -> Result<Vec<String>, SinkError>;
 
     /// Reads a record; `None` if it does not exist.

@@ -2,8 +2,10 @@
 
 mod capabilities;
 mod claims;
+mod commit_record;
 pub(crate) mod erased;
 mod own_files;
+mod record_keys;
 mod relocation;
 mod sink;
 mod size;
@@ -11,9 +13,11 @@ mod source;
 mod unknown_fields;
 mod wrapper;
 
+pub(crate) use self::record_keys::{Claim, Key};
 pub use self::{
     capabilities::{Capabilities, SourceCapabilities, WriterCapabilities},
     claims::{ClaimStore, Claims},
+    commit_record::{CommitRecord, RecordChange},
     own_files::OwnFiles,
     relocation::{LagProbe, Relocate, Relocation},
     sink::{

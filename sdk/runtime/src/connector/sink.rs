@@ -6,13 +6,14 @@
 use std::{
     fmt,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use async_trait::async_trait;
 use ratified_protocol::{CheckpointId, ClientName, Epoch, Outcome, TxnId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{Capabilities, CheckpointHint, Claims, RecordSize, WriterCapabilities};
+use super::{Capabilities, CheckpointHint, Claims, CommitRecord, RecordSize, WriterCapabilities};
 use crate::error::SinkError;
 
 /// The maximum number of ids that [`SinkCommitter::list_visible`] returns.
@@ -50,7 +51,6 @@ pub enum CommitOrder {
     #[default]
     Unspecified,
     /// Every earlier transaction is decided and is being applied in order, as in a job. A writer may wait for them.
-    /// Set in calls to the writer.
     Sequential,
     /// Many commits are applied at once, and may be repeated in any order, as with half messages. Set in calls to the
     /// committer.
@@ -75,12 +75,26 @@ pub struct TxnContext {
     pub checkpoint: Option<CheckpointId>,
     /// How the client's commits are applied.
     pub commit_order: CommitOrder,
+    /// Set in the calls to a writer [with a record](Decider::with_record), if the job relies on it for this transaction.
+    /// In [`SinkCommitter::commit`], it means that `decide` has succeeded in this process.
+    pub record: Option<Arc<CommitRecord>>,
+    /// Set in a write whose batch is the transaction's only one, so that `pre_commit` follows at once.
+    pub is_single_batch: bool,
 }
 
 impl TxnContext {
     /// A context of slot 0 and without a checkpoint.
     pub fn new(client: ClientName, txn_id: TxnId, epoch: Epoch) -> Self {
-        Self { client, txn_id, epoch, slot: Slot::new(0), checkpoint: None, commit_order: CommitOrder::Unspecified }
+        Self {
+            client,
+            txn_id,
+            epoch,
+            slot: Slot::new(0),
+            checkpoint: None,
+            commit_order: CommitOrder::Unspecified,
+            record: None,
+            is_single_batch: false,
+        }
     }
 
     /// Sets the slot.
@@ -155,17 +169,27 @@ pub struct Decider<W> {
     pub writer: W,
     /// The destination, as operators name it. It must not contain credentials.
     pub name: String,
+    /// The place of the [claims](SinkCommitter::claims) whose [`CommitRecord`] the writer maintains.
+    pub record: Option<Place>,
 }
 
 impl<W> Decider<W> {
     /// A deciding writer of this destination.
     pub fn new(writer: W, name: impl Into<String>) -> Self {
-        Self { writer, name: name.into() }
+        Self { writer, name: name.into(), record: None }
+    }
+
+    /// Declares that the writer checks and replaces the [`CommitRecord`] in the claims of this place. That saves a job
+    /// several calls per checkpoint.
+    #[must_use]
+    pub fn with_record(mut self, place: Place) -> Self {
+        self.record = Some(place);
+        self
     }
 
     /// Wraps the writer.
     pub fn map<V>(self, wrap: impl FnOnce(W) -> V) -> Decider<V> {
-        Decider { writer: wrap(self.writer), name: self.name }
+        Decider { writer: wrap(self.writer), name: self.name, record: self.record }
     }
 }
 
@@ -208,7 +232,8 @@ pub trait TwoPhaseSink: Send + Sync + 'static {
     /// * Dropping the writer rolls the transaction back.
     /// * `commit` publishes nothing. It returns `Already` if the marker exists, and [`SinkError::lost`] otherwise.
     /// * `list_visible` and `verify_committed` use the markers, and must not wait for an open transaction.
-    /// * Between `pre_commit` and `decide`, the job lists the [claims](SinkCommitter::claims) and puts a record.
+    /// * Between `pre_commit` and `decide`, the job lists the [claims](SinkCommitter::claims) and puts a record,
+    ///   unless the writer [maintains that record](Decider::with_record).
     ///
     /// # Errors
     /// As for `writer`.

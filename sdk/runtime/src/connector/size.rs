@@ -29,6 +29,11 @@ pub struct CheckpointHint {
     pub bytes: Option<u64>,
     /// The time between checkpoints.
     pub interval: Option<Duration>,
+    /// Whether small commits are cheap and leave nothing behind. A job then also commits whenever its source has no more
+    /// input, at most ten times a second, unless the program sets an interval.
+    pub is_prompt: bool,
+    /// The longest time between checkpoints, even if the program sets a longer interval.
+    pub max_interval: Option<Duration>,
 }
 
 impl CheckpointHint {
@@ -53,12 +58,28 @@ impl CheckpointHint {
         self
     }
 
+    /// Sets `max_interval`.
+    #[must_use]
+    pub const fn max_interval(mut self, interval: Duration) -> Self {
+        self.max_interval = Some(interval);
+        self
+    }
+
+    /// Sets `is_prompt`.
+    #[must_use]
+    pub const fn prompt(mut self, is_prompt: bool) -> Self {
+        self.is_prompt = is_prompt;
+        self
+    }
+
     /// The larger of each limit: small checkpoints harm a table format more than large ones harm a database.
     pub(crate) fn merge(self, other: Self) -> Self {
         Self {
             records: self.records.max(other.records),
             bytes: self.bytes.max(other.bytes),
             interval: self.interval.max(other.interval),
+            is_prompt: self.is_prompt && other.is_prompt,
+            max_interval: self.max_interval.into_iter().chain(other.max_interval).min(),
         }
     }
 }

@@ -91,8 +91,8 @@ impl<S: DirectSink> Direct<S> {
         })
     }
 
-    pub(super) fn handle(&self, marker: Option<&State>, mode: Mode) -> DirectHandle {
-        DirectHandle { version: Version, place: self.checksum(), marker: marker.map(|state| state.id), mode }
+    pub(super) fn handle(&self, marker: Option<&State>, target: Option<String>, mode: Mode) -> DirectHandle {
+        DirectHandle { version: Version, place: self.checksum(), marker: marker.map(|state| state.id), target, mode }
     }
 
     fn checksum(&self) -> u32 {
@@ -129,6 +129,9 @@ pub struct DirectHandle {
     place: u32,
     /// The id of the marker, if it existed at `begin`.
     pub(super) marker: Option<Uuid>,
+    /// See [`DirectSink::target_id`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) target: Option<String>,
     pub(super) mode: Mode,
 }
 
@@ -155,7 +158,9 @@ impl<S: DirectSink> TwoPhaseSink for Direct<S> {
     }
 
     async fn direct_writer(&self) -> Result<Option<Decider<Self::Writer>>, SinkError> {
-        Ok(Some(Decider::new(DirectWriter::new(self.share(), true), self.sink().destination())))
+        Ok(Some(
+            Decider::new(DirectWriter::new(self.share(), true), self.sink().destination()).with_record(self.place()),
+        ))
     }
 
     async fn committer(&self) -> Result<Self::Committer, SinkError> {
@@ -163,7 +168,9 @@ impl<S: DirectSink> TwoPhaseSink for Direct<S> {
     }
 
     fn capabilities(&self) -> Capabilities {
-        self.sink().capabilities().place(self.place())
+        let mut capabilities = self.sink().capabilities().place(self.place()).holds_transaction(true);
+        capabilities.checkpoint_hint.is_prompt |= capabilities.checkpoint_hint.interval.is_none();
+        capabilities
     }
 
     crate::deprecated_flags!(sink);

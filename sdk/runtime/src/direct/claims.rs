@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{connector::ClaimStore, error::SinkError};
 
-/// The key prefixes of `runtime/continuity/records.rs`.
+/// The key prefixes of `connector/record_keys.rs`.
 const CLAIM: &str = "claim_";
 const COMMIT: &str = "commit_";
 

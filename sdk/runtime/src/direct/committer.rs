@@ -9,7 +9,7 @@ use super::{
     Direct, DirectHandle, DirectSink,
     adapter::Mode,
     claims::MarkerClaims,
-    state::{Commit, Proof, State},
+    state::{Commit, Proof, State, is_recreated},
 };
 use crate::{
     author::Newest,
@@ -50,6 +50,9 @@ impl<S: DirectSink> SinkCommitter for DirectCommitter<S> {
 
     async fn commit(&self, txn: &TxnContext, handle: &DirectHandle) -> Result<Committed, SinkError> {
         let Mode::Spooled(spooled) = handle.mode else {
+            if txn.record.is_some() {
+                return Ok(Committed::Already);
+            }
             let proof = self.state(&txn.client).await?.map(|state| state.proof(Commit::direct(txn.txn_id)));
             return if proof == Some(Proof::Present) { Ok(Committed::Already) } else { Err(self.missing(txn)) };
         };
@@ -118,8 +121,19 @@ impl<S: DirectSink> SinkCommitter for DirectCommitter<S> {
         let tag = if let Mode::Spooled(spooled) = handle.mode { spooled.tag } else { 0 };
         let state = self.state(&txn.client).await?;
         let proof = state.as_ref().map_or(Proof::Absent, |state| state.proof(Commit { txn: txn.txn_id, tag }));
-        if proof == Proof::Absent && !self.0.is_elsewhere(handle, state.as_ref()) {
+        if self.0.is_elsewhere(handle, state.as_ref()) {
+            return Ok(());
+        }
+        if proof == Proof::Absent {
             return Err(self.missing(txn));
+        }
+        if handle.target.is_some()
+            && is_recreated(handle.target.as_deref(), self.0.sink().target_id().await?.as_deref())
+        {
+            let (place, id, client) = (self.0.place(), txn.txn_id, &txn.client);
+            return Err(SinkError::lost(format!(
+                "{place} was recreated after commit {id} of {client}, so it lacks the records up to that commit"
+            )));
         }
         Ok(())
     }

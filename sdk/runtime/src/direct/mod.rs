@@ -106,7 +106,24 @@ pub trait DirectSink: Send + Sync + 'static {
         Ok(())
     }
 
-    /// The sink's ordering and preferred checkpoint size. [`Direct`] adds the [`destination`](Self::destination).
+    /// Whether the transaction is close to a limit of its size or age. A job then commits after the current batch.
+    /// Default: `false`.
+    fn is_full(&self, transaction: &Self::Transaction) -> bool {
+        let _ = transaction;
+        false
+    }
+
+    /// An id that changes when the table is dropped and created again, such as its creation time. A job stops if it
+    /// changes between two commits. The default, `None`, is correct only if the markers are removed with the table.
+    ///
+    /// # Errors
+    /// [`SinkError::Retry`] is retried.
+    async fn target_id(&self) -> Result<Option<String>, SinkError> {
+        Ok(None)
+    }
+
+    /// The sink's ordering and preferred checkpoint size. [`Direct`] adds the [`destination`](Self::destination), and
+    /// [prompt](crate::CheckpointHint::is_prompt) commits unless the hint has an interval.
     fn capabilities(&self) -> Capabilities {
         Capabilities::default()
     }

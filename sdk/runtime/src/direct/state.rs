@@ -52,14 +52,31 @@ pub(super) struct State {
     /// In the order of their commits.
     #[serde(serialize_with = "pack", deserialize_with = "unpack")]
     commits: Vec<Commit>,
+    /// The [target](super::DirectSink::target_id) of the last direct commit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) target: Option<String>,
     /// The values are Base64.
     claims: BTreeMap<String, String>,
+}
+
+/// Whether a target was recreated. A sink may start or stop reporting ids.
+pub(super) fn is_recreated(earlier: Option<&str>, present: Option<&str>) -> bool {
+    earlier.zip(present).is_some_and(|(earlier, present)| earlier != present)
 }
 
 impl State {
     pub(super) fn new(key: &str) -> Self {
         let (revision, pruned, commits, claims) = Default::default();
-        Self { version: Version, key: key.to_owned(), id: Uuid::new_v4(), revision, pruned, commits, claims }
+        Self {
+            version: Version,
+            key: key.to_owned(),
+            id: Uuid::new_v4(),
+            revision,
+            pruned,
+            commits,
+            target: None,
+            claims,
+        }
     }
 
     pub(super) fn decode(key: &str, text: &str) -> Result<Self, SinkError> {

@@ -9,11 +9,12 @@ use super::{
     Direct, DirectHandle, DirectSink,
     adapter::Mode,
     markers::{Markers, Stored},
+    state::is_recreated,
     write_ahead::Spooling,
 };
 use crate::{
     author::{Current, Stage},
-    connector::{SinkWriter, TxnContext, WriterCapabilities},
+    connector::{CommitRecord, SinkWriter, TxnContext, WriterCapabilities},
     error::{Certainty, SinkError},
 };
 
@@ -34,7 +35,7 @@ enum Open<S: DirectSink> {
 /// An open transaction of the destination.
 struct Live<S: DirectSink> {
     transaction: S::Transaction,
-    /// The marker at `begin`. The job checks its claim later than that, so the commit confirms that check.
+    /// The marker at `begin`. The commit confirms every check of the claims since then.
     base: Stored,
     registration: Registration<S>,
 }
@@ -74,9 +75,18 @@ impl<S: DirectSink> Direct<S> {
     async fn begin_live(&self, txn: &TxnContext) -> Result<(Open<S>, DirectHandle), SinkError> {
         let (markers, client) = (self.markers.clone(), txn.client.clone());
         let _writing = self.markers.writing.lock().await;
-        let base = markers.read_or_create(&client).await?;
+        let mut base = markers.read_or_create(&client).await?;
+        let target = self.sink().target_id().await?;
+        // The commit fails unless the marker is still the one that passes these checks.
+        if let Some(record) = &txn.record {
+            record.check(&base.state.claim_keys())?;
+            if record.predecessor().is_some() && is_recreated(base.state.target.as_deref(), target.as_deref()) {
+                return Err(CommitRecord::conflict(format!("{} was recreated", self.place())));
+            }
+        }
+        base.state.target.clone_from(&target);
         let transaction = self.sink().begin(client.as_str()).await?;
-        let handle = self.handle(Some(&base.state), Mode::Direct { revision: base.state.revision });
+        let handle = self.handle(Some(&base.state), target, Mode::Direct { revision: base.state.revision });
         markers.local(&client, |local| local.open = Some(txn.txn_id));
         let registration = Registration { markers, client, txn: txn.txn_id };
         Ok((Open::Live(Live { transaction, base, registration }), handle))
@@ -85,7 +95,9 @@ impl<S: DirectSink> Direct<S> {
     async fn begin_spooling(&self, txn: &TxnContext) -> Result<(Open<S>, DirectHandle), SinkError> {
         let stored = self.markers.read(&txn.client).await?;
         let spooling = self.spool()?.begin(txn);
-        let handle = self.handle(stored.as_ref().map(|stored| &stored.state), Mode::Spooled(spooling.spooled()));
+        let target = self.sink().target_id().await?;
+        let handle =
+            self.handle(stored.as_ref().map(|stored| &stored.state), target, Mode::Spooled(spooling.spooled()));
         Ok((Open::Spooling(spooling), handle))
     }
 
@@ -161,7 +173,8 @@ impl<S: DirectSink> SinkWriter for DirectWriter<S> {
         let Stage::Prepared(Some(Live { transaction, base, registration })) = self.current.take(txn)? else {
             return Err(SinkError::unusable(format!("{} is not a prepared direct transaction", txn.txn_id)));
         };
-        let next = self.direct.with_commit(txn, base.state, 0).await?;
+        let mut next = self.direct.with_commit(txn, base.state, 0).await?;
+        next.change_claims(&txn.record.iter().flat_map(|record| record.changes()).collect());
         let committed = self.direct.markers.commit(&txn.client, transaction, &base.text, next).await;
         drop(registration);
         committed
@@ -170,6 +183,10 @@ impl<S: DirectSink> SinkWriter for DirectWriter<S> {
     fn capabilities(&self) -> WriterCapabilities {
         // Publishing changes the marker, so it must end before the next direct transaction begins.
         WriterCapabilities::default().reads_earlier_commits(self.decides || self.direct.has_trial)
+    }
+
+    fn is_full(&self) -> bool {
+        matches!(self.current.open(), Some(Open::Live(live)) if self.direct.sink().is_full(&live.transaction))
     }
 
     fn staged_bytes(&self) -> u64 {

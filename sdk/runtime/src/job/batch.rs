@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::Mutex;
+use tokio::{sync::Mutex, time::Instant};
 
 use crate::connector::{
     SourceProgress,
@@ -36,6 +36,7 @@ impl Mark {
 
 /// A batch without its records.
 pub(super) struct ReadInfo {
+    pub(super) read_at: Instant,
     pub(super) requested: usize,
     pub(super) count: usize,
     pub(super) rows: u64,

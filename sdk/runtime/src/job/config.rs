@@ -9,17 +9,25 @@ const MIB: u64 = 1 << 20;
 /// The sink idles during each checkpoint, but a large one takes long to repeat after a rejection. So automatic
 /// checkpoints grow by this factor once as many in a row had no rejection.
 const GROWTH: u32 = 5;
+const MIN_PAUSE: Duration = Duration::from_micros(100);
+const PROMPT_PAUSE: Duration = Duration::from_millis(10);
+const MAX_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Clone)]
 pub(super) struct JobConfig {
     pub(super) checkpoint_records: u64,
     pub(super) checkpoint_bytes: u64,
     pub(super) checkpoint_interval: Duration,
+    /// A checkpoint also ends when the source has no more input.
+    pub(super) is_prompt: bool,
+    /// The time between commits that suits the dead-letter sink.
+    pub(super) letter_interval: Duration,
     /// Neither the sink nor the user chose a size. Checkpoints then start under twice the replay buffer, so that
     /// rejections at most double the number of commits.
     pub(super) sizes_checkpoints: bool,
     pub(super) batch_records: usize,
-    pub(super) idle_pause: Duration,
+    /// `None`: see [`Self::pause_after`].
+    pub(super) idle_pause: Option<Duration>,
     /// Reads and transforms ahead of the sink, in batches of adaptive size.
     pub(super) reads_ahead: bool,
     /// After this many inputs, each read takes one. `skip` can then stop directly after its input.
@@ -41,9 +49,11 @@ impl JobConfig {
             checkpoint_records: 10_000,
             checkpoint_bytes: u64::MAX,
             checkpoint_interval: Duration::from_secs(10),
+            is_prompt: false,
+            letter_interval: Duration::ZERO,
             sizes_checkpoints: false,
             batch_records: 512,
-            idle_pause: Duration::from_millis(50),
+            idle_pause: None,
             reads_ahead: false,
             reads_singly_after: usize::MAX,
             splits_records: false,
@@ -62,6 +72,7 @@ impl JobConfig {
             checkpoint_records: hint.records.unwrap_or(if hint.bytes.is_some() { u64::MAX } else { 100_000 }).max(1),
             checkpoint_bytes: hint.bytes.unwrap_or(128 * MIB).max(1),
             checkpoint_interval: hint.interval.unwrap_or(basic.checkpoint_interval),
+            is_prompt: hint.is_prompt,
             sizes_checkpoints: hint.bytes.is_none(),
             batch_records: 2048,
             reads_ahead: true,
@@ -79,6 +90,23 @@ impl JobConfig {
         (self.checkpoint_bytes, self.sizes_checkpoints) = (bytes.max(1), false);
     }
 
+    pub(super) fn set_checkpoint_interval(&mut self, interval: Duration) {
+        self.checkpoint_interval = interval;
+        self.is_prompt = false;
+    }
+
+    pub(super) fn set_letter_hint(&mut self, hint: CheckpointHint) {
+        let interval = hint.interval.unwrap_or(Self::basic().checkpoint_interval);
+        self.letter_interval = if hint.is_prompt { Duration::ZERO } else { interval.min(self.checkpoint_interval) };
+    }
+
+    /// The pause before a source that has been idle for this long is read again. It starts at a small part of the time
+    /// between commits, and grows.
+    pub(super) fn pause_after(&self, idle: Duration) -> Duration {
+        let shortest = if self.is_prompt { PROMPT_PAUSE } else { self.checkpoint_interval / 10 };
+        self.idle_pause.unwrap_or_else(|| shortest.max(idle / 10).clamp(MIN_PAUSE, MAX_PAUSE))
+    }
+
     /// Whether a checkpoint is large enough. `replay_bytes` is 0 for a job without dead letters.
     pub(super) fn is_reached(&self, rows: u64, replay_bytes: usize, clean_checkpoints: u32) -> bool {
         let scale = if self.sizes_checkpoints && clean_checkpoints >= GROWTH { GROWTH } else { 1 };
@@ -90,6 +118,17 @@ impl JobConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_idle_source_is_read_promptly_at_first_and_then_less_often() {
+        let mut config = JobConfig::for_sink(CheckpointHint::default().prompt(true));
+        let pauses =
+            |config: &JobConfig| [0, 200, 5000].map(|idle| config.pause_after(Duration::from_millis(idle)).as_millis());
+        assert_eq!(pauses(&config), [10, 20, 50]);
+        config.set_checkpoint_interval(Duration::from_millis(1));
+        assert_eq!(pauses(&config), [0, 20, 50]);
+        assert_eq!(pauses(&JobConfig::basic()), [50; 3]);
+    }
 
     #[test]
     fn only_automatic_checkpoints_follow_the_buffer_and_grow_while_nothing_is_rejected() {

@@ -1,5 +1,7 @@
 //! Direct commit: the destination's own commit is the decision. `docs/internals/direct-commit.md` has the protocol.
 
+use std::sync::Arc;
+
 use ratified_protocol::{
     ClientName, CommitRequest, Escaped, Outcome, Payload, PrepareRequest, Txn, TxnId, deciding_sink,
 };
@@ -67,17 +69,23 @@ impl Env {
 }
 
 impl Intervals {
-    /// Prepares a sealed transaction, commits it in the destination, and records the outcome.
+    /// Prepares a sealed transaction, commits it in the destination, and records the outcome. Afterwards its context has
+    /// a commit record only if that is known to have replaced its predecessor's.
     pub(super) async fn commit_directly(
         &mut self,
-        sealed: &Sealed,
+        sealed: &mut Sealed,
         payload: &Payload,
         limit: Limit,
     ) -> Result<(), RuntimeError> {
-        let (env, txn) = (self.env.clone(), &sealed.txn);
+        let env = self.env.clone();
         let guard = env.guard().ok_or(RuntimeError::Interrupted)?;
         // The predecessor's records are complete only once it is published.
         env.status.until_fewer_than(1).await?;
+        let mut is_recorded = !self.has_other_parts();
+        if let Some(record) = &mut sealed.txn.record {
+            *record = Arc::new(guard.prepared(&env, record, sealed.txn.txn_id, payload, is_recorded));
+        }
+        let txn = &sealed.txn;
         if let Err(error) = prepare(&env, &guard, txn, payload, limit).await {
             self.drop_writer();
             guard.withdraw(txn.txn_id).await;
@@ -88,6 +96,7 @@ impl Intervals {
         env.observer.pass(Point::Prepared);
         if let Err(error) = self.decide_in_sink(sealed).await {
             self.drop_writer();
+            is_recorded = false;
             tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %error, "the commit failed or got no response; checking its outcome");
             // Settling may end the transaction of a successor, which settles this one anyway.
             if let Some(fenced) = env.successor(&txn.client, txn.epoch).await {
@@ -102,6 +111,8 @@ impl Intervals {
             }
         }
         env.observer.pass(Point::LocallyCommitted);
+        sealed.txn.record.take_if(|_| !is_recorded);
+        let txn = &sealed.txn;
         match record_commit(&env, Limit::Never, txn).await {
             Err(RuntimeError::TxnAborted { .. }) => Err(unrecorded(&env, &txn.client, txn.txn_id, payload)),
             recorded => recorded,
@@ -116,7 +127,9 @@ async fn prepare(
     payload: &Payload,
     limit: Limit,
 ) -> Result<(), RuntimeError> {
-    guard.announce(env, limit, txn.txn_id, payload).await?;
+    if txn.record.is_none() {
+        guard.announce(env, limit, txn.txn_id, payload).await?;
+    }
     let (epoch, checkpoint_id, payload) = (Some(txn.epoch), txn.checkpoint, Some(payload.clone()));
     let request = PrepareRequest { epoch, checkpoint_id, payload, ..PrepareRequest::default() };
     of_txn(&txn.client, txn.txn_id, env.coordinator.prepare(&txn.client, txn.txn_id, &request).await).map(drop)

@@ -91,7 +91,7 @@ impl DynJobSink {
         if self.sealed.is_none() {
             self.sealed = self.intervals.seal(Some(checkpoint)).await?;
         }
-        let Some(sealed) = self.sealed.take() else {
+        let Some(mut sealed) = self.sealed.take() else {
             if self.progress.payload(self.intervals.owned.slot, None, position)?.is_none() {
                 return Ok(None);
             }
@@ -99,10 +99,10 @@ impl DynJobSink {
         };
         let (txn, env, limit) = (sealed.txn.clone(), self.intervals.env.clone(), self.limit());
         let mut envelope = Envelope::new(txn.slot, Some(sealed.encoded.clone()), Some(position.to_vec()));
-        envelope.decider.clone_from(&self.intervals.decider);
+        envelope.decider = self.intervals.decider.as_ref().map(|decider| decider.name.clone());
         let (payload, guard) = (self.lineage.payload(envelope)?, env.guard());
         if self.intervals.decider.is_some() {
-            Box::pin(self.intervals.commit_directly(&sealed, &payload, limit)).await?;
+            Box::pin(self.intervals.commit_directly(&mut sealed, &payload, limit)).await?;
         } else {
             if let Some(guard) = &guard {
                 Box::pin(guard.confirm(&env, limit)).await?;
@@ -114,9 +114,9 @@ impl DynJobSink {
         }
         self.lineage.wrote(txn.txn_id, &sealed.encoded);
         if let Some(guard) = guard {
-            guard.decided(txn.txn_id, payload);
+            guard.decided(txn.txn_id, payload, sealed.txn.record.is_some());
         }
-        Ok(Some(self.decided(txn, Some(sealed.handle), sealed.encoded, position)))
+        Ok(Some(self.decided(sealed.txn, Some(sealed.handle), sealed.encoded, position)))
     }
 
     fn limit(&self) -> Limit {
@@ -239,9 +239,14 @@ impl DynJobSink {
         self.intervals.ensure_open().await
     }
 
-    pub(crate) async fn stage(&mut self, records: &mut Batch) -> Result<(), RuntimeError> {
+    pub(crate) fn is_open(&self) -> bool {
+        self.intervals.is_open()
+    }
+
+    /// `is_last`: `seal` follows.
+    pub(crate) async fn stage(&mut self, records: &mut Batch, is_last: bool) -> Result<(), RuntimeError> {
         self.check()?;
-        self.intervals.stage(records).await
+        self.intervals.stage(records, is_last).await
     }
 
     pub(crate) async fn try_stage(

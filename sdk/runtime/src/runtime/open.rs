@@ -318,6 +318,7 @@ impl Opening {
                 Box::pin(self.claim(one)).await?;
             }
             self.fence_claimed(&one.owned.client, one.owned.epoch).await?;
+            Box::pin(self.check_after_fence()).await?;
             if Box::pin(self.settle_direct(one)).await? == Finished::LookAgain {
                 return Ok(Finished::LookAgain);
             }

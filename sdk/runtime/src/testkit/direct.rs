@@ -19,6 +19,7 @@ use crate::{
 const FREEZE: Duration = Duration::from_secs(1);
 
 /// Records are invisible until `decide`, and then visible once. `commit` and `list_visible` confirm the commit.
+/// Once the output is [recreated](SinkHarness::recreate_output), `verify_committed` reports it as lost.
 ///
 /// # Errors
 /// A [`Failure`] with the unexpected result or the failed call.
@@ -26,6 +27,7 @@ pub async fn decide_publishes_once<H: SinkHarness>(harness: &H) -> Result<Verdic
     let mut scene = Scene::new(harness, "decide_publishes_once").await?;
     let Some(mut owner) = scene.direct_process(None).await? else { return Ok(Verdict::Skipped) };
     let (mut expected, mut committed) = (Vec::new(), Vec::new());
+    let mut last = None;
     for numbers in [&[1, 2][..], &[], &[3]] {
         let staged = scene.stage_directly(&mut owner, numbers, None).await?;
         scene.expect_visible("before decide", &expected).await?;
@@ -33,13 +35,24 @@ pub async fn decide_publishes_once<H: SinkHarness>(harness: &H) -> Result<Verdic
         expected.extend(numbers);
         scene.expect_visible("after decide and commit", &expected).await?;
         committed.push(staged.txn.txn_id);
+        last = Some(staged);
     }
     let listed = scene.ok("list_visible", owner.committer.list_visible(&scene.client(CLIENT)?).await)?;
     // The empty transaction is optional.
     if listed.as_ref().is_some_and(|listed| (listed.first(), listed.last()) != (committed.first(), committed.last())) {
         return Err(scene.failure(format!("list_visible returned {listed:?}, expected {committed:?}")));
     }
-    Ok(Verdict::Held)
+    drop(owner);
+    let is_recreated = scene.ok("SinkHarness::recreate_output failed", harness.recreate_output(&scene.at).await)?;
+    let Some(last) = last.filter(|_| is_recreated) else { return Ok(Verdict::Held) };
+    let committer = scene.ok("committer", scene.instance().await?.committer().await)?;
+    match committer.verify_committed(&last.txn, Some(&last.handle)).await {
+        Err(error) if error.is_lost() => Ok(Verdict::Held),
+        verified => Err(scene.failure(format!(
+            "after the output was recreated, verify_committed returned {verified:?}, so a job would continue without \
+             its earlier records. Implement DirectSink::target_id, or return SinkError::lost"
+        ))),
+    }
 }
 
 /// A commit whose response was lost is settled as committed, also after later commits.

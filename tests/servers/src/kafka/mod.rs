@@ -24,6 +24,7 @@ use crate::{
     cutter::Cutter,
     process::{lasting_port, signal, terminate, wait_for},
     program::target,
+    proxy::Meter,
 };
 
 /// Name and password of the one who may log in, see [`Kafka::login_address`].
@@ -164,6 +165,15 @@ impl Kafka {
     pub fn cutter(&self, node: usize) -> Cutter {
         let Node { proxy, behind_proxy, .. } = self.nodes[node];
         Cutter::start_at(local(proxy), local(behind_proxy))
+    }
+
+    /// Like [`cutter`](Self::cutter), for a proxy that records requests.
+    ///
+    /// # Panics
+    /// When the node has a proxy already.
+    pub fn meter(&self, node: usize) -> Meter {
+        let Node { proxy, behind_proxy, .. } = self.nodes[node];
+        Meter::start_at(local(proxy), local(behind_proxy), std::time::Duration::ZERO)
     }
 
     /// SIGKILL.

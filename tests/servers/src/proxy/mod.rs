@@ -5,11 +5,13 @@
 //! | [`Cutter`](crate::Cutter) | Cut or hold the bytes of any protocol |
 //! | [`HttpProxy`] | Edit or record HTTP requests and responses |
 //! | [`FaultProxy`] | Lose, repeat, delay or damage calls to a coordinator |
+//! | [`Meter`] | Add latency, and count round trips or requests |
 //! | [`Relay`] | Edit the frames of another protocol |
 
 mod faults;
 mod http;
 mod message;
+mod meter;
 mod policy;
 mod relay;
 
@@ -18,6 +20,7 @@ pub use self::{
     faults::FaultProxy,
     http::{Hangup, HttpProxy},
     message::{Headers, Request, Response},
+    meter::{Meter, Piece},
     policy::{Call, Fault, Policy, only, pass, seeded},
     relay::{Relay, Side},
 };

@@ -129,6 +129,10 @@ impl Shared {
 }
 
 impl Connection {
+    pub(crate) fn number(&self) -> u64 {
+        self.number
+    }
+
     pub(crate) fn caller(&self) -> &TcpStream {
         &self.caller
     }

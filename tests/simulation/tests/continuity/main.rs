@@ -5,3 +5,4 @@ mod announcements;
 mod claims;
 mod direct;
 mod predecessors;
+mod record;

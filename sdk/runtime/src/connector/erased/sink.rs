@@ -47,6 +47,8 @@ pub(crate) trait DynWriter: Send {
     async fn undo_write(&mut self, txn: &TxnContext, handle: &mut Handle) -> Result<(), SinkError>;
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut Handle) -> Result<(), SinkError>;
     async fn decide(&mut self, txn: &TxnContext, handle: &Handle) -> Result<(), SinkError>;
+    /// Whether a sink besides the deciding one has staged a part of the transaction.
+    fn has_other_parts(&self) -> bool;
     fn is_full(&self) -> bool;
     fn staged_bytes(&self) -> u64;
 }
@@ -142,6 +144,10 @@ impl<W: SinkWriter<Handle: AnyHandle>> DynWriter for Erased<W> {
 
     async fn decide(&mut self, txn: &TxnContext, handle: &Handle) -> Result<(), SinkError> {
         self.0.decide(txn, handle.typed()).await
+    }
+
+    fn has_other_parts(&self) -> bool {
+        false
     }
 
     fn is_full(&self) -> bool {

@@ -153,7 +153,7 @@ impl<R: Send + 'static> TwoPhaseSink for Composite<R> {
     type Committer = CompositeCommitter;
 
     fn capabilities(&self) -> Capabilities {
-        self.members.iter().map(|member| member.capabilities()).fold(Capabilities::default(), Capabilities::merge)
+        self.members.iter().map(|member| member.capabilities()).reduce(Capabilities::merge).unwrap_or_default()
     }
 
     crate::deprecated_flags!(sink);
@@ -173,10 +173,9 @@ impl<R: Send + 'static> TwoPhaseSink for Composite<R> {
             for other in self.members.iter().filter(|other| other.name() != member.name()) {
                 writers.push(failures::named(other.name(), other.writer().await)?);
             }
-            return Ok(Some(decider.map(|writer| {
-                writers.insert(index, writer);
-                CompositeWriter::new(writers, Some(index))
-            })));
+            writers.insert(index, decider.writer);
+            // The commit record of one member cannot stand for the others.
+            return Ok(Some(Decider::new(CompositeWriter::new(writers, Some(index)), decider.name)));
         }
         Ok(None)
     }

@@ -113,9 +113,10 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
         self
     }
 
-    /// The time between checkpoints. Default: the sink's hint.
+    /// The time from the end of one checkpoint to the next. By default, a job with a transactional sink commits whenever
+    /// its source has no more input, at most ten times a second. Other sinks choose an interval.
     pub fn checkpoint_interval(mut self, interval: Duration) -> Self {
-        self.job.settings.config.checkpoint_interval = interval;
+        self.job.settings.config.set_checkpoint_interval(interval);
         self
     }
 

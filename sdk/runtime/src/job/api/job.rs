@@ -106,10 +106,11 @@ impl<Src: Source, T, S: TwoPhaseSink> Job<Src, T, S> {
         self
     }
 
-    /// The time between checkpoints. A changed position is committed even without records. Default: 10 seconds.
+    /// The time from the end of one checkpoint to the next. A changed position is committed even without records.
+    /// Default: 10 seconds.
     #[must_use]
     pub fn checkpoint_interval(mut self, interval: Duration) -> Self {
-        self.inner.config.checkpoint_interval = interval;
+        self.inner.config.set_checkpoint_interval(interval);
         self
     }
 
@@ -120,10 +121,10 @@ impl<Src: Source, T, S: TwoPhaseSink> Job<Src, T, S> {
         self
     }
 
-    /// The delay before an idle source is polled again. Default: 50 ms.
+    /// The delay before an idle source is polled again. Default: 50 ms, or less with a short checkpoint interval.
     #[must_use]
     pub fn idle_pause(mut self, pause: Duration) -> Self {
-        self.inner.config.idle_pause = pause;
+        self.inner.config.idle_pause = Some(pause);
         self
     }
 

@@ -141,6 +141,9 @@ impl DynJob {
     async fn launch(self, request: Option<Arc<Request>>) -> Result<Summary, RunError> {
         let Self { source, steps, configured, mut settings, process } = self;
         let (name, sinks) = configured?;
+        if let Some(hint) = sinks.letter_hint() {
+            settings.config.set_letter_hint(hint);
+        }
         let has_commands = process.has_commands;
         if let Some(dir) = &process.state_dir {
             settings.config.state_store.get_or_insert_with(|| Arc::new(StateDirectory::new(dir.join("state"))));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::{sync::watch, time::Instant};
 
-use super::{Driver, checkpoint::Checkpointer, feed::Feed, history::History};
+use super::{Driver, cadence::Cadence, checkpoint::Checkpointer, feed::Feed, history::History};
 use crate::{
     connector::erased::{Batch, Position},
     error::Cause,
@@ -29,7 +29,9 @@ pub(in crate::job) struct Attempt<'d> {
     pub(super) mark: Mark,
     /// The outputs that the sink has not seen yet.
     pub(super) unsent: Batch,
-    pub(super) checkpointed_at: Instant,
+    pub(super) cadence: Cadence,
+    /// The sink holds a transaction once it has records, so they are collected first.
+    pub(super) collects: bool,
     /// Limits the inputs of the open checkpoint after a slow start.
     pub(super) max_inputs: u64,
     published: &'d watch::Sender<Option<Position>>,
@@ -85,6 +87,7 @@ impl<'d> Attempt<'d> {
         known.resume(runtime.next_sequence().1);
         let inputs = Inputs::new(shared.clone(), source.position(), resumed_from.is_none());
         let is_first_load = !runtime.has_written();
+        let of_sink = runtime.sink().capabilities();
         Ok(Self {
             rejects: Rejects::new(config, inputs, capabilities, transformation.clone(), traits, recent, is_first_load),
             checkpoints: Checkpointer::new(
@@ -98,7 +101,9 @@ impl<'d> Attempt<'d> {
             feed: None,
             mark: Mark::of(&**source, config.describes_positions),
             unsent: Batch::default(),
-            checkpointed_at: Instant::now(),
+            cadence: Cadence::new(config, capabilities.is_bounded, Instant::now())
+                .at_most(of_sink.checkpoint_hint.max_interval),
+            collects: of_sink.holds_transaction,
             max_inputs: if *starts_slowly { 1 } else { u64::MAX },
             published,
             stop: stop.clone(),
@@ -145,17 +150,16 @@ impl<'d> Attempt<'d> {
             self.commit(Totals::default(), self.rejects.recent()).await?;
             self.rejects.restart(self.mark.position.clone()).await?;
         }
+        // A checkpoint that was postponed waits for another batch.
+        let mut has_new_batch = false;
         loop {
-            let (ended, failure) = match self.feed()?.next().await {
-                Ok(Some((read, emitted))) => {
-                    let ended = read.is_last.then_some(Ended::EndOfInput);
-                    self.write(read, emitted).await?;
-                    (ended, None)
-                }
-                Ok(None) => (Some(Ended::Stopped), None),
-                Err(JobError::Source(cause)) if cause.commits_first() => (Some(Ended::Stopped), Some(cause)),
-                Err(error) => return Err(error),
+            let deadline =
+                (has_new_batch && self.mark.is_boundary && self.checkpoints.open.records_in > 0).then(|| self.due_at());
+            has_new_batch = match deadline {
+                Some(deadline) => self.feed()?.wait_until(deadline).await,
+                None => true,
             };
+            let (ended, failure) = if has_new_batch { self.receive().await? } else { (None, None) };
             self.checkpoints.sink().check()?;
             match (self.mark.is_boundary, ended) {
                 (true, _) if ended.is_some() || self.is_checkpoint_due() => self.checkpoint(ended).await?,
@@ -175,6 +179,20 @@ impl<'d> Attempt<'d> {
             }
             self.acknowledge().await?;
             self.checkpoints.report(&self.mark);
+        }
+    }
+
+    /// Writes the next batch. Returns how the attempt ends, if it does, and the source's error that ends it.
+    async fn receive(&mut self) -> Result<(Option<Ended>, Option<Cause>), JobError> {
+        match self.feed()?.next().await {
+            Ok(Some((read, emitted))) => {
+                let ended = read.is_last.then_some(Ended::EndOfInput);
+                self.write(read, emitted).await?;
+                Ok((ended, None))
+            }
+            Ok(None) => Ok((Some(Ended::Stopped), None)),
+            Err(JobError::Source(cause)) if cause.commits_first() => Ok((Some(Ended::Stopped), Some(cause))),
+            Err(error) => Err(error),
         }
     }
 
@@ -205,7 +223,8 @@ impl<'d> Attempt<'d> {
         self.rejects.rewind(self.checkpoints.open).await?;
         self.checkpoints.rewind().await?;
         self.mark = Mark::of(&**self.rejects.inputs.source.lock().await, self.config.describes_positions);
-        (self.unsent, self.checkpointed_at) = (Batch::default(), Instant::now());
+        self.unsent = Batch::default();
+        self.cadence.restart(Instant::now());
         Ok(())
     }
 

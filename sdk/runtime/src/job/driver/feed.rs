@@ -111,6 +111,14 @@ impl Feed {
         self.gate.clone().lock_owned()
     }
 
+    /// Waits for input, and returns `false` if there is none by the deadline.
+    pub(super) async fn wait_until(&mut self, deadline: Instant) -> bool {
+        match &mut self.transformer {
+            Stage::Inline(transformer) => transformer.reader.wait_until(deadline).await,
+            ahead => ahead.wait_until(deadline).await,
+        }
+    }
+
     /// The next batch; `None` after a stop.
     pub(super) async fn next(&mut self) -> Result<Option<(ReadInfo, EmittedBatch)>, JobError> {
         self.transformer.next().await

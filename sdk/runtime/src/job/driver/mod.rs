@@ -3,6 +3,7 @@
 //! A [`Driver`] holds what outlives a failure. Each [`Attempt`] starts from the last commit.
 
 mod attempt;
+mod cadence;
 mod checkpoint;
 mod feed;
 mod history;

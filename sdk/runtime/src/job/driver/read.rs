@@ -26,16 +26,21 @@ pub(super) struct Reader {
     stop: StopHandle,
     records_read: usize,
     has_ended: bool,
+    /// Set while reads find nothing.
+    idle_since: Option<Instant>,
     /// The result that ended a combined batch.
     deferred: Option<Result<Inputs, JobError>>,
 }
 
 impl Reader {
     pub(super) fn new(source: SharedSource, config: JobConfig, pace: Arc<Pace>, stop: StopHandle) -> Self {
-        Self { source, config, pace, stop, records_read: 0, has_ended: false, deferred: None }
+        Self { source, config, pace, stop, records_read: 0, has_ended: false, idle_since: None, deferred: None }
     }
 
     async fn read(&mut self) -> Result<Inputs, JobError> {
+        if let Some(since) = self.idle_since {
+            let _ = tokio::time::timeout(self.config.pause_after(since.elapsed()), self.stop.stopped()).await;
+        }
         let allowed = self.config.reads_singly_after.saturating_sub(self.records_read).max(1);
         let requested = self.pace.next_read(self.records_read).min(allowed);
         let mut source = self.source.lock().await;
@@ -55,10 +60,9 @@ impl Reader {
         let bytes = counted.unwrap_or(memory);
         self.pace.read(count, bytes.max(memory) + records.shallow_bytes());
         (self.records_read, self.has_ended) = (self.records_read.saturating_add(count), is_last);
-        if is_idle {
-            let _ = tokio::time::timeout(self.config.idle_pause, self.stop.stopped()).await;
-        }
-        Ok((ReadInfo { requested, count, rows, bytes, memory, batches, copies, end, is_last }, records))
+        let read_at = Instant::now();
+        self.idle_since = is_idle.then(|| self.idle_since.unwrap_or(read_at));
+        Ok((ReadInfo { read_at, requested, count, rows, bytes, memory, batches, copies, end, is_last }, records))
     }
 }
 
@@ -87,6 +91,7 @@ impl Producer for Reader {
                     (info.count, info.rows, info.bytes) =
                         (records.len(), info.rows + more.rows, info.bytes + more.bytes);
                     info.end = more.end;
+                    info.read_at = more.read_at;
                 }
                 result => self.deferred = Some(result),
             }

@@ -10,6 +10,7 @@ use futures_util::FutureExt;
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
     sync::{mpsc, oneshot},
+    time::{Instant, timeout_at},
 };
 use tracing::{Instrument, instrument::WithSubscriber};
 
@@ -30,7 +31,8 @@ type Message<P> = thread::Result<Result<Option<<P as Producer>::Item>, JobError>
 
 pub(super) enum Stage<P: Producer> {
     Inline(P),
-    Ahead(mpsc::Receiver<Message<P>>),
+    /// The queue, and a message that was taken from it while waiting.
+    Ahead(mpsc::Receiver<Message<P>>, Option<Message<P>>),
     Closed,
 }
 
@@ -50,13 +52,20 @@ impl<P: Producer> Stage<P> {
                 }
             }
         })?;
-        Ok((Self::Ahead(receiver), Some(worker)))
+        Ok((Self::Ahead(receiver, None), Some(worker)))
+    }
+
+    /// Waits for an item without taking it, and returns `false` at the deadline. An inline stage cannot be waited for.
+    pub(super) async fn wait_until(&mut self, deadline: Instant) -> bool {
+        let Self::Ahead(receiver, received @ None) = self else { return true };
+        timeout_at(deadline, receiver.recv()).await.map(|message| *received = message).is_ok()
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<P::Item>, JobError> {
         let message = match self {
             Self::Inline(producer) => return producer.next().await,
-            Self::Ahead(receiver) => receiver.recv().await,
+            Self::Ahead(_, received @ Some(_)) => received.take(),
+            Self::Ahead(receiver, None) => receiver.recv().await,
             Self::Closed => None,
         };
         let message =

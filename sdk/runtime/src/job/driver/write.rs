@@ -2,7 +2,10 @@
 
 use tokio::time::Instant;
 
-use super::Attempt;
+use super::{
+    Attempt,
+    cadence::{Arrival, Open},
+};
 use crate::{
     connector::erased::Batch,
     job::{
@@ -23,12 +26,15 @@ impl Attempt<'_> {
         let rejected = self.rejects.receive(&mut read, &emitted, open.records_in, written.records_out)?;
         let (records_in, rows_in, bytes_in) = (read.count as u64, read.rows, read.bytes as u64);
         self.checkpoints.open = open + Totals { records_in, rows_in, bytes_in, rejected, ..written };
+        let has_more =
+            if read.end.is_idle { read.end.progress.lag_records > Some(0) } else { read.count >= read.requested };
+        let mut arrival = Arrival { read_at: read.read_at, inputs: read.count, bytes: read.bytes, has_more };
         self.mark = read.end;
         if self.rejects.has_rejected_batch() {
             return Ok(());
         }
         let record_bytes = emitted.records.record_bytes();
-        self.send(emitted.records).await?;
+        self.send(emitted.records, reported_bytes.is_some()).await?;
 
         // A sink that compresses or reports nothing says little about memory, so the size of the inputs counts too.
         let like_inputs = read.bytes / read.count.max(1) * count.min(read.count);
@@ -40,19 +46,28 @@ impl Attempt<'_> {
         pace.emitted(read.count, bytes);
         pace.set_rejecting(is_rejecting);
         self.rejects.account(read.count, bytes, record_bytes);
+        arrival.bytes = arrival.bytes.max(bytes);
+        self.cadence.received(Instant::now(), arrival);
         Ok(())
     }
 
     /// Batches that were read ahead already have a suitable size. Others are cut to the sink's.
-    async fn send(&mut self, records: Batch) -> Result<(), JobError> {
+    async fn send(&mut self, records: Batch, has_sizes: bool) -> Result<(), JobError> {
         let sink = self.checkpoints.sink();
-        if self.config.reads_ahead {
+        if self.config.reads_ahead && self.unsent.is_empty() && (sink.is_open() || !self.collects) {
             self.unsent = records;
-            return self.rejects.stage(sink, &mut self.unsent).await;
+            return self.rejects.stage(sink, &mut self.unsent, false).await;
         }
         self.unsent.append(records);
-        for mut chunk in self.unsent.take_chunks(sink.batch_records()) {
-            self.rejects.stage(sink, &mut chunk).await?;
+        let is_collecting = self.collects && !sink.is_open() && !self.rejects.is_rejecting();
+        let unsized_records = if has_sizes || sink.bytes_per_record() > 0 { 0 } else { self.unsent.len() };
+        if is_collecting && !self.cadence.should_begin(Instant::now(), self.rejects.output_bytes(), unsized_records) {
+            return Ok(());
+        }
+        self.send_chunks().await?;
+        let sink = self.checkpoints.sink();
+        if self.config.reads_ahead {
+            return self.rejects.stage(sink, &mut self.unsent, false).await;
         }
         if !self.rejects.is_rejecting() && !self.unsent.is_empty() {
             // The keep-alives of an open transaction let a slow job notice that it was fenced.
@@ -61,22 +76,50 @@ impl Attempt<'_> {
         Ok(())
     }
 
+    fn chunk_records(&mut self) -> usize {
+        if self.config.reads_ahead { self.config.batch_records } else { self.checkpoints.sink().batch_records() }
+    }
+
+    /// Sends the full batches among the unsent records.
+    async fn send_chunks(&mut self) -> Result<(), JobError> {
+        let size = self.chunk_records();
+        for mut chunk in self.unsent.take_chunks(size) {
+            self.rejects.stage(self.checkpoints.sink(), &mut chunk, false).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn due_at(&mut self) -> Instant {
+        let open = self.checkpoints.open;
+        self.cadence.due_at(Open {
+            may_be_prompt: open.records_in > 0 && !self.awaits_evidence(),
+            has_letters: open.rejected > 0 || self.rejects.is_rejecting(),
+            holds_transaction: self.collects && self.checkpoints.sink().is_open(),
+        })
+    }
+
+    /// A prompt checkpoint may be too small to tell a bad record from a broken sink. It then lasts its full interval.
+    fn awaits_evidence(&self) -> bool {
+        let inputs = self.checkpoints.open.records_in;
+        self.config.is_prompt && self.rejects.needs_evidence(inputs) && Instant::now() < self.cadence.latest()
+    }
+
     pub(super) fn is_checkpoint_due(&mut self) -> bool {
         let (open, sink) = (self.checkpoints.open, self.checkpoints.sink());
         // The estimate stands in for a sink that reports no bytes.
         let bytes = Some(sink.staged_bytes()).filter(|bytes| *bytes > 0).unwrap_or(self.rejects.output_bytes());
-        self.rejects.is_checkpoint_due(open.rows_in)
+        sink.is_full()
+            || self.rejects.is_checkpoint_due(open.rows_in)
             || open.records_in >= self.max_inputs
             || bytes >= self.config.checkpoint_bytes
-            || self.checkpointed_at.elapsed() >= self.config.checkpoint_interval
-            || sink.is_full()
+            || Instant::now() >= self.due_at()
     }
 
     /// Commits everything up to the mark, unless the job must rewind first or the budget postpones it.
     pub(super) async fn checkpoint(&mut self, ended: Option<Ended>) -> Result<(), JobError> {
         let (started, open) = (Instant::now(), self.checkpoints.open);
         if open.records_in == 0 && self.mark.position == *self.rejects.inputs.start() {
-            self.checkpointed_at = started;
+            self.cadence.restart(started);
             return Ok(());
         }
         if self.rejects.has_rejected_batch() {
@@ -84,24 +127,30 @@ impl Attempt<'_> {
         }
         let timing = Timing { ended, is_idle: self.mark.is_idle, is_full: self.checkpoints.sink().is_full() };
         let Some(recent) = self.rejects.check_budget(open, timing)? else { return Ok(()) };
-        self.rejects.stage(self.checkpoints.sink(), &mut self.unsent).await?;
+        if self.unsent.len() > self.chunk_records() {
+            self.send_chunks().await?;
+        }
+        self.rejects.stage(self.checkpoints.sink(), &mut self.unsent, true).await?;
+        let written_at = Instant::now();
         self.rejects.seal(self.checkpoints.sink(), open.records_in).await?;
-        if self.rejects.must_rewind() {
+        if self.rejects.must_rewind()
+            || (ended.is_none() && !self.rejects.is_large(open.rows_in) && self.awaits_evidence())
+        {
             return Ok(());
         }
+        let has_letters = open.rejected > 0 || self.rejects.is_rejecting();
         if self.rejects.is_rejecting() {
             let _paused = self.feed()?.pause().await;
             if !Box::pin(self.rejects.search(&mut self.checkpoints, &self.mark, open, timing)).await? {
                 return Ok(());
             }
-            self.checkpointed_at = Instant::now();
         } else {
             self.commit(open, recent).await?;
             self.rejects.committed_clean(open, recent);
             let needs_copies = self.rejects.needs_copies();
             self.feed()?.pace.set_needs_copies(needs_copies);
-            self.checkpointed_at = started;
         }
+        self.cadence.committed(Instant::now(), written_at.elapsed(), has_letters);
         metrics::checkpoint(started.elapsed());
         (self.checkpoints.open, self.max_inputs) = (Totals::default(), self.max_inputs.saturating_mul(2));
         self.rejects.restart(self.mark.position.clone()).await

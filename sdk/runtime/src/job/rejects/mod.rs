@@ -49,6 +49,9 @@ use crate::{
     runtime::{DynJobSink, RuntimeError},
 };
 
+/// A checkpoint of this many inputs is large enough to judge a rejection.
+const EVIDENCE_INPUTS: u64 = 100;
+
 /// What a search needs of the driver.
 pub(super) trait Checkpoints: Send {
     /// Stages and discards.
@@ -219,12 +222,30 @@ impl<'d> Rejects<'d> {
     }
 
     pub(super) fn is_checkpoint_due(&self, rows: u64) -> bool {
+        self.is_large(rows) || self.is_error_urgent()
+    }
+
+    /// Whether the checkpoint has reached a limit of its size.
+    pub(super) fn is_large(&self, rows: u64) -> bool {
         // A checkpoint that keeps its outputs would need more memory to grow.
         let clean = if self.buffer.retention == Retention::Rewind { self.buffer.clean_checkpoints } else { 0 };
         self.config.is_reached(rows, if self.can_divert() { self.replay_bytes() } else { 0 }, clean)
             || self.splitting.is_checkpoint_due(rows)
-            || self.is_error_urgent()
             || (self.is_buffer_exceeded() && self.needs_outputs())
+    }
+
+    /// Whether more inputs could change the verdict on a rejection: they may show that the sink works, or bring the record
+    /// that the rejected one refers to.
+    pub(super) fn needs_evidence(&self, inputs: u64) -> bool {
+        let is_in_doubt = |error: &RuntimeError| match error.staging_scope() {
+            Some(ErrorScope::Capacity) => false,
+            Some(ErrorScope::Record) => self.first_load.is_some(),
+            _ => true,
+        };
+        self.can_divert()
+            && !self.source.is_bounded
+            && inputs < EVIDENCE_INPUTS
+            && self.error.as_ref().is_some_and(is_in_doubt)
     }
 
     /// Registers a batch that starts at input `first` and has `written` outputs that are not dead letters. Returns the
@@ -277,12 +298,17 @@ impl<'d> Rejects<'d> {
     }
 
     /// Sends a batch to the sink, unless the sink has already rejected the checkpoint. Leaves `batch` empty.
-    pub(super) async fn stage(&mut self, sink: &mut DynJobSink, batch: &mut Batch) -> Result<(), JobError> {
+    pub(super) async fn stage(
+        &mut self,
+        sink: &mut DynJobSink,
+        batch: &mut Batch,
+        is_last: bool,
+    ) -> Result<(), JobError> {
         let sent = batch.len();
         if sent == 0 {
             return Ok(());
         }
-        let staged = if self.error.is_none() { sink.stage(batch).await } else { Ok(()) };
+        let staged = if self.error.is_none() { sink.stage(batch, is_last).await } else { Ok(()) };
         self.buffer.keep(batch, sent);
         self.note(sink, staged).await
     }

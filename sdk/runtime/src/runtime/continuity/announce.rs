@@ -1,5 +1,5 @@
-//! The `commit` record of a direct commit. Others cannot see an open transaction, so the record stands in for staged data:
-//! it is written before the decision, and removed if the transaction aborts.
+//! The `commit` record of a direct writer that does not maintain it itself. Others cannot see an open transaction,
+//! so the record stands in for staged data: it is written before the decision, and removed if the transaction aborts.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,7 +11,6 @@ use super::{
     records::{CommitValue, Key, Records},
 };
 use crate::{
-    author::Version,
     retry::Limit,
     runtime::{env::Env, error::RuntimeError},
 };
@@ -27,9 +26,7 @@ impl Guard {
         txn: TxnId,
         payload: &Payload,
     ) -> Result<(), RuntimeError> {
-        let (store, owner) = (self.claim.store, env.owner.to_string());
-        let value = CommitValue { version: Version, store, owner, payload: payload.clone() };
-        let value = serde_json::to_vec(&value).unwrap_or_default();
+        let value = self.commit_value(env, payload.clone());
         let announce = || async {
             self.check(env, limit).await?;
             self.known().undecided.insert(txn, payload.clone());

@@ -30,6 +30,7 @@ impl Guard {
     pub(super) async fn take(&self, env: &Env, limit: Limit) -> Result<Foreign, RuntimeError> {
         let own = Key::Claim(self.claim);
         while !self.stores.is_empty() {
+            self.yield_to_successor(env).await?;
             self.evict_others(env).await?;
             let (foreign, lists) = self.look(env, limit).await?;
             if !foreign.is_empty() {
@@ -37,6 +38,7 @@ impl Guard {
                 return Ok(foreign);
             }
             if lists.iter().all(|records| records.has(own)) {
+                self.known().listed = lists.iter().flat_map(Records::txns).collect();
                 break;
             }
             // Two newcomers have deleted each other's claims.
@@ -44,6 +46,13 @@ impl Guard {
         }
         self.set_held(true);
         Ok(Foreign::default())
+    }
+
+    /// An owner that is slow to open must not cost its successor the claim.
+    async fn yield_to_successor(&self, env: &Env) -> Result<(), RuntimeError> {
+        let is_outranked = self.list().await?.iter().flat_map(Records::claims).any(|claim| claim.outranks(self.claim));
+        let successor = if is_outranked { env.successor(&self.client, self.epoch).await } else { None };
+        successor.map_or(Ok(()), Err)
     }
 
     pub(super) async fn evict_others(&self, env: &Env) -> Result<(), RuntimeError> {

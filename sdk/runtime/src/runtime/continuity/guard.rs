@@ -18,6 +18,7 @@ use super::{
     records::{Claim, ClaimValue, CommitValue, Evidence, Key, Records},
 };
 use crate::{
+    author::Version,
     connector::{Claims, TxnContext},
     error::SinkError,
     retry::Limit,
@@ -27,6 +28,7 @@ use crate::{
 /// The `call` of the error for a destination whose records end before the job's last commit.
 pub(crate) const BEHIND: &str = "sink.claims";
 const VERIFY: &str = "sink.verify_committed";
+const MAX_LISTINGS: usize = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Known {
@@ -40,6 +42,10 @@ pub(super) struct Known {
     pub(super) late: BTreeSet<TxnId>,
     /// Whether `open` has settled the undecided transactions.
     pub(super) is_settled: bool,
+    /// The decided commits whose own transaction has replaced the records.
+    pub(super) recorded: BTreeSet<TxnId>,
+    /// The transactions that had records when the claim was taken. The next commit removes them.
+    pub(super) listed: BTreeSet<TxnId>,
     /// The newest direct commit of this process.
     pub(super) committed_here: Option<TxnId>,
     pub(super) accepted: Option<TxnId>,
@@ -106,8 +112,15 @@ impl Guard {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn decided(&self, txn: TxnId, payload: Payload) {
+    /// `is_recorded`: the transaction has replaced the records of all earlier ones.
+    pub(crate) fn decided(&self, txn: TxnId, payload: Payload, is_recorded: bool) {
         let mut known = self.known();
+        if is_recorded {
+            known.recorded.insert(txn);
+            known.listed.clear();
+            known.late.clear();
+            known.undecided.retain(|earlier, _| *earlier >= txn);
+        }
         if known.undecided.remove(&txn).is_some() {
             known.committed_here = Some(txn);
         }
@@ -120,6 +133,12 @@ impl Guard {
 
     pub(super) fn set_held(&self, is_held: bool) {
         self.is_held.store(is_held, Ordering::SeqCst);
+    }
+
+    /// The value of a transaction's `commit` record.
+    pub(super) fn commit_value(&self, env: &Env, payload: Payload) -> Vec<u8> {
+        let value = CommitValue { version: Version, store: self.claim.store, owner: env.owner.to_string(), payload };
+        serde_json::to_vec(&value).unwrap_or_default()
     }
 
     pub(super) fn context(&self, txn: TxnId) -> TxnContext {
@@ -204,7 +223,7 @@ impl Guard {
             Key::Commit(txn) => {
                 known.is_beyond(txn) && !known.undecided.contains_key(&txn) && !known.late.contains(&txn)
             }
-            Key::Done(txn) => known.is_beyond(txn),
+            Key::Done(txn) => known.is_beyond(txn) && !known.undecided.contains_key(&txn),
         };
         let keys = lists.iter().flat_map(|records| &records.0);
         let mut foreign: Vec<_> = keys.filter(is_foreign).filter_map(|key| key.txn()).collect();
@@ -213,8 +232,20 @@ impl Guard {
         foreign
     }
 
-    /// Lists the staged transactions and then the records. In this order, one that is published meanwhile is seen.
+    /// Finds another writer's transactions. A record that vanishes meanwhile may be one that a replaced owner has
+    /// withdrawn, so a finding counts once the records stand still. Those of a busy writer never do.
     pub(super) async fn look(&self, env: &Env, limit: Limit) -> Result<(Foreign, Vec<Records>), RuntimeError> {
+        for _ in 1..MAX_LISTINGS {
+            let (foreign, lists) = self.look_once(env, limit).await?;
+            if foreign.published.is_empty() || self.list().await? == lists {
+                return Ok((foreign, lists));
+            }
+        }
+        self.look_once(env, limit).await
+    }
+
+    /// Lists the staged transactions and then the records. In this order, one that is published meanwhile is seen.
+    async fn look_once(&self, env: &Env, limit: Limit) -> Result<(Foreign, Vec<Records>), RuntimeError> {
         let mut foreign = Foreign::default();
         let staged = if self.stores.is_empty() { Vec::new() } else { self.staged(env).await? };
         let lists = self.list().await?;

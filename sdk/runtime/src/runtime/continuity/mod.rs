@@ -12,6 +12,7 @@ mod lineage;
 mod opening;
 mod process;
 mod publish;
+mod record;
 mod records;
 
 pub use self::lineage::{Action, EarlierDestination};

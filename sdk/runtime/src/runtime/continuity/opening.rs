@@ -94,6 +94,14 @@ impl Guard {
         Ok((foreign, lists))
     }
 
+    /// Fails if the destination has changed since an operator confirmed a repair.
+    fn check_preview(&self, repair: &Repair, lists: &[Records]) -> Result<(), RuntimeError> {
+        if lists.iter().flat_map(Records::txns).max() == repair.previewed {
+            return Ok(());
+        }
+        Err(RuntimeError::Contended { client: self.client.clone() })
+    }
+
     /// The error for another writer's data.
     pub(super) async fn ahead(&self, env: &Env, place: String, foreign: Foreign) -> RuntimeError {
         let other = self.other_writer(&self.list().await.unwrap_or_default()).await;
@@ -174,9 +182,7 @@ impl Opening {
             Ok((guard.staged(env).await?, guard.list().await?))
         };
         let (staged, lists) = Guard::retry(env, "sink.claims", limit, take).await?;
-        if lists.iter().flat_map(Records::txns).max() != repair.previewed {
-            return Err(RuntimeError::Contended { client: guard.client.clone() });
-        }
+        guard.check_preview(&repair, &lists)?;
         Guard::retry(env, "sink.claims", limit, || guard.adopt_all(&lists)).await?;
         guard.set_held(true);
         one.floors.extend(staged);
@@ -207,6 +213,17 @@ impl Opening {
             env.sink_call("sink.claims", limit, || claims.store.forget_epoch()).await?;
         }
         fence().await
+    }
+
+    /// A direct commit is invisible until it lands, and only the fence ends it. So the records are read again after that.
+    pub(in crate::runtime) async fn check_after_fence(&self) -> Result<(), RuntimeError> {
+        let (env, limit) = (&*self.env, self.limit);
+        let Some(guard) = env.guard().filter(|guard| !guard.stores.is_empty()) else { return Ok(()) };
+        if let Some(repair) = &self.settings.repair {
+            return guard.check_preview(repair, &Guard::retry(env, "sink.claims", limit, || guard.list()).await?);
+        }
+        let (foreign, _) = Guard::retry(env, "sink.claims", limit, || guard.look(env, limit)).await?;
+        if foreign.published.is_empty() { Ok(()) } else { Err(self.displaced(&guard, foreign).await) }
     }
 
     /// Completes a commit that the destination has only in part, before later ones are finished.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ratified_protocol::{Payload, TxnId};
 use tokio::time::Instant;
 
 use super::{
@@ -10,7 +11,6 @@ use super::{
     records::{CommitValue, Evidence, Key, Records},
 };
 use crate::{
-    author::Version,
     connector::{Committed, TxnContext, erased::Handle},
     error::SinkError,
     retry::Limit,
@@ -29,7 +29,17 @@ impl Guard {
         txn: &TxnContext,
         handle: &Handle,
     ) -> Result<Committed, RuntimeError> {
+        let is_recorded = self.known().recorded.contains(&txn.txn_id);
+        if is_recorded && env.committer.commit(txn, handle).await.is_ok() {
+            self.advance(txn)?;
+            return Ok(Committed::Now);
+        }
+        let txn = &TxnContext { record: None, ..txn.clone() };
         let how = Self::retry(env, "sink.commit", limit, || self.publish_once(env, limit, txn, handle)).await?;
+        if is_recorded {
+            // The sink's own check of this commit has failed.
+            Self::retry(env, "sink.verify_committed", limit, || self.check(env, limit)).await?;
+        }
         // The sink only confirms a direct commit, which is no replay in the process that made it.
         Ok(if self.known().committed_here == Some(txn.txn_id) { Committed::Now } else { how })
     }
@@ -42,15 +52,7 @@ impl Guard {
         handle: &Handle,
     ) -> Result<Committed, RuntimeError> {
         let (id, lists) = (txn.txn_id, self.check(env, limit).await?);
-        let lost = || RuntimeError::HandleLost { client: txn.client.clone(), txn_id: id };
-        let payload = self.known().decided.get(&id).cloned().ok_or_else(lost)?;
-        let write = Lineage::after(id, &payload)?.previous.map(|write| Write { places: self.places.clone(), ..write });
-        self.start(
-            &lists,
-            id,
-            CommitValue { version: Version, store: self.claim.store, owner: env.owner.to_string(), payload },
-        )
-        .await?;
+        self.start(&lists, id, &self.commit_value(env, self.payload_of(txn)?)).await?;
         let was_done = !lists.is_empty() && lists.iter().all(|records| records.is_done(id));
         let how = match env.committer.commit(txn, handle).await {
             // Consumers have removed the output since.
@@ -64,24 +66,30 @@ impl Guard {
             return Err(self.behind(&previous, &lists));
         }
         self.put(Key::Done(id), &[]).await?;
-        {
-            let mut known = self.known();
-            known.decided.remove(&id);
-            known.published = write;
-        }
+        self.advance(txn)?;
         if let Err(error) = self.delete(&lists, |key| key.txn().is_some_and(|txn| txn < id)).await {
             tracing::warn!(client = %self.client, %error, "cannot remove old commit records; retrying after the next commit");
         }
         Ok(how)
     }
 
+    fn payload_of(&self, txn: &TxnContext) -> Result<Payload, RuntimeError> {
+        let lost = || RuntimeError::HandleLost { client: txn.client.clone(), txn_id: txn.txn_id };
+        self.known().decided.get(&txn.txn_id).cloned().ok_or_else(lost)
+    }
+
+    /// Makes a published commit the predecessor of the next.
+    fn advance(&self, txn: &TxnContext) -> Result<(), RuntimeError> {
+        let write = Lineage::after(txn.txn_id, &self.payload_of(txn)?)?.previous;
+        let mut known = self.known();
+        known.decided.remove(&txn.txn_id);
+        known.recorded.remove(&txn.txn_id);
+        known.published = write.map(|write| Write { places: self.places.clone(), ..write });
+        Ok(())
+    }
+
     /// Writes a commit's record. A complete one is left alone, since a crash could cut the new one short.
-    async fn start(
-        &self,
-        lists: &[Records],
-        id: ratified_protocol::TxnId,
-        value: CommitValue,
-    ) -> Result<(), RuntimeError> {
+    async fn start(&self, lists: &[Records], id: TxnId, value: &[u8]) -> Result<(), RuntimeError> {
         let key = Key::Commit(id).to_string();
         for (claims, records) in self.stores.iter().zip(lists) {
             if records.has(Key::Done(id)) && !records.is_done(id) {
@@ -90,7 +98,7 @@ impl Guard {
             let stored =
                 if records.has(Key::Commit(id)) { claims.store.get(&key).await.map_err(of_claims)? } else { None };
             if stored.is_none_or(|stored| serde_json::from_slice::<CommitValue>(&stored).is_err()) {
-                claims.store.put(&key, &serde_json::to_vec(&value).unwrap_or_default()).await.map_err(of_claims)?;
+                claims.store.put(&key, value).await.map_err(of_claims)?;
             }
         }
         Ok(())

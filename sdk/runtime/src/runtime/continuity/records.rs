@@ -1,13 +1,7 @@
 //! The records that a job keeps in its destination, and the rules that read them. The keys alone decide; values name the
 //! writer and allow recovery, and may be cut short by a crash.
-//!
-//! ```text
-//! claim_<store>_<epoch>_<token>   a process that may write
-//! commit_<txn id>                 written before a transaction is published
-//! done_<txn id>                   written after it; empty
-//! ```
 
-use std::{collections::BTreeSet, fmt};
+use std::collections::BTreeSet;
 
 use ratified_protocol::{Payload, TxnId};
 use serde::{Deserialize, Serialize};
@@ -15,61 +9,7 @@ use uuid::Uuid;
 
 use super::process::Process;
 use crate::author::Version;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Claim {
-    /// The coordinator's store. Copies of a state directory share it.
-    pub(super) store: Uuid,
-    pub(super) epoch: u64,
-    pub(super) token: u64,
-}
-
-impl Claim {
-    /// Whether a process that has lost its claim must yield to this one. A fenced owner's late claim does not count.
-    pub(super) fn rivals(self, own: Self) -> bool {
-        self != own && (self.store != own.store || self.epoch >= own.epoch)
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Key {
-    Claim(Claim),
-    Commit(TxnId),
-    Done(TxnId),
-}
-
-impl fmt::Display for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Claim(Claim { store, epoch, token }) => write!(f, "claim_{}_{epoch}_{token:016x}", store.simple()),
-            Self::Commit(txn) => write!(f, "commit_{txn}"),
-            Self::Done(txn) => write!(f, "done_{txn}"),
-        }
-    }
-}
-
-impl Key {
-    fn parse(text: &str) -> Option<Self> {
-        let key = match *text.split('_').collect::<Vec<_>>() {
-            ["claim", store, epoch, token] => Self::Claim(Claim {
-                store: store.parse().ok()?,
-                epoch: epoch.parse().ok()?,
-                token: u64::from_str_radix(token, 16).ok()?,
-            }),
-            ["commit", txn] => Self::Commit(txn.parse().ok()?),
-            ["done", txn] => Self::Done(txn.parse().ok()?),
-            _ => return None,
-        };
-        (key.to_string() == text).then_some(key)
-    }
-
-    pub(super) fn txn(self) -> Option<TxnId> {
-        match self {
-            Self::Claim(_) => None,
-            Self::Commit(txn) | Self::Done(txn) => Some(txn),
-        }
-    }
-}
+pub(super) use crate::connector::{Claim, Key};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct ClaimValue {

@@ -21,10 +21,10 @@ use crate::{
     api::MetStore,
     author::of_writer,
     connector::{
-        CommitOrder, Slot, TxnContext,
+        CommitOrder, Decider, Slot, TxnContext,
         erased::{Batch, DynSink, DynWriter, Handle},
     },
-    error::{Certainty, SinkError},
+    error::SinkError,
     ids::IdSource,
     pending::PendingLog,
     retry::{Limit, Retrier},
@@ -72,8 +72,8 @@ pub(crate) struct Intervals {
     pub(crate) sink: Arc<dyn DynSink>,
     /// The wrapper keeps `JobSink` and `EngineSink` `Sync`, here and for `buffer`.
     writer: Option<SyncWrapper<Box<dyn DynWriter>>>,
-    /// The name of the sink that decides, if the writer commits directly.
-    pub(crate) decider: Option<String>,
+    /// Set if the writer commits directly.
+    pub(crate) decider: Option<Decider<()>>,
     keep_alive: KeepAlive,
     ids: IdSource,
     noted_store: Option<MetStore>,
@@ -193,7 +193,7 @@ impl Intervals {
         self.buffer.get_mut().append(records);
         if self.buffer.get_mut().len() >= self.settings.batch_records {
             self.env.status.until_fewer_than(self.settings.max_pending).await?;
-            self.flush().await?;
+            self.flush(false).await?;
         }
         Ok(())
     }
@@ -221,7 +221,7 @@ impl Intervals {
             Deciding::Never => self.owned.log.begin_at_least_once(txn.txn_id).await?,
             Deciding::WhenPrepared | Deciding::FromOpen => self.begin_at_the_coordinator(&txn).await?,
         }
-        let handle = self.begin_at_the_sink(&txn).await?;
+        let handle = self.begin_at_the_sink(&mut txn).await?;
         if self.drive.deciding != Deciding::Never {
             let encoded = encode_handle(handle.as_dyn())?;
             if encoded.len() > MAX_PAYLOAD_BYTES {
@@ -255,36 +255,38 @@ impl Intervals {
         Ok(())
     }
 
-    async fn begin_at_the_sink(&mut self, txn: &TxnContext) -> Result<Handle, RuntimeError> {
+    async fn begin_at_the_sink(&mut self, txn: &mut TxnContext) -> Result<Handle, RuntimeError> {
         if self.writer.is_none() {
             // Only now that the coordinator has confirmed the epoch: a new writer may fence other writers of the client.
             let limit = Limit::Until(Instant::now() + self.settings.open_deadline);
             let Writer { inner, decider } = Writer::create(&self.env, &*self.sink, &self.settings, limit).await?;
             (self.writer, self.decider) = (Some(inner), decider);
         }
+        self.attach_record(txn).await?;
         let mut retrier = self.step_retrier("sink.begin");
-        let writer = writer_of(&mut self.writer)?;
         loop {
-            match writer.begin(txn).await {
+            match writer_of(&mut self.writer)?.begin(txn).await {
                 Ok(handle) => return Ok(handle),
-                Err(error) => pause_if_determinate("sink.begin", &mut retrier, error).await?,
+                Err(error) => self.prepare_retry("sink.begin", &mut retrier, txn, error).await?,
             }
-            self.env.status.check()?;
         }
     }
 
     /// Hands the gathered records to the sink.
-    pub(crate) async fn flush(&mut self) -> Result<(), RuntimeError> {
+    async fn flush(&mut self, is_last: bool) -> Result<(), RuntimeError> {
         let Some(open) = &mut self.open else { return Ok(()) };
         if self.buffer.get_mut().is_empty() {
             return Ok(());
         }
         // The buffer keeps its capacity.
-        let records = self.buffer.get_mut().split_off(0);
+        let mut records = self.buffer.get_mut().split_off(0);
         let count = records.len() as u64;
-        let writer = writer_of(&mut self.writer)?;
-        let written = writer.write(&open.txn, &mut open.handle, records).await;
-        written.map_err(|error| failed_send("sink.write", error))?;
+        if open.txn.record.is_some() {
+            self.write_borrowed(&mut records, is_last && count == self.records).await?;
+        } else {
+            let written = writer_of(&mut self.writer)?.write(&open.txn, &mut open.handle, records).await;
+            written.map_err(|error| failed_send("sink.write", error))?;
+        }
         self.count_written(count);
         Ok(())
     }
@@ -299,17 +301,20 @@ impl Intervals {
 
     /// Flushes the OPEN transaction, so that it can be prepared or committed; `None` if there is none.
     pub(crate) async fn seal(&mut self, checkpoint: Option<CheckpointId>) -> Result<Option<Sealed>, RuntimeError> {
-        self.flush().await?;
+        self.flush(true).await?;
         let mut retrier = self.step_retrier("sink.pre_commit");
-        let Some(open) = &mut self.open else { return Ok(None) };
-        let txn = open.txn.clone().with_checkpoint(checkpoint);
-        let writer = writer_of(&mut self.writer)?;
-        while let Err(error) = writer.pre_commit(&txn, &mut open.handle).await {
-            pause_if_determinate("sink.pre_commit", &mut retrier, error).await?;
-        }
+        let Some(open) = &self.open else { return Ok(None) };
+        let mut txn = open.txn.clone().with_checkpoint(checkpoint);
+        let handle = loop {
+            let (writer, open) = self.writing()?;
+            match writer.pre_commit(&txn, &mut open.handle).await {
+                Ok(()) => break open.handle.clone(),
+                Err(error) => self.prepare_retry("sink.pre_commit", &mut retrier, &mut txn, error).await?,
+            }
+        };
         self.env.observer.pass(Point::PreCommitted);
-        let encoded = encode_handle(open.handle.as_dyn())?;
-        let sealed = Sealed { txn, handle: open.handle.clone(), encoded };
+        let encoded = encode_handle(handle.as_dyn())?;
+        let sealed = Sealed { txn, handle, encoded };
         // Bytes that the flush staged belong to this transaction, not to the next.
         self.count_written(0);
         Ok(Some(sealed))
@@ -372,6 +377,10 @@ impl Intervals {
         Ok(true)
     }
 
+    fn writing(&mut self) -> Result<(&mut Box<dyn DynWriter>, &mut OpenTxn), RuntimeError> {
+        Ok((writer_of(&mut self.writer)?, self.open.as_mut().ok_or(RuntimeError::Interrupted)?))
+    }
+
     fn step_retrier(&self, call: &'static str) -> Retrier {
         let end = Instant::now() + self.settings.open_deadline;
         Retrier::new(call, self.env.coordinator.delays(), Limit::Until(end))
@@ -381,17 +390,6 @@ impl Intervals {
 /// An open transaction always has a writer.
 fn writer_of<W>(writer: &mut Option<SyncWrapper<W>>) -> Result<&mut W, RuntimeError> {
     writer.as_mut().map(SyncWrapper::get_mut).ok_or(RuntimeError::Interrupted)
-}
-
-/// Waits for another attempt if the failure is known to have changed nothing; any other ends the writer.
-async fn pause_if_determinate(call: &'static str, retrier: &mut Retrier, error: SinkError) -> Result<(), RuntimeError> {
-    match error {
-        SinkError::Retry { after, certainty: Certainty::Determinate, cause } => {
-            let paused = retrier.pause::<SinkError>(after, cause).await;
-            paused.map_err(|ended| failed_send(call, ended.into_sink_error()))
-        }
-        error => Err(failed_send(call, error)),
-    }
 }
 
 fn failed_send(call: &'static str, error: SinkError) -> RuntimeError {

@@ -2,19 +2,56 @@
 
 use tokio::time::Instant;
 
-use super::{Intervals, failed_send, writer_of};
-use crate::{connector::erased::Batch, retry::Limit, runtime::error::RuntimeError};
+use super::{Intervals, failed_send};
+use crate::{
+    connector::erased::Batch,
+    error::SinkError,
+    retry::{Limit, Retrier},
+    runtime::error::RuntimeError,
+};
 
-const CALL: &str = "sink.write";
+pub(super) const WRITE: &str = "sink.write";
 
 impl Intervals {
-    pub(crate) async fn stage(&mut self, records: &mut Batch) -> Result<(), RuntimeError> {
+    /// `is_last`: the transaction is sealed next.
+    pub(crate) async fn stage(&mut self, records: &mut Batch, is_last: bool) -> Result<(), RuntimeError> {
+        let is_single = is_last && self.open.is_none();
         self.ensure_open().await?;
-        let (open, count) = (self.open.as_mut().ok_or(RuntimeError::Interrupted)?, records.len() as u64);
-        let written = writer_of(&mut self.writer)?.write_borrowed(&open.txn, &mut open.handle, records).await;
-        written.map_err(|error| failed_send(CALL, error))?;
+        let count = records.len() as u64;
+        self.write_borrowed(records, is_single).await?;
         self.records += count;
         self.count_written(count);
+        Ok(())
+    }
+
+    pub(super) async fn write_borrowed(&mut self, records: &mut Batch, is_single: bool) -> Result<(), RuntimeError> {
+        let mut retrier = self.step_retrier(WRITE);
+        let count = records.len();
+        loop {
+            let (writer, open) = self.writing()?;
+            open.txn.is_single_batch = is_single;
+            let written = writer.write_borrowed(&open.txn, &mut open.handle, records).await;
+            open.txn.is_single_batch = false;
+            match written {
+                Ok(()) => return Ok(()),
+                Err(error) => self.prepare_rewrite(&mut retrier, records.len() == count, error).await?,
+            }
+        }
+    }
+
+    /// A wrapper may have consumed the records.
+    async fn prepare_rewrite(
+        &mut self,
+        retrier: &mut Retrier,
+        has_records: bool,
+        error: SinkError,
+    ) -> Result<(), RuntimeError> {
+        if !has_records {
+            return Err(failed_send(WRITE, error));
+        }
+        let mut txn = self.writing()?.1.txn.clone();
+        self.prepare_retry(WRITE, retrier, &mut txn, error).await?;
+        self.writing()?.1.txn = txn;
         Ok(())
     }
 
@@ -25,17 +62,24 @@ impl Intervals {
         checked: &mut usize,
     ) -> Result<Result<(), RuntimeError>, RuntimeError> {
         self.ensure_open().await?;
-        let (open, count) = (self.open.as_mut().ok_or(RuntimeError::Interrupted)?, records.len() as u64);
-        let writer = writer_of(&mut self.writer)?;
+        let count = records.len() as u64;
+        let writer = self.writing()?.0;
         while let Some(record) = records.get(*checked) {
             if let Err(error) = writer.check_record(record) {
-                return Ok(Err(RuntimeError::Sink { call: CALL, error: error.at_record(*checked) }));
+                return Ok(Err(RuntimeError::Sink { call: WRITE, error: error.at_record(*checked) }));
             }
             *checked += 1;
         }
-        let tried = writer.try_write(&open.txn, &mut open.handle, records).await;
-        if let Err(error) = tried.map_err(|error| failed_send(CALL, error))? {
-            return Ok(Err(RuntimeError::Sink { call: CALL, error }));
+        let mut retrier = self.step_retrier(WRITE);
+        let tried = loop {
+            let (writer, open) = self.writing()?;
+            match writer.try_write(&open.txn, &mut open.handle, records).await {
+                Ok(tried) => break tried,
+                Err(error) => self.prepare_rewrite(&mut retrier, records.len() as u64 == count, error).await?,
+            }
+        };
+        if let Err(error) = tried {
+            return Ok(Err(RuntimeError::Sink { call: WRITE, error }));
         }
         self.records += count;
         self.count_written(count);
@@ -50,6 +94,10 @@ impl Intervals {
         self.records = 0;
         let limit = Limit::Until(Instant::now() + self.settings.open_deadline);
         self.abort_staged(&open.txn, &open.handle, limit).await.map(drop)
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.open.is_some()
     }
 
     pub(crate) fn staged_bytes(&self) -> u64 {

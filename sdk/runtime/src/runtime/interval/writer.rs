@@ -1,16 +1,19 @@
 //! The sink's writer, which either stages or commits directly.
 
-use sync_wrapper::SyncWrapper;
+use std::sync::Arc;
 
-use super::{Intervals, Sealed};
+use sync_wrapper::SyncWrapper;
+use tokio::time::Instant;
+
+use super::{Intervals, Sealed, failed_send, restage::WRITE};
 use crate::{
     beginning::beginning,
     connector::{
-        Decider,
+        CommitRecord, Decider, TxnContext,
         erased::{DynSink, DynWriter},
     },
-    error::SinkError,
-    retry::Limit,
+    error::{Certainty, SinkError},
+    retry::{Limit, Retrier},
     runtime::{builder::Settings, env::Env, error::RuntimeError},
 };
 
@@ -20,7 +23,7 @@ const MAX_NAME_BYTES: usize = 200;
 
 pub(crate) struct Writer {
     pub(super) inner: SyncWrapper<Box<dyn DynWriter>>,
-    pub(super) decider: Option<String>,
+    pub(super) decider: Option<Decider<()>>,
 }
 
 impl Writer {
@@ -31,12 +34,10 @@ impl Writer {
         limit: Limit,
     ) -> Result<Self, RuntimeError> {
         if settings.commits_directly
-            && let Some(Decider { writer, name }) = env.sink_call(CALL, limit, || sink.direct_writer()).await?
+            && let Some(Decider { writer, name, record }) = env.sink_call(CALL, limit, || sink.direct_writer()).await?
         {
-            return Ok(Self {
-                inner: SyncWrapper::new(writer),
-                decider: Some(beginning(&name, MAX_NAME_BYTES).to_owned()),
-            });
+            let name = beginning(&name, MAX_NAME_BYTES).to_owned();
+            return Ok(Self { inner: SyncWrapper::new(writer), decider: Some(Decider { writer: (), name, record }) });
         }
         let writer = env.sink_call(CALL, limit, || sink.writer()).await?;
         Ok(Self { inner: SyncWrapper::new(writer), decider: None })
@@ -47,6 +48,46 @@ impl Intervals {
     /// Rolls back whatever the writer holds open. The next transaction gets a new one.
     pub(crate) fn drop_writer(&mut self) {
         (self.writer, self.counted_bytes) = (None, 0);
+    }
+
+    pub(crate) fn has_other_parts(&mut self) -> bool {
+        self.writer.as_mut().is_some_and(|writer| writer.get_mut().has_other_parts())
+    }
+
+    /// Gives a transaction its commit record, if the writer maintains one.
+    pub(super) async fn attach_record(&mut self, txn: &mut TxnContext) -> Result<(), RuntimeError> {
+        let place = self.decider.as_ref().and_then(|decider| decider.record.as_ref());
+        if let Some((place, guard)) = place.zip(self.env.guard()) {
+            txn.record = guard.record(&self.env, place, txn.txn_id).await?.map(Arc::new);
+        }
+        Ok(())
+    }
+
+    /// Waits for another attempt if the failed call has changed nothing. Any other failure ends the writer.
+    pub(super) async fn prepare_retry(
+        &mut self,
+        call: &'static str,
+        retrier: &mut Retrier,
+        txn: &mut TxnContext,
+        error: SinkError,
+    ) -> Result<(), RuntimeError> {
+        let is_not_begun = CommitRecord::is_not_begun(&error);
+        let is_in_doubt = is_not_begun || (error.is_lost() && txn.record.is_some());
+        if let Some(guard) = self.env.guard().filter(|_| is_in_doubt) {
+            let limit = Limit::Until(Instant::now() + self.settings.open_deadline);
+            Box::pin(guard.diagnose(&self.env, limit)).await?;
+        }
+        let (after, cause) = match error {
+            SinkError::Retry { after, certainty: Certainty::Determinate, cause } if is_not_begun || call != WRITE => {
+                (after, cause)
+            }
+            error => return Err(failed_send(call, error)),
+        };
+        if is_not_begun {
+            self.attach_record(txn).await?;
+        }
+        retrier.pause::<SinkError>(after, cause).await.map_err(|ended| failed_send(call, ended.into_sink_error()))?;
+        self.env.status.check()
     }
 
     pub(crate) async fn decide_in_sink(&mut self, sealed: &Sealed) -> Result<(), SinkError> {

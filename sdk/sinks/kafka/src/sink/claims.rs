@@ -1,6 +1,6 @@
 //! A client's claims, as records `<owner>#<key>` in its partition of the marker topic. Earlier releases ignore such keys.
 //!
-//! Claims are written outside Kafka transactions and read uncommitted, so an open transaction never delays them.
+//! Claims are read uncommitted, so an open transaction never delays them.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -36,6 +36,15 @@ const MAX_IDLE: Duration = Duration::from_secs(45);
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn stored_key(owner: &Owner, key: &str) -> String {
+    format!("{owner}{SEPARATOR}{key}")
+}
+
+/// The Kafka record that stores a claim, or removes it.
+pub(super) fn encode(owner: &Owner, key: &str, value: Option<&[u8]>) -> (String, Option<Vec<u8>>) {
+    (stored_key(owner, key), value.map(|value| [&[VERSION], value].concat()))
 }
 
 /// One [`ClaimLog`] for each marker partition, shared by all clients of a sink.
@@ -164,7 +173,7 @@ impl MarkerClaims {
     }
 
     fn key(&self, key: &str) -> String {
-        format!("{}{SEPARATOR}{key}", self.owner)
+        stored_key(&self.owner, key)
     }
 
     async fn read<T: Send + 'static>(&self, read: impl FnOnce(&Records) -> T + Send + 'static) -> Result<T, SinkError> {
@@ -178,9 +187,10 @@ impl MarkerClaims {
     }
 
     async fn write(&self, key: &str, value: Option<&[u8]>) -> Result<(), SinkError> {
-        let (settings, key) = (&self.committer.settings, self.key(key));
-        let offset = self.committer.note(&self.owner, &key, value).await?;
-        settings.claim_logs.of(settings, &self.owner)?.written(offset, &key, value);
+        let settings = &self.committer.settings;
+        let (key, value) = encode(&self.owner, key, value);
+        let offset = self.committer.note(&self.owner, &key, value.as_deref()).await?;
+        settings.claim_logs.of(settings, &self.owner)?.written(offset, &key, value.as_deref());
         Ok(())
     }
 }
@@ -197,8 +207,8 @@ impl ClaimStore for MarkerClaims {
     }
 
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
-        let stored_key = self.key(key);
-        match self.read(move |records| records.values.get(&stored_key).cloned()).await?.as_deref() {
+        let full_key = self.key(key);
+        match self.read(move |records| records.values.get(&full_key).cloned()).await?.as_deref() {
             None => Ok(None),
             Some([VERSION, value @ ..]) => Ok(Some(value.to_vec())),
             Some(_) => Err(SinkError::unusable(format!(
@@ -211,7 +221,7 @@ impl ClaimStore for MarkerClaims {
 
     async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
         self.committer.create_topics().await?;
-        self.write(key, Some(&[&[VERSION], value].concat())).await
+        self.write(key, Some(value)).await
     }
 
     async fn delete(&self, key: &str) -> Result<(), SinkError> {

@@ -12,7 +12,7 @@ use std::{
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    Claims, ClientName, Committed, Epoch, Outcome, SinkCommitter, SinkError, TxnContext, TxnId,
+    Claims, ClientName, Committed, Epoch, Outcome, RecordChange, SinkCommitter, SinkError, TxnContext, TxnId,
     author::{blocking, lost},
 };
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
@@ -76,8 +76,10 @@ impl SinkCommitter for KafkaCommitter {
     /// error.
     async fn commit(&self, txn: &TxnContext, handle: &KafkaHandle) -> Result<Committed, SinkError> {
         self.check_name(txn, handle)?;
-        if let Some(marker) = &handle.direct {
-            return self.confirm(txn, marker).await;
+        match (&handle.direct, &txn.record) {
+            (Some(marker), Some(record)) => return self.complete(txn, marker, record).await,
+            (Some(marker), None) => return self.confirm(txn, marker).await,
+            (None, _) => {}
         }
         let settings = &self.settings;
         let shape = Shape::of(handle, &settings.pace, settings.transaction_timeout, self.layout.longest);
@@ -299,6 +301,11 @@ impl KafkaCommitter {
         self.plain.get()?.note((&self.settings.markers(), owner.partition()), key, value).await
     }
 
+    /// Like [`note`](Self::note) for several records, which usually share one request. Returns the last known offset.
+    pub(super) async fn note_all(&self, owner: &Owner, notes: &[RecordChange]) -> Result<Option<i64>, SinkError> {
+        self.plain.get()?.note_all((&self.settings.markers(), owner.partition()), notes).await
+    }
+
     /// Replaces the client's marker with an empty one, because earlier releases reject a tombstone there.
     pub(super) async fn forget_commits(&self, client: &ClientName) -> Result<(), SinkError> {
         let link = self.look(client).await?;
@@ -361,7 +368,7 @@ impl KafkaCommitter {
         link: OwnedMutexGuard<Link>,
         offset: i64,
     ) -> Result<OwnedMutexGuard<Link>, SinkError> {
-        self.note(&link.owner, &link.owner.receipt(), Some(offset.to_string().as_bytes())).await?;
+        self.note_all(&link.owner, &[link.owner.receipt_for(offset)]).await?;
         self.read_markers(link, patience(&self.settings)).await
     }
 

@@ -19,7 +19,7 @@ use super::{
 use crate::failure::indeterminate;
 
 /// A job checkpoints when a transaction has used this part of its timeout. The rest is for the commit.
-const TIMEOUT_DIVISOR: u32 = 3;
+pub(super) const TIMEOUT_DIVISOR: u32 = 3;
 
 pub(super) struct DirectWriter {
     committer: KafkaCommitter,
@@ -45,7 +45,7 @@ impl DirectWriter {
         let ready = self.session.take().filter(|session| session.is_ready(&owner, shape));
         let session = match ready {
             Some(session) => session,
-            None => Session::open(&self.committer, &txn.client).await.map_err(of_the_sink)?,
+            None => Session::open(&self.committer, txn).await.map_err(of_the_sink)?,
         };
         let marker = DirectMarker { topic: settings.markers(), topic_id: session.markers_id(), offset: None };
         let handle = KafkaHandle::direct(&settings.name, marker);
@@ -89,17 +89,15 @@ impl DirectWriter {
         else {
             return Err(SinkError::unusable(format!("{} has no marker; call pre_commit before decide", txn.txn_id)));
         };
-        let pruned = self.in_session(Session::commit).await?;
+        let context = txn.clone();
+        let pruned = self.in_session(move |session| session.commit(&context)).await?;
         let (committer, owner) = (&self.committer, self.committer.settings.owner(&txn.client));
-        // Without the receipt, readers of the marker wait for the open transactions of other clients.
-        let tidy = async {
-            committer.note(&owner, &owner.receipt(), Some(offset.to_string().as_bytes())).await?;
-            for txn_id in pruned {
-                committer.note(&owner, &owner.abort_record(txn_id), None).await?;
-            }
-            Ok::<_, SinkError>(())
-        };
-        if let Err(error) = tidy.await {
+        let mut notes: Vec<_> = pruned.into_iter().map(|txn_id| (owner.abort_record(txn_id), None)).collect();
+        // Otherwise the receipt goes with the rest of the record.
+        if txn.record.as_ref().is_none_or(|record| record.changes().len() == 1) {
+            notes.push(owner.receipt_for(offset));
+        }
+        if let Err(error) = committer.note_all(&owner, &notes).await {
             tracing::debug!(client = %txn.client, %error, "cannot write the receipt of a commit");
         }
         committer.settings.step(KafkaStep::Shown);
@@ -147,8 +145,8 @@ impl DirectWriter {
 
     async fn seal(&mut self, txn: &TxnContext, mut handle: KafkaHandle) -> Result<KafkaHandle, SinkError> {
         self.committer.settings.step(KafkaStep::Prepare);
-        let txn_id = txn.txn_id;
-        let added = self.in_session(move |session| session.add_marker(txn_id)).await;
+        let context = txn.clone();
+        let added = self.in_session(move |session| session.add_marker(&context)).await;
         let offset = self.refresh_if_rejected(added).await?;
         handle.direct.iter_mut().for_each(|marker| marker.offset = Some(offset));
         self.committer.settings.step(KafkaStep::Prepared);
@@ -167,7 +165,7 @@ impl DirectWriter {
 
     /// A broker rejects a checked record if its topic has changed. With the new settings, one pass finds all such records.
     async fn refresh_if_rejected<T>(&mut self, result: Result<T, SinkError>) -> Result<T, SinkError> {
-        if result.as_ref().is_err_and(|error| error.scope() == ErrorScope::Unknown) {
+        if result.as_ref().is_err_and(|error| error.scope() == ErrorScope::Unknown && !error.is_lost()) {
             for target in &self.committer.current_layout().targets {
                 target.refresh(&self.committer.settings.brokers).await.map_err(of_the_sink)?;
             }

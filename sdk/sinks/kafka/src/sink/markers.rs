@@ -65,6 +65,11 @@ impl Owner {
         format!("{}!", self.0)
     }
 
+    /// Without this record, readers of the marker at this offset wait for the open transactions of other clients.
+    pub(super) fn receipt_for(&self, offset: i64) -> (String, Option<Vec<u8>>) {
+        (self.receipt(), Some(offset.to_string().into_bytes()))
+    }
+
     /// The key of what ends a reading.
     pub(super) fn barrier(&self) -> String {
         format!("{} .", self.0)

@@ -5,6 +5,7 @@ mod cluster;
 mod codec;
 mod committer;
 mod config;
+mod delivered;
 mod direct;
 mod expiry;
 mod handle;
@@ -115,9 +116,15 @@ impl TwoPhaseSink for KafkaSink {
     type Committer = KafkaCommitter;
 
     fn capabilities(&self) -> Capabilities {
+        let is_direct = self.settings.staging.is_none();
         // Each commit takes several round trips, and consumers expect records soon.
-        let hint = CheckpointHint::default().records(500_000).interval(Duration::from_secs(1));
-        Capabilities::default().place(self.settings.place()).destination(self.destination()).checkpoint_hint(hint)
+        let hint = CheckpointHint::default().records(500_000).interval(Duration::from_secs(1)).prompt(is_direct);
+        let longest = self.settings.transaction_timeout / direct::TIMEOUT_DIVISOR;
+        Capabilities::default()
+            .place(self.settings.place())
+            .destination(self.destination())
+            .holds_transaction(is_direct)
+            .checkpoint_hint(if is_direct { hint.max_interval(longest) } else { hint })
     }
 
     ratified_runtime::deprecated_flags!(sink);
@@ -150,7 +157,7 @@ impl TwoPhaseSink for KafkaSink {
         };
         let direct = DirectWriter::new(self.committer_with(layout.clone()));
         let writer = KafkaWriter::new(self.settings.clone(), layout, self.plain.clone(), Some(direct));
-        Ok(Some(Decider::new(writer, self.destination())))
+        Ok(Some(Decider::new(writer, self.destination()).with_record(self.settings.place())))
     }
 
     /// # Errors

@@ -1,12 +1,12 @@
 //! Evidence that the output topics still have a job's commits: their ids, and the end offsets after each commit.
 //! Retention and compaction change neither.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{collections::BTreeMap, ops::Range};
 
 use ratified_runtime::SinkError;
 use serde::{Deserialize, Serialize};
 
-use super::reader::Reader;
+use super::{delivered::Offsets, reader::Reader};
 
 /// Bounds the size of a commit marker.
 const MAX_PARTITIONS: usize = 1000;
@@ -26,29 +26,37 @@ impl Outputs {
         self.0.is_empty()
     }
 
-    /// Adds partitions whose rows the brokers have acknowledged. Blocks.
-    pub(super) fn record(&mut self, reader: &Reader, topic: &str, partitions: &BTreeSet<i32>) -> Result<(), SinkError> {
-        let id = match self.0.get(topic) {
+    /// Adds rows that the brokers have acknowledged. Blocks if a topic is new.
+    ///
+    /// The inner error is for rows that were stored below an earlier end. That end is kept, so `verify` fails too.
+    pub(super) fn record(&mut self, reader: &Reader, rows: Offsets) -> Result<Result<(), SinkError>, SinkError> {
+        let mut checked = Ok(());
+        for (topic, runs) in rows.by_topic() {
             // If the topic was recreated since it was verified, the old id makes the next check fail.
-            Some(known) => known.id.clone(),
-            None => reader.topic_id(topic)?,
-        };
-        self.add(topic, Output { id, ends: reader.ends_of(topic, partitions.iter().copied())? });
-        Ok(())
+            if !self.0.contains_key(&topic) {
+                self.0.insert(topic.clone(), Output { id: reader.topic_id(&topic)?, ends: BTreeMap::new() });
+            }
+            checked = checked.and(self.add(&topic, runs));
+        }
+        Ok(checked)
     }
 
-    fn add(&mut self, topic: &str, written: Output) {
+    fn add(&mut self, topic: &str, runs: Vec<(i32, Range<i64>)>) -> Result<(), SinkError> {
         let mut count: usize = self.0.values().map(|output| output.ends.len()).sum();
         let output = self.0.entry(topic.to_owned()).or_default();
-        output.id = written.id;
-        for (partition, end) in written.ends {
-            if let Some(known) = output.ends.get_mut(&partition) {
-                *known = end.max(*known);
+        let mut checked = Ok(());
+        for (partition, offsets) in runs {
+            if let Some(end) = output.ends.get_mut(&partition) {
+                if offsets.start < *end {
+                    checked = checked.and(Err(truncated(topic, partition, offsets.start, *end)));
+                }
+                *end = offsets.end.max(*end);
             } else if count < MAX_PARTITIONS {
-                output.ends.insert(partition, end);
+                output.ends.insert(partition, offsets.end);
                 count += 1;
             }
         }
+        checked
     }
 
     /// Checks the topics that the sink still writes, and returns their part of the evidence. Blocks.
@@ -66,14 +74,18 @@ impl Outputs {
             }
             let ends = reader.ends_of(topic, stored.ends.keys().copied())?;
             if let Some((partition, found, end)) = stored.truncation(&ends) {
-                return Err(SinkError::lost(format!(
-                    "Kafka topic {topic} [{partition}] was truncated: it ends at offset {found}, and the job's output \
-                     reached offset {end}"
-                )));
+                return Err(truncated(topic, partition, found, end));
             }
         }
         Ok(self)
     }
+}
+
+fn truncated(topic: &str, partition: i32, found: i64, end: i64) -> SinkError {
+    SinkError::lost(format!(
+        "Kafka topic {topic} [{partition}] was truncated: it ends at offset {found}, and the job's output reached \
+         offset {end}"
+    ))
 }
 
 impl Output {
@@ -88,19 +100,15 @@ impl Output {
 mod tests {
     use super::*;
 
-    fn output(ends: impl IntoIterator<Item = (i32, i64)>) -> Output {
-        Output { id: Some("T".to_owned()), ends: ends.into_iter().collect() }
-    }
-
     #[test]
     fn ends_accumulate_up_to_the_limit_and_never_decrease() {
         let mut outputs = Outputs::default();
-        outputs.add("t", output([(0, 5), (1, 7)]));
-        outputs.add("t", output([(1, 6), (2, 1)]));
-        assert_eq!(serde_json::to_string(&outputs).unwrap(), r#"{"t":{"id":"T","ends":{"0":5,"1":7,"2":1}}}"#);
+        outputs.add("t", vec![(0, 0..5), (1, 2..7)]).unwrap();
+        assert!(outputs.add("t", vec![(1, 5..6), (2, 0..1)]).unwrap_err().is_lost());
+        assert_eq!(serde_json::to_string(&outputs).unwrap(), r#"{"t":{"id":null,"ends":{"0":5,"1":7,"2":1}}}"#);
         assert_eq!(outputs.0["t"].truncation(&[(0, 5), (1, 9), (2, 1)].into()), None);
         assert_eq!(outputs.0["t"].truncation(&[(0, 5), (1, 6), (2, 1)].into()), Some((1, 6, 7)));
-        outputs.add("u", output((0..2000).map(|partition| (partition, 1))));
+        outputs.add("u", (0..2000).map(|partition| (partition, 0..1)).collect()).unwrap();
         assert_eq!(outputs.0["u"].ends.len(), MAX_PARTITIONS - 3);
     }
 }

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use ratified_runtime::SinkError;
+use ratified_runtime::{RecordChange, SinkError};
 use rdkafka::{
     ClientContext, Statistics,
     config::RDKafkaLogLevel,
@@ -258,6 +258,17 @@ impl Plain {
             flight.state().on_their_way -= 1;
             error
         })
+    }
+
+    /// Writes records in order, and waits until they are acknowledged. Returns the last known offset.
+    pub(super) async fn note_all(&self, to: (&str, i32), notes: &[RecordChange]) -> Result<Option<i64>, SinkError> {
+        let flight = Arc::new(Flight::default());
+        for (key, value) in notes {
+            self.send(&flight, to, key.as_bytes(), value.as_deref()).await?;
+        }
+        flight.until_fewer_than(1).await;
+        flight.check()?;
+        Ok(flight.state().offsets.map(|(_, last)| last))
     }
 
     /// Writes one record and waits until it is acknowledged: its offset. For notes, which may be written twice.

@@ -1,12 +1,6 @@
 //! Fills a Kafka transaction with the staged rows and the marker that proves them. All calls block.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    mem,
-    ops::ControlFlow,
-    thread,
-    time::Instant,
-};
+use std::{collections::BTreeMap, mem, ops::ControlFlow, thread, time::Instant};
 
 use ratified_runtime::{SinkError, TxnContext};
 use rdkafka::{
@@ -55,7 +49,6 @@ pub(super) struct Publication<'a> {
     /// The beginning of a row that is not whole yet.
     rest: Vec<u8>,
     sent: u64,
-    written: BTreeMap<&'a str, BTreeSet<i32>>,
     checksum: crc32fast::Hasher,
 }
 
@@ -79,8 +72,8 @@ impl<'a> Publication<'a> {
             };
             targets.push((topic.as_str(), partitions));
         }
-        let (checksum, written) = (crc32fast::Hasher::new(), BTreeMap::new());
-        Ok(Self { settings, reader, txn, handle, timestamps, targets, rest: Vec::new(), sent: 0, written, checksum })
+        let checksum = crc32fast::Hasher::new();
+        Ok(Self { settings, reader, txn, handle, timestamps, targets, rest: Vec::new(), sent: 0, checksum })
     }
 
     /// Sends everything and waits for the brokers to have it. The Kafka transaction is left open.
@@ -101,7 +94,8 @@ impl<'a> Publication<'a> {
         if earlier.is_some() {
             producer.flush().map_err(|error| self.failed(producer, error))?;
             let reader = self.settings.claim_logs.of(self.settings, owner)?.reader();
-            self.written.iter().try_for_each(|(topic, written)| marker.outputs.record(&reader, topic, written))?;
+            // The commit is decided. The job's next check reports a loss.
+            let _ = marker.outputs.record(&reader, producer.take_row_offsets())?;
         }
         let marker = serde_json::to_vec(&marker).map_err(SinkError::unusable)?;
         // The marker goes first: a reader of uncommitted records must see it before the tombstones that depend on it.
@@ -155,7 +149,6 @@ impl<'a> Publication<'a> {
         }
         for (to, batch) in batches.into_values() {
             self.send_batch(producer, to, &batch)?;
-            self.written.entry(to.0).or_default().insert(to.1);
         }
         held.drain(..held.len() - staged.len());
         self.rest = held;

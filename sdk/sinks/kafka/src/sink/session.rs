@@ -4,19 +4,20 @@
 //! other commit must fence the session first, so it extends that marker without reading it again.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     mem,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     thread,
     time::{Duration, Instant},
 };
 
-use ratified_runtime::{ClientName, SinkError, TxnId, author::blocking};
+use ratified_runtime::{ClaimStore as _, CommitRecord, SinkError, TxnContext, TxnId, author::blocking};
 use rdkafka::error::{KafkaError as DriverError, RDKafkaErrorCode as Code};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 use super::{
     KafkaCommitter,
+    claims::{self, MarkerClaims},
     config::{KafkaStep, Settings},
     expiry::Expiries,
     limits::Shape,
@@ -29,6 +30,9 @@ use super::{
     transactional::Transactional,
 };
 use crate::failure::{code_of, describe, passing};
+
+/// A commit checks the topics if the last check is older than this. In between, the offsets of its own records do.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// What a sink remembers of its owners across writers and restarts of a job.
 #[derive(Default)]
@@ -68,6 +72,10 @@ pub(super) struct Chain {
     marker: Marker,
     /// The identity of the marker topic.
     markers_id: String,
+    /// The end of the marker's partition, as far as the last commit knew it.
+    markers_end: i64,
+    /// When the topics were last found to have all commits.
+    checked_at: Instant,
     /// The number of partitions that the producer knows in each topic.
     partitions: BTreeMap<String, i32>,
 }
@@ -83,11 +91,10 @@ pub(super) struct Route {
 /// A Kafka transaction. The brokers learn of it, and start its timeout, with its first record.
 struct Open {
     began: Instant,
-    written: BTreeMap<usize, BTreeSet<i32>>,
     marker: Option<Marker>,
 }
 
-/// Only `open` is asynchronous; the other calls block. Dropping a session rolls its transaction back.
+/// Only opening is asynchronous; the other calls block. Dropping a session rolls its transaction back.
 pub(super) struct Session {
     settings: Arc<Settings>,
     pub(super) owner: Owner,
@@ -106,7 +113,28 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) async fn open(committer: &KafkaCommitter, client: &ClientName) -> Result<Self, SinkError> {
+    /// With a commit record, it fails unless the client's claims and its last commit are as the record expects.
+    pub(super) async fn open(committer: &KafkaCommitter, txn: &TxnContext) -> Result<Self, SinkError> {
+        let Some(record) = &txn.record else { return Self::fence(committer, txn).await };
+        let claims = MarkerClaims::new(committer.clone(), &txn.client);
+        // A fence is unconditional, and would cost the rightful owner a checkpoint.
+        record.check(&claims.list().await?)?;
+        let mut session = Self::fence(committer, txn).await?;
+        // Only what is read after the fence counts. An abort may have renewed a spare producer, which is a fence too.
+        let mut checked = claims.list().await.and_then(|keys| record.check(&keys));
+        let is_last =
+            |txn_id| session.chain.as_ref().is_some_and(|chain| chain.marker.committed.back() == Some(&txn_id));
+        if checked.is_ok() && !record.predecessor().is_none_or(is_last) {
+            checked = Err(CommitRecord::conflict("the commit marker does not end with the previous commit"));
+        }
+        session.has_failed = checked.is_err();
+        checked.map(|()| session)
+    }
+
+    /// Takes a producer that has fenced all others.
+    async fn fence(committer: &KafkaCommitter, txn: &TxnContext) -> Result<Self, SinkError> {
+        let client = &txn.client;
+        let needs_outputs = txn.record.as_ref().is_some_and(|record| record.predecessor().is_some());
         let (settings, layout) = (committer.settings.clone(), committer.current_layout());
         let mut link = match settings.owners.link(&settings.owner(client)) {
             Some(link) => link.lock_owned().await,
@@ -119,7 +147,7 @@ impl Session {
         }
         blocking(move || {
             let reader = settings.claim_logs.of(&settings, &link.owner)?.reader();
-            let chain = spare.map_or_else(|| Chain::take_from(&mut link, &settings, &reader), Ok)?;
+            let chain = spare.map_or_else(|| Chain::take_from(&mut link, &settings, &reader, needs_outputs), Ok)?;
             let lease = Arc::new(());
             link.lease = Arc::downgrade(&lease);
             Ok(Self {
@@ -163,7 +191,7 @@ impl Session {
 
     fn try_send(&mut self, records: &[KafkaRecord], routes: &[Route]) -> Result<(), DriverError> {
         let settings = self.settings.clone();
-        let (chain, open) = self.begin()?;
+        let chain = self.begin()?;
         let mut partitions = BTreeMap::<_, Vec<_>>::new();
         records.iter().zip(routes).for_each(|(record, route)| partitions.entry(*route).or_default().push(record));
         for (Route { target, partition }, records) in partitions {
@@ -171,20 +199,31 @@ impl Session {
             if chain.partitions.get(topic).is_none_or(|count| partition >= *count) {
                 chain.partitions.insert(topic.clone(), chain.producer.partitions(topic)?);
             }
-            open.written.entry(target).or_default().insert(partition);
             chain.producer.send_records((topic, partition), &records)?;
         }
         Ok(())
     }
 
     /// Waits for the rows, adds the marker, and returns the marker's offset.
-    pub(super) fn add_marker(&mut self, txn_id: TxnId) -> Result<i64, SinkError> {
-        let flushed = self.begin().and_then(|(chain, _)| chain.producer.flush());
+    pub(super) fn add_marker(&mut self, txn: &TxnContext) -> Result<i64, SinkError> {
+        let added = self.try_add_marker(txn);
+        self.has_failed |= added.is_err();
+        added
+    }
+
+    fn try_add_marker(&mut self, txn: &TxnContext) -> Result<i64, SinkError> {
+        let flushed = self.begin().and_then(|chain| chain.producer.flush());
         flushed.map_err(|error| self.failure(error))?;
         let (chain, open) = self.chain.as_mut().zip(self.open.as_mut()).ok_or_else(closed)?;
-        let mut marker = chain.marker.with(txn_id).pruning(&self.pruned).direct();
-        for (target, partitions) in &open.written {
-            marker.outputs.record(&self.reader, self.settings.topics.get(*target).ok_or_else(closed)?, partitions)?;
+        // Without a record, the job checks the destination itself.
+        let is_checking = txn.record.is_some();
+        if is_checking && chain.checked_at.elapsed() >= CHECK_EVERY {
+            chain.check(&self.settings, &self.reader)?;
+        }
+        let mut marker = chain.marker.with(txn.txn_id).pruning(&self.pruned).direct();
+        let appended = marker.outputs.record(&self.reader, chain.producer.take_row_offsets())?;
+        if is_checking {
+            appended?;
         }
         let value = serde_json::to_vec(&marker).map_err(SinkError::unusable)?;
         open.marker = Some(marker);
@@ -192,12 +231,23 @@ impl Session {
         let sent = sent.and_then(|()| chain.producer.flush()).map(|()| chain.producer.take_marker_offset());
         let offset = sent.map_err(|error| self.failure(error))?;
         let offset = offset.ok_or_else(|| SinkError::indeterminate("Kafka did not report the offset of a marker"))?;
+        let chain = self.chain.as_mut().ok_or_else(closed)?;
+        if offset < mem::replace(&mut chain.markers_end, offset) && is_checking {
+            return Err(markers_lost(&self.settings));
+        }
         self.settings.claim_logs.of(&self.settings, &self.owner)?.written(offset, self.owner.as_str(), None);
         Ok(offset)
     }
 
     /// Commits the transaction. Returns the abort records that may now be deleted.
-    pub(super) fn commit(&mut self) -> Result<Vec<TxnId>, SinkError> {
+    pub(super) fn commit(&mut self, txn: &TxnContext) -> Result<Vec<TxnId>, SinkError> {
+        // Claims are read uncommitted, so a newcomer sees this one whenever the transaction may have committed.
+        if let Some((key, value)) = txn.record.iter().flat_map(|record| record.changes()).next() {
+            let producer = &mut self.chain.as_mut().ok_or_else(closed)?.producer;
+            let (key, value) = claims::encode(&self.owner, &key, value.as_deref());
+            let sent = producer.send_marker(self.owner.partition(), &key, value.as_deref());
+            sent.and_then(|()| producer.flush()).map_err(|error| self.failure(error))?;
+        }
         let marker = self.open.as_mut().and_then(|open| open.marker.take());
         let (chain, marker) = self.chain.as_mut().zip(marker).ok_or_else(closed)?;
         self.settings.step(KafkaStep::End);
@@ -206,20 +256,21 @@ impl Session {
             return Err(self.unless_expired(passing("commit the Kafka transaction", &error)));
         }
         chain.marker = marker;
+        chain.markers_end += 1;
         let (age, configured) = (self.age(), self.settings.transaction_timeout);
         self.open = None;
         self.settings.owners.expiries(&self.owner, |expiries| expiries.committed(age, configured));
         Ok(mem::take(&mut self.pruned))
     }
 
-    fn begin(&mut self) -> Result<(&mut Chain, &mut Open), DriverError> {
+    fn begin(&mut self) -> Result<&mut Chain, DriverError> {
         let chain = self.chain.as_mut().ok_or(DriverError::Canceled)?;
         if self.open.is_none() {
             self.settings.step(KafkaStep::Show);
             chain.producer.begin(self.is_spread)?;
         }
-        let new = || Open { began: Instant::now(), written: BTreeMap::new(), marker: None };
-        Ok((chain, self.open.get_or_insert_with(new)))
+        self.open.get_or_insert_with(|| Open { began: Instant::now(), marker: None });
+        Ok(chain)
     }
 
     fn failure(&mut self, error: DriverError) -> SinkError {
@@ -278,17 +329,44 @@ impl Drop for Session {
 }
 
 impl Chain {
-    fn take_from(link: &mut Link, settings: &Settings, reader: &Reader) -> Result<Self, SinkError> {
+    fn take_from(
+        link: &mut Link,
+        settings: &Settings,
+        reader: &Reader,
+        needs_outputs: bool,
+    ) -> Result<Self, SinkError> {
         let mut marker = link.log.known.marker().clone();
-        // The job checks the last commit itself. A loss that an operator has accepted must not return in the next marker.
+        // A loss that an operator has accepted must not return in the next marker.
         marker.outputs = match mem::take(&mut marker.outputs).verify(reader, &settings.topics) {
-            Err(error) if error.is_lost() => Outputs::default(),
+            Err(error) if error.is_lost() && !needs_outputs => Outputs::default(),
             verified => verified?,
         };
-        let markers_id = reader.identity(&settings.markers())?;
-        let producer = link.take_producer().ok_or_else(closed)?;
-        Ok(Self { producer, marker, markers_id, partitions: BTreeMap::new() })
+        Ok(Self {
+            marker,
+            markers_id: reader.identity(&settings.markers())?,
+            markers_end: link.log.known.read_to(),
+            checked_at: Instant::now(),
+            partitions: BTreeMap::new(),
+            producer: link.take_producer().ok_or_else(closed)?,
+        })
     }
+
+    /// Fails if a topic was recreated or truncated since the last commit.
+    fn check(&mut self, settings: &Settings, reader: &Reader) -> Result<(), SinkError> {
+        self.marker.outputs.clone().verify(reader, &settings.topics)?;
+        if reader.identity(&settings.markers())? != self.markers_id {
+            return Err(markers_lost(settings));
+        }
+        self.checked_at = Instant::now();
+        Ok(())
+    }
+}
+
+fn markers_lost(settings: &Settings) -> SinkError {
+    SinkError::lost(format!(
+        "Kafka topic {} was recreated or truncated, so its commit markers are lost",
+        settings.markers()
+    ))
 }
 
 pub(super) fn closed() -> SinkError {

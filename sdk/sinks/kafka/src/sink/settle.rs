@@ -1,11 +1,11 @@
-//! The committer's part in direct commits. It publishes nothing, and only reads outcomes from the marker topic.
+//! The committer's part in direct commits. It publishes no rows, and reads outcomes from the marker topic.
 
 use std::time::{Duration, Instant};
 
-use ratified_runtime::{Committed, Outcome, SinkError, TxnContext, author::blocking};
+use ratified_runtime::{CommitRecord, Committed, Outcome, SinkError, TxnContext, author::blocking};
 use tokio::sync::OwnedMutexGuard;
 
-use super::{KafkaCommitter, committer::GLANCE, handle::DirectMarker, link::Link};
+use super::{KafkaCommitter, claims, committer::GLANCE, handle::DirectMarker, link::Link};
 
 /// The brokers end a committed transaction within a few milliseconds of their response.
 const POLL: Duration = Duration::from_millis(2);
@@ -34,6 +34,33 @@ impl KafkaCommitter {
                 marker.topic, txn.client
             ))),
         }
+    }
+
+    /// Stores the rest of the commit record of a transaction that this process has committed, and waits until the
+    /// brokers have ended it in the marker's partition.
+    pub(super) async fn complete(
+        &self,
+        txn: &TxnContext,
+        marker: &DirectMarker,
+        record: &CommitRecord,
+    ) -> Result<Committed, SinkError> {
+        let owner = self.settings.owner(&txn.client);
+        let offset = marker.offset.ok_or_else(|| self.no_marker(txn))?;
+        let mut notes = vec![owner.receipt_for(offset)];
+        notes.extend(record.changes().iter().skip(1).map(|(key, value)| claims::encode(&owner, key, value.as_deref())));
+        let mut end = self.note_all(&owner, &notes).await?.map(|last| last + 1);
+        // The marker, the first change and the brokers' control record take one offset each.
+        let expected = offset.saturating_add(3).saturating_add_unsigned(notes.len() as u64);
+        let began = Instant::now();
+        while end < Some(expected) {
+            if began.elapsed() > GLANCE {
+                return Err(SinkError::determinate(format!("the Kafka brokers have not ended {}", txn.txn_id)));
+            }
+            tokio::time::sleep(POLL).await;
+            let (settings, owner) = (self.settings.clone(), owner.clone());
+            end = blocking(move || settings.claim_logs.of(&settings, &owner)?.end(&settings)).await?;
+        }
+        Ok(Committed::Already)
     }
 
     pub(super) async fn confirm(&self, txn: &TxnContext, marker: &DirectMarker) -> Result<Committed, SinkError> {

@@ -1,6 +1,7 @@
 //! A Kafka transaction that shows rows. Blocks.
 
 use std::{
+    mem,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     thread,
     time::{Duration, Instant},
@@ -16,6 +17,7 @@ use rdkafka::{
 };
 
 use super::{
+    delivered::Offsets,
     limits::Shape,
     record::{KafkaRecord, Row},
 };
@@ -53,6 +55,7 @@ struct Delivered {
     /// With its topic.
     first_failure: Option<(DriverError, String)>,
     marker_offset: Option<i64>,
+    rows: Offsets,
 }
 
 impl Reports {
@@ -83,7 +86,7 @@ impl ProducerContext for Reports {
             Ok(message) if kind == MARKER => {
                 self.delivered().marker_offset.get_or_insert(message.offset());
             }
-            Ok(_) => {}
+            Ok(message) => self.delivered().rows.add(message.topic(), message.partition(), message.offset()),
             Err((error, message)) => {
                 let first = &mut self.delivered().first_failure;
                 // Those behind a failed one are only told that they are not sent.
@@ -187,6 +190,11 @@ impl Transactional {
     /// The offset of the last transaction's marker, if the broker reported one.
     pub(super) fn take_marker_offset(&self) -> Option<i64> {
         self.producer.as_ref()?.context().delivered().marker_offset.take().filter(|offset| *offset >= 0)
+    }
+
+    /// The offsets of the transaction's rows. They are complete after a flush.
+    pub(super) fn take_row_offsets(&self) -> Offsets {
+        self.producer.as_ref().map(|producer| mem::take(&mut producer.context().delivered().rows)).unwrap_or_default()
     }
 
     fn open_producer(&self) -> Result<&BaseProducer<Reports>, DriverError> {

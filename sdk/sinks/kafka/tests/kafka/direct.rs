@@ -1,7 +1,7 @@
 //! Jobs whose Kafka transaction is the decision.
 
 use std::{
-    sync::{Arc, Barrier, Once},
+    sync::{Arc, Barrier, Mutex, Once},
     thread,
     time::{Duration, Instant},
 };
@@ -148,7 +148,10 @@ async fn a_long_checkpoint_interval_and_a_stale_owners_fence_do_not_stop_the_out
     assert!(log.contains("resuming from the last commit"), "{log}");
 }
 
-/// The numbers 0 and 1 in one source transaction, with a pause between them.
+/// Enough input for the job to begin a Kafka transaction before the pause.
+const LAST: u64 = 5000;
+
+/// The numbers up to `LAST` in one source transaction, with a pause before the last.
 struct Slow {
     next: u64,
     attempts: u32,
@@ -165,16 +168,17 @@ impl Source for Slow {
         Ok(())
     }
 
-    async fn read(&mut self, _: usize) -> Result<Read<u64>, Cause> {
-        if self.next == 2 {
+    async fn read(&mut self, max: usize) -> Result<Read<u64>, Cause> {
+        if self.next > LAST {
             return Ok(Read::End);
-        } else if self.next == 1 {
+        } else if self.next == LAST {
             self.attempts += 1;
             let (pause, attempts) = (self.pause.clone(), self.attempts);
             tokio::task::spawn_blocking(move || pause(attempts)).await.unwrap();
         }
-        self.next += 1;
-        Ok(Read::Records(vec![self.next - 1]))
+        let first = self.next;
+        self.next = (first + max as u64).min(LAST).max(first + 1);
+        Ok(Read::Records((first..self.next).collect()))
     }
 
     fn position(&self) -> u64 {
@@ -186,7 +190,7 @@ impl Source for Slow {
     }
 
     fn at_boundary(&self) -> bool {
-        self.next != 1
+        self.next == 0 || self.next > LAST
     }
 }
 
@@ -194,9 +198,13 @@ impl Source for Slow {
 async fn a_source_transaction_that_outlasts_the_timeout_is_read_again_with_a_longer_one() {
     let site = Fixture::new(1).await;
     let (judge, topic) = (Judge::new(&site.cluster.brokers), site.output.clone());
+    let stable = Mutex::new(0);
     let pause = Arc::new(move |attempt| match attempt {
-        // Each attempt leaves a row and an abort marker.
-        1 | 2 => judge.await_stable(&topic, i64::from(attempt) * 2),
+        // The brokers abort the attempt's transaction, which moves the stable offset.
+        1 | 2 => {
+            let mut stable = stable.lock().unwrap();
+            *stable = judge.await_stable(&topic, *stable + 1);
+        }
         // As long as the brokers need to abort a transaction with the configured timeout.
         _ => thread::sleep(Duration::from_secs(2)),
     });
@@ -204,7 +212,7 @@ async fn a_source_transaction_that_outlasts_the_timeout_is_read_again_with_a_lon
     let job = site.job_with(source, |sink| sink.transaction_timeout(Duration::from_secs(1)));
     let summary = tokio::time::timeout(PATIENCE * 2, job.run()).await.unwrap().unwrap();
     assert!(summary.restarts >= 2, "{summary}");
-    assert_eq!(site.cluster.visible(&site.output), ["0", "1"]);
+    assert_eq!(site.cluster.visible(&site.output), Vec::from_iter((0..=LAST).map(|n| n.to_string())));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,6 +3,7 @@
 
 mod claims;
 mod commands;
+mod commit_record;
 mod continuity;
 mod contract;
 mod damage;

@@ -185,10 +185,10 @@ impl Judge {
         self.all.fetch_watermarks(topic, partition, PATIENCE).unwrap().0
     }
 
-    /// Waits until consumers can read the first partition up to this offset.
-    pub(crate) fn await_stable(&self, topic: &str, offset: i64) {
+    /// Waits until consumers can read the first partition up to this offset. Returns how far they can.
+    pub(crate) fn await_stable(&self, topic: &str, offset: i64) -> i64 {
         let end = || self.committed.fetch_watermarks(topic, 0, PATIENCE).ok().filter(|(_, end)| *end >= offset);
-        wait_for("a transaction to end", end);
+        wait_for("a transaction to end", end).1
     }
 
     /// The values of the first partition, once no transaction is open in it.

@@ -18,14 +18,14 @@ use tokio_postgres::{
     config::{Host, SslMode},
 };
 
-use crate::tls::TlsFiles;
+use crate::{sink::SharedPool, tls::TlsFiles};
 use ratified_runtime::{Cause, Place};
 
 pub use {rustls, tokio_postgres};
 
 pub(crate) use self::{
     failure::Failure,
-    session::{Session, TypedValues},
+    session::{Session, TypedValues, pipeline},
     sql::{identifier, literal, qualified},
 };
 #[cfg(feature = "cdc")]
@@ -83,6 +83,7 @@ pub struct Database {
     pub(crate) timeout: Duration,
     /// Set once connections are known to keep their server session.
     is_dedicated: Arc<AtomicBool>,
+    pub(crate) sink_pool: SharedPool,
 }
 
 impl Database {
@@ -116,6 +117,7 @@ impl Database {
             query_settings: Vec::new(),
             timeout: DEFAULT_TIMEOUT,
             is_dedicated: Arc::default(),
+            sink_pool: SharedPool::default(),
         }
     }
 
@@ -123,6 +125,7 @@ impl Database {
     #[must_use]
     pub fn tls(mut self, config: rustls::ClientConfig) -> Self {
         self.tls = Some(Arc::new(config));
+        self.sink_pool = SharedPool::default();
         self
     }
 
@@ -136,6 +139,7 @@ impl Database {
             return Err(PostgresError::OutOfBounds { key: "timeout", bounds: "1 ms..=24 h" });
         }
         self.timeout = timeout;
+        self.sink_pool = SharedPool::default();
         Ok(self)
     }
 

@@ -7,11 +7,12 @@ use std::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
+    task::Poll,
     time::Duration,
 };
 
 use bytes::BytesMut;
-use futures_util::future::join3;
+use futures_util::future::{join3, maybe_done};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     task::JoinHandle,
@@ -147,6 +148,10 @@ impl Session {
         self.prelude += "; ";
     }
 
+    pub(crate) fn clear_prelude(&mut self) {
+        self.prelude.clear();
+    }
+
     /// Begins a transaction with the prelude and these statements.
     pub(crate) async fn begin(&self, statements: &str) -> Result<(), Failure> {
         self.is_in_transaction.store(true, Ordering::Relaxed);
@@ -234,6 +239,17 @@ impl Session {
     pub(crate) async fn run(&self, doing: &str, statements: &str) -> Result<(), Failure> {
         self.call(doing, self.client.batch_execute(statements)).await
     }
+}
+
+/// Runs calls in one round trip. The driver sends requests in the order in which they are first polled.
+pub(crate) async fn pipeline<F: Future>(calls: impl IntoIterator<Item = F>) -> Vec<F::Output> {
+    let mut calls: Vec<_> = calls.into_iter().map(|call| Box::pin(maybe_done(call))).collect();
+    poll_fn(|context| {
+        let pending = calls.iter_mut().map(|call| call.as_mut().poll(context)).filter(Poll::is_pending).count();
+        if pending == 0 { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
+    calls.iter_mut().filter_map(|call| call.as_mut().take_output()).collect()
 }
 
 /// Pairs each value with the type that it converts to. Asking the server would need a named statement.

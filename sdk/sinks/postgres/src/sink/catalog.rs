@@ -45,6 +45,8 @@ pub(super) struct Behaviour {
     /// Other tables inherit from it, so a trigger may route rows to them.
     pub(super) has_children: bool,
     pub(super) has_row_security: bool,
+    /// COPY ignores them.
+    pub(super) has_insert_rules: bool,
     /// Partition bounds, generated columns, checks on defaults, or indexes that a value can fail.
     has_other_checks: bool,
     /// An SQL condition that holds for every row that violates a CHECK or NOT NULL constraint. Absent if the table has
@@ -85,6 +87,7 @@ impl Behaviour {
             has_defaults: row.try_get("has_defaults")?,
             has_children: row.try_get("has_children")?,
             has_row_security: row.try_get("has_row_security")?,
+            has_insert_rules: row.try_get("has_insert_rules")?,
             has_other_checks: row.try_get("has_other_checks")?,
             violation: row.try_get("violation")?,
         })
@@ -134,6 +137,7 @@ const FINGERPRINT: &str = "WITH t AS (SELECT ARRAY(SELECT to_regclass(n)::oid FR
      ARRAY(SELECT oid::text FROM pg_constraint WHERE conrelid = ANY(oids) \
            UNION ALL SELECT indexrelid::text FROM pg_index WHERE indrelid = ANY(oids) \
            UNION ALL SELECT (oid, tgenabled)::text FROM pg_trigger WHERE tgrelid = ANY(oids) \
+           UNION ALL SELECT oid::text FROM pg_rewrite WHERE ev_class = ANY(oids) \
            UNION ALL SELECT (attrelid, attnum)::text FROM pg_attribute WHERE attrelid = ANY(oids) AND attnotnull \
            ORDER BY 1)::text FROM t";
 

@@ -83,6 +83,7 @@ SELECT
                          WHERE conrelid = t.oid AND refclassid = 'pg_proc'::regclass)
     ) AS violation,
     EXISTS (SELECT FROM pg_inherits WHERE inhparent IN (TABLE family) AND inhrelid NOT IN (TABLE family)) AS has_children,
+    EXISTS (SELECT FROM pg_rewrite WHERE ev_class = $1::text::regclass AND ev_type = '3') AS has_insert_rules,
     row_security_active($1::text::regclass) AS has_row_security,
     EXISTS (SELECT FROM constraints WHERE kind = 'c' AND reads_unfilled)
         OR EXISTS (SELECT FROM unfilled WHERE is_generated)

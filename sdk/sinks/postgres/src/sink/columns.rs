@@ -45,6 +45,8 @@ pub(super) struct Column {
     pub(super) base_type: String,
     /// The type that text is cast to. It has the column's precision but not its length, because a cast would truncate.
     pub(super) cast_type: String,
+    /// That cast gives the same value as COPY does.
+    pub(super) casts_like_copy: bool,
     /// Of the elements, if it is an array.
     pub(super) kind: Kind,
     pub(super) coercion: Coercion,
@@ -77,11 +79,14 @@ impl Column {
         let delimiter = row.try_get::<_, Option<i8>>("delimiter")?.map(i8::cast_unsigned);
         let is_plain =
             category == "E" || matches!(scalar, "int2" | "int4" | "int8" | "uuid" | "text" | "varchar" | "bpchar");
+        // The fields of an interval type, such as `interval year`, change how COPY reads a bare number.
+        let has_fields = category == "T" && !matches!(row.try_get("type_name")?, "interval" | "interval[]");
         Ok(Self {
             name: row.try_get("name")?,
             type_name: row.try_get("type_name")?,
             base_type: row.try_get("base_type")?,
             cast_type: row.try_get("cast_type")?,
+            casts_like_copy: !is("has_cast_function")? && !has_fields,
             kind: Kind::of(scalar, category),
             coercion: Coercion::of(row.try_get("cast_type")?),
             delimiter,

@@ -17,6 +17,8 @@ SELECT attname::text AS name,
     coalesce(element.typname, base.typname)::text AS scalar,
     coalesce(element.typcategory, base.typcategory)::text AS category,
     element.typdelim AS delimiter,
+    EXISTS (SELECT FROM pg_cast WHERE castsource = 'pg_catalog.text'::regtype AND casttarget = base.oid
+            AND castmethod = 'f') AS has_cast_function,
     attnotnull OR own.typnotnull AS is_not_null,
     atthasdef OR attidentity <> '' OR own.typdefault IS NOT NULL AS has_default,
     attgenerated <> '' AS is_generated,

@@ -1,17 +1,10 @@
 //! Publishes, removes or settles a transaction, whichever way it was written.
 
-use std::{
-    collections::BTreeSet,
-    fmt,
-    sync::{
-        Arc,
-        atomic::{AtomicU32, Ordering},
-    },
-};
+use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    Claims, ClientName, Committed, Epoch, Place, SinkCommitter, SinkError, TxnContext, TxnId, protocol::Outcome,
+    Claims, ClientName, Committed, Epoch, SinkCommitter, SinkError, TxnContext, TxnId, protocol::Outcome,
 };
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -19,17 +12,16 @@ use super::{
     claims::ClaimRows,
     commit,
     config::{PostgresStep, Settings},
-    connect::{COMMITTER, Connected, connect},
+    connect::{COMMITTER, Connected},
     control, direct, fence,
     handle::{Method, PostgresHandle, Staging},
     identity::{self, Displaced},
-    ledger, markers,
+    ledger,
+    markers::{self, Pruner},
+    pool::Pool,
     seen::SeenCommits,
 };
 use crate::database::Session;
-
-/// After how many commits old markers are looked for.
-const PRUNE_EVERY: u32 = 256;
 
 /// Commits and aborts transactions one at a time, reconnecting when needed. On a new connection, it publishes nothing for
 /// a client until it has found that client's last commit there.
@@ -37,17 +29,20 @@ const PRUNE_EVERY: u32 = 256;
 pub struct PostgresCommitter {
     pub(super) settings: Arc<Settings>,
     state: Arc<Mutex<State>>,
-    commits: Arc<AtomicU32>,
+    pool: Arc<Pool>,
 }
 
 struct State {
-    idle: Option<Connected>,
+    /// The id of the connection that was used last.
+    connection: u64,
     seen: SeenCommits,
+    pruner: Pruner,
 }
 
 /// The connection, for one call. It closes unless it is released: after a failure, the server may still be working on it.
 pub(super) struct Lease<'a> {
     state: MutexGuard<'a, State>,
+    pool: &'a Pool,
     connected: Connected,
 }
 
@@ -60,8 +55,8 @@ impl Lease<'_> {
         &mut self.state.seen
     }
 
-    pub(super) fn release(mut self) {
-        self.state.idle = Some(self.connected);
+    pub(super) fn release(self) {
+        self.pool.put(self.connected);
     }
 }
 
@@ -73,22 +68,21 @@ impl fmt::Debug for PostgresCommitter {
 
 impl PostgresCommitter {
     pub(super) async fn open(settings: Arc<Settings>) -> Result<Self, SinkError> {
-        let connected = connect(&settings, COMMITTER).await?;
+        let pool = Pool::of(&settings.database);
+        let connected = pool.take(&settings, COMMITTER).await?;
         control::check_existing(&connected.session, &settings).await?;
-        let state = State { idle: Some(connected), seen: SeenCommits::default() };
-        Ok(Self { settings, state: Arc::new(Mutex::new(state)), commits: Arc::default() })
+        let state = State { connection: connected.id, seen: SeenCommits::default(), pruner: Pruner::default() };
+        pool.put(connected);
+        Ok(Self { settings, state: Arc::new(Mutex::new(state)), pool })
     }
 
     pub(super) async fn lease(&self) -> Result<Lease<'_>, SinkError> {
         let mut state = self.state.lock().await;
-        let connected = match state.idle.take().filter(|connected| connected.session.is_open()) {
-            Some(connected) => connected,
-            None => {
-                state.seen.reconnected();
-                connect(&self.settings, COMMITTER).await?
-            }
-        };
-        Ok(Lease { state, connected })
+        let connected = self.pool.take(&self.settings, COMMITTER).await?;
+        if std::mem::replace(&mut state.connection, connected.id) != connected.id {
+            state.seen.reconnected();
+        }
+        Ok(Lease { state, pool: &self.pool, connected })
     }
 
     fn check_name(&self, txn: &TxnContext, handle: &PostgresHandle) -> Result<(), SinkError> {
@@ -100,17 +94,6 @@ impl PostgresCommitter {
             "{} was staged by the sink {theirs}, not {ours}; use the old name until it is committed",
             txn.txn_id
         )))
-    }
-
-    async fn prune_sometimes(&self, connected: &Connected, txn: &TxnContext) {
-        if !self.commits.fetch_add(1, Ordering::Relaxed).is_multiple_of(PRUNE_EVERY) {
-            return;
-        }
-        let markers = markers::prune(&connected.session, &self.settings, txn).await;
-        if let Err(error) = markers.and(identity::prune(&connected.session, &self.settings, txn).await) {
-            // A commit has succeeded, and the next one tries again.
-            tracing::warn!(client = %txn.client, %error, "old markers could not be removed");
-        }
     }
 }
 
@@ -126,6 +109,10 @@ impl SinkCommitter for PostgresCommitter {
     async fn commit(&self, txn: &TxnContext, handle: &PostgresHandle) -> Result<Committed, SinkError> {
         let settings = &self.settings;
         self.check_name(txn, handle)?;
+        if txn.record.is_some() {
+            // The next transaction checks this one.
+            return Ok(Committed::Already);
+        }
         let mut lease = self.lease().await?;
         for earlier in lease.seen().unconfirmed(&txn.client) {
             markers::verify_seen(lease.session(), settings, &txn.client, earlier).await?;
@@ -138,7 +125,7 @@ impl SinkCommitter for PostgresCommitter {
         };
         if committed == Committed::Now || handle.is_direct() {
             lease.seen().published(&txn.client, txn.txn_id);
-            self.prune_sometimes(&lease.connected, txn).await;
+            lease.state.pruner.committed(&lease.connected.session, settings, txn).await;
         } else {
             lease.seen().found(&txn.client, txn.txn_id);
         }
@@ -229,8 +216,6 @@ impl SinkCommitter for PostgresCommitter {
     }
 
     fn claims(&self, client: &ClientName) -> Vec<Claims> {
-        let Settings { database, sink, schema, .. } = &*self.settings;
-        let place = Place::named(format!("schema {schema} of {} (sink {})", database.address(), sink.as_str()));
-        vec![Claims::new(place, ClaimRows::new(self, client))]
+        vec![Claims::new(self.settings.claims_place(), ClaimRows::new(self, client))]
     }
 }

@@ -10,7 +10,7 @@ use std::{
 #[cfg(feature = "arrow")]
 use ratified_object_store::arrow::array::RecordBatch;
 use ratified_runtime::{
-    Cause, UnknownFields,
+    Cause, Place, UnknownFields,
     job::{IntoSink, SinkContext},
 };
 use serde::Serialize;
@@ -91,7 +91,8 @@ pub(super) struct Settings {
     pub(super) buffer_bytes: usize,
     pub(super) max_row_bytes: usize,
     pub(super) keep_markers: u32,
-    pub(super) keep_markers_for: Duration,
+    /// `None` unless the program has set it.
+    pub(super) keep_markers_for: Option<Duration>,
     pub(super) allows_skipped_rows: Option<bool>,
     pub(super) trusts_column_types: bool,
     pub(super) coerces_values: bool,
@@ -120,7 +121,7 @@ impl Settings {
             buffer_bytes: DEFAULT_BUFFER_BYTES,
             max_row_bytes: DEFAULT_MAX_ROW_BYTES,
             keep_markers: DEFAULT_KEEP_MARKERS,
-            keep_markers_for: DEFAULT_KEEP_MARKERS_FOR,
+            keep_markers_for: None,
             allows_skipped_rows: None,
             trusts_column_types: false,
             coerces_values: false,
@@ -159,6 +160,11 @@ impl Settings {
         if let Some(watch) = &self.watch {
             watch(step);
         }
+    }
+
+    /// The place of the clients' claims. Commits store its checksum, so the text must not change.
+    pub(super) fn claims_place(&self) -> Place {
+        Place::named(format!("schema {} of {} (sink {})", self.schema, self.database.address(), self.sink.as_str()))
     }
 
     /// One of the sink's own tables, quoted.
@@ -338,14 +344,15 @@ impl<R> PostgresSinkBuilder<R> {
     }
 
     /// A commit marker is pruned once it has `newest` successors **and** was seen committed `at_least` ago. Defaults:
-    /// [`DEFAULT_KEEP_MARKERS`] and [`DEFAULT_KEEP_MARKERS_FOR`]. Half messages keep at least 2,000.
+    /// [`DEFAULT_KEEP_MARKERS`] and [`DEFAULT_KEEP_MARKERS_FOR`]. Half messages keep at least 2,000. A job that commits
+    /// directly needs only its last marker, and by default ignores the age.
     ///
     /// Keep markers at least as long as the coordinator keeps outcomes: a repeated commit without its marker is
     /// reported as lost.
     #[must_use]
     pub fn keep_markers(mut self, newest: u32, at_least: Duration) -> Self {
         self.settings.keep_markers = newest;
-        self.settings.keep_markers_for = at_least;
+        self.settings.keep_markers_for = Some(at_least);
         self
     }
 
@@ -367,7 +374,7 @@ impl<R> PostgresSinkBuilder<R> {
         let is_keyed = settings.is_keyed();
         settings.schema = checked_name("schema", std::mem::take(&mut settings.schema))?;
         let is_within = |value: usize, max: usize| (1..=max).contains(&value);
-        let kept_for = settings.keep_markers_for;
+        let kept_for = settings.keep_markers_for.unwrap_or_default();
         for (is_taken, key, bounds) in [
             (is_within(settings.tables.len(), MAX_TABLES), "the number of tables", "1..=64"),
             (is_within(settings.buffer_bytes, MAX_BUFFER_BYTES), "buffer_bytes", "1..=67108864"),

@@ -1,5 +1,7 @@
 //! The sink's connections. Their settings last for one transaction, so that transaction poolers work.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use ratified_runtime::SinkError;
 use tokio::sync::OnceCell;
 use tokio_postgres::{Error, Row, types::Oid};
@@ -7,9 +9,10 @@ use tokio_postgres::{Error, Row, types::Oid};
 use super::{config::Settings, handle::Staging};
 use crate::database::{Failure, Session};
 
-/// What committers are called in `pg_stat_activity`, except while they move rows; no newer owner ends them.
+/// The name in `pg_stat_activity` of a connection that a committer has opened. In a transaction that writes rows, every
+/// connection has its owner's name instead.
 pub(super) const COMMITTER: &str = "ratified-committer";
-/// What a writer is called between transactions.
+/// The same for a writer.
 pub(super) const WRITER: &str = "ratified-writer";
 
 const DOING: &str = "set up the session";
@@ -25,11 +28,15 @@ const SYSTEM: &str = "SELECT system_identifier FROM pg_control_system()";
 /// A session and the database it has reached.
 pub(super) struct Connected {
     pub(super) session: Session,
+    /// Unique in this process.
+    pub(super) id: u64,
     /// The oid of the database.
     pub(super) database: Oid,
     /// The cluster's system identifier; zero if the role may not read it.
     pub(super) system: i64,
     can_prepare: bool,
+    /// The part of the prelude that depends on the server.
+    server_prelude: String,
     dedicated: OnceCell<()>,
 }
 
@@ -61,50 +68,66 @@ pub(super) async fn connect(settings: &Settings, application: &str) -> Result<Co
     let connected = reach(settings, application).await.map_err(Failure::into_determinate)?;
     let connected =
         connected.ok_or_else(|| SinkError::determinate("the server is a standby: connect to the primary"))?;
-    if settings.has_chosen_staging && settings.staging == Staging::Prepared {
-        connected.require_prepared(settings).await?;
-    }
-    Ok(connected)
+    connected.configure(settings, application).await
 }
 
-/// Returns `None` for a standby.
-async fn reach(settings: &Settings, application: &str) -> Result<Option<Connected>, Failure> {
-    let mut session = Session::connect(&settings.database, application).await?;
+/// The start of a prelude.
+fn begin(session: &Session, settings: &Settings, application: &str) -> String {
     let timeout = session.timeout_ms();
     // A writer's COPY lasts from one checkpoint to the next and has no limit; waiting for a lock has.
     let statement = if application == WRITER { 0 } else { timeout };
     // The server must time out before the client does, for the error to name the blocking transaction.
     let lock = if settings.is_keyed() { timeout.div_ceil(2) } else { timeout };
     // JIT would take far longer to compile the catalog queries than they take to run.
-    session.extend_prelude(&format!(
+    format!(
         "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = {statement}; \
          SET LOCAL lock_timeout = {lock}; SET LOCAL idle_in_transaction_session_timeout = {timeout}; \
          SET LOCAL client_min_messages = warning; SET LOCAL jit = off; SET LOCAL quote_all_identifiers = off"
-    ));
+    )
+}
+
+/// Returns `None` for a standby.
+async fn reach(settings: &Settings, application: &str) -> Result<Option<Connected>, Failure> {
+    static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
+
+    let mut session = Session::connect(&settings.database, application).await?;
+    session.extend_prelude(&begin(&session, settings, application));
     let read = |error| Failure::new(DOING, error);
     let state =
         State::of(&session.query_one(DOING, &format!("SELECT {STATE}, {STARTED}"), &[]).await?).map_err(read)?;
     if state.is_standby {
         return Ok(None);
     }
-    if state.has_transaction_timeout {
-        session.extend_prelude("SET LOCAL transaction_timeout = 0");
-    }
     // A pooler can hide a failover. The division then fails, and the new connection repeats its checks.
-    session.extend_prelude(&format!(
-        "SET LOCAL transaction_read_only = off; \
+    let server_prelude = format!(
+        "{}SET LOCAL transaction_read_only = off; \
          SELECT set_config('synchronous_commit', {DURABLE}, true), 1 / ({STARTED} = {})::int",
+        if state.has_transaction_timeout { "SET LOCAL transaction_timeout = 0; " } else { "" },
         state.started_us
-    ));
+    );
+    session.extend_prelude(&server_prelude);
     let mut system = 0;
     if state.may_read_system {
         system = session.query_one(DOING, SYSTEM, &[]).await?.try_get(0).map_err(read)?;
     }
     let State { database, can_prepare, .. } = state;
-    Ok(Some(Connected { session, database, system, can_prepare, dedicated: OnceCell::new() }))
+    let id = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
+    Ok(Some(Connected { session, id, database, system, can_prepare, server_prelude, dedicated: OnceCell::new() }))
 }
 
 impl Connected {
+    /// Sets the connection up for a sink's [`WRITER`] or [`COMMITTER`].
+    pub(super) async fn configure(mut self, settings: &Settings, application: &str) -> Result<Self, SinkError> {
+        let begin = begin(&self.session, settings, application);
+        self.session.clear_prelude();
+        self.session.extend_prelude(&begin);
+        self.session.extend_prelude(&self.server_prelude);
+        if settings.has_chosen_staging && settings.staging == Staging::Prepared {
+            self.require_prepared(settings).await?;
+        }
+        Ok(self)
+    }
+
     /// Fails unless this connection can prepare transactions.
     pub(super) async fn require_prepared(&self, settings: &Settings) -> Result<(), SinkError> {
         if self.can_prepare {

@@ -12,14 +12,14 @@ use std::{
 use bytes::Bytes;
 use futures_util::{
     SinkExt as _, StreamExt as _,
-    future::{BoxFuture, MaybeDone, join, join3, maybe_done},
+    future::{BoxFuture, MaybeDone, join, maybe_done},
     stream::FuturesOrdered,
 };
 use ratified_runtime::{SinkError, TxnContext, TxnId};
 use tokio::time::{Instant, sleep};
 use tokio_postgres::{
     CopyInSink, Error, Statement,
-    types::{Oid, Type},
+    types::{Oid, ToSql, Type},
 };
 
 use super::{
@@ -29,8 +29,8 @@ use super::{
     config::Settings,
     connect::Connected,
     direct, fence,
-    handle::{Method, PostgresHandle, Staging},
-    ledger,
+    handle::{Method, Staging},
+    ledger, record,
     targets::Target,
 };
 use crate::database::{Failure, Session, identifier};
@@ -61,11 +61,6 @@ impl Line {
         &self.connected.session
     }
 
-    /// Whether another transaction can begin. A direct one that was never decided must end with its connection.
-    pub(super) fn is_idle(&self) -> bool {
-        self.session().is_open() && !self.session().is_in_transaction()
-    }
-
     /// The runtime has normally waited already, but a wrapping sink may hide from it that this is necessary.
     pub(super) async fn await_commit(
         &self,
@@ -88,20 +83,27 @@ impl Line {
         Err(SinkError::determinate(format!("the previous transaction {} is not visible yet", last.txn_id)))
     }
 
-    /// Begins a database transaction, unless a newer owner has fenced this one.
-    pub(super) async fn begin(&self, settings: &Settings, txn: &TxnContext) -> Result<PostgresHandle, SinkError> {
-        let method = async {
-            if !settings.is_direct {
-                return Ok(Method::Staged(settings.staging));
-            }
-            direct::origin(&self.connected, settings).await.map(|origin| Method::Direct { origin })
-        };
-        // The name must precede the check of the epoch: a newer owner finds the session by it.
+    /// Begins a database transaction, unless another owner has replaced this one. Sends its requests when it is first
+    /// polled.
+    pub(super) async fn begin(&self, settings: &Settings, txn: &TxnContext) -> Result<Method, SinkError> {
+        // The name must precede the check: a newer owner finds the session by it.
         let begun = fence::begin_as_owner(self.session(), settings, txn, 0);
-        let (begun, owned, method) = join3(begun, fence::check_owner(self.session(), settings, txn), method).await;
-        begun.map_err(Failure::into_determinate)?;
+        let (begun, method) = join(begun, self.check_owner(settings, txn)).await;
+        begun?;
+        method
+    }
+
+    async fn check_owner(&self, settings: &Settings, txn: &TxnContext) -> Result<Method, SinkError> {
+        if let Some(record) = &txn.record {
+            return Ok(Method::Direct { origin: record::hold(&self.connected, settings, txn, record).await? });
+        }
+        let owned = fence::check_owner(self.session(), settings, &txn.client, txn.epoch);
+        if !settings.is_direct {
+            return owned.await.map(|()| Method::Staged(settings.staging));
+        }
+        let (owned, origin) = join(owned, direct::origin(&self.connected, settings)).await;
         owned?;
-        Ok(PostgresHandle::new(settings.sink.as_str(), method.map_err(Failure::into_determinate)?))
+        Ok(Method::Direct { origin: origin? })
     }
 
     /// Must precede the end of the transaction, because a pooler then lends the server session to others. A plan for a
@@ -132,6 +134,14 @@ impl Line {
             }
         }
         Ok(counts)
+    }
+
+    /// Runs a statement with its rows as parameters, without a round trip to prepare it.
+    pub(super) async fn execute_unnamed(&self, sql: &str, rows: &[u8]) -> Result<u64, Failure> {
+        let arrays = Array::of_texts(rows);
+        let values: Vec<(&(dyn ToSql + Sync), Type)> =
+            arrays.iter().map(|array| (array as _, Type::TEXT_ARRAY)).collect();
+        self.session().within("write rows", self.session().client().execute_typed(sql, &values)).await
     }
 
     /// Locks a target until the transaction or savepoint ends, and returns the built-in type of each filled column.

@@ -1,24 +1,30 @@
 //! Direct commit: rows and marker share an ordinary transaction, whose `COMMIT` is the job's decision.
 
-use futures_util::future::join3;
-use ratified_runtime::{Committed, Epoch, SinkError, TxnContext, protocol::Outcome};
+use futures_util::future::{join, join3};
+use ratified_runtime::{Committed, SinkError, TxnContext, protocol::Outcome};
 
 use super::{
     config::{PostgresStep, Settings},
     connect::Connected,
     fence,
     identity::FilledTables,
-    markers,
+    markers, record,
 };
-use crate::database::{Failure, Session};
+use crate::database::{Failure, Session, literal};
 
 /// Identifies the marker table. A physical replica has the same origin, and a restored dump has another.
 pub(super) async fn origin(connected: &Connected, settings: &Settings) -> Result<String, Failure> {
-    let (doing, Connected { session, system, .. }) = ("identify the marker table", connected);
-    let query =
-        "SELECT concat($1, ' ', oid, ' ', to_regclass($2)::oid) FROM pg_database WHERE datname = current_database()";
-    let row = session.query_one(doing, query, &[system, &settings.own("marker")]).await?;
+    let doing = "identify the marker table";
+    let row = connected.session.query_one(doing, &format!("SELECT {}", origin_sql(connected, settings)), &[]).await?;
     row.try_get(0).map_err(|error| Failure::new(doing, error))
+}
+
+pub(super) fn origin_sql(connected: &Connected, settings: &Settings) -> String {
+    format!(
+        "(SELECT concat('{} ', oid, ' ', to_regclass({})::oid) FROM pg_database WHERE datname = current_database())",
+        connected.system,
+        literal(&settings.own("marker"))
+    )
 }
 
 /// Whether row security applies to a target table. COPY does not support it, but a ledger does.
@@ -28,7 +34,8 @@ pub(super) async fn has_row_security(session: &Session, settings: &Settings) -> 
     Ok(session.query_opt("check the target tables for row security", query, &[&names]).await?.is_some())
 }
 
-/// Checks deferred constraints and adds the marker, so that only an outage can fail the commit.
+/// Checks deferred constraints and adds the marker, so that only an outage can fail the commit. It can be repeated after
+/// more rows. Sends its requests when it is first polled.
 pub(super) async fn mark<E: From<Failure>>(
     connected: &Connected,
     settings: &Settings,
@@ -39,7 +46,7 @@ pub(super) async fn mark<E: From<Failure>>(
     settings.step(PostgresStep::Prepare);
     let (checked, marked, recorded) = join3(
         connected.session.run("check deferred constraints", "SET CONSTRAINTS ALL IMMEDIATE"),
-        markers::write(&connected.session, settings, txn),
+        markers::write_if_missing(&connected.session, settings, txn),
         filled.record(connected, settings, txn),
     )
     .await;
@@ -48,10 +55,12 @@ pub(super) async fn mark<E: From<Failure>>(
 }
 
 /// Commits the marked transaction.
-pub(super) async fn decide(session: &Session, settings: &Settings) -> Result<(), SinkError> {
+pub(super) async fn decide(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), SinkError> {
     settings.step(PostgresStep::Commit);
     // In a failed transaction, COMMIT alone would roll back without an error.
-    session.end("commit", "SELECT 'decide'; COMMIT").await?;
+    let commit = session.end("commit", "SELECT 'decide'; COMMIT");
+    let (replaced, committed) = join(record::replace(session, settings, txn), commit).await;
+    replaced.and(committed)?;
     settings.step(PostgresStep::Committed);
     Ok(())
 }
@@ -96,8 +105,7 @@ pub(super) async fn settle(
             settings.database.address()
         )));
     }
-    // The caller's own epoch is included: a connection that it has lost may still be open at the server.
-    fence::await_older(session, settings, client, Epoch::new(txn.epoch.as_u64().saturating_add(1))).await?;
+    fence::await_own(session, settings, txn).await?;
     fence::begin_as_owner(session, settings, txn, session.timeout_ms()).await?;
     // The unique key waits for a transaction that holds this marker. A SELECT would miss it.
     if !markers::write_if_missing(session, settings, txn).await? {

@@ -31,19 +31,33 @@ pub(super) async fn begin_as_owner(
     session.begin(&local).await
 }
 
-/// Refuses a writer that a newer owner has fenced. Part of its transaction of the database, and after it has told its
-/// name: whoever raises the epoch later finds its session.
-pub(super) async fn check_owner(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), SinkError> {
+/// Refuses an owner that a newer one has fenced. A writer calls it in its transaction, after it has set its name:
+/// whoever raises the epoch later finds its session.
+pub(super) async fn check_owner(
+    session: &Session,
+    settings: &Settings,
+    client: &ClientName,
+    epoch: Epoch,
+) -> Result<(), SinkError> {
     let query = format!("SELECT epoch::text FROM {} WHERE sink = $1 AND client = $2", settings.own("owner"));
-    let (doing, sink, client) = ("read the owner's epoch", settings.sink.as_str(), txn.client.as_str());
-    let found = session.query_opt(doing, &query, &[&sink, &client]).await;
+    let doing = "read the owner's epoch";
+    let found = session.query_opt(doing, &query, &[&settings.sink.as_str(), &client.as_str()]).await;
+    let found = if session.is_in_transaction() { found } else { control::or_empty(found) };
     match found.map_err(Failure::into_determinate)? {
         None => Ok(()),
-        Some(row) => {
-            let epoch: String = row.try_get(0).map_err(|error| Failure::new(doing, error))?;
-            refuse_older(&txn.client, txn.epoch, &epoch)
-        }
+        Some(row) => refuse_older(client, epoch, row.try_get(0).map_err(|error| Failure::new(doing, error))?),
     }
+}
+
+/// Locks the client's row in the owner table until the open transaction ends, so that [`fence`] waits for it.
+pub(super) async fn lock_owner(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), Failure> {
+    // The conflict locks the row, and the condition leaves no dead version of it.
+    let lock = format!(
+        "INSERT INTO {} AS o (sink, client, epoch) VALUES ($1, $2, 0) ON CONFLICT (sink, client) \
+         DO UPDATE SET since = o.since WHERE false",
+        settings.own("owner")
+    );
+    session.execute("lock the commit record", &lock, &[&settings.sink.as_str(), &txn.client.as_str()]).await.map(drop)
 }
 
 /// Raises the client's epoch, and ends the writing sessions of older ones; when it returns none is left.
@@ -53,6 +67,9 @@ pub(super) async fn fence(
     client: &ClientName,
     epoch: Epoch,
 ) -> Result<(), SinkError> {
+    check_owner(session, settings, client, epoch).await?;
+    // A frozen owner may hold the row.
+    await_older(session, settings, client, epoch).await?;
     let raise = format!(
         "INSERT INTO {} AS o (sink, client, epoch) VALUES ($1, $2, $3::text::numeric) ON CONFLICT (sink, client) \
          DO UPDATE SET epoch = greatest(o.epoch, excluded.epoch), \
@@ -70,6 +87,7 @@ pub(super) async fn fence(
 
 /// Drops the epoch of another coordinator, and ends that owner's sessions, which no later epoch may exceed.
 pub(super) async fn forget(session: &Session, settings: &Settings, client: &ClientName) -> Result<(), SinkError> {
+    await_older(session, settings, client, Epoch::new(u64::MAX)).await?;
     // The role may lack DELETE.
     let reset =
         format!("UPDATE {} SET epoch = 0, since = now() WHERE sink = $1 AND client = $2", settings.own("owner"));
@@ -79,8 +97,13 @@ pub(super) async fn forget(session: &Session, settings: &Settings, client: &Clie
     await_older(session, settings, client, Epoch::new(u64::MAX)).await
 }
 
+/// Ends the transactions up to the caller's own epoch: a connection that it has lost may still be open at the server.
+pub(super) async fn await_own(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), SinkError> {
+    await_older(session, settings, &txn.client, Epoch::new(txn.epoch.as_u64().saturating_add(1))).await
+}
+
 /// Ends the transactions of sessions with a smaller epoch.
-pub(super) async fn await_older(
+async fn await_older(
     session: &Session,
     settings: &Settings,
     client: &ClientName,

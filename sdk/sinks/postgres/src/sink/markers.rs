@@ -1,17 +1,24 @@
 //! Markers: the rows that prove a commit. See the [crate](crate).
 
+use std::time::Duration;
+
 use ratified_runtime::{ClientName, CommitOrder, MAX_VISIBLE, SinkError, TxnContext, TxnId};
 use tokio_postgres::{Row, types::Type};
 use uuid::Uuid;
 
 use super::{
-    config::Settings,
+    config::{DEFAULT_KEEP_MARKERS_FOR, Settings},
     control::or_empty,
+    identity,
+    names::IN_OWNERS_TRANSACTION,
     notes::{Kind, NOT_STAGED},
 };
 use crate::database::{Failure, Session, TypedValues};
 
 const FIND_COMMIT: &str = "find the last commit marker";
+
+/// After how many commits old markers are looked for.
+const PRUNE_EVERY: u32 = 256;
 
 /// Most markers removed at once: a bound on how long that takes.
 const MAX_REMOVED: i64 = 10_000;
@@ -36,8 +43,8 @@ pub(super) async fn write_if_missing(
 async fn insert(session: &Session, settings: &Settings, txn: &TxnContext, conflict: &str) -> Result<bool, Failure> {
     let table = settings.own("marker");
     let insert = format!(
-        "INSERT INTO {table} (sink, client, txn_id, checkpoint) VALUES ($1, $2, $3, $4::text::numeric){conflict} \
-         RETURNING 1"
+        "INSERT INTO {table} (sink, client, txn_id, checkpoint) SELECT $1, $2, $3, $4::text::numeric \
+         WHERE {IN_OWNERS_TRANSACTION}{conflict} RETURNING 1"
     );
     let checkpoint = txn.checkpoint.map(|checkpoint| checkpoint.to_string());
     let (sink, client, txn_id) = (settings.sink.as_str(), txn.client.as_str(), txn.txn_id.as_uuid());
@@ -138,9 +145,30 @@ pub(super) fn id_of(row: &Row, doing: &str, table: &str) -> Result<TxnId, SinkEr
     TxnId::try_from(uuid).map_err(|error| SinkError::rejected(format!("{table} has {uuid}: {error}")))
 }
 
+/// Removes old markers and table records, at the first commit and then at intervals.
+#[derive(Debug, Default)]
+pub(super) struct Pruner {
+    commits: u32,
+}
+
+impl Pruner {
+    pub(super) async fn committed(&mut self, session: &Session, settings: &Settings, txn: &TxnContext) {
+        let is_due = self.commits.is_multiple_of(PRUNE_EVERY);
+        self.commits = self.commits.wrapping_add(1);
+        if !is_due {
+            return;
+        }
+        let markers = prune(session, settings, txn).await;
+        if let Err(error) = markers.and(identity::prune(session, settings, txn).await) {
+            // A commit has succeeded, and a later one tries again.
+            tracing::warn!(client = %txn.client, %error, "old markers could not be removed");
+        }
+    }
+}
+
 /// Removes markers that nobody can ask for any longer. One that is seen for the first time is stamped: when it was written
 /// says nothing about when it was committed. Records the newest one that it removes.
-pub(super) async fn prune(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), Failure> {
+async fn prune(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), Failure> {
     let client = txn.client.as_str();
     let (table, doing, sink) = (settings.own("marker"), "remove old markers", settings.sink.as_str());
     let stamp = format!("UPDATE {table} SET seen_at = now() WHERE sink = $1 AND client = $2 AND seen_at IS NULL");
@@ -161,6 +189,9 @@ pub(super) async fn prune(session: &Session, settings: &Settings, txn: &TxnConte
          INSERT INTO {notes} (sink, client, txn_id, parts, id, staged_at) \
          SELECT $6, '', txn_id, '', {NOT_STAGED} FROM newest ON CONFLICT DO NOTHING"
     );
-    let (seconds, behind) = (settings.keep_markers_for.as_secs_f64(), i64::from(kept) - 1);
+    // A week of prompt commits would leave millions of markers, and a job repeats only its last commit.
+    let default_age = if txn.record.is_some() { Duration::ZERO } else { DEFAULT_KEEP_MARKERS_FOR };
+    let seconds = settings.keep_markers_for.unwrap_or(default_age).as_secs_f64();
+    let behind = i64::from(kept) - 1;
     session.execute(doing, &remove, &[&sink, &client, &seconds, &behind, &MAX_REMOVED, &note]).await.map(drop)
 }

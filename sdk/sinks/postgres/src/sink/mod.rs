@@ -19,6 +19,7 @@ mod handle;
 mod identity;
 mod keyed;
 mod ledger;
+mod lines;
 mod markers;
 #[cfg(feature = "cdc")]
 pub(crate) mod mirror;
@@ -26,6 +27,8 @@ mod names;
 mod new_columns;
 mod notes;
 mod order;
+mod pool;
+mod record;
 mod row;
 mod seen;
 mod table;
@@ -42,7 +45,6 @@ use self::{config::Settings, encode::Mapping};
 use ratified_runtime::{Capabilities, CheckpointHint, Decider, RecordSize, SinkError, TwoPhaseSink};
 
 pub use self::config::PostgresStep;
-pub(crate) use self::control::DDL_LOCK;
 #[cfg(feature = "cdc")]
 pub use self::mirror::{Comparison, MirrorSink, MirrorWriter, Verification};
 pub use self::{
@@ -58,6 +60,7 @@ pub use self::{
     table::{MAX_COLUMNS, Table},
     writer::PostgresWriter,
 };
+pub(crate) use self::{control::DDL_LOCK, pool::SharedPool};
 
 /// The server idles during each checkpoint, but a larger one takes longer to repeat after a rejection.
 const CHECKPOINT_ROWS: u64 = 200_000;
@@ -96,11 +99,13 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
     type Committer = PostgresCommitter;
 
     fn capabilities(&self) -> Capabilities {
+        let is_direct = !self.settings.has_chosen_staging;
         Capabilities::default()
             .place(self.settings.database.place(self.settings.sink.as_str()))
             .destination(self.destination())
             .ordered(self.settings.is_keyed())
-            .checkpoint_hint(CheckpointHint::default().records(CHECKPOINT_ROWS))
+            .holds_transaction(is_direct)
+            .checkpoint_hint(CheckpointHint::default().records(CHECKPOINT_ROWS).prompt(is_direct))
     }
 
     ratified_runtime::deprecated_flags!(sink);
@@ -118,7 +123,7 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
     /// Returns `None` if the program has chosen a [`Staging`], or appends to a table with row security.
     async fn direct_writer(&self) -> Result<Option<Decider<PostgresWriter<R>>>, SinkError> {
         let writer = PostgresWriter::direct(&self.settings, self.mapping.clone()).await?;
-        Ok(writer.map(|writer| Decider::new(writer, self.destination())))
+        Ok(writer.map(|writer| Decider::new(writer, self.destination()).with_record(self.settings.claims_place())))
     }
 
     /// # Errors

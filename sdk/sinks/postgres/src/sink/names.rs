@@ -12,6 +12,10 @@ pub const MAX_SINK_NAME_CHARS: usize = 24;
 /// PostgreSQL's `GIDSIZE` is 200, its last byte being the end mark.
 const MAX_GID_BYTES: usize = 199;
 const PREFIX: &str = "ratified:";
+/// An SQL condition that holds under a [`session_name`]. Statements that write rows include it, because they may be
+/// pipelined behind `BEGIN`: if that were cancelled, each would commit by itself.
+pub(super) const IN_OWNERS_TRANSACTION: &str =
+    "pg_catalog.starts_with(pg_catalog.current_setting('application_name'), 'ratified:')";
 /// What is left for the client besides prefix, sink, database, id and three separators.
 const CLIENT_CHARS: usize = MAX_GID_BYTES - PREFIX.len() - MAX_SINK_NAME_CHARS - 10 - 36 - 3;
 const HASH_CHARS: usize = 32;

@@ -4,6 +4,7 @@ use tokio_postgres::Row;
 
 use super::{
     catalog::{Behaviour, Fingerprint},
+    columns::Column,
     config::Settings,
     control::DDL_LOCK,
     fitness,
@@ -36,6 +37,8 @@ pub(super) struct Target {
     pub(super) behaviour: Behaviour,
     /// Absent if rows are appended by COPY.
     pub(super) keyed: Option<Keyed>,
+    /// Appends a [batch](keyed::batch) in a direct commit. Absent if the result could differ from that of COPY.
+    pub(super) insert: Option<String>,
 }
 
 impl Target {
@@ -101,8 +104,13 @@ impl Targets {
             } else {
                 None
             };
+            let insert = if settings.is_direct && keyed.is_none() && !behaviour.has_insert_rules {
+                plan_insert(table, &found.table, &Column::read_all(session, table).await?)
+            } else {
+                None
+            };
             let (columns, filled) = (table.column_list(), table.columns().to_vec());
-            self.tables.push(Target { index, table: found.table, columns, filled, stage, behaviour, keyed });
+            self.tables.push(Target { index, table: found.table, columns, filled, stage, behaviour, keyed, insert });
         }
         self.order = Dependencies::new(&self.tables, Target::follows);
         Ok(())
@@ -121,6 +129,15 @@ impl Targets {
     pub(super) fn missing(&self, index: usize) -> SinkError {
         no_such_table(index, self.tables.len())
     }
+}
+
+fn plan_insert(table: &Table, name: &str, columns: &[Column]) -> Option<String> {
+    let cast_type = |name: &String| {
+        let column = columns.iter().find(|column| column.name == *name)?;
+        column.casts_like_copy.then_some(column.cast_type.as_str())
+    };
+    let types: Vec<_> = table.columns.iter().map(cast_type).collect::<Option<_>>()?;
+    Some(keyed::insert(table, name, &keyed::batch(types)))
 }
 
 pub(super) fn no_such_table(index: usize, count: usize) -> SinkError {

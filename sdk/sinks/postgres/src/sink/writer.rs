@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    Certainty, CommitOrder, ErrorScope, SinkError, SinkWriter, TxnContext, TxnId, WriterCapabilities,
+    Certainty, CommitOrder, ErrorScope, SinkError, SinkWriter, TxnContext, WriterCapabilities,
     author::{Current, Stage},
 };
 use tokio::time::Instant;
@@ -13,29 +13,34 @@ use super::{
     blame::Fault,
     catalog::Fingerprint,
     config::{PostgresStep, Settings},
-    connect::{Connected, WRITER, connect},
+    connect::{Connected, WRITER},
     control,
     copy::Line,
     direct,
     encode::{Encoder, Mapping},
-    handle::{PostgresHandle, Staging},
+    handle::{Method, PostgresHandle, Staging},
     identity::FilledTables,
+    lines::Lines,
     new_columns::NewFields,
+    pool::Pool,
     targets::Targets,
-    transaction::Transaction,
+    transaction::{Attempt, Transaction},
 };
 use crate::database::Failure;
 
-/// Stages one transaction at a time on its own connection, and reconnects between transactions. After a failure, or a
+/// `None` until the first rows, if the transaction has a commit record.
+type Open = Option<Box<Transaction>>;
+
+/// Writes one transaction at a time, and reconnects between transactions. After a failure, or a
 /// cancelled `write` or `pre_commit`, every later call for that transaction fails too.
 pub struct PostgresWriter<R> {
     settings: Arc<Settings>,
     targets: Arc<Targets>,
     filled: FilledTables,
-    /// Between `pre_commit` and `decide`, it holds the open transaction of a direct writer.
-    idle: Option<Line>,
-    current: Current<Box<Transaction>, u64>,
-    last_staged: Option<TxnId>,
+    lines: Lines,
+    current: Current<Open, u64>,
+    /// Cleared once the server has refused the statements of a small checkpoint.
+    writes_small: bool,
     staged_bytes: u64,
     is_full: bool,
     /// When the open transaction should make room for other writers.
@@ -58,29 +63,13 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
     /// [`SinkError::Rejected`] if a newer owner has fenced this one; [`SinkError::Retry`] if the database is unreachable.
     async fn begin(&mut self, txn: &TxnContext) -> Result<PostgresHandle, SinkError> {
         self.current.clear();
+        self.lines.clear();
         self.encoder.take_new_fields();
+        self.deadline = None;
         self.settings.step(PostgresStep::Begin);
-        let line = match self.idle.take().filter(Line::is_idle) {
-            Some(line) => line,
-            None => Line::new(connect(&self.settings, WRITER).await?),
-        };
-        if self.settings.depends_on_types() || self.settings.maps_by_name() {
-            let fingerprint = Fingerprint::read(line.session(), &self.settings).await;
-            if fingerprint.map_err(Failure::into_determinate)? != self.targets.fingerprint {
-                (self.encoder, self.targets) =
-                    Encoder::open(line.session(), &self.settings, self.encoder.mapping.clone()).await?;
-            }
-        }
-        if self.settings.is_keyed()
-            || (txn.commit_order == CommitOrder::Sequential && self.capabilities().reads_earlier_commits)
-        {
-            line.await_commit(&self.settings, txn, self.last_staged).await?;
-        }
-        let handle = line.begin(&self.settings, txn).await?;
-        let open =
-            Transaction::begin(line, txn, self.settings.clone(), self.targets.clone(), self.filled.clone()).await?;
-        self.deadline = open.deadline;
-        self.current.begin(txn, Box::new(open));
+        let mut handle = PostgresHandle::new(self.settings.sink.as_str(), Method::Direct { origin: String::new() });
+        let open = if txn.record.is_some() { None } else { Some(self.start(txn, &mut handle).await?) };
+        self.current.begin(txn, open);
         Ok(handle)
     }
 
@@ -96,10 +85,14 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
     async fn write_borrowed(
         &mut self,
         txn: &TxnContext,
-        _: &mut PostgresHandle,
+        handle: &mut PostgresHandle,
         records: &mut Vec<R>,
     ) -> Result<(), SinkError> {
-        let mut open = self.current.take_open(txn)?;
+        let open = self.current.take_open(txn)?;
+        if open.is_none() && txn.is_single_batch && self.writes_small && self.write_small(txn, handle, records).await? {
+            return Ok(());
+        }
+        let mut open = self.started(open, txn, handle).await?;
         let written = open.write(&mut self.encoder, records).await;
         if written.is_err()
             && let Some(fields) = self.encoder.take_new_fields()
@@ -107,19 +100,20 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
             return self.add_columns(open, fields).await;
         }
         self.is_full = open.is_full();
-        self.staged_bytes += self.put_back(Stage::Open(open), written)? as u64;
+        self.staged_bytes += self.put_back(Stage::Open(Some(open)), written)? as u64;
         Ok(())
     }
 
     async fn try_write(
         &mut self,
         txn: &TxnContext,
-        _: &mut PostgresHandle,
+        handle: &mut PostgresHandle,
         records: &mut Vec<R>,
     ) -> Result<Result<(), SinkError>, SinkError> {
-        let mut open = self.current.take_open(txn)?;
+        let open = self.current.take_open(txn)?;
+        let mut open = self.started(open, txn, handle).await?;
         let tried = open.try_write(&mut self.encoder, records).await;
-        Ok(self.put_back(Stage::Open(open), tried)?.map(|bytes| self.staged_bytes += bytes as u64))
+        Ok(self.put_back(Stage::Open(Some(open)), tried)?.map(|bytes| self.staged_bytes += bytes as u64))
     }
 
     fn is_full(&self) -> bool {
@@ -128,7 +122,7 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
 
     async fn undo_write(&mut self, txn: &TxnContext, _: &mut PostgresHandle) -> Result<(), SinkError> {
         let mut open = self.current.take_open(txn)?;
-        open.undo_write();
+        open.iter_mut().for_each(|open| open.undo_write());
         self.current.put(Ok(Stage::Open(open)))
     }
 
@@ -147,14 +141,15 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut PostgresHandle) -> Result<(), SinkError> {
         handle.rows = match self.current.take(txn)? {
             Stage::Prepared(rows) => self.put_back(Stage::Prepared(rows), Ok(rows))?,
-            Stage::Open(mut open) => {
+            Stage::Open(open) => {
+                let mut open = self.started(open, txn, handle).await?;
                 if let Some(fields) = self.encoder.take_new_fields() {
                     return self.add_columns(open, fields).await;
                 }
                 let prepared = open.pre_commit(txn).await;
                 self.put_back(Stage::Prepared(open.rows), prepared)?;
                 self.settings.step(PostgresStep::Prepared);
-                (self.idle, self.last_staged) = (Some(open.line), Some(txn.txn_id));
+                self.lines.prepared(open.line, txn);
                 (self.targets, self.filled, self.is_full) = (open.targets, open.filled, false);
                 open.rows
             }
@@ -163,11 +158,10 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
     }
 
     async fn decide(&mut self, txn: &TxnContext, _: &PostgresHandle) -> Result<(), SinkError> {
-        let is_marked = matches!(self.current.take(txn)?, Stage::Prepared(_)) && self.settings.is_direct;
-        let line = self.idle.take().filter(|_| is_marked).ok_or_else(|| direct::not_marked(txn))?;
-        direct::decide(line.session(), &self.settings).await?;
-        self.idle = Some(line);
-        Ok(())
+        match self.current.take(txn)? {
+            Stage::Prepared(_) => self.lines.decide(txn).await,
+            Stage::Open(_) => Err(direct::not_marked(txn)),
+        }
     }
 
     fn staged_bytes(&self) -> u64 {
@@ -177,7 +171,8 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
 
 impl<R: Send + 'static> PostgresWriter<R> {
     pub(super) async fn staging(mut settings: Arc<Settings>, mapping: Arc<Mapping<R>>) -> Result<Self, SinkError> {
-        let connected = connect(&settings, WRITER).await?;
+        let pool = Pool::of(&settings.database);
+        let connected = pool.take(&settings, WRITER).await?;
         if !settings.has_chosen_staging {
             match connected.require_prepared(&settings).await {
                 Err(SinkError::Rejected(cause)) if !settings.is_keyed() => {
@@ -192,7 +187,7 @@ impl<R: Send + 'static> PostgresWriter<R> {
                 checked => checked?,
             }
         }
-        Self::open(connected, settings, mapping).await
+        Self::open(pool, connected, settings, mapping).await
     }
 
     /// Returns `None` if the sink must stage.
@@ -200,33 +195,122 @@ impl<R: Send + 'static> PostgresWriter<R> {
         if settings.has_chosen_staging {
             return Ok(None);
         }
-        let connected = connect(settings, WRITER).await?;
+        let pool = Pool::of(&settings.database);
+        let connected = pool.take(settings, WRITER).await?;
         if !settings.is_keyed()
             && direct::has_row_security(&connected.session, settings).await.map_err(Failure::into_determinate)?
         {
             return Ok(None);
         }
-        Self::open(connected, Arc::new(settings.clone().direct(true)), mapping).await.map(Some)
+        Self::open(pool, connected, Arc::new(settings.clone().direct(true)), mapping).await.map(Some)
     }
 
-    async fn open(connected: Connected, settings: Arc<Settings>, mapping: Arc<Mapping<R>>) -> Result<Self, SinkError> {
+    async fn open(
+        pool: Arc<Pool>,
+        connected: Connected,
+        settings: Arc<Settings>,
+        mapping: Arc<Mapping<R>>,
+    ) -> Result<Self, SinkError> {
         control::ensure(&connected.session, &settings).await?;
         let (encoder, targets) = Encoder::open(&connected.session, &settings, mapping).await?;
         let names: Vec<_> = targets.tables.iter().map(|target| target.table.clone()).collect();
         let filled = FilledTables::among(&connected.session, &names).await?;
-        let (idle, current) = (Some(Line::new(connected)), Current::default());
         Ok(Self {
+            lines: Lines::new(settings.clone(), pool, connected),
             settings,
             targets,
             filled,
-            idle,
-            current,
-            last_staged: None,
+            current: Current::default(),
+            writes_small: true,
             staged_bytes: 0,
             is_full: false,
             deadline: None,
             encoder,
         })
+    }
+
+    /// Begins the database transaction.
+    async fn start(&mut self, txn: &TxnContext, handle: &mut PostgresHandle) -> Result<Box<Transaction>, SinkError> {
+        let started = self.try_start(txn, handle).await;
+        started.map_err(|error| self.lines.not_begun(txn, error))
+    }
+
+    async fn try_start(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut PostgresHandle,
+    ) -> Result<Box<Transaction>, SinkError> {
+        let line = self.lines.take(txn).await?;
+        if self.settings.depends_on_types() || self.settings.maps_by_name() || txn.record.is_some() {
+            let fingerprint = Fingerprint::read(line.session(), &self.settings).await;
+            if fingerprint.map_err(Failure::into_determinate)? != self.targets.fingerprint {
+                (self.encoder, self.targets) =
+                    Encoder::open(line.session(), &self.settings, self.encoder.mapping.clone()).await?;
+                self.writes_small = true;
+            }
+        }
+        if self.settings.is_keyed()
+            || (txn.commit_order == CommitOrder::Sequential && self.capabilities().reads_earlier_commits)
+        {
+            self.lines.await_commit(&line, txn).await?;
+        }
+        let mut open = self.transaction(line, txn);
+        handle.method = open.begin(txn).await?;
+        self.deadline = open.deadline;
+        Ok(open)
+    }
+
+    fn transaction(&self, line: Line, txn: &TxnContext) -> Box<Transaction> {
+        Box::new(Transaction::new(line, txn, self.settings.clone(), self.targets.clone(), self.filled.clone()))
+    }
+
+    /// Takes the state that was taken out of `current`, and begins the database transaction if that was deferred.
+    async fn started(
+        &mut self,
+        open: Open,
+        txn: &TxnContext,
+        handle: &mut PostgresHandle,
+    ) -> Result<Box<Transaction>, SinkError> {
+        match open {
+            Some(open) => Ok(open),
+            None => self.start(txn, handle).await.or_else(|error| self.still_deferred(error)),
+        }
+    }
+
+    fn still_deferred<T>(&mut self, error: SinkError) -> Result<T, SinkError> {
+        self.current.put(Ok(Stage::Open(None))).and(Err(error))
+    }
+
+    /// Returns `false` if the records need the ordinary path.
+    async fn write_small(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut PostgresHandle,
+        records: &mut [R],
+    ) -> Result<bool, SinkError> {
+        let error = match self.lines.take(txn).await {
+            Err(error) => error,
+            Ok(line) => {
+                let mut open = self.transaction(line, txn);
+                match open.write_small(txn, &mut self.encoder, records).await {
+                    Ok(Attempt::Written { method, bytes }) => {
+                        handle.method = method;
+                        self.staged_bytes += bytes as u64;
+                        return self.put_back(Stage::Open(Some(open)), Ok(true));
+                    }
+                    Ok(attempt @ (Attempt::Declined | Attempt::Unsupported)) => {
+                        self.writes_small = matches!(attempt, Attempt::Declined);
+                        self.targets = open.targets;
+                        self.lines.release(open.line);
+                        return Ok(false);
+                    }
+                    Ok(Attempt::NotBegun(error)) => error,
+                    Err(fault) => return self.put_back(Stage::Open(None), Err(fault)),
+                }
+            }
+        };
+        let error = self.lines.not_begun(txn, error);
+        self.still_deferred(error)
     }
 
     /// Fails the transaction, whose rows lack these fields.
@@ -237,7 +321,7 @@ impl<R: Send + 'static> PostgresWriter<R> {
         self.current.put(Err(error))
     }
 
-    fn put_back<T>(&mut self, stage: Stage<Box<Transaction>, u64>, result: Result<T, Fault>) -> Result<T, SinkError> {
+    fn put_back<T>(&mut self, stage: Stage<Open, u64>, result: Result<T, Fault>) -> Result<T, SinkError> {
         let result = result.map_err(ends_the_transaction);
         self.current.put(result.as_ref().map(|_| stage).map_err(Clone::clone))?;
         result

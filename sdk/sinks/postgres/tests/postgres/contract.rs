@@ -70,6 +70,12 @@ impl SinkHarness for Setup {
         Ok(Medium::Broken)
     }
 
+    async fn recreate_output(&self, at: &Place) -> Result<bool, HarnessError> {
+        let name = &at.name;
+        at.server.sql(&format!("DROP TABLE {name}.low; CREATE TABLE {name}.low (seq serial, n bigint)"));
+        Ok(true)
+    }
+
     fn large_records(&self) -> u64 {
         if self.scattered { 2000 } else { 60_000 }
     }

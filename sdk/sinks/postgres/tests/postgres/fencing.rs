@@ -110,7 +110,7 @@ async fn suspended_while_moving(place: &Place, timeout: Duration) -> (PostgresHa
         if step == PostgresStep::Moved {
             moving.lock().unwrap().send(()).unwrap();
             // Ends when the test does.
-            let _ = woken.lock().unwrap().recv();
+            let _ = tokio::task::block_in_place(|| woken.lock().unwrap().recv());
         }
     });
     let (committer, mut writer) = open(&sink.build().unwrap()).await;

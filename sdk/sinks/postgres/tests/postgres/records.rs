@@ -1,6 +1,7 @@
 //! Whole jobs: every input is in the sink, or is a dead letter because of its own content.
 
 mod by_name;
+mod commit_record;
 mod constraints;
 mod continuity;
 mod direct;
@@ -8,6 +9,7 @@ mod invariant;
 mod keyed;
 mod operations;
 mod outages;
+mod small;
 mod unknown_fields;
 
 use std::{fmt::Debug, path::PathBuf, time::Duration};

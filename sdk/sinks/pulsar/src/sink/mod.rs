@@ -152,8 +152,8 @@ impl<R> PulsarSink<R> {
         self
     }
 
-    /// How long a transaction may stay open, from a second to a day. It must exceed the checkpoint interval. If a job
-    /// dies and is not restarted, the topic's consumers wait this long. Default: five minutes.
+    /// How long a transaction may stay open, from a second to a day. A job checkpoints after a third of it. If a
+    /// job dies and is not restarted, the topic's consumers wait this long. Default: five minutes.
     pub fn transaction_timeout(mut self, timeout: Duration) -> Self {
         self.settings.transaction_timeout = timeout.clamp(Duration::from_secs(1), Duration::from_secs(86_400));
         self

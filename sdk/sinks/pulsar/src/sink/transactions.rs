@@ -28,8 +28,10 @@ use crate::{
 };
 
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
-/// Consumers see nothing of a transaction until it commits.
+/// The interval under a backlog. Consumers see nothing of a transaction until it commits.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+/// A job checkpoints when a transaction has used this part of its timeout. The rest is for the commit.
+const TIMEOUT_DIVISOR: u32 = 3;
 
 type LogSlot = Arc<tokio::sync::Mutex<Option<MarkerLog>>>;
 
@@ -174,7 +176,12 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
     }
 
     fn capabilities(&self) -> Capabilities {
-        Capabilities::default().checkpoint_hint(CheckpointHint::default().interval(CHECKPOINT_INTERVAL))
+        let hint = CheckpointHint::default().interval(CHECKPOINT_INTERVAL).prompt(true);
+        Capabilities::default().checkpoint_hint(hint.max_interval(self.settings.transaction_timeout / TIMEOUT_DIVISOR))
+    }
+
+    fn is_full(&self, transaction: &PulsarTransaction) -> bool {
+        transaction.begun_at.elapsed() >= self.settings.transaction_timeout / TIMEOUT_DIVISOR
     }
 
     async fn begin(&self, key: &str) -> Result<PulsarTransaction, SinkError> {

@@ -1,7 +1,10 @@
 //! Lost responses, dead and racing writers, deduplication and restarts.
 
 use std::{
-    sync::atomic::{AtomicU32, Ordering::SeqCst},
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::SeqCst},
+    },
     time::Duration,
 };
 
@@ -130,6 +133,37 @@ async fn a_receipt_for_a_dropped_duplicate_fails_the_transaction() {
     let summary =
         write((0..30).collect(), sink, dir.path()).checkpoint_interval(Duration::from_secs(60)).run().await.unwrap();
     assert_eq!((numbers(&broker, &topic), summary.restarts), ((0..30).collect::<Vec<u64>>(), 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_is_one_transaction() {
+    let broker = Broker::shared();
+    let transactions = async |commits: u64| {
+        let (topic, dir) = (broker.create_topic(0), tempdir().unwrap());
+        let begun = Arc::new(AtomicU32::new(0));
+        let counted = begun.clone();
+        let counting = move |command: &mut BaseCommand| {
+            counted.fetch_add(command.new_txn.is_some().into(), SeqCst);
+            true
+        };
+        let sink = PulsarSink::json(&proxied(&broker, counting), &topic).unwrap();
+        let job = write((0..commits).collect(), sink, dir.path()).batch_records(1).checkpoint_records(1);
+        job.run().await.unwrap();
+        assert_eq!(numbers(&broker, &topic), Vec::from_iter(0..commits));
+        begun.load(SeqCst)
+    };
+    assert_eq!(transactions(12).await - transactions(2).await, 10);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_is_full_before_its_timeout() {
+    let broker = Broker::shared();
+    let sink = PulsarSink::<u64>::json(&connect(&broker), &broker.create_topic(0)).unwrap();
+    let open = sink.begin("job").await.unwrap();
+    assert!(!sink.is_full(&open));
+    let sink = sink.transaction_timeout(Duration::from_secs(1));
+    tokio::time::sleep(Duration::from_millis(400)).await;
+    assert!(sink.is_full(&open));
 }
 
 struct Contract(Broker);

@@ -176,7 +176,7 @@ impl Delivery {
             }
         }
         if !outputs.is_empty() {
-            self.sink.stage(&mut outputs).await?;
+            self.sink.stage(&mut outputs, true).await?;
             self.sink.seal().await?;
         }
         let replays = self.memory.replays;

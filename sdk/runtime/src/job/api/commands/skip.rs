@@ -168,7 +168,7 @@ impl Operator {
             return Ok(None);
         }
         let mut sink = self.conditional(part, "", None).await?.open(part.client.clone()).await?;
-        let mut tried = sink.stage(&mut outputs).await;
+        let mut tried = sink.stage(&mut outputs, true).await;
         if tried.is_ok() {
             tried = sink.seal().await;
         }

@@ -323,7 +323,7 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
         let sink = self.checkpoints.sink();
         let staged = async {
             sink.discard().await?;
-            sink.stage(&mut Batch::default()).await?;
+            sink.stage(&mut Batch::default(), false).await?;
             sink.seal().await
         };
         staged.await.map_err(|error| Interrupt::Fatal(error.into()))

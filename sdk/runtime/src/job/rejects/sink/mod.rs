@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     connector::{
-        Capabilities, Decider, SinkWriter, TwoPhaseSink,
+        Capabilities, CheckpointHint, Decider, SinkWriter, TwoPhaseSink,
         erased::{Batch, BatchSize, DynCommitter, DynSink, DynWriter, erase_sink},
     },
     connectors::composite::{Composite, CompositeWriter},
@@ -57,6 +57,11 @@ impl JobSinks {
 
     pub(in crate::job) fn has_letters(&self) -> bool {
         self.letters.is_some()
+    }
+
+    /// The checkpoint limits that suit the dead-letter sink.
+    pub(in crate::job) fn letter_hint(&self) -> Option<CheckpointHint> {
+        self.letters.as_ref().map(|letters| letters.capabilities().checkpoint_hint)
     }
 
     async fn letter_writer(&self) -> Result<Option<CompositeWriter<DeadLetter>>, SinkError> {

@@ -43,6 +43,11 @@ fn of_letters(error: SinkError) -> SinkError {
     if error.scope() == ErrorScope::Capacity { error } else { error.with_scope(ErrorScope::Sink) }
 }
 
+/// The commit record is the output sink's.
+fn for_letters(txn: &TxnContext) -> TxnContext {
+    TxnContext { record: None, is_single_batch: false, ..txn.clone() }
+}
+
 /// Converts an index among the outputs to one in the whole batch.
 fn locate(batch: &Parts, error: SinkError) -> SinkError {
     let Some(index) = error.record_index() else { return error };
@@ -107,6 +112,7 @@ impl Writer {
             return Ok(Err(locate(batch, error)));
         }
         let Some((writer, index)) = self.letters.as_mut().zip(first_letter) else { return Ok(Ok(())) };
+        let txn = &for_letters(txn);
         let part = match &mut handle.letters {
             Some(part) => part,
             absent => absent.insert(writer.begin(txn).await.map_err(of_letters)?),
@@ -164,6 +170,10 @@ impl DynWriter for Writer {
         self.letters.iter().map(SinkWriter::capabilities).fold(output, WriterCapabilities::merge)
     }
 
+    fn has_other_parts(&self) -> bool {
+        self.has_letters
+    }
+
     fn is_full(&self) -> bool {
         self.output.is_full() || (self.has_letters && self.letters.as_ref().is_some_and(SinkWriter::is_full))
     }
@@ -176,7 +186,7 @@ impl DynWriter for Writer {
             self.is_output_flushed = true;
         }
         let Some((writer, part)) = self.letters.as_mut().zip(handle.letters.as_mut()) else { return Ok(()) };
-        writer.pre_commit(txn, part).await.map_err(of_letters)
+        writer.pre_commit(&for_letters(txn), part).await.map_err(of_letters)
     }
 
     async fn decide(&mut self, txn: &TxnContext, handle: &Handle) -> Result<(), SinkError> {

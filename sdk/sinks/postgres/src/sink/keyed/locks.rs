@@ -38,25 +38,45 @@ const ANNOUNCED: &str = "SELECT objid::regclass::text FROM pg_locks JOIN pg_stat
      WHERE locktype = 'advisory' AND classid = hashtext($1)::oid AND objid = ANY($2) AND datname = current_database() \
      AND application_name <> current_setting('application_name') LIMIT 1";
 
-/// Rejects members of a `Composite` that depend on each other's rows, which they cannot see: valid rows would become
-/// dead letters. Each member announces its tables in advisory locks under the transaction id that they share.
-pub(in crate::sink) async fn check_other_members(
-    session: &Session,
-    targets: &Targets,
-    txn: &TxnContext,
-) -> Result<(), SinkError> {
-    let (mut own, mut related) = (Vec::<Oid>::new(), Vec::<Oid>::new());
+/// The tables that a sink writes, and those that its rows depend on.
+fn own_and_related(targets: &Targets) -> (Vec<Oid>, Vec<Oid>) {
+    let mut own = Vec::new();
+    let mut related = Vec::new();
     for target in &targets.tables {
         own.extend(target.behaviour.family.first());
         related.extend(&target.behaviour.related);
         related.extend(target.behaviour.family.iter().filter(|_| target.keyed.is_some()));
     }
+    (own, related)
+}
+
+fn transaction_key(txn: &TxnContext) -> String {
+    format!("{} {}", txn.client, txn.txn_id)
+}
+
+/// Shows the sink's tables to the job's other sinks, in advisory locks under the transaction id that they share.
+pub(in crate::sink) async fn announce(session: &Session, targets: &Targets, txn: &TxnContext) -> Result<(), Failure> {
+    let (own, related) = own_and_related(targets);
     if related.is_empty() {
         return Ok(());
     }
-    let (doing, id) = ("check the other sinks of the transaction", format!("{} {}", txn.client, txn.txn_id));
-    session.execute(doing, ANNOUNCE, &[&id, &own]).await.map_err(Failure::into_determinate)?;
-    let row = session.query_opt(doing, ANNOUNCED, &[&id, &related]).await.map_err(Failure::into_determinate)?;
+    session.execute("announce the target tables", ANNOUNCE, &[&transaction_key(txn), &own]).await.map(drop)
+}
+
+/// Rejects members of a `Composite` that depend on each other's rows, which they cannot see: valid rows would become
+/// dead letters.
+pub(in crate::sink) async fn check_other_members(
+    session: &Session,
+    targets: &Targets,
+    txn: &TxnContext,
+) -> Result<(), SinkError> {
+    let (_, related) = own_and_related(targets);
+    if related.is_empty() {
+        return Ok(());
+    }
+    let doing = "check the other sinks of the transaction";
+    announce(session, targets, txn).await?;
+    let row = session.query_opt(doing, ANNOUNCED, &[&transaction_key(txn), &related]).await?;
     let Some(row) = row else { return Ok(()) };
     let other: String = row.try_get(0).map_err(|error| Failure::new(doing, error))?;
     Err(SinkError::unusable(format!(

@@ -19,6 +19,7 @@ use super::{
     catalog::Behaviour,
     columns::{Column, list},
     config::Settings,
+    names::IN_OWNERS_TRANSACTION,
     table::{Mode, Table},
     text,
 };
@@ -54,7 +55,18 @@ fn typed_batch<'a>(types: impl IntoIterator<Item = &'a str>, wires: &[Wire]) -> 
     let array =
         |at: usize| format!("${}::pg_catalog.{}[]", at + 1, wires.get(at).unwrap_or(&Wire::Text).sql_type().name());
     let (arrays, names) = (list((0..casts.len()).map(array)), values(0..casts.len()));
-    format!("(SELECT {}, n FROM unnest({arrays}) WITH ORDINALITY AS texts ({names}, n)) u", list(casts))
+    let rows = format!("unnest({arrays}) WITH ORDINALITY AS texts ({names}, n)");
+    format!("(SELECT {}, n FROM {rows} WHERE {IN_OWNERS_TRANSACTION}) u", list(casts))
+}
+
+/// Inserts a [`batch`] in order. `name` is the table's qualified name.
+pub(super) fn insert(table: &Table, name: &str, rows: &str) -> String {
+    // COPY also fills an identity column with what it is given.
+    format!(
+        "INSERT INTO {name} AS t ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {rows} ORDER BY n",
+        table.column_list(),
+        values(0..table.columns.len())
+    )
 }
 
 /// These columns of a [`batch`].
@@ -120,7 +132,9 @@ impl Keyed {
         };
         let wires: Option<Vec<_>> = filled.iter().map(|column| Wire::of_name(&column.base_type)).collect();
         keyed.typed = wires.map(|wires| (keyed.statement.replacen(&rows, &typed_batch(types(), &wires), 1), wires));
-        keyed.audit = Audit::plan(table, behaviour, &audit::Parts { name, rows: &rows, same_key: &same_key, version });
+        let statement = &keyed.statement;
+        let parts = audit::Parts { name, statement, rows: &rows, same_key: &same_key, filled: &filled, version };
+        keyed.audit = Audit::plan(table, behaviour, &parts);
         if behaviour.refers_to_itself() || indexes.iter().any(|index| !index.is_immediate) {
             keyed.batching = Batching::OneRow;
         }
@@ -129,14 +143,9 @@ impl Keyed {
 
     fn insert(table: &Table, name: &str, filled: &[&Column], rows: &str, can_skip: bool) -> Self {
         let (key, others): (Vec<&Column>, Vec<_>) = filled.iter().partition(|column| table.key.contains(&column.name));
-        let (columns, key) = (table.column_list(), list(key.iter().map(|column| column.quoted())));
-        let insert = |from: &str, action: &str| {
-            format!(
-                "INSERT INTO {name} AS t ({columns}) OVERRIDING SYSTEM VALUE SELECT {} FROM {from} ORDER BY n \
-                 ON CONFLICT ({key}) DO {action}",
-                values(0..filled.len())
-            )
-        };
+        let key = list(key.iter().map(|column| column.quoted()));
+        let insert =
+            |from: &str, action: &str| format!("{} ON CONFLICT ({key}) DO {action}", insert(table, name, from));
         if table.mode == Mode::InsertOrIgnore || others.is_empty() {
             return Self { statement: insert(rows, "NOTHING"), typed: None, batching: Batching::AllRows, audit: None };
         }

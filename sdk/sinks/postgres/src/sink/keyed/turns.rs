@@ -16,6 +16,7 @@ use crate::{
     sink::targets::Targets,
 };
 
+const DOING: &str = "wait for other writers of the same keys";
 const EXCLUSIVE_FOR: Duration = Duration::from_secs(10 * 60);
 /// How long a transaction stays open while others may be waiting for it.
 const TURN: Duration = Duration::from_millis(500);
@@ -41,22 +42,33 @@ impl Contention {
         session: &Session,
         targets: &Targets,
     ) -> Result<Option<Instant>, Failure> {
-        let keyed = targets.tables.iter().filter(|target| target.keyed.is_some());
-        let mut tables: Vec<Oid> = keyed.filter_map(|target| target.behaviour.family.first().copied()).collect();
-        tables.sort_unstable();
-        tables.dedup();
-        let doing = "wait for other writers of the same keys";
-        let lock = |function: &str| format!("{function}(hashtext('ratified turn'), t::int)");
-        let each = |call: String| format!("SELECT {call} FROM unnest($1::oid[]) t");
-        if self.is_recent() {
-            session.execute(doing, &each(lock("pg_advisory_xact_lock")), &[&tables]).await?;
-            return Ok(Some(Instant::now() + TURN));
+        if !self.is_recent() {
+            let missed =
+                format!("SELECT FROM unnest($1::oid[]) t WHERE NOT {}", lock("pg_try_advisory_xact_lock_shared"));
+            if session.execute(DOING, &missed, &[&keyed_tables(targets)]).await? == 0 {
+                return Ok(None);
+            }
         }
-        let missed = format!("{} WHERE NOT {}", each(String::new()), lock("pg_try_advisory_xact_lock_shared"));
-        if session.execute(doing, &missed, &[&tables]).await? == 0 {
-            return Ok(None);
-        }
-        session.execute(doing, &each(lock("pg_advisory_xact_lock_shared")), &[&tables]).await?;
+        self.await_turn(session, targets).await?;
         Ok(Some(Instant::now() + TURN))
     }
+
+    /// Locks the tables in one statement, for a transaction that commits at once.
+    pub(in crate::sink) async fn await_turn(&self, session: &Session, targets: &Targets) -> Result<(), Failure> {
+        let function = if self.is_recent() { "pg_advisory_xact_lock" } else { "pg_advisory_xact_lock_shared" };
+        let each = format!("SELECT {} FROM unnest($1::oid[]) t", lock(function));
+        session.execute(DOING, &each, &[&keyed_tables(targets)]).await.map(drop)
+    }
+}
+
+fn lock(function: &str) -> String {
+    format!("{function}(hashtext('ratified turn'), t::int)")
+}
+
+fn keyed_tables(targets: &Targets) -> Vec<Oid> {
+    let keyed = targets.tables.iter().filter(|target| target.keyed.is_some());
+    let mut tables: Vec<Oid> = keyed.filter_map(|target| target.behaviour.family.first().copied()).collect();
+    tables.sort_unstable();
+    tables.dedup();
+    tables
 }

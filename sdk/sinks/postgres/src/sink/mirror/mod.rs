@@ -162,11 +162,12 @@ impl TwoPhaseSink for MirrorSink {
     type Committer = PostgresCommitter;
 
     fn capabilities(&self) -> Capabilities {
-        let hint = CheckpointHint::default().interval(Duration::from_secs(1));
+        let hint = CheckpointHint::default().interval(Duration::from_secs(1)).prompt(true);
         Capabilities::default()
             .place(self.target.place(&self.name))
             .destination(self.destination())
             .ordered(true)
+            .holds_transaction(true)
             .checkpoint_hint(hint)
     }
 
@@ -177,7 +178,8 @@ impl TwoPhaseSink for MirrorSink {
     }
 
     async fn direct_writer(&self) -> Result<Option<Decider<MirrorWriter>>, SinkError> {
-        Ok(Some(Decider::new(self.open_writer(true).await?, self.destination())))
+        let decider = Decider::new(self.open_writer(true).await?, self.destination());
+        Ok(Some(decider.with_record(self.settings()?.claims_place())))
     }
 
     async fn committer(&self) -> Result<PostgresCommitter, SinkError> {

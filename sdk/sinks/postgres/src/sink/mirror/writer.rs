@@ -7,8 +7,9 @@ use std::{
 };
 
 use async_trait::async_trait;
+use futures_util::future::{OptionFuture, join};
 use ratified_runtime::{
-    SinkError, SinkWriter, TxnContext, TxnId,
+    SinkError, SinkWriter, TxnContext,
     author::{Current, Stage},
 };
 use tokio_postgres::error::SqlState;
@@ -16,15 +17,9 @@ use tokio_postgres::error::SqlState;
 use super::{SETTINGS, migrate::Migrator, plan::Plan, source_error, target};
 use crate::{
     cdc::{Change, Operation, TableSchema, migration::Migration},
-    database::Failure,
     sink::{
-        PostgresHandle, commit,
-        connect::{WRITER, connect},
-        control,
-        copy::Line,
-        direct,
-        identity::FilledTables,
-        writer::ends_the_transaction,
+        PostgresHandle, commit, connect::WRITER, control, copy::Line, direct, identity::FilledTables, lines::Lines,
+        pool::Pool, record, writer::ends_the_transaction,
     },
 };
 
@@ -37,9 +32,12 @@ const AS_REPLICA: &str = "SET LOCAL session_replication_role = replica";
 pub struct MirrorWriter {
     migrator: Arc<Migrator>,
     filled: FilledTables,
-    idle: Option<Box<Connection>>,
+    lines: Lines,
+    /// The settings of each transaction.
+    prelude: String,
+    /// What the last transaction has left for the next.
+    known: Known,
     current: Current<Box<Connection>, ()>,
-    last_staged: Option<TxnId>,
     staged_bytes: u64,
 }
 
@@ -52,8 +50,19 @@ impl fmt::Debug for MirrorWriter {
 impl MirrorWriter {
     pub(super) async fn open(migrator: Migrator) -> Result<Self, SinkError> {
         let migrator = Arc::new(migrator);
-        let connection = Connection::open(migrator.clone()).await?;
-        let session = &connection.line.connected.session;
+        let pool = Pool::of(&migrator.settings.database);
+        let mut connected = pool.take(&migrator.settings, WRITER).await?;
+        if !migrator.settings.is_direct {
+            connected.require_prepared(&migrator.settings).await?;
+        }
+        let prelude = match connected.session.run("set up the session", AS_REPLICA).await {
+            Ok(()) => format!("{SETTINGS}; {AS_REPLICA}"),
+            // Each plan checks whether its table needs the setting.
+            Err(failure) if failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) => SETTINGS.to_owned(),
+            Err(failure) => return Err(failure.into()),
+        };
+        connected.session.extend_prelude(&prelude);
+        let session = &connected.session;
         target::check_not_source(session, &migrator.mirrored.publication).await?;
         control::ensure(session, &migrator.settings).await?;
         let catalog = Arc::new(migrator.mirrored.publication.catalog().await.map_err(source_error)?);
@@ -68,14 +77,31 @@ impl MirrorWriter {
                 Plan::new(&migrator, session, &Arc::new(TableSchema::of(table, &catalog))).await?;
             }
         }
+        let lines = Lines::new(migrator.settings.clone(), pool, connected);
         Ok(Self {
             migrator,
             filled,
-            idle: Some(connection),
+            lines,
+            prelude,
+            known: Known::default(),
             current: Current::default(),
-            last_staged: None,
             staged_bytes: 0,
         })
+    }
+
+    async fn start(&mut self, txn: &TxnContext) -> Result<(Line, PostgresHandle), SinkError> {
+        let settings = &self.migrator.settings;
+        let mut line = self.lines.take(txn).await?;
+        if !settings.is_direct {
+            line.connected.require_prepared(settings).await?;
+        }
+        line.connected.session.extend_prelude(&self.prelude);
+        self.lines.await_commit(&line, txn).await?;
+        let (method, allowed) =
+            join(line.begin(settings, txn), line.session().allow_slow_calls(&settings.database)).await;
+        let handle = PostgresHandle::new(settings.sink.as_str(), method?);
+        allowed?;
+        Ok((line, handle))
     }
 
     fn put_back(&mut self, stage: Result<Stage<Box<Connection>, ()>, SinkError>) -> Result<(), SinkError> {
@@ -90,15 +116,11 @@ impl SinkWriter for MirrorWriter {
 
     async fn begin(&mut self, txn: &TxnContext) -> Result<PostgresHandle, SinkError> {
         self.current.clear();
-        let connection = match self.idle.take().filter(|connection| connection.line.is_idle()) {
-            Some(connection) => connection,
-            None => Connection::open(self.migrator.clone()).await?,
-        };
-        let settings = &self.migrator.settings;
-        connection.line.await_commit(settings, txn, self.last_staged).await?;
-        let handle = connection.line.begin(settings, txn).await?;
-        connection.line.session().allow_slow_calls(&settings.database).await.map_err(Failure::into_determinate)?;
-        self.current.begin(txn, connection);
+        self.lines.clear();
+        let started = self.start(txn).await;
+        let (line, handle) = started.map_err(|error| self.lines.not_begun(txn, error))?;
+        let known = std::mem::take(&mut self.known);
+        self.current.begin(txn, Connection::new(self.migrator.clone(), line, txn, known));
         Ok(handle)
     }
 
@@ -129,18 +151,17 @@ impl SinkWriter for MirrorWriter {
             if let Err(error) = connection.prepare(txn, &mut self.filled).await {
                 return self.put_back(Err(error));
             }
-            (self.idle, self.last_staged) = (Some(connection), Some(txn.txn_id));
+            self.known = connection.known;
+            self.lines.prepared(connection.line, txn);
         }
         self.put_back(Ok(Stage::Prepared(())))
     }
 
     async fn decide(&mut self, txn: &TxnContext, _: &PostgresHandle) -> Result<(), SinkError> {
-        let settings = &self.migrator.settings;
-        let is_marked = matches!(self.current.take(txn)?, Stage::Prepared(())) && settings.is_direct;
-        let connection = self.idle.take().filter(|_| is_marked).ok_or_else(|| direct::not_marked(txn))?;
-        direct::decide(connection.line.session(), settings).await?;
-        self.idle = Some(connection);
-        Ok(())
+        match self.current.take(txn)? {
+            Stage::Prepared(()) => self.lines.decide(txn).await,
+            Stage::Open(_) => Err(direct::not_marked(txn)),
+        }
     }
 
     fn staged_bytes(&self) -> u64 {
@@ -148,18 +169,26 @@ impl SinkWriter for MirrorWriter {
     }
 }
 
-struct Connection {
-    migrator: Arc<Migrator>,
-    line: Line,
+#[derive(Default)]
+struct Known {
     plans: Vec<Plan>,
     /// The index of each plan, by the address of the version that it holds.
     by_version: HashMap<usize, usize>,
+    /// The last migration that was applied.
+    migration: Option<Arc<Migration>>,
+}
+
+/// An open transaction.
+struct Connection {
+    migrator: Arc<Migrator>,
+    line: Line,
+    known: Known,
+    /// The transaction, until its tables are compared with those of the previous commit.
+    unchecked: Option<TxnContext>,
     window_bytes: usize,
     /// The plan whose snapshot is being copied.
     copying: Option<usize>,
     snapshot_rows: Vec<u8>,
-    /// The last migration that was applied.
-    migration: Option<Arc<Migration>>,
     has_altered_types: bool,
     /// The quoted names of the tables that have received rows.
     used: BTreeSet<String>,
@@ -170,38 +199,23 @@ fn address(version: &Arc<TableSchema>) -> usize {
 }
 
 impl Connection {
-    async fn open(migrator: Arc<Migrator>) -> Result<Box<Self>, SinkError> {
-        let mut connected = connect(&migrator.settings, WRITER).await?;
-        if !migrator.settings.is_direct {
-            connected.require_prepared(&migrator.settings).await?;
-        }
-        connected.session.extend_prelude(SETTINGS);
-        match connected.session.run("set up the session", AS_REPLICA).await {
-            Ok(()) => connected.session.extend_prelude(AS_REPLICA),
-            // Each plan checks whether its table needs the setting.
-            Err(failure) if failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) => {}
-            Err(failure) => return Err(failure.into()),
-        }
-        let line = Line::new(connected);
-        let (plans, by_version, window_bytes, copying, snapshot_rows, migration, has_altered_types, used) =
-            Default::default();
-        Ok(Box::new(Self {
+    fn new(migrator: Arc<Migrator>, line: Line, txn: &TxnContext, known: Known) -> Box<Self> {
+        Box::new(Self {
             migrator,
             line,
-            plans,
-            by_version,
-            window_bytes,
-            copying,
-            snapshot_rows,
-            migration,
-            has_altered_types,
-            used,
-        }))
+            known,
+            unchecked: Some(txn.clone()),
+            window_bytes: 0,
+            copying: None,
+            snapshot_rows: Vec::new(),
+            has_altered_types: false,
+            used: BTreeSet::new(),
+        })
     }
 
     async fn write(&mut self, changes: &[Change]) -> Result<(), SinkError> {
         for change in changes {
-            let index = match self.by_version.get(&address(change.table())) {
+            let index = match self.known.by_version.get(&address(change.table())) {
                 Some(index) => *index,
                 None => match Box::pin(self.adopt(change)).await? {
                     Some(index) => index,
@@ -215,8 +229,11 @@ impl Connection {
                 self.copying = copying;
             }
             let Some(row) = snapshot_row else {
-                let plan =
-                    self.plans.get_mut(index).ok_or_else(|| SinkError::unusable("a mirrored table has no plan"))?;
+                let plan = self
+                    .known
+                    .plans
+                    .get_mut(index)
+                    .ok_or_else(|| SinkError::unusable("a mirrored table has no plan"))?;
                 self.window_bytes += plan.add(change);
                 continue;
             };
@@ -232,38 +249,45 @@ impl Connection {
     /// Applies the change's migration, and returns the index of the plan for its version, if it has rows to write.
     async fn adopt(&mut self, change: &Change) -> Result<Option<usize>, SinkError> {
         let version = change.table();
-        if let Some(migration) =
-            version.migration.as_ref().filter(|new| self.migration.as_ref().is_none_or(|old| !Arc::ptr_eq(old, new)))
+        if let Some(migration) = version
+            .migration
+            .as_ref()
+            .filter(|new| self.known.migration.as_ref().is_none_or(|old| !Arc::ptr_eq(old, new)))
         {
             self.flush().await?;
             self.line.close_statements();
-            (self.plans, self.by_version) = Default::default();
+            self.known = Known::default();
+            // Afterwards, the migration's own changes would look like a loss.
+            if let Some(txn) = self.unchecked.take() {
+                record::check_tables(&self.line.connected, &self.migrator.settings, &txn).await?;
+            }
             self.used.extend(self.migrator.apply(self.line.session(), migration, &mut self.has_altered_types).await?);
-            self.migration = Some(migration.clone());
+            self.known.migration = Some(migration.clone());
         }
         if change.operation() == Operation::Alter {
             return Ok(None);
         }
-        let index = self.plans.iter().position(|plan| plan.version.oid == version.oid).unwrap_or(self.plans.len());
-        self.by_version.retain(|_, plan| *plan != index);
-        match self.plans.get_mut(index) {
+        let index =
+            self.known.plans.iter().position(|plan| plan.version.oid == version.oid).unwrap_or(self.known.plans.len());
+        self.known.by_version.retain(|_, plan| *plan != index);
+        match self.known.plans.get_mut(index) {
             Some(plan) if plan.version == *version => plan.version = version.clone(),
             _ => {
                 self.flush().await?;
                 let plan = Plan::new(&self.migrator, self.line.session(), version).await?;
                 self.used.insert(plan.table.quoted());
-                match self.plans.get_mut(index) {
+                match self.known.plans.get_mut(index) {
                     Some(previous) => *previous = plan,
-                    None => self.plans.push(plan),
+                    None => self.known.plans.push(plan),
                 }
             }
         }
-        self.by_version.insert(address(version), index);
+        self.known.by_version.insert(address(version), index);
         Ok(Some(index))
     }
 
     async fn send_snapshot(&mut self, is_last: bool) -> Result<(), SinkError> {
-        let Some(plan) = self.copying.and_then(|index| self.plans.get(index)) else { return Ok(()) };
+        let Some(plan) = self.copying.and_then(|index| self.known.plans.get(index)) else { return Ok(()) };
         let capacity = if is_last { 0 } else { self.snapshot_rows.capacity() };
         let rows = std::mem::replace(&mut self.snapshot_rows, Vec::with_capacity(capacity));
         let mut sent = self.line.send(&plan.statements.copy, rows.into()).await;
@@ -276,7 +300,7 @@ impl Connection {
 
     async fn flush(&mut self) -> Result<(), SinkError> {
         self.send_snapshot(true).await?;
-        for plan in &mut self.plans {
+        for plan in &mut self.known.plans {
             plan.flush(&mut self.line, &self.migrator).await?;
         }
         (self.copying, self.window_bytes) = (None, 0);
@@ -285,12 +309,14 @@ impl Connection {
 
     async fn prepare(&mut self, txn: &TxnContext, filled: &mut FilledTables) -> Result<(), SinkError> {
         self.flush().await?;
-        self.has_altered_types = false;
         std::mem::take(&mut self.used).iter().for_each(|table| filled.add(table));
         self.line.close_statements();
         let (connected, settings) = (&self.line.connected, &self.migrator.settings);
         if settings.is_direct {
-            return direct::mark(connected, settings, txn, filled, SinkError::from).await;
+            let check = self.unchecked.as_ref().map(|txn| record::check_tables(connected, settings, txn));
+            let (marked, checked) =
+                join(direct::mark(connected, settings, txn, filled, SinkError::from), OptionFuture::from(check)).await;
+            return marked.and(checked.unwrap_or(Ok(())));
         }
         commit::prepare(connected, settings, txn, filled, SinkError::from).await
     }

@@ -2,16 +2,13 @@
 
 use bytes::Bytes;
 
-use super::Transaction;
+use super::{
+    Transaction,
+    statements::{Statements, audit},
+};
 use crate::{
     database::Failure,
-    sink::{
-        blame::Fault,
-        config::PostgresStep,
-        keyed::{Audit, locks},
-        targets::Target,
-        text,
-    },
+    sink::{blame::Fault, config::PostgresStep, keyed::locks, targets::Target},
 };
 
 /// The response to a smaller statement is awaited at once.
@@ -25,33 +22,16 @@ impl Transaction {
         classify: impl FnOnce(Failure, &Target) -> Fault,
     ) -> Result<(), Fault> {
         self.finish_applying().await?;
-        let mut statements = Vec::new();
-        let mut owners = Vec::new();
-        let mut audited = Vec::new();
+        let mut statements = Statements::default();
         for (target, rows) in runs {
             self.settings.step(PostgresStep::Copy);
-            let audit = self.audit(target);
-            for (statement, rows) in target.keyed.iter().flat_map(|keyed| keyed.statements(rows.clone())) {
-                self.keyed_statements += 1;
-                audited.extend(audit.map(|audit| (statements.len(), text::lines(&rows).count() as u64, audit, target)));
-                statements.push((statement, rows.clone()));
-                statements.extend(audit.and_then(Audit::query).map(|query| (query, rows)));
-            }
-            owners.resize(statements.len(), target);
+            statements.add(target, rows, &self.settings);
         }
-        let counts = match self.line.execute(&statements).await {
-            Ok(counts) => counts,
-            Err((index, failure)) => return Err(self.blame(failure, owners.get(index).copied(), classify).await),
-        };
-        let count = |index: usize| counts.get(index).copied().unwrap_or(0);
-        audited.into_iter().try_for_each(|(index, sent, audit, target)| {
-            let found = audit.query().map_or(0, |_| count(index + 1));
-            Fault::check_skipped(audit.skipped(sent, count(index), found), target, &self.settings)
-        })
-    }
-
-    fn audit<'a>(&self, target: &'a Target) -> Option<&'a Audit> {
-        target.keyed.as_ref()?.audit.as_ref().filter(|_| self.settings.allows_skipped_rows != Some(true))
+        self.keyed_statements += statements.changes;
+        match self.line.execute(&statements.list).await {
+            Ok(counts) => statements.check_skipped(&counts, &self.settings),
+            Err((index, failure)) => Err(self.blame(failure, statements.target(index), classify).await),
+        }
     }
 
     /// Like [`apply`](Self::apply), but may leave one large statement in flight.
@@ -60,7 +40,7 @@ impl Transaction {
         let (target, keyed, rows) = match runs.as_slice() {
             [] => return Ok(()),
             [(target @ Target { keyed: Some(keyed), .. }, rows)]
-                if rows.len() >= MIN_PIPELINED_BYTES && self.audit(target).is_none() =>
+                if rows.len() >= MIN_PIPELINED_BYTES && audit(target, &self.settings).is_none() =>
             {
                 (*target, keyed, rows)
             }
@@ -95,7 +75,7 @@ impl Transaction {
         Err(self.blame(failure, self.targets.tables.get(table), |failure, target| Fault::of(failure, [target])).await)
     }
 
-    async fn blame(
+    pub(super) async fn blame(
         &self,
         failure: Failure,
         target: Option<&Target>,

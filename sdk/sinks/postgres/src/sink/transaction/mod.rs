@@ -2,15 +2,19 @@
 
 mod copying;
 mod keyed;
+mod small;
+mod statements;
 mod suspects;
 mod trial;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use futures_util::future::join;
 use ratified_runtime::{ClientName, CommitOrder, SinkError, TxnContext};
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 
+pub(super) use self::small::Attempt;
 use self::{copying::Copying, trial::Trial};
 use super::{
     binary::Wire,
@@ -22,15 +26,15 @@ use super::{
     copy::{Line, Sent},
     direct,
     encode::Encoder,
-    handle::Staging,
+    handle::{Method, Staging},
     identity::FilledTables,
     keyed::locks,
     ledger::{self, Part, Span},
     order::Runs,
+    record,
     table::Table,
     targets::{Target, Targets},
 };
-use crate::database::Failure;
 
 /// Each update of a row passes all versions that the transaction has made of it, so their number must be limited.
 const MAX_KEYED_STATEMENTS: usize = 4000;
@@ -65,48 +69,53 @@ pub(super) struct Transaction {
     pub(super) rows: u64,
     trial: Option<Trial>,
     pub(super) filled: FilledTables,
+    /// The marker of a direct commit follows the last row.
+    is_marked: bool,
 }
 
 impl Transaction {
-    /// Starts writing to the transaction that the line has begun.
-    pub(super) async fn begin(
+    pub(super) fn new(
         line: Line,
         txn: &TxnContext,
         settings: Arc<Settings>,
         targets: Arc<Targets>,
         filled: FilledTables,
-    ) -> Result<Self, SinkError> {
-        let (session, client) = (line.session(), txn.client.clone());
-        if settings.maps_by_name() || settings.is_keyed() {
-            locks::check_other_members(session, &targets, txn).await?;
-        }
-        let mut deadline = None;
-        if settings.is_keyed() && !settings.is_mirror() {
-            deadline = settings.contention.take_turn(session, &targets).await.map_err(Failure::into_determinate)?;
-        }
-        let stage_id = match settings.staging {
-            Staging::Prepared => None,
-            Staging::Ledger => Some(ledger::draw_id(session, &settings).await.map_err(Failure::into_determinate)?),
-        };
-        let (buffers, buffered_bytes, copying, keyed_statements, moves, rows, trial) = Default::default();
-        Ok(Self {
+    ) -> Self {
+        Self {
             line,
             settings,
-            client,
+            client: txn.client.clone(),
             targets,
-            stage_id,
-            buffers,
-            buffered_bytes,
-            copying,
+            stage_id: None,
+            buffers: Runs::default(),
+            buffered_bytes: 0,
+            copying: None,
             wires: BTreeMap::new(),
             sent: None,
-            keyed_statements,
-            deadline,
-            moves,
-            rows,
-            trial,
+            keyed_statements: 0,
+            deadline: None,
+            moves: Runs::default(),
+            rows: 0,
+            trial: None,
             filled,
-        })
+            is_marked: false,
+        }
+    }
+
+    /// Begins the database transaction.
+    pub(super) async fn begin(&mut self, txn: &TxnContext) -> Result<Method, SinkError> {
+        let Self { line, settings, targets, .. } = self;
+        let method = line.begin(settings, txn).await?;
+        if settings.maps_by_name() || settings.is_keyed() {
+            locks::check_other_members(line.session(), targets, txn).await?;
+        }
+        if settings.is_keyed() {
+            self.deadline = settings.contention.take_turn(line.session(), targets).await?;
+        }
+        if settings.staging == Staging::Ledger {
+            self.stage_id = Some(ledger::draw_id(line.session(), settings).await?);
+        }
+        Ok(method)
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -119,6 +128,7 @@ impl Transaction {
         encoder: &mut Encoder<R>,
         records: &mut [R],
     ) -> Result<usize, Fault> {
+        self.is_marked = false;
         self.end_trial().await?;
         let mut bytes = 0;
         for (index, record) in records.iter_mut().enumerate() {
@@ -140,10 +150,19 @@ impl Transaction {
         Ok(bytes)
     }
 
-    /// Uses a separate connection: this one may be in a COPY, and a new staging table must outlive a rollback.
-    async fn add_targets(&mut self, tables: &[Table]) -> Result<(), SinkError> {
-        let session = connect(&self.settings, WRITER).await?.session;
-        Arc::make_mut(&mut self.targets).extend(&session, &self.settings, tables).await
+    async fn add_targets(&mut self, tables: &[Table]) -> Result<(), Fault> {
+        if self.stage_id.is_some() {
+            // A new staging table must outlive a rollback.
+            let session = connect(&self.settings, WRITER).await?.session;
+            return Ok(Arc::make_mut(&mut self.targets).extend(&session, &self.settings, tables).await?);
+        }
+        // A second connection could wait for this one in a pooler.
+        self.finish_applying().await?;
+        self.finish_copy().await?;
+        if self.trial.is_some() {
+            self.line.run_queued().await?;
+        }
+        Ok(Arc::make_mut(&mut self.targets).extend(self.line.session(), &self.settings, tables).await?)
     }
 
     fn buffer(&mut self, table: usize, row: &[u8]) -> Result<usize, SinkError> {
@@ -189,6 +208,9 @@ impl Transaction {
 
     /// Checks the rows, and makes them durable unless the commit is direct. They stay invisible.
     pub(super) async fn pre_commit(&mut self, txn: &TxnContext) -> Result<(), Fault> {
+        if self.is_marked {
+            return Ok(());
+        }
         self.end_trial().await?;
         self.drain().await?;
         self.line.close_statements();
@@ -196,11 +218,21 @@ impl Transaction {
         if let Some(id) = self.stage_id {
             return self.commit_staged(txn, id).await;
         }
-        let classify = |failure| Fault::of(failure, &self.targets.tables);
         if self.settings.is_direct {
-            return direct::mark(&self.line.connected, &self.settings, txn, &self.filled, classify).await;
+            return self.mark(txn).await;
         }
+        let classify = |failure| Fault::of(failure, &self.targets.tables);
         commit::prepare(&self.line.connected, &self.settings, txn, &self.filled, classify).await
+    }
+
+    async fn mark(&self, txn: &TxnContext) -> Result<(), Fault> {
+        let Self { line: Line { connected, .. }, settings, filled, .. } = self;
+        let marking =
+            direct::mark(connected, settings, txn, filled, |failure| Fault::of(failure, &self.targets.tables));
+        // In this order, no table can be recreated after the check and then recorded as the original.
+        let (marked, checked) = join(marking, record::check_tables(connected, settings, txn)).await;
+        marked?;
+        Ok(checked?)
     }
 
     async fn check_types(&self) -> Result<(), SinkError> {

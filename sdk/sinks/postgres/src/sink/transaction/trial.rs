@@ -85,6 +85,7 @@ impl Transaction {
         {
             return Ok(Err(error.clone().at_record(0)));
         }
+        self.is_marked = false;
         self.drain().await?;
         if let Some(statements) =
             self.trial.as_mut().map_or(Some("SAVEPOINT trial; SAVEPOINT batch"), Trial::next_batch)

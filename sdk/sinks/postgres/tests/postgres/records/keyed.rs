@@ -142,12 +142,36 @@ async fn a_change_that_a_trigger_skips_is_a_dead_letter_and_a_change_without_eff
         ("", sink(&shop), 3, by_arrival),
         ("", sink(&shop).allow_skipped_rows(true), 0, by_arrival),
         ("", sink(&shop).version_column("v"), 3, by_version),
+        (suppress, sink(&shop), 3, by_arrival),
         (suppress, sink(&shop).version_column("v"), 3, by_version),
         ("", sink(&shop).insert_or_ignore(["id"]), 2, ignored),
     ] {
         shop.create(&format!("{schema} {change}"));
         assert_eq!((shop.load(sink, &records, 8).await, shop.rows().as_str()), (Ok(letters), rows), "{change}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_redundant_update_is_no_skipped_row_beside_a_trigger_that_edits_rows() {
+    let mut shop = Shop::start().await;
+    shop.create(
+        "CREATE TABLE t (id int PRIMARY KEY, note text, doc json, edits int DEFAULT 0); \
+         INSERT INTO t VALUES (1, 'a', '[]'), (2, 'b', '[]'), (3, NULL, '[]'); \
+         CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+             NEW.note := lower(NEW.note); NEW.edits := OLD.edits + 1; RETURN NEW; END $$; \
+         CREATE TRIGGER a BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger(); \
+         CREATE TRIGGER b BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION f()",
+    );
+    let records = [
+        json!({"id": 1, "note": "a", "doc": []}),
+        json!({"id": 2, "note": "C", "doc": []}),
+        json!({"id": 3, "note": null, "doc": []}),
+    ];
+    assert_eq!(shop.load(upserts(&shop), &records, 3).await, Ok(0));
+    assert_eq!(
+        shop.server.sql("SELECT string_agg(t::text, ' ' ORDER BY id) FROM t"),
+        "(1,a,[],0) (2,c,[],1) (3,,[],0)"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,0 +1,75 @@
+//! The keys of the records that a job keeps in its destination.
+//!
+//! ```text
+//! claim_<store>_<epoch>_<token>   a process that may write
+//! commit_<txn id>                 written before a transaction is published, or with it
+//! done_<txn id>                   written once all its sinks have published it; empty
+//! ```
+
+use std::fmt;
+
+use ratified_protocol::TxnId;
+use uuid::Uuid;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Claim {
+    /// The coordinator's store. Copies of a state directory share it.
+    pub(crate) store: Uuid,
+    pub(crate) epoch: u64,
+    pub(crate) token: u64,
+}
+
+impl Claim {
+    /// Whether a process that has lost its claim must yield to this one. A fenced owner's late claim does not count.
+    pub(crate) fn rivals(self, own: Self) -> bool {
+        self != own && (self.store != own.store || self.epoch >= own.epoch)
+    }
+
+    /// Whether this claim is a successor's, unless it comes from a copy of the store. A predecessor must not replace it.
+    pub(crate) fn outranks(self, own: Self) -> bool {
+        self.store == own.store && self.epoch > own.epoch
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Key {
+    Claim(Claim),
+    Commit(TxnId),
+    Done(TxnId),
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Claim(Claim { store, epoch, token }) => write!(f, "claim_{}_{epoch}_{token:016x}", store.simple()),
+            Self::Commit(txn) => write!(f, "commit_{txn}"),
+            Self::Done(txn) => write!(f, "done_{txn}"),
+        }
+    }
+}
+
+impl Key {
+    /// What precedes the id in the keys of a transaction.
+    pub(crate) const PREFIXES: [&str; 2] = ["commit_", "done_"];
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let key = match *text.split('_').collect::<Vec<_>>() {
+            ["claim", store, epoch, token] => Self::Claim(Claim {
+                store: store.parse().ok()?,
+                epoch: epoch.parse().ok()?,
+                token: u64::from_str_radix(token, 16).ok()?,
+            }),
+            ["commit", txn] => Self::Commit(txn.parse().ok()?),
+            ["done", txn] => Self::Done(txn.parse().ok()?),
+            _ => return None,
+        };
+        (key.to_string() == text).then_some(key)
+    }
+
+    pub(crate) fn txn(self) -> Option<TxnId> {
+        match self {
+            Self::Claim(_) => None,
+            Self::Commit(txn) | Self::Done(txn) => Some(txn),
+        }
+    }
+}

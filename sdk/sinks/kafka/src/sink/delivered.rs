@@ -1,0 +1,54 @@
+//! The offsets at which the brokers have stored the rows of a Kafka transaction, from their delivery reports.
+
+use std::{collections::BTreeMap, ops::Range};
+
+/// Consecutive reports for one partition. They come batch by batch, so most rows extend the last run.
+#[derive(Debug)]
+struct Run {
+    topic: String,
+    partition: i32,
+    offsets: Range<i64>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Offsets(Vec<Run>);
+
+impl Offsets {
+    /// A batch that the broker had already is reported with a negative offset, and left out.
+    pub(super) fn add(&mut self, topic: &str, partition: i32, offset: i64) {
+        match self.0.last_mut() {
+            _ if offset < 0 => {}
+            Some(run) if run.partition == partition && run.offsets.end <= offset && run.topic == topic => {
+                run.offsets.end = offset + 1;
+            }
+            _ => self.0.push(Run { topic: topic.to_owned(), partition, offsets: offset..offset + 1 }),
+        }
+    }
+
+    /// By topic, the partition and the offsets of each run, in the order of their delivery.
+    pub(super) fn by_topic(self) -> BTreeMap<String, Vec<(i32, Range<i64>)>> {
+        let mut topics = BTreeMap::<_, Vec<_>>::new();
+        for Run { topic, partition, offsets } in self.0 {
+            topics.entry(topic).or_default().push((partition, offsets));
+        }
+        topics
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_ends_with_its_partition_or_when_offsets_go_back() {
+        let mut offsets = Offsets::default();
+        for (topic, partition, offset) in
+            [("t", 0, 5), ("t", 0, 9), ("t", 0, -1001), ("u", 0, 10), ("t", 1, 3), ("t", 1, 0)]
+        {
+            offsets.add(topic, partition, offset);
+        }
+        let topics = offsets.by_topic();
+        assert_eq!(topics["t"], [(0, 5..10), (1, 3..4), (1, 0..1)]);
+        assert_eq!(topics["u"], [(0, 10..11)]);
+    }
+}

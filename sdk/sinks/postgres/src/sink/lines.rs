@@ -1,0 +1,87 @@
+//! A writer's connections from one transaction to the next.
+
+use std::sync::Arc;
+
+use ratified_runtime::{Certainty, CommitRecord, ErrorScope, SinkError, TxnContext, TxnId};
+
+use super::{
+    config::Settings,
+    connect::{Connected, WRITER},
+    copy::Line,
+    direct, fence,
+    markers::Pruner,
+    pool::Pool,
+};
+
+pub(super) struct Lines {
+    settings: Arc<Settings>,
+    pool: Arc<Pool>,
+    /// The open transaction of a direct writer, between `pre_commit` and `decide`.
+    marked: Option<Line>,
+    last_staged: Option<TxnId>,
+    /// The server may still have a transaction whose connection was lost, and with it the lock on the commit record.
+    may_have_stray: bool,
+    pruner: Pruner,
+}
+
+impl Lines {
+    /// `connected` is the connection that the writer was opened on.
+    pub(super) fn new(settings: Arc<Settings>, pool: Arc<Pool>, connected: Connected) -> Self {
+        pool.put(connected);
+        Self { settings, pool, marked: None, last_staged: None, may_have_stray: false, pruner: Pruner::default() }
+    }
+
+    /// Rolls back a direct transaction that was never decided.
+    pub(super) fn clear(&mut self) {
+        self.marked = None;
+    }
+
+    /// A connection without a transaction.
+    pub(super) async fn take(&mut self, txn: &TxnContext) -> Result<Line, SinkError> {
+        let connected = self.pool.take(&self.settings, WRITER).await?;
+        if self.may_have_stray {
+            fence::await_own(&connected.session, &self.settings, txn).await?;
+            self.may_have_stray = false;
+        }
+        Ok(Line::new(connected))
+    }
+
+    /// Waits until the writer's last staged transaction is visible.
+    pub(super) async fn await_commit(&self, line: &Line, txn: &TxnContext) -> Result<(), SinkError> {
+        line.await_commit(&self.settings, txn, self.last_staged).await
+    }
+
+    /// The error of a transaction that could not begin. A temporary one lets the caller repeat its call.
+    pub(super) fn not_begun(&mut self, txn: &TxnContext, error: SinkError) -> SinkError {
+        match error {
+            SinkError::Retry { certainty, .. } if txn.record.is_some() => {
+                self.may_have_stray |= certainty == Certainty::Indeterminate;
+                CommitRecord::not_begun(error)
+            }
+            SinkError::Retry { after, cause, .. } => {
+                SinkError::Retry { after, certainty: Certainty::Determinate, cause }
+            }
+            permanent => permanent.or_scope(ErrorScope::Sink),
+        }
+    }
+
+    pub(super) fn release(&self, line: Line) {
+        self.pool.put(line.connected);
+    }
+
+    /// Takes the connection back after `pre_commit`.
+    pub(super) fn prepared(&mut self, line: Line, txn: &TxnContext) {
+        self.last_staged = Some(txn.txn_id);
+        if self.settings.is_direct { self.marked = Some(line) } else { self.release(line) }
+    }
+
+    pub(super) async fn decide(&mut self, txn: &TxnContext) -> Result<(), SinkError> {
+        let line = self.marked.take().ok_or_else(|| direct::not_marked(txn))?;
+        direct::decide(line.session(), &self.settings, txn).await?;
+        if txn.record.is_some() {
+            self.pruner.committed(line.session(), &self.settings, txn).await;
+        }
+        self.release(line);
+        Ok(())
+    }
+}

@@ -1,0 +1,115 @@
+//! Checks and replaces a client's [`CommitRecord`] inside the transaction that carries its rows.
+
+use futures_util::future::join;
+use ratified_runtime::{CommitRecord, SinkError, TxnContext};
+use tokio_postgres::{Row, error::SqlState, types::Type};
+
+use super::{
+    config::Settings,
+    connect::Connected,
+    control, direct, fence,
+    identity::{self, Displaced},
+    notes::{Kind, NOT_STAGED},
+};
+use crate::database::{Failure, Session, TypedValues};
+
+const DOING: &str = "check the commit record";
+
+/// What a transaction finds once it holds the record.
+struct Held {
+    keys: Vec<String>,
+    has_predecessor: bool,
+    origin: String,
+}
+
+impl Held {
+    fn of(row: &Row) -> Result<Self, tokio_postgres::Error> {
+        Ok(Self { keys: row.try_get(0)?, has_predecessor: row.try_get(1)?, origin: row.try_get(2)? })
+    }
+}
+
+/// Locks and checks the record in the open transaction, and returns the [origin](direct::origin). Sends its requests
+/// when it is first polled.
+pub(super) async fn hold(
+    connected: &Connected,
+    settings: &Settings,
+    txn: &TxnContext,
+    record: &CommitRecord,
+) -> Result<String, SinkError> {
+    // The read is a statement of its own, so that its snapshot is taken after the lock.
+    let locking = fence::lock_owner(&connected.session, settings, txn);
+    let (locked, held) = join(locking, read(connected, settings, txn, record)).await;
+    let held = locked.and(held).map_err(|failure| match failure {
+        _ if failure.is(&SqlState::DIVISION_BY_ZERO) => CommitRecord::conflict("this process has lost its claim"),
+        _ if control::is_missing(&failure) => CommitRecord::conflict(failure.to_string()),
+        _ => failure.into(),
+    })?;
+    record.check(&held.keys)?;
+    if !held.has_predecessor {
+        return Err(CommitRecord::conflict("the marker of the previous commit is missing"));
+    }
+    Ok(held.origin)
+}
+
+async fn read(
+    connected: &Connected,
+    settings: &Settings,
+    txn: &TxnContext,
+    record: &CommitRecord,
+) -> Result<Held, Failure> {
+    // The ranges skip the dead rows of earlier commits. Without the claim, the division aborts the transaction at the
+    // server. That releases the lock even if this process freezes, and stops the statements that are pipelined behind.
+    let keys = format!("FROM {} WHERE sink = $1 AND client", settings.own("staged"));
+    let sql = format!(
+        "SELECT ARRAY(SELECT $2 UNION ALL SELECT client {keys} BETWEEN $3 AND $4 \
+                      UNION ALL SELECT client {keys} BETWEEN $5 AND $6), \
+             $9 IS NULL OR EXISTS (SELECT FROM {} WHERE sink = $7 AND client = $8 AND txn_id = $9), \
+             {}, 1 / (SELECT count(*) {keys} = $2)",
+        settings.own("marker"),
+        direct::origin_sql(connected, settings)
+    );
+    let claims = Kind::Claims.of(settings, &txn.client);
+    let [commits, dones] = record.key_ranges();
+    let values: TypedValues<'_> = &[
+        (&claims, Type::TEXT),
+        (&record.claim(), Type::TEXT),
+        (commits.start(), Type::TEXT),
+        (commits.end(), Type::TEXT),
+        (dones.start(), Type::TEXT),
+        (dones.end(), Type::TEXT),
+        (&settings.sink.as_str(), Type::TEXT),
+        (&txn.client.as_str(), Type::TEXT),
+        (&record.predecessor().map(|txn_id| txn_id.as_uuid()), Type::UUID),
+    ];
+    let row = connected.session.query_typed_one(DOING, &sql, values).await?;
+    Held::of(&row).map_err(|error| Failure::new(DOING, error))
+}
+
+/// Fails if a table with rows was recreated since the previous commit. Sends its request when it is first polled.
+pub(super) async fn check_tables(
+    connected: &Connected,
+    settings: &Settings,
+    txn: &TxnContext,
+) -> Result<(), SinkError> {
+    let Some(previous) = txn.record.as_ref().and_then(|record| record.predecessor()) else { return Ok(()) };
+    let previous = TxnContext::new(txn.client.clone(), previous, txn.epoch);
+    identity::check(Displaced::since(connected, settings, &previous).await?, settings, &previous).await
+}
+
+/// Applies the record's changes, if the transaction has one.
+pub(super) async fn replace(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), Failure> {
+    let Some(changes) = txn.record.as_ref().map(|record| record.changes()) else { return Ok(()) };
+    let (keys, values): (Vec<String>, Vec<Option<Vec<u8>>>) = changes.into_iter().unzip();
+    let sql = format!(
+        "WITH changes (key, value) AS (SELECT * FROM unnest($2, $3)), \
+         removed AS (DELETE FROM {table} WHERE sink = $1 \
+                     AND client = ANY (ARRAY(SELECT key FROM changes WHERE value IS NULL))) \
+         INSERT INTO {table} (sink, client, txn_id, parts, id, staged_at) \
+         SELECT $1, key, '{}', encode(value, 'escape'), {NOT_STAGED} FROM changes WHERE value IS NOT NULL",
+        uuid::Uuid::nil(),
+        table = settings.own("staged")
+    );
+    let claims = Kind::Claims.of(settings, &txn.client);
+    let values: TypedValues<'_> = &[(&claims, Type::TEXT), (&keys, Type::TEXT_ARRAY), (&values, Type::BYTEA_ARRAY)];
+    session.query_typed("replace the commit record", &sql, values).await.map(drop)
+}

@@ -1,0 +1,120 @@
+//! A small checkpoint in one round trip: `BEGIN`, the check of the commit record, the rows and the marker are pipelined.
+//!
+//! COPY waits for the server before it sends rows, so the rows are parameters here. Whatever is unusual, such as a
+//! rejected row or an altered table, rolls the attempt back. The ordinary path then repeats it, and reports any error.
+
+use futures_util::future::{OptionFuture, join3, join4};
+use ratified_runtime::{SinkError, TxnContext};
+
+use super::{Transaction, statements::Statements};
+use crate::{
+    database::{Failure, pipeline},
+    sink::{blame::Fault, catalog::Fingerprint, config::PostgresStep, encode::Encoder, handle::Method, keyed::locks},
+};
+
+/// Above this size, COPY saves more time than its round trips take.
+const MAX_BYTES: usize = 256 * 1024;
+/// The server plans each statement anew.
+const MAX_STATEMENTS: usize = 64;
+
+pub(in crate::sink) enum Attempt {
+    /// The transaction is open and has its marker.
+    Written {
+        method: Method,
+        bytes: usize,
+    },
+    /// No transaction is open.
+    Declined,
+    /// As `Declined`, and the next attempt would be too: the role may not name a column's type, for example.
+    Unsupported,
+    NotBegun(SinkError),
+}
+
+impl Transaction {
+    /// Begins the transaction and writes these rows, which should be all of it.
+    pub(in crate::sink) async fn write_small<R: 'static>(
+        &mut self,
+        txn: &TxnContext,
+        encoder: &mut Encoder<R>,
+        records: &mut [R],
+    ) -> Result<Attempt, Fault> {
+        let buffered = self.buffer_small(encoder, records).await;
+        let bytes = std::mem::take(&mut self.buffered_bytes);
+        match (buffered, encoder.take_new_fields()) {
+            (Ok(true), None) => {}
+            (Err(Fault { error: error @ SinkError::Retry { .. }, .. }), _) => return Ok(Attempt::NotBegun(error)),
+            _ => return Ok(Attempt::Declined),
+        }
+        let targets = self.targets.clone();
+        let mut statements = Statements::default();
+        for (table, rows) in self.buffers.take() {
+            let target = targets.get(table)?;
+            if !statements.add(target, rows.bytes.into(), &self.settings) || statements.list.len() > MAX_STATEMENTS {
+                return Ok(Attempt::Declined);
+            }
+            self.filled.add(&target.table);
+            self.rows += rows.count as u64;
+        }
+        let attempt = self.send_small(txn, &statements, bytes).await?;
+        match attempt {
+            Attempt::Written { .. } => self.is_marked = true,
+            Attempt::NotBegun(_) => {}
+            Attempt::Declined | Attempt::Unsupported => self.line.session().end("roll back", "ROLLBACK").await?,
+        }
+        Ok(attempt)
+    }
+
+    /// Returns `false` if the rows are too large.
+    async fn buffer_small<R: 'static>(&mut self, encoder: &mut Encoder<R>, records: &mut [R]) -> Result<bool, Fault> {
+        for record in records {
+            for row in 0..encoder.rows(record) {
+                let table = encoder.encode(record, row)?;
+                if table >= self.targets.tables.len() {
+                    self.add_targets(&encoder.tables).await?;
+                }
+                self.buffer(table, encoder.row())?;
+                if self.buffered_bytes > MAX_BYTES.min(self.settings.buffer_bytes) {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    async fn send_small(&self, txn: &TxnContext, statements: &Statements<'_>, bytes: usize) -> Result<Attempt, Fault> {
+        let Self { line, settings, targets, .. } = self;
+        settings.step(PostgresStep::Copy);
+        let turn = settings.is_keyed().then(|| settings.contention.await_turn(line.session(), targets));
+        let start =
+            join3(line.begin(settings, txn), locks::announce(line.session(), targets, txn), OptionFuture::from(turn));
+        let rows =
+            pipeline(statements.list.iter().map(|(sql, rows)| line.execute_unnamed(sql, rows)).collect::<Vec<_>>());
+        // The rows lock their tables, so the definitions that are read after them are those that they were written to.
+        let definitions = Fingerprint::read(line.session(), settings);
+        let ((begun, announced, turn), counts, fingerprint, marked) =
+            join4(start, rows, definitions, self.mark(txn)).await;
+
+        let method = match begun.and_then(|method| Ok(announced.and(turn.transpose()).map(|_| method)?)) {
+            Ok(method) => method,
+            Err(error) => return Ok(Attempt::NotBegun(error)),
+        };
+        let counts = counts.into_iter().enumerate().map(|(index, count)| count.map_err(|failure| (index, failure)));
+        let counts = match counts.collect::<Result<Vec<u64>, _>>() {
+            Ok(counts) => counts,
+            Err((index, failure)) if failure.certainty().is_some() => {
+                return Err(self.blame(failure, statements.target(index), |failure, _| failure.into()).await);
+            }
+            Err((_, failure)) if is_about_the_statement(&failure) => return Ok(Attempt::Unsupported),
+            Err(_) => return Ok(Attempt::Declined),
+        };
+        let is_usual = fingerprint? == targets.fingerprint
+            && marked.is_ok()
+            && statements.check_skipped(&counts, settings).is_ok();
+        Ok(if is_usual { Attempt::Written { method, bytes } } else { Attempt::Declined })
+    }
+}
+
+/// Class 42 is for syntax errors and missing permissions.
+fn is_about_the_statement(failure: &Failure) -> bool {
+    failure.db_error().is_some_and(|error| error.code().code().starts_with("42") && error.where_().is_none())
+}

@@ -1,0 +1,71 @@
+//! The statements that write some runs of rows, and the check of their row counts.
+
+use bytes::Bytes;
+
+use crate::sink::{blame::Fault, config::Settings, keyed::Audit, targets::Target, text};
+
+/// A statement whose row count shows whether a trigger has skipped rows.
+struct Audited<'a> {
+    index: usize,
+    sent: u64,
+    audit: &'a Audit,
+    target: &'a Target,
+}
+
+#[derive(Default)]
+pub(super) struct Statements<'a> {
+    /// Each with its rows.
+    pub(super) list: Vec<(&'a str, Bytes)>,
+    /// The number of those that change rows.
+    pub(super) changes: usize,
+    targets: Vec<&'a Target>,
+    audited: Vec<Audited<'a>>,
+}
+
+/// The audit of a keyed target, unless rows may be skipped.
+pub(super) fn audit<'a>(target: &'a Target, settings: &Settings) -> Option<&'a Audit> {
+    target.keyed.as_ref()?.audit.as_ref().filter(|_| settings.allows_skipped_rows != Some(true))
+}
+
+impl<'a> Statements<'a> {
+    /// Returns `false` if the target takes rows only by COPY.
+    pub(super) fn add(&mut self, target: &'a Target, rows: Bytes, settings: &Settings) -> bool {
+        match (&target.keyed, &target.insert) {
+            (Some(keyed), _) => {
+                for (statement, rows) in keyed.statements(rows) {
+                    self.push(target, statement, rows, audit(target, settings));
+                }
+            }
+            (None, Some(insert)) => self.push(target, insert, rows, Some(&Audit::AllWritten)),
+            (None, None) => return false,
+        }
+        true
+    }
+
+    fn push(&mut self, target: &'a Target, statement: &'a str, rows: Bytes, audit: Option<&'a Audit>) {
+        let index = self.list.len();
+        self.audited.extend(audit.map(|audit| Audited {
+            index,
+            sent: text::lines(&rows).count() as u64,
+            audit,
+            target,
+        }));
+        self.list.push((audit.map_or(statement, |audit| audit.statement(statement)), rows.clone()));
+        self.list.extend(audit.and_then(Audit::query).map(|query| (query, rows)));
+        self.targets.resize(self.list.len(), target);
+        self.changes += 1;
+    }
+
+    pub(super) fn target(&self, index: usize) -> Option<&'a Target> {
+        self.targets.get(index).copied()
+    }
+
+    /// Takes the row count of each statement.
+    pub(super) fn check_skipped(&self, counts: &[u64], settings: &Settings) -> Result<(), Fault> {
+        let count = |index: usize| counts.get(index).copied().unwrap_or(0);
+        self.audited.iter().try_for_each(|Audited { index, sent, audit, target }| {
+            let found = audit.query().map_or(0, |_| count(index + 1));
+            Fault::check_skipped(audit.skipped(*sent, count(*index), found), target, settings)
+        })
+    }
+}
