@@ -16,8 +16,17 @@ use crate::{
 
 /// How long short reads are combined into one batch for an async transform.
 const COMBINE_TIME: Duration = Duration::from_millis(50);
+/// Keeps a configured pause from overflowing an `Instant`.
+const LONGEST_PAUSE: Duration = Duration::from_secs(u32::MAX as u64);
 
 type Inputs = (ReadInfo, Batch);
+
+#[derive(Clone, Copy)]
+struct Idle {
+    since: Instant,
+    /// Counts from the last read, so that a reader which has waited for a commit does not pause again.
+    next_read: Instant,
+}
 
 pub(super) struct Reader {
     source: SharedSource,
@@ -27,19 +36,19 @@ pub(super) struct Reader {
     records_read: usize,
     has_ended: bool,
     /// Set while reads find nothing.
-    idle_since: Option<Instant>,
+    idle: Option<Idle>,
     /// The result that ended a combined batch.
     deferred: Option<Result<Inputs, JobError>>,
 }
 
 impl Reader {
     pub(super) fn new(source: SharedSource, config: JobConfig, pace: Arc<Pace>, stop: StopHandle) -> Self {
-        Self { source, config, pace, stop, records_read: 0, has_ended: false, idle_since: None, deferred: None }
+        Self { source, config, pace, stop, records_read: 0, has_ended: false, idle: None, deferred: None }
     }
 
     async fn read(&mut self) -> Result<Inputs, JobError> {
-        if let Some(since) = self.idle_since {
-            let _ = tokio::time::timeout(self.config.pause_after(since.elapsed()), self.stop.stopped()).await;
+        if let Some(idle) = self.idle.filter(|idle| idle.next_read >= Instant::now()) {
+            let _ = tokio::time::timeout_at(idle.next_read, self.stop.stopped()).await;
         }
         let allowed = self.config.reads_singly_after.saturating_sub(self.records_read).max(1);
         let requested = self.pace.next_read(self.records_read).min(allowed);
@@ -61,7 +70,10 @@ impl Reader {
         self.pace.read(count, bytes.max(memory) + records.shallow_bytes());
         (self.records_read, self.has_ended) = (self.records_read.saturating_add(count), is_last);
         let read_at = Instant::now();
-        self.idle_since = is_idle.then(|| self.idle_since.unwrap_or(read_at));
+        self.idle = is_idle.then(|| {
+            let since = self.idle.map_or(read_at, |idle| idle.since);
+            Idle { since, next_read: read_at + self.config.pause_after(read_at - since).min(LONGEST_PAUSE) }
+        });
         Ok((ReadInfo { read_at, requested, count, rows, bytes, memory, batches, copies, end, is_last }, records))
     }
 }
@@ -97,5 +109,52 @@ impl Producer for Reader {
             }
         }
         Ok(Some((info, records)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use async_trait::async_trait;
+    use tokio::sync::Mutex;
+
+    use super::*;
+    use crate::{
+        connector::erased::erase_source,
+        error::Cause,
+        job::{Read, Source},
+    };
+
+    struct Empty;
+
+    #[async_trait]
+    impl Source for Empty {
+        type Record = u8;
+        type Position = u8;
+
+        async fn seek(&mut self, _: Option<&u8>) -> Result<(), Cause> {
+            Ok(())
+        }
+
+        async fn read(&mut self, _: usize) -> Result<Read<u8>, Cause> {
+            Ok(Read::Idle)
+        }
+
+        fn position(&self) -> u8 {
+            0
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_for_a_commit_counts_towards_the_idle_pause() {
+        let (config, source) = (JobConfig::basic(), Arc::new(Mutex::new(erase_source(Empty))));
+        let pace = Arc::new(Pace::new(&config, None, false));
+        let mut reader = Reader::new(source, config, pace, StopHandle::new());
+        let start = Instant::now();
+        let mut read_at_ms = Vec::new();
+        for commit_ms in [0, 0, 20, 70] {
+            tokio::time::advance(Duration::from_millis(commit_ms)).await;
+            read_at_ms.push((reader.read().await.unwrap().0.read_at - start).as_millis());
+        }
+        assert_eq!(read_at_ms, [0, 50, 100, 170]);
     }
 }
