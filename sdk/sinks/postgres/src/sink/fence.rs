@@ -32,7 +32,7 @@ pub(super) async fn begin_as_owner(
 }
 
 /// Refuses an owner that a newer one has fenced. A writer calls it in its transaction, after it has set its name:
-/// whoever raises the epoch later finds its session.
+/// a later owner finds the session by that name.
 pub(super) async fn check_owner(
     session: &Session,
     settings: &Settings,

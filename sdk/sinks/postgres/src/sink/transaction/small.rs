@@ -14,7 +14,7 @@ use crate::{
 
 /// Above this size, COPY saves more time than its round trips take.
 const MAX_BYTES: usize = 256 * 1024;
-/// The server plans each statement anew.
+/// The statements are not prepared, so each adds planning time.
 const MAX_STATEMENTS: usize = 64;
 
 pub(in crate::sink) enum Attempt {
