@@ -218,7 +218,9 @@ async fn racing_committers_apply_each_staged_transaction_once() {
     let flaky = proxied(&contract.0, move |command| {
         !IS_RACING.load(SeqCst) || command.send.is_none() || frames.fetch_add(1, SeqCst) % 23 != 22
     });
-    let racer = || PulsarSink::<f64>::json(&flaky, &at.0).unwrap().write_ahead(Spool::directory(at.1.path()));
+    // A transaction that loses its connection can hold the others back until its timeout.
+    let sink = || PulsarSink::<f64>::json(&flaky, &at.0).unwrap().transaction_timeout(Duration::from_secs(20));
+    let racer = || sink().write_ahead(Spool::directory(at.1.path()));
     let mut writer = racer().writer().await.unwrap();
     let racers =
         [racer().committer().await.unwrap(), racer().committer().await.unwrap(), racer().committer().await.unwrap()];

@@ -154,7 +154,9 @@ fn expire(broker: &Broker, topic: &str) {
         if *cursor == stats["lastConfirmedEntry"] {
             return Some(());
         }
-        broker.topic_admin("POST", topic, "/all_subscription/expireMessages/0", "");
+        // The broker responds with 409 while an earlier expiry is running, or has just completed.
+        let expired = broker.try_admin("POST", &format!("v2/persistent/{topic}/all_subscription/expireMessages/0"), "");
+        assert!(expired.as_ref().err().is_none_or(|error| error.starts_with("409")), "{expired:?}");
         None
     });
     wait_for("the subscription to leave the deleted ledger", || {
