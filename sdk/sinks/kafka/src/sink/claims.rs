@@ -3,7 +3,7 @@
 //! Claims are read uncommitted, so an open transaction never delays them.
 
 use std::{
-    collections::{BTreeMap, btree_map::Entry},
+    collections::BTreeMap,
     mem,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -23,7 +23,7 @@ use super::{
     config::Settings,
     marker_log::MAX_READ_GAP,
     markers::Owner,
-    reader::{Reader, Stop},
+    reader::Stop,
 };
 
 const SEPARATOR: char = '#';
@@ -52,24 +52,20 @@ pub(super) fn encode(owner: &Owner, key: &str, value: Option<&[u8]>) -> (String,
 pub(super) struct ClaimLogs(Mutex<BTreeMap<i32, (Instant, Arc<ClaimLog>)>>);
 
 impl ClaimLogs {
-    pub(super) fn of(&self, settings: &Settings, owner: &Owner) -> Result<Arc<ClaimLog>, SinkError> {
-        let mut logs = lock(&self.0);
-        logs.retain(|partition, (used_at, _)| *partition == owner.partition() || used_at.elapsed() < MAX_IDLE);
-        let (used_at, log) = match logs.entry(owner.partition()) {
-            Entry::Occupied(log) => log.into_mut(),
-            Entry::Vacant(entry) => {
-                entry.insert((Instant::now(), Arc::new(ClaimLog::new(settings, owner.partition())?)))
-            }
-        };
+    pub(super) fn of(&self, owner: &Owner) -> Arc<ClaimLog> {
+        let (mut logs, partition) = (lock(&self.0), owner.partition());
+        logs.retain(|other, (used_at, _)| *other == partition || used_at.elapsed() < MAX_IDLE);
+        let new = || (Instant::now(), Arc::new(ClaimLog { partition, ..ClaimLog::default() }));
+        let (used_at, log) = logs.entry(partition).or_insert_with(new);
         *used_at = Instant::now();
-        Ok(log.clone())
+        log.clone()
     }
 }
 
 /// Follows one marker partition without writing to it. All calls block.
+#[derive(Default)]
 pub(super) struct ClaimLog {
     partition: i32,
-    reader: Mutex<Arc<Reader>>,
     has_seen_topic: AtomicBool,
     records: Mutex<Records>,
 }
@@ -95,19 +91,9 @@ impl Records {
 }
 
 impl ClaimLog {
-    fn new(settings: &Settings, partition: i32) -> Result<Self, SinkError> {
-        let reader = Mutex::new(Arc::new(Reader::uncommitted(&settings.brokers)?));
-        Ok(Self { partition, reader, has_seen_topic: AtomicBool::new(false), records: Mutex::default() })
-    }
-
-    /// A client whose end offsets include open transactions. Only this module may read records with it.
-    pub(super) fn reader(&self) -> Arc<Reader> {
-        lock(&self.reader).clone()
-    }
-
     /// The partition's high watermark; `None` if the marker topic does not exist.
     pub(super) fn end(&self, settings: &Settings) -> Result<Option<i64>, SinkError> {
-        let (reader, topic, began) = (self.reader(), settings.markers(), Instant::now());
+        let (reader, topic, began) = (settings.readers.uncommitted.for_queries()?, settings.markers(), Instant::now());
         if self.has_seen_topic.load(Ordering::Relaxed)
             && let Some(end) = reader.end_within((&topic, self.partition), FIRST_TIMEOUT)
         {
@@ -116,7 +102,7 @@ impl ClaimLog {
         while reader.partitions(&topic)?.is_none() {
             // A broker may not know a new topic yet.
             if !settings.has_marker_topic.load(Ordering::Relaxed) || began.elapsed() > PROPAGATION {
-                settings.has_marker_topic.store(false, Ordering::Relaxed);
+                settings.saw_marker_topic(false);
                 self.has_seen_topic.store(false, Ordering::Relaxed);
                 return Ok(None);
             }
@@ -130,18 +116,23 @@ impl ClaimLog {
         let mut records = lock(&self.records);
         let end = self.end(settings)?.unwrap_or(0);
         if end < records.read_to {
-            // The topic was truncated or recreated, and the old consumer remembers its id and leader epoch.
+            // The topic was truncated or recreated.
             *records = Records::default();
-            *lock(&self.reader) = Arc::new(Reader::uncommitted(&settings.brokers)?);
+            settings.readers.clear();
         }
         if mem::take(&mut records.read_at).is_some_and(|at| at.elapsed() > MAX_READ_GAP) {
             *records = Records::default();
         }
         records.read_at = Some(Instant::now());
-        let (topic, from) = (settings.markers(), records.read_to);
-        let read = self.reader().read_range((&topic, self.partition), from..end, |message| {
-            records.take(message.offset(), message.key(), message.payload());
-            Ok(())
+        let (topic, unread) = (settings.markers(), records.read_to..end);
+        if unread.is_empty() {
+            return Ok(records);
+        }
+        let read = settings.readers.uncommitted.read(|reader| {
+            reader.read_range((&topic, self.partition), unread, |message| {
+                records.take(message.offset(), message.key(), message.payload());
+                Ok(())
+            })
         });
         if matches!(read, Err(Stop::Gone(_))) {
             *records = Records::default();
@@ -179,7 +170,7 @@ impl MarkerClaims {
     async fn read<T: Send + 'static>(&self, read: impl FnOnce(&Records) -> T + Send + 'static) -> Result<T, SinkError> {
         let (settings, owner) = (self.committer.settings.clone(), self.owner.clone());
         blocking(move || {
-            let log = settings.claim_logs.of(&settings, &owner)?;
+            let log = settings.claim_logs.of(&owner);
             let records = log.current(&settings)?;
             Ok(read(&records))
         })
@@ -190,7 +181,7 @@ impl MarkerClaims {
         let settings = &self.committer.settings;
         let (key, value) = encode(&self.owner, key, value);
         let offset = self.committer.note(&self.owner, &key, value.as_deref()).await?;
-        settings.claim_logs.of(settings, &self.owner)?.written(offset, &key, value.as_deref());
+        settings.claim_logs.of(&self.owner).written(offset, &key, value.as_deref());
         Ok(())
     }
 }

@@ -114,7 +114,7 @@ pub(super) async fn open(settings: &Settings, plain: Arc<Plain>, own: OwnTopics)
             settings.transaction_timeout
         )));
     }
-    settings.has_marker_topic.store(markers.is_some(), Ordering::Relaxed);
+    settings.saw_marker_topic(markers.is_some());
     settings.has_staging_topic.store(staging.is_some(), Ordering::Relaxed);
     Ok(Layout { targets, longest })
 }

@@ -223,7 +223,7 @@ impl SinkCommitter for KafkaCommitter {
         }
         let settings = self.settings.clone();
         blocking(move || {
-            let reader = settings.claim_logs.of(&settings, &link.owner)?.reader();
+            let reader = settings.readers.uncommitted.for_queries()?;
             link.verified = link.log.known.outputs().clone().verify(&reader, &settings.topics)?;
             Ok(())
         })
@@ -234,7 +234,12 @@ impl SinkCommitter for KafkaCommitter {
     async fn fence(&self, client: &ClientName, _: Epoch) -> Result<(), SinkError> {
         let link = self.link(client).await;
         let shape = self.idle_shape(&link.owner);
-        self.renew(link, shape).await.map(drop)
+        let mut link = self.renew(link, shape).await?;
+        if self.settings.is_dead_letters {
+            // Most jobs have no dead letters, and a producer costs four threads.
+            link.take_producer();
+        }
+        Ok(())
     }
 
     fn claims(&self, client: &ClientName) -> Vec<Claims> {

@@ -3,7 +3,10 @@
 use std::{
     fmt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, Once, PoisonError, atomic::AtomicBool},
+    sync::{
+        Arc, Mutex, Once, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -19,6 +22,7 @@ use super::{
     limits::Pace,
     markers::{Noted, Owner},
     names::{self, DEFAULT_PREFIX, MAIN},
+    readers::Readers,
     session::Owners,
     sweep::Ends,
 };
@@ -104,6 +108,7 @@ pub(super) struct Settings {
     pub(super) has_staging_topic: AtomicBool,
     pub(super) owners: Owners,
     pub(super) claim_logs: ClaimLogs,
+    pub(super) readers: Readers,
     /// Users may recreate a topic of dead letters, so that is no loss.
     pub(super) is_dead_letters: bool,
     layout: Mutex<Option<Arc<Layout>>>,
@@ -111,6 +116,12 @@ pub(super) struct Settings {
 }
 
 impl Settings {
+    pub(super) fn saw_marker_topic(&self, exists: bool) {
+        if self.has_marker_topic.swap(exists, Ordering::Relaxed) && !exists {
+            self.readers.clear();
+        }
+    }
+
     pub(super) fn step(&self, step: KafkaStep) {
         if let Some(watch) = &self.watch {
             watch(step);
@@ -179,6 +190,7 @@ impl KafkaSink {
     /// Configures a sink for these topics, which must exist.
     pub fn builder<T: Into<String>>(brokers: Brokers, topics: impl IntoIterator<Item = T>) -> KafkaSinkBuilder {
         let settings = Settings {
+            readers: Readers::new(&brokers),
             brokers,
             topics: topics.into_iter().map(Into::into).collect(),
             staging: None,

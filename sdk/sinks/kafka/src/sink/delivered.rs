@@ -25,6 +25,11 @@ impl Offsets {
         }
     }
 
+    /// The topic, partition and first offset of each run.
+    pub(super) fn starts(&self) -> impl Iterator<Item = (&str, i32, i64)> {
+        self.0.iter().map(|run| (run.topic.as_str(), run.partition, run.offsets.start))
+    }
+
     /// By topic, the partition and the offsets of each run, in the order of their delivery.
     pub(super) fn by_topic(self) -> BTreeMap<String, Vec<(i32, Range<i64>)>> {
         let mut topics = BTreeMap::<_, Vec<_>>::new();

@@ -37,6 +37,7 @@ pub(super) struct Link {
     pub(super) lease: Weak<()>,
     /// The producer of a dropped direct writer. It has no open transaction.
     pub(super) spare: Option<Chain>,
+    /// Only an owner that publishes staged rows has a consumer of its own.
     reader: Option<Reader>,
     producer: Option<Transactional>,
     /// A producer that must not be used until the markers have been read.
@@ -100,15 +101,14 @@ impl Link {
         patience: Duration,
     ) -> Result<Reached, SinkError> {
         self.unproven = self.unproven.take().or(self.producer.take());
-        let reader = self.reader.take().map_or_else(|| Reader::open(&settings.brokers), Ok)?;
-        let reached = self.log.read(settings, &reader, until, patience).map_err(|stop| match stop {
+        let read = self.with_reader(settings, |log, reader| log.read(settings, reader, until, patience));
+        let reached = read.map_err(|stop| match stop {
             Stop::Gone(why) => SinkError::lost(format!(
                 "Kafka topic {} was recreated or truncated, so its commit markers are lost: {why}",
                 settings.markers()
             )),
             other => other.into_error(),
         })?;
-        self.reader = Some(reader);
         if reached == Reached::End {
             self.producer = self.unproven.take();
         }
@@ -117,16 +117,27 @@ impl Link {
 
     /// Reads the markers to the present end, without fencing or writing. A missing topic is an empty one.
     pub(super) fn catch_up(&mut self, settings: &Settings) -> Result<Reached, SinkError> {
-        let end = settings.claim_logs.of(settings, &self.owner)?.end(settings)?.unwrap_or(0);
+        let end = settings.claim_logs.of(&self.owner).end(settings)?.unwrap_or(0);
         self.read_markers(settings, Until::End(end), patience(settings))
     }
 
     /// See [`MarkerLog::read_rest`].
     pub(super) fn read_rest(&mut self, settings: &Settings) -> Result<(), SinkError> {
-        let reader = self.reader.take().map_or_else(|| Reader::open(&settings.brokers), Ok)?;
-        self.log.read_rest(settings, &reader).map_err(Stop::into_error)?;
+        self.with_reader(settings, |log, reader| log.read_rest(settings, reader)).map_err(Stop::into_error)
+    }
+
+    /// A consumer whose read has failed is not used again.
+    fn with_reader<T>(
+        &mut self,
+        settings: &Settings,
+        read: impl FnOnce(&mut MarkerLog, &Reader) -> Result<T, Stop>,
+    ) -> Result<T, Stop> {
+        let Some(reader) = self.reader.take() else {
+            return settings.readers.committed.read(|reader| read(&mut self.log, reader));
+        };
+        let result = read(&mut self.log, &reader)?;
         self.reader = Some(reader);
-        Ok(())
+        Ok(result)
     }
 
     /// Shows the rows of a transaction that is known not to be visible: by one Kafka transaction, with the proof.

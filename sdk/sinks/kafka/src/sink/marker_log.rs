@@ -61,15 +61,13 @@ pub(super) struct MarkerLog {
     /// Whether the last read to the end was [`Reached::Undecided`].
     pub(super) is_undecided: bool,
     read_at: Instant,
-    /// Exists while an open transaction is being bypassed.
-    uncommitted: Option<Reader>,
     was_blocked: bool,
 }
 
 impl MarkerLog {
     pub(super) fn new(owner: Owner) -> Self {
         let (known, read_at) = (Known::default(), Instant::now());
-        Self { owner, known, first_open: 0, is_undecided: false, read_at, uncommitted: None, was_blocked: false }
+        Self { owner, known, first_open: 0, is_undecided: false, read_at, was_blocked: false }
     }
 
     pub(super) fn read(
@@ -93,10 +91,7 @@ impl MarkerLog {
             if !mem::take(&mut self.was_blocked) {
                 match self.read_committed(settings, reader, until, wait) {
                     Err(Stop::Silent(_)) if began.elapsed() < timeout => wait = (wait * 2).min(LONGEST_WAIT),
-                    read => {
-                        self.uncommitted = None;
-                        return read.map(|()| Reached::End);
-                    }
+                    read => return read.map(|()| Reached::End),
                 }
             }
             let (_, first_open) = reader.ends((&settings.markers(), self.owner.partition()))?;
@@ -159,15 +154,15 @@ impl MarkerLog {
     }
 
     fn read_uncommitted(&mut self, settings: &Settings, end: i64) -> Result<Reached, Stop> {
-        let reader = self.uncommitted.take().map_or_else(|| Reader::uncommitted(&settings.brokers), Ok)?;
         let (markers, mut tail) = (settings.markers(), Vec::new());
-        reader.read_range((&markers, self.owner.partition()), self.known.read_to()..end, |message| {
-            if let Some(key) = message.key().filter(|key| key.starts_with(self.owner.as_str().as_bytes())) {
-                tail.push((message.offset(), key.to_vec(), message.payload().map(<[u8]>::to_vec)));
-            }
-            Ok(())
+        settings.readers.uncommitted.read(|reader| {
+            reader.read_range((&markers, self.owner.partition()), self.known.read_to()..end, |message| {
+                if let Some(key) = message.key().filter(|key| key.starts_with(self.owner.as_str().as_bytes())) {
+                    tail.push((message.offset(), key.to_vec(), message.payload().map(<[u8]>::to_vec)));
+                }
+                Ok(())
+            })
         })?;
-        self.uncommitted = Some(reader);
         let taken = take_tail(&mut self.known, &self.owner, &tail, end);
         taken.map_err(|why| SinkError::unusable(format!("Kafka topic {markers}: {why}")).into())
     }

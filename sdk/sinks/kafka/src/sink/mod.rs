@@ -21,6 +21,7 @@ mod plain;
 mod proof;
 mod publish;
 mod reader;
+mod readers;
 mod record;
 mod routing;
 mod session;

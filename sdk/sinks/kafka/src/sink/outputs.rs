@@ -1,7 +1,10 @@
 //! Evidence that the output topics still have a job's commits: their ids, and the end offsets after each commit.
 //! Retention and compaction change neither.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use ratified_runtime::SinkError;
 use serde::{Deserialize, Serialize};
@@ -24,6 +27,15 @@ struct Output {
 impl Outputs {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Whether, in each topic that they were written to, some of these rows directly follow the earlier output. Only the
+    /// brokers' control record lies between. That shows without a request that the topic was not recreated.
+    pub(super) fn is_continued_by(&self, rows: &Offsets) -> bool {
+        let end_of = |topic: &str, partition: i32| self.0.get(topic)?.ends.get(&partition).copied();
+        let following = rows.starts().filter(|(topic, partition, start)| end_of(topic, *partition) == Some(start - 1));
+        let continued: BTreeSet<_> = following.map(|(topic, ..)| topic).collect();
+        rows.starts().all(|(topic, ..)| continued.contains(topic) || !self.0.contains_key(topic))
     }
 
     /// Adds rows that the brokers have acknowledged. Blocks if a topic is new.
@@ -99,6 +111,22 @@ impl Output {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_rows_directly_after_the_earlier_ones_prove_that_a_topic_is_the_same() {
+        let mut outputs = Outputs::default();
+        outputs.add("t", vec![(0, 0..5)]).unwrap();
+        outputs.add("u", vec![(0, 0..5)]).unwrap();
+        let is_continued = |starts: &[(&str, i32, i64)]| {
+            let mut rows = Offsets::default();
+            starts.iter().for_each(|(topic, partition, offset)| rows.add(topic, *partition, *offset));
+            outputs.is_continued_by(&rows)
+        };
+        assert!(is_continued(&[("t", 1, 0), ("t", 0, 6), ("new", 0, 0)]));
+        for starts in [&[("t", 1, 0)][..], &[("t", 0, 90)], &[("t", 0, 6), ("u", 1, 6)]] {
+            assert!(!is_continued(starts), "{starts:?}");
+        }
+    }
 
     #[test]
     fn ends_accumulate_up_to_the_limit_and_never_decrease() {

@@ -93,7 +93,7 @@ impl<'a> Publication<'a> {
         marker.outputs = earlier.cloned().unwrap_or_default();
         if earlier.is_some() {
             producer.flush().map_err(|error| self.failed(producer, error))?;
-            let reader = self.settings.claim_logs.of(self.settings, owner)?.reader();
+            let reader = self.settings.readers.uncommitted.for_queries()?;
             // The commit is decided. The job's next check reports a loss.
             let _ = marker.outputs.record(&reader, producer.take_row_offsets())?;
         }

@@ -240,7 +240,9 @@ impl Reader {
                         }
                     }
                 }
-                Some(Err(DriverError::PartitionEOF(_))) if at_end == AtEnd::Return => return Ok(()),
+                Some(Err(DriverError::PartitionEOF(ended))) if ended == partition && at_end == AtEnd::Return => {
+                    return Ok(());
+                }
                 // Of what was read before.
                 Some(Ok(_) | Err(DriverError::PartitionEOF(_))) | None => {}
                 Some(Err(error)) => match meaning_of(&error) {

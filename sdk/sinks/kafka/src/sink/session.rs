@@ -31,7 +31,7 @@ use super::{
 };
 use crate::failure::{code_of, describe, passing};
 
-/// A commit checks the topics if the last check is older than this. In between, the offsets of its own records do.
+/// A commit checks the topics if the last check is older than this, or if its own offsets do not prove them intact.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// What a sink remembers of its owners across writers and restarts of a job.
@@ -146,7 +146,7 @@ impl Session {
             link = committer.renew(link, shape).await?;
         }
         blocking(move || {
-            let reader = settings.claim_logs.of(&settings, &link.owner)?.reader();
+            let reader = settings.readers.uncommitted.for_queries()?;
             let chain = spare.map_or_else(|| Chain::take_from(&mut link, &settings, &reader, needs_outputs), Ok)?;
             let lease = Arc::new(());
             link.lease = Arc::downgrade(&lease);
@@ -217,11 +217,12 @@ impl Session {
         let (chain, open) = self.chain.as_mut().zip(self.open.as_mut()).ok_or_else(closed)?;
         // Without a record, the job checks the destination itself.
         let is_checking = txn.record.is_some();
-        if is_checking && chain.checked_at.elapsed() >= CHECK_EVERY {
+        let rows = chain.producer.take_row_offsets();
+        if is_checking && (chain.checked_at.elapsed() >= CHECK_EVERY || !chain.marker.outputs.is_continued_by(&rows)) {
             chain.check(&self.settings, &self.reader)?;
         }
         let mut marker = chain.marker.with(txn.txn_id).pruning(&self.pruned).direct();
-        let appended = marker.outputs.record(&self.reader, chain.producer.take_row_offsets())?;
+        let appended = marker.outputs.record(&self.reader, rows)?;
         if is_checking {
             appended?;
         }
@@ -235,7 +236,7 @@ impl Session {
         if offset < mem::replace(&mut chain.markers_end, offset) && is_checking {
             return Err(markers_lost(&self.settings));
         }
-        self.settings.claim_logs.of(&self.settings, &self.owner)?.written(offset, self.owner.as_str(), None);
+        self.settings.claim_logs.of(&self.owner).written(offset, self.owner.as_str(), None);
         Ok(offset)
     }
 

@@ -58,7 +58,7 @@ impl KafkaCommitter {
             }
             tokio::time::sleep(POLL).await;
             let (settings, owner) = (self.settings.clone(), owner.clone());
-            end = blocking(move || settings.claim_logs.of(&settings, &owner)?.end(&settings)).await?;
+            end = blocking(move || settings.claim_logs.of(&owner).end(&settings)).await?;
         }
         Ok(Committed::Already)
     }
@@ -79,7 +79,7 @@ impl KafkaCommitter {
         let link = self.link(&txn.client).await;
         if link.log.known.is_committed(txn.txn_id) {
             let (settings, owner) = (self.settings.clone(), link.owner.clone());
-            let end = blocking(move || settings.claim_logs.of(&settings, &owner)?.end(&settings)).await?;
+            let end = blocking(move || settings.claim_logs.of(&owner).end(&settings)).await?;
             if end >= Some(link.log.known.read_to()) {
                 return Ok((link, true));
             }
@@ -134,8 +134,8 @@ impl KafkaCommitter {
         }
         let owner = settings.owner(&txn.client);
         let found = blocking(move || {
-            let log = settings.claim_logs.of(&settings, &owner)?;
-            log.end(&settings)?.map(|_| log.reader().identity(&markers)).transpose()
+            let end = settings.claim_logs.of(&owner).end(&settings)?;
+            end.map(|_| settings.readers.uncommitted.for_queries()?.identity(&markers)).transpose()
         });
         if found.await?.as_ref() == Some(topic_id) {
             return Ok(());

@@ -7,7 +7,7 @@ use ratified::{
     postgres::{Database, PostgresSink},
     sinks::file::FileSink,
 };
-use ratified_kafka::{KafkaEvent, KafkaGroup};
+use ratified_kafka::{KafkaEvent, KafkaGroup, KafkaSink};
 use ratified_servers::Postgres;
 use rdkafka::{
     ClientConfig,
@@ -93,6 +93,54 @@ async fn one_copy_loads_256_partitions_with_few_connections_threads_and_files() 
         status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim_end_matches("kB").trim().parse::<u64>().ok());
     assert!(peak.unwrap() <= 256 << 10, "{peak:?} KiB");
     assert_eq!(server.sql("SELECT count(DISTINCT client) FROM ratified.marker"), "1");
+}
+
+/// Relays 64 partitions to Kafka in a child process, and returns that process's most threads and files.
+async fn relay_footprint(is_stateful: bool) -> (usize, usize) {
+    if let Ok(arguments) = env::var(WORKER) {
+        let [brokers, input, output, rejects, coordinator]: [String; 5] = serde_json::from_str(&arguments).unwrap();
+        let group = KafkaGroup::new(reach(&brokers), [&input]).unwrap().max_open_partitions(2);
+        let mut numbers = Job::named(&input).source(group.json::<u64>()).map(|number| number);
+        if is_stateful {
+            numbers = numbers.stateful(State::version(1), |count: &mut u64, number, emit| {
+                *count += 1;
+                emit.push(number);
+                Ok(())
+            });
+        }
+        let job = numbers.sink(KafkaSink::json(reach(&brokers), &output));
+        job.dead_letters(KafkaSink::json(reach(&brokers), &rejects)).coordinator(coordinator).run().await.unwrap();
+        process::exit(0);
+    }
+    let site = Fixture::new(64).await;
+    let rejects = site.cluster.topic("rejects", 1, &[]);
+    site.spread(0..640, 64);
+    let mut command = process::Command::new(env::current_exe().unwrap());
+    command.args([thread::current().name().unwrap(), "--exact", "--nocapture"]);
+    let arguments = serde_json::json!([site.cluster.brokers, site.input, site.output, rejects, site.url()]);
+    let worker = Worker(command.env(WORKER, arguments.to_string()).spawn().unwrap());
+    let entries = |name: &str| fs::read_dir(format!("/proc/{}/{name}", worker.0.id())).unwrap().count();
+    let mut peaks = (0, 0);
+    thread::scope(|scope| {
+        let output = scope.spawn(|| site.expect_output(640));
+        while !output.is_finished() {
+            peaks = (entries("task").max(peaks.0), entries("fd").max(peaks.1));
+            thread::sleep(Duration::from_millis(20));
+        }
+    });
+    peaks
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_copy_relays_64_partitions_with_few_threads_and_files() {
+    let (threads, files) = relay_footprint(false).await;
+    assert!(threads <= 64 && files <= 256, "{threads} threads and {files} files");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stateful_relay_needs_threads_only_for_its_open_partitions() {
+    let (threads, files) = relay_footprint(true).await;
+    assert!(threads <= 96 && files <= 256, "{threads} threads and {files} files");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
