@@ -11,8 +11,11 @@ use std::{
 pub(super) const CHUNK_BYTES: usize = 64 * 1024;
 /// A long pass over a file logs its progress at this interval.
 pub(super) const PROGRESS_BYTES: u64 = 1 << 30;
-/// Up to this length, every append triggers a full check.
+/// Up to this length, an append triggers a full check, as far as the [`Allowance`] permits.
 const SMALL_FILE_BYTES: u64 = 1024 * 1024;
+/// The rate at which a small file may be reread, and for how long that allowance accumulates.
+const REREAD_BYTES_PER_SECOND: f64 = 16e6;
+const REREAD_BURST: Duration = Duration::from_secs(2);
 /// Every append to a larger file checks at least this many of the bytes read last.
 const TAIL_BYTES: u64 = 4096;
 /// The pause between full checks of a large growing file, as a multiple of their duration.
@@ -83,6 +86,23 @@ impl Prefix {
     }
 }
 
+/// Limits the rereading of a small file. At a thousand appends a second, that would occupy a core.
+#[derive(Debug)]
+struct Allowance {
+    /// When the rereads so far would have ended at the permitted rate.
+    paid_at: Instant,
+}
+
+impl Allowance {
+    fn take(&mut self, now: Instant, bytes: u64) -> bool {
+        let is_allowed = bytes <= SMALL_FILE_BYTES && self.paid_at <= now + REREAD_BURST;
+        if is_allowed {
+            self.paid_at = self.paid_at.max(now) + Duration::from_secs_f64(bytes as f64 / REREAD_BYTES_PER_SECOND);
+        }
+        is_allowed
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct WatchedFile {
     path: PathBuf,
@@ -95,6 +115,7 @@ pub(super) struct WatchedFile {
     tails: [Prefix; 2],
     needs_full_check: bool,
     next_full_check: Instant,
+    allowance: Allowance,
 }
 
 impl WatchedFile {
@@ -110,6 +131,7 @@ impl WatchedFile {
             tails: Default::default(),
             needs_full_check: stamp.is_recent(),
             next_full_check: Instant::now(),
+            allowance: Allowance { paid_at: Instant::now() },
         })
     }
 
@@ -176,8 +198,8 @@ impl WatchedFile {
         self.needs_full_check |= now != before;
         let may_wait = now == before || now.extends(&before);
         let started = Instant::now();
-        let is_due = is_final || !may_wait || now.length <= SMALL_FILE_BYTES || started >= self.next_full_check;
-        if !(self.needs_full_check && is_due) {
+        let is_due = is_final || !may_wait || started >= self.next_full_check;
+        if !(self.needs_full_check && (is_due || self.allowance.take(started, now.length))) {
             return Ok(now == before || self.matches_from(self.tails[0])?);
         }
         self.needs_full_check = now.is_recent();
@@ -189,5 +211,21 @@ impl WatchedFile {
     fn matches_from(&self, mut prefix: Prefix) -> io::Result<bool> {
         self.scan(prefix.length..self.seen.length, |chunk| prefix.extend(chunk))?;
         Ok(prefix == self.seen)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_file_is_reread_at_every_append_unless_appends_are_very_frequent() {
+        let rereads = |bytes: u64, gap_ms: u64| {
+            let start = Instant::now();
+            let mut allowance = Allowance { paid_at: start };
+            (0..1000).filter(|append| allowance.take(start + Duration::from_millis(append * gap_ms), bytes)).count()
+        };
+        assert_eq!([rereads(10_000, 1), rereads(1_000_000, 100)], [1000, 1000]);
+        assert_eq!([rereads(1_000_000, 1), rereads(2_000_000, 1000)], [48, 0]);
     }
 }
