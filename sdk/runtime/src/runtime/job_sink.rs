@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use ratified_protocol::{ClientName, CommitRequest, Labels, TxnId};
-use tokio::time::Instant;
 
 use super::{
     builder::DynSinkBuilder,
@@ -120,7 +119,7 @@ impl DynJobSink {
     }
 
     fn limit(&self) -> Limit {
-        Limit::Until(Instant::now() + self.intervals.settings.open_deadline)
+        self.intervals.open_limit()
     }
 
     /// Stores a position with which nothing was written: a transaction of nobody, begun and committed in one call.
@@ -237,6 +236,12 @@ impl DynJobSink {
 
     pub(crate) async fn begin(&mut self) -> Result<(), RuntimeError> {
         self.intervals.ensure_open().await
+    }
+
+    /// See [`Intervals::reserve`].
+    pub(crate) async fn reserve(&mut self) -> Result<(), RuntimeError> {
+        self.check()?;
+        self.intervals.reserve().await
     }
 
     pub(crate) fn is_open(&self) -> bool {

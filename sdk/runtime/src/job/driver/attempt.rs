@@ -156,7 +156,7 @@ impl<'d> Attempt<'d> {
             let deadline =
                 (has_new_batch && self.mark.is_boundary && self.checkpoints.open.records_in > 0).then(|| self.due_at());
             has_new_batch = match deadline {
-                Some(deadline) => self.feed()?.wait_until(deadline).await,
+                Some(deadline) => self.wait_for_batch(deadline).await?,
                 None => true,
             };
             let (ended, failure) = if has_new_batch { self.receive().await? } else { (None, None) };
@@ -180,6 +180,14 @@ impl<'d> Attempt<'d> {
             self.acknowledge().await?;
             self.checkpoints.report(&self.mark);
         }
+    }
+
+    /// Returns `false` if no batch has arrived when the checkpoint is due.
+    async fn wait_for_batch(&mut self, due_at: Instant) -> Result<bool, JobError> {
+        if self.collects && !self.unsent.is_empty() && Cadence::is_imminent(Instant::now(), due_at) {
+            self.checkpoints.sink().reserve().await?;
+        }
+        Ok(self.feed()?.wait_until(due_at).await)
     }
 
     /// Writes the next batch. Returns how the attempt ends, if it does, and the source's error that ends it.

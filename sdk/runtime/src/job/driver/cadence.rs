@@ -16,6 +16,8 @@ const QUIET: Duration = Duration::from_millis(200);
 const QUIET_BOUNDED: Duration = Duration::from_secs(1);
 /// The time that the reader gets to fetch what arrived during the previous commit.
 const REFILL: Duration = Duration::from_millis(2);
+/// A transaction begins at the coordinator up to this long before its checkpoint is due.
+const LEAD: Duration = Duration::from_millis(3);
 /// Short reads are a backlog too if they exceed this rate by `BURST_BYTES`.
 const BACKLOG_BYTES_PER_MS: u128 = 5 << 10;
 const BURST_BYTES: usize = 512 << 10;
@@ -112,6 +114,10 @@ impl Cadence {
             _ => self.started_at + self.interval,
         };
         when_caught_up.max(self.caught_up_at()).min(self.latest())
+    }
+
+    pub(super) fn is_imminent(now: Instant, due_at: Instant) -> bool {
+        due_at <= now + LEAD
     }
 
     /// When the checkpoint is due even under a backlog.

@@ -119,6 +119,11 @@ impl Feed {
         }
     }
 
+    /// Whether a batch has been read and transformed ahead.
+    pub(super) fn has_batch(&self) -> bool {
+        self.transformer.has_item()
+    }
+
     /// The next batch; `None` after a stop.
     pub(super) async fn next(&mut self) -> Result<Option<(ReadInfo, EmittedBatch)>, JobError> {
         self.transformer.next().await

@@ -55,6 +55,10 @@ impl<P: Producer> Stage<P> {
         Ok((Self::Ahead(receiver, None), Some(worker)))
     }
 
+    pub(super) fn has_item(&self) -> bool {
+        matches!(self, Self::Ahead(receiver, received) if received.is_some() || !receiver.is_empty())
+    }
+
     /// Waits for an item without taking it, and returns `false` at the deadline. An inline stage cannot be waited for.
     pub(super) async fn wait_until(&mut self, deadline: Instant) -> bool {
         let Self::Ahead(receiver, received @ None) = self else { return true };

@@ -5,6 +5,7 @@ use tokio::time::Instant;
 use super::{
     Attempt,
     cadence::{Arrival, Open},
+    feed::Feed,
 };
 use crate::{
     connector::erased::Batch,
@@ -112,7 +113,16 @@ impl Attempt<'_> {
             || self.rejects.is_checkpoint_due(open.rows_in)
             || open.records_in >= self.max_inputs
             || bytes >= self.config.checkpoint_bytes
-            || Instant::now() >= self.due_at()
+            || self.is_time_up()
+    }
+
+    /// A collected checkpoint also takes the batches that have already been read.
+    fn is_time_up(&mut self) -> bool {
+        let now = Instant::now();
+        let is_collecting = self.collects && !self.checkpoints.sink().is_open();
+        let takes_more =
+            is_collecting && now < self.cadence.latest() && self.feed.as_ref().is_some_and(Feed::has_batch);
+        now >= self.due_at() && !takes_more
     }
 
     /// Commits everything up to the mark, unless the job must rewind first or the budget postpones it.

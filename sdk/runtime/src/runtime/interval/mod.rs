@@ -1,5 +1,6 @@
 //! The records between two barriers: begun at the first one, staged in batches, flushed at the barrier.
 
+mod reserve;
 mod restage;
 mod writer;
 
@@ -78,6 +79,8 @@ pub(crate) struct Intervals {
     ids: IdSource,
     noted_store: Option<MetStore>,
     open: Option<OpenTxn>,
+    /// The next transaction, if it has begun at the coordinator but not in the sink.
+    reserved: Option<TxnContext>,
     buffer: SyncWrapper<Batch>,
     records: u64,
     counted_bytes: u64,
@@ -127,6 +130,7 @@ impl Intervals {
             ids,
             noted_store,
             open: None,
+            reserved: None,
             buffer: SyncWrapper::default(),
             records: 0,
             counted_bytes: 0,
@@ -211,16 +215,11 @@ impl Intervals {
 
     /// Makes the id known outwards: own disk, coordinator, sink.
     async fn begin(&mut self) -> Result<(), RuntimeError> {
-        let mut txn = self.draw()?;
-        if self.drive.deciding == Deciding::FromOpen {
-            txn.commit_order = CommitOrder::Sequential;
-        }
+        let mut txn = match self.reserved.take() {
+            Some(txn) => txn,
+            None => self.register().await?,
+        };
         self.bytes = 0;
-        match self.drive.deciding {
-            // What is staged behind this and not yet visible is found by it, and nobody else knows of it.
-            Deciding::Never => self.owned.log.begin_at_least_once(txn.txn_id).await?,
-            Deciding::WhenPrepared | Deciding::FromOpen => self.begin_at_the_coordinator(&txn).await?,
-        }
         let handle = self.begin_at_the_sink(&mut txn).await?;
         if self.drive.deciding != Deciding::Never {
             let encoded = encode_handle(handle.as_dyn())?;
@@ -232,6 +231,20 @@ impl Intervals {
         self.open = Some(OpenTxn { txn, handle });
         self.env.observer.pass(Point::Begun);
         Ok(())
+    }
+
+    /// Draws an id and records it, before the sink learns of it.
+    async fn register(&mut self) -> Result<TxnContext, RuntimeError> {
+        let mut txn = self.draw()?;
+        if self.drive.deciding == Deciding::FromOpen {
+            txn.commit_order = CommitOrder::Sequential;
+        }
+        match self.drive.deciding {
+            // What is staged behind this and not yet visible is found by it, and nobody else knows of it.
+            Deciding::Never => self.owned.log.begin_at_least_once(txn.txn_id).await?,
+            Deciding::WhenPrepared | Deciding::FromOpen => self.begin_at_the_coordinator(&txn).await?,
+        }
+        Ok(txn)
     }
 
     async fn begin_at_the_coordinator(&mut self, txn: &TxnContext) -> Result<(), RuntimeError> {
@@ -258,7 +271,7 @@ impl Intervals {
     async fn begin_at_the_sink(&mut self, txn: &mut TxnContext) -> Result<Handle, RuntimeError> {
         if self.writer.is_none() {
             // Only now that the coordinator has confirmed the epoch: a new writer may fence other writers of the client.
-            let limit = Limit::Until(Instant::now() + self.settings.open_deadline);
+            let limit = self.open_limit();
             let Writer { inner, decider } = Writer::create(&self.env, &*self.sink, &self.settings, limit).await?;
             (self.writer, self.decider) = (Some(inner), decider);
         }
@@ -303,7 +316,7 @@ impl Intervals {
     pub(crate) async fn seal(&mut self, checkpoint: Option<CheckpointId>) -> Result<Option<Sealed>, RuntimeError> {
         self.flush(true).await?;
         let mut retrier = self.step_retrier("sink.pre_commit");
-        let Some(open) = &self.open else { return Ok(None) };
+        let Some(open) = &self.open else { return self.cancel_reserved(self.open_limit()).await.map(|()| None) };
         let mut txn = open.txn.clone().with_checkpoint(checkpoint);
         let handle = loop {
             let (writer, open) = self.writing()?;
@@ -344,6 +357,9 @@ impl Intervals {
         {
             tracing::warn!(txn_id = %open.txn.txn_id, %error, "cannot abort the open transaction; the next start removes it");
         }
+        if let Err(error) = self.cancel_reserved(Limit::Until(end)).await {
+            tracing::warn!(%error, "cannot abort an empty transaction; the next start removes it");
+        }
         let drained = tokio::time::timeout_at(end, self.env.status.until_fewer_than(1)).await;
         let left = self.committer.unfinished();
         if let Some(guard) = self.env.guard() {
@@ -382,8 +398,11 @@ impl Intervals {
     }
 
     fn step_retrier(&self, call: &'static str) -> Retrier {
-        let end = Instant::now() + self.settings.open_deadline;
-        Retrier::new(call, self.env.coordinator.delays(), Limit::Until(end))
+        Retrier::new(call, self.env.coordinator.delays(), self.open_limit())
+    }
+
+    pub(super) fn open_limit(&self) -> Limit {
+        Limit::Until(Instant::now() + self.settings.open_deadline)
     }
 }
 

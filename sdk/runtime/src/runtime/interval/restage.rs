@@ -1,14 +1,7 @@
 //! Staging for a caller that keeps its records, and can abort a transaction and stage them again.
 
-use tokio::time::Instant;
-
 use super::{Intervals, failed_send};
-use crate::{
-    connector::erased::Batch,
-    error::SinkError,
-    retry::{Limit, Retrier},
-    runtime::error::RuntimeError,
-};
+use crate::{connector::erased::Batch, error::SinkError, retry::Retrier, runtime::error::RuntimeError};
 
 pub(super) const WRITE: &str = "sink.write";
 
@@ -88,11 +81,11 @@ impl Intervals {
 
     /// Aborts the open transaction and drops the writer. The epoch stays, so a fenced job cannot take its client back.
     pub(crate) async fn discard(&mut self) -> Result<(), RuntimeError> {
-        let Some(open) = self.open.take() else { return Ok(()) };
+        let limit = self.open_limit();
+        let Some(open) = self.open.take() else { return self.cancel_reserved(limit).await };
         self.keep_alive.set(None);
         self.drop_writer();
         self.records = 0;
-        let limit = Limit::Until(Instant::now() + self.settings.open_deadline);
         self.abort_staged(&open.txn, &open.handle, limit).await.map(drop)
     }
 

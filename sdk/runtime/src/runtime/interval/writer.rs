@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use sync_wrapper::SyncWrapper;
-use tokio::time::Instant;
 
 use super::{Intervals, Sealed, failed_send, restage::WRITE};
 use crate::{
@@ -74,8 +73,7 @@ impl Intervals {
         let is_not_begun = CommitRecord::is_not_begun(&error);
         let is_in_doubt = is_not_begun || (error.is_lost() && txn.record.is_some());
         if let Some(guard) = self.env.guard().filter(|_| is_in_doubt) {
-            let limit = Limit::Until(Instant::now() + self.settings.open_deadline);
-            Box::pin(guard.diagnose(&self.env, limit)).await?;
+            Box::pin(guard.diagnose(&self.env, self.open_limit())).await?;
         }
         let (after, cause) = match error {
             SinkError::Retry { after, certainty: Certainty::Determinate, cause } if is_not_begun || call != WRITE => {
