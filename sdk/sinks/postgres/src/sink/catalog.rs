@@ -132,6 +132,7 @@ fn overlap(left: &[Oid], right: &[Oid]) -> bool {
 }
 
 const FINGERPRINT: &str = "WITH t AS (SELECT ARRAY(SELECT to_regclass(n)::oid FROM unnest($1::text[]) n) AS oids) SELECT \
+     oids::text || \
      ARRAY(SELECT (attrelid, attname, atttypid, atttypmod)::text FROM pg_attribute \
            WHERE attrelid = ANY(oids) AND (attname::text = ANY($2::text[]) OR $2 = '{}') ORDER BY 1)::text, \
      ARRAY(SELECT oid::text FROM pg_constraint WHERE conrelid = ANY(oids) \

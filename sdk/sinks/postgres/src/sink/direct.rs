@@ -1,6 +1,6 @@
 //! Direct commit: rows and marker share an ordinary transaction, whose `COMMIT` is the job's decision.
 
-use futures_util::future::{join, join3};
+use futures_util::future::{OptionFuture, join, join3};
 use ratified_runtime::{Committed, SinkError, TxnContext, protocol::Outcome};
 
 use super::{
@@ -35,23 +35,23 @@ pub(super) async fn has_row_security(session: &Session, settings: &Settings) -> 
 }
 
 /// Checks deferred constraints and adds the marker, so that only an outage can fail the commit. It can be repeated after
-/// more rows. Sends its requests when it is first polled.
+/// more rows. `filled` is `None` if the record of those tables is current. Sends its requests when it is first polled.
 pub(super) async fn mark<E: From<Failure>>(
     connected: &Connected,
     settings: &Settings,
     txn: &TxnContext,
-    filled: &FilledTables,
+    filled: Option<&FilledTables>,
     classify: impl FnOnce(Failure) -> E,
 ) -> Result<(), E> {
     settings.step(PostgresStep::Prepare);
     let (checked, marked, recorded) = join3(
         connected.session.run("check deferred constraints", "SET CONSTRAINTS ALL IMMEDIATE"),
         markers::write_if_missing(&connected.session, settings, txn),
-        filled.record(connected, settings, txn),
+        OptionFuture::from(filled.map(|filled| filled.record(connected, settings, txn))),
     )
     .await;
     checked.map_err(classify)?;
-    Ok(marked.and(recorded)?)
+    Ok(marked.and(recorded.unwrap_or(Ok(())))?)
 }
 
 /// Commits the marked transaction.

@@ -13,11 +13,12 @@ use super::{
     connect::Connected,
     control::or_empty,
     notes::{Kind, NOT_STAGED},
+    targets::Target,
 };
 use crate::database::{Failure, Session, TypedValues, literal};
 
 /// The quoted names of the tables that a writer's client has written rows to.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct FilledTables(BTreeSet<String>);
 
 impl FilledTables {
@@ -35,6 +36,10 @@ impl FilledTables {
         if !self.0.contains(table) {
             self.0.insert(table.to_owned());
         }
+    }
+
+    pub(super) fn are_among(&self, targets: &[Target]) -> bool {
+        self.0.iter().all(|name| targets.iter().any(|target| target.table == *name))
     }
 
     /// Records the tables' OIDs as part of the open transaction.

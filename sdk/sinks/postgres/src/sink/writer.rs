@@ -24,7 +24,7 @@ use super::{
     new_columns::NewFields,
     pool::Pool,
     targets::Targets,
-    transaction::{Attempt, Transaction},
+    transaction::{Attempt, Checked, Transaction},
 };
 use crate::database::Failure;
 
@@ -41,6 +41,7 @@ pub struct PostgresWriter<R> {
     current: Current<Open, u64>,
     /// Cleared once the server has refused the statements of a small checkpoint.
     writes_small: bool,
+    checked: Option<Checked>,
     staged_bytes: u64,
     is_full: bool,
     /// When the open transaction should make room for other writers.
@@ -222,6 +223,7 @@ impl<R: Send + 'static> PostgresWriter<R> {
             filled,
             current: Current::default(),
             writes_small: true,
+            checked: None,
             staged_bytes: 0,
             is_full: false,
             deadline: None,
@@ -292,8 +294,9 @@ impl<R: Send + 'static> PostgresWriter<R> {
             Err(error) => error,
             Ok(line) => {
                 let mut open = self.transaction(line, txn);
-                match open.write_small(txn, &mut self.encoder, records).await {
-                    Ok(Attempt::Written { method, bytes }) => {
+                match open.write_small(txn, &mut self.encoder, records, self.checked.as_ref()).await {
+                    Ok(Attempt::Written { method, bytes, checked }) => {
+                        self.checked = Some(checked);
                         handle.method = method;
                         self.staged_bytes += bytes as u64;
                         return self.put_back(Stage::Open(Some(open)), Ok(true));

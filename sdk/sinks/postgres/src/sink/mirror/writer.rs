@@ -315,7 +315,8 @@ impl Connection {
         if settings.is_direct {
             let check = self.unchecked.as_ref().map(|txn| record::check_tables(connected, settings, txn));
             let (marked, checked) =
-                join(direct::mark(connected, settings, txn, filled, SinkError::from), OptionFuture::from(check)).await;
+                join(direct::mark(connected, settings, txn, Some(filled), SinkError::from), OptionFuture::from(check))
+                    .await;
             return marked.and(checked.unwrap_or(Ok(())));
         }
         commit::prepare(connected, settings, txn, filled, SinkError::from).await

@@ -9,12 +9,12 @@ mod trial;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use futures_util::future::join;
+use futures_util::future::{OptionFuture, join};
 use ratified_runtime::{ClientName, CommitOrder, SinkError, TxnContext};
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 
-pub(super) use self::small::Attempt;
+pub(super) use self::small::{Attempt, Checked};
 use self::{copying::Copying, trial::Trial};
 use super::{
     binary::Wire,
@@ -219,20 +219,21 @@ impl Transaction {
             return self.commit_staged(txn, id).await;
         }
         if self.settings.is_direct {
-            return self.mark(txn).await;
+            return self.mark(txn, true).await;
         }
         let classify = |failure| Fault::of(failure, &self.targets.tables);
         commit::prepare(&self.line.connected, &self.settings, txn, &self.filled, classify).await
     }
 
-    async fn mark(&self, txn: &TxnContext) -> Result<(), Fault> {
+    async fn mark(&self, txn: &TxnContext, checks_tables: bool) -> Result<(), Fault> {
         let Self { line: Line { connected, .. }, settings, filled, .. } = self;
-        let marking =
-            direct::mark(connected, settings, txn, filled, |failure| Fault::of(failure, &self.targets.tables));
+        let classify = |failure| Fault::of(failure, &self.targets.tables);
+        let marking = direct::mark(connected, settings, txn, checks_tables.then_some(filled), classify);
+        let checking = OptionFuture::from(checks_tables.then(|| record::check_tables(connected, settings, txn)));
         // In this order, no table can be recreated after the check and then recorded as the original.
-        let (marked, checked) = join(marking, record::check_tables(connected, settings, txn)).await;
+        let (marked, checked) = join(marking, checking).await;
         marked?;
-        Ok(checked?)
+        Ok(checked.unwrap_or(Ok(()))?)
     }
 
     async fn check_types(&self) -> Result<(), SinkError> {

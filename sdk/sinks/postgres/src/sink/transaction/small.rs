@@ -4,12 +4,15 @@
 //! rejected row or an altered table, rolls the attempt back. The ordinary path then repeats it, and reports any error.
 
 use futures_util::future::{OptionFuture, join3, join4};
-use ratified_runtime::{SinkError, TxnContext};
+use ratified_runtime::{SinkError, TxnContext, TxnId};
 
 use super::{Transaction, statements::Statements};
 use crate::{
     database::{Failure, pipeline},
-    sink::{blame::Fault, catalog::Fingerprint, config::PostgresStep, encode::Encoder, handle::Method, keyed::locks},
+    sink::{
+        blame::Fault, catalog::Fingerprint, config::PostgresStep, encode::Encoder, handle::Method,
+        identity::FilledTables, keyed::locks,
+    },
 };
 
 /// Above this size, COPY saves more time than its round trips take.
@@ -22,12 +25,22 @@ pub(in crate::sink) enum Attempt {
     Written {
         method: Method,
         bytes: usize,
+        checked: Checked,
     },
     /// No transaction is open.
     Declined,
     /// As `Declined`, and the next attempt would be too: the role may not name a column's type, for example.
     Unsupported,
     NotBegun(SinkError),
+}
+
+/// The tables that a small checkpoint has found and recorded. A successor that finds the same need not repeat that.
+#[derive(PartialEq, Eq)]
+pub(in crate::sink) struct Checked {
+    txn_id: TxnId,
+    connection: u64,
+    filled: FilledTables,
+    fingerprint: Fingerprint,
 }
 
 impl Transaction {
@@ -37,6 +50,7 @@ impl Transaction {
         txn: &TxnContext,
         encoder: &mut Encoder<R>,
         records: &mut [R],
+        last: Option<&Checked>,
     ) -> Result<Attempt, Fault> {
         let buffered = self.buffer_small(encoder, records).await;
         let bytes = std::mem::take(&mut self.buffered_bytes);
@@ -55,13 +69,22 @@ impl Transaction {
             self.filled.add(&target.table);
             self.rows += rows.count as u64;
         }
-        let attempt = self.send_small(txn, &statements, bytes).await?;
+        let unchanged = txn.record.as_ref().and_then(|record| record.predecessor()).map(|txn_id| self.checked(txn_id));
+        // The fingerprint lacks the tables that only records have named.
+        let declared = targets.tables.get(..self.settings.tables.len()).unwrap_or_default();
+        let is_checked = last.is_some() && last == unchanged.as_ref() && self.filled.are_among(declared);
+        let attempt = self.send_small(txn, &statements, bytes, !is_checked).await?;
         match attempt {
             Attempt::Written { .. } => self.is_marked = true,
             Attempt::NotBegun(_) => {}
             Attempt::Declined | Attempt::Unsupported => self.line.session().end("roll back", "ROLLBACK").await?,
         }
         Ok(attempt)
+    }
+
+    fn checked(&self, txn_id: TxnId) -> Checked {
+        let (filled, fingerprint) = (self.filled.clone(), self.targets.fingerprint.clone());
+        Checked { txn_id, connection: self.line.connected.id, filled, fingerprint }
     }
 
     /// Returns `false` if the rows are too large.
@@ -81,7 +104,13 @@ impl Transaction {
         Ok(true)
     }
 
-    async fn send_small(&self, txn: &TxnContext, statements: &Statements<'_>, bytes: usize) -> Result<Attempt, Fault> {
+    async fn send_small(
+        &self,
+        txn: &TxnContext,
+        statements: &Statements<'_>,
+        bytes: usize,
+        checks_tables: bool,
+    ) -> Result<Attempt, Fault> {
         let Self { line, settings, targets, .. } = self;
         settings.step(PostgresStep::Copy);
         let turn = settings.is_keyed().then(|| settings.contention.await_turn(line.session(), targets));
@@ -92,7 +121,7 @@ impl Transaction {
         // The rows lock their tables, so the definitions that are read after them are those that they were written to.
         let definitions = Fingerprint::read(line.session(), settings);
         let ((begun, announced, turn), counts, fingerprint, marked) =
-            join4(start, rows, definitions, self.mark(txn)).await;
+            join4(start, rows, definitions, self.mark(txn, checks_tables)).await;
 
         let method = match begun.and_then(|method| Ok(announced.and(turn.transpose()).map(|_| method)?)) {
             Ok(method) => method,
@@ -110,7 +139,11 @@ impl Transaction {
         let is_usual = fingerprint? == targets.fingerprint
             && marked.is_ok()
             && statements.check_skipped(&counts, settings).is_ok();
-        Ok(if is_usual { Attempt::Written { method, bytes } } else { Attempt::Declined })
+        Ok(if is_usual {
+            Attempt::Written { method, bytes, checked: self.checked(txn.txn_id) }
+        } else {
+            Attempt::Declined
+        })
     }
 }
 

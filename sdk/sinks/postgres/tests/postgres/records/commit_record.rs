@@ -1,8 +1,16 @@
 //! Two copies of a job that have separate coordinators, so that only the commit record keeps them apart.
 
-use std::sync::{Arc, Barrier, Once};
+use std::{
+    io::{Read as _, Write as _},
+    net::SocketAddr,
+    sync::{
+        Arc, Barrier, Once,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+};
 
 use ratified::{JobSink, Point, RuntimeError};
+use ratified_servers::proxy::Relay;
 use serde_json::{Value, json};
 use tokio::task::block_in_place;
 
@@ -96,4 +104,51 @@ async fn a_transaction_is_prepared_only_while_it_holds_the_record() {
     let kinds = "SELECT string_agg(split_part(client, '_', 1), ' ' ORDER BY client) FROM ratified.staged \
          WHERE sink LIKE 'claims:%'";
     assert_eq!(shop.server.sql(kinds), "claim commit done");
+}
+
+/// Calls `watch` with everything that passes in either direction, before it is forwarded.
+fn watched(server: SocketAddr, watch: impl Fn(&str) + Send + Sync + 'static) -> Relay {
+    Relay::start(server, move |mut from, mut to| {
+        let mut buffer = vec![0; 1 << 16];
+        while let Ok(length @ 1..) = from.read(&mut buffer) {
+            watch(&String::from_utf8_lossy(&buffer[..length]));
+            if to.write_all(&buffer[..length]).is_err() {
+                break;
+            }
+        }
+    })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_that_is_slow_to_open_leaves_the_claim_of_a_higher_epoch() {
+    let (shop, _) = two_coordinators().await;
+    let (has_epoch, barrier, once) = (Arc::new(AtomicBool::new(false)), Arc::new(Barrier::new(2)), Once::new());
+    let (noted, frozen) = (has_epoch.clone(), barrier.clone());
+    let address = shop.coordinator.base_url().trim_start_matches("http://").parse().unwrap();
+    let coordinator = watched(address, move |text| {
+        noted.fetch_or(text.contains("/job/open"), SeqCst);
+    });
+    let database = watched(shop.server.address(), move |text| {
+        if has_epoch.load(SeqCst) && text.contains("claims:") {
+            once.call_once(|| {
+                (0..2).for_each(|_| {
+                    frozen.wait();
+                })
+            });
+        }
+    });
+    let sink = PostgresSink::table(&Database::new(&shop.server.url_at(database.address())).unwrap(), "t");
+    let api = CoordinatorApi::new(&format!("http://{}", coordinator.address())).unwrap();
+    let slow =
+        tokio::spawn(open(JobSinkBuilder::new(sink.build().unwrap(), api).first_start(true).direct_commit(true)));
+    block_in_place(|| barrier.wait());
+    let mut successor = open(builder(&shop, &shop.coordinator)).await.unwrap();
+    let claims = || shop.server.sql("SELECT client FROM ratified.staged WHERE sink LIKE 'claims:%'");
+    let claimed = claims();
+    block_in_place(|| barrier.wait());
+    let error = slow.await.unwrap().err().unwrap();
+    assert!(matches!(error, RuntimeError::Fenced { .. }), "{error}");
+    assert!(claimed.starts_with("claim_") && claims() == claimed, "{claimed} became {}", claims());
+    commit(&mut successor, "successor").await.unwrap();
+    assert_eq!(shop.rows(), "(successor)");
 }

@@ -70,6 +70,31 @@ async fn a_small_commit_takes_two_round_trips_and_one_transaction_on_one_connect
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn small_commits_check_their_table_only_once_unless_it_is_replaced() {
+    let mut shop = Shop::start().await;
+    let meter = Meter::start(shop.server.address(), Duration::ZERO);
+    let database = Database::new(&shop.server.url_at(meter.address())).unwrap();
+    for (name, removal) in [("dropped", "DROP TABLE t"), ("renamed", "ALTER TABLE t RENAME TO old")] {
+        shop.create("CREATE TABLE t (id int, amount int)");
+        let builder = shop.runtime(PostgresSink::<Value>::table(&database, "t").build().unwrap()).direct_commit(true);
+        let mut own_loop = builder.open(name.parse().unwrap()).await.unwrap();
+        let mut commit = async |position: u8| {
+            own_loop.write(json!({"id": position, "amount": 1})).await?;
+            own_loop.commit(&[position]).await?;
+            own_loop.flush_commits().await
+        };
+        for position in 0..5 {
+            meter.take();
+            commit(position).await.unwrap();
+        }
+        assert_eq!(meter.take().iter().map(|piece| piece.count("jsonb_")).sum::<usize>(), 0);
+        shop.server.sql(&format!("{removal}; CREATE TABLE t (id int, amount int)"));
+        assert_fails(commit(5).await, &format!("table public.t was {name}"));
+        assert_eq!(shop.server.sql("SELECT count(*) FROM t"), "0");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rows_that_wait_for_their_checkpoint_hold_no_transaction_and_no_lock() {
     let mut shop = Shop::start().await;
     shop.create(&format!("{TABLE}; INSERT INTO t VALUES (1, 0); CREATE TABLE input AS SELECT 1 AS id"));
