@@ -103,7 +103,7 @@ fn configure<J: JobSource, S: TwoPhaseSink>(job: JobBuilder<J, S>) -> JobBuilder
 fn schedule<J: JobSource, S: TwoPhaseSink>(job: JobBuilder<J, S>) -> JobBuilder<J, S> {
     let skip = env::var("KILL_SKIP").map_or(1, |count| count.parse().unwrap());
     let kill = extended::observer(skip);
-    job.state_dir(".")
+    job.state_dir(env::var("STATE_DIR").unwrap_or_else(|_| ".".to_owned()))
         .sink_options(|options| options.on_point(kill))
         .checkpoint_interval(Duration::from_secs(600))
         .checkpoint_records(batch() as u64)

@@ -120,12 +120,10 @@ async fn kill(job: &Job, command: impl Fn() -> Command) {
         command.env("FIRST_START", "1").env("KILL_AT", step);
         command
     };
+    job.create_local_tables();
     let mut last = killed_at(&job.step);
     match job.kind() {
         _ if job.captures_changes() => drop(last.env("KILL_SKIP", "0")),
-        "direct-sqlite" => {
-            python::sqlite(&job.dir.join("out.db"), "CREATE TABLE output (line); CREATE TABLE rejects (content)");
-        }
         // The sink prunes markers at the first commit of a process.
         "pruned" => {
             expect_kill(job, &mut killed_at("acked")).await;

@@ -59,6 +59,12 @@ impl Job {
         self.name.replace('-', "_")
     }
 
+    pub(crate) fn create_local_tables(&self) {
+        if self.kind() == "direct-sqlite" {
+            python::sqlite(&self.dir.join("out.db"), "CREATE TABLE output (line); CREATE TABLE rejects (content)");
+        }
+    }
+
     pub(crate) fn command(&self, program: &Path, api: Api, coordinator: &str, batch: usize) -> Command {
         let is_converted = api == Api::Named && !["engine", "participant", "half"].contains(&self.case);
         let case = if is_converted { format!("named-{}", self.kind()) } else { self.case.to_owned() };

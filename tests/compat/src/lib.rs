@@ -24,6 +24,7 @@ mod rolling;
 mod s3;
 mod scenario;
 mod server;
+mod takeover;
 
 use std::path::{Path, PathBuf};
 

@@ -1,6 +1,7 @@
 //! Child processes of any release.
 
 use std::{
+    fs,
     path::Path,
     process::{Command, ExitStatus},
 };
@@ -55,6 +56,20 @@ impl Process {
     pub(crate) async fn stop(self) {
         self.launcher.signal(Signal::TERM);
         self.succeeds().await;
+    }
+
+    pub(crate) fn signal(&self, signal: Signal) {
+        self.launcher.signal(signal);
+    }
+
+    /// Waits until the process has stopped itself with SIGSTOP.
+    pub(crate) async fn until_frozen(&mut self) {
+        let status = format!("/proc/{}/status", self.launcher.id().unwrap());
+        poll::until_some("a process to freeze", || {
+            self.assert_running();
+            fs::read_to_string(&status).unwrap().contains("State:\tT").then_some(())
+        })
+        .await;
     }
 
     pub(crate) fn assert_running(&mut self) {

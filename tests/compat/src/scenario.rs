@@ -146,7 +146,7 @@ impl Scenario {
         assert!(job.hold_expiries().iter().all(|expiry| *expiry >= started), "{} has kept an expired hold", job.name);
     }
 
-    fn check_output(&self, job: &Job, mut output: Vec<String>) {
+    pub(crate) fn check_output(&self, job: &Job, mut output: Vec<String>) {
         let name = &job.name;
         let (mut rows, rejected) = input::expected(self.dir.path(), job);
         let mut letters = job.dead_letters(&input::rows(self.dir.path()));
@@ -197,7 +197,7 @@ impl Scenario {
     }
 }
 
-async fn expect_stop(command: &mut Command, reason: &str) {
+pub(crate) async fn expect_stop(command: &mut Command, reason: &str) {
     let mut process = Process::start(command);
     assert!(!process.wait().await.success(), "{command:?} did not stop");
     assert!(process.log().contains(reason), "{command:?} did not stop with {reason:?}");

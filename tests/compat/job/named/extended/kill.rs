@@ -1,4 +1,4 @@
-//! Kills the process at the step that `KILL_AT` names.
+//! Kills the process at the step that `KILL_AT` names. With `FREEZE`, it stops there once instead, and may be continued.
 
 use std::{
     env,
@@ -7,9 +7,21 @@ use std::{
 
 use ratified::{ApiOptions, CoordinatorApi, Point, Tracer};
 
-use crate::{die, variable};
+use rustix::process::{Signal, getpid, kill_process};
+
+use crate::variable;
 
 static DIES_AT_NEXT_REQUEST: AtomicBool = AtomicBool::new(false);
+
+static HAS_FROZEN: AtomicBool = AtomicBool::new(false);
+
+fn die() {
+    if env::var_os("FREEZE").is_none() {
+        crate::die();
+    } else if !HAS_FROZEN.swap(true, Ordering::SeqCst) {
+        kill_process(getpid(), Signal::STOP).unwrap();
+    }
+}
 
 pub(super) fn die_at_next_request() {
     DIES_AT_NEXT_REQUEST.store(true, Ordering::SeqCst);
@@ -17,7 +29,12 @@ pub(super) fn die_at_next_request() {
 
 /// A tracer runs before each request, so it can kill the process where no [`Point`] is.
 pub(super) fn coordinator() -> CoordinatorApi {
-    let tracer = Tracer::new(|| if DIES_AT_NEXT_REQUEST.load(Ordering::SeqCst) { die() } else { None });
+    let tracer = Tracer::new(|| {
+        if DIES_AT_NEXT_REQUEST.load(Ordering::SeqCst) {
+            die();
+        }
+        None
+    });
     CoordinatorApi::with_options(&variable("COORDINATOR"), ApiOptions::default().tracer(tracer)).unwrap()
 }
 
@@ -35,7 +52,7 @@ pub(crate) fn observer(skip: usize) -> impl Fn(Point) {
             return;
         }
         if !is_announced {
-            die();
+            return die();
         }
         // Once its predecessors are acknowledged, a flushed transaction writes its commit record and then prepares.
         if acked.load(Ordering::SeqCst) >= skip {

@@ -1,0 +1,71 @@
+//! A rolling upgrade of jobs that commit directly: the new release takes over from an old process that is still running.
+
+use std::{process::Command, time::Duration};
+
+use ratified_servers::launcher::Signal;
+use tempfile::TempDir;
+
+use crate::{
+    Api, Backend, Programs, Release, Scenario, cases, input,
+    job::{self, Job},
+    process::{Coordinator, Process},
+    scenario::expect_stop,
+    server::Server,
+};
+
+impl Scenario {
+    /// Freezes a job of `old` at each step of a direct commit, lets `new` take over, and continues the old process. Then
+    /// starts `old` again, on the same coordinator and on an empty one. Returns the number of jobs.
+    ///
+    /// # Panics
+    /// If a row or dead letter is lost or duplicated, or a process that was replaced keeps writing.
+    pub async fn take_over(release: Release, backend: Backend, old: &Programs, new: &Programs) -> usize {
+        let scenario = Self { release, backend, server: Server::start(backend).await, dir: TempDir::new().unwrap() };
+        let dir = scenario.dir.path();
+        input::write(dir, usize::MAX);
+        scenario.set_up_server(old, Coordinator::start(&old.ratifyd, &dir.join("data"), &[]).await).await;
+        let coordinator = Coordinator::start(&new.ratifyd, &dir.join("data"), &[]).await;
+        let empty = Coordinator::start(&old.ratifyd, &dir.join("empty"), &[]).await;
+        let mut jobs = scenario.jobs();
+        jobs.retain(|job| cases::is_direct(release, job.case) && job.step != "lost");
+        jobs.retain(|job| !["migration", "pruned"].contains(&job.kind()));
+        for job in &jobs {
+            let command = |programs: &Programs, coordinator: &Coordinator, state: &str| {
+                let mut command = scenario.command(job, Api::Original, programs, coordinator);
+                command.env("STATE_DIR", state);
+                command
+            };
+            replace(job, command(old, &coordinator, "old"), command(new, &coordinator, "new")).await;
+            expect_stop(&mut command(old, &empty, "other"), "seek --to destination").await;
+            Process::start(one_commit(&mut command(old, &coordinator, "old"))).wait().await;
+            Process::start(&mut command(new, &coordinator, "new")).succeeds().await;
+            Process::start(&mut command(old, &coordinator, "old")).succeeds().await;
+        }
+        let outputs = job::outputs(jobs.iter(), &scenario.server, &new.job).await;
+        for (job, output) in jobs.iter().zip(outputs) {
+            scenario.check_output(job, output);
+        }
+        jobs.len()
+    }
+}
+
+fn one_commit(command: &mut Command) -> &mut Command {
+    command.env("KILL_AT", "acked").env("KILL_SKIP", "0")
+}
+
+/// The new process commits once while the old one is frozen, and the old one must then fail.
+async fn replace(job: &Job, mut old: Command, mut new: Command) {
+    job.create_local_tables();
+    old.env("FIRST_START", "1").env("FREEZE", "1").env("KILL_AT", &job.step);
+    let mut old = Process::start(old.env("KILL_SKIP", if job.captures_changes() { "0" } else { "1" }));
+    old.until_frozen().await;
+    let mut new = Process::start(one_commit(&mut new));
+    if job.kind() == "direct-sqlite" {
+        // Nothing can take SQLite's write lock from a frozen process, so the two race for it.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        old.signal(Signal::CONT);
+    }
+    assert_eq!(new.wait().await.code(), None, "the successor of {} did not commit", job.name);
+    old.signal(Signal::CONT);
+    assert!(!old.wait().await.success(), "{} kept running after it was replaced", job.name);
+}
