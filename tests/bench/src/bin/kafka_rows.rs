@@ -112,8 +112,8 @@ impl Source for Ids {
     }
 }
 
-/// One transaction per second. It sleeps between polls, because the Rust binding's `poll` spins during its last
-/// millisecond and its `flush` waits in steps of 100 ms.
+/// Commits as often as the sink does: each second, or after 500,000 rows. It sleeps between polls, because the Rust binding's
+/// `poll` spins during its last millisecond and its `flush` waits in steps of 100 ms.
 fn librdkafka(brokers: &str, topic: &str, rows: u64) -> Result<(), BoxError> {
     let producer: BaseProducer =
         ClientConfig::new().set("bootstrap.servers", brokers).set("transactional.id", topic).create()?;
@@ -135,8 +135,8 @@ fn librdkafka(brokers: &str, topic: &str, rows: u64) -> Result<(), BoxError> {
     let mut ids = 0..rows;
     while !ids.is_empty() {
         producer.begin_transaction()?;
-        let began = Instant::now();
-        while !ids.is_empty() && began.elapsed() < Duration::from_secs(1) {
+        let (began, last) = (Instant::now(), rows.min(ids.start + 500_000));
+        while ids.start < last && began.elapsed() < Duration::from_secs(1) {
             for value in ids.by_ref().take(1000).map(row) {
                 while let Err((error, _)) = producer.send(BaseRecord::<(), str>::to(topic).partition(0).payload(&value))
                 {
