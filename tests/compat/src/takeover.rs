@@ -60,8 +60,8 @@ async fn replace(job: &Job, mut old: Command, mut new: Command) {
     let mut old = Process::start(old.env("KILL_SKIP", if job.captures_changes() { "0" } else { "1" }));
     old.until_frozen().await;
     let mut new = Process::start(one_commit(&mut new));
-    if job.kind() == "direct-sqlite" {
-        // Nothing can take SQLite's write lock from a frozen process, so the two race for it.
+    if ["direct-sqlite", "mirror"].contains(&job.kind()) {
+        // A frozen process keeps SQLite's write lock and its replication slot, so the successor waits for it.
         tokio::time::sleep(Duration::from_secs(1)).await;
         old.signal(Signal::CONT);
     }
