@@ -1,8 +1,9 @@
 //! A rolling upgrade of jobs that commit directly: the new release takes over from an old process that is still running.
 
-use std::{process::Command, time::Duration};
+use std::process::Command;
 
 use ratified_servers::launcher::Signal;
+use ratified_tests::poll;
 use tempfile::TempDir;
 
 use crate::{
@@ -35,9 +36,11 @@ impl Scenario {
                 command.env("STATE_DIR", state);
                 command
             };
-            replace(job, command(old, &coordinator, "old"), command(new, &coordinator, "new")).await;
+            replace(job, &coordinator, command(old, &coordinator, "old"), command(new, &coordinator, "new")).await;
             expect_stop(&mut command(old, &empty, "other"), "seek --to destination").await;
-            Process::start(one_commit(&mut command(old, &coordinator, "old"))).wait().await;
+            // It is killed after one commit, unless no input is left.
+            let status = Process::start(one_commit(&mut command(old, &coordinator, "old"))).wait().await;
+            assert!(matches!(status.code(), None | Some(0)), "{} failed after the rollback", job.name);
             Process::start(&mut command(new, &coordinator, "new")).succeeds().await;
             Process::start(&mut command(old, &coordinator, "old")).succeeds().await;
         }
@@ -54,15 +57,18 @@ fn one_commit(command: &mut Command) -> &mut Command {
 }
 
 /// The new process commits once while the old one is frozen, and the old one must then fail.
-async fn replace(job: &Job, mut old: Command, mut new: Command) {
+async fn replace(job: &Job, coordinator: &Coordinator, mut old: Command, mut new: Command) {
     job.create_local_tables();
     old.env("FIRST_START", "1").env("FREEZE", "1").env("KILL_AT", &job.step);
     let mut old = Process::start(old.env("KILL_SKIP", if job.captures_changes() { "0" } else { "1" }));
     old.until_frozen().await;
+    let path = format!("/v1/clients/{}", job.name);
+    let epoch = || async { coordinator.get(&path).await["epoch"].as_u64().unwrap() };
+    let old_epoch = epoch().await;
     let mut new = Process::start(one_commit(&mut new));
     if ["direct-sqlite", "mirror"].contains(&job.kind()) {
         // A frozen process keeps SQLite's write lock and its replication slot, so the successor waits for it.
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        poll::until("the successor to fence it", || async { (epoch().await > old_epoch).then_some(()) }).await;
         old.signal(Signal::CONT);
     }
     assert_eq!(new.wait().await.code(), None, "the successor of {} did not commit", job.name);
