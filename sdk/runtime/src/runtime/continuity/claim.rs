@@ -64,14 +64,6 @@ impl Guard {
         self.delete(&self.list().await?, |key| matches!(key, Key::Claim(_)) && key != own).await
     }
 
-    /// Confirms that this process is the only writer. Call it between staging a transaction and deciding it.
-    pub(crate) async fn confirm(&self, env: &Env, limit: Limit) -> Result<(), RuntimeError> {
-        if self.stores.is_empty() {
-            return Ok(());
-        }
-        Self::retry(env, "sink.claims", limit, || async { self.hold(env, limit, &self.list().await?).await }).await
-    }
-
     /// Checks the claim in a fresh listing, and takes it back from a newcomer that has withdrawn.
     pub(super) async fn hold(&self, env: &Env, limit: Limit, lists: &[Records]) -> Result<(), RuntimeError> {
         if self.is_intact(lists) {

@@ -21,6 +21,23 @@ use crate::{
 pub(crate) const WATCH_PERIOD: Duration = Duration::from_secs(30);
 
 impl Guard {
+    /// Confirms that this process is the only writer, and that the destination has the last published commit. Call it
+    /// between staging a transaction and deciding it, so that nothing is decided that was staged in a replaced table.
+    pub(crate) async fn confirm(&self, env: &Env, limit: Limit) -> Result<(), RuntimeError> {
+        let published = || self.known().published.as_ref().map(|write| write.txn);
+        let attempt = || async {
+            loop {
+                let before = published();
+                match self.check(env, limit).await {
+                    // The background committer has replaced the records during the check.
+                    Err(error) if error.is_loss() && published() != before => {}
+                    checked => return checked.map(drop),
+                }
+            }
+        };
+        Self::retry(env, "sink.claims", limit, attempt).await
+    }
+
     /// Publishes a decided transaction.
     pub(crate) async fn publish(
         &self,

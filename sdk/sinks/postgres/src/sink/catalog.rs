@@ -131,16 +131,17 @@ fn overlap(left: &[Oid], right: &[Oid]) -> bool {
     left.iter().any(|oid| right.contains(oid))
 }
 
-const FINGERPRINT: &str = "WITH t AS (SELECT ARRAY(SELECT to_regclass(n)::oid FROM unnest($1::text[]) n) AS oids) SELECT \
-     oids::text || \
-     ARRAY(SELECT (attrelid, attname, atttypid, atttypmod)::text FROM pg_attribute \
-           WHERE attrelid = ANY(oids) AND (attname::text = ANY($2::text[]) OR $2 = '{}') ORDER BY 1)::text, \
-     ARRAY(SELECT oid::text FROM pg_constraint WHERE conrelid = ANY(oids) \
-           UNION ALL SELECT indexrelid::text FROM pg_index WHERE indrelid = ANY(oids) \
-           UNION ALL SELECT (oid, tgenabled)::text FROM pg_trigger WHERE tgrelid = ANY(oids) \
-           UNION ALL SELECT oid::text FROM pg_rewrite WHERE ev_class = ANY(oids) \
-           UNION ALL SELECT (attrelid, attnum)::text FROM pg_attribute WHERE attrelid = ANY(oids) AND attnotnull \
-           ORDER BY 1)::text FROM t";
+/// One row per table. Every small commit plans this query, so it has few sorts. Constraints that come back in another
+/// order only make the writer read the definitions again.
+const FINGERPRINT: &str = "SELECT \
+     concat(t::oid, ARRAY(SELECT (attname, atttypid, atttypmod) FROM pg_attribute \
+                          WHERE attrelid = t AND (attname::text = ANY($2::text[]) OR $2 = '{}') ORDER BY attname)), \
+     concat(ARRAY(SELECT oid FROM pg_constraint WHERE conrelid = t), \
+            ARRAY(SELECT indexrelid FROM pg_index WHERE indrelid = t), \
+            ARRAY(SELECT (oid, tgenabled) FROM pg_trigger WHERE tgrelid = t), \
+            ARRAY(SELECT oid FROM pg_rewrite WHERE ev_class = t), \
+            ARRAY(SELECT attnum FROM pg_attribute WHERE attrelid = t AND attnotnull)) \
+     FROM unnest($1::text[]) AS name, to_regclass(name) AS t";
 
 /// Changes when a target table is altered.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -155,8 +156,11 @@ impl Fingerprint {
         let doing = "read the definitions of the target tables";
         let tables: Vec<_> = settings.tables.iter().map(Table::quoted).collect();
         let columns: Vec<_> = settings.tables.iter().flat_map(Table::columns).collect();
-        let row = session.query_one(doing, FINGERPRINT, &[&tables, &columns]).await?;
-        let text = |index: usize| row.try_get(index).map_err(|error| Failure::new(doing, error));
+        let rows = session.query(doing, FINGERPRINT, &[&tables, &columns]).await?;
+        let text = |index: usize| {
+            let texts = rows.iter().map(|row| row.try_get::<_, &str>(index));
+            texts.collect::<Result<String, _>>().map_err(|error| Failure::new(doing, error))
+        };
         Ok(Self { types: text(0)?, constraints: text(1)? })
     }
 }

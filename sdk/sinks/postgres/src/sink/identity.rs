@@ -1,4 +1,5 @@
-//! Notices that a table which has received rows was recreated, or swapped for another by a rename.
+//! Notices that a table which has received rows was recreated, swapped for another by a rename, or hidden by another
+//! in the search path.
 //!
 //! A transaction records the OIDs of those tables whenever they differ from the last record. A dump and restore changes
 //! the OIDs but keeps the rows, so a record counts only in the cluster, database and control table that it was written in.
@@ -101,19 +102,21 @@ fn last_record(settings: &Settings) -> String {
     )
 }
 
-/// A recorded table that no longer has its name.
+/// A recorded table that its name no longer refers to.
 #[derive(Debug)]
 pub(super) struct Displaced {
     pub(super) schema: String,
     pub(super) name: String,
     /// Its present schema and name, unless it was dropped.
     pub(super) renamed_to: Option<(String, String)>,
+    /// The schema in which the search path now finds its name first. The table itself is unchanged.
+    hidden_by: Option<String>,
 }
 
 impl Displaced {
     fn of(row: &Row) -> Result<Self, tokio_postgres::Error> {
         let renamed_to = row.try_get::<_, Option<String>>(2)?.zip(row.try_get(3)?);
-        Ok(Self { schema: row.try_get(0)?, name: row.try_get(1)?, renamed_to })
+        Ok(Self { schema: row.try_get(0)?, name: row.try_get(1)?, renamed_to, hidden_by: row.try_get(4)? })
     }
 
     pub(super) async fn since(
@@ -124,26 +127,41 @@ impl Displaced {
         // The subquery looks each table up by index, however many the database has.
         let sql = format!(
             "WITH stored AS MATERIALIZED (SELECT parts::jsonb AS note {}) \
-             SELECT t.schema, t.name, nspname::text, relname::text \
+             SELECT t.schema, t.name, nspname::text, relname::text, \
+                 (SELECT n.nspname::text FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace \
+                  WHERE is_in_place AND c.oid = to_regclass(quote_ident(t.name))) \
              FROM stored, jsonb_to_recordset(note -> 'tables') AS t (schema text, name text, oid oid) \
              LEFT JOIN LATERAL (SELECT nspname, relname FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace \
-                                WHERE c.oid = t.oid LIMIT 1) AS present ON true \
-             WHERE note ->> 'origin' = {} AND (nspname::text, relname::text) IS DISTINCT FROM (t.schema, t.name)",
+                                WHERE c.oid = t.oid LIMIT 1) AS present ON true, \
+             LATERAL (SELECT (nspname::text, relname::text) IS NOT DISTINCT FROM (t.schema, t.name)) AS kept (is_in_place) \
+             WHERE note ->> 'origin' = {} \
+                 AND (NOT is_in_place OR t.name = ANY ($3) AND to_regclass(quote_ident(t.name))::oid <> t.oid)",
             last_record(settings),
             origin(connected, settings)
         );
         let (doing, sink, id) =
             ("check the target tables", Kind::Tables.of(settings, &txn.client), txn.txn_id.as_uuid());
-        let rows = connected.session.query_typed(doing, &sql, &[(&sink, Type::TEXT), (&id, Type::UUID)]).await;
+        let unqualified = settings.tables.iter().filter(|table| table.schema.is_none());
+        let unqualified: Vec<&str> = unqualified.map(|table| table.name.as_str()).collect();
+        let values: TypedValues<'_> = &[(&sink, Type::TEXT), (&id, Type::UUID), (&unqualified, Type::TEXT_ARRAY)];
+        let rows = connected.session.query_typed(doing, &sql, values).await;
         or_empty(rows)?.iter().map(|row| Self::of(row).map_err(|error| Failure::new(doing, error))).collect()
     }
 
     fn describe(&self) -> String {
-        let Self { schema, name, renamed_to } = self;
-        match renamed_to {
-            Some((new_schema, new_name)) => format!("table {schema}.{name} was renamed to {new_schema}.{new_name}"),
-            None => format!("table {schema}.{name} was dropped or recreated"),
+        let Self { schema, name, renamed_to, hidden_by } = self;
+        match (hidden_by, renamed_to) {
+            (Some(first), _) => format!("table {schema}.{name} was hidden by {first}.{name} in the search path"),
+            (_, Some((to_schema, to_name))) => format!("table {schema}.{name} was renamed to {to_schema}.{to_name}"),
+            (None, None) => format!("table {schema}.{name} was dropped or recreated"),
         }
+    }
+
+    /// Whether rows that were meant for this table would now go to another.
+    fn diverts_rows(&self, settings: &Settings) -> bool {
+        let named = settings.tables.iter().filter(|table| table.name == self.name);
+        let schemas: Vec<Option<&str>> = named.map(|table| table.schema.as_deref()).collect();
+        if schemas.contains(&Some(&self.schema)) { self.hidden_by.is_none() } else { schemas.contains(&None) }
     }
 }
 
@@ -157,21 +175,20 @@ pub(super) async fn check(
         _ if displaced.is_empty() => {}
         #[cfg(feature = "cdc")]
         Some(mirrored) => super::mirror::keep_losses(&mut displaced, settings, mirrored).await?,
-        _ => displaced.retain(|old| {
-            let mut named = settings.tables.iter().filter(|table| table.name == old.name);
-            named.any(|table| table.schema.as_ref().is_none_or(|schema| *schema == old.schema))
-        }),
+        _ => displaced.retain(|old| old.diverts_rows(settings)),
     }
     if displaced.is_empty() {
         return Ok(());
     }
-    let copy = if settings.is_mirror() {
+    let remedy = if settings.is_mirror() {
         ". To copy it again, use pg-mirror's copy command or MirrorSink::copy_again"
+    } else if displaced.iter().any(|old| old.hidden_by.is_some()) {
+        ". To continue in the original table, specify its schema in the job"
     } else {
         ""
     };
     Err(SinkError::lost(format!(
-        "{} after commit {} of {}, so the destination lacks the rows up to that commit{copy}",
+        "{} after commit {} of {}, so the destination lacks the rows up to that commit{remedy}",
         displaced.iter().map(Displaced::describe).collect::<Vec<_>>().join(" and "),
         txn.txn_id,
         txn.client

@@ -115,3 +115,25 @@ async fn a_recreated_table_stops_a_running_job_and_another_table_does_not() {
     assert!(summary.contains("id = 2") && summary.contains("table prepared in "), "{summary}");
     assert_eq!(server.sql("TABLE later"), "3");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_table_of_the_same_name_earlier_in_the_search_path_stops_a_running_job() {
+    let shop = Shop::start().await;
+    let (server, url) = (&shop.server, shop.server.url());
+    server.sql(&format!("CREATE TABLE input (id int); {}", create_tables()));
+    let errors = stopped_by(&shop, &url, async {
+        write(&shop, 1, server, "{1}").await;
+        write(&shop, 2, server, "{1,2}").await;
+        let hide = MODES.map(|mode| format!("CREATE TABLE tester.{mode} (id int PRIMARY KEY);")).concat();
+        server.sql(&format!("BEGIN; CREATE SCHEMA tester; {hide} COMMIT; INSERT INTO input VALUES (3)"));
+    })
+    .await;
+    assert!(errors.iter().all(|error| error.contains("in the search path")), "{errors:?}");
+    assert_eq!(ids(server), ["{}"; 4].join("|"));
+
+    server.sql("DROP SCHEMA tester CASCADE");
+    for mode in MODES {
+        Box::pin(job(&shop, &url, mode, mode, false).run()).await.unwrap();
+    }
+    assert_eq!(ids(server), ["{1,2,3}"; 4].join("|"));
+}
