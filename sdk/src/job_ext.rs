@@ -4,8 +4,13 @@ use std::path::PathBuf;
 
 use ratified_runtime::{
     TwoPhaseSink,
-    job::{JobBuilder, JobSource},
+    job::{EmbeddedLauncher, JobBuilder, JobSource, NamedSink},
 };
+
+#[cfg(feature = "embedded")]
+const LAUNCHER: Option<EmbeddedLauncher> = Some(crate::state_dir::LAUNCHER);
+#[cfg(not(feature = "embedded"))]
+const LAUNCHER: Option<EmbeddedLauncher> = None;
 
 mod sealed {
     pub trait Sealed {}
@@ -28,18 +33,27 @@ pub trait JobExt: sealed::Sealed {
 impl<J: JobSource, S: TwoPhaseSink> sealed::Sealed for JobBuilder<J, S> {}
 
 impl<J: JobSource, S: TwoPhaseSink> JobExt for JobBuilder<J, S> {
-    #[cfg(feature = "embedded")]
     fn state_dir(self, dir: impl Into<PathBuf>) -> Self {
-        self.with_state_dir(dir.into(), Some(|dir, done| Box::pin(crate::state_dir::launch(dir, done))))
-    }
-
-    #[cfg(not(feature = "embedded"))]
-    fn state_dir(self, dir: impl Into<PathBuf>) -> Self {
-        self.with_state_dir(dir.into(), None)
+        self.with_state_dir(dir.into(), LAUNCHER)
     }
 
     #[cfg(feature = "prometheus")]
     fn serve_metrics(self, address: impl std::fmt::Display) -> Self {
         self.with_service(Box::pin(crate::prometheus::serve(address.to_string())))
+    }
+}
+
+/// More options of a [`NamedSink`].
+pub trait JobSinkExt: sealed::Sealed {
+    /// See [`JobExt::state_dir`].
+    #[must_use]
+    fn state_dir(self, dir: impl Into<PathBuf>) -> Self;
+}
+
+impl<S: TwoPhaseSink> sealed::Sealed for NamedSink<S> {}
+
+impl<S: TwoPhaseSink> JobSinkExt for NamedSink<S> {
+    fn state_dir(self, dir: impl Into<PathBuf>) -> Self {
+        self.with_state_dir(dir.into(), LAUNCHER)
     }
 }

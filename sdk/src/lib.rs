@@ -32,9 +32,10 @@
 //!
 //! # Choosing an API
 //!
-//! * [`Job::named`](job::Job::named) builds a supervised job. One durable coordinator write commits each checkpoint and
-//!   stores the source position.
-//! * [`Job::new`](job::Job::new) and [`JobSink`] are the layers below it. Configure them with [`JobSinkBuilder`].
+//! * [`Job::named`](job::Job::named) builds a supervised job from a source, transforms and a sink. Each checkpoint commits
+//!   the output together with the source position.
+//! * [`JobSink::named`] does the same for a program that reads its input in its own loop.
+//! * [`Job::new`](job::Job::new) and [`JobSinkBuilder`] are the layers below those two.
 //! * [`EngineSink`] integrates with an engine that has checkpoint barriers, as Flink does. The engine stores a
 //!   [`Snapshot`] in each checkpoint. Configure it with [`EngineSinkBuilder`].
 //! * [`participant`] adds a resource in another process to a transaction.
@@ -47,14 +48,16 @@
 //! * Files: `csv`, `gzip`, `zstd`, `object_store`, `parquet`.
 //! * Tables: `postgres`, `cdc`, `delta`, `iceberg`.
 //! * Streams: `kafka`, `kafka-tls`, `avro`, `pulsar`, `topic`, `nats`.
-//! * `embedded` for an in-process coordinator, `prometheus` for a metrics endpoint, `testkit` for testing sinks and jobs.
+//! * `cli` for a job's commands, `embedded` for an in-process coordinator, `prometheus` for a metrics endpoint, `testkit`
+//!   for testing sinks and jobs.
 //!
 //! # Requirements
 //!
 //! * Keep client and sink names stable across restarts. They must not contain a run id or host name.
 //! * Set [`first_start`](SinkBuilder::first_start) only for a new job. Later, an unknown client means that the
 //!   coordinator's store is missing, and starting over would duplicate output.
-//! * Runtime errors are sticky. Open the sink again and replay from the restored position.
+//! * Runtime errors are sticky. After a [temporary](RuntimeError::is_temporary) one, open the sink again and replay
+//!   from the restored position.
 //! * Runtime calls are not cancellation-safe. Dropping one stops the runtime.
 //!
 //! # Writing a sink
@@ -65,6 +68,8 @@
 //! testkit. Return [`Committed::Already`] only with evidence from the destination that the data was published. Missing
 //! staged data is not such evidence.
 
+#[cfg(all(feature = "embedded", feature = "testkit"))]
+mod check_job;
 mod job_ext;
 pub mod prelude;
 #[cfg(feature = "prometheus")]
@@ -103,6 +108,16 @@ pub mod job {
     #[cfg(feature = "postgres")]
     pub use ratified_postgres::{PostgresPosition, PostgresSource};
     pub use ratified_runtime::job::*;
+}
+
+/// Tests for sinks and jobs. See [`SinkHarness`](testkit::SinkHarness) for a sink. With the feature `embedded`, `check_job`
+/// tests a job.
+#[cfg(feature = "testkit")]
+pub mod testkit {
+    pub use ratified_runtime::{job::JobOutput, testkit::*};
+
+    #[cfg(feature = "embedded")]
+    pub use crate::check_job::check_job;
 }
 
 /// The file and composite sinks, and the sinks of the enabled connectors.

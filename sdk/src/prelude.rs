@@ -21,14 +21,14 @@ pub use crate::postgres::{MirrorSink, cdc::CdcSource};
 #[cfg(feature = "pulsar")]
 pub use crate::pulsar::{Pulsar, PulsarEvent, PulsarMessage, PulsarSink, PulsarSource, PulsarStart};
 pub use crate::{
-    BoxError, Cause, UnknownFields,
+    BoxError, Cause, JobSink, UnknownFields,
     author::Partition,
     direct::{Direct, Spool},
     job::{
         CustomSource, DeadLetter, DeadLetterBudget, DirectorySource, Job, JsonLinesSource, LineSource, MemorySource,
         RetryPolicy, RunError, State,
     },
-    job_ext::JobExt,
+    job_ext::{JobExt, JobSinkExt},
     sinks::file::FileSink,
     value::SharedText,
 };

@@ -11,18 +11,21 @@ use std::{
     time::Duration,
 };
 
-use ratified_coordinator::{Config, Coordinator, issue_token};
+use ratified_coordinator::{Config, Coordinator, Handle, StartError, issue_token, store::StoreError};
 use ratified_runtime::{
     ApiOptions, BoxError, Cause, CoordinatorApi, Credential,
-    job::{Service, StopHandle},
+    job::{EmbeddedLauncher, Service, StopHandle},
 };
 
 const PERMISSIONS: &str = "write = [\"*\"]\noperate = [\"*\"]\nmetrics = true\nadmin = true\n";
 /// A killed process holds its lock until the kernel has finished its I/O.
 const LOCK_ATTEMPTS: u32 = 40;
+const STORE_ATTEMPTS: u32 = 200;
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
-pub(crate) async fn launch(dir: PathBuf, done: StopHandle) -> Result<(CoordinatorApi, Service), Cause> {
+pub(crate) const LAUNCHER: EmbeddedLauncher = |dir, done| Box::pin(launch(dir, done));
+
+async fn launch(dir: PathBuf, done: StopHandle) -> Result<(CoordinatorApi, Service), Cause> {
     let started = start(&dir, done).await;
     started.map_err(|error| Cause::new(format!("cannot use the state directory {}: {error}", dir.display())))
 }
@@ -33,7 +36,7 @@ async fn start(dir: &Path, done: StopHandle) -> Result<(CoordinatorApi, Service)
     write_credentials(&token, &table)?;
     let mut config = Config::local(dir.join("coordinator"));
     config.token_file = Some(table);
-    let coordinator = Coordinator::start(config).await?;
+    let coordinator = start_coordinator(config).await?;
     fs::write(dir.join("url"), coordinator.base_url())?;
     let options = ApiOptions::default().credential(Credential::token_file(token));
     let api = CoordinatorApi::with_options(&coordinator.base_url(), options)?;
@@ -47,6 +50,17 @@ async fn start(dir: &Path, done: StopHandle) -> Result<(CoordinatorApi, Service)
         ended.map_err(|failure| Cause::new(format!("the embedded coordinator failed: {failure}")))
     };
     Ok((api, Box::pin(service)))
+}
+
+/// The coordinator of a job that was dropped keeps its store until it has finished its last write.
+async fn start_coordinator(config: Config) -> Result<Handle, StartError> {
+    for _ in 0..STORE_ATTEMPTS {
+        match Coordinator::start(config.clone()).await {
+            Err(StartError::Store(StoreError::Locked { .. })) => tokio::time::sleep(LOCK_PAUSE).await,
+            started => return started,
+        }
+    }
+    Coordinator::start(config).await
 }
 
 async fn lock(dir: &Path) -> Result<File, BoxError> {

@@ -130,7 +130,7 @@ impl Cause {
     }
 
     /// Makes a job commit the records that its source has returned so far, before it handles this error of
-    /// [`read`](crate::job::Source::read).
+    /// [`read`](crate::job::Source::read). A job always does that for a [temporary](Self::temporary) error.
     #[must_use]
     pub fn after_commit(mut self) -> Self {
         Arc::make_mut(&mut self.0).commits_first = true;

@@ -33,6 +33,7 @@ pub mod transport;
 #[allow(unreachable_pub, reason = "public only under the `simulation` feature")]
 mod transport;
 pub mod value;
+mod warnings;
 
 /// The file and composite sinks. Sinks that need a driver are separate crates, such as `ratified-postgres`.
 pub mod sinks {

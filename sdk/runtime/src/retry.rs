@@ -119,7 +119,11 @@ where
     let mut retrier = Retrier::new(call, delays, limit);
     loop {
         match attempt().await {
-            Attempt::Settled(result) => return result.map_err(Ended::Failed),
+            Attempt::Settled(Ok(value)) => {
+                retrier.recovered();
+                return Ok(value);
+            }
+            Attempt::Settled(Err(error)) => return Err(Ended::Failed(error)),
             Attempt::Again { after, cause } => retrier.pause(after, cause).await?,
         }
     }
@@ -138,6 +142,13 @@ pub(crate) struct Retrier {
 impl Retrier {
     pub(crate) fn new(call: &'static str, delays: RetryDelays, limit: Limit) -> Self {
         Self { call, delays, backoff: None, limit, attempts: 0 }
+    }
+
+    /// Reports the end of the outage, if an attempt has failed.
+    pub(crate) fn recovered(&self) {
+        if self.attempts > 0 {
+            tracing::warn!(call = self.call, attempts = self.attempts + 1, "call succeeded; the outage is over");
+        }
     }
 
     /// Goes on without waiting, since somebody else is asked; gives up if the limit is reached.

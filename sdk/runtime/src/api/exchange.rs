@@ -97,7 +97,10 @@ impl CoordinatorApi {
             let authorization = self.authorization.as_ref().map(Authorization::header);
             let asked = self.ask_each(&question, &mut retrier).await;
             let (after, cause) = match asked.map_err(|ended| gave_up(question.call, ended))? {
-                Verdict::Answered(answer) => return answer,
+                Verdict::Answered(answer) => {
+                    retrier.recovered();
+                    return answer;
+                }
                 Verdict::Unanswered { after, cause } | Verdict::Busy { after, cause } => {
                     refused_since = None;
                     (after, cause)

@@ -14,6 +14,7 @@ use crate::{
     error::{ApiError, SinkError},
     retry::Limit,
     runtime::{Envelope, Point, decode_handle, metrics, until_sink_settles},
+    warnings::reported,
 };
 
 /// How long the coordinator may hold a request for new decisions.
@@ -42,7 +43,7 @@ impl<S: TwoPhaseSink> Shared<S> {
                 while running.len() < AT_ONCE
                     && let Some(decided) = queue.start_next()
                 {
-                    running.spawn(self.clone().finish(decided));
+                    running.spawn(reported(self.clone().finish(decided)));
                 }
                 false
             });

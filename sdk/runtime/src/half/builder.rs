@@ -168,6 +168,10 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
     /// # Errors
     /// See [`HalfError`]. Opening again is always safe.
     pub async fn open(self) -> Result<HalfMessages<S>, HalfError> {
+        crate::warnings::reported(self.recover()).await
+    }
+
+    async fn recover(self) -> Result<HalfMessages<S>, HalfError> {
         if self.sink.capabilities().is_ordered {
             let why = "the sink needs ordered transactions, which half messages cannot guarantee; use Job or JobSink";
             return Err(HalfError::Sink { call: "sink.is_ordered", error: SinkError::unusable(why) });

@@ -11,6 +11,8 @@ use tokio::{
     task::JoinSet,
 };
 
+use crate::warnings::reported;
+
 /// Most messages that are worked on or wait for that; more are asked for again.
 pub(super) const MAX_UNDER_WAY: usize = 1000;
 
@@ -76,6 +78,7 @@ impl<K: Ord + Clone + Send + Sync + 'static> Crew<K> {
             return is_known;
         }
         let entry = Entry { shared: self.shared.clone(), id: id.clone() };
+        let work = reported(work);
         tasks.spawn(async move {
             // Never closed.
             let place = entry.shared.places.acquire().await;

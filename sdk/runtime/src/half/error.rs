@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ratified_protocol::{ClientName, Code, EndReason, IdError, Problem, Told};
+use ratified_protocol::{ClientName, Code, EndReason, Escaped, IdError, Problem, Told};
 use thiserror::Error;
 
 use super::HalfId;
@@ -65,7 +65,7 @@ pub enum HalfError {
     Coordinator(#[from] ApiError),
     /// The sink failed. A message that was being sent is aborted. A decided message is kept, and is applied once the
     /// sink is fixed and an instance of the group opens.
-    #[error("{call}: {error}")]
+    #[error("{call}: {}", Escaped(&error.to_string()))]
     Sink {
         /// The sink method.
         call: &'static str,

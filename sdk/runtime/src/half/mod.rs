@@ -75,6 +75,7 @@ use crate::{
     error::{ApiError, Cause},
     ids::IdSource,
     runtime::{Envelope, Observer, OwnedTask, Point, encode_handle, metrics},
+    warnings::reported,
 };
 
 pub use self::{
@@ -170,9 +171,9 @@ impl<S: TwoPhaseSink> HalfMessages<S> {
         shared.check()?;
         let id = HalfId::new(shared.client.clone(), shared.draw()?);
         let unsent = Unsent(Some(Half { shared: shared.clone(), id: id.clone(), payload: Payload::default() }));
-        shared.begin(&id, labels).await?;
-        let payload = shared.stage(&id, records).await?;
-        shared.prepare(&id, &payload).await?;
+        reported(shared.begin(&id, labels)).await?;
+        let payload = reported(shared.stage(&id, records)).await?;
+        reported(shared.prepare(&id, &payload)).await?;
         unsent.sent();
         Ok(Half { shared: shared.clone(), id, payload })
     }
@@ -251,7 +252,7 @@ impl<S: TwoPhaseSink> Half<S> {
         self.shared.observer.pass(Point::LocallyCommitted);
         let (client, txn_id) = (&self.id.client, self.id.txn_id);
         let called_at = self.shared.queue.borrow().end();
-        let decided = self.shared.coordinator.commit(client, txn_id, &CommitRequest::default(), None).await;
+        let decided = reported(self.shared.coordinator.commit(client, txn_id, &CommitRequest::default(), None)).await;
         decided.map_err(|error| about(&self.id, error))?;
         self.decided(Outcome::Committed, Some(called_at));
         Ok(())
@@ -262,7 +263,7 @@ impl<S: TwoPhaseSink> Half<S> {
     /// # Errors
     /// [`HalfError::Committed`] if the message was already committed.
     pub async fn rollback(&self) -> Result<(), HalfError> {
-        self.abort(&self.shared.coordinator).await?;
+        reported(self.abort(&self.shared.coordinator)).await?;
         self.decided(Outcome::Aborted, None);
         Ok(())
     }

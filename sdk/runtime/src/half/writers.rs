@@ -46,6 +46,7 @@ impl<S: TwoPhaseSink> Writers<S> {
                 Err(error) => return Err(failed("sink.begin", error)),
             }
         };
+        retrier.recovered();
         let (count, before) = (records.len() as u64, writer.staged_bytes());
         writer.write(txn, &mut handle, records).await.map_err(|error| failed("sink.write", error))?;
         writer.pre_commit(txn, &mut handle).await.map_err(|error| failed("sink.pre_commit", error))?;

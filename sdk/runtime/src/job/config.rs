@@ -39,6 +39,8 @@ pub(super) struct JobConfig {
     pub(super) siblings: Siblings,
     /// Stores a text for operators with each position.
     pub(super) describes_positions: bool,
+    /// Otherwise timers fire only at the end of the input, so that a test does not depend on the time.
+    pub(super) has_periodic_ticks: bool,
     pub(super) state_store: Option<Arc<dyn StateStore>>,
 }
 
@@ -61,6 +63,7 @@ impl JobConfig {
             budget: DeadLetterBudget::default(),
             siblings: Siblings::default(),
             describes_positions: false,
+            has_periodic_ticks: true,
             state_store: None,
         }
     }

@@ -11,10 +11,10 @@ use crate::{error::Cause, runtime::RuntimeError};
 #[non_exhaustive]
 pub enum JobError {
     /// The source failed.
-    #[error("the source failed: {0}")]
+    #[error("the source failed: {}", escaped(.0))]
     Source(Cause),
     /// The transform or the dead-letter handler returned an error. [`Cause::position`] names the input.
-    #[error("the transform failed: {0}{input}", input = input(.0))]
+    #[error("the transform failed: {}{}", escaped(.0), input(.0))]
     Transform(Cause),
     /// The source position cannot be encoded or decoded.
     #[error(transparent)]
@@ -22,7 +22,7 @@ pub enum JobError {
     /// The sink rejected a record and the job has no [dead-letter handler](super::Job::on_rejected), or it rejected the
     /// handler's output too.
     #[error("the sink rejected the record before position {}: {}; fix the record, or emit a valid replacement in \
-         on_rejected", .0.position, .0.error)]
+         on_rejected", Escaped(&.0.position), .0.error)]
     Rejected(Rejection),
     /// A stop did not complete within the sink's `close_deadline`. The next run finishes the decided commits and
     /// rereads the rest, so nothing is lost or duplicated.
@@ -42,7 +42,8 @@ pub enum JobError {
     /// The [dead-letter budget](super::DeadLetterBudget) was exceeded, and the open checkpoint was not committed.
     #[error(
         "{rejected} of {records} records were rejected; fix the input or the sink and run the job again, or allow \
-         this with dead_letter_budget(DeadLetterBudget::unlimited()). Most common cause: {cause}{}",
+         this with dead_letter_budget(DeadLetterBudget::unlimited()). Most common cause: {}{}",
+        Escaped(.cause),
         last_rejected(.position)
     )]
     #[non_exhaustive]
@@ -89,6 +90,17 @@ pub enum JobError {
     /// A [command](super::Command) cannot be carried out. The text says why, and what is possible instead.
     #[error("{0}")]
     Command(String),
+    /// A [timer](super::Step::stateful_with_timer) failed, or a later step or the sink rejected its output.
+    #[error(
+        "a timer failed, or its output was rejected: {}. Nothing of that call was committed; fix the timer or the \
+         destination, and run the job again",
+        escaped(.0)
+    )]
+    Timer(Cause),
+}
+
+fn escaped(cause: &Cause) -> String {
+    Escaped(&cause.to_string()).to_string()
 }
 
 fn input(cause: &Cause) -> String {

@@ -23,7 +23,7 @@ pub use self::{
     progress::{Ended, JobReport, Progress},
     rejects::{DeadLetter, DeadLetterBudget, Rejection},
     state::{JobBackup, JobBackupReport, State, StateDirectory, StateStore},
-    step::{Step, Transform},
+    step::{Step, Tick, Transform},
     stop::StopHandle,
     supervisor::RetryPolicy,
 };

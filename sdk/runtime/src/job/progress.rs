@@ -139,6 +139,8 @@ pub(super) struct Reporter {
     pub(super) checkpoints: u64,
     /// When the source was last idle while everything read was committed.
     pub(super) caught_up_at: Option<Instant>,
+    /// The first of the failures since the job last made progress.
+    pub(super) failed_at: Option<Instant>,
     pub(super) gauges: Arc<JobGauges>,
     started_at: Option<Instant>,
     reported_at: Option<Instant>,
@@ -149,6 +151,12 @@ impl Reporter {
         self.started_at.get_or_insert_with(Instant::now);
         // An alert on an increase needs the series to exist before its first event.
         self.commit(Totals::default());
+    }
+
+    pub(super) fn end_outage(&mut self) {
+        if let Some(failed_at) = self.failed_at.take() {
+            tracing::warn!("the job has resumed; the outage is over after {:.1?}", failed_at.elapsed());
+        }
     }
 
     pub(super) fn commit(&mut self, totals: Totals) {

@@ -123,6 +123,10 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
     /// # Errors
     /// See [`ParticipantError`]. It is always safe to open again.
     pub async fn open(self) -> Result<Participant<S>, ParticipantError> {
+        crate::warnings::reported(self.recover()).await
+    }
+
+    async fn recover(self) -> Result<Participant<S>, ParticipantError> {
         let undecodable = |e: ratified_protocol::IdError| ParticipantError::Undecodable { why: e.to_string() };
         let log = self.pending.open(&self.name.as_str().parse().map_err(undecodable)?).await?;
         let coordinator = self.coordinator.with_own_store();

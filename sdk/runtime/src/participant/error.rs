@@ -1,6 +1,6 @@
 //! Why a participant could not take part, or could not go on.
 
-use ratified_protocol::{ClientName, Code, Outcome, ParticipantName, Problem, Told, TxnId};
+use ratified_protocol::{ClientName, Code, Escaped, Outcome, ParticipantName, Problem, Told, TxnId};
 use thiserror::Error;
 
 use crate::{
@@ -87,7 +87,7 @@ pub enum ParticipantError {
     #[error(transparent)]
     Coordinator(#[from] ApiError),
     /// The resource failed.
-    #[error("{call}: {error}")]
+    #[error("{call}: {}", Escaped(&error.to_string()))]
     Sink {
         /// The sink method that failed.
         call: &'static str,

@@ -63,6 +63,7 @@ use crate::{
     connector::{SinkCommitter, TwoPhaseSink, TxnContext},
     pending::PendingLog,
     runtime::{LostPolicy, OwnedTask},
+    warnings::reported,
 };
 
 pub use self::builder::ParticipantPoint;
@@ -133,7 +134,7 @@ impl<S: TwoPhaseSink> Participant<S> {
         let live = Arc::new(Live::joining(txn));
         shared.admit(&live)?;
         let mut unfinished = Unfinished(Some(live.clone()));
-        match shared.join(&live).await {
+        match reported(shared.join(&live)).await {
             Ok(()) => unfinished.0 = None,
             Err(NotJoined::Surely(error)) => {
                 unfinished.0 = None;

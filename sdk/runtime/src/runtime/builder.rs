@@ -1,6 +1,10 @@
 //! Setting up a sink: what both drivers take, and what each takes alone.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use futures_util::future::BoxFuture;
 use ratified_protocol::{CheckpointId, ClientName, Generation, ShortText, TimeoutMs, TxnId};
@@ -11,6 +15,7 @@ use super::{
     error::RuntimeError,
     job_sink::DynJobSink,
     opener::ClientOpener,
+    own_loop::{OwnLoop, Start},
     policy::{Lost, LostPolicy, Mode, Observer, SinkName, UnnamedPolicy, Worker},
     snapshot::Snapshot,
     typed::{EngineSink, JobSink},
@@ -46,6 +51,8 @@ pub(crate) struct Settings {
     /// Set if an operator's command opens the client. It is recorded with the next commit.
     pub(crate) action: Option<Action>,
     pub(crate) repair: Option<Repair>,
+    /// Shared by all attempts and splits of a job.
+    pub(crate) has_warned_of_claims: Arc<AtomicBool>,
 }
 
 impl Settings {
@@ -75,6 +82,7 @@ impl Default for Settings {
             opener: None,
             action: None,
             repair: None,
+            has_warned_of_claims: Arc::default(),
             observer: Observer::default(),
         }
     }
@@ -184,7 +192,7 @@ impl DynSinkBuilder {
         restored: Option<CheckpointId>,
         snapshots: Vec<Snapshot>,
     ) -> BoxFuture<'static, Result<DynEngineSink, RuntimeError>> {
-        Box::pin(async move { DynEngineSink::open(self, driver, &name, restored, snapshots).await })
+        Box::pin(DynEngineSink::open(self, driver, name, restored, snapshots))
     }
 }
 
@@ -278,6 +286,14 @@ impl<S, D> SinkBuilder<S, D> {
         self
     }
 
+    /// Continues without this transaction if the destination has lost it, or if an engine's checkpoint lists it and it is
+    /// [lost](Lost) at the coordinator. Call it once per transaction; any other loss still fails.
+    #[must_use]
+    pub fn accept_loss_of(mut self, txn_id: TxnId) -> Self {
+        self.settings.accepted_losses.push(txn_id);
+        self
+    }
+
     /// A test hook, called synchronously whenever a transaction passes a [`Point`](crate::Point).
     #[must_use]
     pub fn on_point(mut self, hook: impl Fn(crate::runtime::Point) + Send + Sync + 'static) -> Self {
@@ -324,13 +340,6 @@ impl<S: TwoPhaseSink> SinkBuilder<S, EngineDriven> {
         self
     }
 
-    /// Skips this transaction if it is [lost](Lost). Call it once per transaction; any other loss still fails.
-    #[must_use]
-    pub fn accept_loss_of(mut self, txn_id: TxnId) -> Self {
-        self.settings.accepted_losses.push(txn_id);
-        self
-    }
-
     /// How `open` handles this kind of lost transaction. Default: fail.
     #[must_use]
     pub fn on_lost(mut self, lost: Lost, policy: LostPolicy) -> Self {
@@ -373,14 +382,14 @@ impl<S: TwoPhaseSink> SinkBuilder<S, EngineDriven> {
     ) -> Result<EngineSink<S>, RuntimeError> {
         self.driver.accept_rewind |= restored.is_some() && restored == self.driver.accepted_rewind;
         let (builder, driver) = self.erase();
-        builder.open_engine(driver, name, restored, snapshots.into_iter().collect()).await.map(EngineSink::new)
+        EngineSink::open(builder.open_engine(driver, name, restored, snapshots.into_iter().collect())).await
     }
 }
 
 impl<S> SinkBuilder<S, SelfCheckpointing> {
     /// Lets a sink that [supports it](TwoPhaseSink::direct_writer) decide each transaction with its own commit, instead of
     /// staging the output. If that commit fails, the input must be read again from the last position. Default: `true` for
-    /// `Job::named`, otherwise `false`.
+    /// `Job::named` and `JobSink::named`, otherwise `false`.
     #[must_use]
     pub fn direct_commit(mut self, is_allowed: bool) -> Self {
         self.settings.commits_directly = is_allowed;
@@ -394,7 +403,21 @@ impl<S: TwoPhaseSink> SinkBuilder<S, SelfCheckpointing> {
     /// # Errors
     /// See [`RuntimeError`]. Opening again is always safe.
     pub async fn open(self, client: ClientName) -> Result<JobSink<S>, RuntimeError> {
-        self.erase().0.open(client).await.map(JobSink::new)
+        OwnLoop::open(self.erase().0, client, Start::Agreed, None).await.map(JobSink::new)
+    }
+
+    /// Like [`open`](Self::open), but continues after the destination's last commit if the coordinator disagrees with it:
+    /// after the coordinator's store was lost, or after either was restored. The [position](JobSink::position) is then
+    /// that commit's, so the output stays exact if the source can still replay from there.
+    ///
+    /// It is safe to use at every start. A copy of the program on another host and with another coordinator is fenced
+    /// instead of reported.
+    ///
+    /// # Errors
+    /// As `open`. The disagreement remains an error if the destination cannot tell its last commit, or if a copy of the
+    /// program is running on this host.
+    pub async fn open_from_destination(self, client: ClientName) -> Result<JobSink<S>, RuntimeError> {
+        OwnLoop::open(self.erase().0, client, Start::FromDestination, None).await.map(JobSink::new)
     }
 }
 

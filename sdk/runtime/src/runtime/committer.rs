@@ -10,7 +10,6 @@ use std::{
 use futures_util::FutureExt;
 use ratified_protocol::{Outcome, TxnId};
 use tokio::{sync::Notify, task::JoinHandle};
-use tracing::instrument::WithSubscriber;
 
 use super::{
     continuity::WATCH_PERIOD,
@@ -25,6 +24,7 @@ use crate::{
     error::SinkError,
     pending::PendingLog,
     retry::Limit,
+    warnings,
 };
 
 /// How often the age of the oldest pending transaction is told.
@@ -47,7 +47,7 @@ pub(crate) struct OwnedTask(JoinHandle<()>);
 
 impl OwnedTask {
     pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self(tokio::spawn(work.with_current_subscriber()))
+        Self(tokio::spawn(warnings::reported(work)))
     }
 }
 
@@ -60,7 +60,7 @@ impl Drop for OwnedTask {
 /// The transactions to be finished, and the task that does it.
 pub(crate) struct Committer {
     queue: Arc<Queue>,
-    _task: OwnedTask,
+    task: OwnedTask,
 }
 
 struct Queue {
@@ -81,9 +81,15 @@ impl Committer {
                 never = keep_ages_fresh() => match never {},
             };
             let panicked = || SinkError::rejected("the committer panicked");
-            status.fail(finished.unwrap_or_else(|_| RuntimeError::Sink { call: "sink.commit", error: panicked() }));
+            let error = finished.unwrap_or_else(|_| RuntimeError::Sink { call: "sink.commit", error: panicked() });
+            status.fail_in_background(error);
         });
-        Self { queue, _task: task }
+        Self { queue, task }
+    }
+
+    /// Leaves the unfinished transactions to the next `open`.
+    pub(crate) fn stop(&self) {
+        self.task.0.abort();
     }
 
     /// Hands over transactions to be finished.

@@ -9,13 +9,13 @@ use tokio::time::Instant;
 use super::{
     builder::{DynSinkBuilder, EngineDriven},
     committer::Ending,
+    continuity::Lineage,
     decide::{Barriers, Course, MAX_LOOKS, RUN_LABEL, Rules, Share, of_txn, to_raise},
     error::RuntimeError,
     finish::Finished,
     interval::{Deciding, Drive, Intervals, Sealed},
     metrics::PendingTimer,
     open::{OpenReport, Opening, Raised, clients_of},
-    payload::Envelope,
     policy::{Barrier, Mode, Point, SinkName, Worker},
     snapshot::{Snapshot, SnapshotElement},
     unnamed::Unnamed,
@@ -26,6 +26,8 @@ use crate::retry::Limit;
 pub(crate) struct DynEngineSink {
     pub(super) intervals: Intervals,
     mode: Mode,
+    /// What the next transaction says about earlier ones.
+    lineage: Lineage,
     barriers: Barriers<Ending>,
     unnamed: Option<Unnamed>,
     report: OpenReport,
@@ -35,7 +37,7 @@ impl DynEngineSink {
     pub(super) async fn open(
         builder: DynSinkBuilder,
         driver: EngineDriven,
-        name: &SinkName,
+        name: SinkName,
         restored: Option<CheckpointId>,
         snapshots: Vec<Snapshot>,
     ) -> Result<Self, RuntimeError> {
@@ -46,9 +48,22 @@ impl DynEngineSink {
         if builder.sink.capabilities().is_ordered {
             return Err(RuntimeError::OrderedSink);
         }
-        let mut opening = Opening::start(builder, rules(&driver, restored, &named)).await?;
+        let opening = Opening::start(builder, rules(&driver, restored, &named)).await?;
+        opening
+            .run(|opening| Box::pin(async move { Self::recover(opening, driver, &name, restored, named).await }))
+            .await
+    }
+
+    async fn recover(
+        mut opening: Opening,
+        driver: EngineDriven,
+        name: &SinkName,
+        restored: Option<CheckpointId>,
+        named: Vec<SnapshotElement>,
+    ) -> Result<Self, RuntimeError> {
         // This mode writes what the coordinator never hears of, and some of it twice.
         opening.settings.accept_unknown_data |= driver.mode == Mode::AtLeastOnce;
+        opening.takes_claim = driver.mode == Mode::ExactlyOnce;
         opening.lost = driver.lost.clone();
         for element in &named {
             opening.env.coordinator.expect_store(&element.store)?;
@@ -72,8 +87,9 @@ impl DynEngineSink {
         let left_alone = std::mem::take(&mut opening.left_alone);
         let unnamed = Unnamed::watch(opening.env.clone(), driver.unnamed, restored, left_alone);
         let barriers = Barriers::restored(restored, driver.max_prepared);
+        let lineage = std::mem::take(&mut opening.lineage);
         let (intervals, report) = opening.into_intervals(own, own_ids, drive(&driver)).await?;
-        Ok(Self { intervals, mode: driver.mode, barriers, unnamed, report })
+        Ok(Self { intervals, mode: driver.mode, lineage, barriers, unnamed, report })
     }
 
     pub(crate) fn report(&self) -> &OpenReport {
@@ -117,16 +133,20 @@ impl DynEngineSink {
 
     async fn prepare_sealed(&mut self, sealed: Sealed, checkpoint: CheckpointId) -> Result<(), RuntimeError> {
         let Sealed { txn, handle, encoded } = sealed;
-        let envelope = Envelope::new(txn.slot, Some(encoded.clone()), None);
+        let payload = self.lineage.engine_payload(txn.slot, encoded.clone())?;
+        let env = &self.intervals.env;
+        let guard = env.guard().ok_or(RuntimeError::Interrupted)?;
+        Box::pin(guard.confirm(env, self.intervals.open_limit())).await?;
         let request = PrepareRequest {
             epoch: Some(txn.epoch),
             checkpoint_id: Some(checkpoint),
-            payload: Some(envelope.to_payload()?),
+            payload: Some(payload.clone()),
             prepared_timeout_ms: None,
             check_back: None,
         };
-        let env = &self.intervals.env;
         of_txn(&txn.client, txn.txn_id, env.coordinator.prepare(&txn.client, txn.txn_id, &request).await)?;
+        guard.decided(txn.txn_id, payload, false);
+        self.lineage.wrote(txn.txn_id, &encoded);
         self.intervals.sealed_is_safe();
         self.intervals.env.observer.pass(Point::Prepared);
         let handle = Some(handle);
@@ -175,8 +195,8 @@ impl DynEngineSink {
         Box::pin(self.intervals.env.status.until_fewer_than(1))
     }
 
-    pub(crate) fn close(self) -> BoxFuture<'static, Result<(), RuntimeError>> {
-        Box::pin(self.intervals.close())
+    pub(crate) fn close(mut self) -> BoxFuture<'static, Result<(), RuntimeError>> {
+        Box::pin(async move { self.intervals.close().await })
     }
 }
 

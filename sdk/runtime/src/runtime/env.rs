@@ -52,6 +52,8 @@ struct Shared {
 pub(crate) struct Progress {
     /// The error that stopped the runtime.
     pub(crate) error: Option<RuntimeError>,
+    /// The failure of a commit or a check in the background, which no call may have returned yet.
+    pub(crate) background_error: Option<RuntimeError>,
     /// How many transactions are completed and not finished to the end.
     pub(crate) ending: usize,
     /// Whether what no snapshot names is being looked at.
@@ -84,6 +86,21 @@ impl Status {
         });
     }
 
+    pub(crate) fn fail_in_background(&self, error: RuntimeError) {
+        self.update(|progress| {
+            progress.background_error.get_or_insert_with(|| error.clone());
+        });
+        self.fail(error);
+    }
+
+    /// Makes later calls fail, without counting as a failure.
+    pub(crate) fn close(&self) {
+        self.update(|progress| {
+            progress.error.get_or_insert(RuntimeError::Interrupted);
+            self.0.has_failed.store(true, Ordering::Release);
+        });
+    }
+
     pub(crate) fn update(&self, change: impl FnOnce(&mut Progress)) {
         self.0.progress.send_modify(change);
     }
@@ -108,7 +125,9 @@ pub(crate) struct Env {
     pub(crate) observer: Observer,
     /// Who this runtime is.
     pub(crate) owner: ShortText,
-    /// Set for a job, once it writes its claim.
+    /// The commits that the program has chosen to continue without.
+    pub(crate) accepted_losses: Vec<TxnId>,
+    /// Set once the runtime writes its claim.
     guard: Mutex<Option<Arc<Guard>>>,
 }
 
@@ -125,7 +144,8 @@ impl Env {
     pub(crate) fn new(coordinator: CoordinatorApi, committer: Arc<dyn DynCommitter>, settings: &Settings) -> Self {
         let (observer, owner, (status, guard)) =
             (settings.observer.clone(), settings.owner.clone(), Default::default());
-        Self { coordinator, committer, status, observer, owner, guard }
+        let accepted_losses = settings.accepted_losses.clone();
+        Self { coordinator, committer, status, observer, owner, accepted_losses, guard }
     }
 
     pub(crate) fn decode_handle(&self, encoded: &[u8]) -> Result<Handle, RuntimeError> {
@@ -217,11 +237,15 @@ impl Env {
             Some(guard) => Box::pin(guard.publish(self, limit, txn, handle)).await?,
             None => self.sink_call("sink.commit", limit, || self.committer.commit(txn, handle)).await?,
         };
+        Ok(self.count_commit(how))
+    }
+
+    pub(super) fn count_commit(&self, how: Committed) -> Committed {
         metrics::committed(how);
         if how == Committed::Already {
             self.status.update(|progress| progress.already += 1);
         }
-        Ok(how)
+        how
     }
 
     /// Removes what is staged under an aborted transaction.

@@ -9,7 +9,8 @@ use crate::{
 };
 
 /// Why a runtime failed to open or stopped. Errors of `write`, `pre_commit` and background commits are sticky: every
-/// later call except `close` returns them. Reopen the sink and replay from the last checkpoint.
+/// later call returns them. If the error [is temporary](Self::is_temporary), reopen the sink and replay from the last
+/// checkpoint.
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
 pub enum RuntimeError {
@@ -20,7 +21,7 @@ pub enum RuntimeError {
     #[error(transparent)]
     Pending(#[from] PendingError),
     /// A sink call failed.
-    #[error("{call}: {error}")]
+    #[error("{call}: {}", Escaped(&error.to_string()))]
     Sink {
         /// The method.
         call: &'static str,
@@ -112,11 +113,12 @@ pub enum RuntimeError {
     },
     /// The sink has data of this client that neither the coordinator nor the restored state accounts for. They were
     /// restored or lost, or a job with another coordinator uses the same client and location. Restore matching states,
-    /// rename one job, or accept duplicates with `accept_unknown_data`.
+    /// rename one job, or use [`open_from_destination`](crate::SinkBuilder::open_from_destination).
     #[error(
         "the sink has unknown transactions of {client} ({} visible, {} staged, the newest {}) in {place}: resuming \
          would duplicate records. Either state was restored or lost, or a job other than {this} uses this client \
-         name with another coordinator. Restore matching state, rename one job, or set accept_unknown_data_through \
+         name with another coordinator. Restore matching state, or rename one job. A JobSink can continue after the \
+         sink's last commit with open_from_destination. To accept duplicates instead, set accept_unknown_data_through \
          to the newest id",
         visible.len(), staged.len(), show(&visible.iter().chain(staged).max())
     )]
@@ -257,8 +259,18 @@ pub enum RuntimeError {
         client: ClientName,
     },
     /// A job's transform returned [`Cause::invalid_record`]. This appears only in a [`Rejection`](crate::job::Rejection).
-    #[error("the transform rejected the record: {0}")]
+    #[error("the transform rejected the record: {}", Escaped(&.0.to_string()))]
     InvalidRecord(Cause),
+    /// `close_deadline` passed before every decided commit was published. The next `open` publishes them.
+    #[error("closed with {unfinished} commits that are not published yet; open the sink again to finish them")]
+    #[non_exhaustive]
+    CloseIncomplete {
+        /// The number of those commits.
+        unfinished: usize,
+    },
+    /// The configuration of a [named sink](crate::JobSink::named) is invalid, or its embedded coordinator has failed.
+    #[error("{0}")]
+    Setup(Cause),
 }
 
 fn show<T: ToString>(value: &Option<T>) -> String {
@@ -285,6 +297,29 @@ fn progress(committed: &Option<CheckpointId>) -> String {
 }
 
 impl RuntimeError {
+    /// Whether the error is an outage or a timeout, so that reopening the sink and replaying its input can succeed.
+    /// Any other error needs an operator, and a [fenced](Self::Fenced) process must stop.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            Self::TxnAborted { end_reason, .. } => *end_reason == Some(EndReason::Timeout.into()),
+            Self::Coordinator(ApiError::Unanswered { .. })
+            | Self::Sink { error: SinkError::Retry { .. }, .. }
+            | Self::OpenIncomplete { .. }
+            | Self::CloseIncomplete { .. } => true,
+            _ => false,
+        }
+    }
+
+    /// Appends the remedy if the destination has lost output.
+    pub(super) fn with_remedy_for_loss(self, remedy: &str) -> Self {
+        match self {
+            Self::Sink { call, error: SinkError::Rejected(cause) } if cause.is_lost() => {
+                Self::Sink { call, error: SinkError::lost(format!("{cause}. {remedy}")) }
+            }
+            other => other,
+        }
+    }
+
     /// Whether the destination lacks data that was staged or committed there.
     pub(crate) fn is_loss(&self) -> bool {
         matches!(self, Self::Sink { error, .. } if error.is_lost())

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ratified_protocol::{ClientName, Outcome, Payload, Txn, TxnId};
 
 use super::{
-    decide::{Command, Course, Key, given_up},
+    decide::{Command, Course, Key, Rules, given_up},
     error::RuntimeError,
     metrics,
     open::{Opening, Raised},
@@ -56,10 +56,10 @@ impl Known<'_> {
 
 impl Opening {
     /// Carries out the plan, then settles what only the pending store or the sink remembers.
-    pub(super) async fn finish(&mut self, known: &Known<'_>, commands: Vec<Command>) -> Result<Finished, RuntimeError> {
+    pub(super) async fn finish(&mut self, known: &Known<'_>, commands: &[Command]) -> Result<Finished, RuntimeError> {
         let is_decided = |command: &&Command| !matches!(command, Command::Abort(_) | Command::LeaveAlone(_));
         self.left = commands.iter().filter(is_decided).map(|command| left(key_of(command))).collect();
-        for command in &commands {
+        for command in commands {
             if self.carry_out(known, command).await? == Finished::LookAgain {
                 return Ok(Finished::LookAgain);
             }
@@ -101,9 +101,9 @@ impl Opening {
         let key = key_of(command);
         let told = known.told(key).map(|(_, txn)| txn);
         let decided = match (command, told) {
-            (Command::Apply(_), Some(told)) => Course::decided(&told.state),
+            (Command::Apply(_), Some(told)) => told.clone(),
             _ => match self.env.decide_commit(self.limit, &txn.client, txn.txn_id).await {
-                Ok(decided) => Course::decided(&decided.state),
+                Ok(decided) => decided,
                 Err(error) => return self.skip_lost(txn, error, known).await,
             },
         };
@@ -112,23 +112,39 @@ impl Opening {
             None => self.told_handle(txn, told.and_then(|told| told.payload.clone())).await?,
         };
         if !self.discards(txn.txn_id) {
-            match self.apply_commit(txn, &encoded, decided).await {
-                Err(error) if error.is_loss() && self.settings.repair.is_some() => {}
+            let accepts_loss = self.settings.repair.is_some() || self.settings.accepted_losses.contains(&txn.txn_id);
+            match self.apply_commit(txn, &encoded, &decided).await {
+                Err(error) if error.is_loss() && accepts_loss => {}
                 applied => return applied,
             }
         }
         self.drop_commit(txn).await.map(|()| self.done(txn))
     }
 
-    async fn apply_commit(&mut self, txn: &TxnContext, encoded: &[u8], decided: Course) -> Result<(), RuntimeError> {
-        let how = self.env.sink_commit(self.limit, txn, &self.env.decode_handle(encoded)?).await?;
-        if decided.applied() == Course::Acknowledge {
+    async fn apply_commit(&mut self, txn: &TxnContext, encoded: &[u8], decided: &Txn) -> Result<(), RuntimeError> {
+        let handle = self.env.decode_handle(encoded)?;
+        let needs_ack = Course::decided(&decided.state).applied() == Course::Acknowledge;
+        let how = if matches!(self.rules, Rules::LastCommit) {
+            self.env.sink_commit(self.limit, txn, &handle).await?
+        } else {
+            let payload = if needs_ack { self.payload_of(decided).await? } else { None };
+            Box::pin(self.env.replay(self.limit, txn, &handle, payload)).await?
+        };
+        if needs_ack {
             self.env.ack(self.limit, txn, Outcome::Committed).await?;
         }
         self.report.committed += 1;
         self.report.already_committed += u64::from(how == Committed::Already);
         self.done(txn);
         Ok(())
+    }
+
+    /// `None` if another worker has finished the transaction meanwhile.
+    async fn payload_of(&self, txn: &Txn) -> Result<Option<Payload>, RuntimeError> {
+        if txn.payload.is_some() {
+            return Ok(txn.payload.clone());
+        }
+        Ok(self.look_up(&txn.client_name, txn.txn_id).await?.and_then(|txn| txn.payload))
     }
 
     /// The handle of a decided transaction, asked for if it was left out of the answer.

@@ -41,12 +41,7 @@ pub(crate) struct DynJobSink {
 impl DynJobSink {
     pub(super) async fn open(builder: DynSinkBuilder, client: ClientName) -> Result<Self, RuntimeError> {
         let opening = Opening::start(builder, Rules::LastCommit).await?;
-        let env = opening.env.clone();
-        let opened = Box::pin(Self::recover(opening, client)).await;
-        if let Some(guard) = env.guard().filter(|_| opened.is_err()) {
-            guard.release().await;
-        }
-        opened
+        opening.run(|opening| Box::pin(Self::recover(opening, client))).await
     }
 
     async fn recover(mut opening: Opening, client: ClientName) -> Result<Self, RuntimeError> {
@@ -166,8 +161,8 @@ impl DynJobSink {
         self.close().await
     }
 
-    pub(crate) fn close(self) -> BoxFuture<'static, Result<(), RuntimeError>> {
-        Box::pin(self.intervals.close())
+    pub(crate) fn close(mut self) -> BoxFuture<'static, Result<(), RuntimeError>> {
+        Box::pin(async move { self.intervals.close().await })
     }
 }
 

@@ -22,6 +22,8 @@ mod leftovers;
 pub mod metrics;
 mod open;
 mod opener;
+mod own_loop;
+mod ownership;
 mod payload;
 mod policy;
 mod reposition;
@@ -31,11 +33,15 @@ mod unnamed;
 
 pub(crate) use builder::DynSinkBuilder;
 pub(crate) use committer::OwnedTask;
-pub(crate) use continuity::{BEHIND, Inspection, Inspector, Liveness, Published, Repair};
+pub(crate) use continuity::{
+    BEHIND, Inspection, Inspector, LACKS_CLAIMS, Liveness, Published, Repair, Unchanged, remembers_other_store,
+};
 pub(crate) use decide::of_client;
 pub(crate) use env::{client_item, until_sink_settles};
 pub(crate) use job_sink::DynJobSink;
 pub(crate) use opener::{ClientOpener, FirstStartProof};
+pub(crate) use own_loop::{EmbeddedCoordinator, OwnLoop, Start};
+pub(crate) use ownership::Ownership;
 pub(crate) use payload::{Envelope, decode_handle, encode_handle};
 pub(crate) use policy::Observer;
 pub(crate) use reposition::{Revision, reposition};

@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use futures_util::future::BoxFuture;
 use ratified_protocol::{ClientItem, ClientName, Incarnation, LastCommitted, List, OpenRequest, Txn, TxnId, TxnState};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -14,8 +15,8 @@ use super::{
     builder::{DynSinkBuilder, Settings},
     continuity::{EarlierDestination, Lineage},
     decide::{
-        Findings, Found, Labelled, OwnedClient, Rules, ToRaise, check_restore, check_sink, newest_of, of_client,
-        of_sink, plan, unfinished_of,
+        Command, Findings, Found, Labelled, OwnedClient, Rules, ToRaise, check_restore, check_sink, newest_of,
+        of_client, of_sink, plan, unfinished_of,
     },
     direct::direct_payload,
     env::{Env, sink_call},
@@ -122,7 +123,9 @@ pub(super) struct Opening {
     pub(super) left: BTreeSet<(ClientName, TxnId)>,
     /// What other workers' snapshots may name.
     pub(super) left_alone: Vec<TxnContext>,
-    /// What a job's next commit inherits.
+    /// `false` in at-least-once mode, whose commits have no records.
+    pub(super) takes_claim: bool,
+    /// What the next commit inherits.
     pub(super) lineage: Lineage,
     /// The destination has the last acknowledged commit only in part.
     pub(super) is_mid_commit: bool,
@@ -153,12 +156,26 @@ impl Opening {
             report,
             left,
             left_alone,
+            takes_claim: true,
             lineage,
             is_mid_commit,
             sink,
             pending,
             incarnation,
         })
+    }
+
+    /// Runs a recovery, and releases its claim if it fails.
+    pub(super) async fn run<T>(
+        self,
+        recover: impl FnOnce(Self) -> BoxFuture<'static, Result<T, RuntimeError>>,
+    ) -> Result<T, RuntimeError> {
+        let env = self.env.clone();
+        let opened = recover(self).await;
+        if let Some(guard) = env.guard().filter(|_| opened.is_err()) {
+            guard.release().await;
+        }
+        opened
     }
 
     pub(super) fn sink(&self) -> &dyn DynSink {
@@ -250,23 +267,6 @@ impl Opening {
         }
     }
 
-    /// Detects an engine's sink that was restored to a time before the client's last commit.
-    async fn verify_last_write(&self, one: &Raised) -> Result<(), RuntimeError> {
-        let last = Lineage::after_last(one.last_committed.as_ref()).unwrap_or_default().previous;
-        let Some(last) = last.filter(|_| matches!(self.rules, Rules::Engine { accept_rewind: false, .. })) else {
-            return Ok(());
-        };
-        let handle = self.env.decode_handle(last.handle.as_bytes()).ok();
-        let is_of_another_sink = handle.is_none() && !last.handle.is_empty();
-        if is_of_another_sink {
-            return Ok(());
-        }
-        let (committer, txn) = (&self.env.committer, one.owned.context(last.txn));
-        self.env
-            .sink_call("sink.verify_committed", self.limit, || committer.verify_committed(&txn, handle.as_ref()))
-            .await
-    }
-
     /// What the sink holds of a client, beside what the coordinator does.
     async fn owned_client(&self, one: &Raised) -> Result<OwnedClient, RuntimeError> {
         let (committer, owned) = (&self.env.committer, &one.owned);
@@ -313,13 +313,18 @@ impl Opening {
             }
         }
         let commands = plan(&self.rules, &findings)?;
-        for one in raised.iter_mut() {
-            if matches!(self.rules, Rules::LastCommit) {
+        let is_job = matches!(self.rules, Rules::LastCommit);
+        for (index, one) in raised.iter_mut().enumerate() {
+            // A worker only finishes the clients of removed workers, and writes to its own.
+            let is_claimed = index == 0 && self.takes_claim;
+            if is_claimed {
                 Box::pin(self.claim(one)).await?;
             }
             self.fence_claimed(&one.owned.client, one.owned.epoch).await?;
-            Box::pin(self.check_after_fence()).await?;
-            if Box::pin(self.settle_direct(one)).await? == Finished::LookAgain {
+            if is_claimed {
+                Box::pin(self.check_after_fence()).await?;
+            }
+            if is_job && Box::pin(self.settle_direct(one)).await? == Finished::LookAgain {
                 return Ok(Finished::LookAgain);
             }
         }
@@ -329,10 +334,15 @@ impl Opening {
         self.left_alone.clear();
         let last = |one: &Found| Some((one.client.clone(), one.last_committed?));
         let last_committed = findings.clients.iter().filter_map(last).collect();
-        let finished = self.finish(&Known { raised, named, last_committed }, commands).await?;
-        if finished == Finished::Done {
+        let finished = self.finish(&Known { raised, named, last_committed }, &commands).await?;
+        if finished == Finished::Done && !is_job {
             for one in raised.iter() {
-                self.verify_last_write(one).await?;
+                let is_kept = |id: &TxnId| {
+                    let key = (*id, one.owned.client.clone());
+                    !commands.contains(&Command::Abort(key.clone())) && !commands.contains(&Command::Remove(key))
+                };
+                let kept = one.unfinished.iter().rev().map(|txn| txn.txn_id).find(is_kept);
+                Box::pin(self.check_engine_client(one, kept)).await?;
             }
         }
         Ok(finished)

@@ -40,7 +40,7 @@ impl Unnamed {
             woken.notified().await;
             let _settling = Settling(env.status.clone());
             if let Err(error) = settle(&env, policy, restored, left).await {
-                env.status.fail(error);
+                env.status.fail_in_background(error);
             }
         });
         Some(Self { wake, status, _task: task })
@@ -87,11 +87,11 @@ async fn settle(
             Unclaimed::Commit => {}
         }
         let lost = || RuntimeError::HandleLost { client: txn.client.clone(), txn_id: txn.txn_id };
-        let payload = told.and_then(|told| told.payload).as_ref().map(Envelope::from_payload).transpose()?;
-        let handle = env.decode_handle(&payload.and_then(|envelope| envelope.handle).ok_or_else(lost)?)?;
+        let payload = told.and_then(|told| told.payload).ok_or_else(lost)?;
+        let handle = env.decode_handle(&Envelope::from_payload(&payload)?.handle.ok_or_else(lost)?)?;
         let decided = env.decide_commit(Limit::Never, &txn.client, txn.txn_id).await?;
-        let _ = env.sink_commit(Limit::Never, &txn, &handle).await?;
         if Course::decided(&decided.state).applied() == Course::Acknowledge {
+            let _ = env.replay(Limit::Never, &txn, &handle, Some(payload)).await?;
             env.ack(Limit::Never, &txn, Outcome::Committed).await?;
         }
     }

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::connector::{ClaimStore, SinkCommitter};
 
+pub(super) const CHECK: &str = "claims_are_shared_and_apart_from_the_output";
 const OTHER_CLIENT: &str = "testkit.sink.01";
 const LARGEST_VALUE: usize = 100 << 10;
 
@@ -15,7 +16,7 @@ const LARGEST_VALUE: usize = 100 << 10;
 /// # Errors
 /// A [`Failure`] with the unexpected result or the failed call.
 pub async fn claims_are_shared_and_apart_from_the_output<H: SinkHarness>(harness: &H) -> Result<Verdict, Failure> {
-    let mut scene = Scene::new(harness, "claims_are_shared_and_apart_from_the_output").await?;
+    let mut scene = Scene::new(harness, CHECK).await?;
     let (first, second, client) = (scene.process().await?, scene.process().await?, scene.client(CLIENT)?);
     let (written, read) = (first.committer.claims(&client), second.committer.claims(&client));
     let others = second.committer.claims(&scene.client(OTHER_CLIENT)?);

@@ -1,8 +1,13 @@
 //! What the checks found.
 
-use std::fmt;
+use std::{
+    fmt,
+    io::{self, Write as _},
+};
 
 use thiserror::Error;
+
+use crate::runtime::LACKS_CLAIMS;
 
 /// A contract violation. Fix it before using the sink in a job.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -42,10 +47,15 @@ pub struct Report {
     pub skipped: Vec<&'static str>,
     /// The checks that failed.
     pub failures: Vec<Failure>,
+    /// The guarantees that the sink cannot give, although it follows the contract.
+    pub missing_guarantees: Vec<&'static str>,
 }
 
 impl Report {
     pub(super) fn note(&mut self, behaviour: &'static str, found: Result<Verdict, Failure>) {
+        if behaviour == super::claims::CHECK && found == Ok(Verdict::Skipped) {
+            self.missing_guarantees.push(LACKS_CLAIMS);
+        }
         match found {
             Ok(Verdict::Held) => self.held.push(behaviour),
             Ok(Verdict::Skipped) => self.skipped.push(behaviour),
@@ -57,6 +67,7 @@ impl Report {
         self.held.extend(other.held);
         self.skipped.extend(other.skipped);
         self.failures.extend(other.failures);
+        self.missing_guarantees.extend(other.missing_guarantees);
     }
 
     /// Whether nothing failed.
@@ -69,20 +80,25 @@ impl Report {
         self.failures.iter().any(|failure| failure.behaviour == behaviour)
     }
 
-    /// Asserts that no check failed.
+    /// Asserts that no check failed, and prints any missing guarantee to stderr.
     ///
     /// # Panics
     /// If any check failed, with all of them in the message.
     pub fn assert(&self) {
         assert!(self.is_ok(), "{self}");
+        for missing in &self.missing_guarantees {
+            // Unlike `eprintln!`, this also shows in the output of a test that passes.
+            let _ = writeln!(io::stderr(), "warning: {missing}");
+        }
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { held, skipped, failures } = self;
+        let Self { held, skipped, failures, missing_guarantees } = self;
         write!(f, "{} passed, {} skipped, {} failed", held.len(), skipped.len(), failures.len())?;
         skipped.iter().try_for_each(|behaviour| write!(f, "\n  skipped {behaviour}"))?;
+        missing_guarantees.iter().try_for_each(|missing| write!(f, "\n  warning: {missing}"))?;
         failures.iter().try_for_each(|failure| write!(f, "\n  failed {failure}"))
     }
 }

@@ -29,7 +29,10 @@ pub enum CompositeError {
         name: MemberName,
     },
     /// Two members share a location, and would mistake each other's data for their own.
-    #[error("{first} and {second} are both in {place}: give each member its own location")]
+    #[error(
+        "{first} and {second} are both in {place}: give each member its own location, or write both through one sink, \
+         such as PostgresSink::routed"
+    )]
     SamePlace {
         /// A member.
         first: MemberName,

@@ -159,8 +159,8 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
 
     /// Whether SIGTERM and SIGINT stop the job gracefully. Default: `true`.
     ///
-    /// A repeated signal, or one that arrives after the last job has ended, exits the process. Turn this off in a program
-    /// that handles signals itself, and use [`stop_handle`](Self::stop_handle).
+    /// The program's own handlers receive the signal too. A repeated signal exits the process while a job is still
+    /// stopping. After the last job has ended, a signal exits only a program that has no handler for it.
     pub fn stop_on_signals(mut self, is_enabled: bool) -> Self {
         self.job.process.ignores_signals = !is_enabled;
         self

@@ -8,11 +8,10 @@ use std::{
 };
 
 use futures_util::future::{BoxFuture, OptionFuture};
-use tracing::instrument::WithSubscriber;
 
 use super::{
     outcome::{RunError, Summary},
-    signals, warnings,
+    signals,
 };
 use crate::{
     api::{ApiOptions, CoordinatorApi},
@@ -20,7 +19,8 @@ use crate::{
     error::Cause,
     job::StopHandle,
     pending::{FileStore, MemoryStore},
-    runtime::JobSinkBuilder,
+    runtime::{EmbeddedCoordinator, JobSinkBuilder},
+    warnings::reported,
 };
 
 /// Runs beside a job. Its error ends the job.
@@ -72,7 +72,7 @@ impl Process {
             // The metrics recorder must be installed before the job registers its metrics.
             biased;
             Some(Err(cause)) = service => Err(RunError::setup(cause)),
-            result = self.with_coordinator(job).with_subscriber(warnings::subscriber()) => result,
+            result = reported(self.with_coordinator(job)) => result,
         }?;
         // A script that removes the input after an exit code of 0 would lose the rest of it.
         if summary.has_unread_input && registration.is_some_and(|registration| registration.was_signalled()) {
@@ -81,10 +81,22 @@ impl Process {
         Ok(summary)
     }
 
-    async fn with_coordinator(mut self, job: StartJob) -> Result<Summary, RunError> {
-        if let Some(shared) = self.coordinator.take() {
-            return self.run_job(job, shared?, false).await;
+    /// Connects to the shared coordinator or starts the embedded one. Returns the options of the sink.
+    pub(super) async fn start(&mut self) -> Result<(JobSinkBuilder<()>, Option<EmbeddedCoordinator>), RunError> {
+        let (coordinator, embedded) = match self.coordinator.take() {
+            Some(shared) => (shared?, None),
+            None => self.launch().await.map(|(coordinator, embedded)| (coordinator, Some(embedded)))?,
+        };
+        let (sink, settings, driver) = Default::default();
+        let mut options = JobSinkBuilder { sink, coordinator, pending: Arc::new(MemoryStore::new()), settings, driver }
+            .direct_commit(true);
+        if let Some(dir) = &self.state_dir {
+            options = options.pending(FileStore::new(dir.join("pending")));
         }
+        Ok((self.sink_options.drain(..).fold(options, |options, change| change(options)), embedded))
+    }
+
+    pub(super) async fn launch(&mut self) -> Result<(CoordinatorApi, EmbeddedCoordinator), RunError> {
         let Some((launch, dir)) = self.launcher.zip(self.state_dir.clone()) else {
             return Err(RunError::setup(
                 "the job has no coordinator; call .coordinator(url), or enable the feature `embedded` of ratified and \
@@ -92,26 +104,22 @@ impl Process {
             ));
         };
         let done = StopHandle::default();
-        let (coordinator, mut service) = launch(dir, done.clone()).await.map_err(RunError::setup)?;
+        let (coordinator, service) = launch(dir, done.clone()).await.map_err(RunError::setup)?;
+        Ok((coordinator, EmbeddedCoordinator::new(service, move || done.stop())))
+    }
+
+    async fn with_coordinator(mut self, job: StartJob) -> Result<Summary, RunError> {
+        let (options, embedded) = self.start().await?;
+        let Some(embedded) = embedded else { return self.run_job(job, options, false).await };
         let result = tokio::select! {
-            result = self.run_job(job, coordinator, true) => result,
-            ended = &mut service => {
-                return Err(RunError::setup(ended.err().unwrap_or_else(|| Cause::new("the embedded coordinator stopped"))));
-            }
+            result = self.run_job(job, options, true) => result,
+            cause = embedded.failed() => return Err(RunError::setup(cause)),
         };
-        done.stop();
-        let closed = service.await.map_err(RunError::setup);
+        let closed = embedded.shut_down().await.map_err(RunError::setup);
         result.and_then(|summary| closed.map(|()| summary))
     }
 
-    async fn run_job(self, job: StartJob, coordinator: CoordinatorApi, is_embedded: bool) -> Result<Summary, RunError> {
-        let (sink, settings, driver) = Default::default();
-        let mut options = JobSinkBuilder { sink, coordinator, pending: Arc::new(MemoryStore::new()), settings, driver }
-            .direct_commit(true);
-        if let Some(dir) = &self.state_dir {
-            options = options.pending(FileStore::new(dir.join("pending")));
-        }
-        let options = self.sink_options.into_iter().fold(options, |options, change| change(options));
+    async fn run_job(self, job: StartJob, options: JobSinkBuilder<()>, is_embedded: bool) -> Result<Summary, RunError> {
         let result = job(Context { options, is_embedded, state_dir: self.state_dir, stop: self.stop.clone() }).await;
         if let Some(error) = result.as_ref().err().filter(|error| self.idles_when_fenced && error.is_fenced()) {
             tracing::warn!(%error, "this instance is fenced and stays idle until it is stopped");

@@ -8,13 +8,16 @@ mod connectors;
 mod job;
 mod launch;
 mod named;
+mod named_sink;
 mod outcome;
 mod pipeline;
 mod positions;
+mod progress_line;
 mod runner;
 mod signals;
 mod splits;
-mod warnings;
+#[cfg(feature = "testkit")]
+mod testing;
 
 pub use builder::JobBuilder;
 #[cfg(feature = "cli")]
@@ -24,10 +27,14 @@ pub use connectors::{CustomSource, IntoSink, JobSource, RecordOf, SinkContext};
 pub use job::Job;
 #[doc(hidden)]
 pub use launch::{EmbeddedLauncher, Service};
+pub use named_sink::NamedSink;
 pub use outcome::{RunError, Summary};
 pub use pipeline::{NamedJob, Pipeline};
 pub use positions::{SplitPositions, StoredPosition};
 pub use runner::{Runner, Split};
+#[cfg(feature = "testkit")]
+#[doc(hidden)]
+pub use testing::{JobOutput, check_job_with};
 
 use super::MemorySource;
 use crate::connectors::composite::Composite;

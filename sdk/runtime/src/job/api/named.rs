@@ -98,7 +98,8 @@ impl DynJob {
             Ok((context.job, sinks))
         });
         let hint = configured.as_ref().map(|(_, sinks)| sinks.capabilities().checkpoint_hint).unwrap_or_default();
-        let settings = Settings { config: JobConfig::for_sink(hint), retry: RetryPolicy::default(), on_progress: None };
+        let config = JobConfig::for_sink(hint);
+        let settings = Settings { config, retry: RetryPolicy::default(), on_progress: None, shows_progress: false };
         Self { source, steps, configured, settings, process: Process::default() }
     }
 

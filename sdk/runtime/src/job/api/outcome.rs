@@ -107,7 +107,9 @@ pub struct RunError {
 
 impl RunError {
     pub(super) fn setup(message: impl fmt::Display) -> Self {
-        Self { message: message.to_string(), names_commands: false, job_error: None, summary: None }
+        // The message may quote a record.
+        let message = Escaped(&message.to_string()).to_string();
+        Self { message, names_commands: false, job_error: None, summary: None }
     }
 
     pub(super) fn of(error: JobError, has_boundaries: bool) -> Self {

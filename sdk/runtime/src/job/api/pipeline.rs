@@ -1,6 +1,6 @@
 //! The builder's first half: the source and the transforms.
 
-use std::{marker::PhantomData, sync::Arc};
+use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use futures_util::TryFutureExt;
 use serde::{Serialize, de::DeserializeOwned};
@@ -12,7 +12,7 @@ use super::{
 use crate::{
     connector::TwoPhaseSink,
     error::{BoxError, Cause},
-    job::{State, Step, rejects::Item},
+    job::{State, Step, Tick, rejects::Item},
 };
 
 /// Creates the transform, once per split.
@@ -156,6 +156,26 @@ impl<J: JobSource, V: Send + 'static, const IS_SOURCE: bool, E: Into<BoxError> +
         let apply = Arc::new(apply);
         let step = move |state: &mut St, value, emit: &mut Vec<U>| apply(state, value, emit).map_err(Into::into);
         self.then(move || Step::stateful(state.clone(), step.clone()).pass_errors())
+    }
+
+    /// Like [`stateful`](Self::stateful), and calls `on_timer` once per `period` and at the end of the input, to emit or
+    /// expire entries. See [`Step::stateful_with_timer`].
+    pub fn stateful_with_timer<St, U>(
+        self,
+        state: State<St>,
+        apply: impl Fn(&mut St, V, &mut Vec<U>) -> Result<(), E> + Send + Sync + 'static,
+        period: Duration,
+        on_timer: impl Fn(&mut St, Tick, &mut Vec<U>) -> Result<(), E> + Send + Sync + 'static,
+    ) -> Pipeline<J, U, false, E>
+    where
+        St: Serialize + DeserializeOwned + Default + Send + 'static,
+        U: Send + 'static,
+    {
+        let apply = Arc::new(apply);
+        let on_timer = Arc::new(on_timer);
+        let step = move |state: &mut St, value, emit: &mut Vec<U>| apply(state, value, emit).map_err(Into::into);
+        let timer = move |state: &mut St, tick, emit: &mut Vec<U>| on_timer(state, tick, emit).map_err(Into::into);
+        self.then(move || Step::stateful_with_timer(state.clone(), step.clone(), period, timer.clone()).pass_errors())
     }
 
     /// Sets the sink. [`JobBuilder::run`] reports an invalid configuration.

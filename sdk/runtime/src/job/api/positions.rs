@@ -11,9 +11,9 @@ use super::{runner::Split, splits::Splits};
 use crate::{
     job::{
         JobError, StopHandle, decode_position, encode_position, position::Checkpoint, rejects::RecentRejections,
-        state::CommittedState, supervisor::Ownership,
+        state::CommittedState,
     },
-    runtime::{Action, DynSinkBuilder, Inspection, Inspector, Revision, RuntimeError, reposition},
+    runtime::{Action, DynSinkBuilder, Inspection, Inspector, Ownership, Revision, RuntimeError, reposition},
 };
 
 /// A client's committed position, as it was read or written at one moment.

@@ -13,6 +13,7 @@ use super::{
     launch::Context,
     named::{DynJobSource, DynSteps, SourceType},
     outcome::{RunError, Summary, reason},
+    progress_line::ProgressLine,
     runner::{DynRunner, Split},
 };
 use crate::{
@@ -36,6 +37,8 @@ pub(super) struct Settings {
     pub(super) config: JobConfig,
     pub(super) retry: RetryPolicy,
     pub(super) on_progress: Option<ProgressObserver>,
+    /// Shows progress on a terminal, unless the program observes it itself.
+    pub(super) shows_progress: bool,
 }
 
 pub(super) struct Splits {
@@ -50,6 +53,7 @@ pub(super) struct Splits {
     siblings: Siblings,
     has_boundaries: AtomicBool,
     has_checked_redriven: AtomicBool,
+    progress_line: Option<Arc<ProgressLine>>,
 }
 
 impl Splits {
@@ -62,7 +66,9 @@ impl Splits {
         context: Context,
     ) -> Self {
         let summary = Mutex::new(Summary::new(name.clone()));
+        let shows_progress = settings.shows_progress && settings.on_progress.is_none();
         Self {
+            progress_line: shows_progress.then(ProgressLine::on_terminal).flatten().map(Arc::new),
             name,
             source_type,
             steps,
@@ -153,6 +159,10 @@ impl Splits {
         if let Some(observer) = self.settings.on_progress.clone() {
             reporter.hook =
                 Some(Box::new(move |progress| observer.lock().unwrap_or_else(PoisonError::into_inner)(progress)));
+        } else if let Some(line) = self.progress_line.clone() {
+            let mut earlier = None;
+            reporter.hook =
+                Some(Box::new(move |progress| line.update(earlier.replace(progress.clone()).as_ref(), progress)));
         }
         let config = JobConfig { siblings: self.siblings.member(), ..self.settings.config.clone() };
         let driver = Driver::new(split.client, source, self.transformation(), sink, config, reporter, split.stop);

@@ -15,7 +15,8 @@ use crate::{
         position::Checkpoint,
         progress::Totals,
         rejects::{Checkpoints, Inputs, RecentRejections, Rejects},
-        state::CommittedState,
+        state::{Clock, CommittedState},
+        step::Period,
     },
     runtime::DynJobSink,
 };
@@ -34,6 +35,7 @@ pub(in crate::job) struct Attempt<'d> {
     pub(super) collects: bool,
     /// Limits the inputs of the open checkpoint after a slow start.
     pub(super) max_inputs: u64,
+    pub(super) timers: Vec<Period>,
     published: &'d watch::Sender<Option<Position>>,
     stop: StopHandle,
     close_deadline: Duration,
@@ -65,12 +67,10 @@ impl<'d> Attempt<'d> {
         let (mut state, mut transform) = (state.await.map_err(JobError::State)?, transformation.lock().await);
         state.restore(transform.step.states()).map_err(JobError::State)?;
         let traits = transform.traits();
+        let timers = transform.step.timers();
+        state.clock = (!timers.is_empty()).then(|| state.clock.unwrap_or_else(Clock::starting_now));
         if traits.step.is_stateful {
-            let in_destination = runtime.published_position().await?;
-            if let Ok(Some(checkpoint)) = Checkpoint::of_commit(in_destination.as_deref()) {
-                state.keep_published(checkpoint.state);
-            }
-            state.clean_up(runtime.next_sequence()).await;
+            remove_old_snapshots(&mut state, &mut runtime).await?;
         }
         let mut source = shared.lock().await;
         source.split_records(config.splits_records);
@@ -87,9 +87,10 @@ impl<'d> Attempt<'d> {
         known.resume(runtime.next_sequence().1);
         let inputs = Inputs::new(shared.clone(), source.position(), resumed_from.is_none());
         let is_first_load = !runtime.has_written();
+        let rejects = Rejects::new(config, inputs, capabilities, transformation.clone(), traits, recent, is_first_load);
         let of_sink = runtime.sink().capabilities();
         Ok(Self {
-            rejects: Rejects::new(config, inputs, capabilities, transformation.clone(), traits, recent, is_first_load),
+            rejects,
             checkpoints: Checkpointer::new(
                 runtime,
                 state,
@@ -105,6 +106,7 @@ impl<'d> Attempt<'d> {
                 .at_most(of_sink.checkpoint_hint.max_interval),
             collects: of_sink.holds_transaction,
             max_inputs: if *starts_slowly { 1 } else { u64::MAX },
+            timers,
             published,
             stop: stop.clone(),
             close_deadline: sink.settings.close_deadline,
@@ -153,9 +155,7 @@ impl<'d> Attempt<'d> {
         // A checkpoint that was postponed waits for another batch.
         let mut has_new_batch = false;
         loop {
-            let deadline =
-                (has_new_batch && self.mark.is_boundary && self.checkpoints.open.records_in > 0).then(|| self.due_at());
-            has_new_batch = match deadline {
+            has_new_batch = match self.deadline(has_new_batch) {
                 Some(deadline) => self.wait_for_batch(deadline).await?,
                 None => true,
             };
@@ -172,14 +172,24 @@ impl<'d> Attempt<'d> {
             }
             if self.rejects.must_rewind() {
                 self.rewind().await?;
-            } else if let Some(ended) = ended {
-                // A stop may leave records that cannot be committed yet. The next run reads them again.
-                self.checkpoints.sink().discard().await?;
-                return failure.map_or(Ok(ended), |cause| Err(JobError::Source(cause)));
+            } else {
+                Box::pin(self.tick(ended)).await?;
+                if let Some(ended) = ended {
+                    // A stop may leave records that cannot be committed yet. The next run reads them again.
+                    self.checkpoints.sink().discard().await?;
+                    return failure.map_or(Ok(ended), |cause| Err(JobError::Source(cause)));
+                }
             }
             self.acknowledge().await?;
             self.checkpoints.report(&self.mark);
         }
+    }
+
+    /// When a checkpoint or a timer is due even without another batch.
+    fn deadline(&mut self, has_new_batch: bool) -> Option<Instant> {
+        let may_commit = has_new_batch && self.mark.is_boundary && self.checkpoints.open.records_in > 0;
+        let tick_at = self.tick_at().filter(|_| may_commit || self.is_committed());
+        may_commit.then(|| self.due_at()).into_iter().chain(tick_at).min()
     }
 
     /// Returns `false` if no batch has arrived when the checkpoint is due.
@@ -242,4 +252,14 @@ impl<'d> Attempt<'d> {
         self.published.send_replace(Some(position.clone()));
         self.rejects.inputs.source.lock().await.acknowledge(&position).await.map_err(JobError::Source)
     }
+}
+
+/// Keeps the snapshots of the last commit, and of the last one that the destination has.
+async fn remove_old_snapshots(state: &mut CommittedState, runtime: &mut DynJobSink) -> Result<(), JobError> {
+    let in_destination = runtime.published_position().await?;
+    if let Ok(Some(checkpoint)) = Checkpoint::of_commit(in_destination.as_deref()) {
+        state.keep_published(checkpoint.state);
+    }
+    state.clean_up(runtime.next_sequence()).await;
+    Ok(())
 }

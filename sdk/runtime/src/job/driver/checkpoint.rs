@@ -17,12 +17,12 @@ use crate::{
         state::CommittedState,
         step::Properties,
     },
-    runtime::DynJobSink,
+    runtime::{DynJobSink, RuntimeError},
 };
 
 pub(super) struct Checkpointer<'d> {
     runtime: DynJobSink,
-    state: CommittedState,
+    pub(super) state: CommittedState,
     /// `None` for a transform without state, which may be busy with a later batch.
     stateful: Option<Shared<Transformation>>,
     pub(super) history: Shared<History>,
@@ -41,6 +41,9 @@ impl Checkpoints for Checkpointer<'_> {
     async fn commit(&mut self, commit: Commit) -> Result<(), JobError> {
         let Commit { position, description, mut totals, recent } = commit;
         let (encoded, next, mut saved) = (position.encode()?, self.runtime.next_sequence(), None);
+        if let Some(clock) = &mut self.state.clock {
+            clock.has_ended &= totals.records_in == 0;
+        }
         if let Some(transformation) = &self.stateful {
             let mut transformation = transformation.lock().await;
             saved = Some(self.state.save(transformation.step.states(), next).await.map_err(JobError::State)?);
@@ -55,7 +58,10 @@ impl Checkpoints for Checkpointer<'_> {
         self.open.records_in -= totals.records_in;
         self.committed = self.committed + totals;
         self.reporter.commit(totals);
-        self.reporter.checkpoints += u64::from(totals.records_in > 0);
+        if totals.records_in > 0 {
+            self.reporter.checkpoints += 1;
+            self.reporter.end_outage();
+        }
         if let Some(saved) = saved {
             if committed.is_some() {
                 self.state.track(&saved, totals.commits > 0, self.runtime.unfinished());
@@ -102,6 +108,7 @@ impl<'d> Checkpointer<'d> {
     pub(super) fn report(&mut self, mark: &Mark) {
         if mark.is_idle && self.open.records_in == 0 {
             self.reporter.caught_up_at = Some(Instant::now());
+            self.reporter.end_outage();
         }
         self.reporter.report(self.open, mark.progress, self.state.bytes(), false);
     }
@@ -118,7 +125,7 @@ impl<'d> Checkpointer<'d> {
             }
             other => other,
         };
-        if let Err(unflushed) = self.runtime.close().await {
+        if let Err(unflushed @ RuntimeError::Unflushed { .. }) = self.runtime.close().await {
             tracing::warn!(%unflushed, "uncommitted records were discarded; the next run reads them again");
         }
         error
@@ -127,7 +134,7 @@ impl<'d> Checkpointer<'d> {
     /// Ends an overdue stop. The next run finishes the decided commits and reads the rest again.
     pub(super) async fn break_off(self) -> JobError {
         let (unfinished, records) = (self.runtime.unfinished(), self.open.records_in);
-        if let Err(error) = self.runtime.close_at_once().await {
+        if let Err(error @ RuntimeError::Unflushed { .. }) = self.runtime.close_at_once().await {
             tracing::warn!(%error, "stopped before all records were committed");
         }
         JobError::StopIncomplete { unfinished, records }

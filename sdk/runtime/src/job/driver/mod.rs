@@ -10,6 +10,7 @@ mod history;
 mod lag;
 mod pace;
 mod read;
+mod timers;
 mod worker;
 mod write;
 

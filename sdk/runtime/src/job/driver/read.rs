@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use super::{pace::Pace, worker::Producer};
 use crate::{
     connector::erased::{Batch, BatchSize, DynRead},
+    error::Cause,
     job::{
         JobError, StopHandle,
         batch::{Mark, ReadInfo, SharedSource},
@@ -54,7 +55,10 @@ impl Reader {
         let requested = self.pace.next_read(self.records_read).min(allowed);
         let mut source = self.source.lock().await;
         let bytes_before = source.progress().bytes_read.unwrap_or(0);
-        let (records, is_idle, is_last) = match source.read(requested).await.map_err(JobError::Source)? {
+        // A source that fails more often than checkpoints are due would otherwise never get anywhere.
+        let keep_progress = |cause: Cause| if cause.is_temporary() { cause.after_commit() } else { cause };
+        let read = source.read(requested).await.map_err(keep_progress);
+        let (records, is_idle, is_last) = match read.map_err(JobError::Source)? {
             DynRead::Records(records) => (records, false, false),
             DynRead::Idle => (Batch::default(), true, false),
             DynRead::End => (Batch::default(), false, true),

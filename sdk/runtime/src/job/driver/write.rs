@@ -77,7 +77,7 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    fn chunk_records(&mut self) -> usize {
+    pub(super) fn chunk_records(&mut self) -> usize {
         if self.config.reads_ahead { self.config.batch_records } else { self.checkpoints.sink().batch_records() }
     }
 
@@ -114,6 +114,7 @@ impl Attempt<'_> {
             || open.records_in >= self.max_inputs
             || bytes >= self.config.checkpoint_bytes
             || self.is_time_up()
+            || self.is_tick_due()
     }
 
     /// A collected checkpoint also takes the batches that have already been read.

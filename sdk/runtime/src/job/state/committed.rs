@@ -8,7 +8,7 @@ use std::{
 
 use super::{
     Checkpointed, StateStore,
-    format::{self, Reference, Sequence},
+    format::{self, Clock, Reference, Sequence},
     hold,
 };
 use crate::error::Cause;
@@ -20,11 +20,14 @@ const MAX_INLINE_BYTES: usize = 16 << 10;
 pub(in crate::job) struct Saved {
     snapshot: Vec<u8>,
     reference: Option<Reference>,
+    clock: Option<Clock>,
 }
 
 impl Saved {
     pub(in crate::job) fn encode(&self) -> Vec<u8> {
-        self.reference.map_or_else(|| self.snapshot.clone(), Reference::encode)
+        let mut encoded = self.clock.map(Clock::encode).unwrap_or_default();
+        encoded.extend(self.reference.map_or_else(|| self.snapshot.clone(), Reference::encode));
+        encoded
     }
 }
 
@@ -38,6 +41,8 @@ pub(in crate::job) struct CommittedState {
     store: Option<Arc<dyn StateStore>>,
     /// `None` before the job's first commit.
     last: Option<Saved>,
+    /// The clock of the next commit. `None` for a job without timers.
+    pub(in crate::job) clock: Option<Clock>,
     /// The unpublished commits, newest first, and then the destination's last one. A job that loses its coordinator
     /// returns to the last commit with output, and needs its snapshot.
     recent: VecDeque<Tracked>,
@@ -52,15 +57,23 @@ impl CommittedState {
         store: Option<Arc<dyn StateStore>>,
         stored: Option<&[u8]>,
     ) -> Result<Self, Cause> {
-        let mut state =
-            Self { client: format::prefix(&client), store, last: None, recent: VecDeque::new(), kept: BTreeSet::new() };
+        let mut state = Self {
+            client: format::prefix(&client),
+            store,
+            last: None,
+            clock: None,
+            recent: VecDeque::new(),
+            kept: BTreeSet::new(),
+        };
         if let Some(stored) = stored {
+            let (clock, stored) = Clock::split(stored).map_err(Cause::new)?;
+            state.clock = clock;
             let reference = Reference::decode(stored).map_err(Cause::new)?;
             let snapshot = match reference {
                 Some(reference) => state.fetch(reference).await?,
                 None => stored.to_vec(),
             };
-            state.last = Some(Saved { snapshot, reference });
+            state.last = Some(Saved { snapshot, reference, clock });
         }
         state.kept = state.needed();
         Ok(state)
@@ -112,7 +125,7 @@ impl CommittedState {
                 Some(reference)
             }
         };
-        Ok(Saved { snapshot, reference })
+        Ok(Saved { snapshot, reference, clock: self.clock })
     }
 
     /// Keeps the snapshot of the destination's last commit, which an earlier run made.

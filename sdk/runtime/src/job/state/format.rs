@@ -1,17 +1,21 @@
 //! The stored forms of state. Integers are little-endian.
 //!
 //! ```text
-//! in a commit  a snapshot or a reference
+//! in a commit  a snapshot or a reference; a job with timers puts its clock first
+//! clock        format u8 = 3  hasEnded u8  lastTick u64 (Unix milliseconds)
 //! snapshot     format u8 = 1, then for each stateful step: version u32  length u32  value (as in positions)
 //! reference    format u8 = 2  epoch u64  checkpoint u64  length u64  crc32 u32
 //! object       a snapshot, named {prefix}.{epoch}.{checkpoint}.{crc32 as 8 hex digits}.state
 //! ```
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::Checkpointed;
 use crate::job::position::{digest, put_counted, take_counted};
 
 const SNAPSHOT: u8 = 1;
 const REFERENCE: u8 = 2;
+const CLOCK: u8 = 3;
 const TRUNCATED: &str = "the stored state is truncated; restore the coordinator's store from a backup";
 
 /// An epoch and a checkpoint number. They order all snapshots of a client.
@@ -72,6 +76,36 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], &'static str> {
     Ok(*taken)
 }
 
+/// How far a job's timers have come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::job) struct Clock {
+    /// When they last fired, or else when the job first had them.
+    pub(in crate::job) last_tick: SystemTime,
+    /// They have had their final call, and no input has followed it.
+    pub(in crate::job) has_ended: bool,
+}
+
+impl Clock {
+    pub(in crate::job) fn starting_now() -> Self {
+        Self { last_tick: SystemTime::now(), has_ended: false }
+    }
+
+    pub(super) fn encode(self) -> Vec<u8> {
+        let millis = self.last_tick.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let millis = u64::try_from(millis).unwrap_or(u64::MAX);
+        [&[CLOCK, u8::from(self.has_ended)][..], &millis.to_le_bytes()].concat()
+    }
+
+    /// Splits a commit's state into its clock and the rest.
+    pub(super) fn split(stored: &[u8]) -> Result<(Option<Self>, &[u8]), &'static str> {
+        let Some(mut rest) = stored.strip_prefix(&[CLOCK]) else { return Ok((None, stored)) };
+        let has_ended = take(&mut rest)? != [0];
+        let elapsed = Duration::from_millis(u64::from_le_bytes(take(&mut rest)?));
+        let last_tick = UNIX_EPOCH.checked_add(elapsed).ok_or(TRUNCATED)?;
+        Ok((Some(Self { last_tick, has_ended }), rest))
+    }
+}
+
 /// Identifies a snapshot in a state store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Reference {
@@ -96,7 +130,7 @@ impl Reference {
 
     /// Returns `None` for anything but a reference.
     pub(super) fn decode(bytes: &[u8]) -> Result<Option<Self>, &'static str> {
-        let Some(mut rest) = bytes.strip_prefix(&[REFERENCE]) else { return Ok(None) };
+        let Some(mut rest) = Clock::split(bytes)?.1.strip_prefix(&[REFERENCE]) else { return Ok(None) };
         let mut number = || take(&mut rest).map(u64::from_le_bytes);
         let (sequence, length) = ((number()?, number()?), number()?);
         Ok(Some(Self { sequence, length, checksum: u32::from_le_bytes(take(&mut rest)?) }))

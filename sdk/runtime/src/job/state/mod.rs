@@ -19,7 +19,7 @@ pub use self::{
 };
 pub(super) use self::{
     committed::CommittedState,
-    format::{is_same, restore, snapshot},
+    format::{Clock, is_same, restore, snapshot},
 };
 use super::position::{decode_part, decode_value, encode_value, find_loss};
 

@@ -1,8 +1,10 @@
 //! The steps that wrap other steps.
 
+use std::time::SystemTime;
+
 use async_trait::async_trait;
 
-use super::{Apply, Counts, Emitted, Failure, Refetch, Refetched, Step};
+use super::{Apply, Counts, Emitted, Failure, NoRefetch, Period, Refetch, Refetched, Step, Tick};
 use crate::{
     error::Cause,
     job::state::{self, Checkpointed},
@@ -61,6 +63,21 @@ impl<I: Send + 'static, M: Send + 'static, O: Send + 'static> Apply<I, O> for Th
 
     fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
         self.first.states().into_iter().chain(self.second.states()).collect()
+    }
+
+    fn timers(&self) -> Vec<Period> {
+        [self.first.inner.timers(), self.second.inner.timers()].concat()
+    }
+
+    async fn tick(&mut self, last: SystemTime, tick: Tick) -> Result<Vec<O>, Cause> {
+        let fired = self.first.inner.tick(last, tick).await?;
+        let applied = self.second.apply(fired, &mut NoRefetch).await.map_err(|failure| failure.cause)?;
+        let Emitted { mut records, mut failures, .. } = applied;
+        if let Some((_, cause)) = failures.pop_first() {
+            return Err(cause);
+        }
+        records.extend(self.second.inner.tick(last, tick).await?);
+        Ok(records)
     }
 }
 
@@ -169,6 +186,14 @@ impl<I: Send + 'static, O: Send + 'static, E: Send + 'static> Apply<Result<I, E>
 
     fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
         self.0.states()
+    }
+
+    fn timers(&self) -> Vec<Period> {
+        self.0.inner.timers()
+    }
+
+    async fn tick(&mut self, last: SystemTime, tick: Tick) -> Result<Vec<Result<O, E>>, Cause> {
+        Ok(self.0.inner.tick(last, tick).await?.into_iter().map(Ok).collect())
     }
 }
 

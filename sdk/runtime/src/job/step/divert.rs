@@ -1,11 +1,11 @@
 //! Takes one input past a step, for the `skip` command.
 
-use std::any::Any;
+use std::{any::Any, time::SystemTime};
 
 use async_trait::async_trait;
 
-use super::{Checkpointed, DynStep, EmittedBatch, Failure, NoRefetch, RefetchBatch, erased::ApplyBatch};
-use crate::connector::erased::Batch;
+use super::{Checkpointed, DynStep, EmittedBatch, Failure, NoRefetch, Period, RefetchBatch, Tick, erased::ApplyBatch};
+use crate::{connector::erased::Batch, error::Cause};
 
 struct Diverting<F> {
     inner: DynStep,
@@ -38,5 +38,14 @@ impl<F: FnMut(&dyn Any) -> Option<Batch> + Send> ApplyBatch for Diverting<F> {
 
     fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
         self.inner.states()
+    }
+
+    /// A command leaves the timers to the job's next run.
+    fn timers(&self) -> Vec<Period> {
+        Vec::new()
+    }
+
+    async fn tick(&mut self, _: SystemTime, _: Tick) -> Result<Batch, Cause> {
+        Ok(Batch::default())
     }
 }

@@ -1,10 +1,10 @@
 //! A step without its record types, as the driver runs it.
 
-use std::ops::Range;
+use std::{ops::Range, time::SystemTime};
 
 use async_trait::async_trait;
 
-use super::{Checkpointed, EmittedBatch, Failure, NoRefetch, Properties, Refetch, Refetched, Step};
+use super::{Checkpointed, EmittedBatch, Failure, NoRefetch, Period, Properties, Refetch, Refetched, Step, Tick};
 use crate::{connector::erased::Batch, error::Cause};
 
 pub(in crate::job) struct DynStep {
@@ -17,6 +17,10 @@ pub(super) trait ApplyBatch: Send {
     async fn apply(&mut self, inputs: Batch, source: &mut dyn RefetchBatch) -> Result<EmittedBatch, Failure>;
 
     fn states(&mut self) -> Vec<&mut dyn Checkpointed>;
+
+    fn timers(&self) -> Vec<Period>;
+
+    async fn tick(&mut self, last: SystemTime, tick: Tick) -> Result<Batch, Cause>;
 }
 
 /// The source's side of a retry.
@@ -50,6 +54,15 @@ impl DynStep {
     pub(in crate::job) fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
         self.inner.states()
     }
+
+    pub(in crate::job) fn timers(&self) -> Vec<Period> {
+        self.inner.timers()
+    }
+
+    /// Fires the timers that have become due since `last`, and returns their outputs.
+    pub(in crate::job) async fn tick(&mut self, last: SystemTime, tick: Tick) -> Result<Batch, Cause> {
+        self.inner.tick(last, tick).await
+    }
 }
 
 #[async_trait]
@@ -60,6 +73,14 @@ impl<I: Send + 'static, O: Send + 'static> ApplyBatch for Step<I, O> {
 
     fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
         self.inner.states()
+    }
+
+    fn timers(&self) -> Vec<Period> {
+        self.inner.timers()
+    }
+
+    async fn tick(&mut self, last: SystemTime, tick: Tick) -> Result<Batch, Cause> {
+        self.inner.tick(last, tick).await.map(Batch::new)
     }
 }
 

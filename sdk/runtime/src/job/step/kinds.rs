@@ -1,11 +1,13 @@
 //! The steps that call a user's function.
 
+use std::time::SystemTime;
+
 use async_trait::async_trait;
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    Apply, Emitted, Failure, Refetch, Transform,
+    Apply, Emitted, Failure, Period, Refetch, Tick, Transform,
     retry::{Backoff, Breaker},
 };
 use crate::{
@@ -108,6 +110,40 @@ where
 
     fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
         vec![&mut self.cell]
+    }
+}
+
+pub(super) struct Timed<St, F, T> {
+    pub(super) step: Stateful<St, F>,
+    pub(super) period: Period,
+    pub(super) on_timer: T,
+}
+
+#[async_trait]
+impl<I: Send + 'static, O, St, F, T> Apply<I, O> for Timed<St, F, T>
+where
+    St: Serialize + DeserializeOwned + Default + Send + 'static,
+    F: Fn(&mut St, I, &mut Vec<O>) -> Result<(), BoxError> + Send,
+    T: Fn(&mut St, Tick, &mut Vec<O>) -> Result<(), BoxError> + Send,
+{
+    async fn apply(&mut self, inputs: Vec<I>, source: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
+        self.step.apply(inputs, source).await
+    }
+
+    fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
+        vec![&mut self.step.cell]
+    }
+
+    fn timers(&self) -> Vec<Period> {
+        vec![self.period]
+    }
+
+    async fn tick(&mut self, last: SystemTime, tick: Tick) -> Result<Vec<O>, Cause> {
+        let mut emit = Vec::new();
+        if self.period.fires(last, tick) {
+            (self.on_timer)(&mut self.step.cell.value, tick, &mut emit).map_err(Cause::new)?;
+        }
+        Ok(emit)
     }
 }
 

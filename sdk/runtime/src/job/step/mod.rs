@@ -7,16 +7,21 @@ mod emitted;
 mod erased;
 mod kinds;
 mod retry;
+mod timer;
 
-use std::fmt;
+use std::{
+    fmt,
+    time::{Duration, SystemTime},
+};
 
 use async_trait::async_trait;
 use serde::{Serialize, de::DeserializeOwned};
 
+pub use self::timer::Tick;
 use self::{
     chain::{PassErrors, Then},
     emitted::Emitted,
-    kinds::{Borrowing, Concurrent, Each, Pure, Stateful},
+    kinds::{Borrowing, Concurrent, Each, Pure, Stateful, Timed},
     retry::{Refetch, Refetched, Retried},
 };
 pub(super) use self::{
@@ -24,6 +29,7 @@ pub(super) use self::{
     emitted::EmittedBatch,
     erased::{DynStep, RefetchBatch},
     retry::NoRefetch,
+    timer::Period,
 };
 use super::{
     State,
@@ -64,6 +70,15 @@ trait Apply<I, O>: Send {
     fn states(&mut self) -> Vec<&mut dyn Checkpointed> {
         Vec::new()
     }
+
+    fn timers(&self) -> Vec<Period> {
+        Vec::new()
+    }
+
+    /// Fires the timers that have become due since `last`, and returns their outputs.
+    async fn tick(&mut self, _last: SystemTime, _tick: Tick) -> Result<Vec<O>, Cause> {
+        Ok(Vec::new())
+    }
 }
 
 /// The properties that determine how the driver schedules a step.
@@ -79,6 +94,8 @@ pub(super) struct Properties {
 }
 
 impl Properties {
+    const STATEFUL: Self = Self { is_repeatable: true, is_stateful: true, is_fallible: true, concurrency: None };
+
     /// Whether a second run must emit as many records as the first, and nothing guarantees it. An async call may get
     /// another response.
     pub(super) fn may_hide_state(self) -> bool {
@@ -130,8 +147,25 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
         St: Serialize + DeserializeOwned + Default + Send + 'static,
         F: Fn(&mut St, I, &mut Vec<O>) -> Result<(), BoxError> + Send + 'static,
     {
-        let properties = Properties { is_repeatable: true, is_stateful: true, is_fallible: true, concurrency: None };
-        Self { inner: Box::new(Stateful { cell: StateCell::new(state), transform }), properties }
+        Self { inner: Box::new(Stateful { cell: StateCell::new(state), transform }), properties: Properties::STATEFUL }
+    }
+
+    /// Like [`stateful`](Self::stateful), and calls `on_timer` between inputs: once per `period` of the wall clock, also
+    /// while the source is idle, and once at the end of the input. Its outputs and its changes to the state commit
+    /// together, exactly once. Pass [`Duration::MAX`] for the final call alone.
+    ///
+    /// Its outputs belong to no input, so they cannot become dead letters. If one is rejected, the job stops.
+    pub fn stateful_with_timer<St, F, T>(state: State<St>, transform: F, period: Duration, on_timer: T) -> Self
+    where
+        St: Serialize + DeserializeOwned + Default + Send + 'static,
+        F: Fn(&mut St, I, &mut Vec<O>) -> Result<(), BoxError> + Send + 'static,
+        T: Fn(&mut St, Tick, &mut Vec<O>) -> Result<(), BoxError> + Send + 'static,
+    {
+        let step = Stateful { cell: StateCell::new(state), transform };
+        Self {
+            inner: Box::new(Timed { step, period: Period::new(period), on_timer }),
+            properties: Properties::STATEFUL,
+        }
     }
 
     /// Passes this step's outputs to `next`.

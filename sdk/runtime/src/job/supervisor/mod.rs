@@ -1,6 +1,5 @@
 //! Runs a driver, and reopens it after temporary failures.
 
-mod ownership;
 mod policy;
 
 use std::{
@@ -16,7 +15,7 @@ use ratified_protocol::Epoch;
 use tokio::time::{Instant, timeout};
 
 pub use self::policy::RetryPolicy;
-pub(super) use self::{ownership::Ownership, policy::is_temporary};
+pub(super) use self::policy::is_temporary;
 use super::{
     JobError, JobReport,
     driver::{Attempt, Driver},
@@ -25,7 +24,7 @@ use super::{
 use crate::{
     connector::erased::Position,
     retry::jittered,
-    runtime::{EarlierDestination, RuntimeError},
+    runtime::{EarlierDestination, Ownership, RuntimeError},
 };
 
 /// An attempt that has caught up after this time has made progress, even if it committed nothing.
@@ -101,6 +100,7 @@ impl Supervisor {
                 };
                 tracing::warn!(%client, cause = %describe(&error), "temporary failure; resuming from the last commit in {delay:.1?}");
                 counter.increment(1);
+                self.driver.reporter.failed_at.get_or_insert_with(Instant::now);
                 // A step that cannot be retried by itself may fail too often for a whole checkpoint ever to commit.
                 self.driver.starts_slowly =
                     matches!(error, JobError::Transform(_)) && (restarts > 0 || self.driver.starts_slowly);

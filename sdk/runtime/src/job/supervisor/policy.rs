@@ -2,14 +2,7 @@
 
 use std::time::Duration;
 
-use ratified_protocol::EndReason;
-
-use crate::{
-    error::{ApiError, SinkError},
-    job::JobError,
-    retry::RetryDelays,
-    runtime::RuntimeError,
-};
+use crate::{job::JobError, retry::RetryDelays};
 
 /// How a job restarts after a temporary failure. By default it restarts without limit, after 0.1 to 10 seconds.
 ///
@@ -52,15 +45,7 @@ impl RetryPolicy {
 pub(in crate::job) fn is_temporary(error: &JobError) -> bool {
     match error {
         JobError::Source(cause) | JobError::Transform(cause) | JobError::State(cause) => cause.is_temporary(),
-        JobError::Runtime(RuntimeError::TxnAborted { end_reason, .. }) => {
-            *end_reason == Some(EndReason::Timeout.into())
-        }
-        JobError::Runtime(error) => matches!(
-            error,
-            RuntimeError::Coordinator(ApiError::Unanswered { .. })
-                | RuntimeError::Sink { error: SinkError::Retry { .. }, .. }
-                | RuntimeError::OpenIncomplete { .. }
-        ),
+        JobError::Runtime(error) => error.is_temporary(),
         _ => false,
     }
 }

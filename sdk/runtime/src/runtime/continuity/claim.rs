@@ -66,7 +66,7 @@ impl Guard {
 
     /// Checks the claim in a fresh listing, and takes it back from a newcomer that has withdrawn.
     pub(super) async fn hold(&self, env: &Env, limit: Limit, lists: &[Records]) -> Result<(), RuntimeError> {
-        if self.is_intact(lists) {
+        if !self.needs_claim || self.is_intact(lists) {
             return Ok(());
         }
         let is_released = self.is_released.lock().await;

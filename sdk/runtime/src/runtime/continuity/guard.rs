@@ -49,12 +49,16 @@ pub(super) struct Known {
     /// The newest direct commit of this process.
     pub(super) committed_here: Option<TxnId>,
     pub(super) accepted: Option<TxnId>,
+    /// The newest transaction that an engine's client had prepared or committed at `open`. Any worker may publish those.
+    pub(super) inherited: Option<TxnId>,
+    /// The predecessor of an engine's next commit, until it is known to be published.
+    pub(super) awaited: Option<Write>,
 }
 
 impl Known {
     /// Whether the transaction is newer than all that this owner accounts for.
     pub(super) fn is_beyond(&self, txn: TxnId) -> bool {
-        Some(txn) > self.accepted.max(self.published.as_ref().map(|write| write.txn))
+        Some(txn) > self.accepted.max(self.inherited).max(self.published.as_ref().map(|write| write.txn))
             && !self.decided.contains_key(&txn)
     }
 }
@@ -77,6 +81,8 @@ pub(crate) struct Guard {
     pub(super) epoch: Epoch,
     pub(super) claim: Claim,
     pub(super) is_command: bool,
+    /// `false` if the guard only finishes and checks the commits of earlier owners.
+    pub(super) needs_claim: bool,
     pub(super) stores: Vec<Claims>,
     /// The checksums of the stores' places.
     pub(super) places: Vec<u32>,
@@ -105,7 +111,8 @@ impl Guard {
         let token = if stores.is_empty() { 0 } else { Uuid::new_v4().as_u64_pair().1 };
         tokens().insert(token);
         let (claim, (is_held, is_released)) = (Claim { store, epoch: epoch.as_u64(), token }, Default::default());
-        Self { client, epoch, claim, is_command: false, stores, places, known: Mutex::new(known), is_held, is_released }
+        let known = Mutex::new(known);
+        Self { client, epoch, claim, is_command: false, needs_claim: true, stores, places, known, is_held, is_released }
     }
 
     pub(super) fn known(&self) -> MutexGuard<'_, Known> {

@@ -61,6 +61,7 @@ pub(crate) struct Inspection {
     pub(crate) newest_visible: Option<TxnId>,
     /// The coordinator's store was restored or replaced, and the job cannot open it yet.
     pub(crate) has_other_store: bool,
+    pub(crate) lacks_claims: bool,
 }
 
 pub(crate) struct Inspector {
@@ -110,6 +111,7 @@ impl Inspector {
         let guard =
             Guard::new(env, client.clone(), found.item.as_ref().map_or(Epoch::new(0), |item| item.epoch), known);
         let (foreign, lists) = guard.survey(env, limit).await?;
+        found.lacks_claims = guard.stores.is_empty();
         found.newest_record = lists.iter().flat_map(Records::txns).max();
         found.holder = self.holder(&guard, found.item.as_ref(), &lists).await?;
         let (staged, visible) = (guard.staged(&self.env).await?, self.visible(&guard).await?);

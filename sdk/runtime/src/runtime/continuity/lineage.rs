@@ -1,10 +1,11 @@
-//! What a job's commit says about the commits before it. It is stored as JSON at the end of the payload.
+//! What a commit says about the commits before it. It is stored as JSON at the end of the payload.
 
 use ratified_protocol::{LastCommitted, Payload, TxnId, WallTime};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     author::Version,
+    connector::Slot,
     runtime::{error::RuntimeError, payload::Envelope},
 };
 
@@ -63,6 +64,9 @@ pub(crate) struct Lineage {
     /// The newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) actions: Vec<Action>,
+    /// An engine made the commit. Its position is empty, and only there because a lineage needs one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_engine: bool,
 }
 
 impl Lineage {
@@ -104,7 +108,8 @@ impl Lineage {
     /// Adds as much of the lineage to a commit as fits. A commit that fits without it never fails because of it.
     pub(crate) fn payload(&self, mut envelope: Envelope) -> Result<Payload, RuntimeError> {
         let without_handle = || self.previous.clone().map(|write| Write { handle: String::new(), ..write });
-        let least = || Self { previous: without_handle(), accepted: self.accepted, ..Self::default() };
+        let Self { accepted, is_engine, .. } = *self;
+        let least = || Self { previous: without_handle(), accepted, is_engine, ..Self::default() };
         let shorter: [&dyn Fn() -> Self; 3] =
             [&|| self.clone(), &|| Self { previous: without_handle(), ..self.clone() }, &least];
         for lineage in shorter.iter().map(|shorten| shorten()).filter(|lineage| *lineage != Self::default()) {
@@ -113,7 +118,16 @@ impl Lineage {
                 return Ok(payload);
             }
         }
+        envelope.position.take_if(|_| is_engine);
         Envelope { lineage: None, ..envelope }.to_payload()
+    }
+
+    /// The payload of an engine's transaction. It has a lineage only if the sink has claims.
+    pub(crate) fn engine_payload(&self, slot: Slot, handle: Vec<u8>) -> Result<Payload, RuntimeError> {
+        if self.places.is_empty() {
+            return Envelope::new(slot, Some(handle), None).to_payload();
+        }
+        Self { is_engine: true, ..self.clone() }.payload(Envelope::new(slot, Some(handle), Some(Vec::new())))
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod announce;
 mod claim;
+mod engine;
 mod guard;
 mod inspect;
 mod lineage;
@@ -14,13 +15,15 @@ mod process;
 mod publish;
 mod record;
 mod records;
+mod repair;
 
 pub use self::lineage::{Action, EarlierDestination};
 pub(crate) use self::{
     guard::{BEHIND, Guard},
     inspect::{Inspection, Inspector, Published},
     lineage::Lineage,
-    opening::Repair,
+    opening::LACKS_CLAIMS,
     process::Liveness,
     publish::WATCH_PERIOD,
+    repair::{Repair, Unchanged, open_from_destination, remembers_other_store},
 };

@@ -1,7 +1,7 @@
-//! The part of a job's `open` that compares the destination with the job's commits, and takes the claim.
+//! The part of `open` that compares the destination with the client's commits, and takes the claim.
 
 use std::{
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -9,14 +9,15 @@ use ratified_protocol::{ClientName, Epoch, Escaped, LastCommitted, Outcome, Told
 
 use super::{
     guard::{Foreign, Guard, Known, of_claims},
-    inspect::Published,
     lineage::{Action, EarlierDestination, Lineage},
     records::{CommitValue, Evidence, Key, Records},
+    repair::Repair,
 };
 use crate::{
     error::SinkError,
     retry::Limit,
     runtime::{
+        decide::Rules,
         direct::direct_payload,
         env::Env,
         error::RuntimeError,
@@ -28,20 +29,8 @@ use crate::{
 const MAX_DESTINATION_BYTES: usize = 1000;
 const MAX_EFFECT_BYTES: usize = 300;
 
-/// Makes `open` resolve a difference between the job and its destination, instead of reporting it.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Repair {
-    /// Decided commits are dropped, because their input will be read again.
-    pub(crate) discards_pending: bool,
-    /// The destination's commit that the job continues from.
-    pub(crate) adopts: Option<Published>,
-    /// The job continues from that commit even if a part of it is lost.
-    pub(crate) accepts_loss: bool,
-    /// The newest transaction in the destination's records that the operator was shown.
-    pub(crate) previewed: Option<TxnId>,
-    /// The newest transaction whose output was visible then.
-    pub(crate) previewed_output: Option<TxnId>,
-}
+pub(crate) const LACKS_CLAIMS: &str = "the sink stores no claims, so guarantees 9 (one writer per destination) and 10 (no \
+    gap) do not hold: a second copy or a restored destination may go unnoticed. Implement SinkCommitter::claims";
 
 impl Known {
     /// What the coordinator's commits say about the destination.
@@ -77,7 +66,7 @@ impl Guard {
         for newest in lists.iter().filter_map(|records| records.txns().max()) {
             let is_accounted = {
                 let known = self.known();
-                let is_last = known.published.as_ref().is_some_and(|write| write.txn == newest);
+                let is_last = known.published.as_ref().map(|write| write.txn).max(known.inherited) == Some(newest);
                 is_last || known.decided.contains_key(&newest) || known.accepted >= Some(newest)
             };
             if !is_accounted
@@ -135,13 +124,20 @@ impl Opening {
     /// Checks the destination without writing, and then takes the claim. Earlier owners' transactions are finished later.
     pub(in crate::runtime) async fn claim(&mut self, one: &mut Raised) -> Result<(), RuntimeError> {
         let (env, limit) = (self.env.clone(), self.limit);
-        self.lineage = Lineage::after_last(one.last_committed.as_ref())?;
-        let mut known = Known::load(&env, limit, &self.lineage, &one.unfinished).await?;
+        let mut known = if matches!(self.rules, Rules::LastCommit) {
+            self.lineage = Lineage::after_last(one.last_committed.as_ref())?;
+            Known::load(&env, limit, &self.lineage, &one.unfinished).await?
+        } else {
+            Known::of_engine(one)
+        };
         known.accepted = known.accepted.max(self.settings.accepted_through);
         let mut guard = Guard::new(&env, one.owned.client.clone(), one.owned.epoch, known);
         guard.is_command = self.settings.action.is_some();
         let guard = Arc::new(guard);
         self.lineage.places.clone_from(&guard.places);
+        if guard.stores.is_empty() && !guard.is_command && !self.settings.has_warned_of_claims.swap(true, Relaxed) {
+            tracing::warn!(client = %guard.client, "{LACKS_CLAIMS}");
+        }
 
         let (foreign, lists) = Guard::retry(&env, "sink.claims", limit, || guard.survey(&env, limit)).await?;
         one.floors.extend(lists.iter().flat_map(Records::txns).chain(foreign.staged.iter().copied()));
@@ -155,12 +151,31 @@ impl Opening {
         } else if !foreign.is_empty() {
             return Err(self.displaced(&guard, foreign).await);
         }
-        let check = || async { guard.check_predecessor(&env, &guard.list().await?).await };
-        self.is_mid_commit = Guard::retry(&env, "sink.verify_committed", limit, check).await? == Evidence::Started;
+        self.is_mid_commit = self.check_last_commit(&guard).await? == Evidence::Started;
 
         env.set_guard(guard.clone());
         let foreign = Guard::retry(&env, "sink.claims", limit, || guard.take(&env, limit)).await?;
         if foreign.is_empty() { Ok(()) } else { Err(self.displaced(&guard, foreign).await) }
+    }
+
+    /// Fails if the destination has lost the last published commit, unless the program accepts that.
+    async fn check_last_commit(&mut self, guard: &Guard) -> Result<Evidence, RuntimeError> {
+        let env = &*self.env;
+        let check = || async { guard.check_predecessor(env, &guard.list().await?).await };
+        let checked = Guard::retry(env, "sink.verify_committed", self.limit, check).await;
+        let mut known = guard.known();
+        let last = known.published.as_ref().map(|write| write.txn);
+        match checked {
+            Err(error) if error.is_loss() && last.is_some_and(|last| env.accepted_losses.contains(&last)) => {
+                tracing::warn!(client = %guard.client, %error, "continuing without the lost output, as configured");
+                known.published = None;
+                known.accepted = known.accepted.max(last);
+                self.lineage.accepted = self.lineage.accepted.max(last);
+                self.lineage.previous.take_if(|write| Some(write.txn) == last);
+                Ok(Evidence::Published)
+            }
+            checked => checked,
+        }
     }
 
     async fn displaced(&self, guard: &Guard, foreign: Foreign) -> RuntimeError {
@@ -202,7 +217,7 @@ impl Opening {
         let (env, limit) = (&self.env, self.limit);
         let fence = || env.sink_call("sink.fence", limit, || env.committer.fence(client, epoch));
         let fenced = fence().await;
-        let is_claimed = env.guard().is_some_and(|guard| !guard.stores.is_empty());
+        let is_claimed = env.guard().is_some_and(|guard| guard.client == *client && !guard.stores.is_empty());
         if !is_claimed || !matches!(fenced, Err(RuntimeError::Sink { error: SinkError::Rejected(_), .. })) {
             return fenced;
         }

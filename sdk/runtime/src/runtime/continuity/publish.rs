@@ -101,6 +101,7 @@ impl Guard {
         let mut known = self.known();
         known.decided.remove(&txn.txn_id);
         known.recorded.remove(&txn.txn_id);
+        known.awaited = None;
         known.published = write.map(|write| Write { places: self.places.clone(), ..write });
         Ok(())
     }
@@ -123,6 +124,7 @@ impl Guard {
 
     /// Checks the last published commit and the claim, and returns the records.
     pub(super) async fn check(&self, env: &Env, limit: Limit) -> Result<Vec<Records>, RuntimeError> {
+        self.catch_up(env, limit).await?;
         let lists = self.list().await?;
         let evidence = self.check_predecessor(env, &lists).await?;
         self.hold(env, limit, &lists).await?;

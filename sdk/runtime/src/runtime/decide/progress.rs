@@ -4,7 +4,7 @@ use ratified_protocol::{CheckpointId, LastCommitted, Payload};
 
 use crate::{
     connector::Slot,
-    runtime::{error::RuntimeError, payload::Envelope},
+    runtime::{continuity::Lineage, error::RuntimeError, payload::Envelope},
 };
 
 /// The position of the last commit, and the number of the next one.
@@ -69,7 +69,8 @@ fn position_of(last: &LastCommitted) -> Result<Vec<u8>, RuntimeError> {
             last.txn_id
         ),
     };
-    payload.and_then(|envelope| envelope.position).ok_or_else(undecodable)
+    let is_engine = |envelope: &Envelope| Lineage::of(envelope).is_ok_and(|lineage| lineage.is_engine);
+    payload.filter(|envelope| !is_engine(envelope)).and_then(|envelope| envelope.position).ok_or_else(undecodable)
 }
 
 #[cfg(test)]

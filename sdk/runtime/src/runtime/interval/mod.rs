@@ -1,5 +1,6 @@
 //! The records between two barriers: begun at the first one, staged in batches, flushed at the barrier.
 
+mod close;
 mod reserve;
 mod restage;
 mod writer;
@@ -279,7 +280,10 @@ impl Intervals {
         let mut retrier = self.step_retrier("sink.begin");
         loop {
             match writer_of(&mut self.writer)?.begin(txn).await {
-                Ok(handle) => return Ok(handle),
+                Ok(handle) => {
+                    retrier.recovered();
+                    return Ok(handle);
+                }
                 Err(error) => self.prepare_retry("sink.begin", &mut retrier, txn, error).await?,
             }
         }
@@ -325,6 +329,7 @@ impl Intervals {
                 Err(error) => self.prepare_retry("sink.pre_commit", &mut retrier, &mut txn, error).await?,
             }
         };
+        retrier.recovered();
         self.env.observer.pass(Point::PreCommitted);
         let encoded = encode_handle(handle.as_dyn())?;
         let sealed = Sealed { txn, handle, encoded };
@@ -343,36 +348,6 @@ impl Intervals {
     /// The next transaction of this client: for one that the sink does not hear of.
     pub(crate) fn draw(&mut self) -> Result<TxnContext, RuntimeError> {
         Ok(self.owned.context(self.ids.draw()?))
-    }
-
-    /// Ends the OPEN transaction, never a prepared one. Tells how many records no barrier covers.
-    pub(crate) async fn close(mut self) -> Result<(), RuntimeError> {
-        let end = Instant::now() + self.settings.close_deadline;
-        self.keep_alive.set(None);
-        let open = self.open.take();
-        // Whatever the writer holds open must not be in the way of removing what it staged.
-        self.writer = None;
-        if let Some(open) = open
-            && let Err(error) = self.abort_staged(&open.txn, &open.handle, Limit::Until(end)).await
-        {
-            tracing::warn!(txn_id = %open.txn.txn_id, %error, "cannot abort the open transaction; the next start removes it");
-        }
-        if let Err(error) = self.cancel_reserved(Limit::Until(end)).await {
-            tracing::warn!(%error, "cannot abort an empty transaction; the next start removes it");
-        }
-        let drained = tokio::time::timeout_at(end, self.env.status.until_fewer_than(1)).await;
-        let left = self.committer.unfinished();
-        if let Some(guard) = self.env.guard() {
-            guard.release().await;
-        }
-        if self.records > 0 {
-            return Err(RuntimeError::Unflushed { records: self.records });
-        }
-        // What is prepared or decided waits for the next `open`; that is not an error of closing.
-        if drained.is_err() || !left.is_empty() {
-            tracing::warn!(left = left.len(), "closed before every commit was finished");
-        }
-        Ok(())
     }
 
     /// Returns `false` if a commit has won at the coordinator. The next `open` then finishes it.

@@ -26,10 +26,12 @@ impl Intervals {
             let written = writer.write_borrowed(&open.txn, &mut open.handle, records).await;
             open.txn.is_single_batch = false;
             match written {
-                Ok(()) => return Ok(()),
+                Ok(()) => break,
                 Err(error) => self.prepare_rewrite(&mut retrier, records.len() == count, error).await?,
             }
         }
+        retrier.recovered();
+        Ok(())
     }
 
     /// A wrapper may have consumed the records.
@@ -71,6 +73,7 @@ impl Intervals {
                 Err(error) => self.prepare_rewrite(&mut retrier, records.len() as u64 == count, error).await?,
             }
         };
+        retrier.recovered();
         if let Err(error) = tried {
             return Ok(Err(RuntimeError::Sink { call: WRITE, error }));
         }

@@ -2,12 +2,26 @@
 
 use std::marker::PhantomData;
 
+use futures_util::future::BoxFuture;
 use ratified_protocol::CheckpointId;
 
 use crate::{
     connector::TwoPhaseSink,
     runtime::{engine::DynEngineSink, error::RuntimeError, open::OpenReport, policy::Barrier, snapshot::Snapshot},
+    warnings::reported,
 };
+
+const LOSS_REMEDY: &str = "Connect to a destination that has this output. Otherwise empty the destination and replay all \
+    input, without a checkpoint and under a new sink name. To continue without the lost output, pass that commit's id to \
+    accept_loss_of";
+
+fn with_remedy(error: RuntimeError) -> RuntimeError {
+    error.with_remedy_for_loss(LOSS_REMEDY)
+}
+
+async fn explained<T>(call: BoxFuture<'_, Result<T, RuntimeError>>) -> Result<T, RuntimeError> {
+    reported(call).await.map_err(with_remedy)
+}
 
 /// A sink driven by an engine's checkpoints.
 ///
@@ -19,8 +33,10 @@ pub struct EngineSink<S: TwoPhaseSink> {
 }
 
 impl<S: TwoPhaseSink> EngineSink<S> {
-    pub(in crate::runtime) fn new(inner: DynEngineSink) -> Self {
-        Self { inner, sink: PhantomData }
+    pub(in crate::runtime) async fn open(
+        opening: BoxFuture<'static, Result<DynEngineSink, RuntimeError>>,
+    ) -> Result<Self, RuntimeError> {
+        Ok(Self { inner: explained(opening).await?, sink: PhantomData })
     }
 
     /// The recovery that `open` performed.
@@ -33,12 +49,12 @@ impl<S: TwoPhaseSink> EngineSink<S> {
     /// # Errors
     /// Sticky: see [`RuntimeError`].
     pub async fn write(&mut self, record: S::Record) -> Result<(), RuntimeError> {
-        self.inner.intervals.enter()?;
+        self.inner.intervals.enter().map_err(with_remedy)?;
         if let Err(error) = self.inner.may_write() {
-            return self.inner.stop(error).await;
+            return explained(self.inner.stop(error)).await;
         }
         match self.inner.intervals.gather(record) {
-            Some(records) => self.inner.intervals.write(records).await,
+            Some(records) => explained(self.inner.intervals.write(records)).await,
             None => Ok(()),
         }
     }
@@ -49,7 +65,7 @@ impl<S: TwoPhaseSink> EngineSink<S> {
     /// # Errors
     /// Sticky: see [`RuntimeError`]. Decline the checkpoint.
     pub async fn pre_commit(&mut self, barrier: Barrier) -> Result<Snapshot, RuntimeError> {
-        self.inner.pre_commit(barrier).await
+        explained(self.inner.pre_commit(barrier)).await
     }
 
     /// Commits, in the background and oldest first, every prepared transaction of this checkpoint and of those before it.
@@ -58,7 +74,7 @@ impl<S: TwoPhaseSink> EngineSink<S> {
     /// # Errors
     /// The sticky error, if the runtime has stopped. What is prepared is committed by the next `open`.
     pub fn checkpoint_completed(&mut self, checkpoint: CheckpointId) -> Result<(), RuntimeError> {
-        self.inner.checkpoint_completed(checkpoint)
+        self.inner.checkpoint_completed(checkpoint).map_err(with_remedy)
     }
 
     /// Reports an aborted checkpoint. Its transactions commit with the next completed one.
@@ -66,7 +82,7 @@ impl<S: TwoPhaseSink> EngineSink<S> {
     /// # Errors
     /// The sticky error, if the runtime has stopped.
     pub fn checkpoint_aborted(&mut self, checkpoint: CheckpointId) -> Result<(), RuntimeError> {
-        self.inner.checkpoint_aborted(checkpoint)
+        self.inner.checkpoint_aborted(checkpoint).map_err(with_remedy)
     }
 
     /// Waits until the commits of all completed checkpoints are visible and acknowledged.
@@ -74,15 +90,16 @@ impl<S: TwoPhaseSink> EngineSink<S> {
     /// # Errors
     /// The sticky error, if the runtime has stopped.
     pub async fn flush_commits(&self) -> Result<(), RuntimeError> {
-        self.inner.flush_commits().await
+        explained(self.inner.flush_commits()).await
     }
 
     /// Aborts the OPEN transaction and waits up to `close_deadline` for outstanding commits. Prepared transactions
     /// remain.
     ///
     /// # Errors
-    /// [`RuntimeError::Unflushed`] if records after the last barrier were discarded.
+    /// The error of a commit that failed in the background, [`RuntimeError::Unflushed`] if records after the last barrier
+    /// were discarded, or [`RuntimeError::CloseIncomplete`].
     pub async fn close(self) -> Result<(), RuntimeError> {
-        self.inner.close().await
+        explained(self.inner.close()).await
     }
 }

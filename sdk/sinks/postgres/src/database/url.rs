@@ -103,7 +103,8 @@ pub(super) fn parse(text: &str, variable: impl Fn(&str) -> Option<String>) -> Re
     let text = text.trim();
     let url = text.trim_start_matches("jdbc:").split_once("://");
     let url = url.filter(|(scheme, _)| matches!(scheme.split('+').next(), Some("postgres" | "postgresql")));
-    let split = url.map_or_else(|| Some(("", split_pairs(text)?)), |(_, rest)| split_url(rest));
+    let url = url.map(|(_, rest)| escape_credentials(rest));
+    let split = url.as_deref().map_or_else(|| Some(("", split_pairs(text)?)), split_url);
     let (address, mut parameters) = split.ok_or_else(|| Cause::new(SYNTAX))?;
     let given: Config = format!("postgresql://{address}").parse().map_err(Cause::new)?;
     for (key, name) in VARIABLES {
@@ -130,10 +131,30 @@ pub(super) fn parse(text: &str, variable: impl Fn(&str) -> Option<String>) -> Re
     Ok((format!("postgresql://{address}?{}", query.join("&")).parse().map_err(Cause::new)?, tls))
 }
 
+/// Escapes each `@` of a user name or password. The driver would take what follows the first one for the host.
+fn escape_credentials(url: &str) -> String {
+    let Some((user, rest)) = url.split_once('@').filter(|(before, _)| !is_in_query(before)) else {
+        return url.to_owned();
+    };
+    // A database name or a parameter may contain `@` too.
+    let ends_credentials = |(before, after): &(&str, &str)| {
+        let is_parameter = before.split_once('?').is_some_and(|(_, query)| query.contains('='));
+        let has_address = after.split('?').next().is_some_and(|address| address.contains(['/', ':']));
+        !is_parameter && (has_address || !before.contains('/'))
+    };
+    let mut splits = rest.rmatch_indices('@').map(|(at, _)| rest.split_at(at));
+    match splits.find(ends_credentials) {
+        Some((before, address)) => format!("{user}%40{}{address}", before.replace('@', "%40")),
+        None => url.to_owned(),
+    }
+}
+
+fn is_in_query(before: &str) -> bool {
+    before.split_once('?').is_some_and(|(path, query)| path.contains('/') && query.contains('='))
+}
+
 /// Splits off the parameters. A password may contain `?`, and a parameter may contain `@`.
 fn split_url(url: &str) -> Option<(&str, Parameters)> {
-    let is_in_query =
-        |before: &str| before.split_once('?').is_some_and(|(path, query)| path.contains('/') && query.contains('='));
     let host = url.split_once('@').filter(|(before, _)| !is_in_query(before)).map_or(url, |(_, host)| host);
     let mut parameters = Parameters::default();
     let Some((_, query)) = host.split_once('?') else { return Some((url, parameters)) };

@@ -1,7 +1,7 @@
 //! How a PostgreSQL sink is set up, and its bounds.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     sync::{Arc, Mutex, Once, atomic::AtomicBool},
     time::Duration,
@@ -203,6 +203,20 @@ impl<R: Serialize> PostgresSink<R> {
     pub fn table(database: &Database, name: &str) -> PostgresSinkBuilder<R> {
         PostgresSinkBuilder::of_table(database, name, Mapping::by_name())
     }
+
+    /// Like [`table`](Self::table), for several tables in one transaction. `route` returns the name of a record's table,
+    /// as it is given in `tables`. A record with another name is rejected.
+    ///
+    /// A table is a name, or for example `Table::from("orders").upsert(["id"])`. Use an untagged enum for records of
+    /// different types.
+    pub fn routed(
+        database: &Database,
+        tables: impl IntoIterator<Item = impl Into<Table>>,
+        route: impl Fn(&R) -> &str + Send + Sync + 'static,
+    ) -> PostgresSinkBuilder<R> {
+        let settings = Settings::new(database.clone(), tables.into_iter().map(Into::into).collect());
+        PostgresSinkBuilder { settings, name: None, mapping: Mapping::routed(Box::new(route)) }
+    }
 }
 
 #[cfg(feature = "arrow")]
@@ -226,8 +240,7 @@ impl<R: Send + 'static> IntoSink for PostgresSinkBuilder<R> {
 
 impl<R> PostgresSinkBuilder<R> {
     fn of_table(database: &Database, name: &str, mapping: Mapping<R>) -> Self {
-        let (schema, name) = name.split_once('.').map_or((None, name), |(schema, name)| (Some(schema), name));
-        Self { settings: Settings::new(database.clone(), vec![Table::named(schema, name)]), name: None, mapping }
+        Self { settings: Settings::new(database.clone(), vec![name.into()]), name: None, mapping }
     }
 
     /// Inserts each record, or updates the row with the same key. Columns that the record does not fill keep their
@@ -375,7 +388,15 @@ impl<R> PostgresSinkBuilder<R> {
         settings.schema = checked_name("schema", std::mem::take(&mut settings.schema))?;
         let is_within = |value: usize, max: usize| (1..=max).contains(&value);
         let kept_for = settings.keep_markers_for.unwrap_or_default();
+        let is_by_name = self.mapping.is_by_name();
+        let names: BTreeSet<_> = settings.tables.iter().map(Table::unquoted).collect();
         for (is_taken, key, bounds) in [
+            (
+                settings.tables.iter().all(|table| table.columns.is_empty() == is_by_name),
+                "each table",
+                "a Table::from for serde records, and a Table::new for a PgRecord",
+            ),
+            (!is_by_name || names.len() == settings.tables.len(), "each table", "listed once"),
             (is_within(settings.tables.len(), MAX_TABLES), "the number of tables", "1..=64"),
             (is_within(settings.buffer_bytes, MAX_BUFFER_BYTES), "buffer_bytes", "1..=67108864"),
             (is_within(settings.max_row_bytes, MAX_ROW_BYTES), "max_row_bytes", "1..=67108864"),

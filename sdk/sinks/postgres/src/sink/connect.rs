@@ -16,7 +16,8 @@ pub(super) const COMMITTER: &str = "ratified-committer";
 pub(super) const WRITER: &str = "ratified-writer";
 
 const DOING: &str = "set up the session";
-const DIRECT_COMMIT: &str = "commit directly: leave the staging unset, and use Job::named or direct_commit(true)";
+const DIRECT_COMMIT: &str = "commit directly: leave the staging unset, and use Job::named or direct_commit(true). \
+     PostgresSink::routed writes several tables in one such commit";
 /// A commit that the server has acknowledged must survive its crash.
 const DURABLE: &str = "coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on')";
 const STARTED: &str = "(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::int8";

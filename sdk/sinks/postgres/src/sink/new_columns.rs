@@ -49,19 +49,23 @@ impl NewFields {
         if matches!(shape, Shape::List(_) | Shape::Fields(_)) { Shape::Other } else { shape }
     }
 
-    /// Adds the columns. The result is always an error, which is temporary if they now exist.
-    pub(super) async fn add(self, settings: &Settings) -> SinkError {
-        match self.alter(settings).await {
-            Err(error) => error,
-            Ok(table) => SinkError::indeterminate(format!(
-                "table {table} has new columns for the fields {}; the checkpoint must be written again",
-                list(self.0.iter().map(|(name, _)| format!("{name:?}")))
-            )),
+    /// Adds the columns of each configured table. The result is always an error, which is temporary if they now exist.
+    pub(super) async fn add_all(tables: Vec<(usize, Self)>, settings: &Settings) -> SinkError {
+        let mut added = Vec::new();
+        for (index, fields) in tables {
+            match fields.alter(settings, index).await {
+                Err(error) => return error,
+                Ok(table) => added.push(format!(
+                    "table {table} has new columns for the fields {}",
+                    list(fields.0.iter().map(|(name, _)| format!("{name:?}")))
+                )),
+            }
         }
+        SinkError::indeterminate(format!("{}; the checkpoint must be written again", added.join(", and ")))
     }
 
-    async fn alter(&self, settings: &Settings) -> Result<String, SinkError> {
-        let table = settings.tables.first().ok_or_else(|| SinkError::unusable("the sink has no table"))?;
+    async fn alter(&self, settings: &Settings, index: usize) -> Result<String, SinkError> {
+        let table = settings.tables.get(index).ok_or_else(|| SinkError::unusable("the sink has no table"))?;
         let session = connect(settings, COMMITTER).await.map_err(must_abort)?.session;
         let existing = Column::read_all(&session, table).await.map_err(must_abort)?;
         // `IF NOT EXISTS` alone would take the lock even after another worker has added the column.

@@ -162,6 +162,14 @@ impl Table {
     }
 }
 
+/// A table for [`PostgresSink::routed`](crate::PostgresSink::routed), whose columns the records' fields name. The name is
+/// `table` or `schema.table`.
+impl From<&str> for Table {
+    fn from(name: &str) -> Self {
+        name.split_once('.').map_or_else(|| Self::named(None, name), |(schema, name)| Self::named(Some(schema), name))
+    }
+}
+
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.quoted())

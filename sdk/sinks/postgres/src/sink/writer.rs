@@ -317,10 +317,10 @@ impl<R: Send + 'static> PostgresWriter<R> {
     }
 
     /// Fails the transaction, whose rows lack these fields.
-    async fn add_columns(&mut self, open: Box<Transaction>, fields: NewFields) -> Result<(), SinkError> {
+    async fn add_columns(&mut self, open: Box<Transaction>, fields: Vec<(usize, NewFields)>) -> Result<(), SinkError> {
         // Closing the connection releases the transaction's locks.
         drop(open);
-        let error = fields.add(&self.settings).await;
+        let error = NewFields::add_all(fields, &self.settings).await;
         self.current.put(Err(error))
     }
 

@@ -103,8 +103,8 @@ fn parse_target(text: &str) -> Result<SeekTarget, String> {
 }
 
 impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
-    /// Runs the job or one of its [commands](JobCommand), as the process's arguments say, and prints the result. Return
-    /// the [exit code](RunError::exit_code) from `main`.
+    /// Runs the job or one of its [commands](JobCommand), as the process's arguments say, and prints the result. A run
+    /// shows its progress on a terminal. Return the [exit code](RunError::exit_code) from `main`.
     pub async fn run_cli(self) -> ExitCode {
         self.run_command(CommandLine::parse().command).await
     }
@@ -120,10 +120,11 @@ fn run_command(job: DynJob, command: Option<JobCommand>) -> BoxFuture<'static, E
     Box::pin(dispatch(job, command))
 }
 
-async fn dispatch(job: DynJob, command: Option<JobCommand>) -> ExitCode {
+async fn dispatch(mut job: DynJob, command: Option<JobCommand>) -> ExitCode {
     let sends_again = matches!(command, Some(JobCommand::Redrive { again: true, .. }));
     let (command, flags) = match command.unwrap_or(JobCommand::Run) {
         JobCommand::Run => {
+            job.settings.shows_progress = true;
             let result = job.run().await;
             return exit(result.map(|summary| print(&format!("{summary}\n"))));
         }

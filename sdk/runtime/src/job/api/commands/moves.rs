@@ -39,13 +39,7 @@ impl Move {
 }
 
 pub(super) fn repair(part: &Part, discards_pending: bool, adopts: Option<Published>) -> Option<Repair> {
-    Some(Repair {
-        discards_pending,
-        adopts,
-        previewed: part.found.newest_record,
-        previewed_output: part.found.newest_visible,
-        accepts_loss: false,
-    })
+    Some(Repair::of(&part.found, discards_pending, adopts))
 }
 
 impl Operator {

@@ -5,25 +5,19 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
-use ratified_protocol::{
-    AcceptRequest, ClientName, Epoch, Escaped, Incarnation, OpenAnswer, OpenRequest, ShortText, describe_position,
-};
-use uuid::Uuid;
+use ratified_protocol::{ClientName, Escaped, describe_position};
 
 use super::{ClientStatus, Command, CommandOptions, CommandReport, SharedPositions, redrive_client};
 use crate::{
-    api::CoordinatorApi,
     connector::erased::{DynSource, Position, PositionDecoder},
-    error::ApiError,
     job::{
         JobError, SourceProgress, Split,
         api::{advice, splits::Splits},
         position::Checkpoint,
     },
     runtime::{
-        Action, ClientOpener, DynSinkBuilder, FirstStartProof, Inspection, Inspector, Liveness, Repair, RuntimeError,
-        client_item, of_client,
+        Action, DynSinkBuilder, Inspection, Inspector, LACKS_CLAIMS, Liveness, Repair, RuntimeError,
+        remembers_other_store,
     },
 };
 
@@ -123,7 +117,7 @@ impl Operator {
             self.refuse_running(&part.client, &part.found)?;
             self.settle(&inspector, part).await?;
             part.found.has_other_store |=
-                remembers_other_store(self.splits.sink_builder(part.split.as_ref()), &part.client).await?;
+                remembers_other_store(&self.splits.sink_builder(part.split.as_ref()), &part.client).await?;
         }
         if let Command::Redrive(path) = command {
             return Box::pin(self.redrive(&inspector, parts, path)).await;
@@ -208,17 +202,11 @@ impl Operator {
         effect: &str,
         repair: Option<Repair>,
     ) -> Result<DynSinkBuilder, JobError> {
-        let (mut builder, reason) = (self.splits.sink_builder(part.split.as_ref()), &self.request.options.reason);
-        if part.found.item.as_ref().is_some_and(|item| item.unaccepted) && repair.is_some() {
-            let request =
-                AcceptRequest::new(ShortText::try_from("accepted by a job command".to_owned()).unwrap_or_default());
-            part.found.item =
-                Some(builder.coordinator.accept(&part.client, &request).await.map_err(RuntimeError::from)?);
-        }
+        let mut builder = self.splits.sink_builder(part.split.as_ref());
+        builder.require_unchanged(&part.client, &mut part.found, repair).await?;
         let settings = &mut builder.settings;
-        settings.opener = Some(Arc::new(Unchanged::since(&part.found)));
-        settings.action = Some(Action::now(settings.owner.to_string(), effect, reason));
-        (settings.first_start, settings.generation, settings.repair) = (true, None, repair);
+        settings.action = Some(Action::now(settings.owner.to_string(), effect, &self.request.options.reason));
+        settings.generation = None;
         Ok(builder)
     }
 
@@ -239,6 +227,9 @@ impl Operator {
                 }
                 inspected => inspected?,
             };
+        }
+        if parts.iter().any(|part| part.found.lacks_claims) {
+            self.report.notes.push(LACKS_CLAIMS.to_owned());
         }
         let unresolved = self.resolve_shared(&mut parts).err();
         self.report.notes.extend(unresolved.map(|error| error.to_string()));
@@ -284,59 +275,8 @@ impl Operator {
     }
 }
 
-/// Whether the pending store has seen a store that the coordinator no longer has.
-async fn remembers_other_store(builder: DynSinkBuilder, client: &ClientName) -> Result<bool, RuntimeError> {
-    let Some(store) = builder.pending.open(client).await?.contents().store else { return Ok(false) };
-    let coordinator = builder.coordinator.with_own_store();
-    coordinator.expect_store(&store)?;
-    Ok(matches!(client_item(&coordinator, client).await, Err(ApiError::StoreChanged { .. } | ApiError::Refused(_))))
-}
-
 pub(super) fn changed(client: &ClientName) -> JobError {
     JobError::Command(format!(
         "{client} has committed since the preview, so nothing was changed; run the command again"
     ))
-}
-
-/// Opens a client only if it has this epoch and this last commit.
-#[derive(Debug)]
-pub(super) struct Unchanged {
-    epoch: Option<Epoch>,
-    last: Option<ratified_protocol::TxnId>,
-}
-
-impl Unchanged {
-    pub(super) fn since(found: &Inspection) -> Self {
-        Self { epoch: found.item.as_ref().map(|item| item.epoch), last: found.last.as_ref().map(|last| last.txn_id) }
-    }
-
-    /// Raises the epoch at the coordinator only.
-    pub(super) async fn fence(
-        &self,
-        builder: &DynSinkBuilder,
-        client: &ClientName,
-    ) -> Result<OpenAnswer, RuntimeError> {
-        let (incarnation, owner) = (self.next_incarnation(), Some(builder.settings.owner.clone()));
-        let request = OpenRequest { incarnation, owner, create: false, generation: None };
-        self.open(&builder.coordinator, client, request, Box::pin(async { Ok(()) })).await
-    }
-}
-
-#[async_trait]
-impl ClientOpener for Unchanged {
-    fn next_incarnation(&self) -> Incarnation {
-        Incarnation::new(Uuid::new_v4()).if_epoch(self.epoch)
-    }
-
-    async fn open(
-        &self,
-        coordinator: &CoordinatorApi,
-        client: &ClientName,
-        request: OpenRequest,
-        _: FirstStartProof<'_>,
-    ) -> Result<OpenAnswer, RuntimeError> {
-        let opened = of_client(client, coordinator.open(client, &request).await)?;
-        let is_unchanged = opened.last_committed.as_ref().map(|last| last.txn_id) == self.last;
-        if is_unchanged { Ok(opened) } else { Err(RuntimeError::Contended { client: client.clone() }) }
-    }
 }

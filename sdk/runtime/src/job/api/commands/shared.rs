@@ -6,7 +6,7 @@ use ratified_protocol::{ClientName, Told, TxnState};
 
 use super::{
     moves::{Move, lacks_position, refused, repair, resolving},
-    operator::{Operator, Part, Unchanged, changed},
+    operator::{Operator, Part, changed},
 };
 use crate::{
     connector::{
@@ -15,7 +15,7 @@ use crate::{
     },
     error::Cause,
     job::{JobError, position::Checkpoint, rejects::RecentRejections},
-    runtime::{Inspector, Published},
+    runtime::{Inspector, Published, Unchanged},
 };
 
 /// Tells commands where each split stands, if a *lead* split commits the positions of others together with its own.

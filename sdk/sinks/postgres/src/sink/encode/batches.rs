@@ -9,7 +9,12 @@ use crate::sink::columns::Kind;
 impl Mapping<RecordBatch> {
     pub(in crate::sink) fn of_batches() -> Self {
         let size = |batch: &RecordBatch| RecordSize::new(batch.num_rows() as u64, data_bytes(batch));
-        Self { format: Format::ByName(fill), is_delete: None, batches: Some((RecordBatch::num_rows, size)) }
+        Self {
+            format: Format::ByName(fill),
+            route: None,
+            is_delete: None,
+            batches: Some((RecordBatch::num_rows, size)),
+        }
     }
 }
 

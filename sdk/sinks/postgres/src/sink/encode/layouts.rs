@@ -27,13 +27,18 @@ struct Layout {
 }
 
 impl Layouts {
-    /// Rearranges the row for its target, which is added to `tables` if it is new.
+    /// Rearranges the row for its target in the configured table `table`. The target is added to `tables` if it is new.
     #[inline]
-    pub(super) fn arrange(&mut self, fields: &mut Fields, tables: &mut Vec<Table>) -> Result<usize, Problem> {
+    pub(super) fn arrange(
+        &mut self,
+        table: usize,
+        fields: &mut Fields,
+        tables: &mut Vec<Table>,
+    ) -> Result<usize, Problem> {
         let layout = match &self.last {
             Some(last) if last.is_delete == fields.is_delete && last.order.iter().eq(&fields.order) => last,
             _ => {
-                let layout = self.find(fields, tables)?;
+                let layout = self.find(table, fields, tables)?;
                 &*self.last.insert(layout)
             }
         };
@@ -43,9 +48,9 @@ impl Layouts {
         Ok(layout.target)
     }
 
-    fn find(&mut self, fields: &Fields, tables: &mut Vec<Table>) -> Result<Layout, Problem> {
+    fn find(&mut self, table: usize, fields: &Fields, tables: &mut Vec<Table>) -> Result<Layout, Problem> {
         let positions = positions(fields)?;
-        let Some(table) = tables.first().filter(|_| !fields.order.is_empty()) else {
+        let Some(table) = tables.get(table).filter(|_| !fields.order.is_empty()) else {
             return Err(Problem::Invalid("the record has no fields".to_owned()));
         };
         let (mode, cells): (_, Vec<_>) = if fields.is_delete {
@@ -60,10 +65,12 @@ impl Layouts {
             (table.mode, seen.filter(|(column, field)| field.is_some() || may_be_null(column)).collect())
         };
         let names = cells.iter().map(|(column, _)| &column.name);
-        let target = match tables.iter().position(|known| known.mode == mode && known.columns.iter().eq(names.clone()))
-        {
+        let is_same_table = |known: &&Table| known.name == table.name && known.schema == table.schema;
+        let is_target =
+            |known: &Table| is_same_table(&known) && known.mode == mode && known.columns.iter().eq(names.clone());
+        let target = match tables.iter().position(is_target) {
             Some(target) => target,
-            None if tables.len() > MAX_TARGETS => {
+            None if tables.iter().filter(is_same_table).count() > MAX_TARGETS => {
                 return Err(Problem::Mismatch(format!(
                     "records have more than {MAX_TARGETS} different sets of fields; skip fewer fields"
                 )));

@@ -25,7 +25,10 @@ use super::{
 };
 use crate::database::Session;
 
+const NO_KEY: &str = "delete_when matches it, but the table has no key; set one with Table::upsert";
+
 type Predicate<R> = Arc<dyn Fn(&R) -> bool + Send + Sync>;
+type Route<R> = Box<dyn Fn(&R) -> &str + Send + Sync>;
 type Fill<R> = fn(&R, &mut CopyRow<'_>) -> Result<(), Cause>;
 /// The rows of a record, and its size.
 type Batches<R> = (fn(&R) -> usize, fn(&R) -> RecordSize);
@@ -39,6 +42,8 @@ enum Format<R> {
 /// The part of a sink's configuration that depends on the record type.
 pub(super) struct Mapping<R> {
     format: Format<R>,
+    /// Names the table of a serde record, if the sink has several.
+    route: Option<Route<R>>,
     pub(super) is_delete: Option<Predicate<R>>,
     /// `None` if each record is one row.
     pub(super) batches: Option<Batches<R>>,
@@ -46,13 +51,28 @@ pub(super) struct Mapping<R> {
 
 impl<R: PgRecord> Mapping<R> {
     pub(super) fn by_position() -> Self {
-        Self { format: Format::ByPosition(R::table, R::fill), is_delete: None, batches: None }
+        Self { format: Format::ByPosition(R::table, R::fill), route: None, is_delete: None, batches: None }
     }
 }
 
 impl<R: Serialize> Mapping<R> {
     pub(super) fn by_name() -> Self {
-        Self { format: Format::ByName(|record, _, fields| record.serialize(fields)), is_delete: None, batches: None }
+        Self {
+            format: Format::ByName(|record, _, fields| record.serialize(fields)),
+            route: None,
+            is_delete: None,
+            batches: None,
+        }
+    }
+
+    pub(super) fn routed(route: Route<R>) -> Self {
+        Self { route: Some(route), ..Self::by_name() }
+    }
+}
+
+impl<R> Mapping<R> {
+    pub(super) fn is_by_name(&self) -> bool {
+        matches!(self.format, Format::ByName(_))
     }
 }
 
@@ -62,6 +82,18 @@ pub(super) struct Encoder<R> {
     pub(super) tables: Vec<Table>,
     /// For each configured table, the target of its deletes.
     deletes: Vec<Option<usize>>,
+    /// For each configured table, its name as a route returns it.
+    names: Vec<String>,
+    /// The table of the last record.
+    current: TableState,
+    /// The other tables. The place of the current one holds a default.
+    parked: Vec<TableState>,
+}
+
+/// What the encoder has learnt about the records of one configured table.
+#[derive(Default)]
+struct TableState {
+    index: usize,
     fields: Fields,
     layouts: Layouts,
 }
@@ -84,17 +116,18 @@ impl<R: 'static> Encoder<R> {
             }));
         }
         let mut targets = Targets::find(session, settings, &tables).await?;
-        let fields = match tables.first().filter(|_| settings.maps_by_name()) {
-            Some(table) => {
-                let mut columns = Column::read_all(session, table).await?;
-                if settings.coerces_values {
-                    columns.iter_mut().for_each(|column| column.coercion = exact::Coercion::None);
-                }
-                Fields::new(columns, table.delete_columns(), settings.unknown_fields)
+        let mut parked = Vec::new();
+        for (index, table) in settings.tables.iter().enumerate().filter(|_| mapping.is_by_name()) {
+            let mut columns = Column::read_all(session, table).await?;
+            if settings.coerces_values {
+                columns.iter_mut().for_each(|column| column.coercion = exact::Coercion::None);
             }
-            None => Fields::default(),
-        };
-        let mut encoder = Self { mapping, tables, deletes, fields, layouts: Layouts::default() };
+            let fields = Fields::new(columns, table.delete_columns(), settings.unknown_fields);
+            parked.push(TableState { index, fields, layouts: Layouts::default() });
+        }
+        let current = parked.first_mut().map(std::mem::take).unwrap_or_default();
+        let names = settings.tables.iter().map(Table::unquoted).collect();
+        let mut encoder = Self { mapping, tables, deletes, names, current, parked };
         // The first dead letter may be months away, so its table is checked with a sample.
         if let Some(sample) = (&DeadLetter::new("", "", "") as &dyn Any).downcast_ref() {
             encoder.encode(sample, 0).map_err(|fault| fault.error.with_scope(ErrorScope::Sink))?;
@@ -103,14 +136,16 @@ impl<R: 'static> Encoder<R> {
         Ok((encoder, Arc::new(targets)))
     }
 
-    /// The fields without a column that records have had since the last call.
-    pub(super) fn take_new_fields(&mut self) -> Option<NewFields> {
-        Some(std::mem::take(&mut self.fields.new_fields)).filter(|fields| !fields.is_empty())
+    /// The fields without a column that records have had since the last call, by the index of their table.
+    pub(super) fn take_new_fields(&mut self) -> Option<Vec<(usize, NewFields)>> {
+        let states = self.parked.iter_mut().chain([&mut self.current]);
+        let taken = states.map(|state| (state.index, std::mem::take(&mut state.fields.new_fields)));
+        Some(taken.filter(|(_, fields)| !fields.is_empty()).collect::<Vec<_>>()).filter(|taken| !taken.is_empty())
     }
 
     /// The last encoded row, without line end.
     pub(super) fn row(&self) -> &[u8] {
-        &self.fields.row
+        &self.current.fields.row
     }
 
     #[inline]
@@ -122,16 +157,21 @@ impl<R: 'static> Encoder<R> {
     #[inline]
     pub(super) fn encode(&mut self, record: &R, row: usize) -> Result<usize, Fault> {
         let is_delete = self.mapping.is_delete.as_ref().is_some_and(|is_delete| is_delete(record));
-        self.fields.start(is_delete);
+        if self.mapping.route.is_some() {
+            self.route(record, is_delete)?;
+        }
+        self.current.fields.start(is_delete);
         let target = match self.mapping.format {
             Format::ByPosition(table, fill) => {
                 let table = table(record);
                 self.fill(table, |row| fill(record, row))?;
                 if is_delete { self.keep_key(table)? } else { table }
             }
-            Format::ByName(serialize) => serialize(record, row, &mut self.fields)
-                .and_then(|()| self.layouts.arrange(&mut self.fields, &mut self.tables))
-                .map_err(|problem| self.fault(0, problem))?,
+            Format::ByName(serialize) => serialize(record, row, &mut self.current.fields)
+                .and_then(|()| {
+                    self.current.layouts.arrange(self.current.index, &mut self.current.fields, &mut self.tables)
+                })
+                .map_err(|problem| self.fault(self.current.index, problem))?,
         };
         if is_delete && text::cells(self.row()).any(|cell| cell == text::NULL) {
             return Err(self.fault(target, Problem::Invalid("the key or version of a delete is NULL".to_owned())));
@@ -139,11 +179,33 @@ impl<R: 'static> Encoder<R> {
         Ok(target)
     }
 
+    /// Makes the record's table the current one.
+    fn route(&mut self, record: &R, is_delete: bool) -> Result<(), Fault> {
+        let Some(name) = self.mapping.route.as_ref().map(|route| route(record)) else { return Ok(()) };
+        let index = self.names.iter().position(|known| known == name).ok_or_else(|| {
+            let known = &self.names;
+            SinkError::invalid_record(format!(
+                "the record is routed to table {name:?}, but the sink only has {known:?}"
+            ))
+        })?;
+        if index != self.current.index {
+            let next = self.parked.get_mut(index).map(std::mem::take).unwrap_or_default();
+            let previous = std::mem::replace(&mut self.current, next);
+            if let Some(place) = self.parked.get_mut(previous.index) {
+                *place = previous;
+            }
+        }
+        if is_delete && self.deletes.get(index) == Some(&None) {
+            return Err(self.fault(index, Problem::Mismatch(NO_KEY.to_owned())));
+        }
+        Ok(())
+    }
+
     fn fill(&mut self, index: usize, fill: impl FnOnce(&mut CopyRow<'_>) -> Result<(), Cause>) -> Result<(), Fault> {
         let configured = self.deletes.len();
         let table = self.tables.get(index).filter(|_| index < configured);
         let table = table.ok_or_else(|| no_such_table(index, configured))?;
-        let mut row = CopyRow::new(&mut self.fields.row);
+        let mut row = CopyRow::new(&mut self.current.fields.row);
         fill(&mut row).map_err(|cause| SinkError::invalid_record(format!("a row for {table}: {cause}")))?;
         row.end(table.columns.len()).map_err(|why| {
             let error = SinkError::invalid_record(format!("a row for {table}: {why}"));
@@ -154,10 +216,9 @@ impl<R: 'static> Encoder<R> {
     /// Reduces the row to its key, and returns the target of the table's deletes.
     fn keep_key(&mut self, index: usize) -> Result<usize, Fault> {
         let (Some(table), Some(Some(target))) = (self.tables.get(index), self.deletes.get(index)) else {
-            let why = "delete_when matches it, but the table has no key; set one with Table::upsert";
-            return Err(self.fault(index, Problem::Mismatch(why.to_owned())));
+            return Err(self.fault(index, Problem::Mismatch(NO_KEY.to_owned())));
         };
-        self.fields.row = text::project(self.row(), &table.delete_indexes());
+        self.current.fields.row = text::project(self.row(), &table.delete_indexes());
         Ok(*target)
     }
 

@@ -1,4 +1,4 @@
-//! How a supervised job opens its client: it creates the client only on proof of a first start, and reopens it only
+//! How a named job or sink opens its client: it creates the client only on proof of a first start, and reopens it only
 //! while it still holds the epoch.
 
 use std::{
@@ -24,7 +24,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Shared by all attempts of one job.
 #[derive(Debug)]
-pub(in crate::job) struct Ownership {
+pub(crate) struct Ownership {
     this: ShortText,
     has_opened: Arc<AtomicBool>,
     state: Mutex<State>,
@@ -41,22 +41,22 @@ struct State {
 
 impl Ownership {
     /// With an `epoch`, even the first `open` is conditional on it.
-    pub(in crate::job) fn new(this: ShortText, has_opened: Arc<AtomicBool>, epoch: Option<Epoch>) -> Self {
+    pub(crate) fn new(this: ShortText, has_opened: Arc<AtomicBool>, epoch: Option<Epoch>) -> Self {
         Self { this, has_opened, state: Mutex::new(State { epoch, ..State::default() }) }
     }
 
-    pub(super) fn has_resumed(&self) -> bool {
+    pub(crate) fn has_resumed(&self) -> bool {
         self.lock().resumed == Some(true)
     }
 
     /// Makes the next `open` unconditional.
-    pub(super) fn release(&self) {
+    pub(crate) fn release(&self) {
         let mut state = self.lock();
         (state.epoch, state.unanswered) = (None, None);
     }
 
     /// The fencing error, if the coordinator confirms that the client has a newer owner.
-    pub(super) async fn find_successor(
+    pub(crate) async fn find_successor(
         &self,
         coordinator: &CoordinatorApi,
         client: &ClientName,

@@ -1,22 +1,27 @@
-//! Prints a job's warnings if the program has no `tracing` subscriber, so that an outage is not a silent hang.
+//! Prints the SDK's warnings if the program has no `tracing` subscriber, so that an outage is not a silent hang.
 
 use std::{
     fmt::{Debug, Write as _},
     io::Write as _,
+    sync::LazyLock,
 };
 
 use ratified_protocol::Escaped;
 use tracing::{
     Dispatch, Event, Level, Metadata, Subscriber,
     field::Field,
+    instrument::{WithDispatch, WithSubscriber},
     level_filters::LevelFilter,
     span::{Attributes, Id, Record},
     subscriber::NoSubscriber,
 };
 
-pub(super) fn subscriber() -> Dispatch {
+static STDERR: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(Stderr));
+
+/// Runs `work` under the program's subscriber, or else under one that prints warnings to stderr.
+pub(crate) fn reported<F: Future>(work: F) -> WithDispatch<F> {
     let current = Dispatch::default();
-    if current.is::<NoSubscriber>() { Dispatch::new(Stderr) } else { current }
+    work.with_subscriber(if current.is::<NoSubscriber>() { STDERR.clone() } else { current })
 }
 
 struct Stderr;

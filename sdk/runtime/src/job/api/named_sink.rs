@@ -1,0 +1,109 @@
+//! [`JobSink::named`]: a sink for a program's own loop, set up like a named job.
+
+use std::{marker::PhantomData, path::PathBuf, sync::Arc};
+
+use futures_util::future::BoxFuture;
+use ratified_protocol::ClientName;
+
+use super::{
+    connectors::{IntoSink, SinkContext},
+    launch::{EmbeddedLauncher, Process, connect},
+};
+use crate::{
+    api::CoordinatorApi,
+    connector::{
+        TwoPhaseSink,
+        erased::{DynSink, erase_sink},
+    },
+    error::Cause,
+    runtime::{DynSinkBuilder, JobSink, JobSinkBuilder, OwnLoop, Ownership, RuntimeError, Start},
+};
+
+type Configured = Result<(ClientName, Arc<dyn DynSink>), Cause>;
+
+/// Configures a [`JobSink`]. It needs a [`coordinator`](Self::coordinator), or a `state_dir` from
+/// `ratified::prelude::JobSinkExt`.
+#[must_use = "a sink does nothing until it is opened"]
+pub struct NamedSink<S> {
+    /// The name and the sink, or the first configuration error.
+    configured: Configured,
+    process: Process,
+    sink: PhantomData<fn() -> S>,
+}
+
+impl<S: TwoPhaseSink> JobSink<S> {
+    /// Starts building a sink with the defaults of [`Job::named`](super::Job::named): it registers itself at its first
+    /// start, and commits directly if the destination can. The name is its client name, and must belong to this program
+    /// permanently.
+    pub fn named(name: impl std::fmt::Display, sink: impl IntoSink<Sink = S>) -> NamedSink<S> {
+        let name = name.to_string();
+        let parsed = name.parse().map_err(|error| Cause::new(format!("invalid client name {name:?}: {error}")));
+        let configured = parsed.and_then(|name| {
+            let context = SinkContext::new(name, false);
+            let sink = sink.into_sink(&context).map_err(|cause| Cause::new(format!("invalid sink: {cause}")))?;
+            Ok((context.job, erase_sink(Arc::new(sink))))
+        });
+        NamedSink { configured, process: Process::default(), sink: PhantomData }
+    }
+}
+
+impl<S: TwoPhaseSink> NamedSink<S> {
+    /// See [`JobBuilder::coordinator`](super::JobBuilder::coordinator).
+    pub fn coordinator(mut self, urls: impl AsRef<str>) -> Self {
+        self.process.coordinator = Some(connect(urls.as_ref()));
+        self
+    }
+
+    /// Uses a shared coordinator through a client with its own [options](crate::ApiOptions).
+    pub fn coordinator_api(mut self, api: CoordinatorApi) -> Self {
+        self.process.coordinator = Some(Ok(api));
+        self
+    }
+
+    /// Changes deadlines, the pending store and the other options of [`SinkBuilder`](crate::SinkBuilder).
+    pub fn sink_options(
+        mut self,
+        change: impl FnOnce(JobSinkBuilder<()>) -> JobSinkBuilder<()> + Send + 'static,
+    ) -> Self {
+        self.process.sink_options.push(Box::new(change));
+        self
+    }
+
+    /// For the `ratified` crate, which alone links the coordinator.
+    #[doc(hidden)]
+    pub fn with_state_dir(mut self, dir: PathBuf, launcher: Option<EmbeddedLauncher>) -> Self {
+        self.process.state_dir = Some(dir);
+        self.process.launcher = launcher;
+        self
+    }
+
+    /// Fences earlier owners of the name, and finishes their transactions.
+    ///
+    /// # Errors
+    /// See [`RuntimeError`]. Opening again is always safe.
+    pub async fn open(self) -> Result<JobSink<S>, RuntimeError> {
+        open(self.configured, self.process, Start::Agreed).await.map(JobSink::new)
+    }
+
+    /// See [`SinkBuilder::open_from_destination`](crate::SinkBuilder::open_from_destination).
+    ///
+    /// # Errors
+    /// See [`RuntimeError`]. Opening again is always safe.
+    pub async fn open_from_destination(self) -> Result<JobSink<S>, RuntimeError> {
+        open(self.configured, self.process, Start::FromDestination).await.map(JobSink::new)
+    }
+}
+
+fn open(
+    configured: Configured,
+    mut process: Process,
+    start: Start,
+) -> BoxFuture<'static, Result<OwnLoop, RuntimeError>> {
+    Box::pin(async move {
+        let (client, sink) = configured.map_err(RuntimeError::Setup)?;
+        let (options, embedded) = process.start().await.map_err(|error| RuntimeError::Setup(Cause::new(error)))?;
+        let JobSinkBuilder { coordinator, pending, mut settings, .. } = options;
+        settings.opener = Some(Arc::new(Ownership::new(settings.owner.clone(), Arc::default(), None)));
+        OwnLoop::open(DynSinkBuilder { sink, coordinator, pending, settings }, client, start, embedded).await
+    })
+}

@@ -1,0 +1,86 @@
+//! Fires the timers of stateful steps between checkpoints. Each call commits by itself, at an unchanged position.
+
+use std::time::{Duration, SystemTime};
+
+use tokio::time::Instant;
+
+use super::Attempt;
+use crate::{
+    connector::erased::Batch,
+    error::{Cause, ErrorScope},
+    job::{
+        Ended, JobError, Tick,
+        rejects::{Checkpoints, measure},
+        state::Clock,
+    },
+    runtime::RuntimeError,
+};
+
+/// The wall clock may be set while the job waits.
+const LONGEST_WAIT: Duration = Duration::from_secs(1);
+
+impl Attempt<'_> {
+    /// The time until the next timer is due.
+    fn until_tick(&self) -> Option<Duration> {
+        let clock = self.checkpoints.state.clock.filter(|_| self.config.has_periodic_ticks)?;
+        let due = self.timers.iter().filter_map(|period| period.next_after(clock.last_tick)).min()?;
+        Some(due.duration_since(SystemTime::now()).unwrap_or_default())
+    }
+
+    pub(super) fn is_tick_due(&self) -> bool {
+        self.until_tick() == Some(Duration::ZERO)
+    }
+
+    pub(super) fn tick_at(&self) -> Option<Instant> {
+        self.until_tick().map(|wait| Instant::now() + wait.min(LONGEST_WAIT))
+    }
+
+    /// Fires the timers that are due, unless an input is uncommitted. A stop fires none.
+    pub(super) async fn tick(&mut self, ended: Option<Ended>) -> Result<(), JobError> {
+        let Some(clock) = self.checkpoints.state.clock else { return Ok(()) };
+        let is_due = match ended {
+            Some(ended) => ended == Ended::EndOfInput && !clock.has_ended,
+            None => self.is_tick_due(),
+        };
+        if !is_due || !self.is_committed() {
+            return Ok(());
+        }
+        let tick = Tick { now: SystemTime::now(), is_final: ended.is_some() };
+        let fired = self.rejects.transformation.lock().await.step.tick(clock.last_tick, tick).await;
+        let records = fired.map_err(failed_timer)?;
+        let (totals, _) = measure(self.checkpoints.sink().sink(), self.rejects.traits.find_letters, &records);
+        self.stage_timer_output(records).await.map_err(rejected_output)?;
+        let has_ended = clock.has_ended || tick.is_final;
+        self.checkpoints.state.clock = Some(Clock { last_tick: tick.now.max(clock.last_tick), has_ended });
+        self.commit(totals, self.rejects.recent()).await
+    }
+
+    pub(super) fn is_committed(&self) -> bool {
+        self.mark.is_boundary
+            && self.checkpoints.open.records_in == 0
+            && self.mark.position == *self.rejects.inputs.start()
+    }
+
+    async fn stage_timer_output(&mut self, mut records: Batch) -> Result<(), RuntimeError> {
+        let size = self.chunk_records();
+        let sink = self.checkpoints.sink();
+        for mut chunk in records.take_chunks(size) {
+            sink.stage(&mut chunk, false).await?;
+        }
+        if !records.is_empty() {
+            sink.stage(&mut records, true).await?;
+        }
+        sink.seal().await
+    }
+}
+
+fn failed_timer(cause: Cause) -> JobError {
+    if cause.is_temporary() { JobError::Transform(cause) } else { JobError::Timer(cause) }
+}
+
+fn rejected_output(error: RuntimeError) -> JobError {
+    match error.staging_scope() {
+        Some(ErrorScope::Record | ErrorScope::Capacity) => JobError::Timer(Cause::new(error)),
+        _ => error.into(),
+    }
+}

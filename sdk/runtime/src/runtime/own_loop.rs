@@ -1,0 +1,150 @@
+//! The implementation of [`JobSink`](super::JobSink) for a program's own loop: reopening, remedies and warnings.
+
+use std::sync::Arc;
+
+use futures_util::{
+    FutureExt,
+    future::{BoxFuture, OptionFuture, Shared},
+};
+use ratified_protocol::{ClientName, TxnId};
+
+use super::{
+    builder::DynSinkBuilder, continuity::open_from_destination, error::RuntimeError, job_sink::DynJobSink,
+    ownership::Ownership,
+};
+use crate::{connector::erased::Batch, error::Cause, warnings::reported};
+
+const LOSS_REMEDY: &str = "Connect to a destination that has this output. If it was restored, write the missing output \
+    again with open_from_destination. If it was recreated, empty it and start over under a new client name. To continue \
+    without the lost output, pass that commit's id to accept_loss_of";
+
+/// A coordinator in this process. It stops when this value is dropped.
+pub(crate) struct EmbeddedCoordinator {
+    ended: Shared<BoxFuture<'static, Result<(), Cause>>>,
+    stop: Box<dyn Fn() + Send + Sync>,
+}
+
+impl EmbeddedCoordinator {
+    pub(crate) fn new(service: BoxFuture<'static, Result<(), Cause>>, stop: impl Fn() + Send + Sync + 'static) -> Self {
+        Self { ended: service.shared(), stop: Box::new(stop) }
+    }
+
+    /// Waits until the coordinator ends by itself.
+    pub(crate) async fn failed(&self) -> Cause {
+        self.ended.clone().await.err().unwrap_or_else(|| Cause::new("the embedded coordinator stopped"))
+    }
+
+    pub(crate) async fn shut_down(self) -> Result<(), Cause> {
+        (self.stop)();
+        self.ended.await
+    }
+}
+
+/// Whose position counts if the coordinator and the destination disagree.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Start {
+    /// Neither: the disagreement is an error.
+    Agreed,
+    FromDestination,
+}
+
+pub(crate) struct OwnLoop {
+    pub(super) sink: DynJobSink,
+    builder: DynSinkBuilder,
+    start: Start,
+    embedded: Option<EmbeddedCoordinator>,
+}
+
+type Call<'a, T> = BoxFuture<'a, Result<T, RuntimeError>>;
+
+pub(super) fn with_remedy(error: RuntimeError) -> RuntimeError {
+    error.with_remedy_for_loss(LOSS_REMEDY)
+}
+
+/// Runs a call, unless the embedded coordinator fails first: its requests would be retried forever.
+async fn supervised<T>(embedded: Option<&EmbeddedCoordinator>, call: Call<'_, T>) -> Result<T, RuntimeError> {
+    tokio::select! {
+        biased;
+        result = reported(call) => result.map_err(with_remedy),
+        Some(cause) = OptionFuture::from(embedded.map(EmbeddedCoordinator::failed)) => Err(RuntimeError::Setup(cause)),
+    }
+}
+
+impl OwnLoop {
+    pub(crate) fn open(
+        builder: DynSinkBuilder,
+        client: ClientName,
+        start: Start,
+        embedded: Option<EmbeddedCoordinator>,
+    ) -> Call<'static, Self> {
+        Box::pin(async move {
+            let opening = match start {
+                Start::Agreed => builder.clone().open(client),
+                Start::FromDestination => Box::pin(open_from_destination(builder.clone(), client)),
+            };
+            match supervised(embedded.as_ref(), opening).await {
+                Ok(sink) => Ok(Self { sink, builder, start, embedded }),
+                Err(error) => {
+                    OptionFuture::from(embedded.map(EmbeddedCoordinator::shut_down)).await;
+                    Err(error)
+                }
+            }
+        })
+    }
+
+    /// A return to a destination without any commit stores an empty position.
+    pub(super) fn position(&self) -> Option<&[u8]> {
+        self.sink.position().filter(|position| self.start == Start::Agreed || !position.is_empty())
+    }
+
+    pub(super) fn write(&mut self, records: Batch) -> Call<'_, ()> {
+        Box::pin(supervised(self.embedded.as_ref(), self.sink.intervals.write(records)))
+    }
+
+    pub(super) fn commit<'a>(&'a mut self, position: &'a [u8]) -> Call<'a, Option<TxnId>> {
+        Box::pin(supervised(self.embedded.as_ref(), self.sink.commit(position)))
+    }
+
+    pub(super) fn flush_commits(&self) -> Call<'_, ()> {
+        Box::pin(supervised(self.embedded.as_ref(), self.sink.flush_commits()))
+    }
+
+    pub(super) fn reopen(&mut self) -> Call<'_, ()> {
+        Box::pin(supervised(self.embedded.as_ref(), Box::pin(reopen(&mut self.sink, self.builder.clone()))))
+    }
+
+    pub(super) fn close(self) -> Call<'static, ()> {
+        Box::pin(async move {
+            let closed = supervised(self.embedded.as_ref(), self.sink.close()).await;
+            let ended = OptionFuture::from(self.embedded.map(EmbeddedCoordinator::shut_down)).await;
+            closed.and(ended.unwrap_or(Ok(())).map_err(RuntimeError::Setup))
+        })
+    }
+}
+
+/// Waits out an outage. Each attempt is conditional on the sink's epoch, so a fenced process cannot take its client back.
+async fn reopen(sink: &mut DynJobSink, mut builder: DynSinkBuilder) -> Result<(), RuntimeError> {
+    let client = sink.intervals.owned.client.clone();
+    let ownership = Ownership::new(builder.settings.owner.clone(), Arc::default(), Some(sink.intervals.owned.epoch));
+    builder.settings.opener = Some(Arc::new(ownership));
+    builder.settings.first_start = false;
+    if let Err(cause) = sink.check() {
+        tracing::warn!(%client, %cause, "reopening the sink at its last commit");
+    }
+    // The next open finishes or aborts whatever this leaves.
+    let _ = sink.intervals.close().await;
+    let mut retries = 0;
+    loop {
+        match builder.clone().open(client.clone()).await {
+            Ok(opened) => {
+                *sink = opened;
+                tracing::warn!(%client, "the sink is open again; the outage is over");
+                return Ok(());
+            }
+            Err(cause) if cause.is_temporary() => tracing::warn!(%client, %cause, "cannot reopen the sink; retrying"),
+            Err(error) => return Err(error),
+        }
+        tokio::time::sleep(builder.coordinator.delays().after(retries)).await;
+        retries = retries.saturating_add(1);
+    }
+}
