@@ -1,8 +1,8 @@
 //! Exactly-once sinks for stream-processing jobs.
 //!
-//! A job stages its output, records the commit with a coordinator, and then publishes the output. Commits are
-//! idempotent, so a restarted job can finish an interrupted checkpoint without losing or duplicating records. This
-//! crate provides the job runtime, connectors, sink traits and the coordinator client, [`CoordinatorApi`].
+//! A job commits its output together with its source position, and a coordinator preserves the outcome of each commit.
+//! A restarted job learns that outcome, so it neither loses nor duplicates records. This crate provides the job runtime,
+//! connectors, sink traits and the coordinator client, [`CoordinatorApi`].
 //!
 //! # Example
 //!

@@ -4,18 +4,13 @@
 use ratified_servers::program::{run, text};
 
 #[test]
-fn the_quickstart_is_told_the_same_outcome_after_a_restart() {
+fn a_second_process_learns_the_outcome_of_the_persisted_id() {
     let dir = tempfile::tempdir().unwrap();
     let output = run(env!("CARGO_BIN_EXE_quickstart"), dir.path(), &[]);
     let told = text(&output);
     assert_eq!(output.status.code(), Some(0), "{told}");
-    for line in [
-        "  commit: COMMITTED, replayed: false",
-        "  commit, repeated as after a lost response: COMMITTED, replayed: true",
-        "The coordinator was restarted.",
-        "  commit, repeated after the restart: COMMITTED, replayed: true, preserved: true",
-        "is COMMITTED",
-    ] {
-        assert!(told.contains(line), "{line:?} is not in\n{told}");
-    }
+    let id = told.lines().find_map(|line| line.strip_prefix("  persisted pending id ")).unwrap();
+    let retry =
+        format!("  found pending id {id} on disk\n  retried the commit: COMMITTED, replayed: true, preserved: true");
+    assert!(told.contains("epoch 2") && told.contains(&retry), "{told}");
 }

@@ -2,7 +2,7 @@
 
 use std::{
     env, fs,
-    process::{self, Command},
+    process::{self, Command, Output},
     sync::atomic::{AtomicBool, Ordering::SeqCst},
     time::Duration,
 };
@@ -12,21 +12,28 @@ use ratified::{
     prelude::*,
 };
 use serde::{Deserialize, Deserializer, Serialize};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::support::World;
 
 const IS_CHILD: &str = "SIGNALS_CHILD";
 
-/// Returns `true` in the child. In the parent, asserts that the child passes.
-fn is_child(test: &str) -> bool {
-    if env::var_os(IS_CHILD).is_some() {
-        return true;
-    }
+/// Runs a test again in a child. Returns `None` in that child.
+fn start_child(test: &str) -> Option<Output> {
     let mut child = Command::new(env::current_exe().unwrap());
-    let ended = child.args(["--exact", &format!("signals::{test}")]).env(IS_CHILD, "1").output().unwrap();
-    let output = String::from_utf8_lossy(&ended.stdout);
-    assert!(ended.status.success() && output.contains("1 passed"), "{}: {output}", ended.status);
-    false
+    child.args(["--exact", test, "--nocapture"]).env(IS_CHILD, "1");
+    env::var_os(IS_CHILD).is_none().then(|| child.output().unwrap())
+}
+
+/// Like `start_child`, and asserts that the child passes.
+pub(crate) fn run_child(test: &str) -> Option<Output> {
+    start_child(test).inspect(|ended| {
+        assert!(ended.status.success() && String::from_utf8_lossy(&ended.stdout).contains("1 passed"), "{ended:?}");
+    })
+}
+
+fn is_child(test: &str) -> bool {
+    run_child(&format!("signals::{test}")).is_none()
 }
 
 fn terminate() {
@@ -82,4 +89,54 @@ async fn an_interrupted_load_is_an_error_and_exits_during_a_long_read() {
     let job = job.sink(FileSink::json(dir.path().join("out"))).state_dir(dir.path().join("state"));
     let error = job.sink_options(|options| options.close_deadline(Duration::from_millis(100))).run().await.unwrap_err();
     assert_eq!(error.interrupted().map(|summary| summary.records_in), Some(0), "{error}");
+}
+
+async fn run_a_job() {
+    let world = World::start().await;
+    let job = Job::named("load").source(MemorySource::new(["a".to_owned()])).sink(world.sink.clone());
+    job.coordinator_api(world.api()).run().await.unwrap();
+}
+
+/// Handles the signal as a service would, and then gives the job's listener time to exit.
+async fn drain(mut signals: tokio::signal::unix::Signal) {
+    terminate();
+    signals.recv().await.unwrap();
+    tokio::time::sleep(Duration::from_millis(500)).await;
+}
+
+#[tokio::test]
+async fn an_ended_job_leaves_the_signal_to_an_earlier_handler() {
+    if is_child("an_ended_job_leaves_the_signal_to_an_earlier_handler") {
+        let signals = signal(SignalKind::terminate()).unwrap();
+        run_a_job().await;
+        drain(signals).await;
+    }
+}
+
+#[tokio::test]
+async fn a_later_handler_shares_the_signal_with_a_running_job_and_then_has_it_alone() {
+    if !is_child("a_later_handler_shares_the_signal_with_a_running_job_and_then_has_it_alone") {
+        return;
+    }
+    run_a_job().await;
+    drain(signal(SignalKind::terminate()).unwrap()).await;
+
+    let world = World::start().await;
+    let (mut sender, source) = channel::<String, u64>(1);
+    let running =
+        tokio::spawn(Job::named("stream").source(source).sink(world.sink.clone()).coordinator_api(world.api()).run());
+    sender.resume_after().await.unwrap();
+    drain(signal(SignalKind::terminate()).unwrap()).await;
+    assert_eq!(running.await.unwrap().unwrap().ended, Ended::Stopped);
+}
+
+#[tokio::test]
+async fn the_signal_still_ends_a_program_without_a_handler() {
+    if let Some(ended) = start_child("signals::the_signal_still_ends_a_program_without_a_handler") {
+        assert_eq!(ended.status.code(), Some(143), "{ended:?}");
+        return;
+    }
+    run_a_job().await;
+    terminate();
+    tokio::time::sleep(Duration::from_secs(60)).await;
 }

@@ -327,7 +327,7 @@ fn supervised(kind: Kind) -> Pipeline<CustomSource<Numbers>, u64, true> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_that_reopens_after_an_outage_restores_its_state() {
-    for (kind, checkpoint) in [(Kind::Rewinds, 100), (Kind::Copies, 10), (Kind::Transactions, 10)] {
+    for (kind, checkpoint) in [(Kind::Rewinds, 20), (Kind::Copies, 10), (Kind::Transactions, 10)] {
         let world = World::start().await;
         world.sink.fail("pre_commit", SinkError::indeterminate("outage"));
         let job = supervised(kind).map(|number| number).stateful(State::version(1), count).sink(world.sink.clone());
@@ -341,9 +341,10 @@ async fn a_filter_with_hidden_state_stops_the_job_instead_of_dropping_records_af
     let (world, seen) = (World::start().await, Mutex::new(HashSet::new()));
     let distinct = supervised(Kind::Seeks).filter(move |number| seen.lock().unwrap().insert(*number));
     let job = distinct.flat_map(outputs_of).sink(world.sink.clone()).coordinator_api(world.api());
+    world.sink.fail("pre_commit", SinkError::indeterminate("outage"));
     let error = job.checkpoint_records(10).run().await.unwrap_err();
     assert!(error.to_string().contains("`stateful` step"), "{error}");
-    assert_eq!(world.sink.visible(), expected(20));
+    assert!(world.sink.visible().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

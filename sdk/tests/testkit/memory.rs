@@ -124,3 +124,34 @@ fn clones_are_one_location_and_new_sinks_are_not() {
     assert!(matches!(combine(sink.clone(), sink.clone()), Err(CompositeError::SamePlace { .. })));
     assert!(combine(sink, MemorySink::new()).is_ok());
 }
+
+struct WithoutClaims;
+
+#[async_trait]
+impl SinkHarness for WithoutClaims {
+    type Sink = MemorySink<u64>;
+    type Location = MemorySink<u64>;
+
+    async fn fresh(&self) -> Result<MemorySink<u64>, HarnessError> {
+        Ok(MemorySink::new().store_claims(false))
+    }
+
+    async fn instance(&self, at: &MemorySink<u64>) -> Result<MemorySink<u64>, HarnessError> {
+        Ok(at.clone())
+    }
+
+    fn record(&self, number: u64) -> u64 {
+        number
+    }
+
+    async fn visible(&self, at: &MemorySink<u64>) -> Result<Vec<u64>, HarnessError> {
+        Ok(at.visible())
+    }
+}
+
+#[tokio::test]
+async fn a_sink_without_claims_passes_and_its_report_names_the_missing_guarantees() {
+    let report = run_optional_methods(&WithoutClaims).await;
+    assert!(report.is_ok() && report.to_string().contains("guarantees 9"), "{report}");
+    assert!(run_optional_methods(&Harness).await.missing_guarantees.is_empty());
+}

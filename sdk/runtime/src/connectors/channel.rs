@@ -144,6 +144,10 @@ where
 
     async fn seek(&mut self, position: Option<&Option<P>>) -> Result<(), Cause> {
         if self.started.borrow().is_some() {
+            // After an outage, the job can continue if it has committed all that it has received.
+            if position.and_then(Option::as_ref) == self.position.as_ref() {
+                return Ok(());
+            }
             return Err(Cause::new(
                 "a channel source cannot rewind; restart the job and resend the records after resume_after()",
             ));

@@ -99,6 +99,17 @@ pub enum JobError {
     Timer(Cause),
 }
 
+impl JobError {
+    /// Whether the error is an outage or a timeout, so that running the job again can succeed.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            Self::Source(cause) | Self::Transform(cause) | Self::State(cause) => cause.is_temporary(),
+            Self::Runtime(error) => error.is_temporary(),
+            _ => false,
+        }
+    }
+}
+
 fn escaped(cause: &Cause) -> String {
     Escaped(&cause.to_string()).to_string()
 }

@@ -7,9 +7,10 @@ use std::{
 };
 
 use ratified::{Barrier, BoxError, CheckpointId, EngineSinkBuilder, Lost, LostPolicy, Snapshot, UnnamedPolicy};
+use ratified_coordinator::{Config, Coordinator};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{Row, RowSink, Workload};
+use super::{JobSpec, Row, RowSink, Workload};
 
 /// A completed checkpoint.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -19,14 +20,24 @@ struct Completed {
     snapshot: Option<Vec<u8>>,
 }
 
-/// Runs one attempt. Every fifth checkpoint is declined, and every fourth notification is lost.
+/// Runs one attempt. A state directory holds the engine's coordinator, its pending store and its checkpoints.
 pub(super) async fn run<S: RowSink>(job: &Workload, sink: S) -> Result<(), BoxError> {
+    let Some(dir) = &job.spec.state_dir else { return attempt(job, &job.spec.dir, sink).await };
+    fs::create_dir_all(dir)?;
+    let coordinator = Coordinator::start(Config::local(dir.join("coordinator"))).await?;
+    let spec = JobSpec { url: coordinator.base_url(), pending: dir.join("pending"), ..job.spec.clone() };
+    attempt(&Workload { spec, ..job.clone() }, dir, sink).await?;
+    Ok(coordinator.shutdown().await?)
+}
+
+/// Every fifth checkpoint is declined, and every fourth notification is lost.
+async fn attempt<S: RowSink>(job: &Workload, home: &Path, sink: S) -> Result<(), BoxError> {
     let Workload { spec, control } = job;
     let mut builder: EngineSinkBuilder<S> = job.builder(sink)?;
     if spec.accepts_unknown {
         builder = builder.on_lost(Lost::Expired, LostPolicy::Skip).on_unnamed(UnnamedPolicy::Commit);
     }
-    let dir = spec.dir.join("engine");
+    let dir = home.join(if spec.renames == 0 { "engine".to_owned() } else { spec.sink_name() });
     fs::create_dir_all(&dir)?;
     let attempt = load::<u64>(&dir, "attempt")? + 1;
     // Removing the predecessor's drafts fences it, even if it was suspended in the middle of storing a checkpoint.
@@ -40,7 +51,7 @@ pub(super) async fn run<S: RowSink>(job: &Workload, sink: S) -> Result<(), BoxEr
     store(&drafts, &dir, "attempt", &attempt)?;
     let Completed { mut id, mut position, snapshot } = load(&dir, "completed")?;
     let snapshot = snapshot.as_deref().map(Snapshot::from_bytes).transpose()?;
-    let mut sink = builder.open(spec.name.parse()?, Some(CheckpointId::new(id)), snapshot).await?;
+    let mut sink = builder.open(spec.sink_name().parse()?, Some(CheckpointId::new(id)), snapshot).await?;
     let mut is_last = false;
     while !is_last {
         let end = spec.records.min(position + spec.per_txn);

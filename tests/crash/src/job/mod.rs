@@ -3,6 +3,7 @@
 mod engine;
 mod half;
 mod input;
+mod own_loop;
 mod spec;
 
 use std::{io, process::ExitCode, sync::Arc, time::Duration};
@@ -96,9 +97,14 @@ impl JobSpec {
         Ok(CoordinatorApi::with_options(&self.url, options.call_deadline(Duration::from_secs(60)))?)
     }
 
+    /// A topic cannot list its commits, so it cannot prove a first start.
+    fn needs_first_start(&self) -> bool {
+        matches!(self.connector, Connector::LocalTopic | Connector::Nats(_))
+    }
+
     /// The number of the job's unfinished transactions at the coordinator.
     pub async fn unfinished(&self) -> Result<usize, BoxError> {
-        let query = TxnQuery { client_prefix: Some(self.name.clone()), ..TxnQuery::default() };
+        let query = TxnQuery { client_prefix: Some(self.sink_name()), ..TxnQuery::default() };
         let mut txns = self.coordinator()?.txns(&query).await?.items;
         // Nobody takes over a message that was never prepared. It stays open until its timeout.
         txns.retain(|txn| self.api != Api::HalfTakeover || txn.state.known() != Some(TxnState::Open));
@@ -164,6 +170,7 @@ impl Workload {
         match self.spec.api {
             Api::Named | Api::Stateful => self.run_named(out, letters).await,
             Api::New => self.run_new(out).await,
+            Api::Loop => own_loop::run(self, out).await,
             Api::Engine => engine::run(self, out).await,
             Api::Half | Api::HalfTakeover => half::run(self, out).await,
         }
@@ -199,12 +206,10 @@ impl Workload {
             .checkpoint_records(self.spec.per_txn)
             .checkpoint_interval(CHECKPOINT_INTERVAL)
             .batch_records(self.batch_records());
-        let is_topic = matches!(self.spec.connector, Connector::LocalTopic | Connector::Nats(_));
         let job = match &self.spec.state_dir {
-            // A topic cannot list its commits, so it cannot prove a first start.
             Some(dir) => job
                 .state_dir(dir)
-                .first_start(is_topic)
+                .first_start(self.spec.needs_first_start())
                 .sink_options(|options| options.on_point(move |point| control.point(point))),
             None => job
                 .coordinator_api(self.spec.coordinator()?)

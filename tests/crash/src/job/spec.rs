@@ -22,6 +22,8 @@ pub enum Api {
     Stateful,
     /// `Job::new`. Its dead letters go to the output.
     New,
+    /// `JobSink::named` in the program's own loop.
+    Loop,
     /// `EngineSink` under an engine that declines some checkpoints and loses some notifications.
     Engine,
     /// Half messages from an instance that keeps its name.
@@ -152,6 +154,10 @@ pub struct JobSpec {
     pub state_dir: Option<PathBuf>,
     /// The command line of a `Job::named`, such as `run` or `accept --yes`. Without one, the job calls `run`.
     pub arguments: Option<String>,
+    /// Whether `Api::Loop` calls `open_from_destination`.
+    pub opens_from_destination: bool,
+    /// How often `Api::Loop` or `Api::Engine` has started over under a new name.
+    pub renames: u32,
     /// Whether the output's claim calls are points.
     pub traces_claims: bool,
     /// See [`held_at`](Self::held_at).
@@ -182,6 +188,8 @@ impl JobSpec {
             loses: None,
             state_dir: None,
             arguments: None,
+            opens_from_destination: false,
+            renames: 0,
             traces_claims: false,
             hold: None,
         }
@@ -222,6 +230,11 @@ impl JobSpec {
 
     /// The coordinator's name for a job or an engine's worker.
     pub fn client(&self) -> String {
-        format!("{}{}", self.name, if self.api == Api::Engine { ".0" } else { "" })
+        format!("{}{}", self.sink_name(), if self.api == Api::Engine { ".0" } else { "" })
+    }
+
+    /// The name under which the job opens its sink.
+    pub fn sink_name(&self) -> String {
+        if self.renames == 0 { self.name.clone() } else { format!("{}r{}", self.name, self.renames) }
     }
 }

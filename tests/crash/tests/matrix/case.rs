@@ -39,7 +39,7 @@ pub(crate) trait Destination {
     /// Steps of the output sink that a job must pass, in their order. The last one is inside the commit.
     fn steps(&self) -> &[&str];
 
-    /// Whether a `Job::named` commits directly.
+    /// Whether a named job or sink commits directly.
     fn decides(&self) -> bool {
         false
     }
@@ -123,6 +123,8 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
 /// A destination and a coordinator, which the cases of a test share.
 pub(crate) struct Harness<D> {
     pub(crate) destination: D,
+    /// The API that the change matrix runs.
+    pub(crate) changed_api: Api,
     coordinator: CoordinatorProcess,
     dir: TempDir,
 }
@@ -131,7 +133,7 @@ impl<D: Destination> Harness<D> {
     pub(crate) fn new(destination: D) -> Self {
         let dir = TempDir::new().unwrap();
         let coordinator = CoordinatorProcess::start(Path::new(PROGRAM), dir.path()).unwrap();
-        Self { destination, coordinator, dir }
+        Self { destination, changed_api: Api::Named, coordinator, dir }
     }
 
     /// A new job without input. If the API has dead letters, each transaction has both kinds.
@@ -190,9 +192,9 @@ impl<D: Destination> Subject for Case<'_, D> {
         Ok(())
     }
 
-    /// Only `Job::named` restarts by itself after it has lost staged rows with the server.
+    /// Only `Job::named` and the loop restart by themselves after they have lost staged rows with the server.
     fn may_exit_with_server(&self) -> bool {
-        !matches!(self.job.api, Api::Named | Api::Stateful)
+        !matches!(self.job.api, Api::Named | Api::Stateful | Api::Loop)
     }
 
     fn checkpoint_setting(&self) -> &'static str {
@@ -217,7 +219,7 @@ impl<D: Destination> Subject for Case<'_, D> {
 
 impl<D: Destination> Case<'_, D> {
     pub(crate) fn is_direct(&self) -> bool {
-        self.harness.destination.decides() && matches!(self.job.api, Api::Named | Api::Stateful)
+        self.harness.destination.decides() && matches!(self.job.api, Api::Named | Api::Stateful | Api::Loop)
     }
 
     /// Adds input for this many transactions.

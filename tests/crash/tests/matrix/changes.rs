@@ -1,6 +1,6 @@
 //! Changes around a job: a second copy, a restored or recreated destination, and expired input.
 //!
-//! A job may stop, but then the first command that its error prints must lead to the right rows.
+//! A job, a program's own loop or an engine may stop, but then the first remedy that its error prints must lead to the right rows.
 
 use std::{fs, path::Path, process::Command};
 
@@ -16,6 +16,8 @@ use crate::{
 };
 
 const COMMANDS: [&str; 5] = ["seek", "skip", "redrive", "accept", "reset"];
+const FROM_DESTINATION: &str = "open_from_destination";
+const NEW_NAME: &str = "under a new";
 
 /// A point, and which pass of it.
 pub(crate) type Step = (String, u32);
@@ -73,9 +75,9 @@ fn first_command(error: &str) -> Option<(&str, &str)> {
 }
 
 impl<D: Destination> Harness<D> {
-    /// A job with a command line, whose claim calls are points.
+    /// A job whose claim calls are points. A `Job::named` has a command line.
     pub(crate) fn operated(&mut self) -> Case<'_, D> {
-        let mut case = self.case(Api::Named);
+        let mut case = self.case(self.changed_api);
         (case.job.arguments, case.job.traces_claims) = (Some("run".to_owned()), true);
         case
     }
@@ -87,13 +89,23 @@ impl<D: Destination> Harness<D> {
         case
     }
 
-    /// All changes at the affordable steps.
+    /// All changes at the affordable steps. A campaign runs them under every API.
     pub(crate) fn survives_changes(&mut self) -> Checked {
         let steps = Steps::affordable();
+        self.survives_changes_under(Api::Named, steps)?;
+        if steps == Steps::Every {
+            self.kill_commands(&Task::ALL)?;
+            self.survives_changes_under(Api::Loop, Steps::Main)?;
+            self.survives_changes_under(Api::Engine, Steps::Main)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn survives_changes_under(&mut self, api: Api, steps: Steps) -> Checked {
+        self.changed_api = api;
         self.race_first_starts(steps)?;
         self.survives_second_copies(steps)?;
-        self.survives_losses(steps)?;
-        if steps == Steps::Every { self.kill_commands(&Task::ALL) } else { Ok(()) }
+        self.survives_losses(steps)
     }
 
     pub(crate) fn survives_second_copies(&mut self, steps: Steps) -> Checked {
@@ -106,7 +118,8 @@ impl<D: Destination> Harness<D> {
             case.restore_while_stopped()?.restore_while_running(steps)?.verify()?;
         }
         case.recreate()?.verify()?;
-        case.expire_input()?.verify()
+        // The other APIs do not read the input.
+        if case.job.api == Api::Named { case.expire_input()?.verify() } else { Ok(()) }
     }
 
     /// Two copies start with new state directories, the second one during the first one's first commit.
@@ -307,6 +320,11 @@ impl<D: Destination> Case<'_, D> {
     /// Requires the job to stop with a command that begins like `expected`, and follows it.
     pub(crate) fn resolve_stop(&mut self, expected: &str) -> Checked<&mut Self> {
         let commands = self.resolve(self.job.start())?;
+        let expected = match self.job.api {
+            Api::Loop => FROM_DESTINATION,
+            Api::Engine => NEW_NAME,
+            _ => expected,
+        };
         let is_expected = commands.first().is_some_and(|command| command.starts_with(expected));
         self.require(is_expected, || format!("the job did not stop for `{expected}`, but for {commands:?}"))?;
         Ok(self)
@@ -314,6 +332,9 @@ impl<D: Destination> Case<'_, D> {
 
     /// Follows the errors of a process and of its successors until the job finishes. Returns the commands.
     fn resolve(&mut self, mut life: Life) -> Checked<Vec<String>> {
+        if self.job.api != Api::Named {
+            return self.change_program(life);
+        }
         let (mut commands, mut is_command) = (Vec::new(), false);
         loop {
             if life.wait() == Ended::Finished {
@@ -335,6 +356,28 @@ impl<D: Destination> Case<'_, D> {
             commands.push(command.to_owned());
             (life, is_command) = (self.job.command(command).start(), true);
         }
+    }
+
+    /// Like `resolve`, for the APIs whose remedies are changes to the program.
+    fn change_program(&mut self, mut life: Life) -> Checked<Vec<String>> {
+        let mut remedies: Vec<String> = Vec::new();
+        while life.wait() != Ended::Finished {
+            let log = life.stderr();
+            let error = log.rsplit_once("job: ").map_or("", |(_, error)| error);
+            self.history.push(format!("stopped: {error}"));
+            let offered = [FROM_DESTINATION, NEW_NAME].into_iter().skip(usize::from(self.job.api == Api::Engine));
+            let mut untried = offered.filter(|remedy| remedies.iter().all(|tried| tried != remedy));
+            let Some(remedy) = untried.find(|remedy| error.contains(remedy)) else {
+                return Err(self.failure(&format!("the job has no way out\n{log}")));
+            };
+            if remedy == NEW_NAME {
+                self.harness.destination.recreate(&self.job);
+                self.job.renames += 1;
+            }
+            remedies.push(remedy.to_owned());
+            life = JobSpec { opens_from_destination: remedy == FROM_DESTINATION, ..self.job.clone() }.start();
+        }
+        Ok(remedies)
     }
 
     /// Errors accumulate in the output, so a slow reader checks only at the end.

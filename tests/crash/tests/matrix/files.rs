@@ -47,7 +47,7 @@ fn the_other_apis_survive_kills() -> Checked {
     let mut harness = Harness::new(Files);
     harness.kill_everywhere(Api::New)?;
     harness.kill_everywhere(Api::Engine)?;
-    harness.kill_each(&[Api::Stateful, Api::Half])
+    harness.kill_each(&[Api::Stateful, Api::Loop, Api::Half])
 }
 
 #[test]
@@ -99,6 +99,16 @@ fn second_copies_duplicate_nothing_at_every_step() -> Checked {
 #[test]
 fn slow_losses_at_every_step_stop_the_job_with_a_way_out() -> Checked {
     Harness::new(Files).survives_losses(Steps::Every)
+}
+
+#[test]
+fn an_own_loop_survives_changes() -> Checked {
+    Harness::new(Files).survives_changes_under(Api::Loop, Steps::affordable())
+}
+
+#[test]
+fn an_engine_survives_changes() -> Checked {
+    Harness::new(Files).survives_changes_under(Api::Engine, Steps::affordable())
 }
 
 #[test]

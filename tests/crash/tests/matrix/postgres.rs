@@ -9,7 +9,7 @@ use ratified_servers::{Postgres, tally};
 
 use crate::{
     case::{Checked, Destination, Harness, backup},
-    changes::{copy_dir, is_campaign},
+    changes::{Steps, copy_dir, is_campaign},
 };
 
 /// SIGKILL loses nothing that the kernel has, so syncing would only cost time.
@@ -228,6 +228,18 @@ fn slow_direct_commits_survive_kills_of_the_server() -> Checked {
 #[test]
 fn direct_commits_survive_changes() -> Checked {
     Harness::new(Tables::start(PostgresMode::Direct)).survives_changes()
+}
+
+#[test]
+fn an_own_loop_survives_kills_and_changes() -> Checked {
+    let mut harness = Harness::new(Tables::start(PostgresMode::Direct));
+    harness.kill_each(&[Api::Loop])?;
+    harness.survives_changes_under(Api::Loop, Steps::Main)
+}
+
+#[test]
+fn an_engine_survives_changes() -> Checked {
+    Harness::new(Tables::start(PostgresMode::Direct)).survives_changes_under(Api::Engine, Steps::Main)
 }
 
 /// Each source transaction appends to a table without a key, where a duplicate would stay, and updates a keyed total.

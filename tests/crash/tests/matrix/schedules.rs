@@ -34,9 +34,10 @@ impl<D: Destination> Case<'_, D> {
     /// The commit steps of the runtime and of the API, and one inside the connector's commit.
     fn main_points(&self) -> Vec<String> {
         let of_api: &[&str] = match self.job.api {
+            Api::Loop if self.is_direct() => &["prepared", "local"],
             _ if self.is_direct() => &["prepared", "local", "letters.commit"],
             Api::Named | Api::Stateful => &["letters.commit"],
-            Api::New => &[],
+            Api::New | Api::Loop => &[],
             Api::Engine => &["prepared", "stored"],
             Api::Half | Api::HalfTakeover => &["prepared", "local"],
         };

@@ -76,7 +76,7 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
         self
     }
 
-    /// How the job restarts after temporary failures. Default: without limit, after 0.1 to 10 seconds.
+    /// How the job restarts after temporary failures. Default: without limit, with backoff.
     pub fn retry_policy(mut self, policy: RetryPolicy) -> Self {
         self.job.settings.retry = policy;
         self

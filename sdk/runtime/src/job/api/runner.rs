@@ -21,7 +21,7 @@ use crate::{
         Source,
         erased::{DynSink, DynSource, Position, erase_source},
     },
-    job::{Command, JobError, StopHandle, supervisor::is_temporary},
+    job::{Command, JobError, StopHandle},
 };
 
 /// A configured job that only lacks its source. See [`JobSource::run`](super::JobSource::run).
@@ -87,7 +87,7 @@ impl<Src> Runner<Src> {
     /// the job must stop instead.
     pub fn retry_delay(&self, error: &JobError, failures: u32) -> Option<Duration> {
         let splits = &self.inner.splits;
-        splits.settings.retry.delay(failures).filter(|_| is_temporary(error) && splits.has_opened.load(Relaxed))
+        splits.settings.retry.delay(failures).filter(|_| error.is_temporary() && splits.has_opened.load(Relaxed))
     }
 
     /// The command that is carried out instead of a run.

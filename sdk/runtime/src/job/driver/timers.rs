@@ -18,6 +18,8 @@ use crate::{
 
 /// The wall clock may be set while the job waits.
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
+/// After the wall clock was set back by more than this, timers do not wait for it to catch up.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
 
 impl Attempt<'_> {
     /// The time until the next timer is due.
@@ -37,7 +39,11 @@ impl Attempt<'_> {
 
     /// Fires the timers that are due, unless an input is uncommitted. A stop fires none.
     pub(super) async fn tick(&mut self, ended: Option<Ended>) -> Result<(), JobError> {
-        let Some(clock) = self.checkpoints.state.clock else { return Ok(()) };
+        let Some(clock) = self.checkpoints.state.clock.as_mut() else { return Ok(()) };
+        if clock.last_tick > SystemTime::now() + MAX_CLOCK_SKEW {
+            clock.last_tick = SystemTime::now();
+        }
+        let clock = *clock;
         let is_due = match ended {
             Some(ended) => ended == Ended::EndOfInput && !clock.has_ended,
             None => self.is_tick_due(),

@@ -15,7 +15,6 @@ use ratified_protocol::Epoch;
 use tokio::time::{Instant, timeout};
 
 pub use self::policy::RetryPolicy;
-pub(super) use self::policy::is_temporary;
 use super::{
     JobError, JobReport,
     driver::{Attempt, Driver},
@@ -90,7 +89,7 @@ impl Supervisor {
                 Err(JobError::StopIncomplete { unfinished: 0, records: 0 }) => return Ok(None),
                 Err(error) => error,
             };
-            let delay = if is_temporary(&error) && self.has_opened.load(Relaxed) && !stop.is_stopped() {
+            let delay = if error.is_temporary() && self.has_opened.load(Relaxed) && !stop.is_stopped() {
                 let reporter = &self.driver.reporter;
                 if reporter.checkpoints > commits || reporter.caught_up_at >= Some(started + STABLE_AFTER) {
                     restarts = 0;

@@ -1,10 +1,11 @@
-//! Which failures restart a job, how soon and how often.
+//! How soon and how often a job restarts.
 
 use std::time::Duration;
 
-use crate::{job::JobError, retry::RetryDelays};
+use crate::retry::RetryDelays;
 
-/// How a job restarts after a temporary failure. By default it restarts without limit, after 0.1 to 10 seconds.
+/// How a job restarts after a temporary failure. By default it restarts without limit, after [delays](RetryDelays) of
+/// 0.1 to 10 seconds before jitter.
 ///
 /// A commit that is already decided is not a restart: it is retried until it succeeds or fails permanently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,13 +40,5 @@ impl RetryPolicy {
     /// The delay before the next restart, given those since the last progress. `None`: the job must stop.
     pub(in crate::job) fn delay(self, restarts: u32) -> Option<Duration> {
         (restarts < self.max_restarts).then(|| self.delays.after(restarts))
-    }
-}
-
-pub(in crate::job) fn is_temporary(error: &JobError) -> bool {
-    match error {
-        JobError::Source(cause) | JobError::Transform(cause) | JobError::State(cause) => cause.is_temporary(),
-        JobError::Runtime(error) => error.is_temporary(),
-        _ => false,
     }
 }

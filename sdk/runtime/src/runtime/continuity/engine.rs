@@ -24,7 +24,7 @@ use crate::{
 };
 
 impl Known {
-    pub(super) fn of_engine(one: &Raised) -> Self {
+    pub(super) fn of_engine(one: &Raised, rules: &Rules) -> Self {
         let may_commit =
             |state: &Told<TxnState>| matches!(state.known(), Some(TxnState::Prepared | TxnState::Committing));
         let unfinished = one.unfinished.iter().filter(|txn| may_commit(&txn.state)).map(|txn| txn.txn_id);
@@ -32,9 +32,16 @@ impl Known {
             inherited: unfinished.chain(one.last_committed.as_ref().map(|last| last.txn_id)).max(),
             // The coordinator does not know the data that at-least-once mode has left staged.
             accepted: one.owned.log.contents().at_least_once.last().copied(),
+            awaited: last_commit(one, rules),
             ..Self::default()
         }
     }
+}
+
+/// The client's last commit, unless a rewind makes it irrelevant.
+fn last_commit(one: &Raised, rules: &Rules) -> Option<Write> {
+    let last = one.last_committed.as_ref().filter(|_| !matches!(rules, Rules::Engine { accept_rewind: true, .. }));
+    Lineage::after_last(last).ok()?.previous
 }
 
 /// The predecessor that a payload names. Another program's payload names none.
@@ -144,7 +151,6 @@ impl Opening {
             };
             return Ok(payload.and_then(|payload| Lineage::after(id, &payload).ok()?.previous));
         }
-        let accepts_rewind = matches!(self.rules, Rules::Engine { accept_rewind: true, .. });
-        Ok(Lineage::after_last(last).unwrap_or_default().previous.filter(|_| !accepts_rewind))
+        Ok(last_commit(one, &self.rules))
     }
 }

@@ -128,7 +128,7 @@ impl Opening {
             self.lineage = Lineage::after_last(one.last_committed.as_ref())?;
             Known::load(&env, limit, &self.lineage, &one.unfinished).await?
         } else {
-            Known::of_engine(one)
+            Known::of_engine(one, &self.rules)
         };
         known.accepted = known.accepted.max(self.settings.accepted_through);
         let mut guard = Guard::new(&env, one.owned.client.clone(), one.owned.epoch, known);
@@ -161,6 +161,7 @@ impl Opening {
     /// Fails if the destination has lost the last published commit, unless the program accepts that.
     async fn check_last_commit(&mut self, guard: &Guard) -> Result<Evidence, RuntimeError> {
         let env = &*self.env;
+        guard.catch_up(env, self.limit).await?;
         let check = || async { guard.check_predecessor(env, &guard.list().await?).await };
         let checked = Guard::retry(env, "sink.verify_committed", self.limit, check).await;
         let mut known = guard.known();

@@ -208,6 +208,22 @@ mod tests {
     }
 
     #[test]
+    fn no_part_of_a_password_with_an_at_sign_becomes_the_host() {
+        for (text, same) in [
+            ("postgres://me:a@b@db/x", "user=me password=a@b dbname=x"),
+            (
+                "postgres://me:a@b/c@d?e@db:5432/x?application_name=f@g/h",
+                "user=me password=a@b/c@d?e dbname=x application_name=f@g/h",
+            ),
+            ("postgres://me@shop:@@db", "user=me@shop password=@"),
+            ("postgres://me:a@db/x@y", "user=me password=a dbname=x@y"),
+            ("postgres://me:a@db?application_name=b@c:d", "user=me password=a application_name=b@c:d"),
+        ] {
+            assert_eq!(config(text), format!("host=db port=5432 {same}").parse().unwrap(), "{text}");
+        }
+    }
+
+    #[test]
     fn provider_parameters_are_translated() {
         for (text, same) in [
             (

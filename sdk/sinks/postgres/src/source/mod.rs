@@ -185,7 +185,7 @@ impl<R> PostgresSource<R> {
 
     /// Resumes after the stored position despite a changed query, a replaced table or late rows. Rows at or before that
     /// position are never read. The checks apply again after the first new row; set this for one start only. A
-    /// job's `accept` command does the same.
+    /// job's `accept` command does the same, except for a repeated position.
     #[must_use]
     pub fn take_over(mut self, takes_over: bool) -> Self {
         self.options.takes_over = takes_over;

@@ -9,6 +9,7 @@ mod invariant;
 mod keyed;
 mod operations;
 mod outages;
+mod routed;
 mod small;
 mod unknown_fields;
 
