@@ -11,7 +11,7 @@ use tokio_postgres::{
 use ratified_runtime::Cause;
 use ratified_runtime::{Certainty, SinkError};
 
-const CREDENTIALS: &str = "check the user and the password in the URL or in PGPASSWORD";
+const CREDENTIALS: &str = "check the user and the password in the URL, in PGPASSWORD or in the password file";
 /// Permanent connection errors and their remedies. They are matched by text because the driver hides its error kinds, and
 /// poolers report a failed login with the SQLSTATE of a temporary error.
 const SETUP_ERRORS: [(&str, &str); 13] = [
@@ -48,6 +48,8 @@ enum Why {
     Moved,
     /// A setup problem that no retry fixes.
     Permanent(String),
+    /// Nothing was sent, and a retry may succeed.
+    Temporary(String),
 }
 
 impl Failure {
@@ -55,10 +57,14 @@ impl Failure {
         Self { doing: doing.to_owned(), why: Why::Server(Box::new(error)) }
     }
 
-    /// A failed connection attempt.
-    pub(super) fn of_connect(doing: &str, error: Error) -> Self {
+    /// A failed connection attempt. `missing` says why the password file supplied no password.
+    pub(super) fn of_connect(doing: &str, error: Error, missing: Option<&str>, may_be_rotating: bool) -> Self {
         let text = text_of(&error);
         match SETUP_ERRORS.iter().find(|(symptom, _)| text.contains(symptom)) {
+            Some((_, CREDENTIALS)) => {
+                let why = format!("{text}; {}", missing.unwrap_or(CREDENTIALS));
+                if may_be_rotating { Self::temporary(doing, why) } else { Self::permanent(doing, why) }
+            }
             Some((_, remedy)) => Self::permanent(doing, format!("{text}; {remedy}")),
             None => Self::new(doing, error),
         }
@@ -78,10 +84,14 @@ impl Failure {
         Self { doing: doing.to_owned(), why: Why::Permanent(why.into()) }
     }
 
+    pub(super) fn temporary(doing: &str, why: String) -> Self {
+        Self { doing: doing.to_owned(), why: Why::Temporary(why) }
+    }
+
     pub(crate) fn db_error(&self) -> Option<&DbError> {
         match &self.why {
             Why::Server(error) => error.as_db_error(),
-            Why::Timeout(_) | Why::Moved | Why::Permanent(_) => None,
+            Why::Timeout(_) | Why::Moved | Why::Permanent(_) | Why::Temporary(_) => None,
         }
     }
 
@@ -93,7 +103,7 @@ impl Failure {
     pub(crate) fn certainty(&self) -> Option<Certainty> {
         match &self.why {
             Why::Timeout(_) => Some(Certainty::Indeterminate),
-            Why::Moved => Some(Certainty::Determinate),
+            Why::Moved | Why::Temporary(_) => Some(Certainty::Determinate),
             Why::Permanent(_) => None,
             // Without an SQLSTATE it is the connection that failed, or a bad configuration of it.
             // Two sessions that change one catalog row at once get an internal error.
@@ -138,7 +148,7 @@ impl std::fmt::Display for Failure {
                 write!(f, "{}: no response within {after:?}; check the server, or raise Database::timeout", self.doing)
             }
             Why::Moved => write!(f, "{}: the server behind the pooler has restarted or changed", self.doing),
-            Why::Permanent(why) => write!(f, "{}: {why}", self.doing),
+            Why::Permanent(why) | Why::Temporary(why) => write!(f, "{}: {why}", self.doing),
             Why::Server(error) => write!(f, "{}: {}", self.doing, text_of(error)),
         }
     }

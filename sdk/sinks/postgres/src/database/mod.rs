@@ -1,6 +1,7 @@
 //! Connections to PostgreSQL, shared by the sink, the source and decision rows.
 
 mod failure;
+mod password;
 mod pooler;
 mod session;
 mod sql;
@@ -18,6 +19,7 @@ use tokio_postgres::{
     config::{Host, SslMode},
 };
 
+use self::password::{Fetched, Origin, RotatingPassword};
 use crate::{sink::SharedPool, tls::TlsFiles};
 use ratified_runtime::{Cause, Place};
 
@@ -29,7 +31,7 @@ pub(crate) use self::{
     sql::{identifier, literal, qualified},
 };
 #[cfg(feature = "cdc")]
-pub(crate) use self::{failure::of_state, session::is_working};
+pub(crate) use self::{failure::of_state, password::DEFAULT_PORT, session::is_working};
 
 /// The default timeout of one database call.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -79,6 +81,7 @@ pub struct Database {
     pub(crate) config: Config,
     tls: Option<Arc<rustls::ClientConfig>>,
     tls_files: TlsFiles,
+    password: Option<RotatingPassword>,
     query_settings: Vec<(&'static str, String)>,
     pub(crate) timeout: Duration,
     /// Set once connections are known to keep their server session.
@@ -97,10 +100,11 @@ impl Database {
     /// [`PostgresError::Url`].
     pub fn new(url: &str) -> Result<Self, PostgresError> {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let (config, tls_files) = url::parse(url, variable).map_err(PostgresError::Url)?;
+        let url::Parsed { config, tls_files, password_file } = url::parse(url, variable).map_err(PostgresError::Url)?;
+        let password = password_file.map(|path| RotatingPassword::new(Origin::File(path)));
         let settings = [("TimeZone", "PGTZ"), ("DateStyle", "PGDATESTYLE")].into_iter();
         let query_settings = settings.filter_map(|(setting, name)| Some((setting, variable(name)?))).collect();
-        Ok(Self { tls_files, query_settings, ..Self::from_config(config) })
+        Ok(Self { tls_files, password, query_settings, ..Self::from_config(config) })
     }
 
     /// Settings that psql takes from the environment.
@@ -114,6 +118,7 @@ impl Database {
             config,
             tls: None,
             tls_files: TlsFiles::default(),
+            password: None,
             query_settings: Vec::new(),
             timeout: DEFAULT_TIMEOUT,
             is_dedicated: Arc::default(),
@@ -125,6 +130,18 @@ impl Database {
     #[must_use]
     pub fn tls(mut self, config: rustls::ClientConfig) -> Self {
         self.tls = Some(Arc::new(config));
+        self.sink_pool = SharedPool::default();
+        self
+    }
+
+    /// Calls `fetch` for the password of each new connection, for example to get a short-lived token. It replaces any
+    /// password of the URL. A [temporary](Cause::temporary) error is retried, and any other stops the job.
+    #[must_use]
+    pub fn password_from<F>(mut self, fetch: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<String, Cause>> + Send + 'static,
+    {
+        self.password = Some(RotatingPassword::new(Origin::Callback(Box::new(move || Box::pin(fetch())))));
         self.sink_pool = SharedPool::default();
         self
     }
@@ -141,6 +158,27 @@ impl Database {
         self.timeout = timeout;
         self.sink_pool = SharedPool::default();
         Ok(self)
+    }
+
+    /// The configuration for a new connection, and the reason if a password file has no password for it.
+    pub(crate) async fn current_config(&self) -> Result<(Config, Option<String>), Failure> {
+        let (doing, mut config) = ("get the database password", self.config.clone());
+        let Some(password) = &self.password else { return Ok((config, None)) };
+        match tokio::time::timeout(self.timeout, password.fetch(&self.config)).await {
+            Ok(Ok(Fetched::Password(password))) => {
+                config.password(password);
+                Ok((config, None))
+            }
+            Ok(Ok(Fetched::Missing(why))) => Ok((config, Some(why))),
+            Ok(Err(cause)) if cause.is_temporary() => Err(Failure::temporary(doing, cause.to_string())),
+            Ok(Err(cause)) => Err(Failure::permanent(doing, cause.to_string())),
+            Err(_) => Err(Failure::temporary(doing, format!("no result within {:?}", self.timeout))),
+        }
+    }
+
+    /// Whether a refused password may be accepted, or replaced, soon.
+    pub(crate) fn may_be_rotating(&self) -> bool {
+        self.password.as_ref().is_some_and(RotatingPassword::may_be_rotating)
     }
 
     /// The TLS configuration for a new connection, unless TLS is disabled.

@@ -25,7 +25,7 @@ use tokio_postgres::{
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::{Database, Failure};
+use super::{Database, Failure, RotatingPassword};
 use ratified_runtime::Cause;
 
 /// Parameters of a statement.
@@ -57,7 +57,7 @@ impl Session {
     /// Connects as this application.
     pub(crate) async fn connect(database: &Database, application: &str) -> Result<Self, Failure> {
         let doing = "connect to the database";
-        let mut config = database.config.clone();
+        let (mut config, missing) = database.current_config().await?;
         config.application_name(application);
         if config.get_connect_timeout().is_none() {
             config.connect_timeout(database.timeout);
@@ -72,15 +72,18 @@ impl Session {
             Ok((client, tokio::spawn(watch(connection))))
         };
         match timeout(database.timeout, connect).await {
-            Ok(Ok((client, connection))) => Ok(Self {
-                client: Arc::new(client),
-                connection,
-                timeout: database.timeout,
-                worker: Mutex::new(None),
-                prelude: String::new(),
-                is_in_transaction: AtomicBool::new(false),
-            }),
-            Ok(Err(error)) => Err(Failure::of_connect(doing, error)),
+            Ok(Ok((client, connection))) => {
+                database.password.iter().for_each(RotatingPassword::note_login);
+                Ok(Self {
+                    client: Arc::new(client),
+                    connection,
+                    timeout: database.timeout,
+                    worker: Mutex::new(None),
+                    prelude: String::new(),
+                    is_in_transaction: AtomicBool::new(false),
+                })
+            }
+            Ok(Err(error)) => Err(Failure::of_connect(doing, error, missing.as_deref(), database.may_be_rotating())),
             Err(_) => Err(Failure::timeout(doing, database.timeout)),
         }
     }

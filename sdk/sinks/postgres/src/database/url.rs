@@ -1,5 +1,7 @@
 //! Translates connection strings as libpq and hosted providers write them into the subset that the driver parses.
 
+use std::path::PathBuf;
+
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use ratified_runtime::Cause;
 use tokio_postgres::Config;
@@ -7,11 +9,12 @@ use tokio_postgres::Config;
 use crate::tls::TlsFiles;
 
 /// Variables that supply a parameter missing from the string.
-const VARIABLES: [(&str, &str); 13] = [
+const VARIABLES: [(&str, &str); 14] = [
     ("port", "PGPORT"),
     ("host", "PGHOST"),
     ("user", "PGUSER"),
     ("password", "PGPASSWORD"),
+    ("passfile", "PGPASSFILE"),
     ("dbname", "PGDATABASE"),
     ("options", "PGOPTIONS"),
     ("sslmode", "PGSSLMODE"),
@@ -99,7 +102,16 @@ impl Parameters {
     }
 }
 
-pub(super) fn parse(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<(Config, TlsFiles), Cause> {
+/// The driver's configuration, and the files that each connection reads.
+#[derive(Debug)]
+pub(super) struct Parsed {
+    pub(super) config: Config,
+    pub(super) tls_files: TlsFiles,
+    /// `None` if there is a password, which takes precedence.
+    pub(super) password_file: Option<PathBuf>,
+}
+
+pub(super) fn parse(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Parsed, Cause> {
     let text = text.trim();
     let url = text.trim_start_matches("jdbc:").split_once("://");
     let url = url.filter(|(scheme, _)| matches!(scheme.split('+').next(), Some("postgres" | "postgresql")));
@@ -125,10 +137,12 @@ pub(super) fn parse(text: &str, variable: impl Fn(&str) -> Option<String>) -> Re
         let schema = schema.replace('\\', r"\\").replace(char::is_whitespace, r"\ ");
         parameters.push("options", format!("{options} -c search_path={schema}").trim_start());
     }
-    let tls = parameters.take_tls().map_err(Cause::new)?;
+    let (tls_files, password_file) = (parameters.take_tls().map_err(Cause::new)?, parameters.take("passfile"));
     let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
     let query: Vec<_> = parameters.0.iter().map(|(key, value)| format!("{}={}", encode(key), encode(value))).collect();
-    Ok((format!("postgresql://{address}?{}", query.join("&")).parse().map_err(Cause::new)?, tls))
+    let config: Config = format!("postgresql://{address}?{}", query.join("&")).parse().map_err(Cause::new)?;
+    let password_file = password_file.filter(|_| config.get_password().is_none_or(<[u8]>::is_empty)).map(Into::into);
+    Ok(Parsed { config, tls_files, password_file })
 }
 
 /// Escapes each `@` of a user name or password. The driver would take what follows the first one for the host.
@@ -193,7 +207,7 @@ mod tests {
     use super::*;
 
     fn config(text: &str) -> Config {
-        parse(text, |_| None).unwrap().0
+        parse(text, |_| None).unwrap().config
     }
 
     #[test]
@@ -250,7 +264,7 @@ mod tests {
             ("postgres://me:own@db", "host=db port=5432 user=me password=own"),
             ("password=own", "host=other port=7 user=env password=own"),
         ] {
-            assert_eq!(parse(text, variable).unwrap().0, same.parse().unwrap(), "{text}");
+            assert_eq!(parse(text, variable).unwrap().config, same.parse().unwrap(), "{text}");
         }
     }
 

@@ -1,6 +1,10 @@
 //! TLS parameters, permanent connection errors and poolers.
 
-use std::{fs, process::Command};
+use std::{
+    fs,
+    process::Command,
+    sync::{Arc, Mutex},
+};
 
 use ratified::{
     Cause, SinkError, TwoPhaseSink,
@@ -95,6 +99,43 @@ async fn setup_errors_are_permanent_with_and_without_a_pooler() {
             assert_connects(&url.replace(right, wrong), Some(expected)).await;
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rotated_password_is_fetched_again_and_a_refusal_during_the_rotation_is_temporary() {
+    let mut server = Postgres::start();
+    let file = server.dir().join("passwords");
+    let url = format!("{}&passfile={}", server.url(), file.display());
+    assert_connects(&url, None).await;
+    server.sql("ALTER ROLE tester PASSWORD 'first'");
+    require(&mut server, "host all all 127.0.0.1/32 scram-sha-256");
+    assert_connects(&url, Some("cannot read the password file")).await;
+    for (content, expected) in [("*:*:*:other:first", "line of"), ("*:*:*:tester:wrong", "check the user")] {
+        fs::write(&file, content).unwrap();
+        assert_connects(&url, Some(expected)).await;
+    }
+    assert_connects(&url.replace('@', ":first@"), None).await;
+
+    let secret = Arc::new(Mutex::new(Ok(String::new())));
+    let shared = secret.clone();
+    let fetch = move || std::future::ready(shared.lock().unwrap().clone());
+    let (from_file, from_callback) = (Database::new(&url).unwrap(), Database::new(&url).unwrap().password_from(fetch));
+    let log_in = async |database: &Database| DecisionRow::new(database.clone(), "app").unwrap().make().await;
+    for (old, new) in [("first", "second"), ("second", "third")] {
+        fs::write(&file, format!("127.0.0.1:*:postgres:tester:{old}\n")).unwrap();
+        *secret.lock().unwrap() = Ok(old.to_owned());
+        log_in(&from_file).await.unwrap();
+        log_in(&from_callback).await.unwrap();
+        from_file.run(&format!("ALTER ROLE tester PASSWORD '{new}'")).await.unwrap();
+        for database in [&from_file, &from_callback] {
+            let error = log_in(database).await.unwrap_err();
+            assert!(matches!(error, SinkError::Retry { .. }) && !error.to_string().contains(old), "{error}");
+        }
+    }
+    *secret.lock().unwrap() = Err(Cause::temporary("the vault is busy"));
+    assert!(matches!(log_in(&from_callback).await, Err(SinkError::Retry { .. })));
+    *secret.lock().unwrap() = Err(Cause::new("no such secret"));
+    assert!(matches!(log_in(&from_callback).await, Err(SinkError::Rejected(_))));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

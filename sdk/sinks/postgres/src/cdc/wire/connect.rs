@@ -22,10 +22,9 @@ use super::{Connection, Socket, disconnected, tcp::BatchingStream};
 use crate::{
     Database,
     cdc::SESSION_SETTINGS,
-    database::{Failure, Session},
+    database::{DEFAULT_PORT, Failure, Session},
 };
 
-const DEFAULT_PORT: u16 = 5432;
 const SERVER: &str = "SELECT pg_postmaster_start_time()::text, session_user::text, pg_backend_pid()";
 
 impl Connection {
@@ -49,7 +48,7 @@ impl Connection {
 
     /// Also returns the server's start time.
     async fn open_host(database: &Database, index: usize, user: &str) -> Result<(Self, String), Cause> {
-        let config = &database.config;
+        let (config, _) = &database.current_config().await.map_err(Failure::into_cause)?;
         let (host, address) = (config.get_hosts().get(index), config.get_hostaddrs().get(index));
         let port = config.get_ports().get(index).or(config.get_ports().first()).copied().unwrap_or(DEFAULT_PORT);
         let is_replicating = Arc::new(AtomicBool::new(false));
@@ -62,6 +61,9 @@ impl Connection {
             // Poolers use the SQLSTATE of a temporary error for this.
             if error.to_string().contains("unsupported startup parameter") {
                 return Cause::new(format!("{error}; the URL leads to a pooler, use the database's direct URL"));
+            }
+            if database.may_be_rotating() && error.to_string().contains("authentication failed") {
+                return Cause::temporary(error.to_string());
             }
             error
         })?;

@@ -53,6 +53,7 @@ async fn every_url_form_and_authentication_method_of_the_sink_works() {
     let rules = "local all all trust\nhost all tester all trust\nhostssl all cert all cert\nhost all scram all scram-sha-256\n\
                  hostssl all plain all password\nhost all hashed all md5\n";
     std::fs::write(dir.join("data/pg_hba.conf"), rules).unwrap();
+    std::fs::write(dir.join("passwords"), "localhost:*:postgres:scram:p@ss").unwrap();
     server.crash();
     let (port, dir) = (server.address().port(), dir.display());
     let tcp = format!("host=localhost hostaddr=127.0.0.1 sslrootcert={dir}/ca.pem password=p@ss");
@@ -61,6 +62,7 @@ async fn every_url_form_and_authentication_method_of_the_sink_works() {
     for parameters in [
         format!("{tcp} user=scram sslmode=verify-full channel_binding=require"),
         format!("{tcp} user=scram sslmode=disable"),
+        format!("host=localhost hostaddr=127.0.0.1 user=scram sslmode=disable passfile={dir}/passwords"),
         format!("{tcp} user=plain"),
         format!("{tcp} user=hashed sslmode=require"),
         format!("{tcp} user=cert sslcert={dir}/cert.pem sslkey={dir}/cert.key"),
@@ -69,7 +71,7 @@ async fn every_url_form_and_authentication_method_of_the_sink_works() {
         server.sql("INSERT INTO t SELECT count(*) FROM t");
         reader.run(with(&parameters)).await.unwrap_or_else(|error| panic!("{parameters}: {error}"));
     }
-    assert_eq!(reader.ids(), [0, 1, 2, 3, 4, 5]);
+    assert_eq!(reader.ids(), [0, 1, 2, 3, 4, 5, 6]);
     reader.fails(with(&format!("{tcp}x user=scram")), "check the user and the password").await;
     let pooler = server.pooler("pool_mode = transaction");
     assert!(source_at(&pooler.url()).seek(None).await.unwrap_err().to_string().contains("direct URL"));
