@@ -42,6 +42,12 @@ spec:
                 secretKeyRef: {name: orders, key: database-url}
           ports:
             - {name: metrics, containerPort: 9464}
+          readinessProbe:
+            httpGet: {path: /readyz, port: metrics}
+          livenessProbe:
+            httpGet: {path: /healthz, port: metrics}
+            timeoutSeconds: 10
+            failureThreshold: 30
           volumeMounts:
             - {name: data, mountPath: /data}
             # - {name: credentials, mountPath: /etc/ratified, readOnly: true}

@@ -23,8 +23,8 @@ pub trait JobExt: sealed::Sealed {
     #[must_use]
     fn state_dir(self, dir: impl Into<PathBuf>) -> Self;
 
-    /// Serves the process's metrics at `/metrics` on this address, such as `0.0.0.0:9464`, without authentication. This
-    /// installs the global `metrics` recorder; a program that has its own needs no such call.
+    /// Serves `/metrics`, `/healthz` and `/readyz` on this address, such as `0.0.0.0:9464`, without authentication. This
+    /// installs the global `metrics` recorder; a program that has its own uses [`JobBuilder::readiness`] instead.
     #[cfg(feature = "prometheus")]
     #[must_use]
     fn serve_metrics(self, address: impl std::fmt::Display) -> Self;
@@ -39,7 +39,8 @@ impl<J: JobSource, S: TwoPhaseSink> JobExt for JobBuilder<J, S> {
 
     #[cfg(feature = "prometheus")]
     fn serve_metrics(self, address: impl std::fmt::Display) -> Self {
-        self.with_service(Box::pin(crate::prometheus::serve(address.to_string())))
+        let service = crate::prometheus::serve(address.to_string(), self.readiness());
+        self.with_service(Box::pin(service))
     }
 }
 

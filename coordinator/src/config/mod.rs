@@ -215,6 +215,9 @@ impl Config {
             return Err(ConfigError::combination(key, problem));
         }
         self.check_tls()?;
+        if self.data_dir.to_string_lossy().contains("://") {
+            return Err(ConfigError::combination("data_dir", "it is a URL; set a local directory".to_owned()));
+        }
         if self.store == StoreKind::Etcd {
             self.etcd.check(self.listen, &self.limits)?;
             if !self.etcd.peers.is_empty() && self.tls_client_auth == ClientAuth::Off {

@@ -76,6 +76,7 @@ async fn main() -> ExitCode {
 
 async fn ingest(args: &Args) -> Result<ExitCode> {
     let (path, out) = (&args.input.path, &args.output_dir);
+    ensure!(ratified::author::check_local(out).is_ok(), "OUTPUT_DIR is a URL; choose a local directory");
     // A log is empty just after its rotation, while the rotated file may have unread records.
     let (found, marker) = (args.input.is_json().await?, out.join("_state/is-json"));
     let is_json = found.unwrap_or_else(|| marker.exists());

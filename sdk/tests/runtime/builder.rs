@@ -168,6 +168,45 @@ async fn a_running_job_locks_its_directory_requires_its_token_and_serves_metrics
     assert_eq!(running.await.unwrap().unwrap().records_out, 1);
 }
 
+#[tokio::test]
+async fn a_job_is_ready_from_its_start_until_it_is_fenced_and_healthy_throughout() {
+    let (world, dir) = (World::start().await, tempfile::tempdir().unwrap());
+    let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let status = async |path| http_get(address, path).await.split(' ').nth(1).unwrap().to_owned();
+    let named = || Job::named("probed");
+    let (mut sender, source) = channel::<String, u64>(1);
+    let job = named().source(source).sink(world.sink.clone()).coordinator_api(world.api()).checkpoint_records(1);
+    let (stop, readiness) = (job.stop_handle(), job.readiness());
+    assert!(!readiness.is_ready());
+    let running = tokio::spawn(job.idle_when_fenced(true).serve_metrics(address).run());
+    sender.send(1, "a".to_owned()).await.unwrap();
+    world.sink.until_called("commit 0").await;
+    assert_eq!([status("/healthz").await, status("/readyz").await], ["200", "200"]);
+
+    world.job_builder().open("probed".parse().unwrap()).await.unwrap().close().await.unwrap();
+    let _may_have_ended = sender.send(2, "b".to_owned()).await;
+    while status("/readyz").await != "503" {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(status("/healthz").await, "200");
+    stop.stop();
+    assert!(running.await.unwrap().unwrap_err().is_fenced());
+
+    // This job opens its client, and then fails at its source.
+    let broken = Job::named("broken").source(LineSource::new(dir.path().join("absent")));
+    let broken = broken.map(|_| String::new()).sink(TestSink::default()).coordinator_api(world.api());
+    let readiness = broken.readiness();
+    let became_ready = async {
+        while !readiness.is_ready() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::select! {
+        () = became_ready => panic!("a job without its input was ready"),
+        result = broken.run() => assert!(result.is_err()),
+    }
+}
+
 async fn http_get(address: std::net::SocketAddr, path: &str) -> String {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -192,6 +231,37 @@ async fn an_invalid_configuration_is_reported_before_anything_is_created() {
         assert!(error.to_string().contains(message), "{error}");
     }
     assert!(!out.exists());
+}
+
+#[tokio::test]
+async fn a_url_never_becomes_a_local_directory() {
+    let (world, dir) = (World::start().await, tempfile::tempdir().unwrap());
+    let (url, out) = (dir.path().join("s3://lake/orders"), dir.path().join("out"));
+    let job = |name, out: &Path| {
+        let keep = |all: &mut Vec<String>, n: u8, emit: &mut Vec<u8>| {
+            all.extend((0..5000).map(|_| uuid::Uuid::new_v4().to_string()));
+            emit.push(n);
+            Ok(())
+        };
+        let source = Job::named(name).source(MemorySource::new([1]));
+        source.stateful(State::version(1), keep).sink(FileSink::json(out)).coordinator_api(world.api())
+    };
+    for job in [
+        job("output", &url),
+        job("letters", &out).dead_letters(FileSink::json(&url)),
+        job("state", &out).state_dir(&url),
+        job("snapshots", &out).state_store(ratified::job::StateDirectory::new(&url)),
+        job("pending", &out).sink_options({
+            let store = ratified::pending::FileStore::new(&url);
+            move |sink| sink.pending(store)
+        }),
+    ] {
+        let error = job.run().await.unwrap_err().to_string();
+        assert!(error.contains("is a URL"), "{error}");
+    }
+    assert!(!dir.path().join("s3:").exists());
+    let error = ratified::embedded::Config::local(&url).check().unwrap_err().to_string();
+    assert!(error.contains("data_dir") && error.contains("is a URL"), "{error}");
 }
 
 #[tokio::test]

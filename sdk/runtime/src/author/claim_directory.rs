@@ -9,7 +9,7 @@ use std::{
 use async_trait::async_trait;
 use ratified_protocol::ClientName;
 
-use super::{FileError, at, blocking, sync_dir};
+use super::{FileError, at, blocking, check_local, sync_dir};
 use crate::{
     connector::{ClaimStore, Claims, Place},
     error::SinkError,
@@ -56,7 +56,7 @@ impl ClaimStore for ClaimDirectory {
     async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
         let (dir, path, value) = (self.0.clone(), self.file(key), value.to_vec());
         on_disk(move || {
-            let dir = std::path::absolute(&dir).map_err(at("resolve", &dir))?;
+            let dir = check_local(&dir).and_then(|()| std::path::absolute(&dir)).map_err(at("resolve", &dir))?;
             let created = dir.ancestors().take_while(|dir| !dir.exists()).count();
             fs::create_dir_all(&dir).map_err(at("create", &dir))?;
             let mut file = File::create(&path).map_err(at("create", &path))?;

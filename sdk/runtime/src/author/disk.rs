@@ -92,6 +92,18 @@ pub(crate) fn remedy(error: &io::Error) -> &'static str {
     " (raise the open file limit with ulimit -n or LimitNOFILE=)"
 }
 
+/// Refuses a URL in place of a directory. The file system would take `s3://bucket` for a folder named `s3:`.
+///
+/// # Errors
+/// The path contains `://`. The error's kind is `InvalidInput`.
+pub fn check_local(dir: &Path) -> io::Result<()> {
+    if dir.to_string_lossy().contains("://") {
+        let why = "it is a URL, not a local directory. Pass a path, or use the object store connector for a bucket";
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+    }
+    Ok(())
+}
+
 /// Makes renames and removals in a directory durable. Blocks.
 ///
 /// # Errors

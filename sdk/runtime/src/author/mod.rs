@@ -10,7 +10,7 @@
 //! * [`claims_in_directory`] keeps a client's [claims](crate::SinkCommitter::claims) in files.
 //! * [`Wrapped`] adds behaviour to another sink, and forwards everything else.
 //! * [`SpoolFile`] stages a transaction's bytes in a durable file.
-//! * [`FileError`], [`compare_file`] and [`blocking`] help with local disks.
+//! * [`FileError`], [`check_local`], [`compare_file`] and [`blocking`] help with local disks.
 //!
 //! Test the finished sink with the `testkit` feature.
 //!
@@ -60,7 +60,7 @@ use std::fmt::Display;
 pub use self::{
     claim_directory::claims_in_directory,
     current::{Current, Stage},
-    disk::{FailedSync, FileError, Found, at, blocking, compare_file, other_name, sync_dir, try_to_move},
+    disk::{FailedSync, FileError, Found, at, blocking, check_local, compare_file, other_name, sync_dir, try_to_move},
     json::json_line,
     names::{Extension, MAX_EXTENSION_CHARS, MAX_TARGET_CHARS, NameError, TargetName, client_checksum},
     newest::Newest,

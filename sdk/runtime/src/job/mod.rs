@@ -10,6 +10,7 @@ mod driver;
 mod error;
 mod position;
 mod progress;
+mod readiness;
 mod rejects;
 mod state;
 mod step;
@@ -21,6 +22,7 @@ pub use self::{
     error::JobError,
     position::{PositionError, decode_position, encode_position},
     progress::{Ended, JobReport, Progress},
+    readiness::Readiness,
     rejects::{DeadLetter, DeadLetterBudget, Rejection},
     state::{JobBackup, JobBackupReport, State, StateDirectory, StateStore},
     step::{Step, Tick, Transform},

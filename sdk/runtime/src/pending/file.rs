@@ -88,7 +88,7 @@ struct State {
 
 impl FileLog {
     fn open_shared(dir: &Path, client: &ClientName) -> Result<Arc<Self>, PendingError> {
-        fs::create_dir_all(dir).map_err(at(dir))?;
+        crate::author::check_local(dir).and_then(|()| fs::create_dir_all(dir)).map_err(at(dir))?;
         let dir = dir.canonicalize().map_err(at(dir))?;
         let path = dir.join(format!("{client}.pending"));
         let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);

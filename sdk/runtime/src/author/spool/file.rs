@@ -8,7 +8,7 @@ use std::{
 };
 
 use crate::{
-    author::{at, blocking, sync_dir},
+    author::{at, blocking, check_local, sync_dir},
     error::SinkError,
 };
 
@@ -29,6 +29,7 @@ impl SpoolFile {
     pub async fn create(root: &Path, path: PathBuf) -> Result<Self, SinkError> {
         let root = root.to_owned();
         blocking(move || {
+            check_local(&root).map_err(at("create", &root)).map_err(SinkError::unusable)?;
             let root = std::path::absolute(&root).map_err(at("resolve", &root))?;
             let top = root.ancestors().find(|directory| directory.exists()).unwrap_or(&root).to_owned();
             let directory = path.parent().unwrap_or(&root);

@@ -22,7 +22,8 @@ use crate::{
     connector::TwoPhaseSink,
     connectors::composite::Composite,
     job::{
-        DeadLetter, DeadLetterBudget, Progress, RetryPolicy, StateStore, StopHandle, rejects::JobSinks, step::DynStep,
+        DeadLetter, DeadLetterBudget, Progress, Readiness, RetryPolicy, StateStore, StopHandle, rejects::JobSinks,
+        step::DynStep,
     },
     runtime::JobSinkBuilder,
 };
@@ -176,6 +177,11 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// A handle that stops the job gracefully.
     pub fn stop_handle(&self) -> StopHandle {
         self.job.process.stop.clone()
+    }
+
+    /// A handle that tells whether the job is running, for your service's readiness probe.
+    pub fn readiness(&self) -> Readiness {
+        self.job.process.readiness.clone()
     }
 
     /// For the `ratified` crate, which alone links the coordinator.

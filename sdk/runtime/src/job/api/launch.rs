@@ -15,9 +15,10 @@ use super::{
 };
 use crate::{
     api::{ApiOptions, CoordinatorApi},
+    author::check_local,
     credential::Credential,
     error::Cause,
-    job::StopHandle,
+    job::{Readiness, StopHandle},
     pending::{FileStore, MemoryStore},
     runtime::{EmbeddedCoordinator, JobSinkBuilder},
     warnings::reported,
@@ -43,6 +44,7 @@ pub(super) struct Process {
     pub(super) idles_when_fenced: bool,
     pub(super) has_commands: bool,
     pub(super) stop: StopHandle,
+    pub(super) readiness: Readiness,
 }
 
 pub(super) struct Context {
@@ -50,6 +52,7 @@ pub(super) struct Context {
     pub(super) is_embedded: bool,
     pub(super) state_dir: Option<PathBuf>,
     pub(super) stop: StopHandle,
+    pub(super) readiness: Readiness,
 }
 
 impl Process {
@@ -83,6 +86,8 @@ impl Process {
 
     /// Connects to the shared coordinator or starts the embedded one. Returns the options of the sink.
     pub(super) async fn start(&mut self) -> Result<(JobSinkBuilder<()>, Option<EmbeddedCoordinator>), RunError> {
+        let is_local = self.state_dir.as_deref().map_or(Ok(()), check_local);
+        is_local.map_err(|error| RunError::setup(format!("cannot use the state directory: {error}")))?;
         let (coordinator, embedded) = match self.coordinator.take() {
             Some(shared) => (shared?, None),
             None => self.launch().await.map(|(coordinator, embedded)| (coordinator, Some(embedded)))?,
@@ -120,10 +125,13 @@ impl Process {
     }
 
     async fn run_job(self, job: StartJob, options: JobSinkBuilder<()>, is_embedded: bool) -> Result<Summary, RunError> {
-        let result = job(Context { options, is_embedded, state_dir: self.state_dir, stop: self.stop.clone() }).await;
-        if let Some(error) = result.as_ref().err().filter(|error| self.idles_when_fenced && error.is_fenced()) {
+        let Self { state_dir, stop, readiness, idles_when_fenced, .. } = self;
+        let running = readiness.clear_on_drop();
+        let result = job(Context { options, is_embedded, state_dir, stop: stop.clone(), readiness }).await;
+        drop(running);
+        if let Some(error) = result.as_ref().err().filter(|error| idles_when_fenced && error.is_fenced()) {
             tracing::warn!(%error, "this instance is fenced and stays idle until it is stopped");
-            self.stop.stopped().await;
+            stop.stopped().await;
         }
         result
     }

@@ -90,6 +90,11 @@ impl<Src> Runner<Src> {
         splits.settings.retry.delay(failures).filter(|_| error.is_temporary() && splits.has_opened.load(Relaxed))
     }
 
+    /// Reports the job as [ready](crate::job::Readiness) although it may run no split, as a spare member of a group does.
+    pub fn report_ready(&self) {
+        self.inner.splits.context.readiness.set();
+    }
+
     /// The command that is carried out instead of a run.
     pub fn command(&self) -> Option<&Command> {
         self.inner.request.as_ref().map(|request| &request.command)

@@ -168,6 +168,7 @@ impl Splits {
         let driver = Driver::new(split.client, source, self.transformation(), sink, config, reporter, split.stop);
         let mut supervisor =
             Supervisor::new(driver, self.settings.retry, split.reclaim_after, self.has_opened.clone(), split.epoch);
+        supervisor.readiness = self.context.readiness.clone();
         if let Some(client) = redrive_client(&self.name).filter(|_| !self.has_checked_redriven.swap(true, Relaxed)) {
             supervisor.start_check = Some(Box::pin(check_redriven(self.sink_builder(None), client)));
         }

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 
 use super::StateStore;
 use crate::{
-    author::{FileError, at, sync_dir},
+    author::{FileError, at, check_local, sync_dir},
     error::{Cause, SinkError},
 };
 
@@ -38,7 +38,7 @@ impl StateStore for StateDirectory {
     async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<(), Cause> {
         let (dir, path) = (self.0.clone(), self.file(name)?);
         on_disk(move || {
-            let dir = std::path::absolute(&dir).map_err(at("resolve", &dir))?;
+            let dir = check_local(&dir).and_then(|()| std::path::absolute(&dir)).map_err(at("resolve", &dir))?;
             let created = dir.ancestors().take_while(|dir| !dir.exists()).count();
             fs::create_dir_all(&dir).map_err(at("create", &dir))?;
             let mut file = File::create(&path).map_err(at("create", &path))?;
@@ -56,6 +56,7 @@ impl StateStore for StateDirectory {
     async fn list(&self) -> Result<Vec<String>, Cause> {
         let dir = self.0.clone();
         on_disk(move || {
+            check_local(&dir).map_err(at("list", &dir))?;
             let entries = if_found(fs::read_dir(&dir)).map_err(at("list", &dir))?.into_iter().flatten();
             entries
                 .map(|entry| Ok(entry.map_err(at("list", &dir))?.file_name().to_string_lossy().into_owned()))

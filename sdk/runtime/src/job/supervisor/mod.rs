@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 
 pub use self::policy::RetryPolicy;
 use super::{
-    JobError, JobReport,
+    JobError, JobReport, Readiness,
     driver::{Attempt, Driver},
     progress::Totals,
 };
@@ -40,6 +40,7 @@ pub(super) struct Supervisor {
     /// Shared by all splits. Until one has opened, an unreachable server is more likely a wrong address than an outage.
     has_opened: Arc<AtomicBool>,
     pub(super) restarts: u64,
+    pub(super) readiness: Readiness,
     /// Runs once, between the first `open` and the first read.
     pub(super) start_check: Option<BoxFuture<'static, Result<(), JobError>>>,
 }
@@ -55,7 +56,8 @@ impl Supervisor {
         let ownership = Arc::new(Ownership::new(driver.sink.settings.owner.clone(), has_opened.clone(), epoch));
         driver.sink.settings.opener = Some(ownership.clone());
         let is_continuing = epoch.is_some();
-        Self { driver, policy, reclaim_after, is_continuing, ownership, has_opened, restarts: 0, start_check: None }
+        let (restarts, readiness, start_check) = Default::default();
+        Self { driver, policy, reclaim_after, is_continuing, ownership, has_opened, restarts, readiness, start_check }
     }
 
     /// The committed counts of all attempts.
@@ -115,11 +117,13 @@ impl Supervisor {
 
     async fn open(&mut self) -> Result<Attempt<'_>, JobError> {
         let attempt = self.driver.open().await?;
-        let Some(check) = self.start_check.take() else { return Ok(attempt) };
-        match check.await {
-            Ok(()) => Ok(attempt),
-            Err(error) => Err(attempt.abandon(error).await),
+        if let Some(check) = self.start_check.take()
+            && let Err(error) = check.await
+        {
+            return Err(attempt.abandon(error).await);
         }
+        self.readiness.set();
+        Ok(attempt)
     }
 
     /// Returns the delay before a fenced split takes its client back, or the error that ends the job.

@@ -22,7 +22,7 @@ use super::{
     record, reserve,
 };
 use crate::{
-    author::{FailedSync, FileError, at, sync_dir},
+    author::{FailedSync, FileError, at, check_local, sync_dir},
     error::SinkError,
     topic::log::{AppendError, Bounds, ReadFrame},
 };
@@ -83,6 +83,7 @@ pub(super) fn open(path: &Path) -> Result<File, FileError> {
 
 impl Store {
     pub(super) fn open(dir: &Path, segment_bytes: u64) -> Result<Self, SinkError> {
+        check_local(dir).map_err(at("create", dir)).map_err(SinkError::unusable)?;
         fs::create_dir_all(dir).map_err(at("create", dir))?;
         check_format(dir)?;
         let lock_path = dir.join("LOCK");

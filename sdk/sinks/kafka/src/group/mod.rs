@@ -174,6 +174,7 @@ impl KafkaGroup {
         if !copy.job.is_stateful() && copy.retrying(&stop, verify).await?.is_none() {
             return Ok(());
         }
+        copy.job.report_ready();
         worker::run(copy, identity).await
     }
 

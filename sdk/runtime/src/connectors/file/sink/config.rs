@@ -10,7 +10,7 @@ use super::{
     names::FileSinkError,
 };
 use crate::{
-    author::{Extension, Partition, TargetName, json_line},
+    author::{Extension, Partition, TargetName, check_local, json_line},
     connector::RecordSize,
     error::{Cause, ErrorScope, SinkError},
     job::{IntoSink, SinkContext},
@@ -218,6 +218,7 @@ impl<R> FileSinkBuilder<R> {
     /// # Errors
     /// A setting is invalid.
     pub fn build(self) -> Result<FileSink<R>, FileSinkError> {
+        check_local(&self.root).map_err(|_| FileSinkError::Url)?;
         let settings = Settings {
             extension: self.extension.parse()?,
             encode: self.encode,

@@ -36,6 +36,9 @@ pub enum FileSinkError {
         /// Its maximum.
         max: usize,
     },
+    /// The directory is a URL.
+    #[error("the file sink's directory is a URL. Pass a local path, or use ObjectStoreSink for a bucket")]
+    Url,
 }
 
 /// The path of a published file: `[<partition>/]<target>-<slot>-<txnId>-<crc32 of the client>[_<number>].<extension>`.

@@ -12,7 +12,7 @@ use std::{
 
 use super::position::{Entry, Page, hash};
 use crate::{
-    author::{VersionUpTo, sync_dir},
+    author::{VersionUpTo, check_local, sync_dir},
     job::FileSourceError,
 };
 
@@ -73,6 +73,7 @@ impl Index {
     }
 
     fn write(&self, page: &Page) -> io::Result<u128> {
+        check_local(&self.dir)?;
         let (content, dir) = (serde_json::to_vec(page)?, std::path::absolute(&self.dir)?);
         let (id, missing) = (hash(&content), dir.ancestors().take_while(|dir| !dir.exists()).count());
         fs::create_dir_all(&dir)?;
