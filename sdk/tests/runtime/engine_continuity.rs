@@ -8,7 +8,7 @@ use ratified::{
     testkit::{MemoryContents, MemorySink},
 };
 
-use crate::support::{World, checkpoint, completed, name, worker};
+use crate::support::{World, checkpoint, completed, name, suggested_id, worker};
 
 type Numbers = MemorySink<u64>;
 
@@ -47,7 +47,7 @@ async fn a_restored_destination_stops_a_running_engine_and_its_restarts_until_th
     let snapshot = commit(&mut sink, 2).await.unwrap();
     let lost = restore(&output, backup);
     let error = commit(&mut sink, 3).await.unwrap_err().to_string();
-    assert!(error.contains(&lost.to_string()) && error.contains("accept_loss_of"), "{error}");
+    assert!(error.contains(&lost.to_string()) && error.contains("accept_loss_through"), "{error}");
     drop(sink);
 
     let reopen = |builder: EngineSinkBuilder<Numbers>| builder.open(name(), Some(completed(2)), [snapshot.clone()]);
@@ -104,6 +104,73 @@ async fn workers_finish_a_client_in_any_order_and_its_owner_notices_their_loss()
         assert_eq!(commit(&mut owner, 4).await.is_err(), is_restored);
         assert_eq!(output.visible(), if is_restored { vec![1] } else { vec![1, 3, 2, 4] });
     }
+}
+
+#[tokio::test]
+async fn one_suggested_id_accepts_the_losses_of_all_workers_but_no_later_one() {
+    let world = World::start().await;
+    let output = Numbers::new();
+    let (empty, mut sinks) = (back_up(&output), Vec::new());
+    for index in 0..2 {
+        let open = builder(&world, output.clone()).worker(worker(index, 2));
+        sinks.push(open.open(name(), Some(completed(0)), []).await.unwrap());
+    }
+    let mut stored = Vec::new();
+    for mut sink in sinks {
+        commit(&mut sink, 1).await.unwrap();
+        prepare(&mut sink, 2).await.unwrap();
+        stored.push(prepare(&mut sink, 3).await.unwrap());
+    }
+    restore(&output, empty.clone());
+
+    let error = builder(&world, output.clone()).open(name(), Some(completed(3)), stored.clone()).await.err().unwrap();
+    let accepting = builder(&world, output.clone()).accept_loss_through(suggested_id(&error.to_string()));
+    let mut sink = accepting.clone().open(name(), Some(completed(3)), stored).await.unwrap();
+    let snapshot = commit(&mut sink, 4).await.unwrap();
+    assert_eq!(output.visible(), [4]);
+    restore(&output, empty);
+    let error = accepting.open(name(), Some(completed(4)), [snapshot]).await.err().unwrap();
+    assert!(error.to_string().contains("is missing from"), "{error}");
+}
+
+#[tokio::test]
+async fn a_rewind_needs_the_output_up_to_its_checkpoint_and_ends_the_earlier_history() {
+    let world = World::start().await;
+    let output = Numbers::new();
+    let mut sink = builder(&world, output.clone()).open(name(), None, []).await.unwrap();
+    let (mut snapshots, mut backups) = (vec![Snapshot::default()], vec![back_up(&output)]);
+    for id in 1..=5 {
+        snapshots.push(commit(&mut sink, id).await.unwrap());
+        backups.push(back_up(&output));
+    }
+    sink.close().await.unwrap();
+    let open = |builder: EngineSinkBuilder<Numbers>, id: u64| {
+        builder.open(name(), Some(completed(id)), [snapshots[id as usize].clone()])
+    };
+    let rewind = |id| open(builder(&world, output.clone()).accept_rewind_to(completed(id)), id);
+    for (kept, restored) in [(0, 2), (1, 2), (0, 5), (4, 5)] {
+        output.with_contents(|contents| *contents = backups[kept].clone());
+        let error = rewind(restored).await.err().unwrap().to_string();
+        assert!(error.contains("is missing from"), "{kept} {restored}: {error}");
+    }
+
+    output.with_contents(|contents| *contents = backups[2].clone());
+    let mut sink = rewind(2).await.unwrap();
+    let snapshot = commit(&mut sink, 3).await.unwrap();
+    sink.close().await.unwrap();
+    assert!(matches!(open(builder(&world, output.clone()), 5).await, Err(RuntimeError::OtherHistory { .. })));
+    builder(&world, output.clone()).open(name(), Some(completed(3)), [snapshot]).await.unwrap();
+    assert_eq!(output.visible(), [1, 2, 3]);
+}
+
+#[tokio::test]
+async fn the_checkpoint_of_another_sink_name_is_rejected() {
+    let world = World::start().await;
+    let mut sink = builder(&world, Numbers::new()).open(name(), None, []).await.unwrap();
+    let snapshot = commit(&mut sink, 1).await.unwrap();
+    let renamed =
+        builder(&world, Numbers::new()).open("renamed".parse().unwrap(), Some(completed(1)), [snapshot]).await;
+    assert!(matches!(renamed, Err(RuntimeError::OtherHistory { .. })));
 }
 
 fn published_files(dir: &Path) -> Vec<std::path::PathBuf> {

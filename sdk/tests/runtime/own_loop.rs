@@ -9,7 +9,7 @@ use ratified::{
     testkit::{MemorySink, SinkMethod},
 };
 
-use crate::support::{World, checkpoint, completed, name};
+use crate::support::{World, checkpoint, completed, name, suggested_id};
 
 type Numbers = MemorySink<u64>;
 
@@ -102,13 +102,30 @@ async fn a_lost_coordinator_continues_from_the_destination() {
 }
 
 #[tokio::test]
+async fn a_sink_that_reopens_after_a_takeover_with_a_copied_state_directory_is_fenced() {
+    let (state, copied) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let output = Numbers::new().direct_commit(true);
+    let open = |owner: &str, state: &Path| {
+        let owner = owner.to_owned().try_into().unwrap();
+        named(&output, state).sink_options(move |sink| sink.owner(owner)).open()
+    };
+    load(open("first", state.path()).await, 10).await.unwrap();
+    crate::support::copy_dir(state.path(), copied.path());
+    let mut first = open("first", state.path()).await.unwrap();
+    load(open("second", copied.path()).await, 30).await.unwrap();
+    let error = first.reopen().await.unwrap_err();
+    assert!(matches!(&error, RuntimeError::Fenced { owner: Some(owner), .. } if owner == "second"), "{error}");
+    assert_eq!(output.visible(), numbers(0..30));
+}
+
+#[tokio::test]
 async fn a_running_copy_is_not_taken_over_from_the_destination() {
     let dir = tempfile::tempdir().unwrap();
     let output = Numbers::new();
     let mut first = named(&output, &dir.path().join("first")).open().await.unwrap();
     copy(&mut first, 10).await.unwrap();
     let second = named(&output, &dir.path().join("second")).open_from_destination().await;
-    assert!(matches!(second, Err(RuntimeError::SinkAhead { .. })));
+    assert!(second.err().unwrap().to_string().contains("is running and writes there"));
     load(Ok(first), 20).await.unwrap();
     assert_eq!(output.visible(), numbers(0..20));
 }
@@ -124,13 +141,10 @@ async fn a_restored_destination_is_filled_again_or_its_loss_is_accepted() {
         let lost = output.with_contents(|contents| std::mem::replace(contents, backup).committed.pop().unwrap().0.1);
 
         let error = named(&output, state.path()).open().await.err().unwrap().to_string();
-        assert!(
-            [&lost.to_string(), "open_from_destination", "accept_loss_of"].iter().all(|part| error.contains(part)),
-            "{error}"
-        );
+        assert!([&lost.to_string(), "open_from_destination"].iter().all(|part| error.contains(part)), "{error}");
         let sink = named(&output, state.path());
         let sink = match accepts_loss {
-            true => sink.sink_options(move |options| options.accept_loss_of(lost)).open().await,
+            true => sink.sink_options(move |options| options.accept_loss_through(suggested_id(&error))).open().await,
             false => sink.open_from_destination().await,
         };
         load(sink, 40).await.unwrap();

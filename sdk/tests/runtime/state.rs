@@ -341,10 +341,12 @@ async fn a_filter_with_hidden_state_stops_the_job_instead_of_dropping_records_af
     let (world, seen) = (World::start().await, Mutex::new(HashSet::new()));
     let distinct = supervised(Kind::Seeks).filter(move |number| seen.lock().unwrap().insert(*number));
     let job = distinct.flat_map(outputs_of).sink(world.sink.clone()).coordinator_api(world.api());
-    world.sink.fail("pre_commit", SinkError::indeterminate("outage"));
+    let outage = Mutex::new(Some(SinkError::indeterminate("outage")));
+    let is_second = |records: &[String]| records.contains(&"11:2".to_owned());
+    world.sink.validate("pre_commit", move |records| outage.lock().unwrap().take_if(|_| is_second(records)));
     let error = job.checkpoint_records(10).run().await.unwrap_err();
     assert!(error.to_string().contains("`stateful` step"), "{error}");
-    assert!(world.sink.visible().is_empty());
+    assert_eq!(world.sink.visible(), expected(10));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -94,6 +94,17 @@ async fn the_job_test_catches_a_counter_outside_the_state() {
 }
 
 #[tokio::test]
+async fn the_job_test_catches_hidden_state_that_only_two_neighbouring_inputs_reveal() {
+    let error = check_job(|sink| {
+        let (seen, input) = (std::sync::Mutex::new(std::collections::HashSet::new()), [0].into_iter().chain(0..40));
+        let source = Job::named("distinct").source(MemorySource::new(input));
+        source.filter(move |number| seen.lock().unwrap().insert(*number)).sink(sink)
+    });
+    let error = error.await.unwrap_err().to_string();
+    assert!(error.contains("Unexpected: 1 [0]"), "{error}");
+}
+
+#[tokio::test]
 async fn the_job_test_returns_the_dead_letters() {
     let source = || MemorySource::new(["1", "x", "3"]);
     let output =

@@ -155,6 +155,12 @@ pub(crate) fn completed(id: u64) -> CheckpointId {
     CheckpointId::new(id)
 }
 
+/// The id that an error about lost output offers for `accept_loss_through`.
+pub(crate) fn suggested_id(error: &str) -> ratified::TxnId {
+    let (_, rest) = error.split_once("accept_loss_through to ").unwrap_or_else(|| panic!("no id in: {error}"));
+    rest.split(',').next().unwrap().parse().unwrap()
+}
+
 /// Copies a directory, as a backup would.
 pub(crate) fn copy_dir(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();

@@ -103,9 +103,7 @@ async fn after_a_restore_each_job_stops_with_the_reason_and_goes_on_once_it_is_a
             assert_eq!((accepted, job.run()), (Ended::Finished, Ended::Finished));
         } else {
             // The engine has its own position: nothing is written again, and nothing is missing.
-            // What is named was committed after the backup; what was prepared when it was made is named no longer.
-            let reasons = [" of engine.0 is no longer kept", "no snapshot names "];
-            assert!(reasons.iter().any(|reason| told.contains(reason)), "{told}");
+            assert!(told.contains("the sink has unknown transactions of engine.0"), "{told}");
             let mut accepting = JobSpec { accepts_unknown: true, ..job.clone() }.start();
             assert_eq!(accepting.wait(), Ended::Finished, "{}", accepting.log());
         }

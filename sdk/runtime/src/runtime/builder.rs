@@ -16,7 +16,7 @@ use super::{
     job_sink::DynJobSink,
     opener::ClientOpener,
     own_loop::{OwnLoop, Start},
-    policy::{Lost, LostPolicy, Mode, Observer, SinkName, UnnamedPolicy, Worker},
+    policy::{AcceptedLosses, Lost, LostPolicy, Mode, Observer, SinkName, UnnamedPolicy, Worker},
     snapshot::Snapshot,
     typed::{EngineSink, JobSink},
 };
@@ -44,7 +44,7 @@ pub(crate) struct Settings {
     pub(crate) commits_directly: bool,
     pub(crate) accept_unknown_data: bool,
     pub(crate) accepted_through: Option<TxnId>,
-    pub(crate) accepted_losses: Vec<TxnId>,
+    pub(crate) accepted_losses: AcceptedLosses,
     /// Set for a supervised job.
     pub(crate) opener: Option<Arc<dyn ClientOpener>>,
     pub(crate) observer: Observer,
@@ -78,7 +78,7 @@ impl Default for Settings {
             commits_directly: false,
             accept_unknown_data: false,
             accepted_through: None,
-            accepted_losses: Vec::new(),
+            accepted_losses: AcceptedLosses::default(),
             opener: None,
             action: None,
             repair: None,
@@ -290,7 +290,15 @@ impl<S, D> SinkBuilder<S, D> {
     /// [lost](Lost) at the coordinator. Call it once per transaction; any other loss still fails.
     #[must_use]
     pub fn accept_loss_of(mut self, txn_id: TxnId) -> Self {
-        self.settings.accepted_losses.push(txn_id);
+        self.settings.accepted_losses.named.push(txn_id);
+        self
+    }
+
+    /// Continues although the destination has lost commits up to this id. An error about lost output names an id that
+    /// covers all commits before it. It is safe to leave configured: the loss of a later commit is reported again.
+    #[must_use]
+    pub fn accept_loss_through(mut self, newest: TxnId) -> Self {
+        self.settings.accepted_losses.through = Some(newest);
         self
     }
 
@@ -333,7 +341,8 @@ impl<S: TwoPhaseSink> SinkBuilder<S, EngineDriven> {
         self
     }
 
-    /// Like [`accept_rewind`](Self::accept_rewind), but only when this checkpoint is restored.
+    /// Allows restoring this checkpoint although later ones are committed. Their records are duplicated, unless the
+    /// destination has lost them. It must still have the output of this checkpoint.
     #[must_use]
     pub fn accept_rewind_to(mut self, checkpoint: CheckpointId) -> Self {
         self.driver.accepted_rewind = Some(checkpoint);
@@ -380,7 +389,9 @@ impl<S: TwoPhaseSink> SinkBuilder<S, EngineDriven> {
         restored: Option<CheckpointId>,
         snapshots: impl IntoIterator<Item = Snapshot>,
     ) -> Result<EngineSink<S>, RuntimeError> {
-        self.driver.accept_rewind |= restored.is_some() && restored == self.driver.accepted_rewind;
+        if !self.driver.accept_rewind && restored.is_some() && restored == self.driver.accepted_rewind {
+            (self.driver.accept_rewind, self.settings.accepted_losses.after) = (true, restored);
+        }
         let (builder, driver) = self.erase();
         EngineSink::open(builder.open_engine(driver, name, restored, snapshots.into_iter().collect())).await
     }

@@ -68,7 +68,7 @@ impl DynEngineSink {
         for element in &named {
             opening.env.coordinator.expect_store(&element.store)?;
         }
-        opening.check_before_fencing(name, driver.worker.slot()).await?;
+        opening.check_before_fencing(name, driver.worker.slot(), &named).await?;
         opening.meet_again(name.client(driver.worker.slot())?, driver.worker.slot()).await?;
         let mut looks = 0;
         let own = loop {
@@ -133,7 +133,7 @@ impl DynEngineSink {
 
     async fn prepare_sealed(&mut self, sealed: Sealed, checkpoint: CheckpointId) -> Result<(), RuntimeError> {
         let Sealed { txn, handle, encoded } = sealed;
-        let payload = self.lineage.engine_payload(txn.slot, encoded.clone())?;
+        let payload = self.lineage.engine_payload(txn.slot, checkpoint, encoded.clone())?;
         let env = &self.intervals.env;
         let guard = env.guard().ok_or(RuntimeError::Interrupted)?;
         Box::pin(guard.confirm(env, self.intervals.open_limit())).await?;

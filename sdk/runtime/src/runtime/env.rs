@@ -21,7 +21,7 @@ use super::{
     error::RuntimeError,
     metrics,
     payload::undecodable_handle,
-    policy::Observer,
+    policy::{AcceptedLosses, Observer},
 };
 use crate::{
     api::{ClientQuery, CoordinatorApi},
@@ -125,8 +125,7 @@ pub(crate) struct Env {
     pub(crate) observer: Observer,
     /// Who this runtime is.
     pub(crate) owner: ShortText,
-    /// The commits that the program has chosen to continue without.
-    pub(crate) accepted_losses: Vec<TxnId>,
+    pub(crate) accepted_losses: AcceptedLosses,
     /// Set once the runtime writes its claim.
     guard: Mutex<Option<Arc<Guard>>>,
 }

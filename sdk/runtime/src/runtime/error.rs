@@ -5,6 +5,7 @@ use thiserror::Error;
 
 use crate::{
     error::{ApiError, Cause, ErrorScope, SinkError},
+    ids::IdSource,
     pending::PendingError,
 };
 
@@ -97,11 +98,12 @@ pub enum RuntimeError {
         txn_id: TxnId,
     },
     /// The job restores an older state than the sink has committed: its records would be written twice. The caller must
-    /// restore a newer checkpoint, or accept the duplicates (`accept_rewind`).
+    /// restore a newer checkpoint, or accept the duplicates.
     #[error(
-        "restoring {} would duplicate the output that {client} has {}; restore a newer checkpoint or set accept_rewind",
+        "restoring {} would duplicate the output that {client} has {}; restore a newer checkpoint or set {}",
         restored_checkpoint(restored),
-        progress(committed)
+        progress(committed),
+        restored.map_or_else(|| "accept_rewind for one run".to_owned(), |id| format!("accept_rewind_to({id})"))
     )]
     Rewound {
         /// The checkpoint the job restores; `None` if it starts without one.
@@ -137,9 +139,11 @@ pub enum RuntimeError {
     /// Prepared transactions of the restored checkpoint are in no snapshot, so they would never be published. Restore
     /// the sink's state, or set `on_unnamed`.
     #[error(
-        "no snapshot names {} prepared transactions of {} ({}): the sink's state was not restored, and their \
-         records would be lost; restore it, or set on_unnamed",
-        txns.len(), restored_checkpoint(restored), named(txns)
+        "no snapshot names some prepared transactions of {} ({}). If the sink's state was not restored, their records \
+         would be lost; restore it, or set on_unnamed. If an abandoned rewind left them, committing them would \
+         duplicate records; end each with `ratify resolve abort`",
+        restored_checkpoint(restored),
+        named(txns)
     )]
     Unnamed {
         /// The checkpoint the job restores.
@@ -271,6 +275,29 @@ pub enum RuntimeError {
     /// The configuration of a [named sink](crate::JobSink::named) is invalid, or its embedded coordinator has failed.
     #[error("{0}")]
     Setup(Cause),
+    /// The restored checkpoint is not of the history that the sink has committed, so its output may be missing.
+    #[error(
+        "cannot restore checkpoint {restored} of {client}: {reason}, so the destination may lack its output. Restore the \
+         checkpoint that this sink completed last. If the destination has all that output, set accept_rewind_to({restored})"
+    )]
+    #[non_exhaustive]
+    OtherHistory {
+        /// The checkpoint that the job restores.
+        restored: CheckpointId,
+        /// The client that its snapshot names.
+        client: ClientName,
+        /// How the histories differ.
+        reason: &'static str,
+    },
+    /// [`open_from_destination`](crate::SinkBuilder::open_from_destination) cannot resolve a disagreement.
+    #[error("cannot continue {client} from its destination: {}", Escaped(reason))]
+    #[non_exhaustive]
+    CannotContinue {
+        /// The client.
+        client: ClientName,
+        /// The cause and its remedy.
+        reason: String,
+    },
 }
 
 fn show<T: ToString>(value: &Option<T>) -> String {
@@ -314,7 +341,11 @@ impl RuntimeError {
     pub(super) fn with_remedy_for_loss(self, remedy: &str) -> Self {
         match self {
             Self::Sink { call, error: SinkError::Rejected(cause) } if cause.is_lost() => {
-                Self::Sink { call, error: SinkError::lost(format!("{cause}. {remedy}")) }
+                let now = show(&IdSource::above([]).draw().ok());
+                let accept = format!(
+                    "To continue with a gap, set accept_loss_through to {now}, which covers all commits so far"
+                );
+                Self::Sink { call, error: SinkError::lost(format!("{cause}. {remedy}. {accept}")) }
             }
             other => other,
         }

@@ -112,7 +112,7 @@ impl Opening {
             None => self.told_handle(txn, told.and_then(|told| told.payload.clone())).await?,
         };
         if !self.discards(txn.txn_id) {
-            let accepts_loss = self.settings.repair.is_some() || self.settings.accepted_losses.contains(&txn.txn_id);
+            let accepts_loss = self.settings.repair.is_some() || self.settings.accepted_losses.covers(txn.txn_id);
             match self.apply_commit(txn, &encoded, &decided).await {
                 Err(error) if error.is_loss() && accepts_loss => {}
                 applied => return applied,
@@ -165,7 +165,7 @@ impl Opening {
         known: &Known<'_>,
     ) -> Result<(), RuntimeError> {
         let last = known.last_committed.get(&txn.client).copied();
-        let accepted = Lost::from_error(&error).filter(|_| self.settings.accepted_losses.contains(&txn.txn_id));
+        let accepted = Lost::from_error(&error).filter(|_| self.settings.accepted_losses.named.contains(&txn.txn_id));
         let Some(lost) = accepted.or_else(|| given_up(&self.rules, &self.lost, &error, txn.txn_id, last)) else {
             return Err(error);
         };

@@ -34,7 +34,7 @@ impl Opening {
 
     async fn follow_pending(&mut self, owned: &Owned, id: TxnId, handle: Option<Vec<u8>>) -> Result<(), RuntimeError> {
         let Some(txn) = self.look_up(&owned.client, id).await? else {
-            tracing::warn!(client = %owned.client, txn_id = %id, "a pending id is not known to the coordinator");
+            tracing::warn!(client = %owned.client, txn_id = %id, "dropped a pending id that the coordinator does not know; this is normal after a crash just before a transaction began");
             metrics::dropped();
             self.report.dropped.push((owned.client.clone(), id));
             return Ok(());

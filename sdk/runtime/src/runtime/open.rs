@@ -15,8 +15,8 @@ use super::{
     builder::{DynSinkBuilder, Settings},
     continuity::{EarlierDestination, Lineage},
     decide::{
-        Command, Findings, Found, Labelled, OwnedClient, Rules, ToRaise, check_restore, check_sink, newest_of,
-        of_client, of_sink, plan, unfinished_of,
+        Command, Findings, Found, Labelled, OwnedClient, Rules, ToRaise, check_history, check_restore, check_sink,
+        newest_of, of_client, of_sink, plan, unfinished_of,
     },
     direct::direct_payload,
     env::{Env, sink_call},
@@ -199,7 +199,12 @@ impl Opening {
 
     /// Rejects a rewind before any epoch is raised, so that a duplicate submission leaves the running job alone. The check
     /// is repeated after fencing, when its result can no longer change.
-    pub(super) async fn check_before_fencing(&self, name: &SinkName, slot: Slot) -> Result<(), RuntimeError> {
+    pub(super) async fn check_before_fencing(
+        &self,
+        name: &SinkName,
+        slot: Slot,
+        named: &[SnapshotElement],
+    ) -> Result<(), RuntimeError> {
         let client = name.client(slot)?;
         if let Some(store) = &self.pending.open(&client).await?.contents().store {
             self.env.coordinator.expect_store(store)?;
@@ -214,7 +219,9 @@ impl Opening {
             Err(RuntimeError::Coordinator(ApiError::StoreChanged { .. } | ApiError::Refused(_))) => return Ok(()),
             findings => findings?,
         };
-        check_restore(&self.rules, &findings)
+        check_restore(&self.rules, &findings)?;
+        let named: Vec<_> = named.iter().map(|one| ((one.txn_id, one.client.clone()), one.checkpoint)).collect();
+        check_history(&self.rules, name, &named, &findings)
     }
 
     /// Raises the epoch of a client: whoever held it before is fenced from here on.
@@ -335,7 +342,9 @@ impl Opening {
         let last = |one: &Found| Some((one.client.clone(), one.last_committed?));
         let last_committed = findings.clients.iter().filter_map(last).collect();
         let finished = self.finish(&Known { raised, named, last_committed }, &commands).await?;
-        if finished == Finished::Done && !is_job {
+        if finished == Finished::Done && is_job {
+            Box::pin(self.check_finished_commits()).await?;
+        } else if finished == Finished::Done {
             for one in raised.iter() {
                 let is_kept = |id: &TxnId| {
                     let key = (*id, one.owned.client.clone());
@@ -366,7 +375,7 @@ impl Opening {
             Some(_) => None,
             None => Some(Writer::create(&self.env, &*self.sink, &self.settings, self.limit).await?),
         };
-        let ids = IdSource::above(raised.floors.into_iter().chain(floors));
+        let ids = IdSource::above(raised.floors.into_iter().chain(floors).chain(self.settings.accepted_losses.through));
         Ok((Intervals::new(self.env, raised.owned, self.settings, drive, self.sink, writer, ids), self.report))
     }
 

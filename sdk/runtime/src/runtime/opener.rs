@@ -24,6 +24,14 @@ pub(crate) trait ClientOpener: Debug + Send + Sync {
         request: OpenRequest,
         proof: FirstStartProof<'_>,
     ) -> Result<OpenAnswer, RuntimeError>;
+
+    /// Notes that this process has become the destination's only writer.
+    fn note_claim(&self) {}
+
+    /// Whether an earlier `open` has done so.
+    fn has_claimed(&self) -> bool {
+        false
+    }
 }
 
 impl Opening {

@@ -10,13 +10,12 @@ use ratified_protocol::{ClientName, TxnId};
 
 use super::{
     builder::DynSinkBuilder, continuity::open_from_destination, error::RuntimeError, job_sink::DynJobSink,
-    ownership::Ownership,
+    opener::ClientOpener, ownership::Ownership,
 };
 use crate::{connector::erased::Batch, error::Cause, warnings::reported};
 
 const LOSS_REMEDY: &str = "Connect to a destination that has this output. If it was restored, write the missing output \
-    again with open_from_destination. If it was recreated, empty it and start over under a new client name. To continue \
-    without the lost output, pass that commit's id to accept_loss_of";
+    again with open_from_destination. If it was recreated, empty it and start over under a new client name";
 
 /// A coordinator in this process. It stops when this value is dropped.
 pub(crate) struct EmbeddedCoordinator {
@@ -126,6 +125,7 @@ impl OwnLoop {
 async fn reopen(sink: &mut DynJobSink, mut builder: DynSinkBuilder) -> Result<(), RuntimeError> {
     let client = sink.intervals.owned.client.clone();
     let ownership = Ownership::new(builder.settings.owner.clone(), Arc::default(), Some(sink.intervals.owned.epoch));
+    ownership.note_claim();
     builder.settings.opener = Some(Arc::new(ownership));
     builder.settings.first_start = false;
     if let Err(cause) = sink.check() {

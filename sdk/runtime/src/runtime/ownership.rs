@@ -37,6 +37,7 @@ struct State {
     resumed: Option<bool>,
     /// An `open` that may have taken effect. Only its own retry can tell it from another owner's.
     unanswered: Option<Incarnation>,
+    has_claimed: bool,
 }
 
 impl Ownership {
@@ -52,7 +53,7 @@ impl Ownership {
     /// Makes the next `open` unconditional.
     pub(crate) fn release(&self) {
         let mut state = self.lock();
-        (state.epoch, state.unanswered) = (None, None);
+        (state.epoch, state.unanswered, state.has_claimed) = (None, None, false);
     }
 
     /// The fencing error, if the coordinator confirms that the client has a newer owner.
@@ -137,5 +138,13 @@ impl ClientOpener for Ownership {
         state.resumed.get_or_insert(opened.last_committed.is_some());
         self.has_opened.store(true, Relaxed);
         Ok(opened)
+    }
+
+    fn note_claim(&self) {
+        self.lock().has_claimed = true;
+    }
+
+    fn has_claimed(&self) -> bool {
+        self.lock().has_claimed
     }
 }

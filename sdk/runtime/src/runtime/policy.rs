@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr, sync::Arc};
 
-use ratified_protocol::{CheckpointId, ClientName, EndReason, IdError, MAX_NAME_CHARS, Told};
+use ratified_protocol::{CheckpointId, ClientName, EndReason, IdError, MAX_NAME_CHARS, Told, TxnId};
 
 use super::error::RuntimeError;
 use crate::connector::Slot;
@@ -232,6 +232,25 @@ impl Observer {
 impl fmt::Debug for Observer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Observer")
+    }
+}
+
+/// The output that a program has chosen to continue without, if the destination has lost it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct AcceptedLosses {
+    pub(crate) named: Vec<TxnId>,
+    pub(crate) through: Option<TxnId>,
+    /// An engine has rewound to this checkpoint, so it writes the output of later ones again.
+    pub(crate) after: Option<CheckpointId>,
+}
+
+impl AcceptedLosses {
+    pub(crate) fn covers(&self, txn: TxnId) -> bool {
+        self.named.contains(&txn) || Some(txn) <= self.through
+    }
+
+    pub(crate) fn covers_any(&self) -> bool {
+        !self.named.is_empty() || self.through.is_some()
     }
 }
 

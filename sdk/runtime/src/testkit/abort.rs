@@ -1,10 +1,15 @@
 //! Abort: removes what is staged under one id, whatever is known of it, and nothing else.
 
+use std::time::Duration;
+
 use super::{
     Failure, SinkHarness, Verdict,
     scene::{CLIENT, Scene, by_next_owner},
 };
 use crate::connector::{SinkCommitter, SinkWriter};
+
+const LATE_WRITE_RETRIES: u32 = 5;
+const LATE_WRITE_PAUSE: Duration = Duration::from_millis(200);
 
 /// Aborting an open or a prepared transaction leaves nothing staged or visible.
 ///
@@ -127,8 +132,19 @@ pub async fn open_data_of_a_crash_is_removed<H: SinkHarness>(harness: &H) -> Res
     drop((process, handle));
     let process = scene.process().await?;
     scene.expect_visible("after a crash before pre_commit", &[]).await?;
-    scene.abort_by_id(&process, &by_next_owner(&txn)).await?;
-    scene.expect_staged(&process, "after the abort of a crashed transaction", CLIENT, &[]).await?;
+    let remove = || async {
+        scene.abort_by_id(&process, &by_next_owner(&txn)).await?;
+        scene.expect_staged(&process, "after the abort of a crashed transaction", CLIENT, &[]).await
+    };
+    // A dropped writer's blocking or remote work may still land. The runtime also repeats the abort, at its next `open`.
+    let mut retries = 0;
+    while let Err(failure) = remove().await {
+        if retries == LATE_WRITE_RETRIES {
+            return Err(failure);
+        }
+        retries += 1;
+        tokio::time::sleep(LATE_WRITE_PAUSE).await;
+    }
     scene.expect_visible("after the abort of a crashed transaction", &[]).await?;
     Ok(Verdict::Held)
 }

@@ -88,6 +88,9 @@ pub(crate) trait Destination {
         [OUT, LETTERS].iter().for_each(|part| copy_dir(&backup(job).join(part), &job.dir.join(part)));
     }
 
+    /// Removes what a name that is given up has staged outside the output.
+    fn discard_staged(&self, _job: &JobSpec) {}
+
     /// Replaces the output and the dead letters with empty ones.
     fn recreate(&mut self, job: &JobSpec) {
         [OUT, LETTERS].iter().for_each(|part| remove_dir(&job.dir.join(part)));

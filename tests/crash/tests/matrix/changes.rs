@@ -371,6 +371,7 @@ impl<D: Destination> Case<'_, D> {
                 return Err(self.failure(&format!("the job has no way out\n{log}")));
             };
             if remedy == NEW_NAME {
+                self.harness.destination.discard_staged(&self.job);
                 self.harness.destination.recreate(&self.job);
                 self.job.renames += 1;
             }

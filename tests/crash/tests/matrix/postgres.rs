@@ -98,6 +98,13 @@ impl Destination for Tables {
         all.lines().filter(|line| line.contains(&job.name)).map(str::to_owned).collect()
     }
 
+    fn discard_staged(&self, job: &JobSpec) {
+        for gid in self.server.sql("SELECT gid FROM pg_prepared_xacts").lines().filter(|gid| gid.contains(&job.name)) {
+            self.server.sql(&format!("ROLLBACK PREPARED '{gid}'"));
+        }
+        self.server.sql(&format!("DELETE FROM ratified.staged WHERE id > 0 AND client LIKE '{}%'", job.name));
+    }
+
     fn fences_writers(&self) -> bool {
         true
     }

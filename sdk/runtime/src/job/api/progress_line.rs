@@ -61,5 +61,6 @@ impl Drop for ProgressLine {
 fn describe(sum: &Progress, fraction: Option<f64>, elapsed: Duration) -> String {
     let Progress { rows_in, rows_out, dead_letters, .. } = sum;
     let percent = fraction.map(|fraction| format!("{:.0}%: ", (fraction * 100.0).floor())).unwrap_or_default();
-    format!("{percent}{rows_in} read, {rows_out} written, {dead_letters} dead letters in {} s", elapsed.as_secs())
+    let letters = format!("{dead_letters} dead letter{}", if *dead_letters == 1 { "" } else { "s" });
+    format!("{percent}{rows_in} read, {rows_out} written, {letters} in {} s", elapsed.as_secs())
 }

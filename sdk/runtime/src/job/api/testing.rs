@@ -23,8 +23,10 @@ use crate::{
 
 /// The number of checkpoints into which the input is cut, at most.
 const CHECKPOINTS: u64 = 12;
-/// A job that needs more starts than this makes no progress.
-const MAX_STARTS: u64 = 20 * CHECKPOINTS;
+/// The same for the crashes after the decision. Hidden state may matter between two neighbouring inputs only.
+const FINE_CHECKPOINTS: u64 = 500;
+/// A job that needs more starts than this beyond its checkpoints makes no progress.
+const SPARE_STARTS: u64 = 240;
 const MAX_SHOWN: usize = 5;
 
 /// A step at which every process of one run crashes.
@@ -73,7 +75,7 @@ where
     let expected = run.finish().await?;
     for crash in CRASHES {
         let run = Run::start(launcher, crash.is_direct).await?;
-        run.crash_repeatedly(&build, crash, inputs.div_ceil(CHECKPOINTS)).await?;
+        run.crash_repeatedly(&build, crash, inputs).await?;
         let found = run.finish().await?;
         let contents = |output: &JobOutput<R>| -> Vec<String> {
             output.dead_letters.iter().map(|letter| letter.content.clone()).collect()
@@ -130,9 +132,11 @@ impl<R: Clone + Send + 'static> Run<R> {
         &self,
         build: &impl Fn(MemorySink<R>) -> JobBuilder<J, MemorySink<R>>,
         crash: Crash,
-        checkpoint_records: u64,
+        inputs: u64,
     ) -> Result<Summary, RunError> {
-        for start in 0..MAX_STARTS {
+        let checkpoints = if crash.point == Point::Decided { FINE_CHECKPOINTS } else { CHECKPOINTS };
+        let (checkpoint_records, max_starts) = (inputs.div_ceil(checkpoints), checkpoints + SPARE_STARTS);
+        for start in 0..max_starts {
             let crashed = StopHandle::default();
             let mut job = self.job(build, &crashed);
             job.settings.config.set_checkpoint_records(checkpoint_records);
@@ -142,7 +146,7 @@ impl<R: Clone + Send + 'static> Run<R> {
             }
         }
         Err(RunError::setup(format!(
-            "the job did not finish in {MAX_STARTS} starts with crashes at {:?}; check that its source ends, and that it \
+            "the job did not finish in {max_starts} starts with crashes at {:?}; check that its source ends, and that it \
              resumes from its position",
             crash.point
         )))

@@ -93,7 +93,7 @@ impl Guard {
         }
     }
 
-    async fn fenced(&self, env: &Env, lists: &[Records]) -> RuntimeError {
+    pub(super) async fn fenced(&self, env: &Env, lists: &[Records]) -> RuntimeError {
         let rival = lists.iter().flat_map(Records::claims).find(|claim| claim.rivals(self.claim));
         RuntimeError::Fenced {
             client: self.client.clone(),

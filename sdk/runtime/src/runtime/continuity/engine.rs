@@ -8,7 +8,7 @@ use ratified_protocol::{ClientName, Epoch, Payload, Told, TxnId, TxnState};
 use super::{
     guard::{Guard, Known},
     lineage::{Lineage, Write},
-    records::{Evidence, Records},
+    records::{CommitValue, Evidence, Key, Records},
 };
 use crate::{
     connector::{Committed, TxnContext, erased::Handle},
@@ -24,7 +24,7 @@ use crate::{
 };
 
 impl Known {
-    pub(super) fn of_engine(one: &Raised, rules: &Rules) -> Self {
+    pub(super) fn of_engine(one: &Raised, awaited: Option<Write>) -> Self {
         let may_commit =
             |state: &Told<TxnState>| matches!(state.known(), Some(TxnState::Prepared | TxnState::Committing));
         let unfinished = one.unfinished.iter().filter(|txn| may_commit(&txn.state)).map(|txn| txn.txn_id);
@@ -32,16 +32,10 @@ impl Known {
             inherited: unfinished.chain(one.last_committed.as_ref().map(|last| last.txn_id)).max(),
             // The coordinator does not know the data that at-least-once mode has left staged.
             accepted: one.owned.log.contents().at_least_once.last().copied(),
-            awaited: last_commit(one, rules),
+            awaited,
             ..Self::default()
         }
     }
-}
-
-/// The client's last commit, unless a rewind makes it irrelevant.
-fn last_commit(one: &Raised, rules: &Rules) -> Option<Write> {
-    let last = one.last_committed.as_ref().filter(|_| !matches!(rules, Rules::Engine { accept_rewind: true, .. }));
-    Lineage::after_last(last).ok()?.previous
 }
 
 /// The predecessor that a payload names. Another program's payload names none.
@@ -60,13 +54,33 @@ impl Guard {
     pub(super) async fn catch_up(&self, env: &Env, limit: Limit) -> Result<(), RuntimeError> {
         let Some(awaited) = self.known().awaited.clone() else { return Ok(()) };
         let Some(found) = self.newest_acknowledged(env, limit, awaited).await? else { return Ok(()) };
+        let acknowledged = found.txn;
+        let required = self.sufficient_after_rewind(env, limit, acknowledged).await?.unwrap_or(found);
         let mut known = self.known();
-        known.awaited.take_if(|awaited| awaited.txn == found.txn);
-        let is_newer = known.published.as_ref().is_none_or(|published| published.txn < found.txn);
-        if is_newer && !env.accepted_losses.contains(&found.txn) {
-            known.published = Some(found);
+        known.awaited.take_if(|awaited| awaited.txn == acknowledged);
+        let is_newer = known.published.as_ref().is_none_or(|published| published.txn < required.txn);
+        if is_newer && !env.accepted_losses.covers(acknowledged) {
+            known.published = Some(required);
         }
         Ok(())
+    }
+
+    /// The destination's last commit, if it is older than `expected` but has the checkpoint that the engine has rewound to.
+    async fn sufficient_after_rewind(
+        &self,
+        env: &Env,
+        limit: Limit,
+        expected: TxnId,
+    ) -> Result<Option<Write>, RuntimeError> {
+        let Some(restored) = env.accepted_losses.after else { return Ok(None) };
+        let lists = Self::retry(env, "sink.claims", limit, || self.list()).await?;
+        let newest = |records: &Records| records.txns().filter(|txn| records.is_done(*txn)).max();
+        let Some(last) = lists.iter().map(newest).min().flatten().filter(|last| *last < expected) else {
+            return Ok(None);
+        };
+        let record = Self::retry(env, "sink.claims", limit, || self.get::<CommitValue>(Key::Commit(last))).await?;
+        let lineage = record.and_then(|record| Lineage::after(last, &record.payload).ok());
+        Ok(lineage.filter(|lineage| lineage.checkpoint >= Some(restored)).and_then(|lineage| lineage.previous))
     }
 
     /// Follows the predecessors from `write` on. The coordinator forgets only finished transactions.
@@ -132,13 +146,23 @@ impl Opening {
         let client = &one.owned.client;
         let claimed = env.guard().filter(|guard| guard.client == *client);
         let newest = self.newest_write(one, kept).await?;
-        if claimed.is_some() {
-            self.lineage.previous.clone_from(&newest);
-        }
+        let is_own = claimed.is_some();
         let guard =
             claimed.unwrap_or_else(|| Guard::without_claim(&env, client, one.owned.epoch, Known::default()).into());
         guard.known().awaited = newest;
-        Guard::retry(&env, "sink.verify_committed", self.limit, || guard.check(&env, self.limit)).await.map(drop)
+        Guard::retry(&env, "sink.verify_committed", self.limit, || guard.check(&env, self.limit)).await?;
+        if is_own {
+            let known = guard.known();
+            self.lineage.previous = known.awaited.clone().or_else(|| known.published.clone());
+        }
+        Ok(())
+    }
+
+    /// The client's last commit, unless `accept_rewind` waives the check.
+    pub(super) fn required_commit(&self, one: &Raised) -> Option<Write> {
+        let is_waived = matches!(self.rules, Rules::Engine { accept_rewind: true, .. })
+            && self.settings.accepted_losses.after.is_none();
+        Lineage::after_last(one.last_committed.as_ref().filter(|_| !is_waived)).ok()?.previous
     }
 
     async fn newest_write(&self, one: &Raised, kept: Option<TxnId>) -> Result<Option<Write>, RuntimeError> {
@@ -151,6 +175,6 @@ impl Opening {
             };
             return Ok(payload.and_then(|payload| Lineage::after(id, &payload).ok()?.previous));
         }
-        Ok(last_commit(one, &self.rules))
+        Ok(self.required_commit(one))
     }
 }

@@ -1,6 +1,6 @@
 //! What a commit says about the commits before it. It is stored as JSON at the end of the payload.
 
-use ratified_protocol::{LastCommitted, Payload, TxnId, WallTime};
+use ratified_protocol::{CheckpointId, LastCommitted, Payload, TxnId, WallTime};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -67,6 +67,9 @@ pub(crate) struct Lineage {
     /// An engine made the commit. Its position is empty, and only there because a lineage needs one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_engine: bool,
+    /// The engine's checkpoint.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) checkpoint: Option<CheckpointId>,
 }
 
 impl Lineage {
@@ -123,11 +126,17 @@ impl Lineage {
     }
 
     /// The payload of an engine's transaction. It has a lineage only if the sink has claims.
-    pub(crate) fn engine_payload(&self, slot: Slot, handle: Vec<u8>) -> Result<Payload, RuntimeError> {
+    pub(crate) fn engine_payload(
+        &self,
+        slot: Slot,
+        checkpoint: CheckpointId,
+        handle: Vec<u8>,
+    ) -> Result<Payload, RuntimeError> {
         if self.places.is_empty() {
             return Envelope::new(slot, Some(handle), None).to_payload();
         }
-        Self { is_engine: true, ..self.clone() }.payload(Envelope::new(slot, Some(handle), Some(Vec::new())))
+        let lineage = Self { is_engine: true, checkpoint: Some(checkpoint), ..self.clone() };
+        lineage.payload(Envelope::new(slot, Some(handle), Some(Vec::new())))
     }
 }
 

@@ -128,7 +128,7 @@ impl Opening {
             self.lineage = Lineage::after_last(one.last_committed.as_ref())?;
             Known::load(&env, limit, &self.lineage, &one.unfinished).await?
         } else {
-            Known::of_engine(one, &self.rules)
+            Known::of_engine(one, self.required_commit(one))
         };
         known.accepted = known.accepted.max(self.settings.accepted_through);
         let mut guard = Guard::new(&env, one.owned.client.clone(), one.owned.epoch, known);
@@ -167,7 +167,7 @@ impl Opening {
         let mut known = guard.known();
         let last = known.published.as_ref().map(|write| write.txn);
         match checked {
-            Err(error) if error.is_loss() && last.is_some_and(|last| env.accepted_losses.contains(&last)) => {
+            Err(error) if error.is_loss() && last.is_some_and(|last| env.accepted_losses.covers(last)) => {
                 tracing::warn!(client = %guard.client, %error, "continuing without the lost output, as configured");
                 known.published = None;
                 known.accepted = known.accepted.max(last);
@@ -179,11 +179,24 @@ impl Opening {
         }
     }
 
+    /// The commits that `open` has finished may have lost their output too, such as a direct commit to a replaced table.
+    pub(in crate::runtime) async fn check_finished_commits(&mut self) -> Result<(), RuntimeError> {
+        let Some(guard) = self.env.guard().filter(|_| self.env.accepted_losses.covers_any()) else { return Ok(()) };
+        self.check_last_commit(&guard).await.map(drop)
+    }
+
     async fn displaced(&self, guard: &Guard, foreign: Foreign) -> RuntimeError {
-        match self.env.successor(&guard.client, guard.epoch).await {
-            Some(fenced) => fenced,
-            None => guard.ahead(&self.env, self.place(), foreign).await,
+        if let Some(fenced) = self.env.successor(&guard.client, guard.epoch).await {
+            return fenced;
         }
+        // Another process that has committed since this one was the writer has taken over, with its own coordinator.
+        if !foreign.published.is_empty() && self.settings.opener.as_ref().is_some_and(|opener| opener.has_claimed()) {
+            let fenced = guard.fenced(&self.env, &guard.list().await.unwrap_or_default()).await;
+            if matches!(&fenced, RuntimeError::Fenced { this, owner: Some(other), .. } if this != other) {
+                return fenced;
+            }
+        }
+        guard.ahead(&self.env, self.place(), foreign).await
     }
 
     /// Takes the claim whatever the destination holds, and accepts all of that.
@@ -239,7 +252,11 @@ impl Opening {
             return guard.check_preview(repair, &Guard::retry(env, "sink.claims", limit, || guard.list()).await?);
         }
         let (foreign, _) = Guard::retry(env, "sink.claims", limit, || guard.look(env, limit)).await?;
-        if foreign.published.is_empty() { Ok(()) } else { Err(self.displaced(&guard, foreign).await) }
+        if !foreign.published.is_empty() {
+            return Err(self.displaced(&guard, foreign).await);
+        }
+        self.settings.opener.iter().for_each(|opener| opener.note_claim());
+        Ok(())
     }
 
     /// Completes a commit that the destination has only in part, before later ones are finished.

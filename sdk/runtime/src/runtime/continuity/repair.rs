@@ -76,18 +76,22 @@ pub(crate) async fn open_from_destination(
     let inspector = Inspector::new(&builder, false).await?;
     let mut found = inspector.inspect(&client).await?;
     let has_other_store = found.has_other_store || remembers_other_store(&builder, &client).await?;
-    let is_running = matches!(found.holder, Some((Liveness::Running, _)));
-    if is_running || (found.problem.is_none() && found.pending == 0 && !has_other_store) {
+    let cannot_continue = |reason| RuntimeError::CannotContinue { client: client.clone(), reason };
+    if let Some((Liveness::Running, holder)) = &found.holder {
+        return Err(cannot_continue(format!("{holder} is running and writes there. Stop it, or rename one program")));
+    }
+    if found.problem.is_none() && found.pending == 0 && !has_other_store {
         return Err(error);
     }
     let adopted = match inspector.published(&client).await? {
         // The output may have been restored without its records.
-        Ok(None) if found.newest_record.is_none() && found.has_published => return Err(error),
+        Ok(None) if found.newest_record.is_none() && found.has_published => Err("it has no commit record".to_owned()),
+        adopted => adopted.map_err(|why| why.to_string()),
+    };
+    let adopted = match adopted {
         Ok(adopted) => adopted,
-        Err(why) => {
-            tracing::warn!(%client, "cannot tell how far the destination has come: {why}");
-            return Err(error);
-        }
+        Err(_) if error.is_loss() => return Err(error),
+        Err(why) => return Err(cannot_continue(format!("{why}. Empty it, and start over under a new client name"))),
     };
     let position = adopted.as_ref().map(|adopted| adopted.position.clone()).unwrap_or_default();
     let repair = Repair::of(&found, true, adopted);

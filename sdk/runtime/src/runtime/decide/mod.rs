@@ -7,10 +7,12 @@ mod barriers;
 mod clients;
 mod direct;
 mod ending;
+mod history;
 mod left;
 mod open;
 mod progress;
 
+pub(crate) use self::history::check_history;
 pub use self::{
     answers::{KeptAlive, of_abort, of_ack, of_client, of_keep_alive, of_look_up, of_txn},
     barriers::Barriers,

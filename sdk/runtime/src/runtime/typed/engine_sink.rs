@@ -11,9 +11,9 @@ use crate::{
     warnings::reported,
 };
 
-const LOSS_REMEDY: &str = "Connect to a destination that has this output. Otherwise empty the destination and replay all \
-    input, without a checkpoint and under a new sink name. To continue without the lost output, pass that commit's id to \
-    accept_loss_of";
+const LOSS_REMEDY: &str = "Connect to a destination that has this output. If it was restored, restore the checkpoint of \
+    its last commit, with accept_rewind_to. Otherwise empty it and replay all input, without a checkpoint and under a new \
+    sink name";
 
 fn with_remedy(error: RuntimeError) -> RuntimeError {
     error.with_remedy_for_loss(LOSS_REMEDY)

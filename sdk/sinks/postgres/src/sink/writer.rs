@@ -180,7 +180,7 @@ impl<R: Send + 'static> PostgresWriter<R> {
                     // Dead letters are few, so their speed does not matter.
                     if settings.guards_tables {
                         settings.fallback_warning.call_once(|| {
-                            tracing::warn!(%cause, "rows pass through staging tables, which is slow");
+                            tracing::warn!(%cause, "rows pass through staging tables, which is slow; setting Staging::Ledger keeps them and ends this warning");
                         });
                     }
                     Arc::make_mut(&mut settings).staging = Staging::Ledger;

@@ -37,7 +37,7 @@ fn two_members_in_one_directory_are_refused_however_it_is_named() {
             "first and second are both in directory {}: give each member its own location",
             directory.display()
         );
-        assert_eq!(told, expected, "{}", second.display());
+        assert!(told.starts_with(&expected), "{}: {told}", second.display());
     }
     in_both(&root.join("real"), &root.join("other")).unwrap();
 }

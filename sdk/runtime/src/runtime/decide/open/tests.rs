@@ -120,7 +120,7 @@ fn refusal(rules: &Rules, clients: &[(u8, Option<u64>)], prepared: &[(u8, Option
 #[test]
 fn a_checkpoint_older_than_any_clients_last_commit_is_refused_naming_both() {
     assert_eq!(refusal(&engine([]), &[(0, Some(2)), (1, None)], &[]), None);
-    let refused = "restoring checkpoint 2 would duplicate the output that job.1 has committed with checkpoint 3; restore a newer checkpoint or set accept_rewind";
+    let refused = "restoring checkpoint 2 would duplicate the output that job.1 has committed with checkpoint 3; restore a newer checkpoint or set accept_rewind_to(2)";
     assert_eq!(refusal(&engine([]), &[(0, Some(2)), (1, Some(3))], &[]).as_deref(), Some(refused));
     let mut accepting = engine([]);
     if let Rules::Engine { accept_rewind, .. } = &mut accepting {
@@ -131,14 +131,14 @@ fn a_checkpoint_older_than_any_clients_last_commit_is_refused_naming_both() {
 
 #[test]
 fn a_start_from_nothing_passes_what_its_own_run_prepared_and_nothing_else() {
-    let foreign = "restoring no checkpoint would duplicate the output that job.1 has prepared or committed; restore a newer checkpoint or set accept_rewind";
+    let foreign = "restoring no checkpoint would duplicate the output that job.1 has prepared or committed; restore a newer checkpoint or set accept_rewind for one run";
     let own = from_nothing(Some("run 7"));
     assert_eq!(refusal(&own, &[(0, None)], &[(0, Some("run 7")), (1, Some("run 7"))]), None);
     for other in [Some("run 6"), None] {
         assert_eq!(refusal(&own, &[], &[(0, Some("run 7")), (1, other)]).as_deref(), Some(foreign));
     }
     assert_eq!(refusal(&from_nothing(None), &[], &[(1, None)]).as_deref(), Some(foreign), "without a run");
-    let committed = "restoring no checkpoint would duplicate the output that job.0 has committed with checkpoint 1; restore a newer checkpoint or set accept_rewind";
+    let committed = "restoring no checkpoint would duplicate the output that job.0 has committed with checkpoint 1; restore a newer checkpoint or set accept_rewind for one run";
     assert_eq!(refusal(&own, &[(0, Some(1))], &[]).as_deref(), Some(committed), "a checkpoint was completed");
 }
 
