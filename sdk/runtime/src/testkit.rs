@@ -150,7 +150,7 @@ pub trait SinkHarness: Send + Sync {
     }
 
     /// Drops the table or other output and creates it again, empty, as an operator would. It leaves the sink's markers
-    /// alone. The default returns `false`, which skips the last part of [`decide_publishes_once`].
+    /// alone. The default returns `false`, which skips the last part of [`decide_publishes_once`] with a warning.
     ///
     /// # Errors
     /// Any error fails the check.
@@ -218,7 +218,7 @@ async fn has_direct_writer<H: SinkHarness>(harness: &H, behaviour: &'static str)
 }
 
 macro_rules! mode {
-    ($(#[$doc:meta])* $run:ident, $harness:ident, $names:ident: $($check:ident),* $(,)?) => {
+    ($(#[$doc:meta])* $run:ident, $harness:ident, $names:ident: $($check:ident),* $(,)? $(; then $finish:path)?) => {
         #[doc = concat!("The names of the checks of [`", stringify!($run), "`], in the order in which they run.")]
         pub const $names: &[&str] = &[$(stringify!($check)),*];
 
@@ -226,6 +226,7 @@ macro_rules! mode {
         pub async fn $run<H: $harness>(harness: &H) -> Report {
             let mut report = Report::default();
             $(report.note(stringify!($check), Box::pin($check(harness)).await);)*
+            $($finish(harness, &mut report).await;)?
             report
         }
     };
@@ -314,7 +315,8 @@ mode![
     open_transaction_blocks_no_check,
     another_destination_presumes_no_abort,
     invalid_record_is_rejected_before_decide,
-    cancelled_direct_commit_is_settled,
+    cancelled_direct_commit_is_settled;
+    then direct::note_unchecked_recreation
 ];
 
 mode![

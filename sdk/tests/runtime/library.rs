@@ -85,6 +85,19 @@ async fn a_sink_without_claims_runs_and_its_start_and_status_name_the_missing_gu
 }
 
 #[tokio::test]
+async fn status_names_the_missing_guarantees_if_one_member_of_a_composite_lacks_claims() {
+    let world = World::start().await;
+    for has_claims in [true, false] {
+        let all = |number: &u64, records: &mut Vec<u64>| records.push(*number);
+        let first = ratified::sinks::composite::Composite::builder().member("first", MemorySink::new(), all);
+        let both = first.member("second", MemorySink::new().store_claims(has_claims), all).build().unwrap();
+        let job = Job::named("both").source(MemorySource::new([1])).sink(both).coordinator_api(world.api());
+        let status = job.execute(Command::Status, CommandOptions::default()).await.unwrap();
+        assert_eq!(status.to_string().contains("stores no claims"), !has_claims, "{status}");
+    }
+}
+
+#[tokio::test]
 async fn errors_escape_the_control_characters_of_a_record() {
     let world = World::start().await;
     let quoting = || SinkError::invalid_record("bad row \u{1b}[31m\nsecond line");

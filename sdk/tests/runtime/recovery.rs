@@ -317,7 +317,9 @@ async fn an_acknowledgement_that_is_refused_is_told() {
     coordinator.prepare(&client(0), id, &prepare).await.unwrap();
     coordinator.commit(&client(0), id, &Default::default(), None).await.unwrap();
     world.sink.plant(&client(0), id);
-    let failed = world.restore(2, snapshot).await.map(|_| ()).unwrap_err();
+    // A second commit of checkpoint 2 looks like a rewind.
+    let opened = world.builder().accept_rewind(true).open(name(), Some(completed(2)), [snapshot]).await;
+    let failed = opened.map(|_| ()).unwrap_err();
     assert!(failed.to_string().contains("job.sink.0 is not a participant of this transaction"), "{failed}");
     assert_eq!(coordinator.get(&client(0), id, None).await.unwrap().state, TxnState::Committing);
 }

@@ -154,4 +154,5 @@ async fn a_sink_without_claims_passes_and_its_report_names_the_missing_guarantee
     let report = run_optional_methods(&WithoutClaims).await;
     assert!(report.is_ok() && report.to_string().contains("guarantees 9"), "{report}");
     assert!(run_optional_methods(&Harness).await.missing_guarantees.is_empty());
+    assert!(run_direct(&Harness).await.to_string().contains("Implement SinkHarness::recreate_output"));
 }

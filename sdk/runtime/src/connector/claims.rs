@@ -52,12 +52,14 @@ pub struct Claims {
     pub(crate) store: Arc<dyn ClaimStore>,
     /// `false` for a dead-letter sink, whose output users delete freely. Such a store only takes part in cleanups.
     pub(crate) is_guarded: bool,
+    /// Another member of the same composite has no claims.
+    pub(crate) is_partial: bool,
 }
 
 impl Claims {
     /// `place` identifies the store. Missing records are a loss in the place of the last commit, and a move anywhere else.
     pub fn new(place: Place, store: impl ClaimStore) -> Self {
-        Self { place, store: Arc::new(store), is_guarded: true }
+        Self { place, store: Arc::new(store), is_guarded: true, is_partial: false }
     }
 
     /// The records.

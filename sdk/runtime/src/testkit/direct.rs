@@ -55,6 +55,19 @@ pub async fn decide_publishes_once<H: SinkHarness>(harness: &H) -> Result<Verdic
     }
 }
 
+/// Keeps a report from passing silently if the harness cannot recreate its output.
+pub(super) async fn note_unchecked_recreation<H: SinkHarness>(harness: &H, report: &mut super::Report) {
+    if report.held.contains(&"decide_publishes_once")
+        && let Ok(at) = harness.fresh().await
+        && matches!(harness.recreate_output(&at).await, Ok(false))
+    {
+        report.missing_guarantees.push(
+            "guarantee 10 (no gap) is not checked: a job may continue into a recreated table. Implement \
+             SinkHarness::recreate_output",
+        );
+    }
+}
+
 /// A commit whose response was lost is settled as committed, also after later commits.
 ///
 /// # Errors

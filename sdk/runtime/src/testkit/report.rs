@@ -47,7 +47,7 @@ pub struct Report {
     pub skipped: Vec<&'static str>,
     /// The checks that failed.
     pub failures: Vec<Failure>,
-    /// The guarantees that the sink cannot give, although it follows the contract.
+    /// The guarantees that the sink cannot give although it follows the contract, or that the harness cannot check.
     pub missing_guarantees: Vec<&'static str>,
 }
 

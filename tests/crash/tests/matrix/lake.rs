@@ -88,7 +88,8 @@ impl Destination for Lake {
             return;
         }
         self.recreate(job);
-        for (name, metadata) in &self.saved {
+        // Only `Job::named` has a dead-letter table.
+        for (name, metadata) in self.saved.iter().filter(|(_, metadata)| !metadata.is_null()) {
             self.request(Method::POST, "register", Some(json!({"name": name, "metadata-location": metadata})));
         }
     }

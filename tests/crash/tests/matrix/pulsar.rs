@@ -85,7 +85,10 @@ fn direct_commits_survive_kills_and_lost_responses_without_deduplication() -> Ch
 fn slow_second_copies_engines_and_half_messages() -> Checked {
     for deduplicates in [false, true] {
         let mut harness = Topics::start(Pulsar::shared(), deduplicates);
-        harness.survives_second_copies(Steps::affordable())?;
+        for (api, steps) in [(Api::Loop, Steps::Main), (Api::Engine, Steps::Main), (Api::Named, Steps::affordable())] {
+            harness.changed_api = api;
+            harness.survives_second_copies(steps)?;
+        }
         harness.kill_each(&[if deduplicates { Api::Engine } else { Api::Half }])?;
     }
     Ok(())

@@ -138,6 +138,11 @@ impl SinkCommitter for CompositeCommitter {
     }
 
     fn claims(&self, client: &ClientName) -> Vec<Claims> {
-        self.members.iter().flat_map(|member| member.committer.claims(client)).collect()
+        let each: Vec<_> = self.members.iter().map(|member| member.committer.claims(client)).collect();
+        let lacks_some = each.iter().any(Vec::is_empty);
+        each.into_iter()
+            .flatten()
+            .map(|claims| Claims { is_partial: claims.is_partial || lacks_some, ..claims })
+            .collect()
     }
 }

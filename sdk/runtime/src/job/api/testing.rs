@@ -23,7 +23,7 @@ use crate::{
 
 /// The number of checkpoints into which the input is cut, at most.
 const CHECKPOINTS: u64 = 12;
-/// The same for the crashes after the decision. Hidden state may matter between two neighbouring inputs only.
+/// The same for the run in which each start commits exactly once. Hidden state may show between any two inputs.
 const FINE_CHECKPOINTS: u64 = 500;
 /// A job that needs more starts than this beyond its checkpoints makes no progress.
 const SPARE_STARTS: u64 = 240;
@@ -134,7 +134,7 @@ impl<R: Clone + Send + 'static> Run<R> {
         crash: Crash,
         inputs: u64,
     ) -> Result<Summary, RunError> {
-        let checkpoints = if crash.point == Point::Decided { FINE_CHECKPOINTS } else { CHECKPOINTS };
+        let checkpoints = if crash.point == Point::PreCommitted { FINE_CHECKPOINTS } else { CHECKPOINTS };
         let (checkpoint_records, max_starts) = (inputs.div_ceil(checkpoints), checkpoints + SPARE_STARTS);
         for start in 0..max_starts {
             let crashed = StopHandle::default();

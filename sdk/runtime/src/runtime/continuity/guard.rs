@@ -115,6 +115,10 @@ impl Guard {
         Self { client, epoch, claim, is_command: false, needs_claim: true, stores, places, known, is_held, is_released }
     }
 
+    pub(super) fn lacks_claims(&self) -> bool {
+        self.stores.is_empty() || self.stores.iter().any(|claims| claims.is_partial)
+    }
+
     pub(super) fn known(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }

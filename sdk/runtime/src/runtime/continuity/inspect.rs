@@ -111,7 +111,7 @@ impl Inspector {
         let guard =
             Guard::new(env, client.clone(), found.item.as_ref().map_or(Epoch::new(0), |item| item.epoch), known);
         let (foreign, lists) = guard.survey(env, limit).await?;
-        found.lacks_claims = guard.stores.is_empty();
+        found.lacks_claims = guard.lacks_claims();
         found.newest_record = lists.iter().flat_map(Records::txns).max();
         found.holder = self.holder(&guard, found.item.as_ref(), &lists).await?;
         let (staged, visible) = (guard.staged(&self.env).await?, self.visible(&guard).await?);

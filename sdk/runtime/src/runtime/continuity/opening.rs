@@ -29,7 +29,7 @@ use crate::{
 const MAX_DESTINATION_BYTES: usize = 1000;
 const MAX_EFFECT_BYTES: usize = 300;
 
-pub(crate) const LACKS_CLAIMS: &str = "the sink stores no claims, so guarantees 9 (one writer per destination) and 10 (no \
+pub(crate) const LACKS_CLAIMS: &str = "a sink stores no claims, so guarantees 9 (one writer per destination) and 10 (no \
     gap) do not hold: a second copy or a restored destination may go unnoticed. Implement SinkCommitter::claims";
 
 impl Known {
@@ -118,7 +118,7 @@ impl Opening {
         staged: Vec<TxnId>,
     ) -> RuntimeError {
         let guard = Guard::new(&self.env, client.clone(), Epoch::new(0), Known::default());
-        guard.ahead(&self.env, self.place(), Foreign { published: visible, staged }).await
+        self.ahead_or_fenced(&guard, Foreign { published: visible, staged }).await
     }
 
     /// Checks the destination without writing, and then takes the claim. Earlier owners' transactions are finished later.
@@ -135,7 +135,7 @@ impl Opening {
         guard.is_command = self.settings.action.is_some();
         let guard = Arc::new(guard);
         self.lineage.places.clone_from(&guard.places);
-        if guard.stores.is_empty() && !guard.is_command && !self.settings.has_warned_of_claims.swap(true, Relaxed) {
+        if guard.lacks_claims() && !guard.is_command && !self.settings.has_warned_of_claims.swap(true, Relaxed) {
             tracing::warn!(client = %guard.client, "{LACKS_CLAIMS}");
         }
 
@@ -186,10 +186,14 @@ impl Opening {
     }
 
     async fn displaced(&self, guard: &Guard, foreign: Foreign) -> RuntimeError {
-        if let Some(fenced) = self.env.successor(&guard.client, guard.epoch).await {
-            return fenced;
+        match self.env.successor(&guard.client, guard.epoch).await {
+            Some(fenced) => fenced,
+            None => self.ahead_or_fenced(guard, foreign).await,
         }
-        // Another process that has committed since this one was the writer has taken over, with its own coordinator.
+    }
+
+    /// Another process that has committed since this one was the writer has taken over, with its own coordinator.
+    async fn ahead_or_fenced(&self, guard: &Guard, foreign: Foreign) -> RuntimeError {
         if !foreign.published.is_empty() && self.settings.opener.as_ref().is_some_and(|opener| opener.has_claimed()) {
             let fenced = guard.fenced(&self.env, &guard.list().await.unwrap_or_default()).await;
             if matches!(&fenced, RuntimeError::Fenced { this, owner: Some(other), .. } if this != other) {
