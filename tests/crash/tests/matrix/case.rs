@@ -88,8 +88,10 @@ pub(crate) trait Destination {
         [OUT, LETTERS].iter().for_each(|part| copy_dir(&backup(job).join(part), &job.dir.join(part)));
     }
 
-    /// Removes what a name that is given up has staged outside the output.
-    fn discard_staged(&self, _job: &JobSpec) {}
+    /// Removes what a name that is given up has staged, before the output is recreated.
+    fn discard_staged(&self, job: &JobSpec) {
+        ["staged", OUT].iter().for_each(|spool| remove_dir(&job.dir.join(spool)));
+    }
 
     /// Replaces the output and the dead letters with empty ones.
     fn recreate(&mut self, job: &JobSpec) {

@@ -60,6 +60,11 @@ impl Destination for Topics {
         self.server.values(&self.topic(job, part)).iter().flat_map(|value| parse_rows(value.as_bytes())).collect()
     }
 
+    fn recreate(&mut self, job: &JobSpec) {
+        [OUT, LETTERS].iter().for_each(|part| self.server.delete_topic(&self.topic(job, part)));
+        self.create(job);
+    }
+
     fn crash(&mut self, meanwhile: &mut dyn FnMut()) {
         self.server.kill(0);
         meanwhile();

@@ -22,7 +22,8 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// Stops the job with [`JobError::RestartsExhausted`] if it fails again after this many restarts without progress.
+    /// Stops the job with [`JobError::RestartsExhausted`](crate::job::JobError::RestartsExhausted) if it fails again after
+    /// this many restarts without progress.
     /// Progress is a committed input, or a minute of running that ends with nothing left to read.
     #[must_use]
     pub const fn max_restarts_without_progress(mut self, count: u32) -> Self {
