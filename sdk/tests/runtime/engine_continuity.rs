@@ -3,12 +3,12 @@
 use std::{fs, path::Path};
 
 use ratified::{
-    EngineSink, EngineSinkBuilder, RuntimeError, Snapshot, TwoPhaseSink, TxnId,
+    EngineSink, EngineSinkBuilder, RuntimeError, SinkCommitter, Snapshot, TwoPhaseSink, TxnId,
     sinks::file::FileSink,
     testkit::{MemoryContents, MemorySink},
 };
 
-use crate::support::{World, checkpoint, completed, name, suggested_id, worker};
+use crate::support::{World, checkpoint, client, completed, name, suggested_id, worker};
 
 type Numbers = MemorySink<u64>;
 
@@ -161,6 +161,25 @@ async fn a_rewind_needs_the_output_up_to_its_checkpoint_and_ends_the_earlier_his
     assert!(matches!(open(builder(&world, output.clone()), 5).await, Err(RuntimeError::OtherHistory { .. })));
     builder(&world, output.clone()).open(name(), Some(completed(3)), [snapshot]).await.unwrap();
     assert_eq!(output.visible(), [1, 2, 3]);
+}
+
+#[tokio::test]
+async fn a_rewind_accepts_a_destination_that_was_saved_before_its_last_commit_was_marked_done() {
+    let world = World::start().await;
+    let output = Numbers::new();
+    let mut sink = builder(&world, output.clone()).open(name(), None, []).await.unwrap();
+    let snapshot = commit(&mut sink, 1).await.unwrap();
+    let backup = back_up(&output);
+    commit(&mut sink, 2).await.unwrap();
+    sink.close().await.unwrap();
+    restore(&output, backup);
+    let claims = output.committer().await.unwrap().claims(&client(0)).remove(0);
+    claims.store().delete(&format!("done_{}", snapshot.elements()[0].txn_id())).await.unwrap();
+
+    let rewinding = builder(&world, output.clone()).accept_rewind_to(completed(1));
+    let mut sink = rewinding.open(name(), Some(completed(1)), [snapshot]).await.unwrap();
+    commit(&mut sink, 2).await.unwrap();
+    assert_eq!(output.visible(), [1, 2]);
 }
 
 #[tokio::test]

@@ -74,13 +74,17 @@ impl Guard {
     ) -> Result<Option<Write>, RuntimeError> {
         let Some(restored) = env.accepted_losses.after else { return Ok(None) };
         let lists = Self::retry(env, "sink.claims", limit, || self.list()).await?;
-        let newest = |records: &Records| records.txns().filter(|txn| records.is_done(*txn)).max();
-        let Some(last) = lists.iter().map(newest).min().flatten().filter(|last| *last < expected) else {
-            return Ok(None);
-        };
-        let record = Self::retry(env, "sink.claims", limit, || self.get::<CommitValue>(Key::Commit(last))).await?;
-        let lineage = record.and_then(|record| Lineage::after(last, &record.payload).ok());
-        Ok(lineage.filter(|lineage| lineage.checkpoint >= Some(restored)).and_then(|lineage| lineage.previous))
+        let done: fn(&Records) -> Option<TxnId> = |records| records.txns().filter(|txn| records.is_done(*txn)).max();
+        // A restored lake table has the records from the middle of its last commit. The check completes that one.
+        for newest in [done, |records| records.txns().max()] {
+            let Some(last) = lists.iter().map(newest).min().flatten().filter(|last| *last < expected) else { continue };
+            let record = Self::retry(env, "sink.claims", limit, || self.get::<CommitValue>(Key::Commit(last))).await?;
+            let lineage = record.and_then(|record| Lineage::after(last, &record.payload).ok());
+            if let Some(lineage) = lineage.filter(|lineage| lineage.checkpoint >= Some(restored)) {
+                return Ok(lineage.previous);
+            }
+        }
+        Ok(None)
     }
 
     /// Follows the predecessors from `write` on. The coordinator forgets only finished transactions.
