@@ -345,6 +345,8 @@ fn proxy(upstream: SocketAddr, dropped_headers: &'static [&str]) -> HttpProxy {
 async fn behind_a_proxy_with_a_path_prefix_an_abort_works_and_shows_the_next_step() {
     let ratifyd = Ratifyd::start(Config::new()).await;
     let browser = Browser::start().await;
+    // A page polls through its proxy until the next one has loaded.
+    let mut proxies = Vec::new();
     // Over plain HTTP to another machine, browsers send no Sec-Fetch-Site.
     for (client, page, dropped) in [("a", "ui", &["host"][..]), ("b", "ui/", &["host", "sec-fetch-site"])] {
         let job = Session::open(&ratifyd.raw(), client, 1).await;
@@ -352,6 +354,7 @@ async fn behind_a_proxy_with_a_path_prefix_an_abort_works_and_shows_the_next_ste
         job.prepare(1, json!({})).await.ok(200);
         let proxy = proxy(ratifyd.address().current().unwrap(), dropped);
         let url = format!("{}/ops/ratified", proxy.url());
+        proxies.push(proxy);
         browser.go(&format!("{url}/{page}#/stuck?olderThanMs=0&prefix={client}")).await;
         browser.until("document.querySelector('td.acts .danger') !== null").await;
         browser.run("document.querySelector('td.acts .danger').click()").await;

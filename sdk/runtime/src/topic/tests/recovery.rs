@@ -51,7 +51,12 @@ pub(super) async fn fill(topic: &Topic) -> usize {
 pub(in crate::topic) async fn fill_consume_and_trim(topic: &Topic) {
     let count = fill(topic).await;
     let mut reader = topic.reader().named("billing.consumer.number.0".parse().unwrap()).until_end();
-    reader.seek(None).await.unwrap();
+    // A NATS cluster may drop a request to a store that it has just created. A job retries that too.
+    let mut retries = 0;
+    while let Err(error) = reader.seek(None).await {
+        assert!(error.is_temporary() && retries < 5, "{error}");
+        retries += 1;
+    }
     assert_eq!(read(&mut reader).await.len(), count);
     let position = reader.position();
     reader.acknowledge(&position).await.unwrap();
