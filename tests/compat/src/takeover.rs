@@ -62,8 +62,9 @@ async fn replace(job: &Job, coordinator: &Coordinator, mut old: Command, mut new
     old.env("FIRST_START", "1").env("FREEZE", "1").env("KILL_AT", &job.step);
     let mut old = Process::start(old.env("KILL_SKIP", if job.captures_changes() { "0" } else { "1" }));
     old.until_frozen().await;
-    let path = format!("/v1/clients/{}", job.name);
-    let epoch = || async { coordinator.get(&path).await["epoch"].as_u64().unwrap() };
+    // The client itself sorts before all longer names.
+    let path = format!("/v1/clients?prefix={}&pageSize=1", job.name);
+    let epoch = || async { coordinator.get(&path).await["items"][0]["epoch"].as_u64().unwrap() };
     let old_epoch = epoch().await;
     let mut new = Process::start(one_commit(&mut new));
     if ["direct-sqlite", "mirror"].contains(&job.kind()) {
