@@ -120,8 +120,8 @@ pub enum RuntimeError {
         "the sink has unknown transactions of {client} ({} visible, {} staged, the newest {}) in {place}: resuming \
          would duplicate records. Either state was restored or lost, or a job other than {this} uses this client \
          name with another coordinator. Restore matching state, or rename one job. A JobSink can continue after the \
-         sink's last commit with open_from_destination. An engine can replay all input into an emptied destination, \
-         under a new sink name. To accept duplicates instead, set accept_unknown_data_through to the newest id",
+         sink's last commit with open_from_destination. Only if its source still has all input, an engine can replay it \
+         into an emptied destination, under a new sink name. To accept duplicates instead, set accept_unknown_data_through to the newest id",
         visible.len(), staged.len(), show(&visible.iter().chain(staged).max())
     )]
     SinkAhead {

@@ -14,8 +14,9 @@ use super::{
 };
 use crate::{connector::erased::Batch, error::Cause, warnings::reported};
 
-const LOSS_REMEDY: &str = "Connect to a destination that has this output. If it was restored, write the missing output \
-    again with open_from_destination. If it was recreated, empty it and start over under a new client name";
+const LOSS_REMEDY: &str = "Connect to a destination that has this output. If it was restored, and the source still has the \
+    missing input, write that again with open_from_destination. If it was recreated, and only if the source still has all \
+    input, empty it and start over under a new client name";
 
 /// A coordinator in this process. It stops when this value is dropped.
 pub(crate) struct EmbeddedCoordinator {

@@ -91,7 +91,12 @@ pub(crate) async fn open_from_destination(
     let adopted = match adopted {
         Ok(adopted) => adopted,
         Err(_) if error.is_loss() => return Err(error),
-        Err(why) => return Err(cannot_continue(format!("{why}. Empty it, and start over under a new client name"))),
+        Err(why) => {
+            return Err(cannot_continue(format!(
+                "{why}. Only if the source still has all input, empty the destination and start over under a new client \
+                 name. Otherwise keep it, and start a new client after the last record that it has"
+            )));
+        }
     };
     let position = adopted.as_ref().map(|adopted| adopted.position.clone()).unwrap_or_default();
     let repair = Repair::of(&found, true, adopted);

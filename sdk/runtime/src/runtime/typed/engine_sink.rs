@@ -11,9 +11,9 @@ use crate::{
     warnings::reported,
 };
 
-const LOSS_REMEDY: &str = "Connect to a destination that has this output. If it was restored, restore the checkpoint of \
-    its last commit, with accept_rewind_to. Otherwise empty it and replay all input, without a checkpoint and under a new \
-    sink name";
+const LOSS_REMEDY: &str = "Connect to a destination that has this output. If it was restored, and the source still has the \
+    missing input, restore the checkpoint of its last commit, with accept_rewind_to. Only if the source still has all input, \
+    you can also empty it and replay, without a checkpoint and under a new sink name";
 
 fn with_remedy(error: RuntimeError) -> RuntimeError {
     error.with_remedy_for_loss(LOSS_REMEDY)
