@@ -1,23 +1,16 @@
-# A job that calls .state_dir("state"), .serve_metrics("0.0.0.0:9464") and .idle_when_fenced(true).
-# For a shared coordinator, also call .coordinator(url) and enable the commented lines.
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata:
-  name: orders
-spec:
-  accessModes: [ReadWriteOnce]
-  resources:
-    requests: {storage: 10Gi}
----
+# A job that calls .state_in_destination(), .serve_metrics("0.0.0.0:9464") and .idle_when_fenced(true).
+# For a shared coordinator, call .coordinator(url) instead and enable the commented lines.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: orders
 spec:
-  # More replicas need a Kafka consumer group as the source, a shared coordinator, and no shared volume.
+  # More replicas need a Kafka consumer group as the source, and a shared coordinator.
   replicas: 1
-  # In a rolling update, the surviving pod could be the fenced one.
-  strategy: {type: Recreate}
+  # The old pod stays until the new one has passed its checks and taken over.
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   selector:
     matchLabels: {app: orders}
   template:
@@ -27,12 +20,11 @@ spec:
     spec:
       # Longer than the job's close_deadline of 30 seconds.
       terminationGracePeriodSeconds: 45
-      securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, fsGroupChangePolicy: OnRootMismatch}
+      securityContext: {runAsNonRoot: true, runAsUser: 65532}
       containers:
         - name: orders
           image: orders:1.0
-          # The state directory and the directories of file sinks, such as rejects/, must survive restarts.
-          workingDir: /data
+          securityContext: {readOnlyRootFilesystem: true, allowPrivilegeEscalation: false}
           env:
             # - {name: RATIFY_URL, value: "https://ratifyd:7117"}
             # - {name: RATIFY_TOKEN_FILE, value: /etc/ratified/token}
@@ -44,15 +36,13 @@ spec:
             - {name: metrics, containerPort: 9464}
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
+            periodSeconds: 2
           livenessProbe:
             httpGet: {path: /healthz, port: metrics}
             timeoutSeconds: 10
             failureThreshold: 30
-          volumeMounts:
-            - {name: data, mountPath: /data}
-            # - {name: credentials, mountPath: /etc/ratified, readOnly: true}
-      volumes:
-        - name: data
-          persistentVolumeClaim: {claimName: orders}
-        # - name: credentials
-        #   secret: {secretName: orders, defaultMode: 0440}
+      #     volumeMounts:
+      #       - {name: credentials, mountPath: /etc/ratified, readOnly: true}
+      # volumes:
+      #   - name: credentials
+      #     secret: {secretName: orders, defaultMode: 0444}

@@ -43,6 +43,9 @@ struct Args {
     /// Continue even if almost all records are unreadable
     #[arg(long)]
     no_reject_limit: bool,
+    /// Keep the position with the data, without a lock, so that a run on any host that mounts OUTPUT_DIR takes over
+    #[arg(long)]
+    state_in_destination: bool,
     #[arg(skip)]
     command: Option<JobCommand>,
 }
@@ -154,6 +157,7 @@ async fn run(args: &Args, job: JobBuilder<impl JobSource, impl TwoPhaseSink>) ->
                 next_line = progress.elapsed.as_secs() + 5;
             }
         });
+    let job = if args.state_in_destination { job.state_in_destination().durable_dir(&args.output_dir) } else { job };
     if args.command.as_ref().is_some_and(|command| !matches!(command, JobCommand::Run)) {
         return Ok(job.run_command(args.command.clone()).await);
     }

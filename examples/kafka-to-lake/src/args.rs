@@ -63,8 +63,14 @@ pub(crate) struct Args {
     /// The job's state [default: NAME.state]
     #[arg(long, value_name = "DIR")]
     pub(crate) state_dir: Option<PathBuf>,
-    /// Records that do not fit the table, as JSON lines [default: NAME.rejects]
-    #[arg(long, value_name = "DIR")]
+    /// Keep the job's state beside the table, so that it needs no disk. An existing state directory is imported
+    #[arg(long, requires = "dead_letters")]
+    pub(crate) state_in_destination: bool,
+    /// With --state-in-destination: a directory that every host mounts, for a local table or local dead letters
+    #[arg(long, value_name = "DIR", requires = "state_in_destination")]
+    pub(crate) durable_dir: Vec<PathBuf>,
+    /// Records that do not fit the table, as JSON lines: a directory or s3://BUCKET/PREFIX [default: NAME.rejects]
+    #[arg(long, value_name = "LOCATION")]
     pub(crate) dead_letters: Option<PathBuf>,
     /// Memory for rows and open files; less memory produces smaller files
     #[arg(long, value_name = "N", default_value_t = 96, value_parser = value_parser!(u16).range(4..))]

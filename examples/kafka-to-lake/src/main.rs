@@ -13,9 +13,15 @@ use anyhow::{Result, bail};
 use clap::Parser;
 use indicatif::{HumanCount, ProgressBar, ProgressFinish};
 use ratified::{
-    job::JobSource,
+    job::{DeadLetter, JobBuilder, JobSource},
     prelude::*,
-    sinks::delta::{LakeSink, TableFormat},
+    sinks::{
+        delta::{LakeSink, TableFormat},
+        object_store::{
+            JsonLines, ObjectStoreSink,
+            store::aws::{AmazonS3Builder, AmazonS3ConfigKey},
+        },
+    },
 };
 use tracing_subscriber::filter::LevelFilter;
 
@@ -70,10 +76,16 @@ async fn run<F: TableFormat>(source: impl JobSource<Value = Purchase>, table: F,
         .commit_interval(Duration::from_secs(args.commit_seconds));
     let rejects = args.dead_letters.clone().unwrap_or_else(|| format!("{}.rejects", args.name).into());
     let spinner = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
-    let code = Job::named(&args.name)
-        .source(source)
-        .sink(sink)
-        .dead_letters(FileSink::json(&rejects))
+    let job = Job::named(&args.name).source(source).sink(sink);
+    let job = match rejects.to_str().and_then(|location| location.strip_prefix("s3://")) {
+        Some(location) => job.dead_letters(letters_in_bucket(location)?),
+        None => job.dead_letters(FileSink::json(&rejects)),
+    };
+    let job = if args.state_in_destination { job.state_in_destination() } else { job };
+    let code = args
+        .durable_dir
+        .iter()
+        .fold(job, JobBuilder::durable_dir)
         .state_dir(args.state_dir.clone().unwrap_or_else(|| format!("{}.state", args.name).into()))
         .on_progress(move |progress| {
             spinner.set_message(format!("{} rows read, {} commits", HumanCount(progress.rows_in), progress.commits));
@@ -86,4 +98,15 @@ async fn run<F: TableFormat>(source: impl JobSource<Value = Purchase>, table: F,
         eprintln!("the rejected records are in {}", rejects.display());
     }
     Ok(code)
+}
+
+/// Uses the `AWS_*` variables, as the table does.
+fn letters_in_bucket(location: &str) -> Result<ObjectStoreSink<DeadLetter>> {
+    let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
+    let store = AmazonS3Builder::from_env().with_bucket_name(bucket);
+    let endpoint = store.get_config_value(&AmazonS3ConfigKey::Endpoint);
+    let is_http = endpoint.is_some_and(|url| url.starts_with("http://"));
+    let store = store.with_allow_http(is_http).build()?;
+    let sink = ObjectStoreSink::multipart(store, "rejects".parse()?, JsonLines::new());
+    Ok(sink.prefix(prefix.trim_end_matches('/')).build()?)
 }

@@ -27,6 +27,9 @@ struct Args {
     /// Directory for the job's state [default: NAME.state]
     #[arg(long)]
     state_dir: Option<PathBuf>,
+    /// Keep the job's state in the target database, so that it needs no disk. An existing state directory is imported
+    #[arg(long)]
+    state_in_destination: bool,
     /// URL of a shared coordinator, instead of one in the state directory
     #[arg(long)]
     coordinator: Option<String>,
@@ -164,6 +167,9 @@ async fn main() -> anyhow::Result<ExitCode> {
     };
     let state_dir = args.state_dir.unwrap_or_else(|| format!("{}.state", args.name).into());
     let mut job = Job::named(&args.name).source(source).sink(sink).state_dir(state_dir);
+    if args.state_in_destination {
+        job = job.state_in_destination();
+    }
     if let Some(url) = args.coordinator {
         job = job.coordinator(url);
     }

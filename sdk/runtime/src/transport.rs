@@ -33,6 +33,16 @@ impl HttpTransport for reqwest::Client {
     }
 }
 
+/// Sends nothing.
+pub(crate) struct Absent;
+
+#[async_trait]
+impl HttpTransport for Absent {
+    async fn execute(&self, _: reqwest::Request) -> Result<reqwest::Response, Cause> {
+        Err(Cause::new("the job keeps its state in its destination, and has no coordinator"))
+    }
+}
+
 /// The transport of production. Redirects are not followed, and no proxy of the environment is asked: only the coordinator
 /// itself may answer, and be told who calls.
 pub(crate) fn production(tls: &Tls) -> Result<Arc<dyn HttpTransport>, ApiError> {

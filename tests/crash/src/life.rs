@@ -71,6 +71,13 @@ impl JobSpec {
         fs::create_dir_all(&self.dir).unwrap();
         let mut command = around.command(&self.program);
         command.args(["job", &serde_json::to_string(self).unwrap()]);
+        if self.has_no_disk {
+            // Each process loses whatever the earlier ones have written outside the destination.
+            let local = self.dir.join("local");
+            let _ = fs::remove_dir_all(&local);
+            fs::create_dir(&local).unwrap();
+            command.current_dir(&local).env("HOME", &local).env("TMPDIR", &local);
+        }
         let log = self.state_dir.as_ref().map_or_else(|| self.dir.join("job.log"), |dir| dir.with_extension("log"));
         let mut life = Life::start(&mut command, &log).unwrap();
         life.has_command_line = self.arguments.is_some();

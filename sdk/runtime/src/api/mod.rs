@@ -186,6 +186,13 @@ impl CoordinatorApi {
         Self::by(urls, options, transport, gather)
     }
 
+    /// The client of a job that has no coordinator. Every call fails.
+    pub(crate) fn absent() -> Result<Self, ApiError> {
+        let options = ApiOptions::default();
+        let api = Self::by("http://coordinator.invalid", options, Arc::new(transport::Absent), Gather::Off)?;
+        Ok(api.until(Instant::now()))
+    }
+
     fn by(
         urls: &str,
         options: ApiOptions,

@@ -1,7 +1,12 @@
 //! The properties that a connector declares to the runtime. Every default is safe for a connector that only implements
 //! the required methods.
 
-use super::{CheckpointHint, Place};
+use std::{path::PathBuf, sync::Arc};
+
+use ratified_protocol::ClientName;
+
+use super::{CheckpointHint, Place, services::Services};
+use crate::{error::SinkError, job::StateStore};
 
 /// The properties of a [sink](super::TwoPhaseSink::capabilities).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -20,6 +25,14 @@ pub struct Capabilities {
     /// Whether the writer holds a transaction of the destination from its first write on. A job then collects records
     /// before it writes them, and commits instead of waiting for input while that transaction is open.
     pub holds_transaction: bool,
+    /// The tables, topics or other outputs, without the address of their system: "public.orders". Two deployments of one
+    /// name that share none of these are different jobs.
+    pub targets: Vec<String>,
+    /// The local directories that must survive a restart, besides those in `places`.
+    pub local_dirs: Vec<PathBuf>,
+    /// The threads that each open client needs, if a driver starts its own.
+    pub threads_per_client: usize,
+    pub(crate) services: Services,
 }
 
 impl Capabilities {
@@ -34,6 +47,57 @@ impl Capabilities {
     #[must_use]
     pub fn destination(mut self, description: impl Into<String>) -> Self {
         self.destinations.push(description.into());
+        self
+    }
+
+    /// Adds a target.
+    #[must_use]
+    pub fn target(mut self, name: impl Into<String>) -> Self {
+        self.targets.push(name.into());
+        self
+    }
+
+    /// Adds a local directory.
+    #[must_use]
+    pub fn local_dir(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.local_dirs.push(dir.into());
+        self
+    }
+
+    /// Sets `threads_per_client`.
+    #[must_use]
+    pub const fn threads_per_client(mut self, count: usize) -> Self {
+        self.threads_per_client = count;
+        self
+    }
+
+    /// Offers a store beside the output, for the large state of a job that
+    /// [keeps its state there](crate::job::JobBuilder::state_in_destination). `create` must not connect.
+    #[must_use]
+    pub fn state_store<S: StateStore>(mut self, create: impl Fn() -> S + Send + Sync + 'static) -> Self {
+        self.services.state_store = Some(Arc::new(move || Arc::new(create())));
+        self
+    }
+
+    /// Adds a check of the configuration and the permissions. A new copy of a job runs it before it replaces a running
+    /// one, so the check must not disturb that copy. [`SinkError::Retry`] is retried until the deadline of `open`.
+    #[must_use]
+    pub fn start_check<F>(mut self, check: impl Fn(ClientName) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<(), SinkError>> + Send + 'static,
+    {
+        self.services.start_checks.push(Arc::new(move |client| Box::pin(check(client))));
+        self
+    }
+
+    /// Looks up the id of the database or cluster, which is the same under all its addresses. With the
+    /// [`targets`](Self::targets), it shows that two copies of a job have one destination.
+    #[must_use]
+    pub fn system_id<F>(mut self, lookup: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Option<String>, SinkError>> + Send + 'static,
+    {
+        self.services.system_ids = Some(vec![Arc::new(move || Box::pin(lookup()))]);
         self
     }
 
@@ -69,6 +133,10 @@ impl Capabilities {
         let destinations = [self.described(), other.described()].concat();
         self.places.extend(other.places);
         Self {
+            targets: [self.targets, other.targets].concat(),
+            local_dirs: [self.local_dirs, other.local_dirs].concat(),
+            threads_per_client: self.threads_per_client + other.threads_per_client,
+            services: self.services.merge(other.services),
             destinations,
             places: self.places,
             is_ordered: self.is_ordered || other.is_ordered,

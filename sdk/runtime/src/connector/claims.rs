@@ -4,8 +4,10 @@ use std::{fmt, sync::Arc};
 
 use async_trait::async_trait;
 
-use super::Place;
+use super::{Key, Place};
 use crate::error::SinkError;
+
+const PROBE: &str = "probe";
 
 /// A few small records of one client, kept in the destination apart from its output. The runtime defines the records
 /// and the protocol; see [`SinkCommitter::claims`](super::SinkCommitter::claims).
@@ -14,7 +16,8 @@ use crate::error::SinkError;
 /// * The store must be strongly consistent: a call sees every call that returned before it, also of other processes.
 /// * It must share the fate of the data. A backup, replica or deletion of the destination includes these records.
 /// * Only [`put`](Self::put) may create anything. Before that, the store is empty.
-/// * A `put` must be durable no later than the sink's next `pre_commit` or `commit`.
+/// * A `put` must be durable no later than the sink's next `pre_commit` or `commit`. If the key
+///   [is a decision](Claims::is_decision), it must be durable when it returns.
 ///
 /// Every call is idempotent. [`SinkError::Retry`] is retried, and any other error stops the job.
 #[async_trait]
@@ -65,6 +68,20 @@ impl Claims {
     /// The records.
     pub fn store(&self) -> &dyn ClaimStore {
         &*self.store
+    }
+
+    /// Whether this record decides a commit or an epoch of a job that keeps its state in the destination.
+    pub fn is_decision(key: &str) -> bool {
+        matches!(Key::parse(key), Some(Key::Head(_)))
+    }
+
+    /// Checks the permission to write and delete records, with one that the runtime ignores.
+    ///
+    /// # Errors
+    /// Those of the store.
+    pub async fn probe(&self) -> Result<(), SinkError> {
+        self.store.put(PROBE, &[]).await?;
+        self.store.delete(PROBE).await
     }
 }
 

@@ -7,13 +7,13 @@ pub(crate) mod erased;
 mod own_files;
 mod record_keys;
 mod relocation;
+mod services;
 mod sink;
 mod size;
 mod source;
 mod unknown_fields;
 mod wrapper;
 
-pub(crate) use self::record_keys::{Claim, Key};
 pub use self::{
     capabilities::{Capabilities, SourceCapabilities, WriterCapabilities},
     claims::{ClaimStore, Claims},
@@ -27,4 +27,8 @@ pub use self::{
     source::{Read, Source, SourceProgress},
     unknown_fields::UnknownFields,
     wrapper::{Wrapped, WrappedCommitter, WrappedWriter, Wrapper},
+};
+pub(crate) use self::{
+    own_files::{IndexStorage, is_durable},
+    record_keys::{Claim, Head, Key},
 };

@@ -1,11 +1,16 @@
 //! The files that a job writes, so that its source can leave them out.
 
-use std::path::{Path, PathBuf};
+use std::{
+    fmt,
+    panic::{RefUnwindSafe, UnwindSafe},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use ratified_protocol::ClientName;
 
 use super::Capabilities;
-use crate::author::client_checksum;
+use crate::{author::client_checksum, job::StateStore};
 
 /// What a job keeps in its state directory. Input may lie beside it.
 const STATE_NAMES: [&str; 8] = ["coordinator", "files", "lock", "pending", "state", "token", "tokens.toml", "url"];
@@ -20,6 +25,38 @@ pub struct OwnFiles {
     marks: Vec<String>,
     output: Vec<PathBuf>,
     state: Vec<PathBuf>,
+    /// Set for a job that keeps its state in the destination.
+    pub(crate) index: Option<IndexStorage>,
+}
+
+/// Where a job without a state directory can keep its index of finished files.
+#[derive(Clone)]
+pub(crate) struct IndexStorage {
+    pub(crate) store: Option<Arc<dyn StateStore>>,
+    /// The start of the names of the job's objects.
+    pub(crate) prefix: String,
+    pub(crate) durable_dirs: Vec<PathBuf>,
+}
+
+/// Whether a directory lies in one that the program has declared durable.
+pub(crate) fn is_durable(dir: &Path, durable: &[PathBuf]) -> bool {
+    resolved(dir).is_some_and(|dir| durable.iter().filter_map(|root| resolved(root)).any(|root| dir.starts_with(root)))
+}
+
+/// The canonical form of a path whose last parts may not exist yet.
+fn resolved(path: &Path) -> Option<PathBuf> {
+    let path = std::path::absolute(path).ok()?;
+    path.ancestors().find_map(|dir| Some(dir.canonicalize().ok()?.join(path.strip_prefix(dir).ok()?)))
+}
+
+// Released `OwnFiles` have these traits. Only the built-in sources reach the store.
+impl UnwindSafe for IndexStorage {}
+impl RefUnwindSafe for IndexStorage {}
+
+impl fmt::Debug for IndexStorage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("IndexStorage").field("prefix", &self.prefix).finish_non_exhaustive()
+    }
 }
 
 impl OwnFiles {
@@ -32,6 +69,7 @@ impl OwnFiles {
             marks: clients.iter().map(|client| format!("-{:08x}", client_checksum(client))).collect(),
             output: places.filter_map(|place| place.strip_prefix("directory ").map(PathBuf::from)).collect(),
             state: state.collect(),
+            index: None,
         }
     }
 
@@ -46,7 +84,7 @@ impl OwnFiles {
                 .filter(|path| !canonical_input.starts_with(path))
                 .collect()
         };
-        Self { marks: self.marks.clone(), output: resolve(&self.output), state: resolve(&self.state) }
+        Self { marks: self.marks.clone(), output: resolve(&self.output), state: resolve(&self.state), index: None }
     }
 
     /// Whether the job has written the file or directory at this canonical path. The directory of a sink may also hold

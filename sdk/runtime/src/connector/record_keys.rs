@@ -4,6 +4,7 @@
 //! claim_<store>_<epoch>_<token>   a process that may write
 //! commit_<txn id>                 written before a transaction is published, or with it
 //! done_<txn id>                   written once all its sinks have published it; empty
+//! head_<epoch>_<number>_<token>   an epoch or the last commit of a job without a coordinator
 //! ```
 
 use std::fmt;
@@ -31,11 +32,22 @@ impl Claim {
     }
 }
 
+/// The fields are in the order of precedence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Head {
+    pub(crate) epoch: u64,
+    /// The number of the next checkpoint. A record with 0 only requests the epoch, and is empty.
+    pub(crate) number: u64,
+    /// The process.
+    pub(crate) token: u64,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
     Claim(Claim),
     Commit(TxnId),
     Done(TxnId),
+    Head(Head),
 }
 
 impl fmt::Display for Key {
@@ -44,6 +56,8 @@ impl fmt::Display for Key {
             Self::Claim(Claim { store, epoch, token }) => write!(f, "claim_{}_{epoch}_{token:016x}", store.simple()),
             Self::Commit(txn) => write!(f, "commit_{txn}"),
             Self::Done(txn) => write!(f, "done_{txn}"),
+            // A head sorts after the one that it replaces, so a listing in key order cannot miss both.
+            Self::Head(Head { epoch, number, token }) => write!(f, "head_{epoch:020}_{number:020}_{token:016x}"),
         }
     }
 }
@@ -61,6 +75,11 @@ impl Key {
             }),
             ["commit", txn] => Self::Commit(txn.parse().ok()?),
             ["done", txn] => Self::Done(txn.parse().ok()?),
+            ["head", epoch, number, token] => Self::Head(Head {
+                epoch: epoch.parse().ok()?,
+                number: number.parse().ok()?,
+                token: u64::from_str_radix(token, 16).ok()?,
+            }),
             _ => return None,
         };
         (key.to_string() == text).then_some(key)
@@ -68,7 +87,7 @@ impl Key {
 
     pub(crate) fn txn(self) -> Option<TxnId> {
         match self {
-            Self::Claim(_) => None,
+            Self::Claim(_) | Self::Head(_) => None,
             Self::Commit(txn) | Self::Done(txn) => Some(txn),
         }
     }

@@ -149,6 +149,11 @@ impl Place {
         Self(format!("directory {}", path.display()))
     }
 
+    /// The path of a place that was made by [`directory`](Self::directory).
+    pub fn as_directory(&self) -> Option<&Path> {
+        self.0.strip_prefix("directory ").map(Path::new)
+    }
+
     /// Any other location, identified by a canonical string.
     pub fn named(text: impl Into<String>) -> Self {
         Self(text.into())

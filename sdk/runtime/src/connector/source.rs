@@ -141,6 +141,16 @@ pub trait Source: Send + 'static {
     /// be a permanent error, and input that has expired unread is [lost](Cause::lost).
     async fn seek(&mut self, position: Option<&Self::Position>) -> Result<(), Cause>;
 
+    /// Checks that the source could continue at this position. A new copy of a job calls this before it replaces a
+    /// running one, so it must not disturb that copy. A `seek` follows. The default seeks if the source
+    /// [can rewind](SourceCapabilities::can_rewind), and otherwise checks nothing.
+    ///
+    /// # Errors
+    /// As for `seek`.
+    async fn check_position(&mut self, position: Option<&Self::Position>) -> Result<(), Cause> {
+        if self.capabilities().can_rewind { self.seek(position).await } else { Ok(()) }
+    }
+
     /// Reads up to `max_records` records. Return [`Read::Idle`] instead of waiting long, so that the job can
     /// checkpoint.
     ///

@@ -170,6 +170,11 @@ impl<S: DirectSink> TwoPhaseSink for Direct<S> {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = self.sink().capabilities().place(self.place()).holds_transaction(true);
         capabilities.checkpoint_hint.is_prompt |= capabilities.checkpoint_hint.interval.is_none();
+        if capabilities.targets.is_empty() {
+            capabilities.targets.push(self.sink().destination());
+        }
+        let spool = self.write_ahead.as_ref().and_then(|ahead| ahead.spool.local_directory());
+        capabilities.local_dirs.extend(spool.map(ToOwned::to_owned));
         capabilities
     }
 

@@ -10,7 +10,10 @@ use super::{
     markers::Markers,
     state::{Changes, State},
 };
-use crate::{connector::ClaimStore, error::SinkError};
+use crate::{
+    connector::{ClaimStore, Claims},
+    error::SinkError,
+};
 
 /// The key prefixes of `connector/record_keys.rs`.
 const CLAIM: &str = "claim_";
@@ -38,7 +41,7 @@ impl<S: DirectSink> MarkerClaims<S> {
     fn defer(&self, key: &str, value: Option<&[u8]>) -> bool {
         self.markers.local(&self.client, |local| {
             let is_of_spooled = value.is_some() && local.spooled.is_some_and(|txn| key == format!("{COMMIT}{txn}"));
-            let is_deferred = local.open.is_some() || is_of_spooled;
+            let is_deferred = (local.open.is_some() || is_of_spooled) && !Claims::is_decision(key);
             if is_deferred {
                 local.deferred.insert(key.to_owned(), value.map(<[u8]>::to_vec));
             } else {
@@ -78,7 +81,7 @@ impl<S: DirectSink> ClaimStore for MarkerClaims<S> {
         }
         let stored = self.store(key, Some(value)).await;
         // A job takes its claim before it calls `fence`, and a frozen owner may hold the lock.
-        if is_claim && matches!(stored, Err(SinkError::Retry { .. })) {
+        if (is_claim || Claims::is_decision(key)) && matches!(stored, Err(SinkError::Retry { .. })) {
             self.markers.sink.evict(self.client.as_str()).await?;
         }
         stored

@@ -42,6 +42,8 @@ pub(super) struct JobConfig {
     /// Otherwise timers fire only at the end of the input, so that a test does not depend on the time.
     pub(super) has_periodic_ticks: bool,
     pub(super) state_store: Option<Arc<dyn StateStore>>,
+    /// The superseded snapshots that a cleanup leaves.
+    pub(super) spare_snapshots: usize,
 }
 
 impl JobConfig {
@@ -65,6 +67,7 @@ impl JobConfig {
             describes_positions: false,
             has_periodic_ticks: true,
             state_store: None,
+            spare_snapshots: 0,
         }
     }
 

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use ratified_protocol::{CheckpointId, ClientName, Generation, ShortText, TimeoutMs, TxnId};
 
 use super::{
-    continuity::{Action, Repair},
+    continuity::{Action, Imported, Repair, Tenure},
     engine::DynEngineSink,
     error::RuntimeError,
     job_sink::DynJobSink,
@@ -51,6 +51,12 @@ pub(crate) struct Settings {
     /// Set if an operator's command opens the client. It is recorded with the next commit.
     pub(crate) action: Option<Action>,
     pub(crate) repair: Option<Repair>,
+    /// Set if the job keeps its state in the destination. It then sends no request to a coordinator.
+    pub(crate) tenure: Option<Arc<Tenure>>,
+    /// Such a job also names the coordinator that had its state before.
+    pub(crate) has_earlier_coordinator: bool,
+    /// Set while it moves its state from there.
+    pub(crate) imported: Option<Imported>,
     /// Shared by all attempts and splits of a job.
     pub(crate) has_warned_of_claims: Arc<AtomicBool>,
 }
@@ -82,6 +88,9 @@ impl Default for Settings {
             opener: None,
             action: None,
             repair: None,
+            tenure: None,
+            has_earlier_coordinator: false,
+            imported: None,
             has_warned_of_claims: Arc::default(),
             observer: Observer::default(),
         }

@@ -54,7 +54,12 @@ fn missing(txn: &TxnContext, payload: &Payload) -> RuntimeError {
 }
 
 impl Env {
-    async fn settle(&self, limit: Limit, txn: &TxnContext, payload: &Payload) -> Result<Outcome, RuntimeError> {
+    pub(super) async fn settle(
+        &self,
+        limit: Limit,
+        txn: &TxnContext,
+        payload: &Payload,
+    ) -> Result<Outcome, RuntimeError> {
         let handle = Envelope::from_payload(payload)?.handle.and_then(|handle| self.decode_handle(&handle).ok());
         let found = match &handle {
             Some(handle) => self.sink_call(SETTLE, limit, || self.committer.settle(txn, handle)).await?,
@@ -81,6 +86,7 @@ impl Intervals {
         let guard = env.guard().ok_or(RuntimeError::Interrupted)?;
         // The predecessor's records are complete only once it is published.
         env.status.until_fewer_than(1).await?;
+        guard.set_next_checkpoint(sealed.txn.checkpoint.map_or(0, |number| number.as_u64().saturating_add(1)));
         let mut is_recorded = !self.has_other_parts();
         if let Some(record) = &mut sealed.txn.record {
             *record = Arc::new(guard.prepared(&env, record, sealed.txn.txn_id, payload, is_recorded));
@@ -130,12 +136,18 @@ async fn prepare(
     if txn.record.is_none() {
         guard.announce(env, limit, txn.txn_id, payload).await?;
     }
+    if env.tenure.is_some() {
+        return Ok(());
+    }
     let (epoch, checkpoint_id, payload) = (Some(txn.epoch), txn.checkpoint, Some(payload.clone()));
     let request = PrepareRequest { epoch, checkpoint_id, payload, ..PrepareRequest::default() };
     of_txn(&txn.client, txn.txn_id, env.coordinator.prepare(&txn.client, txn.txn_id, &request).await).map(drop)
 }
 
 async fn record_commit(env: &Env, limit: Limit, txn: &TxnContext) -> Result<(), RuntimeError> {
+    if env.tenure.is_some() {
+        return Ok(());
+    }
     let request = CommitRequest { epoch: Some(txn.epoch), ..CommitRequest::default() };
     of_txn(&txn.client, txn.txn_id, env.limited(limit).commit(&txn.client, txn.txn_id, &request, None).await).map(drop)
 }

@@ -16,7 +16,7 @@ use tokio::{sync::watch, time::Instant};
 
 use super::{
     builder::Settings,
-    continuity::Guard,
+    continuity::{Guard, Tenure},
     decide::{of_abort, of_ack, of_txn},
     error::RuntimeError,
     metrics,
@@ -126,6 +126,8 @@ pub(crate) struct Env {
     /// Who this runtime is.
     pub(crate) owner: ShortText,
     pub(crate) accepted_losses: AcceptedLosses,
+    /// Set if the job keeps its state in the destination. It then sends no request to the coordinator.
+    pub(crate) tenure: Option<Arc<Tenure>>,
     /// Set once the runtime writes its claim.
     guard: Mutex<Option<Arc<Guard>>>,
 }
@@ -144,7 +146,16 @@ impl Env {
         let (observer, owner, (status, guard)) =
             (settings.observer.clone(), settings.owner.clone(), Default::default());
         let accepted_losses = settings.accepted_losses.clone();
-        Self { coordinator, committer, status, observer, owner, accepted_losses, guard }
+        Self {
+            coordinator,
+            committer,
+            status,
+            observer,
+            owner,
+            accepted_losses,
+            tenure: settings.tenure.clone(),
+            guard,
+        }
     }
 
     pub(crate) fn decode_handle(&self, encoded: &[u8]) -> Result<Handle, RuntimeError> {
@@ -163,8 +174,11 @@ impl Env {
         client_item(&self.coordinator.until(Instant::now() + OWNER_LOOKUP), client).await
     }
 
-    /// The fencing error, if the coordinator confirms that the client has a newer owner.
+    /// The fencing error, if the client is confirmed to have a newer owner.
     pub(crate) async fn successor(&self, client: &ClientName, epoch: Epoch) -> Option<RuntimeError> {
+        if self.tenure.is_some() {
+            return Box::pin(self.guard()?.successor(self, epoch)).await;
+        }
         let item = self.client_item(client).await.ok()?.filter(|item| item.epoch > epoch)?;
         let (client, this) = (item.client_name, self.owner.to_string());
         Some(RuntimeError::Fenced { client, this, current_epoch: Some(item.epoch), owner: item.owner })
@@ -181,6 +195,9 @@ impl Env {
     /// Why a sink really failed: a newer owner has aborted the transaction and removed what was staged. If that cannot be
     /// learnt soon, what the sink said.
     pub(crate) async fn unless_fenced(&self, txn: &TxnContext, error: RuntimeError) -> RuntimeError {
+        if self.tenure.is_some() {
+            return self.successor(&txn.client, txn.epoch).await.unwrap_or(error);
+        }
         let bounded = self.coordinator.until(Instant::now() + OWNER_LOOKUP);
         match bounded.get(&txn.client, txn.txn_id, None).await {
             Ok(told) if told.end_reason == Some(EndReason::Fenced.into()) => {
@@ -218,11 +235,15 @@ impl Env {
         of_txn(client, id, self.limited(limit).commit(client, id, &CommitRequest::default(), None).await)
     }
 
-    /// Decides for abort. `None`: the true outcome is commit.
-    pub(crate) async fn decide_abort(&self, limit: Limit, txn: &TxnContext) -> Result<Option<Txn>, RuntimeError> {
+    /// Decides for abort. Returns `false` if the true outcome is commit.
+    pub(crate) async fn decide_abort(&self, limit: Limit, txn: &TxnContext) -> Result<bool, RuntimeError> {
+        // Without a coordinator, only the owner can decide its transaction.
+        if self.tenure.is_some() {
+            return Ok(true);
+        }
         let request = EpochRequest { epoch: Some(txn.epoch) };
         let decided = self.limited(limit).abort(&txn.client, txn.txn_id, &request, None).await;
-        of_abort(&txn.client, txn.txn_id, decided)
+        Ok(of_abort(&txn.client, txn.txn_id, decided)?.is_some())
     }
 
     /// Makes a decided transaction visible.
@@ -261,6 +282,9 @@ impl Env {
 
     /// Tells the coordinator that the sink has applied the outcome.
     pub(crate) async fn ack(&self, limit: Limit, txn: &TxnContext, outcome: Outcome) -> Result<(), RuntimeError> {
+        if self.tenure.is_some() {
+            return Ok(());
+        }
         let participant = (&txn.client).into();
         of_ack(self.limited(limit).ack(&txn.client, txn.txn_id, &participant, outcome).await)
     }

@@ -80,7 +80,7 @@ impl Opening {
             Command::Remove(_) => self.apply_abort(known, key, &txn).await?,
             Command::Abort(_) => {
                 self.left.insert(left(key));
-                if self.env.decide_abort(self.limit, &txn).await?.is_none() {
+                if !self.env.decide_abort(self.limit, &txn).await? {
                     return Ok(Finished::LookAgain);
                 }
                 self.apply_abort(known, key, &txn).await?;
@@ -246,7 +246,14 @@ mod tests {
         let client: ClientName = "job.0".parse().unwrap();
         let log = MemoryStore::new().open(&client).await.unwrap();
         let owned = Owned { client, slot: Slot::new(0), epoch: Epoch::new(9), log };
-        let raised = [Raised { owned, unfinished: Vec::new(), last_committed: None, newest: None, floors: Vec::new() }];
+        let raised = [Raised {
+            owned,
+            unfinished: Vec::new(),
+            last_committed: None,
+            newest: None,
+            floors: Vec::new(),
+            abandoned: Vec::new(),
+        }];
         let named = [element("job.1", 1), element("job.0", 2)];
         let known = Known { raised: &raised, named: &named, last_committed: BTreeMap::new() };
         let epoch_of = |e: &SnapshotElement| known.context(&(e.txn_id, e.client.clone())).unwrap().epoch.as_u64();

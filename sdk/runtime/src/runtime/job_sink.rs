@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use ratified_protocol::{ClientName, CommitRequest, Labels, TxnId};
+use ratified_protocol::{ClientName, CommitRequest, Labels, Payload, TxnId};
 
 use super::{
     builder::DynSinkBuilder,
@@ -97,6 +97,8 @@ impl DynJobSink {
         let (payload, guard) = (self.lineage.payload(envelope)?, env.guard());
         if self.intervals.decider.is_some() {
             Box::pin(self.intervals.commit_directly(&mut sealed, &payload, limit)).await?;
+        } else if env.tenure.is_some() {
+            Box::pin(self.decide_in_destination(&txn, &payload)).await?;
         } else {
             if let Some(guard) = &guard {
                 Box::pin(guard.confirm(&env, limit)).await?;
@@ -113,6 +115,18 @@ impl DynJobSink {
         Ok(Some(self.decided(sealed.txn, Some(sealed.handle), sealed.encoded, position)))
     }
 
+    /// Decides a transaction with a head record.
+    async fn decide_in_destination(&mut self, txn: &TxnContext, payload: &Payload) -> Result<(), RuntimeError> {
+        let env = self.intervals.env.clone();
+        let guard = env.guard().ok_or(RuntimeError::Interrupted)?;
+        // The next owner finishes only the commit that the newest head names.
+        env.status.until_fewer_than(1).await?;
+        // From here on the next owner may adopt the transaction, so no failure may abort it.
+        self.intervals.sealed_is_safe();
+        guard.set_next_checkpoint(self.progress.checkpoint().as_u64().saturating_add(1));
+        guard.decide_with_head(&env, self.limit(), txn.txn_id, payload).await
+    }
+
     fn limit(&self) -> Limit {
         self.intervals.open_limit()
     }
@@ -123,8 +137,13 @@ impl DynJobSink {
         let payload = self.lineage.payload(Envelope::new(slot, None, Some(position.to_vec())))?;
         self.intervals.env.status.until_fewer_than(self.intervals.settings.max_pending).await?;
         let txn = self.intervals.draw()?.with_checkpoint(Some(checkpoint));
-        let commit = CommitRequest { epoch: Some(txn.epoch), checkpoint_id: Some(checkpoint), payload: Some(payload) };
-        commit_without_output(&self.intervals.env.coordinator, &txn.client, txn.txn_id, commit).await?;
+        if self.intervals.env.tenure.is_some() {
+            Box::pin(self.decide_in_destination(&txn, &payload)).await?;
+        } else {
+            let commit =
+                CommitRequest { epoch: Some(txn.epoch), checkpoint_id: Some(checkpoint), payload: Some(payload) };
+            commit_without_output(&self.intervals.env.coordinator, &txn.client, txn.txn_id, commit).await?;
+        }
         Ok(self.decided(txn, None, Vec::new(), position))
     }
 
@@ -132,6 +151,7 @@ impl DynJobSink {
     fn decided(&mut self, txn: TxnContext, handle: Option<Handle>, encoded: Vec<u8>, position: &[u8]) -> TxnId {
         self.progress.decided(position);
         let txn_id = txn.txn_id;
+        self.intervals.env.tenure.iter().for_each(|tenure| tenure.note_commit(&txn.client, txn_id));
         let ending =
             Ending { txn, handle, encoded, course: Course::Apply(Acked::NotYet), timer: PendingTimer::start() };
         self.intervals.committer.enqueue([ending]);

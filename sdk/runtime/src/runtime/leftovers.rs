@@ -67,6 +67,13 @@ impl Opening {
     /// nothing accounts for it.
     pub(super) async fn clean_up_staged(&mut self, one: &Raised) -> Result<(), RuntimeError> {
         let owned = &one.owned;
+        if self.env.tenure.is_some() {
+            // A new listing could include the data of a successor.
+            for id in one.abandoned.iter().filter(|id| !self.keeps(**id)) {
+                self.remove_staged(&owned.context(*id)).await?;
+            }
+            return Ok(());
+        }
         let at_least_once = owned.log.contents().at_least_once;
         let mut suspects = BTreeSet::new();
         for id in self.staged_by(owned).await? {

@@ -26,15 +26,18 @@ mod own_loop;
 mod ownership;
 mod payload;
 mod policy;
+mod preflight;
 mod reposition;
 mod snapshot;
+mod switch;
 mod typed;
 mod unnamed;
 
 pub(crate) use builder::DynSinkBuilder;
 pub(crate) use committer::OwnedTask;
 pub(crate) use continuity::{
-    BEHIND, Inspection, Inspector, LACKS_CLAIMS, Liveness, Published, Repair, Unchanged, remembers_other_store,
+    BEHIND, Condition, Imported, Inspection, Inspector, LACKS_CLAIMS, Liveness, Published, Repair, Tenure, Unchanged,
+    remembers_other_store,
 };
 pub(crate) use decide::of_client;
 pub(crate) use env::{client_item, until_sink_settles};

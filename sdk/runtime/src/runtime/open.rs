@@ -109,6 +109,8 @@ pub(super) struct Raised {
     /// The greatest id begun there, as far as the coordinator knows.
     pub(super) newest: Option<TxnId>,
     pub(super) floors: Vec<TxnId>,
+    /// If the state is in the destination: the staged transactions that can no longer commit.
+    pub(super) abandoned: Vec<TxnId>,
 }
 
 /// Opening one sink.
@@ -227,6 +229,9 @@ impl Opening {
     /// Raises the epoch of a client: whoever held it before is fenced from here on.
     pub(super) async fn raise(&self, one: ToRaise) -> Result<Raised, RuntimeError> {
         let ToRaise { client, slot, may_create } = one;
+        if let Some(tenure) = &self.settings.tenure {
+            return Box::pin(self.take_over(tenure, client)).await;
+        }
         let log = self.pending.open(&client).await?;
         let pending = log.contents();
         // A repair may follow the loss of the coordinator's store.
@@ -258,7 +263,7 @@ impl Opening {
         };
         let floors = floor.into_iter().chain(pending.entries.into_keys()).collect();
         let owned = Owned { client, slot, epoch: opened.epoch, log };
-        Ok(Raised { owned, unfinished, last_committed: opened.last_committed, newest, floors })
+        Ok(Raised { owned, unfinished, last_committed: opened.last_committed, newest, floors, abandoned: Vec::new() })
     }
 
     /// Opens the worker's own client before anything else is asked, if a store was met before. One that was restored from it
@@ -285,7 +290,7 @@ impl Opening {
                 visible.iter_mut().for_each(|visible| visible.retain(|id| *id != txn.txn_id));
             }
         }
-        let never_began = self.settings.first_start && one.newest.is_none();
+        let never_began = self.settings.first_start && one.newest.is_none() && self.env.tenure.is_none();
         let staged = if never_began { self.staged_by(owned).await? } else { Vec::new() };
         let unfinished = unfinished_of(&one.unfinished);
         // A direct commit that an operator aborted may be finished at the coordinator, so only commits count as known.
@@ -327,7 +332,9 @@ impl Opening {
             if is_claimed {
                 Box::pin(self.claim(one)).await?;
             }
-            self.fence_claimed(&one.owned.client, one.owned.epoch).await?;
+            if self.env.tenure.is_none() {
+                self.fence_claimed(&one.owned.client, one.owned.epoch).await?;
+            }
             if is_claimed {
                 Box::pin(self.check_after_fence()).await?;
             }

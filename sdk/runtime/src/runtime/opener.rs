@@ -4,9 +4,9 @@ use std::fmt::Debug;
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
-use ratified_protocol::{ClientName, Incarnation, OpenAnswer, OpenRequest};
+use ratified_protocol::{ClientName, Epoch, Incarnation, OpenAnswer, OpenRequest};
 
-use super::{error::RuntimeError, open::Opening};
+use super::{continuity::Condition, error::RuntimeError, open::Opening};
 use crate::{api::CoordinatorApi, pending::PendingContents};
 
 /// Succeeds if neither the pending store nor the sink shows an earlier run. It does nothing unless it is awaited.
@@ -24,6 +24,15 @@ pub(crate) trait ClientOpener: Debug + Send + Sync {
         request: OpenRequest,
         proof: FirstStartProof<'_>,
     ) -> Result<OpenAnswer, RuntimeError>;
+
+    /// What stands in for the request's conditions if the state is in the destination.
+    fn condition(&self) -> Condition;
+
+    /// Notes an epoch that was taken in the destination.
+    fn note_epoch(&self, _: Epoch) {}
+
+    /// Notes that the state in the destination was adopted.
+    fn note_open(&self, _has_commit: bool) {}
 
     /// Notes that this process has become the destination's only writer.
     fn note_claim(&self) {}

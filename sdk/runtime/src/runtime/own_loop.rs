@@ -78,10 +78,7 @@ impl OwnLoop {
         embedded: Option<EmbeddedCoordinator>,
     ) -> Call<'static, Self> {
         Box::pin(async move {
-            let opening = match start {
-                Start::Agreed => builder.clone().open(client),
-                Start::FromDestination => Box::pin(open_from_destination(builder.clone(), client)),
-            };
+            let opening = Box::pin(open_first(builder.clone(), client, start, embedded.is_some()));
             match supervised(embedded.as_ref(), opening).await {
                 Ok(sink) => Ok(Self { sink, builder, start, embedded }),
                 Err(error) => {
@@ -119,6 +116,31 @@ impl OwnLoop {
             let ended = OptionFuture::from(self.embedded.map(EmbeddedCoordinator::shut_down)).await;
             closed.and(ended.unwrap_or(Ok(())).map_err(RuntimeError::Setup))
         })
+    }
+}
+
+async fn open_first(
+    builder: DynSinkBuilder,
+    client: ClientName,
+    start: Start,
+    is_embedded: bool,
+) -> Result<DynJobSink, RuntimeError> {
+    let earlier = builder.before_switch(&client).await?;
+    let has_checks = !builder.sink.capabilities().services.start_checks.is_empty();
+    if has_checks && (builder.settings.tenure.is_some() || !is_embedded) {
+        match earlier.as_ref().unwrap_or(&builder).check_before_takeover(&client).await {
+            Err(error) if error.is_loss() && start == Start::FromDestination => {}
+            checked => drop(checked?),
+        }
+    }
+    if let Some(earlier) = earlier
+        && let Some(imported) = earlier.export(&client).await?
+    {
+        builder.clone().import(&client, imported).await?;
+    }
+    match start {
+        Start::Agreed => builder.open(client).await,
+        Start::FromDestination => Box::pin(open_from_destination(builder, client)).await,
     }
 }
 

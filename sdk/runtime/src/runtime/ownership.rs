@@ -11,13 +11,15 @@ use std::{
 
 use async_trait::async_trait;
 use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenAnswer, OpenRequest, ShortText};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 use crate::{
     api::CoordinatorApi,
     error::ApiError,
-    runtime::{ClientOpener, FirstStartProof, RuntimeError, client_item, of_client},
+    runtime::{
+        ClientOpener, Condition, DynSinkBuilder, FirstStartProof, Inspector, RuntimeError, client_item, of_client,
+    },
 };
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,17 +58,17 @@ impl Ownership {
         (state.epoch, state.unanswered, state.has_claimed) = (None, None, false);
     }
 
-    /// The fencing error, if the coordinator confirms that the client has a newer owner.
-    pub(crate) async fn find_successor(
-        &self,
-        coordinator: &CoordinatorApi,
-        client: &ClientName,
-    ) -> Option<RuntimeError> {
+    /// The fencing error, if the client is confirmed to have a newer owner.
+    pub(crate) async fn find_successor(&self, builder: &DynSinkBuilder, client: &ClientName) -> Option<RuntimeError> {
         let epoch = match *self.lock() {
             State { epoch, unanswered: None, .. } => epoch?,
             _ => return None,
         };
-        self.fenced_since(&coordinator.until(Instant::now() + LOOKUP_TIMEOUT), client, epoch).await.ok()?
+        if builder.settings.tenure.is_some() {
+            let inspector = timeout(LOOKUP_TIMEOUT, Inspector::new(builder, false)).await.ok()?.ok()?;
+            return inspector.successor(client, epoch).await;
+        }
+        self.fenced_since(&builder.coordinator.until(Instant::now() + LOOKUP_TIMEOUT), client, epoch).await.ok()?
     }
 
     async fn fenced_since(
@@ -133,11 +135,24 @@ impl ClientOpener for Ownership {
             }
             opened => opened,
         }?;
-        let mut state = self.lock();
-        (state.epoch, state.unanswered) = (Some(opened.epoch), None);
-        state.resumed.get_or_insert(opened.last_committed.is_some());
-        self.has_opened.store(true, Relaxed);
+        self.note_epoch(opened.epoch);
+        self.note_open(opened.last_committed.is_some());
         Ok(opened)
+    }
+
+    fn condition(&self) -> Condition {
+        self.lock().epoch.map_or(Condition::Always, Condition::Owning)
+    }
+
+    fn note_epoch(&self, epoch: Epoch) {
+        let mut state = self.lock();
+        state.epoch = Some(epoch);
+        state.unanswered = None;
+        self.has_opened.store(true, Relaxed);
+    }
+
+    fn note_open(&self, has_commit: bool) {
+        self.lock().resumed.get_or_insert(has_commit);
     }
 
     fn note_claim(&self) {

@@ -74,6 +74,11 @@ pub trait Log: Send + Sync + 'static {
         None
     }
 
+    /// The directory that holds the log, if it is local.
+    fn local_directory(&self) -> Option<&std::path::Path> {
+        None
+    }
+
     /// Storage for a client's [claims](crate::SinkCommitter::claims). The default is none.
     fn claims(&self, client: &ClientName) -> Option<Claims> {
         let _ = client;

@@ -62,7 +62,8 @@ impl TwoPhaseSink for TopicSink {
         let log = self.topic.log();
         let name = format!("topic {}", log.id());
         let destination = log.location().map_or_else(|| name.clone(), |location| format!("topic in {location}"));
-        Capabilities::default().place(Place::named(name)).destination(destination)
+        let capabilities = Capabilities::default().place(Place::named(name)).destination(destination);
+        log.local_directory().into_iter().fold(capabilities, Capabilities::local_dir)
     }
 
     crate::deprecated_flags!(sink);

@@ -11,7 +11,10 @@ use rdkafka::{
 };
 use thiserror::Error;
 
-use crate::oauth::{OAuthToken, Tokens};
+use crate::{
+    oauth::{OAuthToken, Tokens},
+    sink::SharedClients,
+};
 
 /// The default request timeout: one minute.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -82,13 +85,16 @@ pub enum KafkaError {
     },
 }
 
-/// The addresses, credentials and client properties of a Kafka cluster. Cheap to clone.
+/// The addresses, credentials and client properties of a Kafka cluster. Cheap to clone. Sinks that use clones
+/// share some of their clients.
 #[derive(Clone)]
 pub struct Brokers {
     servers: Arc<str>,
     properties: Arc<BTreeMap<String, String>>,
     timeout: Duration,
     tokens: Option<Arc<Tokens>>,
+    /// Shared by the clones that have the same settings.
+    pub(crate) sink_clients: Arc<SharedClients>,
 }
 
 impl Brokers {
@@ -104,7 +110,13 @@ impl Brokers {
         if !servers.split(',').all(|server| is_one(server.trim())) {
             return Err(KafkaError::Servers(servers.to_owned()));
         }
-        Ok(Self { servers: servers.into(), properties: Arc::default(), timeout: DEFAULT_TIMEOUT, tokens: None })
+        Ok(Self {
+            servers: servers.into(),
+            properties: Arc::default(),
+            timeout: DEFAULT_TIMEOUT,
+            tokens: None,
+            sink_clients: Arc::default(),
+        })
     }
 
     /// Sets a [librdkafka property](https://github.com/confluentinc/librdkafka/blob/master/CONFIGURATION.md), such as
@@ -131,19 +143,18 @@ impl Brokers {
             }
         }
         Arc::make_mut(&mut self.properties).insert(property, value.to_owned());
-        Ok(self)
+        Ok(Self { sink_clients: Arc::default(), ..self })
     }
 
     /// Sets the request timeout, from one second to [`MAX_TIMEOUT`]. Default: one minute.
     ///
     /// # Errors
     /// [`KafkaError::OutOfBounds`].
-    pub fn timeout(mut self, timeout: Duration) -> Result<Self, KafkaError> {
+    pub fn timeout(self, timeout: Duration) -> Result<Self, KafkaError> {
         if !(Duration::from_secs(1)..=MAX_TIMEOUT).contains(&timeout) {
             return Err(KafkaError::OutOfBounds { key: "timeout", bounds: "1 s..=1 h" });
         }
-        self.timeout = timeout;
-        Ok(self)
+        Ok(Self { timeout, sink_clients: Arc::default(), ..self })
     }
 
     /// Logs in with SASL/OAUTHBEARER. `security.protocol` defaults to `SASL_SSL`.
@@ -208,7 +219,7 @@ impl Brokers {
 
     /// Adds the properties that the user has not set.
     pub(crate) fn with_defaults(&self, defaults: &[(&str, &str)]) -> Self {
-        let mut brokers = self.clone();
+        let mut brokers = Self { sink_clients: Arc::default(), ..self.clone() };
         let properties = Arc::make_mut(&mut brokers.properties);
         for (property, value) in defaults {
             properties.entry((*property).to_owned()).or_insert_with(|| (*value).to_owned());

@@ -1,6 +1,10 @@
 //! What librdkafka says by itself, and how its clients are closed.
 
-use std::thread;
+use std::{
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    thread,
+    time::Duration,
+};
 
 use rdkafka::{
     ClientContext, Statistics,
@@ -37,8 +41,30 @@ impl ClientContext for Events {
 
 impl ConsumerContext for Events {}
 
+const CLOSE_STEP: Duration = Duration::from_millis(5);
+const CLOSE_STEPS: usize = 200;
+
+static CLOSING: AtomicUsize = AtomicUsize::new(0);
+
+struct Closing;
+
+impl Drop for Closing {
+    fn drop(&mut self) {
+        CLOSING.fetch_sub(1, Relaxed);
+    }
+}
+
 /// Closes a client on a thread of its own: it waits for the threads of librdkafka.
 pub(crate) fn close<T: Send + 'static>(client: T) {
+    CLOSING.fetch_add(1, Relaxed);
+    let closing = (client, Closing);
     // Where no thread can be made, it is closed here.
-    let _ = thread::Builder::new().name("ratified-kafka-close".to_owned()).spawn(move || drop(client));
+    let _ = thread::Builder::new().name("ratified-kafka-close".to_owned()).spawn(move || drop(closing));
+}
+
+/// Waits briefly until the threads of closed clients have ended, so that those of new ones do not add to them.
+pub(crate) async fn until_closed() {
+    for _ in (0..CLOSE_STEPS).take_while(|_| CLOSING.load(Relaxed) > 0) {
+        tokio::time::sleep(CLOSE_STEP).await;
+    }
 }

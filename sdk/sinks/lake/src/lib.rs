@@ -22,6 +22,7 @@ mod settings;
 mod sink;
 mod spill;
 mod staging;
+mod state;
 mod statistics;
 mod storage;
 mod stored;

@@ -1,6 +1,7 @@
 //! A sink's settings, and the table that its writers and committers share.
 
 use std::{
+    path::PathBuf,
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
@@ -159,6 +160,15 @@ impl Target {
     pub(crate) fn place(&self) -> Place {
         let (place, name) = (self.format.place(), &self.settings.name);
         if name == DEFAULT_NAME { place } else { Place::named(format!("{place}, sink {name}")) }
+    }
+
+    /// The table and the staging directory, as far as the settings show that they are on a local disk.
+    pub(crate) fn local_dirs(&self) -> Vec<PathBuf> {
+        let table = self.format.place().as_directory().map(PathBuf::from);
+        let prefix = table.as_ref().and(self.settings.staging_prefix.as_ref()).map(PathBuf::from);
+        let separate =
+            self.settings.staging_storage().ok().flatten().filter(|storage| storage.url().scheme() == "file");
+        table.into_iter().chain(prefix).chain(separate.and_then(|storage| storage.url().to_file_path().ok())).collect()
     }
 
     /// Validates the settings and the table without writing. Returns the schema to create, if the table is missing.

@@ -7,14 +7,14 @@ use arrow_schema::{DataType, SchemaRef};
 use async_trait::async_trait;
 use parquet::basic::Compression;
 use ratified_object_store::arrow::schema_with;
-use ratified_runtime::{Capabilities, CheckpointHint, RecordSize, SinkError, TwoPhaseSink, UnknownFields};
+use ratified_runtime::{Capabilities, CheckpointHint, Claims, RecordSize, SinkError, TwoPhaseSink, UnknownFields};
 use serde::{Serialize, de::DeserializeOwned};
 
 #[cfg(feature = "drill")]
 use crate::hooks::{Request, Step};
 use crate::{
-    LakeCommitter, LakeHandle, LakeWriter, convert::Converter, format::TableFormat, partitions::memory_size,
-    settings::Target,
+    LakeCommitter, LakeHandle, LakeWriter, claims::LakeClaims, convert::Converter, format::TableFormat,
+    partitions::memory_size, settings::Target, state::LakeState,
 };
 
 /// Uncompressed, which typically fills a few files.
@@ -201,7 +201,18 @@ impl<F: TableFormat, R: Send + 'static> TwoPhaseSink for LakeSink<F, R> {
     fn capabilities(&self) -> Capabilities {
         let hint = CheckpointHint::default().bytes(CHECKPOINT_BYTES).interval(self.target.settings.commit_interval);
         let table = self.target.format.place().to_string();
-        Capabilities::default().place(self.target.place()).destination(table).checkpoint_hint(hint)
+        let (target, checked) = (self.target.clone(), Arc::new(self.target.clone()));
+        let check = move |client| {
+            let target = checked.clone();
+            async move { Claims::new(target.place(), LakeClaims::new(target, client)).probe().await }
+        };
+        let capabilities = Capabilities::default()
+            .place(self.target.place())
+            .destination(table)
+            .checkpoint_hint(hint)
+            .state_store(move || LakeState(target.clone()))
+            .start_check(check);
+        self.target.local_dirs().into_iter().fold(capabilities, Capabilities::local_dir)
     }
 
     ratified_runtime::deprecated_flags!(sink);

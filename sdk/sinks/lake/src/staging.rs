@@ -50,6 +50,10 @@ impl Staging {
         let key = format!("ratified.{}.{client}", settings.name);
         // Hadoop rejects some characters of client names, and some file systems ignore case.
         let own = format!("{}/{}-{}", settings.name, client.as_str().replace([':', '@', '~'], "_"), digest(&key));
+        Self::at(storage, settings, key, &own)
+    }
+
+    fn at(storage: &Storage, settings: &Settings, key: String, own: &str) -> Result<Self, SinkError> {
         if let Some(separate) = settings.staging_storage()? {
             let inside = format!("{}/{own}", digest(storage.url().as_str()));
             let (root, location) = (separate.path(&inside), format!("{}{inside}", separate.url()));
@@ -228,6 +232,13 @@ impl Staging {
         let values = future::try_join_all(keys.iter().map(|key| self.claim(key))).await?;
         Ok(keys.into_iter().zip(values).filter_map(|(key, value)| Some((key, Base64(value?)))).collect())
     }
+}
+
+/// No client's directory has this name, because those end with a digest.
+pub(crate) fn state_directory(storage: &Storage, settings: &Settings) -> Result<(Storage, Path), SinkError> {
+    let Staging { storage, root, .. } =
+        Staging::at(storage, settings, String::new(), &format!("{}/state", settings.name))?;
+    Ok((storage, root))
 }
 
 fn decode<T: DeserializeOwned>(path: &str, bytes: &[u8]) -> Result<T, SinkError> {

@@ -5,7 +5,7 @@ use std::{io, sync::Arc};
 use async_trait::async_trait;
 use bytes::Bytes;
 use object_store::ObjectStore;
-use ratified_runtime::{Claims, ClientName, SinkError, TxnContext, TxnId, author::Found};
+use ratified_runtime::{Capabilities, Claims, ClientName, SinkError, TxnContext, TxnId, author::Found};
 use tokio::sync::OnceCell;
 
 use super::{
@@ -127,6 +127,9 @@ pub(super) trait Backend: Send + Sync + 'static {
 
     /// The client's claim records. They are in the staging area, which readers already skip.
     fn claims(&self, client: &ClientName) -> Claims;
+
+    /// Adds the state store that lies beside the output.
+    fn with_state_store(&self, capabilities: Capabilities) -> Capabilities;
 }
 
 /// A file being staged.

@@ -5,6 +5,7 @@
 //! <prefix>/<target>/[<key>=<value>/...]<slot>-<txn id>-<client crc32>-<number>.jsonl    committed
 //! <prefix>/_ratified/<client>/<txn id>/<number>                      staged; not for readers
 //! <prefix>/_ratified/.claims/<client>/_<key>                         a job's owner and last commit
+//! <prefix>/_ratified/.state/<name>                                   large state of a job without a disk
 //! ```
 //!
 //! Sorting a target's keys gives its output in order. Files are rolled by [size](ObjectStoreSinkBuilder::file_bytes) and
@@ -125,7 +126,15 @@ impl<R: Send + 'static> TwoPhaseSink for ObjectStoreSink<R> {
             None => place.to_string(),
         };
         let hint = self.settings.format.checkpoint_hint();
-        Capabilities::default().place(place).destination(destination).checkpoint_hint(hint)
+        let backend = self.backend.clone();
+        let check = move |client| {
+            let claims = backend.claims(&client);
+            async move { claims.probe().await }
+        };
+        let mut capabilities =
+            Capabilities::default().place(place).destination(destination).checkpoint_hint(hint).start_check(check);
+        capabilities.targets.extend(self.settings.route.only_target().map(ToString::to_string));
+        self.backend.with_state_store(capabilities)
     }
 
     ratified_runtime::deprecated_flags!(sink);

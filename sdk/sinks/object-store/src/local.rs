@@ -13,7 +13,7 @@ use object_store::{
     Error as StoreError, MultipartUpload, ObjectStore, PutMultipartOptions, local::LocalFileSystem, path::Path,
 };
 use ratified_runtime::{
-    Claims, ClientName, SinkError, TxnContext, TxnId,
+    Capabilities, Claims, ClientName, SinkError, TxnContext, TxnId,
     author::{
         FailedSync, FileError, Found, at, blocking, claims_in_directory, compare_file, lost, not_as_staged, other_name,
         sync_dir, try_to_move,
@@ -224,6 +224,11 @@ impl Backend for Local {
 
     fn store(&self) -> &dyn ObjectStore {
         &self.disk.store
+    }
+
+    fn with_state_store(&self, capabilities: Capabilities) -> Capabilities {
+        let dir = self.disk.root.join(self.layout.state_folder().as_ref());
+        capabilities.state_store(move || ratified_runtime::job::StateDirectory::new(&dir))
     }
 
     fn claims(&self, client: &ClientName) -> Claims {

@@ -16,13 +16,14 @@ use object_store::{
     path::Path,
 };
 use ratified_runtime::{
-    Claims, ClientName, SinkError, TxnContext, TxnId,
+    Capabilities, Claims, ClientName, SinkError, TxnContext, TxnId,
     author::{Found, Version, lost, not_as_staged},
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{
+    ObjectStateStore,
     backend::{Backend, OBJECT, ObjectStep, Place, Steps, Upload, staged_elsewhere},
     claims::ObjectClaims,
     errors::{failed, remedy},
@@ -275,6 +276,11 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
 
     fn store(&self) -> &dyn ObjectStore {
         &*self.store
+    }
+
+    fn with_state_store(&self, capabilities: Capabilities) -> Capabilities {
+        let state = ObjectStateStore::shared(self.store.clone(), self.layout.state_folder());
+        capabilities.state_store(move || state.clone())
     }
 
     fn claims(&self, client: &ClientName) -> Claims {

@@ -46,6 +46,11 @@ impl Layout {
         self.path(&format!("{RESERVED}/.claims/{client}"))
     }
 
+    /// The large state of jobs that keep it in their destination.
+    pub(super) fn state_folder(&self) -> Path {
+        self.path(&format!("{RESERVED}/.state"))
+    }
+
     /// What a transaction has staged: one marker, or one staged file, per file.
     pub(super) fn txn_folder(&self, client: &ClientName, txn_id: TxnId) -> Path {
         self.path(&format!("{RESERVED}/{client}/{txn_id}"))

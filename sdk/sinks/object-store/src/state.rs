@@ -21,6 +21,10 @@ impl ObjectStateStore {
         Self { store: Arc::new(store), prefix: prefix.into() }
     }
 
+    pub(super) fn shared(store: Arc<dyn ObjectStore>, prefix: Path) -> Self {
+        Self { store, prefix }
+    }
+
     fn path(&self, name: &str) -> Path {
         self.prefix.parts().chain([name.into()]).collect()
     }

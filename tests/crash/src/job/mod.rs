@@ -206,7 +206,12 @@ impl Workload {
             .checkpoint_records(self.spec.per_txn)
             .checkpoint_interval(CHECKPOINT_INTERVAL)
             .batch_records(self.batch_records());
+        let job = self.spec.durable_dir().into_iter().fold(job, JobBuilder::durable_dir);
+        let job = if self.spec.has_no_disk { job.state_in_destination() } else { job };
         let job = match &self.spec.state_dir {
+            None if self.spec.has_no_disk => {
+                job.sink_options(|options| options.on_point(move |point| control.point(point)))
+            }
             Some(dir) => job
                 .state_dir(dir)
                 .first_start(self.spec.needs_first_start())

@@ -152,6 +152,8 @@ pub struct JobSpec {
     pub loses: Option<Lost>,
     /// The directory of an embedded coordinator, which replaces `url` and `pending`.
     pub state_dir: Option<PathBuf>,
+    /// The job keeps its state in the destination. With a `state_dir` too, it moves its state from there.
+    pub has_no_disk: bool,
     /// The command line of a `Job::named`, such as `run` or `accept --yes`. Without one, the job calls `run`.
     pub arguments: Option<String>,
     /// Whether `Api::Loop` calls `open_from_destination`.
@@ -187,6 +189,7 @@ impl JobSpec {
             sabotage: None,
             loses: None,
             state_dir: None,
+            has_no_disk: false,
             arguments: None,
             opens_from_destination: false,
             renames: 0,
@@ -216,6 +219,16 @@ impl JobSpec {
     /// The state directory, or else the pending store.
     pub fn state(&self) -> &Path {
         self.state_dir.as_ref().unwrap_or(&self.pending)
+    }
+
+    /// The job's directory, if a sink writes there. A job without a disk may use no other.
+    pub fn durable_dir(&self) -> Option<&Path> {
+        let is_remote = match &self.connector {
+            Connector::Kafka { mode, .. } => *mode != KafkaMode::Files,
+            Connector::S3(_) | Connector::Postgres(..) | Connector::Mirror { .. } | Connector::Nats(_) => true,
+            _ => false,
+        };
+        (!is_remote || self.is_composite).then_some(&self.dir)
     }
 
     /// The directory of a local output.

@@ -130,6 +130,8 @@ pub(crate) struct Harness<D> {
     pub(crate) destination: D,
     /// The API that the change matrix runs.
     pub(crate) changed_api: Api,
+    /// Whether new jobs keep their state in the destination.
+    pub(crate) has_no_disk: bool,
     coordinator: CoordinatorProcess,
     dir: TempDir,
 }
@@ -138,7 +140,7 @@ impl<D: Destination> Harness<D> {
     pub(crate) fn new(destination: D) -> Self {
         let dir = TempDir::new().unwrap();
         let coordinator = CoordinatorProcess::start(Path::new(PROGRAM), dir.path()).unwrap();
-        Self { destination, changed_api: Api::Named, coordinator, dir }
+        Self { destination, changed_api: Api::Named, has_no_disk: false, coordinator, dir }
     }
 
     /// A new job without input. If the API has dead letters, each transaction has both kinds.
@@ -149,7 +151,7 @@ impl<D: Destination> Harness<D> {
         let job = JobSpec::new(PROGRAM, api, format!("http://{}", self.coordinator.address()), self.dir.path(), &name);
         let (connector, bad_every) = (self.destination.connector(), api.has_dead_letters().then_some(10));
         let traces_claims = connector == Connector::Files || Steps::affordable() == Steps::Every;
-        let job = JobSpec { connector, bad_every, traces_claims, records: 0, ..job };
+        let job = JobSpec { connector, bad_every, traces_claims, has_no_disk: self.has_no_disk, records: 0, ..job };
         self.destination.create(&job);
         Case {
             harness: self,
@@ -189,7 +191,7 @@ impl<D: Destination> Subject for Case<'_, D> {
     }
 
     fn coordinator(&mut self) -> Option<&mut CoordinatorProcess> {
-        self.job.state_dir.is_none().then_some(&mut self.harness.coordinator)
+        (self.job.state_dir.is_none() && !self.job.has_no_disk).then_some(&mut self.harness.coordinator)
     }
 
     fn crash_server(&mut self, _server: usize, release: &mut dyn FnMut()) -> Result<(), DrillError> {

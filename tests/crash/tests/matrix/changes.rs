@@ -137,7 +137,7 @@ impl<D: Destination> Harness<D> {
 
 impl<D: Destination> Case<'_, D> {
     /// The steps of a process that commits one transaction.
-    fn steps(&mut self, steps: Steps) -> Checked<Vec<Step>> {
+    pub(crate) fn steps(&mut self, steps: Steps) -> Checked<Vec<Step>> {
         if steps == Steps::Every {
             return Ok(steps_of(&self.commit(1)?).into_iter().filter(is_new).collect());
         }
@@ -382,7 +382,7 @@ impl<D: Destination> Case<'_, D> {
     }
 
     /// Errors accumulate in the output, so a slow reader checks only at the end.
-    fn check_rows_if_cheap(&self) -> Checked {
+    pub(crate) fn check_rows_if_cheap(&self) -> Checked {
         if self.harness.destination.hides_staging() { Ok(()) } else { self.check_rows(OUT) }
     }
 }

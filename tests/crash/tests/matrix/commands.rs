@@ -44,8 +44,21 @@ impl Task {
 }
 
 impl<D: Destination> Harness<D> {
+    /// Applies each command that needs no backup once.
+    pub(crate) fn apply_commands(&mut self) -> Checked {
+        for task in Task::ALL.into_iter().filter(|task| !task.needs_backup()) {
+            let mut case = self.operated();
+            let command = case.prepare(task)?;
+            case.apply(&command)?;
+            case.verify()?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn kill_commands(&mut self, tasks: &[Task]) -> Checked {
         let can_restore = self.destination.can_restore();
+        // A restored destination also restores the state in it, and needs no command.
+        let can_restore = can_restore && !self.has_no_disk;
         for task in tasks.iter().filter(|task| can_restore || !task.needs_backup()) {
             let mut survey = self.operated();
             let command = survey.prepare(*task)?;

@@ -10,6 +10,7 @@ mod case;
 mod changes;
 mod commands;
 mod direct;
+mod diskless;
 mod main_points;
 mod schedules;
 

@@ -94,7 +94,9 @@ impl Destination for Tables {
     }
 
     fn leftovers(&self, job: &JobSpec) -> Vec<String> {
-        let all = self.server.sql("SELECT gid FROM pg_prepared_xacts; SELECT client, txn_id FROM ratified.staged");
+        let all = self
+            .server
+            .sql("SELECT gid FROM pg_prepared_xacts; SELECT client, txn_id FROM ratified.staged WHERE id > 0");
         all.lines().filter(|line| line.contains(&job.name)).map(str::to_owned).collect()
     }
 

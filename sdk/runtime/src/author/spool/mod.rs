@@ -70,6 +70,13 @@ fn of_store(cause: Cause) -> SinkError {
 }
 
 impl Spool {
+    pub(crate) fn local_directory(&self) -> Option<&Path> {
+        match &self.0 {
+            Storage::Directory(root) => Some(root),
+            Storage::Store(store) => store.local_directory(),
+        }
+    }
+
     /// Spools to files below this directory, which is created with the first transaction.
     pub fn directory(path: impl Into<PathBuf>) -> Self {
         Self(Storage::Directory(path.into()))

@@ -24,6 +24,7 @@ pub(crate) trait DynSource: Send {
     fn capabilities(&self) -> SourceCapabilities;
     fn position_decoder(&self) -> PositionDecoder;
     async fn seek(&mut self, position: Option<&Position>) -> Result<(), Cause>;
+    async fn check_position(&mut self, position: Option<&Position>) -> Result<(), Cause>;
     async fn read(&mut self, max_records: usize) -> Result<DynRead, Cause>;
     fn position(&self) -> Position;
     fn at_boundary(&self) -> bool;
@@ -64,6 +65,10 @@ impl<Src: Source> DynSource for Erased<Src> {
 
     async fn seek(&mut self, position: Option<&Position>) -> Result<(), Cause> {
         self.0.seek(position.map(Position::typed)).await
+    }
+
+    async fn check_position(&mut self, position: Option<&Position>) -> Result<(), Cause> {
+        self.0.check_position(position.map(Position::typed)).await
     }
 
     async fn read(&mut self, max_records: usize) -> Result<DynRead, Cause> {

@@ -28,8 +28,8 @@ use crate::{
     runtime::JobSinkBuilder,
 };
 
-/// A job with a source and a sink. It also needs a [`coordinator`](Self::coordinator), or a `state_dir` from
-/// `ratified::prelude::JobExt`.
+/// A job with a source and a sink. It also needs a place for its state: a `state_dir` from `ratified::prelude::JobExt`,
+/// [its destination](Self::state_in_destination), or a [`coordinator`](Self::coordinator).
 #[must_use = "a job does nothing until it is run"]
 pub struct JobBuilder<J: JobSource, S: TwoPhaseSink> {
     pub(super) job: DynJob,
@@ -96,7 +96,24 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
         self
     }
 
-    /// Where transform state is kept once it outgrows the commit payload. Default: under `state_dir`.
+    /// Keeps the job's position and state in its destination, so that it needs neither a disk nor a coordinator. A new
+    /// copy, on any host, takes over from a running one.
+    ///
+    /// To switch an existing job, keep its `state_dir` or `coordinator` call beside this one for one run.
+    pub fn state_in_destination(mut self) -> Self {
+        self.job.process.is_in_destination = true;
+        self
+    }
+
+    /// Declares that a directory survives restarts, and that every host of the job mounts it. With
+    /// [`state_in_destination`](Self::state_in_destination), sinks and stores may use only such directories.
+    pub fn durable_dir(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.job.process.durable_dirs.push(dir.into());
+        self
+    }
+
+    /// Where transform state is kept once it outgrows the commit payload. Default: under `state_dir`, or beside the
+    /// output for a job that keeps its state there.
     pub fn state_store(mut self, store: impl StateStore) -> Self {
         self.job.settings.config.state_store = Some(Arc::new(store));
         self

@@ -20,7 +20,7 @@ use crate::{
     error::Cause,
     job::{Readiness, StopHandle},
     pending::{FileStore, MemoryStore},
-    runtime::{EmbeddedCoordinator, JobSinkBuilder},
+    runtime::{EmbeddedCoordinator, JobSinkBuilder, Tenure},
     warnings::reported,
 };
 
@@ -38,6 +38,8 @@ pub(super) struct Process {
     pub(super) coordinator: Option<Result<CoordinatorApi, RunError>>,
     pub(super) state_dir: Option<PathBuf>,
     pub(super) launcher: Option<EmbeddedLauncher>,
+    pub(super) is_in_destination: bool,
+    pub(super) durable_dirs: Vec<PathBuf>,
     pub(super) service: Option<Service>,
     pub(super) sink_options: Vec<SinkOption>,
     pub(super) ignores_signals: bool,
@@ -51,6 +53,7 @@ pub(super) struct Context {
     pub(super) options: JobSinkBuilder<()>,
     pub(super) is_embedded: bool,
     pub(super) state_dir: Option<PathBuf>,
+    pub(super) durable_dirs: Vec<PathBuf>,
     pub(super) stop: StopHandle,
     pub(super) readiness: Readiness,
 }
@@ -88,13 +91,22 @@ impl Process {
     pub(super) async fn start(&mut self) -> Result<(JobSinkBuilder<()>, Option<EmbeddedCoordinator>), RunError> {
         let is_local = self.state_dir.as_deref().map_or(Ok(()), check_local);
         is_local.map_err(|error| RunError::setup(format!("cannot use the state directory: {error}")))?;
+        if self.is_in_destination && self.coordinator.is_none() {
+            self.state_dir.take_if(|dir| !dir.join("coordinator").exists());
+        }
+        let has_coordinator = !self.is_in_destination || self.coordinator.is_some() || self.state_dir.is_some();
         let (coordinator, embedded) = match self.coordinator.take() {
             Some(shared) => (shared?, None),
+            None if !has_coordinator => (CoordinatorApi::absent().map_err(RunError::setup)?, None),
             None => self.launch().await.map(|(coordinator, embedded)| (coordinator, Some(embedded)))?,
         };
         let (sink, settings, driver) = Default::default();
         let mut options = JobSinkBuilder { sink, coordinator, pending: Arc::new(MemoryStore::new()), settings, driver }
             .direct_commit(true);
+        if self.is_in_destination {
+            options.settings.tenure = Some(Arc::new(Tenure::new()));
+            options.settings.has_earlier_coordinator = has_coordinator;
+        }
         if let Some(dir) = &self.state_dir {
             options = options.pending(FileStore::new(dir.join("pending")));
         }
@@ -105,7 +117,7 @@ impl Process {
         let Some((launch, dir)) = self.launcher.zip(self.state_dir.clone()) else {
             return Err(RunError::setup(
                 "the job has no coordinator; call .coordinator(url), or enable the feature `embedded` of ratified and \
-                 call .state_dir(path)",
+                 call .state_dir(path). A job without a disk can call .state_in_destination() instead",
             ));
         };
         let done = StopHandle::default();
@@ -125,9 +137,10 @@ impl Process {
     }
 
     async fn run_job(self, job: StartJob, options: JobSinkBuilder<()>, is_embedded: bool) -> Result<Summary, RunError> {
-        let Self { state_dir, stop, readiness, idles_when_fenced, .. } = self;
+        let Self { state_dir, durable_dirs, stop, readiness, idles_when_fenced, .. } = self;
         let running = readiness.clear_on_drop();
-        let result = job(Context { options, is_embedded, state_dir, stop: stop.clone(), readiness }).await;
+        let result =
+            job(Context { options, is_embedded, state_dir, durable_dirs, stop: stop.clone(), readiness }).await;
         drop(running);
         if let Some(error) = result.as_ref().err().filter(|error| idles_when_fenced && error.is_fenced()) {
             tracing::warn!(%error, "this instance is fenced and stays idle until it is stopped");

@@ -5,6 +5,7 @@ mod advice;
 mod builder;
 mod commands;
 mod connectors;
+mod diskless;
 mod job;
 mod launch;
 mod named;
@@ -12,10 +13,12 @@ mod named_sink;
 mod outcome;
 mod pipeline;
 mod positions;
+mod preflight;
 mod progress_line;
 mod runner;
 mod signals;
 mod splits;
+mod switch;
 #[cfg(feature = "testkit")]
 mod testing;
 
@@ -42,7 +45,7 @@ use crate::connectors::composite::Composite;
 // The type arguments are placeholders, so that `Job::named` needs no annotation.
 impl Job<MemorySource<()>, (), Composite<()>> {
     /// Starts building a job that registers itself, recovers from outages and stops gracefully on SIGTERM. The name
-    /// identifies its position at the coordinator, and must belong to this job permanently.
+    /// identifies its position, and must belong to this job permanently.
     pub fn named(name: impl std::fmt::Display) -> NamedJob {
         NamedJob(name.to_string())
     }

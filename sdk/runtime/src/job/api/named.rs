@@ -2,6 +2,7 @@
 
 use std::{
     any::Any,
+    path::PathBuf,
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -11,6 +12,7 @@ use ratified_protocol::ClientName;
 use super::{
     commands::{Command, CommandOptions, CommandReport, Request},
     connectors::{JobSource, SinkContext},
+    diskless::{check_directories, check_state},
     launch::Process,
     outcome::{RunError, Summary},
     runner::{DynRunner, Runner},
@@ -24,10 +26,13 @@ use crate::{
     connectors::composite::{Composite, CompositeBuilder},
     error::Cause,
     job::{
-        DeadLetter, JobError, JobReport, RetryPolicy, StateDirectory, config::JobConfig, rejects::JobSinks,
+        DeadLetter, JobError, JobReport, RetryPolicy, StateDirectory, StateStore, config::JobConfig, rejects::JobSinks,
         step::DynStep,
     },
 };
+
+/// A failover of the destination can bring back a record whose snapshot is superseded in a separate store.
+const SPARE_SNAPSHOTS: usize = 8;
 
 /// Creates the transform, once per split.
 pub(super) type DynSteps = Box<dyn Fn() -> DynStep + Send + Sync>;
@@ -99,7 +104,13 @@ impl DynJob {
         });
         let hint = configured.as_ref().map(|(_, sinks)| sinks.capabilities().checkpoint_hint).unwrap_or_default();
         let config = JobConfig::for_sink(hint);
-        let settings = Settings { config, retry: RetryPolicy::default(), on_progress: None, shows_progress: false };
+        let settings = Settings {
+            config,
+            retry: RetryPolicy::default(),
+            on_progress: None,
+            shows_progress: false,
+            earlier_store: None,
+        };
         Self { source, steps, configured, settings, process: Process::default() }
     }
 
@@ -146,8 +157,21 @@ impl DynJob {
             settings.config.set_letter_hint(hint);
         }
         let has_commands = process.has_commands;
-        if let Some(dir) = &process.state_dir {
-            settings.config.state_store.get_or_insert_with(|| Arc::new(StateDirectory::new(dir.join("state"))));
+        let in_state_dir = |dir: &PathBuf| -> Arc<dyn StateStore> { Arc::new(StateDirectory::new(dir.join("state"))) };
+        let configured_store = settings.config.state_store.clone();
+        settings.config.state_store = configured_store.clone().or(process.state_dir.as_ref().map(in_state_dir));
+        if process.is_in_destination {
+            let capabilities = sinks.capabilities();
+            check_directories(&capabilities, configured_store.as_ref(), &process.durable_dirs)
+                .map_err(RunError::setup)?;
+            if configured_store.is_some() {
+                settings.config.spare_snapshots = SPARE_SNAPSHOTS;
+            } else {
+                let beside_output = capabilities.services.state_store.map(|create| create());
+                settings.earlier_store = std::mem::replace(&mut settings.config.state_store, beside_output);
+            }
+            let limit = steps().states().iter().map(|state| state.max_bytes()).sum();
+            check_state(limit, settings.config.state_store.is_some()).map_err(RunError::setup)?;
         }
         let job = move |context| -> BoxFuture<'static, _> {
             let splits = Splits::new(name, source.source_type(), steps, sinks, settings, context);

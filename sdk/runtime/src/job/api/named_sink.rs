@@ -7,6 +7,7 @@ use ratified_protocol::ClientName;
 
 use super::{
     connectors::{IntoSink, SinkContext},
+    diskless::check_directories,
     launch::{EmbeddedLauncher, Process, connect},
 };
 use crate::{
@@ -21,8 +22,8 @@ use crate::{
 
 type Configured = Result<(ClientName, Arc<dyn DynSink>), Cause>;
 
-/// Configures a [`JobSink`]. It needs a [`coordinator`](Self::coordinator), or a `state_dir` from
-/// `ratified::prelude::JobSinkExt`.
+/// Configures a [`JobSink`]. It needs a `state_dir` from `ratified::prelude::JobSinkExt`,
+/// [`state_in_destination`](Self::state_in_destination), or a [`coordinator`](Self::coordinator).
 #[must_use = "a sink does nothing until it is opened"]
 pub struct NamedSink<S> {
     /// The name and the sink, or the first configuration error.
@@ -57,6 +58,18 @@ impl<S: TwoPhaseSink> NamedSink<S> {
     /// Uses a shared coordinator through a client with its own [options](crate::ApiOptions).
     pub fn coordinator_api(mut self, api: CoordinatorApi) -> Self {
         self.process.coordinator = Some(Ok(api));
+        self
+    }
+
+    /// See [`JobBuilder::state_in_destination`](super::JobBuilder::state_in_destination).
+    pub fn state_in_destination(mut self) -> Self {
+        self.process.is_in_destination = true;
+        self
+    }
+
+    /// See [`JobBuilder::durable_dir`](super::JobBuilder::durable_dir).
+    pub fn durable_dir(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.process.durable_dirs.push(dir.into());
         self
     }
 
@@ -101,6 +114,9 @@ fn open(
 ) -> BoxFuture<'static, Result<OwnLoop, RuntimeError>> {
     Box::pin(async move {
         let (client, sink) = configured.map_err(RuntimeError::Setup)?;
+        if process.is_in_destination {
+            check_directories(&sink.capabilities(), None, &process.durable_dirs).map_err(RuntimeError::Setup)?;
+        }
         let (options, embedded) = process.start().await.map_err(|error| RuntimeError::Setup(Cause::new(error)))?;
         let JobSinkBuilder { coordinator, pending, mut settings, .. } = options;
         settings.opener = Some(Arc::new(Ownership::new(settings.owner.clone(), Arc::default(), None)));

@@ -48,14 +48,42 @@ impl<Src> Runner<Src> {
         &self.inner.splits.name
     }
 
-    /// The job's coordinator.
+    /// The job's coordinator. All calls fail unless the job [has one](Self::has_coordinator).
     pub fn coordinator(&self) -> &CoordinatorApi {
         &self.inner.splits.context.options.coordinator
     }
 
-    /// Whether the coordinator runs in this process, so that other copies of the job do not share it.
+    /// `false` if the job [keeps its state in the destination](super::JobBuilder::state_in_destination).
+    pub fn has_coordinator(&self) -> bool {
+        self.inner.splits.context.options.settings.tenure.is_none()
+    }
+
+    /// Whether other copies of the job cannot share its coordinator: it runs in this process, or there is none.
     pub fn is_embedded(&self) -> bool {
-        self.inner.splits.context.is_embedded
+        self.inner.splits.context.is_embedded || !self.has_coordinator()
+    }
+
+    /// Runs the sinks' [start checks](crate::Capabilities::start_check). A source that takes partitions from other
+    /// copies calls this first.
+    ///
+    /// # Errors
+    /// A sink cannot be written to.
+    pub async fn check_sinks(&self) -> Result<(), JobError> {
+        self.inner.check_sinks().await
+    }
+
+    /// Like [`destination`](Self::destination), but the same under every address of its
+    /// [system](crate::Capabilities::system_id). `None` if the sink cannot tell.
+    ///
+    /// # Errors
+    /// The sink is unreachable.
+    pub async fn destination_id(&self) -> Result<Option<String>, JobError> {
+        self.inner.destination_id().await
+    }
+
+    /// See [`Capabilities::threads_per_client`](crate::Capabilities::threads_per_client).
+    pub fn threads_per_split(&self) -> usize {
+        self.inner.splits.sinks.capabilities().threads_per_client
     }
 
     /// The job's state directory, if it has one.
@@ -160,6 +188,14 @@ impl DynRunner {
         let destination = splits.sinks.capabilities().described().join(", ");
         let is_stateful = splits.transformation().step.properties.is_stateful;
         Self { splits, request, destination, is_stateful }
+    }
+
+    fn check_sinks(&self) -> BoxFuture<'_, Result<(), JobError>> {
+        Box::pin(async move { Ok(self.splits.sink_builder(None).check_start(&self.splits.name).await?) })
+    }
+
+    fn destination_id(&self) -> BoxFuture<'_, Result<Option<String>, JobError>> {
+        Box::pin(async move { Ok(self.splits.sink_builder(None).destination_id().await?) })
     }
 
     fn operate(

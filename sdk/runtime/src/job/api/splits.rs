@@ -17,14 +17,18 @@ use super::{
     runner::{DynRunner, Split},
 };
 use crate::{
-    connector::erased::{DynSink, DynSource},
+    connector::{
+        IndexStorage,
+        erased::{DynSink, DynSource},
+    },
     error::Cause,
     job::{
-        Ended, JobError, OwnFiles, Progress, RetryPolicy,
+        Ended, JobError, OwnFiles, Progress, RetryPolicy, StateStore,
         config::JobConfig,
         driver::Driver,
         progress::Reporter,
         rejects::{JobSinks, Siblings, Transformation},
+        state,
         supervisor::Supervisor,
     },
     pending::MemoryStore,
@@ -39,6 +43,8 @@ pub(super) struct Settings {
     pub(super) on_progress: Option<ProgressObserver>,
     /// Shows progress on a terminal, unless the program observes it itself.
     pub(super) shows_progress: bool,
+    /// The snapshots in the state directory of a job that now keeps them in its destination.
+    pub(super) earlier_store: Option<Arc<dyn StateStore>>,
 }
 
 pub(super) struct Splits {
@@ -104,11 +110,12 @@ impl Splits {
 
     /// Carries out a command. Its result is in the request.
     pub(super) async fn operate(
-        self,
+        mut self,
         source: Box<dyn DynJobSource>,
         request: Arc<Request>,
     ) -> Result<Summary, RunError> {
         let summary = Summary::new(self.name.clone());
+        self.postpone_switch().await?;
         source.operate(DynRunner::new(Arc::new(self), Some(request))).await?;
         Ok(summary)
     }
@@ -122,6 +129,13 @@ impl Splits {
         let (is_bounded, is_whole_job) = (source.capabilities().is_bounded, split.is_none());
         self.has_boundaries.fetch_or(source.capabilities().has_boundaries, Relaxed);
         let has_resumed = split.as_ref().and_then(|split| split.has_resumed);
+        let (client, stop) =
+            split.as_ref().map_or((&self.name, &self.context.stop), |split| (&split.client, &split.stop));
+        tokio::select! {
+            biased;
+            () = stop.stopped() => {}
+            prepared = Box::pin(self.prepare(&mut *source, client, self.sink_builder(split.as_ref()))) => prepared?,
+        }
         let mut counted = Counted { supervisor: self.supervisor(source, split), splits: self, has_resumed };
         let report = counted.supervisor.run().await?;
         self.update(|summary| {
@@ -137,7 +151,13 @@ impl Splits {
 
     pub(super) fn own_files(&self) -> OwnFiles {
         let clients: Vec<_> = redrive_client(&self.name).into_iter().chain([self.name.clone()]).collect();
-        OwnFiles::new(&clients, &self.sinks.capabilities(), self.context.state_dir.as_deref())
+        let mut own = OwnFiles::new(&clients, &self.sinks.capabilities(), self.context.state_dir.as_deref());
+        own.index = self.context.options.settings.tenure.is_some().then(|| IndexStorage {
+            store: self.settings.config.state_store.clone(),
+            prefix: state::prefix(self.name.as_str()),
+            durable_dirs: self.context.durable_dirs.clone(),
+        });
+        own
     }
 
     pub(super) fn sink_builder(&self, split: Option<&Split>) -> DynSinkBuilder {

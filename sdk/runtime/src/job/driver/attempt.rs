@@ -65,6 +65,7 @@ impl<'d> Attempt<'d> {
         let state =
             CommittedState::load(client.to_string(), config.state_store.clone(), stored.map(|stored| stored.state));
         let (mut state, mut transform) = (state.await.map_err(JobError::State)?, transformation.lock().await);
+        state.spares = config.spare_snapshots;
         state.restore(transform.step.states()).map_err(JobError::State)?;
         let traits = transform.traits();
         let timers = transform.step.timers();

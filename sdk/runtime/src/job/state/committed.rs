@@ -15,6 +15,8 @@ use crate::error::Cause;
 
 /// Leaves most of a commit's 64 KiB to the sink's handle and the position.
 const MAX_INLINE_BYTES: usize = 16 << 10;
+/// States whose limits add up to this never need a store. The rest is for their headers.
+pub(in crate::job) const MAX_INLINE_LIMIT: usize = 16_000;
 
 /// A snapshot that a commit can carry or refer to.
 pub(in crate::job) struct Saved {
@@ -48,6 +50,8 @@ pub(in crate::job) struct CommittedState {
     recent: VecDeque<Tracked>,
     /// The snapshots that the last cleanup kept.
     kept: BTreeSet<String>,
+    /// The superseded snapshots that a cleanup leaves.
+    pub(in crate::job) spares: usize,
 }
 
 impl CommittedState {
@@ -64,6 +68,7 @@ impl CommittedState {
             clock: None,
             recent: VecDeque::new(),
             kept: BTreeSet::new(),
+            spares: 0,
         };
         if let Some(stored) = stored {
             let (clock, stored) = Clock::split(stored).map_err(Cause::new)?;
@@ -94,8 +99,8 @@ impl CommittedState {
     fn store(&self) -> Result<&dyn StateStore, Cause> {
         self.store.as_deref().ok_or_else(|| {
             Cause::new(format!(
-                "the state exceeds the {MAX_INLINE_BYTES} bytes that fit in a commit; set state_store to a directory or \
-                 an object store"
+                "the state exceeds the {MAX_INLINE_BYTES} bytes that fit in a commit; set state_store to a directory, \
+                 an object store or a PostgreSQL database"
             ))
         })
     }
@@ -180,10 +185,12 @@ impl CommittedState {
             if names.iter().filter_map(|name| hold::expiry(name)).any(|expires| expires > now) {
                 return Ok(());
             }
-            for name in names.iter().filter(|name| !needed.contains(*name)) {
-                if hold::expiry(name).is_some() || format::is_written_before(name, &self.client, next) {
-                    store.delete(name).await?;
-                }
+            let holds = names.iter().filter(|name| hold::expiry(name).is_some());
+            let unneeded = names.iter().filter(|name| !needed.contains(*name));
+            let obsolete: Vec<_> =
+                holds.chain(format::written_before(unneeded, &self.client, next).skip(self.spares)).collect();
+            for name in obsolete {
+                store.delete(name).await?;
             }
             Ok::<_, Cause>(())
         };

@@ -34,15 +34,13 @@ impl StateDirectory {
 
 #[async_trait]
 impl StateStore for StateDirectory {
-    // No commit refers to the file before this returns, so it needs no temporary name.
     async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<(), Cause> {
         let (dir, path) = (self.0.clone(), self.file(name)?);
         on_disk(move || {
             let dir = check_local(&dir).and_then(|()| std::path::absolute(&dir)).map_err(at("resolve", &dir))?;
             let created = dir.ancestors().take_while(|dir| !dir.exists()).count();
             fs::create_dir_all(&dir).map_err(at("create", &dir))?;
-            let mut file = File::create(&path).map_err(at("create", &path))?;
-            file.write_all(&bytes).and_then(|()| file.sync_all()).map_err(at("write", &path))?;
+            write(&dir, &path, &bytes).map_err(at("write", &path))?;
             dir.ancestors().take(created + 1).try_for_each(sync_dir)
         })
         .await
@@ -68,6 +66,23 @@ impl StateStore for StateDirectory {
     async fn delete(&self, name: &str) -> Result<(), Cause> {
         let path = self.file(name)?;
         on_disk(move || if_found(fs::remove_file(&path)).map(drop).map_err(at("remove", &path))).await
+    }
+
+    fn local_directory(&self) -> Option<&Path> {
+        Some(&self.0)
+    }
+}
+
+/// No commit refers to a new file before it is complete, so only a replacement needs a temporary name.
+fn write(dir: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let fill = |mut file: &File| file.write_all(bytes).and_then(|()| file.sync_all());
+    match File::create_new(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            let file = tempfile::Builder::new().make_in(dir, |path: &Path| File::create_new(path))?;
+            fill(file.as_file())?;
+            Ok(file.persist(path).map(drop)?)
+        }
+        file => fill(&file?),
     }
 }
 

@@ -143,20 +143,30 @@ impl Reference {
 
 /// The client's name. If it has characters that file systems or object stores change, they become `_` and the name's
 /// checksum follows.
-pub(super) fn prefix(client: &str) -> String {
+pub(in crate::job) fn prefix(client: &str) -> String {
     let plain = client.replace([':', '@', '~'], "_");
     if plain == client { plain } else { format!("{plain}-{:08x}", crc32fast::hash(client.as_bytes())) }
 }
 
-pub(super) fn is_snapshot(name: &str) -> bool {
+pub(in crate::job) fn is_snapshot(name: &str) -> bool {
     name.rsplit('.').next() == Some("state")
 }
 
-/// Whether the name is that of a snapshot which this client wrote before `next`.
-pub(super) fn is_written_before(name: &str, client: &str, next: Sequence) -> bool {
+/// The snapshots which this client wrote before `next`, newest first.
+pub(super) fn written_before<'a>(
+    names: impl Iterator<Item = &'a String>,
+    client: &str,
+    next: Sequence,
+) -> std::vec::IntoIter<&'a String> {
+    let mut names: Vec<_> = names.filter(|name| sequence(name, client).is_some_and(|written| written < next)).collect();
+    names.sort_by_key(|name| std::cmp::Reverse(sequence(name, client)));
+    names.into_iter()
+}
+
+fn sequence(name: &str, client: &str) -> Option<Sequence> {
     let parts: Vec<_> = name.rsplitn(5, '.').collect();
-    let ["state", _, checkpoint, epoch, owner] = parts[..] else { return false };
-    owner == client && epoch.parse().ok().zip(checkpoint.parse().ok()).is_some_and(|written: Sequence| written < next)
+    let ["state", _, checkpoint, epoch, owner] = parts[..] else { return None };
+    epoch.parse().ok().zip(checkpoint.parse().ok()).filter(|_| owner == client)
 }
 
 #[cfg(test)]
@@ -190,7 +200,7 @@ mod tests {
 
     #[test]
     fn cleanup_spares_later_owners_other_clients_and_foreign_files() {
-        let is_old = |name| is_written_before(name, "job", (9, 5));
+        let is_old = |name: &str| written_before([name.to_owned()].iter(), "job", (9, 5)).len() == 1;
         assert!(["job.9.4.00000000.state", "job.8.70.00000000.state"].into_iter().all(is_old));
         assert!(!["job.10.1.00000000.state", "job.1.2.3.00000000.state", "job.1.2.3.txt"].into_iter().any(is_old));
     }

@@ -18,8 +18,8 @@ pub use self::{
     store::StateStore,
 };
 pub(super) use self::{
-    committed::CommittedState,
-    format::{Clock, is_same, restore, snapshot},
+    committed::{CommittedState, MAX_INLINE_LIMIT},
+    format::{Clock, is_same, is_snapshot, prefix, restore, snapshot},
 };
 use super::position::{decode_part, decode_value, encode_value, find_loss};
 
@@ -97,6 +97,7 @@ pub(super) trait Checkpointed: Send {
     fn restore(&mut self, version: u32, bytes: &[u8]) -> Result<(), String>;
     fn reset(&mut self);
     fn may_be_missing(&self) -> bool;
+    fn max_bytes(&self) -> usize;
 }
 
 pub(super) struct StateCell<St> {
@@ -179,5 +180,9 @@ impl<St: Serialize + DeserializeOwned + Default + Send + 'static> Checkpointed f
 
     fn may_be_missing(&self) -> bool {
         self.options.may_be_missing
+    }
+
+    fn max_bytes(&self) -> usize {
+        self.options.max_bytes
     }
 }

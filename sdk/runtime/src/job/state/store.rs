@@ -1,15 +1,18 @@
 //! Storage for state that does not fit in a commit.
 
+use std::path::Path;
+
 use async_trait::async_trait;
 
 use crate::error::Cause;
 
-/// Holds state snapshots as immutable, named objects. Names consist of `A-Z a-z 0-9 . _ -`.
+/// Holds state snapshots and the index of finished files as immutable, named objects.
+/// Names consist of `A-Z a-z 0-9 . _ -`.
 ///
 /// Jobs with different names may share a store. Mark an outage with [`Cause::temporary`].
 #[async_trait]
 pub trait StateStore: Send + Sync + 'static {
-    /// Stores an object durably, replacing any of that name.
+    /// Stores an object durably, replacing any of that name atomically.
     ///
     /// # Errors
     /// The checkpoint is not committed.
@@ -32,4 +35,9 @@ pub trait StateStore: Send + Sync + 'static {
     /// # Errors
     /// As for `list`.
     async fn delete(&self, name: &str) -> Result<(), Cause>;
+
+    /// The directory that holds the objects, if they are local files.
+    fn local_directory(&self) -> Option<&Path> {
+        None
+    }
 }

@@ -133,8 +133,8 @@ impl Supervisor {
         let may_hide_fencing = self.reclaim_after.is_some()
             || self.is_continuing
             || matches!(error, JobError::Source(_) | JobError::State(_) | JobError::Runtime(RuntimeError::Sink { .. }));
-        let (coordinator, client) = (&self.driver.sink.coordinator, &self.driver.client);
-        let fenced = if may_hide_fencing { self.ownership.find_successor(coordinator, client).await } else { None };
+        let (sink, client) = (&self.driver.sink, &self.driver.client);
+        let fenced = if may_hide_fencing { self.ownership.find_successor(sink, client).await } else { None };
         let error = fenced.map_or(error, JobError::Runtime);
         match (&error, self.reclaim_after) {
             (JobError::Runtime(RuntimeError::Fenced { .. } | RuntimeError::Contended { .. }), Some(delay)) => {

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{
     guard::{Foreign, Guard, of_claims},
     process::Process,
+    recorded::heads_in,
     records::{ClaimValue, Key, Records},
 };
 use crate::{
@@ -55,13 +56,16 @@ impl Guard {
         successor.map_or(Ok(()), Err)
     }
 
-    pub(super) async fn evict_others(&self, env: &Env) -> Result<(), RuntimeError> {
+    /// Returns the listing that followed the new claim.
+    pub(super) async fn evict_others(&self, env: &Env) -> Result<Vec<Records>, RuntimeError> {
         let (owner, process, own) = (env.owner.to_string(), Process::this(), Key::Claim(self.claim));
         let value = ClaimValue { version: Version, owner, process, is_command: self.is_command };
         self.set_held(false);
         self.known().late.clear();
         self.put(own, &serde_json::to_vec(&value).unwrap_or_default()).await?;
-        self.delete(&self.list().await?, |key| matches!(key, Key::Claim(_)) && key != own).await
+        let lists = self.list().await?;
+        self.delete(&lists, |key| matches!(key, Key::Claim(_)) && key != own).await?;
+        Ok(lists)
     }
 
     /// Checks the claim in a fresh listing, and takes it back from a newcomer that has withdrawn.
@@ -81,9 +85,15 @@ impl Guard {
             }
             let (foreign, lists) = self.look(env, limit).await?;
             let rival = lists.iter().flat_map(Records::claims).find(|claim| claim.rivals(self.claim));
-            if self.is_intact(&lists)
-                || (rival.is_none() && foreign.is_empty() && self.take(env, limit).await?.is_empty())
-            {
+            if self.is_intact(&lists) {
+                return Ok(());
+            }
+            let is_vacant = rival.is_none() && foreign.is_empty();
+            // Without a coordinator, a claim is valid only if it was taken together with its epoch.
+            if self.is_in_destination && (is_vacant || self.is_superseded(&lists)) {
+                return Err(self.lost_ownership(env, &lists).await);
+            }
+            if is_vacant && self.take(env, limit).await?.is_empty() {
                 return Ok(());
             }
             if !foreign.published.is_empty() || Instant::now() > deadline {
@@ -98,7 +108,10 @@ impl Guard {
         RuntimeError::Fenced {
             client: self.client.clone(),
             this: env.owner.to_string(),
-            current_epoch: rival.map(|claim| Epoch::new(claim.epoch)),
+            current_epoch: heads_in(lists)
+                .epoch()
+                .filter(|_| self.is_superseded(lists))
+                .or(rival.map(|claim| Epoch::new(claim.epoch))),
             owner: self.other_writer(lists).await,
         }
     }
@@ -116,11 +129,12 @@ impl Guard {
     pub(crate) async fn displacement(&self, env: &Env) -> Option<RuntimeError> {
         let lists = timeout(GRACE, self.list()).await.ok()?.ok()?;
         let has_rival = lists.iter().flat_map(Records::claims).any(|claim| claim.rivals(self.claim));
-        if has_rival || !self.foreign_commits(&lists).is_empty() { Some(self.fenced(env, &lists).await) } else { None }
+        let is_displaced = has_rival || self.is_superseded(&lists) || !self.foreign_commits(&lists).is_empty();
+        if is_displaced { Some(self.fenced(env, &lists).await) } else { None }
     }
 
     fn is_intact(&self, lists: &[Records]) -> bool {
-        self.has_claim(lists) && self.foreign_commits(lists).is_empty()
+        self.has_claim(lists) && !self.is_superseded(lists) && self.foreign_commits(lists).is_empty()
     }
 
     pub(super) fn has_claim(&self, lists: &[Records]) -> bool {

@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
 use super::{
+    heads::NO_STORE,
     lineage::Write,
     process::tokens,
     records::{Claim, ClaimValue, CommitValue, Evidence, Key, Records},
@@ -53,6 +54,8 @@ pub(super) struct Known {
     pub(super) inherited: Option<TxnId>,
     /// The predecessor of an engine's next commit, until it is known to be published.
     pub(super) awaited: Option<Write>,
+    /// The number of the checkpoint that follows the commit in progress.
+    pub(super) next_checkpoint: u64,
 }
 
 impl Known {
@@ -83,6 +86,10 @@ pub(crate) struct Guard {
     pub(super) is_command: bool,
     /// `false` if the guard only finishes and checks the commits of earlier owners.
     pub(super) needs_claim: bool,
+    /// Whether the job keeps its state in the destination.
+    pub(super) is_in_destination: bool,
+    /// The sink's targets, which such a job writes into its head records.
+    pub(super) targets: Vec<String>,
     pub(super) stores: Vec<Claims>,
     /// The checksums of the stores' places.
     pub(super) places: Vec<u32>,
@@ -107,12 +114,25 @@ impl Guard {
     pub(super) fn new(env: &Env, client: ClientName, epoch: Epoch, known: Known) -> Self {
         let stores: Vec<_> = env.committer.claims(&client).into_iter().filter(|claims| claims.is_guarded).collect();
         let places = stores.iter().map(|claims| crc32fast::hash(claims.place.to_string().as_bytes())).collect();
+        let is_in_destination = env.tenure.is_some();
         let store = env.coordinator.known_store().map(|store| store.cluster_id()).unwrap_or_default();
+        let store = if is_in_destination { NO_STORE } else { store };
         let token = if stores.is_empty() { 0 } else { Uuid::new_v4().as_u64_pair().1 };
         tokens().insert(token);
-        let (claim, (is_held, is_released)) = (Claim { store, epoch: epoch.as_u64(), token }, Default::default());
-        let known = Mutex::new(known);
-        Self { client, epoch, claim, is_command: false, needs_claim: true, stores, places, known, is_held, is_released }
+        Self {
+            client,
+            epoch,
+            claim: Claim { store, epoch: epoch.as_u64(), token },
+            is_command: false,
+            needs_claim: true,
+            is_in_destination,
+            targets: Vec::new(),
+            stores,
+            places,
+            known: Mutex::new(known),
+            is_held: AtomicBool::default(),
+            is_released: tokio::sync::Mutex::default(),
+        }
     }
 
     pub(super) fn lacks_claims(&self) -> bool {
@@ -148,7 +168,9 @@ impl Guard {
 
     /// The value of a transaction's `commit` record.
     pub(super) fn commit_value(&self, env: &Env, payload: Payload) -> Vec<u8> {
-        let value = CommitValue { version: Version, store: self.claim.store, owner: env.owner.to_string(), payload };
+        let sequence = self.is_in_destination.then(|| (self.claim.epoch, self.known().next_checkpoint));
+        let owner = env.owner.to_string();
+        let value = CommitValue { version: Version, store: self.claim.store, owner, payload, sequence };
         serde_json::to_vec(&value).unwrap_or_default()
     }
 
@@ -191,11 +213,15 @@ impl Guard {
         Ok(())
     }
 
+    /// Removes records of a listing, unless that shows a successor, whose records it may include.
     pub(super) async fn delete(
         &self,
         lists: &[Records],
         is_obsolete: impl Fn(Key) -> bool + Send,
     ) -> Result<(), RuntimeError> {
+        if self.is_superseded(lists) {
+            return Ok(());
+        }
         for (claims, records) in self.stores.iter().zip(lists) {
             let obsolete: Vec<_> = records.0.iter().copied().filter(|key| is_obsolete(*key)).collect();
             for key in obsolete {
@@ -227,10 +253,15 @@ impl Guard {
         staged.map_err(|error| RuntimeError::Sink { call: "sink.list_staged", error })
     }
 
+    pub(super) async fn visible(&self, env: &Env) -> Result<Option<Vec<TxnId>>, RuntimeError> {
+        let visible = env.committer.list_visible(&self.client).await;
+        visible.map_err(|error| RuntimeError::Sink { call: "sink.list_visible", error })
+    }
+
     pub(super) fn foreign_commits(&self, lists: &[Records]) -> Vec<TxnId> {
         let known = self.known();
         let is_foreign = |key: &&Key| match **key {
-            Key::Claim(_) => false,
+            Key::Claim(_) | Key::Head(_) => false,
             Key::Commit(txn) => {
                 known.is_beyond(txn) && !known.undecided.contains_key(&txn) && !known.late.contains(&txn)
             }
@@ -278,8 +309,11 @@ impl Guard {
         Ok((foreign, lists))
     }
 
-    /// Whether the transaction was begun at this owner's coordinator.
+    /// Whether the transaction was begun at this owner's coordinator, or like this owner's without one.
     async fn is_own(&self, env: &Env, limit: Limit, txn: TxnId) -> Result<bool, RuntimeError> {
+        if self.is_in_destination {
+            return Ok(self.get::<CommitValue>(Key::Commit(txn)).await?.is_none_or(|value| value.store == NO_STORE));
+        }
         match env.limited(limit).get(&self.client, txn, None).await {
             Err(error) if matches!(error.code(), Some(Code::TxnNotFound | Code::ClientNotFound)) => Ok(false),
             Err(error) if error.code() != Some(Code::OutcomeExpired) => Err(error.into()),

@@ -2,14 +2,18 @@
 
 use std::sync::Arc;
 
-use ratified_protocol::{ClientItem, ClientName, Epoch, LastCommitted, Payload, Told, TxnId, TxnState, deciding_sink};
+use ratified_protocol::{
+    ClientItem, ClientName, Epoch, LastCommitted, Payload, Told, Txn, TxnId, TxnState, deciding_sink,
+};
 use tokio::time::Instant;
 
 use super::{
     guard::{Foreign, Guard, Known},
     lineage::{Lineage, Write},
     process::Liveness,
+    recorded::{Outcomes, heads_in},
     records::{ClaimValue, CommitValue, Evidence, Key, Records},
+    takeover::other_job,
 };
 use crate::{
     api::TxnQuery,
@@ -62,12 +66,15 @@ pub(crate) struct Inspection {
     /// The coordinator's store was restored or replaced, and the job cannot open it yet.
     pub(crate) has_other_store: bool,
     pub(crate) lacks_claims: bool,
+    /// Why the state in the destination seems to be that of another job.
+    pub(crate) other_job: Option<String>,
 }
 
 pub(crate) struct Inspector {
     env: Env,
     settings: Settings,
     place: String,
+    targets: Vec<String>,
     /// This process holds the lock of the state directory, so no job runs on its coordinator.
     is_exclusive: bool,
 }
@@ -78,7 +85,10 @@ impl Inspector {
         let limit = Limit::Until(Instant::now() + settings.open_deadline);
         let committer = sink_call("sink.committer", builder.coordinator.delays(), limit, || sink.committer()).await?;
         let env = Env::new(builder.coordinator.with_own_store(), committer, &settings);
-        Ok(Self { env, settings, place: sink.capabilities().described().join(", "), is_exclusive })
+        let capabilities = sink.capabilities();
+        let place = capabilities.described().join(", ");
+        let is_exclusive = is_exclusive && settings.tenure.is_none();
+        Ok(Self { env, settings, place, targets: capabilities.targets, is_exclusive })
     }
 
     fn limit(&self) -> Limit {
@@ -97,11 +107,46 @@ impl Inspector {
         Ok(!lists.is_empty() && lists.iter().all(|records| records.txns().next().is_none()))
     }
 
+    /// The job's own state, and whether a process may be running it. This does not compare it with the output.
+    pub(crate) async fn glance(&self, client: &ClientName) -> Result<Inspection, RuntimeError> {
+        let limit = self.limit();
+        let attempt = || async {
+            let (mut found, unfinished) = self.decisions(client, limit).await?;
+            found.pending = unfinished.iter().filter(|txn| txn.state != Told::Known(TxnState::Open)).count();
+            let epoch = found.item.as_ref().map_or(Epoch::new(0), |item| item.epoch);
+            let guard = Guard::new(&self.env, client.clone(), epoch, Known::default());
+            found.holder = self.holder(&guard, found.item.as_ref(), &guard.list().await?).await?;
+            Ok(found)
+        };
+        Guard::retry(&self.env, "sink.claims", limit, attempt).await
+    }
+
+    /// The fencing error, if the destination has the state and an owner after `epoch`.
+    pub(crate) async fn successor(&self, client: &ClientName, epoch: Epoch) -> Option<RuntimeError> {
+        Guard::new(&self.env, client.clone(), epoch, Known::default()).successor(&self.env, epoch).await
+    }
+
+    /// What the coordinator knows, or the head records in its place, and the unfinished transactions.
+    async fn decisions(&self, client: &ClientName, limit: Limit) -> Result<(Inspection, Vec<Txn>), RuntimeError> {
+        if self.env.tenure.is_none() {
+            let coordinator = self.env.limited(limit);
+            let found = Inspection::of(&coordinator, client).await?;
+            let query = TxnQuery { client: Some(client.clone()), ..TxnQuery::default() };
+            let unfinished = if found.item.is_some() { list(&coordinator, query).await? } else { Vec::new() };
+            return Ok((found, unfinished));
+        }
+        let reader = Guard::new(&self.env, client.clone(), Epoch::new(0), Known::default());
+        let recorded = reader.recorded(&self.env, Outcomes::Observe).await?;
+        let mut item = heads_in(&recorded.lists).epoch().map(|epoch| ClientItem::new(client.clone(), epoch));
+        item.iter_mut().for_each(|item| item.owner.clone_from(&recorded.owner));
+        let mut found = Inspection::with(item, recorded.last.clone())?;
+        found.other_job = other_job(&recorded, &self.targets);
+        Ok((found, recorded.unfinished(client)?))
+    }
+
     async fn inspect_once(&self, client: &ClientName, limit: Limit) -> Result<Inspection, RuntimeError> {
-        let (env, coordinator) = (&self.env, self.env.limited(limit));
-        let mut found = Inspection::of(&coordinator, client).await?;
-        let query = TxnQuery { client: Some(client.clone()), ..TxnQuery::default() };
-        let unfinished = if found.item.is_some() { list(&coordinator, query).await? } else { Vec::new() };
+        let env = &self.env;
+        let (mut found, unfinished) = self.decisions(client, limit).await?;
         let mut known = Known::load(env, limit, &found.lineage, &unfinished).await?;
         known.accepted = known.accepted.max(self.settings.accepted_through);
         let prepared = unfinished.iter().filter(|txn| txn.state == Told::Known(TxnState::Prepared));
@@ -114,7 +159,7 @@ impl Inspector {
         found.lacks_claims = guard.lacks_claims();
         found.newest_record = lists.iter().flat_map(Records::txns).max();
         found.holder = self.holder(&guard, found.item.as_ref(), &lists).await?;
-        let (staged, visible) = (guard.staged(&self.env).await?, self.visible(&guard).await?);
+        let (staged, visible) = (guard.staged(&self.env).await?, guard.visible(env).await?);
         found.newest_visible = visible.iter().flatten().copied().max();
         found.problem = match self.compare(&guard, &found, foreign, &lists, (staged, visible)).await {
             Err(error) if matches!(error, RuntimeError::SinkAhead { .. }) || error.is_loss() => Some(error),
@@ -179,15 +224,10 @@ impl Inspector {
         })
     }
 
-    async fn visible(&self, guard: &Guard) -> Result<Option<Vec<TxnId>>, RuntimeError> {
-        let visible = self.env.committer.list_visible(&guard.client).await;
-        visible.map_err(|error| RuntimeError::Sink { call: "sink.list_visible", error })
-    }
-
     /// An inspector of a part of the sink.
     pub(crate) fn narrowed(&self, narrow: impl FnOnce(&Arc<dyn DynCommitter>) -> Arc<dyn DynCommitter>) -> Self {
         let env = Env::new(self.env.coordinator.clone(), narrow(&self.env.committer), &self.settings);
-        Self { env, settings: self.settings.clone(), place: self.place.clone(), is_exclusive: self.is_exclusive }
+        Self { env, settings: self.settings.clone(), place: self.place.clone(), targets: self.targets.clone(), ..*self }
     }
 
     /// The last commit that the destination has, or `None` if it has none. The inner error says why that is unknown.
@@ -196,14 +236,34 @@ impl Inspector {
         client: &ClientName,
     ) -> Result<Result<Option<Published>, String>, RuntimeError> {
         let guard = Guard::new(&self.env, client.clone(), Epoch::new(0), Known::default());
-        Guard::retry(&self.env, "sink.claims", self.limit(), || self.published_once(&guard)).await
+        let attempt = || async {
+            let mut published = self.published_once(&guard).await?;
+            if let Ok(Some(published)) = &mut published {
+                self.follow_head(&guard, published).await?;
+            }
+            Ok(published)
+        };
+        Guard::retry(&self.env, "sink.claims", self.limit(), attempt).await
+    }
+
+    /// A job that kept its state in the destination has also recorded where it moved without output.
+    async fn follow_head(&self, guard: &Guard, published: &mut Published) -> Result<(), RuntimeError> {
+        let last = guard.recorded(&self.env, Outcomes::Observe).await?.last;
+        let Some(payload) = last.and_then(|last| last.payload) else { return Ok(()) };
+        let envelope = Envelope::from_payload(&payload)?;
+        let follows = Lineage::of(&envelope)?.previous.is_some_and(|write| write.txn == published.write.txn);
+        if let Some(position) = envelope.position.filter(|_| follows && envelope.handle.is_none()) {
+            published.position = position;
+            published.payload = payload;
+        }
+        Ok(())
     }
 
     async fn published_once(&self, guard: &Guard) -> Result<Result<Option<Published>, String>, RuntimeError> {
         if guard.stores.is_empty() {
             return Ok(Err("the sink keeps no commit records".to_owned()));
         }
-        let (staged, visible) = (guard.staged(&self.env).await?, self.visible(guard).await?.unwrap_or_default());
+        let (staged, visible) = (guard.staged(&self.env).await?, guard.visible(&self.env).await?.unwrap_or_default());
         let lists = guard.list().await?;
         let is_done = |txn| lists.iter().any(|records| records.is_done(txn));
         let mut txns: Vec<_> = lists.iter().flat_map(Records::txns).chain(visible.iter().copied()).collect();
@@ -267,6 +327,10 @@ impl Inspection {
     ) -> Result<Self, RuntimeError> {
         let item = crate::runtime::env::client_item(coordinator, client).await?.filter(|item| !item.forgotten);
         let last = if item.is_some() { coordinator.preserver(client).await?.last_committed } else { None };
+        Self::with(item, last)
+    }
+
+    fn with(item: Option<ClientItem>, last: Option<LastCommitted>) -> Result<Self, RuntimeError> {
         let position = Progress::resumed(last.as_ref())?.position().map(<[u8]>::to_vec);
         let pending = item.as_ref().map_or(0, |item| item.count(TxnState::Committing) as usize);
         let has_other_store = item.as_ref().is_some_and(|item| item.unaccepted);

@@ -8,22 +8,27 @@ mod announce;
 mod claim;
 mod engine;
 mod guard;
+mod heads;
 mod inspect;
 mod lineage;
 mod opening;
 mod process;
 mod publish;
 mod record;
+mod recorded;
 mod records;
 mod repair;
+mod takeover;
 
 pub use self::lineage::{Action, EarlierDestination};
 pub(crate) use self::{
     guard::{BEHIND, Guard},
+    heads::{Condition, Tenure},
     inspect::{Inspection, Inspector, Published},
     lineage::Lineage,
     opening::LACKS_CLAIMS,
     process::Liveness,
     publish::WATCH_PERIOD,
     repair::{Repair, Unchanged, open_from_destination, remembers_other_store},
+    takeover::Imported,
 };

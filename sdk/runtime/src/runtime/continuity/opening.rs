@@ -131,9 +131,19 @@ impl Opening {
             Known::of_engine(one, self.required_commit(one))
         };
         known.accepted = known.accepted.max(self.settings.accepted_through);
-        let mut guard = Guard::new(&env, one.owned.client.clone(), one.owned.epoch, known);
-        guard.is_command = self.settings.action.is_some();
-        let guard = Arc::new(guard);
+        let guard = match env.guard().filter(|guard| guard.is_in_destination) {
+            // It has taken the claim with its epoch.
+            Some(guard) => {
+                known.next_checkpoint = guard.known().next_checkpoint;
+                *guard.known() = known;
+                guard
+            }
+            None => {
+                let mut guard = Guard::new(&env, one.owned.client.clone(), one.owned.epoch, known);
+                guard.is_command = self.settings.action.is_some();
+                Arc::new(guard)
+            }
+        };
         self.lineage.places.clone_from(&guard.places);
         if guard.lacks_claims() && !guard.is_command && !self.settings.has_warned_of_claims.swap(true, Relaxed) {
             tracing::warn!(client = %guard.client, "{LACKS_CLAIMS}");
@@ -153,6 +163,11 @@ impl Opening {
         }
         self.is_mid_commit = self.check_last_commit(&guard).await? == Evidence::Started;
 
+        if guard.is_in_destination {
+            guard.known().listed = lists.iter().flat_map(Records::txns).collect();
+            guard.set_held(true);
+            return Ok(());
+        }
         env.set_guard(guard.clone());
         let foreign = Guard::retry(&env, "sink.claims", limit, || guard.take(&env, limit)).await?;
         if foreign.is_empty() { Ok(()) } else { Err(self.displaced(&guard, foreign).await) }
@@ -207,7 +222,9 @@ impl Opening {
     async fn repair(&mut self, guard: &Guard, one: &mut Raised, repair: Repair) -> Result<(), RuntimeError> {
         let (env, limit) = (&*self.env, self.limit);
         let take = || async {
-            guard.evict_others(env).await?;
+            if !guard.is_in_destination {
+                guard.evict_others(env).await?;
+            }
             // A lake table discards the receipts of lost commits with the next change to its records.
             for claims in env.committer.claims(&guard.client).iter().filter(|claims| !claims.is_guarded) {
                 claims.store.delete(&Key::Claim(guard.claim).to_string()).await.map_err(of_claims)?;
@@ -239,7 +256,12 @@ impl Opening {
         if !is_claimed || !matches!(fenced, Err(RuntimeError::Sink { error: SinkError::Rejected(_), .. })) {
             return fenced;
         }
-        if env.client_item(client).await?.is_none_or(|item| item.epoch != epoch) {
+        if let Some(guard) = env.guard().filter(|guard| guard.is_in_destination) {
+            let lists = Guard::retry(env, "sink.claims", limit, || guard.list()).await?;
+            if guard.is_superseded(&lists) {
+                return Err(guard.fenced(env, &lists).await);
+            }
+        } else if env.client_item(client).await?.is_none_or(|item| item.epoch != epoch) {
             return fenced;
         }
         for claims in env.committer.claims(client) {
@@ -315,8 +337,10 @@ impl Opening {
     /// Removes what a repair leaves of the transactions that it did not publish.
     pub(in crate::runtime) async fn clean_up_repaired(&mut self, one: &Raised) -> Result<(), RuntimeError> {
         let (Some(guard), Some(repair)) = (self.env.guard(), &self.settings.repair) else { return Ok(()) };
-        for txn in self.staged_by(&one.owned).await? {
-            self.remove_staged(&one.owned.context(txn)).await?;
+        if !guard.is_in_destination {
+            for txn in self.staged_by(&one.owned).await? {
+                self.remove_staged(&one.owned.context(txn)).await?;
+            }
         }
         let Some(adopted) = &repair.adopts else { return Ok(()) };
         let remove = || async { guard.delete(&guard.list().await?, |key| key.txn() > Some(adopted.write.txn)).await };
@@ -355,14 +379,15 @@ impl Opening {
 }
 
 impl Guard {
-    /// Removes the client's records and markers from all sinks, the claim of this process last.
+    /// Removes the client's records and markers from all sinks, the claim of this process last. A head record stays,
+    /// so that epochs keep growing.
     pub(crate) async fn forget(&self, env: &Env, limit: Limit) -> Result<(), RuntimeError> {
         let forget = || async {
             for claims in env.committer.claims(&self.client) {
                 claims.store.forget_commits().await.map_err(of_claims)?;
                 claims.store.forget_epoch().await.map_err(of_claims)?;
             }
-            self.delete(&self.list().await?, |key| key != Key::Claim(self.claim)).await
+            self.delete(&self.list().await?, |key| key != Key::Claim(self.claim) && !matches!(key, Key::Head(_))).await
         };
         Self::retry(env, "sink.claims", limit, forget).await
     }

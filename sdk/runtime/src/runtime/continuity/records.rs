@@ -27,6 +27,9 @@ pub(super) struct CommitValue {
     pub(super) owner: String,
     /// As the coordinator has it, with the handle and the position.
     pub(super) payload: Payload,
+    /// The epoch and the number of the next checkpoint, if the job keeps its state in the destination.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) sequence: Option<(u64, u64)>,
 }
 
 /// How far a destination has come with one transaction.

@@ -9,6 +9,7 @@ use ratified_protocol::{
 use uuid::Uuid;
 
 use super::{
+    heads::Condition,
     inspect::{Inspection, Inspector, Published},
     process::Liveness,
 };
@@ -124,6 +125,9 @@ fn is_disagreement(error: &RuntimeError) -> bool {
 
 /// Whether the pending store has seen a store that the coordinator no longer has.
 pub(crate) async fn remembers_other_store(builder: &DynSinkBuilder, client: &ClientName) -> Result<bool, RuntimeError> {
+    if builder.settings.tenure.is_some() {
+        return Ok(false);
+    }
     let Some(store) = builder.pending.open(client).await?.contents().store else { return Ok(false) };
     let coordinator = builder.coordinator.with_own_store();
     coordinator.expect_store(&store)?;
@@ -158,6 +162,10 @@ impl Unchanged {
 impl ClientOpener for Unchanged {
     fn next_incarnation(&self) -> Incarnation {
         Incarnation::new(Uuid::new_v4()).if_epoch(self.epoch)
+    }
+
+    fn condition(&self) -> Condition {
+        Condition::Unchanged { epoch: self.epoch, last: self.last }
     }
 
     async fn open(

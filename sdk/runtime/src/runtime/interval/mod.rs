@@ -241,6 +241,7 @@ impl Intervals {
             txn.commit_order = CommitOrder::Sequential;
         }
         match self.drive.deciding {
+            _ if self.env.tenure.is_some() => {}
             // What is staged behind this and not yet visible is found by it, and nobody else knows of it.
             Deciding::Never => self.owned.log.begin_at_least_once(txn.txn_id).await?,
             Deciding::WhenPrepared | Deciding::FromOpen => self.begin_at_the_coordinator(&txn).await?,
@@ -357,7 +358,7 @@ impl Intervals {
         handle: &Handle,
         limit: Limit,
     ) -> Result<bool, RuntimeError> {
-        if self.drive.deciding != Deciding::Never && self.env.decide_abort(limit, txn).await?.is_none() {
+        if self.drive.deciding != Deciding::Never && !self.env.decide_abort(limit, txn).await? {
             return Ok(false);
         }
         self.env.sink_abort(limit, txn, Some(handle)).await?;

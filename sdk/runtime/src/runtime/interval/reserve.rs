@@ -18,7 +18,7 @@ impl Intervals {
     pub(super) async fn cancel_reserved(&mut self, limit: Limit) -> Result<(), RuntimeError> {
         let Some(txn) = self.reserved.take() else { return Ok(()) };
         self.keep_alive.set(None);
-        if self.env.decide_abort(limit, &txn).await?.is_some() {
+        if self.env.decide_abort(limit, &txn).await? {
             self.env.ack(limit, &txn, Outcome::Aborted).await?;
             self.owned.log.remove(txn.txn_id).await?;
         }

@@ -89,6 +89,10 @@ impl Log for LocalLog {
         Some(self.place.to_string())
     }
 
+    fn local_directory(&self) -> Option<&std::path::Path> {
+        Some(&self.dir)
+    }
+
     fn claims(&self, client: &ClientName) -> Option<Claims> {
         Some(claims_in_directory(&self.dir, client))
     }

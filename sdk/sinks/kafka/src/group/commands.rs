@@ -118,7 +118,15 @@ pub(crate) async fn operate_source<S: Source<Position = KafkaPosition>>(
     if command == Command::Status {
         return job.run(wrap(source)).await;
     }
-    let (settings, roster) = (source.settings.clone(), load_roster(api, group_of(name)).await?);
+    let settings = source.settings.clone();
+    if !job.has_coordinator() {
+        let is_applied = job.operate(vec![(wrap(source), Split::new(name.clone(), StopHandle::default()))]).await?;
+        if is_applied && matches!(command, Command::Seek(_)) {
+            release_offsets(&settings).await;
+        }
+        return Ok(());
+    }
+    let roster = load_roster(api, group_of(name)).await?;
     let (group, own) = (as_group(&settings, &roster.group), roster.last_commit(name.as_str()));
     let predecessors = group_partitions(&roster, &settings, own.filter(|_| command != Command::Reset));
     let is_pending = !predecessors.is_empty();

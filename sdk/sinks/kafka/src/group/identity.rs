@@ -11,6 +11,8 @@ use crate::{
 };
 
 const TAG: &str = " ratified-job-1 ";
+/// Precedes [`TAG`], where earlier releases ignore it.
+const ID_TAG: &str = " ratified-destination-1 ";
 const DESTINATION_CHARS: usize = 160;
 /// The default `client.id`, which members of earlier releases use without a tag.
 const UNTAGGED: &str = "ratified";
@@ -22,6 +24,8 @@ pub(super) struct Identity {
     store: String,
     checksum: u32,
     destination: String,
+    /// The checksum of the destination's id, which is the same under all its addresses.
+    id: Option<u32>,
 }
 
 impl Identity {
@@ -32,26 +36,34 @@ impl Identity {
             store,
             checksum: crc32fast::hash(destination.as_bytes()),
             destination: printable.take(DESTINATION_CHARS).collect(),
+            id: None,
         }
     }
 
+    pub(super) fn with_id(self, destination_id: Option<&str>) -> Self {
+        Self { id: destination_id.map(|id| crc32fast::hash(id.as_bytes())), ..self }
+    }
+
     pub(super) fn client_id(&self, configured: &str) -> String {
-        let Self { rank: (is_new, since_ms), store, checksum, destination } = self;
-        format!("{configured}{TAG}{is_new} {since_ms} {store} {checksum} {destination}")
+        let Self { rank: (is_new, since_ms), store, checksum, destination, id } = self;
+        let id = id.map(|id| format!("{ID_TAG}{id}")).unwrap_or_default();
+        format!("{configured}{id}{TAG}{is_new} {since_ms} {store} {checksum} {destination}")
     }
 
     fn of(member: &GroupMember) -> Option<Self> {
-        let mut fields = member.client_id.split_once(TAG)?.1.splitn(5, ' ');
+        let (configured, fields) = member.client_id.split_once(TAG)?;
+        let mut fields = fields.splitn(5, ' ');
         Some(Self {
             rank: (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?),
             store: fields.next()?.to_owned(),
             checksum: fields.next()?.parse().ok()?,
             destination: fields.next()?.to_owned(),
+            id: configured.rsplit_once(ID_TAG).and_then(|(_, id)| id.parse().ok()),
         })
     }
 
     fn is_same_job(&self, other: &Self) -> bool {
-        (&self.store, self.checksum) == (&other.store, other.checksum)
+        self.store == other.store && (self.checksum == other.checksum || (self.id.is_some() && self.id == other.id))
     }
 
     pub(super) fn stamp(&self) -> String {
@@ -149,6 +161,16 @@ mod tests {
             assert_eq!(jobs.each_ref().map(|job| job.check_joined("g", &members).is_ok()), staying);
             assert!(jobs.iter().all(|job| job.check_joining("g", &members).is_err()));
         }
+    }
+
+    #[test]
+    fn one_destination_under_two_addresses_is_one_job() {
+        let at = |address, id| job("A", address, true, 1).with_id(id);
+        let members = [member(at("t at db-1", Some("t in 7")).client_id("my app"))];
+        assert_eq!(at("t at db-2", Some("t in 7")).check_joining("g", &members), Ok(()));
+        assert_eq!(at("t at db-1", None).check_joining("g", &members), Ok(()));
+        assert!(at("t at db-2", Some("t in 8")).check_joining("g", &members).is_err());
+        assert!(at("t at db-2", None).check_joining("g", &[member(at("t at db-1", None).client_id("a"))]).is_err());
     }
 
     #[test]

@@ -37,8 +37,6 @@ use crate::{
     source::{Settings, cluster::Cluster, offsets::Partition},
 };
 
-const DEFAULT_OPEN_PARTITIONS: usize = 8;
-
 /// Gives a partition's source the record type of the job.
 pub(crate) type Wrap<S> = Arc<dyn Fn(KafkaSource) -> S + Send + Sync>;
 
@@ -69,7 +67,7 @@ pub struct KafkaGroup {
     /// Holds the settings for the partitions' sources.
     template: KafkaSource,
     predecessors: Vec<String>,
-    max_open_partitions: usize,
+    max_open_partitions: Option<usize>,
 }
 
 impl KafkaGroup {
@@ -79,7 +77,7 @@ impl KafkaGroup {
     /// [`KafkaError::Topic`], and [`KafkaError::OutOfBounds`] for the number of topics.
     pub fn new(brokers: Brokers, topics: impl IntoIterator<Item: AsRef<str>>) -> Result<Self, KafkaError> {
         let template = KafkaSource::topics(brokers, topics, "(the job's name)")?;
-        Ok(Self { template, predecessors: Vec::new(), max_open_partitions: DEFAULT_OPEN_PARTITIONS })
+        Ok(Self { template, predecessors: Vec::new(), max_open_partitions: None })
     }
 
     /// Deserializes each value from JSON.
@@ -126,17 +124,19 @@ impl KafkaGroup {
     }
 
     /// With a stateful transform, each partition is a separate job with its own consumer and sink connections. This limits
-    /// how many of those a copy runs at once; further partitions take turns. Default: 8.
+    /// how many of those a copy runs at once; further partitions take turns. Default: 8, or 2 if a copy with a Kafka
+    /// sink has more than 8, since each then needs a producer's threads too.
     #[must_use]
     pub fn max_open_partitions(self, count: usize) -> Self {
-        Self { max_open_partitions: count, ..self }
+        Self { max_open_partitions: Some(count), ..self }
     }
 
     /// The settings of the partitions' sources, and the clients in `migrate_from`.
     fn configure<S>(self, job: &Runner<S>) -> Result<(Settings, BTreeSet<ClientName>), JobError> {
         if job.is_embedded() {
             return Err(invalid(
-                "the copies of a KafkaGroup job must share a coordinator; set its URL with coordinator()",
+                "the copies of a KafkaGroup job must share a coordinator; set its URL with coordinator(), in place of \
+                 state_dir or state_in_destination. ratifyd can keep its records in PostgreSQL",
             ));
         }
         let predecessors = self.predecessors.iter().map(|name| parse_client(name)).collect::<Result<_, _>>()?;
@@ -154,7 +154,7 @@ impl KafkaGroup {
         if job.command().is_some() {
             return self.operate_as(job, wrap).await;
         }
-        let (slots, owner) = (Slots::new(self.max_open_partitions), worker::owner());
+        let (slots, owner) = (Slots::new(self.max_open_partitions, job.threads_per_split()), worker::owner());
         let ((mut settings, predecessors), stop) = (self.configure(&job)?, job.stop_handle());
         let starting = async {
             let (admitted, positions) = (admit(&job, &settings).await?, job.positions(owner.clone()));
@@ -210,9 +210,12 @@ async fn admit<S>(job: &Runner<S>, settings: &Settings) -> Result<(Identity, Gro
         }
     }
     let identity =
-        Identity::new(store.cluster_id().to_string(), job.destination(), roster.has_positions(&settings.topics));
+        Identity::new(store.cluster_id().to_string(), job.destination(), roster.has_positions(&settings.topics))
+            .with_id(job.destination_id().await?.as_deref());
     identity.check_joining(group, &members).map_err(invalid)?;
-    if !members.iter().any(identity::is_tagged) {
+    if members.iter().any(identity::is_tagged) {
+        job.check_sinks().await?;
+    } else {
         offsets.iter().try_for_each(|(_, offset)| identity.check_offset(group, offset)).map_err(invalid)?;
     }
     // Offsets without a stamp are no reset while their writer is a member.

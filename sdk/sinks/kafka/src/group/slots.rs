@@ -1,7 +1,7 @@
 //! Limits how many partitions run as separate jobs at once. The others wait in order, and only while they have input.
 
 use std::{
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -18,8 +18,15 @@ const SLICE: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
 
+const DEFAULT_COUNT: usize = 8;
+/// The threads of a partition's consumer.
+const SOURCE_THREADS: usize = 4;
+
 pub(super) struct Slots {
     free: Semaphore,
+    /// The slots that one partition takes while partitions take turns. They then keep to the threads of the consumers.
+    crowded_weight: u32,
+    is_crowded: AtomicBool,
     waiting: AtomicUsize,
     /// Each probe blocks a thread.
     probing: Mutex<()>,
@@ -34,15 +41,27 @@ impl Drop for Waiting<'_> {
 }
 
 impl Slots {
-    pub(super) fn new(count: usize) -> Self {
-        let free = Semaphore::new(count.clamp(1, Semaphore::MAX_PERMITS));
-        Self { free, waiting: AtomicUsize::new(0), probing: Mutex::new(()) }
+    /// `sink_threads` are those that each partition needs in the sink. They matter unless the program has set a count.
+    pub(super) fn new(count: Option<usize>, sink_threads: usize) -> Self {
+        let free = Semaphore::new(count.unwrap_or(DEFAULT_COUNT).clamp(1, Semaphore::MAX_PERMITS));
+        let weight = if count.is_some() { 1 } else { (1 + sink_threads.div_ceil(SOURCE_THREADS)).min(DEFAULT_COUNT) };
+        Self {
+            free,
+            crowded_weight: weight as u32,
+            is_crowded: AtomicBool::new(false),
+            waiting: AtomicUsize::new(0),
+            probing: Mutex::new(()),
+        }
+    }
+
+    pub(super) fn set_assigned(&self, jobs: usize) {
+        self.is_crowded.store(jobs > DEFAULT_COUNT, Relaxed);
     }
 
     pub(super) async fn acquire(&self) -> Option<SemaphorePermit<'_>> {
         self.waiting.fetch_add(1, Relaxed);
         let _waiting = Waiting(&self.waiting);
-        self.free.acquire().await.ok()
+        self.free.acquire_many(if self.is_crowded.load(Relaxed) { self.crowded_weight } else { 1 }).await.ok()
     }
 
     /// Returns when the holder of a slot should give it up.

@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     KafkaPosition, KafkaSource,
+    events::until_closed,
     source::{Settings, offsets::Partition},
 };
 
@@ -132,6 +133,7 @@ impl<S: Source> Instance<S> {
         }
         slice.stop();
         running.await?;
+        until_closed().await;
         drop(slot);
         let read = async || self.clients().read(partition.clone()).await;
         if let Some((probe, stored)) = probe.zip(self.retrying(stop, read).await?) {

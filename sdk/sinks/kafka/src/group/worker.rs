@@ -105,6 +105,7 @@ impl<S: Source> Worker<S> {
         let size = if self.copy.job.is_stateful() { 1 } else { MAX_UNIT_PARTITIONS };
         let wanted: BTreeSet<Unit> =
             Vec::from_iter(self.assigned.iter().cloned()).chunks(size).map(Unit::from).collect();
+        self.copy.slots.set_assigned(wanted.len());
         for (_, running) in self.running.iter_mut().filter(|(unit, _)| !wanted.contains(*unit)) {
             running.is_replaced = true;
             running.stop.stop();

@@ -17,6 +17,7 @@ use super::{
     config::{Settings, Staging},
     plain::Plain,
     routing::SharedTarget,
+    shared,
     topics::{self, Plan, Target},
 };
 use crate::{
@@ -59,7 +60,7 @@ pub(super) enum OwnTopics {
 
 /// Checks every topic, and rejects settings that could lose rows after a decision.
 pub(super) async fn open(settings: &Settings, plain: Arc<Plain>, own: OwnTopics) -> Result<Layout, SinkError> {
-    let admin = Admin::connect(&settings.brokers)?;
+    let admin = shared::admin(&settings.brokers)?;
     admin.reach(settings.brokers.clone(), settings.markers(), plain).await?;
     let mut markers = admin.look(&settings.markers()).await?;
     // A job that commits directly may have no ACL for the staging topic.
@@ -119,9 +120,17 @@ pub(super) async fn open(settings: &Settings, plain: Arc<Plain>, own: OwnTopics)
     Ok(Layout { targets, longest })
 }
 
+/// `None` if the brokers have no cluster id.
+pub(super) async fn id(settings: &Settings, plain: Arc<Plain>) -> Result<Option<String>, SinkError> {
+    let admin = shared::admin(&settings.brokers)?;
+    admin.reach(settings.brokers.clone(), settings.markers(), plain).await?;
+    let (client, timeout) = (admin.client()?, admin.timeout);
+    blocking(move || Ok(client.inner().fetch_cluster_id(timeout))).await
+}
+
 /// Reads the current partitions and settings of one output topic.
 pub(super) async fn describe(brokers: &Brokers, topic: &str) -> Result<Target, SinkError> {
-    let admin = Admin::connect(brokers)?;
+    let admin = shared::admin(brokers)?;
     let found = admin.look_for_a_while(topic).await?.ok_or_else(|| missing(topic))?;
     let settings = settings_of(&mut admin.topic_settings(&[topic.to_owned()]).await?, topic)?;
     Ok(Target::new(topic, found.partitions, &settings, &brokers.config()))
@@ -160,7 +169,7 @@ struct Told {
     longest: Option<Duration>,
 }
 
-struct Admin {
+pub(super) struct Admin {
     client: Option<Arc<AdminClient<Events>>>,
     timeout: Duration,
 }
@@ -172,7 +181,7 @@ impl Drop for Admin {
 }
 
 impl Admin {
-    fn connect(brokers: &Brokers) -> Result<Self, SinkError> {
+    pub(super) fn connect(brokers: &Brokers) -> Result<Self, SinkError> {
         let client = brokers.connect(&brokers.config(), Events, AdminClient::inner);
         let client = client.map_err(|error| harmless("create a Kafka admin client", &error))?;
         Ok(Self { client: Some(client), timeout: brokers.call_timeout() })

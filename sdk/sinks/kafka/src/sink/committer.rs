@@ -232,6 +232,10 @@ impl SinkCommitter for KafkaCommitter {
 
     /// Fences the client's other committers and ends their open Kafka transaction.
     async fn fence(&self, client: &ClientName, _: Epoch) -> Result<(), SinkError> {
+        // Only staged dead letters can have an open Kafka transaction, and their commit fences by itself.
+        if self.settings.is_dead_letters && self.look(client).await?.log.known.open_ids().is_empty() {
+            return Ok(());
+        }
         let link = self.link(client).await;
         let shape = self.idle_shape(&link.owner);
         let mut link = self.renew(link, shape).await?;

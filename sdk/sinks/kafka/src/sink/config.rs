@@ -24,6 +24,7 @@ use super::{
     names::{self, DEFAULT_PREFIX, MAIN},
     readers::Readers,
     session::Owners,
+    shared,
     sweep::Ends,
 };
 use crate::connection::{Brokers, KafkaError};
@@ -108,7 +109,7 @@ pub(super) struct Settings {
     pub(super) has_staging_topic: AtomicBool,
     pub(super) owners: Owners,
     pub(super) claim_logs: ClaimLogs,
-    pub(super) readers: Readers,
+    pub(super) readers: Arc<Readers>,
     /// Users may recreate a topic of dead letters, so that is no loss.
     pub(super) is_dead_letters: bool,
     layout: Mutex<Option<Arc<Layout>>>,
@@ -190,7 +191,7 @@ impl KafkaSink {
     /// Configures a sink for these topics, which must exist.
     pub fn builder<T: Into<String>>(brokers: Brokers, topics: impl IntoIterator<Item = T>) -> KafkaSinkBuilder {
         let settings = Settings {
-            readers: Readers::new(&brokers),
+            readers: shared::readers(&brokers),
             brokers,
             topics: topics.into_iter().map(Into::into).collect(),
             staging: None,

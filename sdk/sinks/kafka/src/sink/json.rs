@@ -126,7 +126,15 @@ impl<T: Serialize + Send + 'static> TwoPhaseSink for KafkaJsonSink<T> {
     type Committer = KafkaCommitter;
 
     fn capabilities(&self) -> Capabilities {
-        self.sink.capabilities()
+        let capabilities = self.sink.capabilities();
+        #[cfg(feature = "avro")]
+        let capabilities = self.format.framings.iter().cloned().fold(capabilities, |capabilities, framing| {
+            capabilities.start_check(move |_| {
+                let framing = framing.clone();
+                async move { framing.open().await.map(drop) }
+            })
+        });
+        capabilities
     }
 
     ratified_runtime::deprecated_flags!(sink);

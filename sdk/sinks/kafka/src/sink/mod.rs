@@ -26,6 +26,7 @@ mod record;
 mod routing;
 mod session;
 mod settle;
+mod shared;
 mod spool;
 mod sweep;
 mod topics;
@@ -39,7 +40,9 @@ use std::{
 };
 
 use async_trait::async_trait;
-use ratified_runtime::{Capabilities, CheckpointHint, Decider, SinkError, TwoPhaseSink};
+use ratified_runtime::{
+    Capabilities, CheckpointHint, ClientName, Decider, SinkCommitter as _, SinkError, TwoPhaseSink,
+};
 
 use self::{
     cluster::{Layout, OwnTopics},
@@ -51,7 +54,6 @@ use self::{
 
 #[cfg(feature = "drill")]
 pub use self::config::KafkaStep;
-pub(crate) use self::names::is_topic;
 pub use self::{
     committer::KafkaCommitter,
     config::{
@@ -66,6 +68,10 @@ pub use self::{
     record::{KafkaRecord, MAX_HEADERS},
     writer::KafkaWriter,
 };
+pub(crate) use self::{names::is_topic, shared::SharedClients};
+
+/// Those of a transactional producer with one broker.
+const PRODUCER_THREADS: usize = 5;
 
 /// Writes records to Kafka topics exactly once. See the [crate documentation](crate).
 #[derive(Clone)]
@@ -83,14 +89,14 @@ impl fmt::Debug for KafkaSink {
 
 impl KafkaSink {
     fn new(settings: Settings) -> Self {
-        let plain = Arc::new(SharedPlain::new(settings.brokers.clone()));
+        let plain = shared::plain(&settings.brokers);
         let settings = Arc::new(settings);
         Self { sweeper: Arc::new(Sweeper::new(settings.clone(), plain.clone())), settings, plain }
     }
 
     /// For tests: returns the client's partition in the marker and staging topics.
     #[cfg(feature = "drill")]
-    pub fn partition_of(&self, client: &ratified_runtime::ClientName) -> i32 {
+    pub fn partition_of(&self, client: &ClientName) -> i32 {
         self.settings.owner(client).partition()
     }
 
@@ -100,6 +106,18 @@ impl KafkaSink {
 
     fn committer_with(&self, layout: Arc<Layout>) -> KafkaCommitter {
         KafkaCommitter::new(self.settings.clone(), layout, self.plain.clone(), self.sweeper.clone())
+    }
+
+    /// Checks the topics, and the permission to write claims. Any use of the transactional id would fence its owner.
+    async fn check_start(self, client: ClientName) -> Result<(), SinkError> {
+        for claims in self.committer().await?.claims(&client) {
+            claims.probe().await?;
+        }
+        Ok(())
+    }
+
+    async fn cluster_id(self) -> Result<Option<String>, SinkError> {
+        cluster::id(&self.settings, self.plain.get()?).await
     }
 
     fn destination(&self) -> String {
@@ -121,11 +139,18 @@ impl TwoPhaseSink for KafkaSink {
         // Each commit takes several round trips, and consumers expect records soon.
         let hint = CheckpointHint::default().records(500_000).interval(Duration::from_secs(1)).prompt(is_direct);
         let longest = self.settings.transaction_timeout / direct::TIMEOUT_DIVISOR;
-        Capabilities::default()
+        let (checked, identified) = (self.clone(), self.clone());
+        let mut capabilities = Capabilities::default()
+            .start_check(move |client| checked.clone().check_start(client))
+            .system_id(move || identified.clone().cluster_id())
+            .threads_per_client(if self.settings.is_dead_letters { 0 } else { PRODUCER_THREADS })
             .place(self.settings.place())
             .destination(self.destination())
             .holds_transaction(is_direct)
-            .checkpoint_hint(if is_direct { hint.max_interval(longest) } else { hint })
+            .checkpoint_hint(if is_direct { hint.max_interval(longest) } else { hint });
+        capabilities.targets.clone_from(&self.settings.topics);
+        capabilities.local_dirs.extend(self.settings.directory().map(ToOwned::to_owned));
+        capabilities
     }
 
     ratified_runtime::deprecated_flags!(sink);

@@ -140,7 +140,7 @@ fn not_written(topic: &str, error: &DriverError) -> SinkError {
     harmless(&format!("write to Kafka topic {topic}"), error)
 }
 
-/// The one plain producer of a sink, made again once it cannot go on.
+/// The one plain producer of a cluster's sinks, made again once it cannot go on.
 pub(super) struct SharedPlain {
     brokers: Brokers,
     current: Mutex<Option<Arc<Plain>>>,

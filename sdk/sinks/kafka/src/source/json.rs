@@ -90,6 +90,10 @@ impl<T: DeserializeOwned + Send + 'static> Source for KafkaJson<T> {
         self.source.seek(position).await
     }
 
+    async fn check_position(&mut self, position: Option<&KafkaPosition>) -> Result<(), Cause> {
+        self.source.check_position(position).await
+    }
+
     async fn read(&mut self, max_records: usize) -> Result<Read<JsonMessage<T>>, Cause> {
         Ok(match self.source.read(max_records).await? {
             Read::Records(records) => Read::Records(records.into_iter().map(JsonMessage::new).collect()),

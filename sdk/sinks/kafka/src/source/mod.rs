@@ -123,8 +123,8 @@ pub struct KafkaSource {
     turn: usize,
     was_idle: bool,
     last_timestamp: LastTimestamp,
-    /// The job whose name is checked for a `KafkaGroup` at the first seek.
-    unchecked_job: Option<(CoordinatorApi, ClientName)>,
+    /// The job whose name is checked for a `KafkaGroup` at the first seek, and its coordinator.
+    unchecked_job: Option<(Option<CoordinatorApi>, ClientName)>,
     pub(crate) handover: Handover,
     originals: Originals,
     /// That of the position which a group's source has resumed from.
@@ -358,7 +358,7 @@ impl KafkaSource {
     /// Prepares the source for a job of the builder.
     fn for_job<S>(mut self, job: &Runner<S>) -> Self {
         self.settings.repeats_order = false;
-        self.unchecked_job = Some((job.coordinator().clone(), job.name().clone()));
+        self.unchecked_job = Some((job.has_coordinator().then(|| job.coordinator().clone()), job.name().clone()));
         self
     }
 
@@ -375,7 +375,9 @@ impl Source for KafkaSource {
     async fn seek(&mut self, position: Option<&KafkaPosition>) -> Result<(), Cause> {
         let mut may_follow_group = false;
         if let Some((api, name)) = &self.unchecked_job {
-            check_source(api, name, &self.settings).await?;
+            if let Some(api) = api {
+                check_source(api, name, &self.settings).await?;
+            }
             may_follow_group = name.as_str() == &*self.settings.group && self.settings.start != Start::GroupOffsets;
         }
         if position.is_some_and(|stored| !stored.is_alone()) && self.settings.split != Split::SHARED {
@@ -392,6 +394,13 @@ impl Source for KafkaSource {
         }
         self.unchecked_job = None;
         self.position().check_size().map_err(Cause::new)
+    }
+
+    /// Uses another source, because a seek fixes the start and the end of a run.
+    async fn check_position(&mut self, position: Option<&KafkaPosition>) -> Result<(), Cause> {
+        let mut trial = Self::with_settings(self.settings.clone());
+        trial.unchecked_job.clone_from(&self.unchecked_job);
+        trial.seek(position).await
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<KafkaMessage>, Cause> {

@@ -187,6 +187,10 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
         self.source.seek(position).await
     }
 
+    async fn check_position(&mut self, position: Option<&KafkaPosition>) -> Result<(), Cause> {
+        self.source.check_position(position).await
+    }
+
     /// Returns the records before one that needs an unavailable or unsuitable schema. The next read then fails.
     async fn read(&mut self, max_records: usize) -> Result<Read<TypedMessage<T>>, Cause> {
         if let Some((_, error)) = &self.blocked {

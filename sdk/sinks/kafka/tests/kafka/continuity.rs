@@ -99,6 +99,26 @@ async fn a_second_job_with_the_groups_name_leaves_and_the_first_gets_every_recor
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_with_another_address_of_the_same_cluster_joins_the_group() {
+    let site = Fixture::new(2).await;
+    let old = Running::start(site.grouped());
+    site.put(0, 0..2);
+    site.expect_output(2);
+    let addresses = format!("{0},{0}", site.cluster.brokers);
+    let sink = KafkaSink::json(crate::site::reach(&addresses), &site.output).build().unwrap();
+    let job = Job::named(&site.job).source(site.group().json::<u64>()).sink(sink).coordinator(site.url());
+    let (readiness, stop) = (job.readiness(), job.stop_handle());
+    let new = tokio::spawn(job.stop_on_signals(false).run());
+    old.until("the new copy", || readiness.is_ready() || new.is_finished()).await;
+    assert!(!new.is_finished(), "{:?}", new.await);
+    old.stop().await;
+    site.put(1, 2..4);
+    site.expect_output(4);
+    stop.stop();
+    new.await.unwrap().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_jobs_that_start_together_with_one_name_exactly_one_stays() {
     let (site, mut staging) = (Fixture::new(2).await, Fixture::new(1).await);
     (staging.job, staging.input) = (site.job.clone(), site.input.clone());

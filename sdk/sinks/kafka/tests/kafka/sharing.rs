@@ -99,7 +99,8 @@ async fn one_copy_loads_256_partitions_with_few_connections_threads_and_files() 
 async fn relay_footprint(is_stateful: bool) -> (usize, usize) {
     if let Ok(arguments) = env::var(WORKER) {
         let [brokers, input, output, rejects, coordinator]: [String; 5] = serde_json::from_str(&arguments).unwrap();
-        let group = KafkaGroup::new(reach(&brokers), [&input]).unwrap().max_open_partitions(2);
+        let brokers = reach(&brokers);
+        let group = KafkaGroup::new(brokers.clone(), [&input]).unwrap();
         let mut numbers = Job::named(&input).source(group.json::<u64>()).map(|number| number);
         if is_stateful {
             numbers = numbers.stateful(State::version(1), |count: &mut u64, number, emit| {
@@ -108,8 +109,8 @@ async fn relay_footprint(is_stateful: bool) -> (usize, usize) {
                 Ok(())
             });
         }
-        let job = numbers.sink(KafkaSink::json(reach(&brokers), &output));
-        job.dead_letters(KafkaSink::json(reach(&brokers), &rejects)).coordinator(coordinator).run().await.unwrap();
+        let job = numbers.sink(KafkaSink::json(brokers.clone(), &output));
+        job.dead_letters(KafkaSink::json(brokers, &rejects)).coordinator(coordinator).run().await.unwrap();
         process::exit(0);
     }
     let site = Fixture::new(64).await;
@@ -140,7 +141,7 @@ async fn one_copy_relays_64_partitions_with_few_threads_and_files() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stateful_relay_needs_threads_only_for_its_open_partitions() {
     let (threads, files) = relay_footprint(true).await;
-    assert!(threads <= 96 && files <= 256, "{threads} threads and {files} files");
+    assert!(threads <= 64 && files <= 256, "{threads} threads and {files} files");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -272,6 +272,10 @@ impl Source for CdcSource {
         Ok(())
     }
 
+    async fn check_position(&mut self, position: Option<&CdcPosition>) -> Result<(), Cause> {
+        Box::pin(Stream::check(&self.settings, &position.cloned().unwrap_or_default())).await
+    }
+
     async fn read(&mut self, max_records: usize) -> Result<Read<Change>, Cause> {
         let max_records = max_records.max(1);
         if self.at_boundary() && self.memory.is_holding(self.acknowledged >= self.position.lsn).await? {

@@ -14,6 +14,7 @@ use super::{
     CdcPosition, Change, Lsn, Operation, START_OVER, TableSchema,
     batch::Batch,
     catalog::{Relation, Table},
+    checks,
     decoder::{Decoder, Event},
     lineage::{self, Overlap},
     memory::Memory,
@@ -82,7 +83,27 @@ pub(super) struct Stream {
     exported: Option<Box<Snapshot>>,
 }
 
+fn check_slot_name(position: &CdcPosition, name: &str) -> Result<(), Cause> {
+    if position.slot == name {
+        return Ok(());
+    }
+    Err(Cause::new(format!("the job's position belongs to slot {}, not {name}; use that slot", position.slot)))
+}
+
 impl Stream {
+    /// The checks of [`open`](Self::open) that are possible while another process uses the slot.
+    pub(super) async fn check(settings: &Settings, position: &CdcPosition) -> Result<(), Cause> {
+        let control = Control::open(&settings.publication).await?;
+        checks::check_tables(&control.catalog().await?, settings).map_err(Cause::new)?;
+        let mut connection = slot::connect(settings, &control).await?;
+        if position.lsn != Lsn::default() {
+            check_slot_name(position, &settings.slot)?;
+            lineage::verify(&mut connection, control.server.database, position).await?;
+            Slot::usable(Slot::read(&control.session, &settings.slot).await?, &settings.slot)?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn open(
         settings: &Settings,
         mut position: CdcPosition,
@@ -90,12 +111,7 @@ impl Stream {
         memory: &Memory,
     ) -> Result<Self, Cause> {
         let (name, mut settings) = (&settings.slot, settings.clone());
-        if position.slot != *name {
-            return Err(Cause::new(format!(
-                "the job's position belongs to slot {}, not {name}; use that slot",
-                position.slot
-            )));
-        }
+        check_slot_name(&position, name)?;
         settings.accepted.extend_from_slice(&position.accepted);
         let control = Control::open(&settings.publication).await?;
         let mut connection = slot::connect(&settings, &control).await?;

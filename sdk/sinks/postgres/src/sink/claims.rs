@@ -1,7 +1,7 @@
 //! The runtime's claims. Each call of a running job is one statement, and one round trip.
 
 use async_trait::async_trait;
-use ratified_runtime::{ClaimStore, ClientName, SinkError};
+use ratified_runtime::{ClaimStore, Claims, ClientName, SinkError};
 use tokio_postgres::{Row, types::Type};
 
 use super::{
@@ -56,11 +56,12 @@ impl ClaimStore for ClaimRows {
     }
 
     async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
+        let durability = if Claims::is_decision(key) { "NULL" } else { WITHOUT_FLUSH };
         // The role may lack UPDATE. The count makes the deletion run first, and a conflict is a concurrent `put`.
         let sql = format!(
             "{} INSERT INTO {} (sink, client, txn_id, parts, id, staged_at) \
              SELECT $1, $2, '{}', encode($3, 'escape'), {NOT_STAGED} \
-             FROM (SELECT count(*), {WITHOUT_FLUSH} FROM removed) AS earlier ON CONFLICT DO NOTHING",
+             FROM (SELECT count(*), {durability} FROM removed) AS earlier ON CONFLICT DO NOTHING",
             self.removal(),
             self.table,
             uuid::Uuid::nil()

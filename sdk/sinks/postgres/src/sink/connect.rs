@@ -35,6 +35,8 @@ pub(super) struct Connected {
     pub(super) database: Oid,
     /// The cluster's system identifier; zero if the role may not read it.
     pub(super) system: i64,
+    /// When the server started, in microseconds since 1970.
+    pub(super) started_us: i64,
     can_prepare: bool,
     /// The part of the prelude that depends on the server.
     server_prelude: String,
@@ -111,9 +113,18 @@ async fn reach(settings: &Settings, application: &str) -> Result<Option<Connecte
     if state.may_read_system {
         system = session.query_one(DOING, SYSTEM, &[]).await?.try_get(0).map_err(read)?;
     }
-    let State { database, can_prepare, .. } = state;
+    let State { database, can_prepare, started_us, .. } = state;
     let id = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
-    Ok(Some(Connected { session, id, database, system, can_prepare, server_prelude, dedicated: OnceCell::new() }))
+    Ok(Some(Connected {
+        session,
+        id,
+        database,
+        system,
+        started_us,
+        can_prepare,
+        server_prelude,
+        dedicated: OnceCell::new(),
+    }))
 }
 
 impl Connected {

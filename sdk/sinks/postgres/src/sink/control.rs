@@ -5,7 +5,7 @@
 //! additions belong in new tables, or in [notes](super::notes), while those may share the schema.
 
 use super::{config::Settings, targets};
-use crate::database::{Failure, Session, TypedValues, identifier};
+use crate::database::{Failure, Session, TypedValues, identifier, literal};
 use ratified_runtime::SinkError;
 use tokio_postgres::{Row, error::SqlState};
 
@@ -18,7 +18,7 @@ pub(crate) const DDL_LOCK: i64 = 0x7261_7469_6669_6564;
 /// * `marker`: one row per commit, written in the same transaction as the data.
 /// * `owner`: the newest epoch of each client.
 /// * `staged`: pending [`Staging::Ledger`](super::Staging::Ledger) transactions, whose rows are in `staged_...` tables.
-///   Rows with id 0 hold each client's claims, and the identity of its tables.
+///   Rows with id 0 hold each client's claims, the identity of its tables, and the state of jobs without a disk.
 pub fn control_tables(schema: &str) -> String {
     format!("CREATE SCHEMA IF NOT EXISTS {};\n{}", identifier(schema), tables_in(schema))
 }
@@ -107,7 +107,8 @@ async fn create(session: &Session, settings: &Settings) -> Result<(), SinkError>
     // CREATE SCHEMA IF NOT EXISTS needs a privilege on the database even if the schema exists.
     let tables = if has_schema { tables_in(schema) } else { control_tables(schema) };
     // One string of statements is one transaction; the lock ends with it.
-    session.run(&doing, &format!("SELECT pg_advisory_xact_lock({DDL_LOCK}); {tables}")).await.map_err(|failure| {
+    let statements = format!("SELECT pg_advisory_xact_lock({DDL_LOCK}); {tables}{}", hand_over(schema, &TABLES));
+    session.run(&doing, &statements).await.map_err(|failure| {
         if !failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) {
             return failure.into_determinate();
         }
@@ -119,6 +120,23 @@ async fn create(session: &Session, settings: &Settings) -> Result<(), SinkError>
         };
         SinkError::rejected(format!("{failure}. Run this as an administrator: {remedy}"))
     })
+}
+
+/// SQL that gives new tables to the owner of their schema, if the role inherits its privileges. The other members of
+/// that role can then use them, so logins can rotate.
+pub(super) fn hand_over(schema: &str, tables: &[&str]) -> String {
+    let names: Vec<_> = tables.iter().map(|table| literal(table)).collect();
+    let body = format!(
+        "DECLARE own record; BEGIN \
+         FOR own IN SELECT c.oid::regclass AS name, nspowner::regrole AS heir FROM pg_class c \
+         JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = {} AND relname IN ({}) AND relowner <> nspowner \
+         AND pg_get_userbyid(relowner) = current_user AND pg_has_role(nspowner, 'USAGE') \
+         LOOP EXECUTE format('ALTER TABLE %s OWNER TO %s', own.name, own.heir); END LOOP; \
+         EXCEPTION WHEN insufficient_privilege THEN NULL; END",
+        literal(schema),
+        names.join(", ")
+    );
+    format!("DO {}", literal(&body))
 }
 
 /// What a table is asked for, and the columns that it was made with, in the order of their names.
@@ -164,10 +182,11 @@ async fn check(session: &Session, settings: &Settings) -> Result<(), SinkError> 
     let row = session.query_one(doing, query, &[&settings.schema]).await.map_err(Failure::into_determinate)?;
     let read = |error| SinkError::from(Failure::new(doing, error));
     let role: String = row.try_get(1).map_err(read)?;
+    // One remedy has all grants.
+    let (mut problem, mut grants) = (None, Vec::new());
     if !row.try_get::<_, bool>(0).map_err(read)? {
-        return Err(SinkError::rejected(format!(
-            "the role may not use schema {schema}: GRANT USAGE ON SCHEMA {schema} TO {role}"
-        )));
+        problem = Some(format!("the role may not use schema {schema}"));
+        grants.push(format!("GRANT USAGE ON SCHEMA {schema} TO {role}"));
     }
     for own in &OWN {
         let Own { table, privileges, columns } = own;
@@ -191,12 +210,14 @@ async fn check(session: &Session, settings: &Settings) -> Result<(), SinkError> 
             format!("is unlogged: a server crash would lose the proof of commits: ALTER TABLE {name} SET LOGGED")
         } else if is_secured.map_err(read)? {
             format!("has row security for this role: ALTER TABLE {name} DISABLE ROW LEVEL SECURITY")
-        } else if let Some(lacks) = lacks {
-            format!("lacks a permission: GRANT {lacks} ON {name} TO {role}")
         } else {
+            if let Some(lacks) = lacks {
+                problem.get_or_insert_with(|| format!("control table {name} lacks a permission"));
+                grants.push(format!("GRANT {lacks} ON {name} TO {role}"));
+            }
             continue;
         };
         return Err(SinkError::rejected(format!("control table {name} {why}")));
     }
-    Ok(())
+    problem.map_or(Ok(()), |problem| Err(SinkError::rejected(format!("{problem}: {}", grants.join("; ")))))
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ratified_runtime::{ClientName, Epoch, SinkError, TxnContext};
 use tokio::time::{Instant, sleep};
-use tokio_postgres::types::Type;
+use tokio_postgres::{error::SqlState, types::Type};
 
 use super::{
     config::Settings,
@@ -116,7 +116,8 @@ async fn await_older(
             left if Instant::now() > end => {
                 return Err(SinkError::determinate(format!(
                     "{left} sessions of older owners of {client} did not \
-                     terminate in time; check pg_stat_activity"
+                     terminate in time; check pg_stat_activity. To end those of another login, the role needs \
+                     pg_signal_backend"
                 )));
             }
             _ => sleep(LOOK_AGAIN).await,
@@ -142,7 +143,11 @@ async fn end_older(
     for row in session.query(doing, query, &[&prefix]).await? {
         let (pid, name): (i32, String) = (row.try_get(0).map_err(read)?, row.try_get(1).map_err(read)?);
         if is_older(&name, &prefix, epoch) {
-            session.query_one(doing, terminate, &[&pid, &name]).await?;
+            match session.query_one(doing, terminate, &[&pid, &name]).await {
+                // A session of another login ends its transaction by itself, unless its process is frozen.
+                Err(failure) if failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) && !session.is_in_transaction() => {}
+                terminated => drop(terminated?),
+            }
             older += 1;
         }
     }

@@ -31,6 +31,8 @@ mod pool;
 mod record;
 mod row;
 mod seen;
+mod services;
+mod state;
 mod table;
 mod targets;
 mod text;
@@ -57,6 +59,7 @@ pub use self::{
     handle::{PostgresHandle, Staging},
     names::MAX_SINK_NAME_CHARS,
     row::{CopyRow, PgRecord},
+    state::PostgresStateStore,
     table::{MAX_COLUMNS, Table},
     writer::PostgresWriter,
 };
@@ -91,6 +94,16 @@ impl<R> PostgresSink<R> {
     }
 }
 
+impl<R: Send + 'static> PostgresSink<R> {
+    /// Opening a writer checks the tables, their keys and the permissions, and writes nothing to them.
+    async fn check_start(self) -> Result<(), SinkError> {
+        if self.direct_writer().await?.is_none() {
+            self.writer().await?;
+        }
+        Ok(())
+    }
+}
+
 #[async_trait]
 impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
     type Record = R;
@@ -100,12 +113,16 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
 
     fn capabilities(&self) -> Capabilities {
         let is_direct = !self.settings.has_chosen_staging;
-        Capabilities::default()
+        let sink = self.clone();
+        let mut capabilities = Capabilities::default()
+            .start_check(move |_| sink.clone().check_start())
             .place(self.settings.database.place(self.settings.sink.as_str()))
             .destination(self.destination())
             .ordered(self.settings.is_keyed())
             .holds_transaction(is_direct)
-            .checkpoint_hint(CheckpointHint::default().records(CHECKPOINT_ROWS).prompt(is_direct))
+            .checkpoint_hint(CheckpointHint::default().records(CHECKPOINT_ROWS).prompt(is_direct));
+        capabilities.targets.extend(self.settings.tables.iter().map(Table::unquoted));
+        services::add(capabilities, self.settings.clone())
     }
 
     ratified_runtime::deprecated_flags!(sink);

@@ -6,7 +6,7 @@ use super::{
     catalog::{Behaviour, Fingerprint},
     columns::Column,
     config::Settings,
-    control::DDL_LOCK,
+    control::{self, DDL_LOCK},
     fitness,
     handle::Staging,
     keyed::{self, Keyed},
@@ -214,8 +214,9 @@ async fn ensure_stage(session: &Session, settings: &Settings, found: &Found) -> 
     let statements = format!(
         "SELECT pg_advisory_xact_lock({DDL_LOCK}); CREATE TABLE {quoted} (LIKE {} INCLUDING CONSTRAINTS); \
          ALTER TABLE {quoted} {drops}ADD COLUMN ratified_id bigint NOT NULL, ADD COLUMN ratified_seq bigint NOT NULL, \
-         ADD PRIMARY KEY (ratified_id, ratified_seq); COMMENT ON TABLE {quoted} IS {comment}",
-        found.table
+         ADD PRIMARY KEY (ratified_id, ratified_seq); COMMENT ON TABLE {quoted} IS {comment}; {}",
+        found.table,
+        control::hand_over(&settings.schema, &[&stage])
     );
     match session.run(&doing, &statements).await {
         // Another worker was faster.

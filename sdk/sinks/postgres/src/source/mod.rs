@@ -252,6 +252,12 @@ impl<R: Send + 'static> Source for PostgresSource<R> {
         Ok(())
     }
 
+    async fn check_position(&mut self, position: Option<&PostgresPosition>) -> Result<(), Cause> {
+        let sought = self.seek(position).await;
+        self.connection = None;
+        sought
+    }
+
     async fn read(&mut self, max_records: usize) -> Result<Read<R>, Cause> {
         let polled = self.poll(max_records.max(1)).await.map_err(Trouble::into_cause)?;
         let records: Result<Vec<R>, Cause> = polled.rows.iter().map(|row| (self.decode)(row)).collect();

@@ -6,6 +6,7 @@ mod claims;
 mod connections;
 mod contract;
 mod decision_row;
+mod deploys;
 mod direct;
 mod faults;
 mod fencing;

@@ -177,7 +177,16 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
 
     fn capabilities(&self) -> Capabilities {
         let hint = CheckpointHint::default().interval(CHECKPOINT_INTERVAL).prompt(true);
-        Capabilities::default().checkpoint_hint(hint.max_interval(self.settings.transaction_timeout / TIMEOUT_DIVISOR))
+        let (client, topic) = (self.session.client.clone(), self.settings.topic.clone());
+        // Opening the producers checks the permission to write.
+        let check = move |_| {
+            let (client, topic) = (client.clone(), topic.clone());
+            async move { Ok(Output::new().discover(&client, &topic).await?) }
+        };
+        Capabilities::default()
+            .checkpoint_hint(hint.max_interval(self.settings.transaction_timeout / TIMEOUT_DIVISOR))
+            .target(self.settings.topic.to_string())
+            .start_check(check)
     }
 
     fn is_full(&self, transaction: &PulsarTransaction) -> bool {

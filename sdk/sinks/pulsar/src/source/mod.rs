@@ -10,6 +10,7 @@ mod record;
 use std::{fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use futures_util::future::try_join_all;
 use ratified_runtime::{
     Cause,
     job::{
@@ -55,6 +56,8 @@ pub struct PulsarSource<T> {
     /// Where a bounded source ends.
     ends: Option<Vec<EntryId>>,
     has_ttl: bool,
+    /// Set under `Job::named`, whose commands can take a subscription over.
+    guards_subscription: bool,
     /// The last `seek` chose or changed the position.
     has_moved: bool,
     bytes_read: u64,
@@ -114,6 +117,7 @@ impl<T> PulsarSource<T> {
             reading,
             ends,
             has_ttl,
+            guards_subscription: false,
             has_moved,
             bytes_read,
             last_contact: None,
@@ -168,8 +172,42 @@ impl<T> PulsarSource<T> {
             topic: Arc::new(topic),
             subscription: subscription.clone(),
             was_just_idle: false,
+            is_first_start: false,
         };
         Ok(partitions.into_iter().map(place).collect())
+    }
+
+    /// The partitions, if the job may read them from this position.
+    async fn places_for(&self, position: Option<&PulsarPosition>) -> Result<Vec<Place>, Cause> {
+        if let Some(PulsarPosition { topic, .. }) = position.filter(|position| !self.is_own(position)) {
+            return Err(Cause::new(format!(
+                "the job has read {topic}, not {}; correct the name, or use `seek --to start`",
+                self.topic
+            )));
+        }
+        let mut places = self.places().await?;
+        if position.is_none() && self.is_claimed(&places).await? {
+            return Err(self.foreign_subscription());
+        }
+        places.iter_mut().for_each(|place| place.is_first_start = position.is_none());
+        Ok(places)
+    }
+
+    fn is_own(&self, position: &PulsarPosition) -> bool {
+        position.topic == self.topic.to_string()
+    }
+
+    /// A job without a position would acknowledge the unread messages of the job that has one.
+    async fn is_claimed(&self, places: &[Place]) -> Result<bool> {
+        Ok(self.guards_subscription && try_join_all(places.iter().map(Place::is_claimed)).await?.contains(&true))
+    }
+
+    fn foreign_subscription(&self) -> Cause {
+        let subscription = self.subscription.as_deref().unwrap_or_default();
+        Cause::new(format!("the subscription {subscription} of {} retains the input of another job", self.topic)).with_remedy(
+            "Give this job another name or subscription. Only if the other job is gone for good, take its subscription \
+             over with `accept`",
+        )
     }
 
     /// Expiry leaves no trace in a partition that the job has not read, so the setting must be known.
@@ -219,14 +257,7 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
     type Position = PulsarPosition;
 
     async fn seek(&mut self, position: Option<&PulsarPosition>) -> Result<(), Cause> {
-        if let Some(PulsarPosition { topic, .. }) = position.filter(|position| position.topic != self.topic.to_string())
-        {
-            return Err(Cause::new(format!(
-                "the job has read {topic}, not {}; correct the name, or use `seek --to start`",
-                self.topic
-            )));
-        }
-        let mut places = self.places().await?;
+        let mut places = self.places_for(position).await?;
         if let Some((position, (_, seen))) =
             position.zip(self.last_contact.as_ref().filter(|(at, _)| at.elapsed() < SHORT_OUTAGE))
         {
@@ -248,6 +279,16 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
             self.ends = Some(self.reading.ends().await?);
         }
         Ok(())
+    }
+
+    async fn check_position(&mut self, position: Option<&PulsarPosition>) -> Result<(), Cause> {
+        let places = self.places_for(position).await?;
+        if let Some(first) = places.first() {
+            self.has_ttl(first).await?;
+        }
+        let cursors = position.iter().flat_map(|position| &position.partitions);
+        let checks: Vec<_> = places.iter().zip(cursors).map(|(place, cursor)| place.verify(*cursor)).collect();
+        Ok(try_join_all(checks).await.map(drop)?)
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<PulsarRecord<T>>, Cause> {
@@ -323,6 +364,13 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         committed: Option<&PulsarPosition>,
     ) -> Result<Option<Relocation<PulsarPosition>>, Cause> {
         let (places, empty) = (self.places().await?, self.position_of(Vec::new()));
+        if !committed.is_some_and(|position| self.is_own(position)) && self.is_claimed(&places).await? {
+            if *request != Relocate::PastLoss {
+                return Err(Cause::new(format!("{}; take it over with `accept` first", self.foreign_subscription())));
+            }
+            let effect = "takes over the subscription; another job that uses it loses its unread messages";
+            return Ok(Some(Relocation::forward(self.position_of(self.start.cursors(&places).await?), effect)));
+        }
         Ok(moves::relocate(&places, empty, request, committed).await?)
     }
 
@@ -330,9 +378,13 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         Ok(self.record(Received::of_letter(letter, &self.topic)?))
     }
 
-    async fn release(&mut self, _: Option<&PulsarPosition>) -> Result<(), Cause> {
+    async fn release(&mut self, committed: Option<&PulsarPosition>) -> Result<(), Cause> {
         if self.client.partition_count(&self.topic).await?.is_some() {
             let places = self.places().await?;
+            if !committed.is_some_and(|position| self.is_own(position)) && self.is_claimed(&places).await? {
+                tracing::warn!("{}, so it was not removed", self.foreign_subscription());
+                return Ok(());
+            }
             for Place { client, topic, subscription, .. } in places {
                 Consumer::holder(&client, &topic, &subscription).await?.unsubscribe().await?;
             }
@@ -358,7 +410,8 @@ impl<T: Send + 'static> JobSource for PulsarSource<T> {
         record.received.dead_letter(reason)
     }
 
-    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
+    async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
+        self.guards_subscription = true;
         job.run(if self.subscription.is_some() { self } else { self.subscription(&format!("ratified-{}", job.name())) })
             .await
     }

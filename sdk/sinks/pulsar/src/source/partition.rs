@@ -9,15 +9,17 @@ use std::{
     time::SystemTime,
 };
 
+use reqwest::Method;
 use serde_json::Value;
 use tokio::time::timeout;
 
 use super::position::{Cursor, Evidence, State};
 use crate::{
+    admin::Response,
     error::{Error, Result},
     message::{EntryId, unix_millis},
     topic::Topic,
-    wire::{Client, Consumer, Entry, SEAL},
+    wire::{Client, Consumer, Entry, SEAL, UNCLAIMED},
 };
 
 /// A partition, and the job's subscription to it.
@@ -28,6 +30,8 @@ pub(super) struct Place {
     pub(super) subscription: String,
     /// Whether this process saw the partition idle so recently that only its settings can have deleted a message.
     pub(super) was_just_idle: bool,
+    /// Whether the job has committed no position yet.
+    pub(super) is_first_start: bool,
 }
 
 pub(super) struct Partition {
@@ -75,6 +79,15 @@ impl Place {
         }
     }
 
+    /// Whether some job has committed a position that relies on the subscription.
+    pub(super) async fn is_claimed(&self) -> Result<bool> {
+        // A partition has no statistics before its first use.
+        let path = format!("{}/internalStats", self.topic.path());
+        let Response::Found(internal) = self.client.admin.call(Method::GET, &path).await? else { return Ok(false) };
+        let has = |key| internal.pointer(&format!("/cursors/{}/properties/{key}", self.subscription)).is_some();
+        Ok(has(SEAL) && !has(UNCLAIMED))
+    }
+
     async fn evidence(&self, is_empty: bool) -> Result<Evidence> {
         let (admin, topic) = (&self.client.admin, &self.topic);
         let (internal, stats, expiry) =
@@ -113,7 +126,7 @@ impl Place {
             holder = hold().await?;
             bounds = holder.bounds().await?;
         }
-        holder.acknowledge(bounds.acknowledged);
+        holder.acknowledge_with(bounds.acknowledged, if self.is_first_start { &[SEAL, UNCLAIMED] } else { &[SEAL] });
         let needs_revision = anchor.is_none() || cursor.revision.is_some();
         let ledgers = if needs_revision { self.client.admin.ledgers(&self.topic).await? } else { None };
         // A broker handles requests in order, so it has the acknowledgement before this position is committed.

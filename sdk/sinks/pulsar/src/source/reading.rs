@@ -151,10 +151,13 @@ impl Reading {
     /// Keeps the entry of each cursor, as the proof for the next start.
     pub(super) fn acknowledge(&mut self, cursors: &[Cursor]) {
         for (partition, cursor) in self.partitions.iter_mut().zip(cursors) {
+            let is_unclaimed = std::mem::take(&mut partition.place.is_first_start);
             if cursor.is_anchored() && cursor.entry.previous() > partition.acknowledged {
                 partition.acknowledged = cursor.entry.previous();
-                partition.holder.acknowledge(partition.acknowledged);
+            } else if !is_unclaimed {
+                continue;
             }
+            partition.holder.acknowledge(partition.acknowledged);
         }
     }
 }

@@ -24,6 +24,8 @@ const MAX_WINDOW: usize = 2000;
 /// The property that every acknowledgement sets on its subscription. A broker keeps it when it moves the subscription
 /// past empty ledgers or expired messages, and erases it when the backlog is cleared, skipped, reset or evicted.
 pub(crate) const SEAL: &str = "ratified";
+/// Set beside the seal until a job has committed a position that relies on the subscription.
+pub(crate) const UNCLAIMED: &str = "ratified-unclaimed";
 
 pub(crate) struct Entry {
     pub(crate) id: EntryId,
@@ -136,11 +138,16 @@ impl Consumer {
 
     /// Lets the broker delete everything up to this entry, and sets the [`SEAL`]. The entry may be -1 of a ledger.
     pub(crate) fn acknowledge(&self, id: EntryId) {
+        self.acknowledge_with(id, &[SEAL]);
+    }
+
+    /// Replaces the subscription's properties.
+    pub(crate) fn acknowledge_with(&self, id: EntryId, properties: &[&str]) {
         let ack = pb::CommandAck {
             consumer_id: self.id,
             ack_type: AckType::Cumulative.into(),
             message_id: vec![id.into()],
-            properties: vec![pb::KeyLongValue { key: SEAL.to_owned(), value: 1 }],
+            properties: properties.iter().map(|key| pb::KeyLongValue { key: (*key).to_owned(), value: 1 }).collect(),
             ..Default::default()
         };
         self.connection.send(&command!(Ack, ack: ack));

@@ -14,7 +14,7 @@ mod transactions;
 
 pub(crate) use self::{
     client::Client,
-    consumer::{Consumer, Entry, SEAL},
+    consumer::{Consumer, Entry, SEAL, UNCLAIMED},
     producer::{Producer, Receipt},
     transactions::{Coordinators, TxnId},
 };

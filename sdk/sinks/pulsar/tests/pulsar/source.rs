@@ -344,3 +344,24 @@ async fn unreadable_messages_are_dead_letters_and_skip_and_redrive_work() {
     written.sort_by_key(|line| line[0].as_u64());
     assert_eq!(written, [json!([1, null]), json!([2, "k"]), json!([3, null])]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deployment_of_the_same_name_leaves_the_subscription_alone() {
+    let (broker, real, trial) = (Broker::shared(), tempdir().unwrap(), tempdir().unwrap());
+    let topic = bare_topic(&broker, 2);
+    let job = |dir| copy(&broker, &topic, dir, PulsarStart::Earliest);
+    // It has not read a message yet.
+    job(&real).run().await.unwrap();
+    broker.produce(&topic, 1, 0..50);
+    let error = job(&trial).run().await.unwrap_err().to_string();
+    assert!(error.contains("retains the input of another job") && error.contains("`accept`"), "{error}");
+    assert!(job(&trial).execute(Command::Seek(SeekTarget::End), CommandOptions::default()).await.is_err());
+    job(&trial).execute(Command::Reset, CommandOptions::default()).await.unwrap();
+    job(&real).run().await.unwrap();
+    assert_eq!((copied(&real), copied(&trial)), (Vec::from_iter(0..50), Vec::new()));
+
+    broker.produce(&topic, 1, 50..60);
+    job(&trial).execute(Command::Accept, CommandOptions::default()).await.unwrap();
+    job(&trial).run().await.unwrap();
+    assert!(copied(&trial).ends_with(&Vec::from_iter(50..60)));
+}

@@ -42,10 +42,15 @@ use std::{fmt, path::Path, sync::Arc};
 
 use async_trait::async_trait;
 
-use self::{config::Settings, disk::Disk};
+use self::{
+    config::{Route, Settings},
+    disk::Disk,
+};
 use crate::{
+    author::claims_in_directory,
     connector::{Capabilities, Place, TwoPhaseSink},
     error::SinkError,
+    job::StateDirectory,
 };
 
 pub use crate::author::{MAX_TARGET_CHARS, Partition, TargetName};
@@ -62,6 +67,9 @@ pub use self::{
     read::{FilePart, parts, read_target},
     writer::FileWriter,
 };
+
+/// The directory in the root for the state of jobs that keep it in their destination.
+const STATE: &str = ".state";
 
 /// Writes records to a directory exactly once. See the [module](self) for the layout and its assumptions.
 pub struct FileSink<R> {
@@ -96,7 +104,18 @@ impl<R: Send + 'static> TwoPhaseSink for FileSink<R> {
     type Committer = FileCommitter;
 
     fn capabilities(&self) -> Capabilities {
-        Capabilities::default().place(Place::directory(self.disk.root()))
+        let (root, disk) = (self.disk.root(), self.disk.clone());
+        let state = StateDirectory::new(root.join(STATE));
+        let check = move |client| {
+            let claims = claims_in_directory(disk.root(), &client);
+            async move { claims.probe().await }
+        };
+        let capabilities =
+            Capabilities::default().place(Place::directory(root)).state_store(move || state.clone()).start_check(check);
+        match &self.settings.route {
+            Route::One(target) => capabilities.target(target.to_string()),
+            Route::ByRecord(_) => capabilities,
+        }
     }
 
     crate::deprecated_flags!(sink);

@@ -69,8 +69,8 @@ pub(in crate::job::api) fn redrive_client(job: &ClientName) -> Option<ClientName
 
 /// Fails if the destination has lost redriven rows, which are not among the job's own commits.
 pub(in crate::job::api) async fn check_redriven(builder: DynSinkBuilder, client: ClientName) -> Result<(), JobError> {
-    // A token that cannot see the client has not used it.
-    if !matches!(client_item(&builder.coordinator, &client).await, Ok(Some(_))) {
+    // A restore of the destination also restores the state in it. A token that cannot see the client has not used it.
+    if builder.settings.tenure.is_some() || !matches!(client_item(&builder.coordinator, &client).await, Ok(Some(_))) {
         return Ok(());
     }
     match Inspector::new(&builder, false).await?.inspect(&client).await?.problem {

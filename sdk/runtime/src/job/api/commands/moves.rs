@@ -59,7 +59,9 @@ impl Operator {
                 _ if is_shared_return && part.source.is_some() => shared.next().flatten(),
                 Command::Seek(SeekTarget::Destination) => self.plan_return(inspector, part, has_records).await?,
                 Command::Reset => Some(plan_reset(part)),
-                _ if part.source.is_none() => plan_doubt(part, moves.iter().flatten().any(|planned| planned.repeats))?,
+                _ if part.source.is_none() && part.found.other_job.is_none() => {
+                    plan_doubt(part, moves.iter().flatten().any(|planned| planned.repeats))?
+                }
                 Command::Seek(target) => self.plan_seek(part, target).await?,
                 _ => self.plan_accept(inspector, part).await?,
             };
@@ -157,6 +159,10 @@ impl Operator {
     }
 
     async fn plan_accept(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Move>, JobError> {
+        if part.found.other_job.is_some() {
+            let effect = "accept: keeps the position, and writes later output to this job's tables or topics";
+            return Ok(resolving(part, Some(Move::new(unchanged(part), effect, None)), false));
+        }
         if matches!(part.found.problem, Some(RuntimeError::SinkAhead { .. }))
             && let Some(planned) = self.plan_partial_commit(inspector, part).await?
         {

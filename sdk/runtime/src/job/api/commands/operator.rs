@@ -114,6 +114,10 @@ impl Operator {
         let inspector = Inspector::new(&self.splits.sink_builder(None), self.splits.context.is_embedded).await?;
         for part in &mut parts {
             part.found = inspector.inspect(&part.client).await?;
+            let is_move = *command == Command::Accept && self.request.options.is_forced;
+            if let Some(reason) = part.found.other_job.clone().filter(|_| !is_move) {
+                return Err(JobError::Command(format!("nothing was changed: {reason}")));
+            }
             self.refuse_running(&part.client, &part.found)?;
             self.settle(&inspector, part).await?;
             part.found.has_other_store |=
@@ -220,7 +224,7 @@ impl Operator {
                 Err(error) => Err(error.clone()),
             };
             part.found = match inspected {
-                Err(error @ RuntimeError::Sink { .. }) => {
+                Err(error @ RuntimeError::Sink { .. }) if builder.settings.tenure.is_none() => {
                     inspector = Err(error);
                     let coordinator = builder.coordinator.until(tokio::time::Instant::now() + STATUS_TIMEOUT);
                     Inspection::of(&coordinator, &part.client).await?
@@ -231,6 +235,7 @@ impl Operator {
         if parts.iter().any(|part| part.found.lacks_claims) {
             self.report.notes.push(LACKS_CLAIMS.to_owned());
         }
+        self.report.notes.extend(parts.iter().find_map(|part| part.found.other_job.clone()));
         let unresolved = self.resolve_shared(&mut parts).err();
         self.report.notes.extend(unresolved.map(|error| error.to_string()));
         parts.retain(|part| part.source.is_some() || part.found.item.is_some());

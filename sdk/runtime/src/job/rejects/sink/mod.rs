@@ -80,9 +80,14 @@ impl DynSink for JobSinks {
     fn capabilities(&self) -> Capabilities {
         let output = self.output.capabilities();
         // Dead letters are rare, so their sink does not choose the checkpoint size.
-        let (checkpoint_hint, destinations) = (output.checkpoint_hint, output.described());
-        let both = self.letters.iter().map(Composite::capabilities).fold(output, Capabilities::merge);
-        Capabilities { checkpoint_hint, destinations, ..both }
+        let mut both = self.letters.iter().map(Composite::capabilities).fold(output.clone(), Capabilities::merge);
+        both.checkpoint_hint = output.checkpoint_hint;
+        both.destinations = output.described();
+        both.targets = output.targets;
+        both.services.system_ids = output.services.system_ids;
+        // Users delete dead letters freely.
+        both.services.state_store = output.services.state_store;
+        both
     }
 
     fn measure(&self, records: &Batch) -> BatchSize {

@@ -28,6 +28,7 @@ use super::{
     config::Settings,
     connect::{COMMITTER, connect},
     names::SinkId,
+    services,
 };
 use crate::{
     cdc::{CdcSource, Change, MirrorLink, Publication},
@@ -145,6 +146,11 @@ impl MirrorSink {
         Box::pin(MirrorWriter::open(migrate::Migrator::new(settings, &self.mirrored))).await
     }
 
+    async fn check_start(self) -> Result<(), SinkError> {
+        self.open_writer(true).await?;
+        target::check_permissions(&self.settings()?, &self.mirrored).await
+    }
+
     fn settings(&self) -> Result<Settings, SinkError> {
         let mut settings = Settings::new(self.target.clone(), Vec::new());
         settings.mirrored = Some(self.mirrored.clone());
@@ -163,12 +169,17 @@ impl TwoPhaseSink for MirrorSink {
 
     fn capabilities(&self) -> Capabilities {
         let hint = CheckpointHint::default().interval(Duration::from_secs(1)).prompt(true);
-        Capabilities::default()
+        let sink = self.clone();
+        let capabilities = Capabilities::default()
+            .start_check(move |_| sink.clone().check_start())
+            .target(format!("the tables of slot {}", self.mirrored.slot))
             .place(self.target.place(&self.name))
             .destination(self.destination())
             .ordered(true)
             .holds_transaction(true)
-            .checkpoint_hint(hint)
+            .checkpoint_hint(hint);
+        // An invalid name is reported when the sink opens.
+        self.settings().into_iter().map(Arc::new).fold(capabilities, services::add)
     }
 
     ratified_runtime::deprecated_flags!(sink);

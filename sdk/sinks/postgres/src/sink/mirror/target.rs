@@ -7,7 +7,7 @@ use ratified_runtime::SinkError;
 use super::{Mirrored, Notes, connect_aside, migrate::Migrator, source_error};
 use crate::{
     cdc::Publication,
-    database::Session,
+    database::{Failure, Session},
     sink::{config::Settings, identity::Displaced},
 };
 
@@ -24,6 +24,21 @@ pub(in crate::sink) async fn check_target(settings: &Settings, mirrored: &Mirror
     check_not_source(&session, &mirrored.publication).await?;
     let catalog = Arc::new(mirrored.publication.catalog().await.map_err(source_error)?);
     Migrator::new(Arc::new(settings.clone()), mirrored).check_start(&session, catalog).await.map(drop)
+}
+
+/// Checks the published tables that the target has. A backlog may still create or change the others.
+pub(super) async fn check_permissions(settings: &Settings, mirrored: &Mirrored) -> Result<(), SinkError> {
+    let catalog = mirrored.publication.catalog().await.map_err(source_error)?;
+    let names: Vec<_> = catalog.published().map(|table| table.quoted()).collect();
+    let doing = "check the permissions on the target tables";
+    let query = "SELECT format('GRANT INSERT, UPDATE, DELETE ON %s TO %I', string_agg(name, ', '), current_user) \
+         FROM unnest($1::text[]) AS name WHERE NOT (has_table_privilege(to_regclass(name), 'INSERT') \
+         AND has_table_privilege(to_regclass(name), 'UPDATE') AND has_table_privilege(to_regclass(name), 'DELETE')) \
+         HAVING count(*) > 0";
+    let found = connect_aside(settings).await?.query_opt(doing, query, &[&names]).await;
+    let Some(row) = found.map_err(Failure::into_determinate)? else { return Ok(()) };
+    let grant: String = row.try_get(0).map_err(|error| Failure::new(doing, error))?;
+    Err(SinkError::unusable(format!("the role cannot write to the mirror's target; run {grant}")))
 }
 
 /// Drops the tables that will be copied again, and those whose change repeats one in the source: the old name is no

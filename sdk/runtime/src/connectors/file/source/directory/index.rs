@@ -8,11 +8,16 @@ use std::{
     fs,
     io::{self, Write as _},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
-use super::position::{Entry, Page, hash};
+use super::{
+    pages::StoredPages,
+    position::{Entry, Page, hash},
+};
 use crate::{
     author::{VersionUpTo, check_local, sync_dir},
+    connector::{IndexStorage, is_durable},
     job::FileSourceError,
 };
 
@@ -21,12 +26,25 @@ const PAGE_FILES: usize = 96;
 
 #[derive(Debug)]
 pub(super) struct Index {
-    pub(super) dir: PathBuf,
+    dir: PathBuf,
+    /// If set, the directory is only read, for the pages of runs before the job's state moved.
+    stored: Option<Arc<StoredPages>>,
 }
 
 impl Index {
     pub(super) fn of(settings: &super::Settings, selection: &super::listing::Selection) -> Self {
-        Self { dir: settings.index_dir.clone().unwrap_or_else(|| selection.root.join(".ratified")) }
+        let dir = settings.index_dir.clone().unwrap_or_else(|| selection.root.join(".ratified"));
+        Self { dir, stored: settings.pages.clone() }
+    }
+
+    /// Fails if a job without a state directory would lose the index with its host.
+    pub(super) fn check_durable(&self, storage: Option<&IndexStorage>) -> Result<(), FileSourceError> {
+        if self.stored.is_some() || storage.is_none_or(|storage| is_durable(&self.dir, &storage.durable_dirs)) {
+            return Ok(());
+        }
+        let why = "this destination cannot keep it. Set .state_store to a bucket or a PostgreSQL database. If every host \
+                   that runs the job can write to this directory, declare it with .durable_dir";
+        Err(FileSourceError::Index { path: self.dir.clone(), why: why.to_owned() })
     }
 
     /// The latest entry of every file, by the hash of its name.
@@ -39,7 +57,14 @@ impl Index {
             let Some(previous) = page.previous else { return Ok(files) };
             page = self.read(previous).map_err(|error| FileSourceError::Index {
                 path: self.path(previous),
-                why: format!("{error}; restore it, or set index_dir to the directory that earlier runs used"),
+                why: match &self.stored {
+                    Some(stored) => format!(
+                        "{error}, and the state store lacks {}; restore it, or configure the state_store, state_dir or \
+                         index_dir that earlier runs used",
+                        stored.name(previous)
+                    ),
+                    None => format!("{error}; restore it, or set index_dir to the directory that earlier runs used"),
+                },
             })?;
         }
     }
@@ -65,17 +90,27 @@ impl Index {
     }
 
     fn read(&self, id: u128) -> io::Result<Page> {
+        if let Some(content) = self.stored.as_ref().and_then(|stored| stored.get(id)) {
+            return Ok(serde_json::from_slice(&content)?);
+        }
         let content = fs::read(self.path(id))?;
         if hash(&content) != id {
             return Err(io::Error::other("its checksum differs"));
         }
+        self.stored.iter().for_each(|stored| stored.add(id, &content));
         Ok(serde_json::from_slice(&content)?)
     }
 
     fn write(&self, page: &Page) -> io::Result<u128> {
+        let content = serde_json::to_vec(page)?;
+        let id = hash(&content);
+        if let Some(stored) = &self.stored {
+            stored.add(id, &content);
+            return Ok(id);
+        }
         check_local(&self.dir)?;
-        let (content, dir) = (serde_json::to_vec(page)?, std::path::absolute(&self.dir)?);
-        let (id, missing) = (hash(&content), dir.ancestors().take_while(|dir| !dir.exists()).count());
+        let dir = std::path::absolute(&self.dir)?;
+        let missing = dir.ancestors().take_while(|dir| !dir.exists()).count();
         fs::create_dir_all(&dir)?;
         let mut file = tempfile::Builder::new().make_in(&dir, |path: &Path| fs::File::create_new(path))?;
         file.write_all(&content)?;

@@ -6,6 +6,7 @@ mod index;
 mod journal;
 mod listing;
 mod opening;
+mod pages;
 mod plan;
 mod position;
 mod reader;
@@ -22,7 +23,7 @@ use std::{
 
 use async_trait::async_trait;
 
-use self::reader::DirectoryReader;
+use self::{pages::StoredPages, reader::DirectoryReader};
 pub use self::{position::DirectoryPosition, rewrite::OnRewrite};
 use super::{
     FileRecord, FileSource, FileSourceError,
@@ -34,6 +35,7 @@ use super::{
     typed::Format,
 };
 use crate::{
+    connector::is_durable,
     error::Cause,
     job::{
         DeadLetter, JobError, JobSource, LagProbe, OwnFiles, Read, Relocate, Relocation, Runner, Source,
@@ -63,6 +65,8 @@ pub struct DirectorySource<T> {
     /// `None` before the first seek, and after a call that failed or was cancelled.
     reader: Option<Box<DirectoryReader<T>>>,
     thread: FileThread,
+    /// The program has not set `index_dir`.
+    has_default_index: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -75,6 +79,7 @@ struct Settings {
     sets_aside: bool,
     poll_interval: Duration,
     index_dir: Option<PathBuf>,
+    pages: Option<Arc<StoredPages>>,
     own: OwnFiles,
     accepted_loss: Option<String>,
 }
@@ -82,6 +87,16 @@ struct Settings {
 impl Settings {
     fn settle_time(&self) -> Duration {
         self.settle_time.unwrap_or(SETTLE_TIME)
+    }
+
+    async fn fetch_pages(&self, position: &DirectoryPosition) -> Result<(), Cause> {
+        let Some(pages) = self.pages.as_ref().filter(|_| position.finished.previous.is_some()) else { return Ok(()) };
+        pages.fetch().await
+    }
+
+    async fn save_pages(&self) -> Result<(), Cause> {
+        let Some(pages) = &self.pages else { return Ok(()) };
+        pages.save().await
     }
 }
 
@@ -98,6 +113,7 @@ impl<T> DirectorySource<T> {
             sets_aside: false,
             poll_interval: POLL_INTERVAL,
             index_dir: None,
+            pages: None,
             own: OwnFiles::default(),
             accepted_loss: None,
         };
@@ -108,6 +124,7 @@ impl<T> DirectorySource<T> {
             position: DirectoryPosition::default(),
             reader: None,
             thread: FileThread::default(),
+            has_default_index: true,
         }
     }
 
@@ -145,10 +162,12 @@ impl<T> DirectorySource<T> {
     }
 
     /// Sets the persistent directory that lists the finished files once there are more than 96. Jobs may share it.
-    /// Default: `files` in the job's `state_dir` if it has one, otherwise `.ratified` in the input directory.
+    /// Default: `files` in the job's `state_dir` if it has one, otherwise `.ratified` in the input directory. A job
+    /// that keeps its state in the destination uses its state store, unless this is a `durable_dir`.
     #[must_use]
     pub fn index_dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.settings.index_dir = Some(dir.into());
+        self.has_default_index = false;
         self
     }
 
@@ -175,12 +194,22 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
         self.position = position.cloned().unwrap_or_default();
         let (settings, format, to) = (self.settings.clone(), self.format.clone(), self.position.clone());
         let mut kept = self.reader.take();
+        self.settings.fetch_pages(&to).await?;
         let open = move || match kept.take_if(|reader| reader.rewind(&to)) {
             Some(reader) => Ok(reader),
             None => DirectoryReader::open(settings, format, to).map(Box::new),
         };
-        self.reader = Some(self.thread.run(open).await?);
+        let reader = self.thread.run(open).await?;
+        self.settings.save_pages().await?;
+        self.reader = Some(reader);
         Ok(())
+    }
+
+    async fn check_position(&mut self, position: Option<&DirectoryPosition>) -> Result<(), Cause> {
+        let sought = self.seek(position).await;
+        // A reader repeats its own visits, and the running copy makes others.
+        self.reader = None;
+        sought
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
@@ -189,6 +218,7 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
         reader.is_batched = self.batching.is_batched();
         let (read, reader) =
             self.thread.run(move || Ok((reader.read(max_records)?, reader))).await.map_err(with_skip)?;
+        self.settings.save_pages().await?;
         self.position = self.reader.insert(reader).position.clone();
         Ok(read)
     }
@@ -218,6 +248,12 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
 
     fn exclude(&mut self, own: &OwnFiles) {
         self.settings.own = own.clone();
+        self.settings.pages = own.index.as_ref().and_then(|storage| {
+            let has_own_dir =
+                self.settings.index_dir.as_ref().is_some_and(|dir| is_durable(dir, &storage.durable_dirs));
+            let store = storage.store.clone().filter(|_| !has_own_dir || self.has_default_index)?;
+            Some(Arc::new(StoredPages::new(store, storage.prefix.clone())))
+        });
     }
 
     fn lag_probe(&self) -> Option<Arc<dyn LagProbe<DirectoryPosition>>> {
@@ -236,7 +272,12 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
         }
         let (settings, format, request, committed) =
             (self.settings.clone(), self.format.clone(), request.clone(), committed.cloned());
-        self.thread.run(move || relocate::relocate(&settings, &format, &request, committed)).await
+        if !matches!(request, Relocate::Start | Relocate::Time(_)) {
+            self.settings.fetch_pages(&committed.clone().unwrap_or_default()).await?;
+        }
+        let relocation = self.thread.run(move || relocate::relocate(&settings, &format, &request, committed)).await?;
+        self.settings.save_pages().await?;
+        Ok(relocation)
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {

@@ -60,6 +60,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
     ) -> Result<Self, FileSourceError> {
         let files = Files::new(settings, format)?;
         let index = Index::of(&files.settings, &files.selection);
+        index.check_durable(files.settings.own.index.as_ref())?;
         let finished = Finished::new(index.load(&position.finished)?);
         let (survey, mut journal) = (files.survey(&finished, false)?, Journal::starting_at(position.visits));
         if survey.changed.is_empty() && position == DirectoryPosition::default() {

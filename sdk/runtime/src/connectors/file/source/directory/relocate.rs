@@ -112,6 +112,9 @@ pub(super) struct DirectoryLag(pub(super) Settings);
 impl LagProbe<DirectoryPosition> for DirectoryLag {
     async fn lag(&self, committed: Option<&DirectoryPosition>) -> Result<SourceProgress, Cause> {
         let (settings, position) = (self.0.clone(), committed.cloned().unwrap_or_default());
+        if settings.pages.as_ref().zip(position.finished.previous).is_some_and(|(pages, id)| pages.get(id).is_none()) {
+            settings.fetch_pages(&position).await?;
+        }
         let bytes = FileThread::default().run(move || unread_bytes(&settings, &position)).await?;
         Ok(SourceProgress::default().lag_bytes(bytes))
     }

@@ -1,0 +1,80 @@
+//! Checks that a new copy of a job can run, before it replaces one that does.
+
+use std::{sync::Arc, time::Duration};
+
+use ratified_protocol::ClientName;
+use tokio::time::sleep;
+
+use super::splits::Splits;
+use crate::{
+    connector::erased::DynSource,
+    job::{JobError, StateStore, position::Checkpoint, state::CommittedState},
+    runtime::{DynSinkBuilder, Inspection},
+};
+
+/// The running copy can delete the snapshot or the input of a commit that was just read.
+const MAX_READINGS: usize = 5;
+const PAUSE: Duration = Duration::from_millis(200);
+
+impl Splits {
+    /// Everything that precedes a client's first `open`. A partition is assigned by its source, which checks for itself.
+    pub(super) async fn prepare(
+        &self,
+        source: &mut dyn DynSource,
+        client: &ClientName,
+        builder: DynSinkBuilder,
+    ) -> Result<(), JobError> {
+        let earlier = builder.before_switch(client).await?;
+        // The lock of a state directory excludes other copies.
+        let is_alone = self.context.is_embedded && builder.settings.tenure.is_none();
+        if *client == self.name && !is_alone {
+            let store =
+                if earlier.is_some() { self.store_before_switch() } else { self.settings.config.state_store.clone() };
+            self.check_takeover(source, earlier.as_ref().unwrap_or(&builder), store).await?;
+        }
+        match earlier {
+            Some(earlier) => self.switch(client, builder, earlier).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn check_takeover(
+        &self,
+        source: &mut dyn DynSource,
+        builder: &DynSinkBuilder,
+        store: Option<Arc<dyn StateStore>>,
+    ) -> Result<(), JobError> {
+        let Some(inspector) = builder.check_before_takeover(&self.name).await? else { return Ok(()) };
+        let mut found = inspector.glance(&self.name).await?;
+        let mut readings = 0;
+        loop {
+            let Err(error) = self.check_resume(source, &found, store.clone()).await else { return Ok(()) };
+            readings += 1;
+            sleep(PAUSE).await;
+            let now = inspector.inspect(&self.name).await?;
+            let last = |found: &Inspection| found.last.as_ref().map(|last| last.txn_id);
+            let has_moved = last(&now) != last(&found);
+            // No copy is finishing or repairing this, and only `open` can tell the true position.
+            if !has_moved && (now.undecided.is_some() || now.problem.is_some() || now.has_other_store) {
+                return Ok(());
+            }
+            if readings == MAX_READINGS || !(has_moved || error.is_temporary()) {
+                return Err(error);
+            }
+            found = now;
+        }
+    }
+
+    async fn check_resume(
+        &self,
+        source: &mut dyn DynSource,
+        found: &Inspection,
+        store: Option<Arc<dyn StateStore>>,
+    ) -> Result<(), JobError> {
+        let stored = Checkpoint::of_commit(found.position.as_deref())?;
+        let position = stored.as_ref().map(|stored| source.position_decoder()(stored.position)).transpose()?;
+        let state = CommittedState::load(self.name.to_string(), store, stored.map(|stored| stored.state));
+        state.await.and_then(|state| state.restore(self.transformation().step.states())).map_err(JobError::State)?;
+        source.check_position(position.as_ref()).await.map_err(JobError::Source)
+    }
+}

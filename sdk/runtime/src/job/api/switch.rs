@@ -1,0 +1,64 @@
+//! Moves a job from a state directory or a coordinator to state in its destination.
+
+use std::sync::Arc;
+
+use ratified_protocol::ClientName;
+
+use super::{commands::redrive_client, splits::Splits};
+use crate::{
+    error::Cause,
+    job::{JobError, StateStore, state::is_snapshot},
+    runtime::DynSinkBuilder,
+};
+
+impl Splits {
+    /// The store that has the snapshots until the switch.
+    pub(super) fn store_before_switch(&self) -> Option<Arc<dyn StateStore>> {
+        self.settings.earlier_store.clone().or(self.settings.config.state_store.clone())
+    }
+
+    /// Makes a command act on the earlier coordinator while that has the state. A job that cannot start cannot switch.
+    pub(super) async fn postpone_switch(&mut self) -> Result<(), JobError> {
+        if let Some(earlier) = self.sink_builder(None).before_switch(&self.name).await? {
+            self.settings.config.state_store = self.store_before_switch();
+            self.context.options.settings = earlier.settings;
+        }
+        Ok(())
+    }
+
+    /// `earlier` is the result of [`DynSinkBuilder::before_switch`] for `builder`.
+    pub(super) async fn switch(
+        &self,
+        client: &ClientName,
+        builder: DynSinkBuilder,
+        earlier: DynSinkBuilder,
+    ) -> Result<(), JobError> {
+        let Some(imported) = earlier.export(client).await? else { return Ok(()) };
+        self.copy_snapshots().await.map_err(JobError::State)?;
+        // The job's own client goes last, because a restart repeats the switch only until then.
+        if let Some(redrive) = redrive_client(&self.name)
+            && let Some(earlier) = builder.before_switch(&redrive).await?
+            && let Some(imported) = earlier.export(&redrive).await?
+        {
+            builder.clone().import(&redrive, imported).await?;
+        }
+        builder.import(client, imported).await?;
+        tracing::warn!(%client, "the job's state has moved into its destination; later runs need no state_dir or coordinator");
+        Ok(())
+    }
+
+    async fn copy_snapshots(&self) -> Result<(), Cause> {
+        let Some(earlier) = &self.settings.earlier_store else { return Ok(()) };
+        for name in earlier.list().await?.iter().filter(|name| is_snapshot(name)) {
+            let store = self.settings.config.state_store.as_ref().ok_or_else(|| {
+                Cause::new(format!(
+                    "the destination cannot keep {name}; set .state_store to a bucket or a PostgreSQL database"
+                ))
+            })?;
+            if let Some(snapshot) = earlier.get(name).await? {
+                store.put(name, snapshot).await?;
+            }
+        }
+        Ok(())
+    }
+}

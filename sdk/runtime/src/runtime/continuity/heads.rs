@@ -1,0 +1,152 @@
+//! The rules of a job that keeps its state in the destination. Head records stand in for its coordinator.
+//!
+//! A process writes a record and then lists all, so of two processes at least one sees the other. An epoch is won, and a
+//! commit is decided, if that listing has no competitor. `docs/internals/state-in-destination.md` has the protocol.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, PoisonError},
+};
+
+use ratified_protocol::{CheckpointId, ClientName, EndReason, Epoch, LastCommitted, Payload, TxnId, WallTime};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::{author::Version, connector::Head};
+
+/// Takes the place of the coordinator's store id in claims and commit records.
+pub(super) const NO_STORE: Uuid = Uuid::max();
+
+/// What one process knows across its attempts.
+#[derive(Debug)]
+pub(crate) struct Tenure {
+    pub(super) token: u64,
+    commits: Mutex<BTreeMap<ClientName, TxnId>>,
+}
+
+impl Tenure {
+    pub(crate) fn new() -> Self {
+        Self { token: Uuid::new_v4().as_u64_pair().1, commits: Mutex::default() }
+    }
+
+    pub(crate) fn note_commit(&self, client: &ClientName, txn: TxnId) {
+        self.commits.lock().unwrap_or_else(PoisonError::into_inner).insert(client.clone(), txn);
+    }
+
+    pub(super) fn last_commit(&self, client: &ClientName) -> Option<TxnId> {
+        self.commits.lock().unwrap_or_else(PoisonError::into_inner).get(client).copied()
+    }
+}
+
+/// When a process may take the next epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Condition {
+    /// A start replaces any owner.
+    Always,
+    /// A running job must still be the owner.
+    Owning(Epoch),
+    /// A command needs the epoch and the last commit of its preview.
+    Unchanged { epoch: Option<Epoch>, last: Option<TxnId> },
+}
+
+/// Why a process may not take the next epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    Successor,
+    /// The destination no longer has this process's records.
+    Restored,
+}
+
+/// The head records in a listing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Heads(Vec<Head>);
+
+impl Heads {
+    pub(super) fn new(heads: impl IntoIterator<Item = Head>) -> Self {
+        let mut heads = Vec::from_iter(heads);
+        heads.sort_unstable();
+        heads.dedup();
+        Self(heads)
+    }
+
+    pub(super) fn epoch(&self) -> Option<Epoch> {
+        self.0.last().map(|head| Epoch::new(head.epoch))
+    }
+
+    pub(super) fn supersede(&self, epoch: Epoch) -> bool {
+        self.epoch() > Some(epoch)
+    }
+
+    /// The record that requests the next epoch, which is also above `floor`.
+    pub(super) fn request(&self, token: u64, condition: Condition, floor: Option<Epoch>) -> Result<Head, Obstacle> {
+        let required = match condition {
+            Condition::Always => u64::MAX,
+            Condition::Owning(epoch) => epoch.as_u64(),
+            Condition::Unchanged { epoch, .. } => epoch.map_or(0, Epoch::as_u64),
+        };
+        if self.0.iter().any(|head| head.token != token && head.epoch > required) {
+            return Err(Obstacle::Successor);
+        }
+        let is_owner = self.0.iter().any(|head| head.token == token && head.epoch >= required);
+        if matches!(condition, Condition::Owning(_)) && !is_owner {
+            return Err(Obstacle::Restored);
+        }
+        Ok(Head { epoch: self.epoch().max(floor).map_or(0, Epoch::as_u64).saturating_add(1), number: 0, token })
+    }
+
+    /// Whether a listing made after the request was written gives it the epoch. At most one request wins each epoch.
+    pub(super) fn grant(&self, request: Head) -> bool {
+        self.0.iter().filter(|head| head.epoch >= request.epoch).eq([&request])
+    }
+
+    /// Whether a listing made after the head was written decides it. Every later owner then reads it, or a successor.
+    pub(super) fn decide(&self, head: Head) -> bool {
+        self.0.contains(&head) && !self.supersede(Epoch::new(head.epoch))
+    }
+
+    /// The heads with a value, newest first. The flag is set if a crash can have cut the value short: earlier records
+    /// are removed only once it is complete.
+    pub(super) fn written(&self) -> impl Iterator<Item = (Head, bool)> {
+        self.0.iter().enumerate().rev().filter(|(_, head)| head.number > 0).map(|(index, head)| (*head, index > 0))
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct HeadValue {
+    pub(super) version: Version<1>,
+    pub(super) owner: String,
+    /// See [`Capabilities::targets`](crate::Capabilities::targets).
+    pub(super) targets: Vec<String>,
+    /// `None` before the job's first commit.
+    pub(super) commit: Option<HeadCommit>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct HeadCommit {
+    pub(super) txn: TxnId,
+    pub(super) payload: Payload,
+}
+
+impl HeadCommit {
+    pub(super) fn of(last: &LastCommitted) -> Option<Self> {
+        Some(Self { txn: last.txn_id, payload: last.payload.clone()? })
+    }
+
+    /// As a coordinator would report the commit that precedes checkpoint `next`.
+    pub(super) fn reported(self, next: u64) -> LastCommitted {
+        let millis = self.txn.as_uuid().as_u128() >> 80;
+        let time = WallTime::from_unix_millis(millis.try_into().unwrap_or_default());
+        let mut last = LastCommitted::new(self.txn, time, EndReason::Client);
+        last.checkpoint_id = Some(CheckpointId::new(next.saturating_sub(1)));
+        last.payload = Some(self.payload);
+        last
+    }
+}
+
+/// Whether two lists of targets belong to different jobs. One job may gain or lose some.
+pub(super) fn are_disjoint(stored: &[String], own: &[String]) -> bool {
+    !stored.is_empty() && !own.is_empty() && !stored.iter().any(|target| own.contains(target))
+}
+
+#[cfg(test)]
+mod tests;

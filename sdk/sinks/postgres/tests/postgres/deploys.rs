@@ -1,0 +1,87 @@
+//! Rolling deploys of a job that keeps its state in the database.
+
+use std::time::Duration;
+
+use ratified::job::{Job, MemorySource, StateStore, channel};
+use ratified_postgres::{Database, PostgresSink, PostgresSinkBuilder, PostgresStateStore};
+
+use crate::site::{Number, Place, number};
+
+const LOGINS: &str = "CREATE ROLE loaders; CREATE ROLE march LOGIN IN ROLE loaders; \
+     CREATE ROLE april LOGIN IN ROLE loaders; CREATE ROLE reader LOGIN; CREATE SCHEMA own AUTHORIZATION loaders";
+
+fn place() -> Place {
+    let place = Place::new();
+    place.server.sql(&format!(
+        "{LOGINS}; GRANT USAGE ON SCHEMA {0} TO PUBLIC; GRANT INSERT ON ALL TABLES IN SCHEMA {0} TO loaders",
+        place.name
+    ));
+    place
+}
+
+fn sink(place: &Place, login: &str, table: &str) -> PostgresSinkBuilder<Number> {
+    let address = place.server.address();
+    let name = place.server.sql("SELECT current_database()");
+    let database = Database::new(&format!("postgresql://{login}@{address}/{name}")).unwrap();
+    PostgresSink::builder(database, [place.table(table)]).schema("own")
+}
+
+async fn load(sink: PostgresSinkBuilder<Number>, count: u64) -> Result<(), String> {
+    let job = Job::named("load").source(MemorySource::new(Vec::from_iter(0..count))).map(number).sink(sink);
+    job.state_in_destination().stop_on_signals(false).run().await.map(drop).map_err(|error| error.to_string())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn logins_of_the_schemas_owner_rotate_and_any_other_needs_one_remedy() {
+    let place = place();
+    load(sink(&place, "march", "low"), 2).await.unwrap();
+    load(sink(&place, "april", "low"), 4).await.unwrap();
+    place.server.sql(&format!("GRANT INSERT ON {}.low TO reader", place.name));
+    let error = load(sink(&place, "reader", "low"), 6).await.unwrap_err();
+    place.server.sql(&error[error.find("GRANT").unwrap()..]);
+    load(sink(&place, "reader", "low"), 6).await.unwrap();
+    assert_eq!(place.visible(), Vec::from_iter(0..6));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_with_a_wrong_table_key_or_login_does_not_fence_the_running_one() {
+    let place = place();
+    let (mut sender, source) = channel::<u64, u64>(16);
+    let job = Job::named("load").source(source).map(number).sink(sink(&place, "march", "low"));
+    let healthy = tokio::spawn(job.state_in_destination().stop_on_signals(false).run());
+    place.server.sql("GRANT USAGE ON SCHEMA own TO reader");
+    let mistakes = [
+        (sink(&place, "april", "missing"), "has written to"),
+        (sink(&place, "april", "low").upsert(["n"]), "low"),
+        (sink(&place, "reader", "low"), "lacks a permission"),
+    ];
+    let mut deliver = async |n: u64| {
+        sender.send(n, n).await.unwrap();
+        while place.visible().len() as u64 <= n {
+            assert!(!healthy.is_finished(), "the healthy copy has stopped");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    deliver(0).await;
+    for (n, (sink, symptom)) in (1..).zip(mistakes) {
+        let error = load(sink, 0).await.unwrap_err();
+        assert!(error.contains(symptom), "{error}");
+        deliver(n).await;
+    }
+    assert_eq!(place.visible(), [0, 1, 2, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_state_store_keeps_any_bytes_behind_a_pooler() {
+    let place = Place::new();
+    let pooler = place.server.pooler("pool_mode = transaction");
+    let store = PostgresStateStore::new(&Database::new(&pooler.url()).unwrap());
+    assert_eq!((store.list().await.unwrap(), store.get("large").await.unwrap()), (Vec::new(), None));
+    let large: Vec<u8> = (0..9_000_000_u32).map(|n| (n % 251) as u8).collect();
+    for (name, bytes) in [("large", &large[..]), ("empty", &[]), ("large", &large[7..5_000_000])] {
+        store.put(name, bytes.to_vec()).await.unwrap();
+        assert!(store.get(name).await.unwrap().unwrap() == bytes, "{name} differs");
+    }
+    store.delete("large").await.unwrap();
+    assert_eq!(store.list().await.unwrap(), ["empty"]);
+}
