@@ -2,6 +2,7 @@
 
 mod copies;
 mod moving;
+mod stores;
 
 use std::{
     env,
@@ -13,7 +14,7 @@ use std::{
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use ratified_coordinator::{
-    Config, Coordinator, Handle, LogFormat, Reloader, Sources, StartError, StoreKind, Supervisor, check_files,
+    Config, Coordinator, Handle, LogFormat, Reloader, Sources, StartError, Supervisor, check_files,
     flush_log, issue_token, log_to_stderr, say_last, store::log::legacy::ensure_migrated,
 };
 use ratified_protocol::CallerName;
@@ -73,16 +74,17 @@ enum Command {
         #[arg(value_name = "FILE|DIR")]
         path: PathBuf,
     },
-    /// Migrate the store from the data directory to etcd, or back. Stop all coordinators first. Jobs need no changes.
-    /// Safe to rerun after an interruption. Exit codes: 0 moved, 1 rejected, 2 usage error, 3 disk or etcd failure.
+    /// Migrate the store from the data directory to etcd or PostgreSQL, or back. Stop all coordinators first. Jobs need
+    /// no changes. Safe to rerun after an interruption. Exit codes: 0 moved, 1 rejected, 2 usage error, 3 storage
+    /// failure.
     Move {
         #[command(flatten)]
         direction: moving::Direction,
         #[command(flatten)]
         settings: Settings,
     },
-    /// Resume a cluster after etcd was restored from an older snapshot. Without --yes, only explain the consequences.
-    /// Exit codes: 0 done, 1 nothing changed, 2 usage error, 3 etcd failure.
+    /// Resume after etcd or PostgreSQL lost writes in a restore or failover. Without --yes, only explain the
+    /// consequences. Exit codes: 0 done, 1 nothing changed, 2 usage error, 3 storage failure.
     AcceptRestore {
         /// Accept the loss of all changes since the snapshot.
         #[arg(long)]
@@ -145,7 +147,7 @@ pub(crate) fn run(cli: Cli) -> ExitCode {
         Command::CheckConfig { settings } => match settings.resolve() {
             Ok((config, sources)) => {
                 let mut warnings = config.warnings();
-                if config.store == StoreKind::Embedded {
+                if config.uses_data_dir() {
                     warnings.extend(ensure_migrated(&config.data_dir).err().map(|e| e.to_string()));
                 }
                 print_warnings(&sources, warnings);

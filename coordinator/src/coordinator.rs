@@ -20,6 +20,10 @@ use crate::{
     tls::Tls,
 };
 
+/// A century.
+#[cfg(feature = "postgres")]
+const NO_STORAGE_TIMEOUT_MS: u64 = 100 * 365 * 24 * 3_600_000;
+
 /// Starts coordinators. Several may run in one process, each with its own store. A failure is reported through the
 /// [`Handle`] and stops neither the others nor the process.
 #[derive(Debug)]
@@ -58,7 +62,7 @@ impl Coordinator {
         Ok(handle)
     }
 
-    /// Starts a coordinator on its data directory or on etcd, and returns once it is listening. Requests get
+    /// Starts a coordinator on its data directory, etcd or PostgreSQL, and returns once it is listening. Requests get
     /// `COORDINATOR_LOADING` until [`Handle::loaded`] returns.
     ///
     /// # Errors
@@ -67,6 +71,10 @@ impl Coordinator {
         config.check()?;
         if config.store == StoreKind::Etcd {
             return Self::listen_in_cluster(&config).await;
+        }
+        #[cfg(feature = "postgres")]
+        if config.postgres.enabled {
+            return Self::listen_on_postgres(config).await;
         }
         let mut options = EmbeddedOptions::new(&config.data_dir);
         options.mark_interval = Duration::from_millis(config.mark_interval_ms);
@@ -81,10 +89,22 @@ impl Coordinator {
     /// See [`StartError`].
     pub async fn listen_with(config: Config, store: Box<dyn Store>) -> Result<Handle, StartError> {
         let (handle, parts) = Parts::listen(&config, Partitions::ONE).await?;
-        let tenancy = parts.doors.enter(Partition::FIRST);
-        let run = Run { config, store, tenancy, parts };
-        let thread = thread::Builder::new().name("ratified-writer".to_owned());
-        thread.spawn(move || run.run()).map_err(system("cannot start the writer thread".to_owned()))?;
+        parts.run(config, store)?;
+        Ok(handle)
+    }
+
+    #[cfg(feature = "postgres")]
+    async fn listen_on_postgres(mut config: Config) -> Result<Handle, StartError> {
+        use crate::store::postgres::{PostgresOptions, PostgresStore};
+
+        let mut store = PostgresStore::new(PostgresOptions::new(&config)?)?;
+        let (handle, parts) = Parts::listen(&config, Partitions::ONE).await?;
+        tracing::info!("connecting to {}", store.place());
+        store.wait_out_outages(handle.stop.subscribe(), handle.shutdown_timeout);
+        // The store decides when to give up, so the writer must not.
+        config.storage_timeout_ms = NO_STORAGE_TIMEOUT_MS;
+        tokio::spawn(crate::http::heartbeat::run(parts.frontend.clone()));
+        parts.run(config, Box::new(store))?;
         Ok(handle)
     }
 
@@ -124,6 +144,15 @@ struct Parts {
 }
 
 impl Parts {
+    /// Loads and serves an unpartitioned store on a new thread.
+    fn run(self, config: Config, store: Box<dyn Store>) -> Result<(), StartError> {
+        self.doors.follow_store(store.status());
+        let tenancy = self.doors.enter(Partition::FIRST);
+        let run = Run { config, store, tenancy, parts: self };
+        let thread = thread::Builder::new().name("ratified-writer".to_owned());
+        thread.spawn(move || run.run()).map(drop).map_err(system("cannot start the writer thread".to_owned()))
+    }
+
     /// Listens; nothing is served yet.
     async fn listen(config: &Config, partitions: Partitions) -> Result<(Handle, Self), StartError> {
         config.check()?;
@@ -155,7 +184,7 @@ impl Parts {
         let (stop, stopped) = watch::channel(false);
         let reloader = Reloader::default();
         tokio::spawn(reloader.clone().keep(kept.clone(), metrics.clone(), stopped.clone()));
-        if config.store == StoreKind::Embedded {
+        if config.uses_data_dir() {
             tokio::spawn(follow_disk(config.data_dir.clone(), metrics.clone(), stopped.clone()));
         }
         let for_operators = for_operators.map(|(listener, _)| listener);

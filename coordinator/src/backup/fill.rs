@@ -4,7 +4,7 @@ use ratified_protocol::LoadNonce;
 use uuid::Uuid;
 
 use crate::store::{
-    Batch, Change, Claim, Contents, EmbeddedStore, Store as _, StoreError,
+    Batch, Change, Claim, Contents, EmbeddedStore, Store, StoreError,
     codec::{self, Meta},
 };
 
@@ -17,16 +17,27 @@ pub(crate) fn fill(
     contents: Contents,
     wrote: &mut dyn FnMut(u64),
 ) -> Result<(), StoreError> {
+    // Nobody else can have the store.
+    let claim = Claim { loads: 0, nonce: LoadNonce::new(Uuid::nil()) };
+    fill_after(store, claim, 0, contents, wrote)
+}
+
+/// Like [`fill`], for a claimed store whose batch numbers continue after `last_batch`.
+pub(crate) fn fill_after(
+    store: &mut dyn Store,
+    claim: Claim,
+    last_batch: u64,
+    contents: Contents,
+    wrote: &mut dyn FnMut(u64),
+) -> Result<(), StoreError> {
     let uptime = contents.part.uptime;
-    let (mut number, mut records, mut bytes, mut changes) = (0, 0, 0, Vec::new());
+    let (mut number, mut records, mut bytes, mut changes) = (last_batch, 0, 0, Vec::new());
     let mut write = |changes: &mut Vec<Change>| {
         number += 1;
         records += changes.len() as u64;
         for meta in [Meta::Batch(number), Meta::Uptime(uptime)] {
             changes.push(codec::encode_meta(&meta)?);
         }
-        // Nobody else can have the store.
-        let claim = Claim { loads: 0, nonce: LoadNonce::new(Uuid::nil()) };
         store.write(claim, Batch { number, changes: std::mem::take(changes), rewritten_since: None })?;
         store.sync()?;
         wrote(records);

@@ -13,6 +13,8 @@ mod source;
 pub(crate) use check::check_map;
 pub use check::{Checked, Finding, check};
 pub(crate) use fill::fill;
+#[cfg(feature = "postgres")]
+pub(crate) use fill::fill_after;
 #[doc(hidden)]
 pub use import::import_legacy;
 pub(crate) use restore::restoration;

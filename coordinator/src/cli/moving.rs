@@ -11,16 +11,18 @@ use ratified_coordinator::{
     moving::{self, MoveError, Moved, Progress, Step},
     say_last,
 };
+use tokio::runtime::Runtime;
 
-use super::{EXIT_START, EXIT_STORAGE, Settings, print_warnings, refuse};
+use super::{EXIT_START, EXIT_STORAGE, Settings, print_warnings, refuse, stores};
 
 /// How often it is told how far a step is.
 const TELL: Duration = Duration::from_secs(1);
 
-/// What a restore of etcd means, told before anything is done.
+/// What accepting a restore means, told before anything is done.
 const MEANING: &str = "\
-use this command after etcd was restored from an older snapshot, which loses all later changes. If a newer snapshot or an
-etcd member with intact data exists, restore that instead. With --yes the cluster continues without the lost changes:
+use this command after etcd was restored from an older snapshot, or PostgreSQL was restored or failed over to a lagging
+standby, which loses all later changes. If a newer snapshot or a server with intact data exists, use that instead. With --yes
+the store continues without the lost changes:
   - the store gets a new identity, and each job reports an error until you run `ratify accept CLIENT`
   - known outcomes and PREPARED transactions are kept; OPEN transactions are dropped
   - new epochs and ids start above any that may have been issued since the snapshot
@@ -32,35 +34,41 @@ pub(super) struct Direction {
     /// Migrate from data_dir to etcd (etcd_endpoints, etcd_prefix).
     #[arg(long)]
     to_etcd: bool,
-    /// Migrate from etcd to data_dir, which must be empty or absent.
+    /// Migrate from data_dir to PostgreSQL (postgres_url, postgres_schema).
+    #[arg(long)]
+    to_postgres: bool,
+    /// Migrate from etcd or PostgreSQL to data_dir, which must be empty or absent.
     #[arg(long)]
     to_dir: bool,
 }
 
 /// Moves the state.
 pub(super) fn relocate(direction: &Direction, settings: &Settings) -> ExitCode {
-    let to_etcd = direction.to_etcd;
-    carry_out(settings, async |config, tell| {
-        let moved = if to_etcd { moving::to_etcd(config, tell).await } else { moving::to_dir(config, tell).await };
+    carry_out(settings, |config, runtime, tell| {
+        let (store_key, moved) = match direction {
+            Direction { to_etcd: true, .. } => ("etcd", runtime.block_on(moving::to_etcd(config, tell))),
+            Direction { to_postgres: true, .. } => ("postgres", stores::to_postgres(config, tell)),
+            _ => ("embedded", stores::to_dir(config, runtime, tell)),
+        };
         let Moved { store, records, .. } = moved?;
         match records {
             Some(records) => println!("moved {store}: {records} records, verified"),
             None => println!("moved {store}"),
         }
-        let store = if to_etcd { "etcd" } else { "embedded" };
-        println!("next: start ratifyd with store = \"{store}\" at the URL the jobs use; the jobs need no changes");
+        println!("next: start ratifyd with store = \"{store_key}\" at the URL the jobs use; the jobs need no changes");
         Ok(())
     })
 }
 
-/// Lets a cluster go on whose etcd was restored.
+/// Resumes a store that has lost writes.
 pub(super) fn accept_restore(is_sure: bool, settings: &Settings) -> ExitCode {
     if !is_sure {
         return refuse(EXIT_START, MEANING);
     }
-    carry_out(settings, async |config, tell| {
-        let accepted = moving::accept_restore(config, tell).await?;
-        println!("the cluster continues as a new store, {}", accepted.store);
+    carry_out(settings, |config, runtime, tell| {
+        let accepted = stores::accept_restore(config, runtime, tell)?;
+        let subject = if stores::is_postgres(config) { "coordinator" } else { "cluster" };
+        println!("the {subject} continues as a new store, {}", accepted.store);
         println!("{} clients are blocked until they are accepted", accepted.clients);
         println!("{} OPEN transactions were dropped", accepted.dropped);
         println!(
@@ -73,7 +81,7 @@ pub(super) fn accept_restore(is_sure: bool, settings: &Settings) -> ExitCode {
 
 fn carry_out(
     settings: &Settings,
-    what: impl AsyncFnOnce(&Config, &mut moving::Tell<'_>) -> Result<(), MoveError>,
+    what: impl FnOnce(&Config, &Runtime, &mut moving::Tell<'_>) -> Result<(), MoveError>,
 ) -> ExitCode {
     let config = match settings.resolve() {
         Ok((config, sources)) => {
@@ -96,7 +104,7 @@ fn carry_out(
             say_last(&format!("ratifyd: {progress}{asked}"));
         }
     };
-    match runtime.block_on(what(&config, &mut tell)) {
+    match what(&config, &runtime, &mut tell) {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => refuse(if e.is_of_the_disk() { EXIT_STORAGE } else { EXIT_START }, &e.to_string()),
     }

@@ -20,6 +20,7 @@ use tokio::{
 use super::health::Health;
 use crate::{
     signature::Signature,
+    store::StoreStatus,
     writer::{Inbox, Queued},
 };
 
@@ -84,6 +85,8 @@ pub(crate) struct Doors {
     queued: Arc<Queued>,
     /// Set if the store is in etcd.
     health: OnceLock<Arc<Health>>,
+    /// Set if the store is not in etcd.
+    status: OnceLock<Arc<StoreStatus>>,
 }
 
 /// The right to say what becomes of the requests of a partition. It ends with the next one: what an earlier tenant of the
@@ -123,21 +126,25 @@ impl Doors {
         let away = |_| watch::Sender::new(Slot { door: Door::Away, tenancy: 0 });
         let (slots, tenancies) = (partitions.all().map(away).collect(), AtomicU64::new(1));
         let (seen, queued) = (watch::Sender::new(None), Arc::default());
-        Arc::new(Self { partitions, seen, slots, tenancies, queued, health: OnceLock::new() })
+        Arc::new(Self { partitions, seen, slots, tenancies, queued, health: OnceLock::new(), status: OnceLock::new() })
     }
 
     pub(super) fn follow(&self, health: Arc<Health>) {
         self.health.get_or_init(|| health);
     }
 
-    /// The reason etcd keeps this coordinator from serving, if it does.
-    pub(crate) fn unavailable(&self) -> Option<String> {
-        self.health.get()?.unavailable()
+    pub(crate) fn follow_store(&self, status: Arc<StoreStatus>) {
+        self.status.get_or_init(|| status);
     }
 
-    /// Current etcd problems, each with its remedy.
+    /// The reason the store keeps this coordinator from serving, if it does.
+    pub(crate) fn unavailable(&self) -> Option<String> {
+        self.health.get().map_or_else(|| self.status.get()?.outage(), |health| health.unavailable())
+    }
+
+    /// Current problems of the store, each with its remedy.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        self.health.get().map(|health| health.warnings()).unwrap_or_default()
+        self.health.get().map_or_else(|| self.unavailable().into_iter().collect(), |health| health.warnings())
     }
 
     /// The error detail for a request that [`lose_touch`](Self::lose_touch) has ended.

@@ -93,16 +93,19 @@ macro_rules! integer {
 // Behind the macro, which they use.
 mod etcd;
 mod general;
+mod postgres;
 
 /// Every key.
 pub(super) fn all() -> impl Iterator<Item = &'static Key> {
-    general::KEYS.iter().chain(etcd::ETCD_KEYS)
+    general::KEYS.iter().chain(etcd::ETCD_KEYS).chain(postgres::POSTGRES_KEYS)
 }
 
-/// The etcd keys that differ from their defaults.
-pub(super) fn changed_for_etcd(config: &Config) -> Vec<&'static str> {
+/// For each store with keys of its own, those that differ from their defaults.
+pub(super) fn changed_by_store(config: &Config) -> [(&'static str, Vec<&'static str>); 2] {
     let defaults = Config::default();
-    etcd::ETCD_KEYS.iter().filter(|key| key.value(config) != key.value(&defaults)).map(|key| key.name).collect()
+    let is_changed = |key: &&Key| key.name != "store" && key.value(config) != key.value(&defaults);
+    let changed = |keys: &'static [Key]| keys.iter().filter(is_changed).map(|key| key.name).collect();
+    [("etcd", changed(etcd::ETCD_KEYS)), ("postgres", changed(postgres::POSTGRES_KEYS))]
 }
 
 impl Key {
@@ -212,7 +215,17 @@ impl Key {
 
 /// What stands before a host is left out of messages, which end in logs: a name and a password. Whoever forgets the scheme, or leaves a
 /// slash in a password as it is, has written no URL, and the password all the same.
-fn without_password(text: &str) -> String {
+pub(super) fn without_password(text: &str) -> String {
+    let parameter = text.match_indices("password").find(|(at, word)| {
+        text.get(at + word.len()..).is_some_and(|rest| rest.trim_start().starts_with('='))
+    });
+    match parameter.and_then(|(at, _)| text.get(..at)) {
+        Some(before) => format!("{}password=***", without_credentials(before)),
+        None => without_credentials(text),
+    }
+}
+
+fn without_credentials(text: &str) -> String {
     let Some((before, host)) = text.rsplit_once('@') else { return text.to_owned() };
     // A text of the file comes with its quotes.
     let first = before.split_once('@').map_or(before, |(first, _)| first);

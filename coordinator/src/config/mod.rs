@@ -3,6 +3,7 @@
 mod etcd;
 mod keys;
 mod names;
+mod postgres;
 mod sources;
 mod tls;
 mod values;
@@ -14,6 +15,7 @@ use ratified_protocol::ConfigAnswer;
 
 pub use etcd::EtcdConfig;
 pub use names::{ServerName, ServerNameError};
+pub use postgres::PostgresConfig;
 pub use sources::{ConfigError, Sources};
 pub use tls::{ClientAuth, TlsVersion};
 
@@ -45,10 +47,12 @@ pub struct Config {
     pub tls_min_version: TlsVersion,
     /// `data_dir`: data directory; used by one process at a time.
     pub data_dir: PathBuf,
-    /// `store`: the storage backend.
+    /// `store`: the storage backend, unless [`PostgresConfig::enabled`] is set.
     pub store: StoreKind,
     /// Settings for `store = "etcd"`.
     pub etcd: EtcdConfig,
+    /// Settings for `store = "postgres"`.
+    pub postgres: PostgresConfig,
     /// The bounds and periods that the state machine keeps to.
     pub limits: Limits,
     /// How often the sweeps run.
@@ -164,6 +168,7 @@ impl Default for Config {
             data_dir: PathBuf::from("ratified-data"),
             store: StoreKind::default(),
             etcd: EtcdConfig::default(),
+            postgres: PostgresConfig::default(),
             limits: Limits::default(),
             periods: Periods::default(),
             max_body_bytes: ratified_protocol::MAX_BODY_BYTES,
@@ -218,6 +223,7 @@ impl Config {
         if self.data_dir.to_string_lossy().contains("://") {
             return Err(ConfigError::combination("data_dir", "it is a URL; set a local directory".to_owned()));
         }
+        self.check_postgres()?;
         if self.store == StoreKind::Etcd {
             self.etcd.check(self.listen, &self.limits)?;
             if !self.etcd.peers.is_empty() && self.tls_client_auth == ClientAuth::Off {
@@ -249,15 +255,14 @@ impl Config {
 
     /// Warnings about settings that a running coordinator ignores.
     pub fn warnings(&self) -> Vec<String> {
-        let ignored = keys::changed_for_etcd(self);
-        if self.store == StoreKind::Etcd || ignored.is_empty() {
-            return Vec::new();
-        }
-        vec![format!(
-            "ignoring {} because store is \"embedded\": this coordinator shares no state with others; set \
-             store = \"etcd\" or remove these settings",
-            ignored.join(", ")
-        )]
+        let store = self.store_name();
+        let shares = if self.uses_data_dir() { ": this coordinator shares no state with others" } else { "" };
+        let warning = |(other, ignored): (&str, Vec<&str>)| {
+            let ignored = ignored.join(", ");
+            format!("ignoring {ignored} because store is {store:?}{shares}; set store = {other:?} or remove these settings")
+        };
+        let changed = keys::changed_by_store(self).into_iter();
+        changed.filter(|(other, keys)| *other != store && !keys.is_empty()).map(warning).collect()
     }
 
     /// Whether other machines reach it, and it does without TLS or without rights.

@@ -139,14 +139,22 @@ fn is_obsolete(name: &str) -> bool {
 
 fn read_file(config: &mut Config, path: &std::path::Path, text: &str) -> Result<(), ConfigError> {
     let origin = || Origin::File(path.to_owned());
-    let table: Table = text
-        .parse()
-        .map_err(|e: toml::de::Error| ConfigError::new(origin(), "TOML", e.to_string().trim_end().to_owned()))?;
+    let table: Table = text.parse().map_err(|e| ConfigError::new(origin(), "TOML", syntax_error(&e, text)))?;
     for (name, value) in table.iter().filter(|(name, _)| !is_obsolete(name)) {
         let key = Key::find(name).ok_or_else(|| unknown(origin(), name))?;
         key.set(config, value).map_err(|problem| ConfigError::new(origin(), key.name, problem))?;
     }
     Ok(())
+}
+
+/// The parser quotes the offending line, which must not reveal a password.
+fn syntax_error(error: &toml::de::Error, text: &str) -> String {
+    let quoted = error.to_string();
+    if !quoted.contains("postgres") && keys::without_password(&quoted) == quoted {
+        return quoted.trim_end().to_owned();
+    }
+    let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+    format!("TOML parse error at line {}: {}", before.matches('\n').count() + 1, error.message())
 }
 
 fn unknown(origin: Origin, name: &str) -> ConfigError {

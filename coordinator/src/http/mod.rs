@@ -6,6 +6,8 @@ mod connections;
 mod dispatch;
 mod forwarding;
 mod handlers;
+#[cfg(feature = "postgres")]
+pub(crate) mod heartbeat;
 mod middleware;
 mod paths;
 mod routes;

@@ -113,7 +113,7 @@ impl Accepting<'_> {
 }
 
 /// What has to be changed so that the one becomes the other.
-fn difference(before: &Records, after: Records) -> Vec<Change> {
+pub(super) fn difference(before: &Records, after: Records) -> Vec<Change> {
     let gone = before.keys().filter(|key| !after.contains_key(*key));
     let mut changes: Vec<_> = gone.map(|key| Change { key: key.clone(), value: None }).collect();
     let is_new = |(key, value): &(_, _)| before.get(key) != Some(value);

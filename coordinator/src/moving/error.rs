@@ -20,7 +20,7 @@ use crate::{
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum MoveError {
-    /// The etcd settings are missing or invalid.
+    /// The settings of etcd or PostgreSQL are missing or invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// etcd cannot be used as configured.
@@ -29,7 +29,7 @@ pub enum MoveError {
     /// An etcd request timed out or was rejected.
     #[error("{0}")]
     Etcd(#[from] Stop),
-    /// The data directory cannot be read or written.
+    /// The data directory or PostgreSQL cannot be read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The store's state does not allow a move. The message gives the remedy.

@@ -1,10 +1,12 @@
-//! Moves a store between a data directory and etcd, and resumes a cluster after an etcd restore.
+//! Moves a store between a data directory and etcd or PostgreSQL, and resumes it after either has lost writes.
 //!
 //! An interrupted operation is safe to repeat. At most one copy is live: the destination is enabled only after the
 //! source is retired, and both carry the move's nonce.
 
 mod accept;
 mod error;
+#[cfg(feature = "postgres")]
+pub mod postgres;
 mod remote;
 mod to_dir;
 mod to_etcd;

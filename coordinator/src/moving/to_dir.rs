@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ratified_cluster::{
-    Hold, View,
+    View,
     moving::claims_of,
     records::{ClusterState, Meta},
 };
@@ -31,23 +31,12 @@ pub async fn to_dir(config: &Config, tell: &mut Tell<'_>) -> Result<Moved, MoveE
     let remote = Remote::reach(config, tell).await?;
     let view = remote.look().await?;
     let Meta { cluster_id, state, .. } = view.meta.record;
-    let mut options = EmbeddedOptions::new(&config.data_dir);
-    (options.segment_bytes, options.cluster_id) = (config.log_segment_bytes, Some(cluster_id));
-    let (mut store, occupant) = EmbeddedStore::open_to_fill(options)?;
+    let (mut store, occupant) = open_target(config, cluster_id)?;
     if state == ClusterState::Moved {
         return go_on(&remote, &view, &store, &occupant, tell);
     }
     check_state(state)?;
-    match occupant {
-        Occupant::Nobody => {}
-        // It may be all that there is of another store.
-        Occupant::Unfinished(_, of) if of.is_none_or(|of| of == cluster_id) => {}
-        Occupant::Unfinished(..) | Occupant::Store(_) => {
-            let dir = config.data_dir.display();
-            let problem = format!("data_dir: {dir} already contains a store; choose an empty directory");
-            return Err(MoveError::Refused(problem));
-        }
-    }
+    check_vacant(config, &occupant, cluster_id)?;
     let view = remote.look_alone(tell).await?;
     tell(Step::Read.begins(0));
     let holds = remote.claim_all(&view, view.revision.0, &config.data_dir.display().to_string()).await?;
@@ -59,7 +48,8 @@ pub async fn to_dir(config: &Config, tell: &mut Tell<'_>) -> Result<Moved, MoveE
             parts.push(Contents::read(records)?);
         }
     }
-    let contents = join(parts, &holds, cluster_id, remote.nonce);
+    let loads = holds.iter().map(|hold| hold.claim().loads).max().unwrap_or(1);
+    let contents = join(parts, StoreId::new(cluster_id, loads), remote.nonce);
     let (moved, all) = (contents.store.clone(), contents.part.records.len() as u64);
 
     store.begin_to_fill(remote.nonce)?;
@@ -70,6 +60,26 @@ pub async fn to_dir(config: &Config, tell: &mut Tell<'_>) -> Result<Moved, MoveE
     tell(Step::Enable.begins(all));
     store.end_to_fill()?;
     Ok(Moved { store: moved, records: Some(all) })
+}
+
+/// Locks the directory that the store moves to.
+pub(super) fn open_target(config: &Config, cluster_id: Uuid) -> Result<(EmbeddedStore, Occupant), StoreError> {
+    let mut options = EmbeddedOptions::new(&config.data_dir);
+    options.segment_bytes = config.log_segment_bytes;
+    options.cluster_id = Some(cluster_id);
+    EmbeddedStore::open_to_fill(options)
+}
+
+pub(super) fn check_vacant(config: &Config, occupant: &Occupant, cluster_id: Uuid) -> Result<(), MoveError> {
+    match occupant {
+        Occupant::Nobody => Ok(()),
+        // It may be all that there is of another store.
+        Occupant::Unfinished(_, of) if of.is_none_or(|of| of == cluster_id) => Ok(()),
+        Occupant::Unfinished(..) | Occupant::Store(_) => {
+            let dir = config.data_dir.display();
+            Err(MoveError::Refused(format!("data_dir: {dir} already contains a store; choose an empty directory")))
+        }
+    }
 }
 
 /// Ends a move whose cluster was given up: what took its place is whole.
@@ -95,31 +105,34 @@ fn go_on(
 }
 
 /// What the store will hold.
-fn join(parts: Vec<Contents>, holds: &[Hold], cluster_id: Uuid, nonce: LoadNonce) -> Contents {
-    let loads = holds.iter().map(|hold| hold.claim().loads).max().unwrap_or(1);
+pub(super) fn join(parts: Vec<Contents>, store: StoreId, nonce: LoadNonce) -> Contents {
     let histories: Vec<_> = parts.iter().map(|part| part.history.clone()).collect();
     let mut history = LoadHistory::join(&histories);
-    history.push((loads, nonce));
+    history.push((store.newest_loads(), nonce));
     let lineage = parts.iter().map(|part| part.lineage.clone()).reduce(Lineage::join).unwrap_or_default();
     let part = StorePart::join(parts.into_iter().map(|part| part.part).collect());
-    Contents { store: StoreId::new(cluster_id, loads), batch: 0, history, lineage, part }
+    Contents { store, batch: 0, history, lineage, part }
 }
 
 /// Writes it, reads it back, and compares.
-fn write(store: &mut EmbeddedStore, contents: Contents, all: u64, tell: &mut Tell<'_>) -> Result<(), MoveError> {
+pub(super) fn write(store: &mut EmbeddedStore, contents: Contents, all: u64, tell: &mut Tell<'_>) -> Result<(), MoveError> {
     tell(Step::Write.begins(all));
-    let expected = contents.clone().into_changes();
-    fill(store, contents, &mut |done| tell(Progress { step: Step::Write, done: done.min(all), all }))?;
+    fill(store, contents.clone(), &mut |done| tell(Progress { step: Step::Write, done: done.min(all), all }))?;
     tell(Step::Compare.begins(all));
     let mut map = BTreeMap::new();
     store.read(&mut |key, value| {
         map.insert(key.to_vec(), value.to_vec());
         Ok(())
     })?;
+    verify(contents, map)
+}
+
+/// Checks that a copy holds exactly these contents, and that a coordinator can load it.
+pub(super) fn verify(expected: Contents, map: BTreeMap<Vec<u8>, Vec<u8>>) -> Result<(), MoveError> {
     let differs =
         |key: &[u8]| StoreError::damaged(codec::place(key), "verification failed: the copy differs from the source");
     let mut count = 0;
-    for change in expected {
+    for change in expected.into_changes() {
         let change = change?;
         if map.get(&change.key) != change.value.as_ref() {
             return Err(differs(&change.key).into());

@@ -9,6 +9,8 @@ pub mod etcd;
 mod frozen;
 pub mod log;
 mod memory;
+#[cfg(feature = "postgres")]
+pub mod postgres;
 mod status;
 
 pub(crate) use contents::Contents;

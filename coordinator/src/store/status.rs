@@ -1,6 +1,9 @@
 //! What a store tells of itself while another thread uses it.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{
+    Mutex, PoisonError,
+    atomic::{AtomicBool, AtomicU64, Ordering},
+};
 
 /// Statistics that a store updates and the writer reads.
 #[derive(Debug, Default)]
@@ -9,6 +12,7 @@ pub struct StoreStatus {
     log_bytes: AtomicU64,
     old_bytes: AtomicU64,
     slack_bytes: AtomicU64,
+    outage: Mutex<Option<String>>,
 }
 
 impl StoreStatus {
@@ -20,6 +24,16 @@ impl StoreStatus {
     /// Sets the low-space flag and returns its previous value.
     pub fn set_short(&self, is_short: bool) -> bool {
         self.is_short.swap(is_short, Ordering::Relaxed)
+    }
+
+    /// Why the store cannot be reached, while that lasts.
+    pub fn outage(&self) -> Option<String> {
+        self.outage.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Sets [`outage`](Self::outage) and returns its previous value.
+    pub fn set_outage(&self, cause: Option<String>) -> Option<String> {
+        std::mem::replace(&mut self.outage.lock().unwrap_or_else(PoisonError::into_inner), cause)
     }
 
     /// The size of the log in bytes.

@@ -5,7 +5,7 @@ use ratified_protocol::MAX_PARTITIONS;
 
 use super::{Key, Kind};
 use crate::{
-    config::{ServerName, StoreKind},
+    config::{Config, ServerName},
     store::etcd::Endpoint,
 };
 
@@ -30,11 +30,11 @@ macro_rules! optional_file {
 pub(super) const ETCD_KEYS: &[Key] = &[
     Key {
         name: "store",
-        about: "where the state is stored: in data_dir for one coordinator, or in etcd for a cluster",
+        about: "where the state is stored: in data_dir or PostgreSQL for one coordinator, or in etcd for a cluster",
         kind: Kind::Text {
-            takes: "\"embedded\" or \"etcd\"",
-            get: |c| c.store.as_str().to_owned(),
-            set: |c, v| StoreKind::of(v).map(|kind| c.store = kind),
+            takes: "\"embedded\", \"etcd\" or \"postgres\"",
+            get: |c| c.store_name().to_owned(),
+            set: Config::set_store,
         },
     },
     Key {

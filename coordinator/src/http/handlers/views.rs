@@ -55,7 +55,7 @@ pub(crate) async fn overview(frontend: &Frontend) -> OverviewAnswer {
     let numbers = frontend.numbers().await;
     let mut answer = frontend.overview().answer(numbers, frontend.metrics().is_short_of_room());
     answer.ready &= is_available;
-    // etcd comes first, because its problems cause the others.
+    // The store comes first, because its problems cause the others.
     answer.warnings.splice(..0, frontend.doors().warnings());
     answer
 }

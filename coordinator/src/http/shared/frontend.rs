@@ -289,11 +289,12 @@ impl Frontend {
     /// # Errors
     /// The code that requests are, or would be, answered with.
     pub(crate) async fn ready(&self) -> Result<(), Problem> {
-        // Not part of `gets_on`: a watchdog restart would not end an etcd outage.
+        // Not part of `gets_on`: a watchdog restart would not end an outage of the store.
         if let Some(cause) = self.0.doors.unavailable().filter(|_| !self.is_closed()) {
             // Probes are unauthenticated, and the cause names internal addresses.
-            let public = "etcd is unavailable; `ratify status` shows the cause";
-            let detail = if self.access().is_enforced() { public } else { &cause };
+            let store = if self.relay().is_some() { "etcd" } else { "the store" };
+            let public = format!("{store} is unavailable; `ratify status` shows the cause");
+            let detail = if self.access().is_enforced() { public } else { cause };
             return Err(Problem::new(Code::StorageUnavailable, detail));
         }
         self.check_doors()?;

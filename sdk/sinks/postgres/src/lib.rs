@@ -36,7 +36,6 @@ mod database;
 mod decision_row;
 mod sink;
 mod source;
-mod tls;
 
 pub use self::{
     database::*,

@@ -1,7 +1,8 @@
 //! What a database says when something fails, and what that means.
 
-use std::{fmt::Write as _, io, time::Duration};
+use std::{io, time::Duration};
 
+use ratified_postgres_connect::{SetupError, describe};
 use tokio_postgres::{
     Error,
     error::{DbError, SqlState},
@@ -10,28 +11,6 @@ use tokio_postgres::{
 #[cfg(feature = "cdc")]
 use ratified_runtime::Cause;
 use ratified_runtime::{Certainty, SinkError};
-
-const CREDENTIALS: &str = "check the user and the password in the URL, in PGPASSWORD or in the password file";
-/// Permanent connection errors and their remedies. They are matched by text because the driver hides its error kinds, and
-/// poolers report a failed login with the SQLSTATE of a temporary error.
-const SETUP_ERRORS: [(&str, &str); 13] = [
-    ("password missing", CREDENTIALS),
-    ("authentication failed", CREDENTIALS),
-    ("no such user", CREDENTIALS),
-    ("user not found", CREDENTIALS),
-    ("no such database", "check the database name in the URL"),
-    ("unsupported startup parameter", "remove it from the URL and PGOPTIONS, and use ALTER ROLE ... SET"),
-    ("SSL required", "set sslmode=verify-full"),
-    ("server does not support TLS", "enable TLS on the server, or set sslmode=disable on a trusted network"),
-    ("not valid for name", "connect by a name in the certificate, or use sslmode=verify-ca with sslrootcert"),
-    (
-        "invalid peer certificate",
-        "set sslrootcert to the PEM file of the authority that signed the server's certificate",
-    ),
-    ("no hostname provided", "set host in the URL"),
-    ("authentication error", "check channel_binding; supported methods are SCRAM, MD5, password and certificate"),
-    ("invalid configuration", "correct the database URL"),
-];
 
 /// A call that failed.
 #[derive(Debug)]
@@ -59,13 +38,13 @@ impl Failure {
 
     /// A failed connection attempt. `missing` says why the password file supplied no password.
     pub(super) fn of_connect(doing: &str, error: Error, missing: Option<&str>, may_be_rotating: bool) -> Self {
-        let text = text_of(&error);
-        match SETUP_ERRORS.iter().find(|(symptom, _)| text.contains(symptom)) {
-            Some((_, CREDENTIALS)) => {
-                let why = format!("{text}; {}", missing.unwrap_or(CREDENTIALS));
+        let text = describe(&error);
+        match SetupError::find(&text) {
+            Some(setup) if setup.is_of_credentials() => {
+                let why = format!("{text}; {}", missing.unwrap_or(setup.remedy()));
                 if may_be_rotating { Self::temporary(doing, why) } else { Self::permanent(doing, why) }
             }
-            Some((_, remedy)) => Self::permanent(doing, format!("{text}; {remedy}")),
+            Some(setup) => Self::permanent(doing, format!("{text}; {}", setup.remedy())),
             None => Self::new(doing, error),
         }
     }
@@ -149,7 +128,7 @@ impl std::fmt::Display for Failure {
             }
             Why::Moved => write!(f, "{}: the server behind the pooler has restarted or changed", self.doing),
             Why::Permanent(why) | Why::Temporary(why) => write!(f, "{}: {why}", self.doing),
-            Why::Server(error) => write!(f, "{}: {}", self.doing, text_of(error)),
+            Why::Server(error) => write!(f, "{}: {}", self.doing, describe(error)),
         }
     }
 }
@@ -184,29 +163,6 @@ pub(crate) fn of_state(state: &SqlState) -> Option<Certainty> {
         "25" if *state == SqlState::READ_ONLY_SQL_TRANSACTION => Some(Certainty::Determinate),
         _ => None,
     }
-}
-
-/// All that the server has said: what a reader of a log needs to act.
-fn text_of(error: &Error) -> String {
-    let Some(said) = error.as_db_error() else { return error.to_string() + &causes(error) };
-    let mut text = format!("{}: {} (SQLSTATE {})", said.severity(), said.message(), said.code().code());
-    for (what, more) in [("detail", said.detail()), ("hint", said.hint()), ("where", said.where_())] {
-        if let Some(more) = more {
-            // Writing to a string cannot fail.
-            let _ = write!(text, "; {what}: {more}");
-        }
-    }
-    text
-}
-
-fn causes(error: &Error) -> String {
-    let mut text = String::new();
-    let mut source = std::error::Error::source(error);
-    while let Some(error) = source {
-        let _ = write!(text, ": {error}");
-        source = error.source();
-    }
-    text
 }
 
 #[cfg(test)]

@@ -4,8 +4,6 @@ mod failure;
 mod password;
 mod pooler;
 mod session;
-mod sql;
-mod url;
 
 use std::{
     fmt,
@@ -13,14 +11,12 @@ use std::{
     time::Duration,
 };
 
+use ratified_postgres_connect::{Parsed, TlsFiles, parse, variable};
 use thiserror::Error;
-use tokio_postgres::{
-    Config,
-    config::{Host, SslMode},
-};
+use tokio_postgres::{Config, config::SslMode};
 
 use self::password::{Fetched, Origin, RotatingPassword};
-use crate::{sink::SharedPool, tls::TlsFiles};
+use crate::sink::SharedPool;
 use ratified_runtime::{Cause, Place};
 
 pub use {rustls, tokio_postgres};
@@ -28,10 +24,12 @@ pub use {rustls, tokio_postgres};
 pub(crate) use self::{
     failure::Failure,
     session::{Session, TypedValues, pipeline},
-    sql::{identifier, literal, qualified},
 };
 #[cfg(feature = "cdc")]
-pub(crate) use self::{failure::of_state, password::DEFAULT_PORT, session::is_working};
+pub(crate) use self::{failure::of_state, session::is_working};
+#[cfg(feature = "cdc")]
+pub(crate) use ratified_postgres_connect::DEFAULT_PORT;
+pub(crate) use ratified_postgres_connect::{identifier, literal, qualified};
 
 /// The default timeout of one database call.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -99,8 +97,8 @@ impl Database {
     /// # Errors
     /// [`PostgresError::Url`].
     pub fn new(url: &str) -> Result<Self, PostgresError> {
-        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let url::Parsed { config, tls_files, password_file } = url::parse(url, variable).map_err(PostgresError::Url)?;
+        let parsed = parse(url, variable).map_err(|error| PostgresError::Url(Cause::new(error)))?;
+        let Parsed { config, tls_files, password_file, .. } = parsed;
         let password = password_file.map(|path| RotatingPassword::new(Origin::File(path)));
         let settings = [("TimeZone", "PGTZ"), ("DateStyle", "PGDATESTYLE")].into_iter();
         let query_settings = settings.filter_map(|(setting, name)| Some((setting, variable(name)?))).collect();
@@ -197,16 +195,7 @@ impl Database {
 
     /// The hosts and the database, without credentials: `db.internal:5432/shop`.
     pub(crate) fn address(&self) -> String {
-        let config = &self.config;
-        let mut hosts: Vec<_> = config.get_hosts().iter().map(host_name).collect();
-        if hosts.is_empty() {
-            hosts.extend(config.get_hostaddrs().iter().map(ToString::to_string));
-        }
-        let ports = config.get_ports();
-        for (host, port) in hosts.iter_mut().zip(ports.iter().cycle()) {
-            *host = format!("{host}:{port}");
-        }
-        format!("{}/{}", hosts.join(","), config.get_dbname().or(config.get_user()).unwrap_or_default())
+        ratified_postgres_connect::address(&self.config)
     }
 
     /// Runs statements without parameters in one transaction on a new connection, for example to create tables. Never retries.
@@ -223,14 +212,6 @@ impl Database {
 impl fmt::Debug for Database {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Database").field("config", &self.config).field("timeout", &self.timeout).finish_non_exhaustive()
-    }
-}
-
-fn host_name(host: &Host) -> String {
-    match host {
-        Host::Tcp(name) => name.clone(),
-        #[cfg(unix)]
-        Host::Unix(directory) => directory.display().to_string(),
     }
 }
 

@@ -13,20 +13,13 @@ use std::{
 
 use bytes::BytesMut;
 use futures_util::future::{join3, maybe_done};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    task::JoinHandle,
-    time::timeout,
-};
+use tokio::{task::JoinHandle, time::timeout};
 use tokio_postgres::{
-    AsyncMessage, Client, Connection, Error, NoTls, Row,
-    error::Severity,
+    Client, Error, Row,
     types::{ToSql, Type},
 };
-use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{Database, Failure, RotatingPassword};
-use ratified_runtime::Cause;
 
 /// Parameters of a statement.
 pub(crate) type Values<'a> = &'a [&'a (dyn ToSql + Sync)];
@@ -63,15 +56,7 @@ impl Session {
             config.connect_timeout(database.timeout);
         }
         let tls = database.load_tls().map_err(|why| Failure::permanent(doing, why))?;
-        let connect = async {
-            let Some(tls) = tls else {
-                let (client, connection) = config.connect(NoTls).await?;
-                return Ok((client, tokio::spawn(watch(connection))));
-            };
-            let (client, connection) = config.connect(MakeRustlsConnect::new(tls)).await?;
-            Ok((client, tokio::spawn(watch(connection))))
-        };
-        match timeout(database.timeout, connect).await {
+        match timeout(database.timeout, ratified_postgres_connect::connect(&config, tls)).await {
             Ok(Ok((client, connection))) => {
                 database.password.iter().for_each(RotatingPassword::note_login);
                 Ok(Self {
@@ -281,24 +266,4 @@ pub(crate) fn is_working<'a>(
         tracing::info!(doing, seconds, waits_for, "the database is still working");
         true
     })
-}
-
-async fn watch<S, T>(mut connection: Connection<S, T>)
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-    T: AsyncRead + AsyncWrite + Unpin,
-{
-    while let Some(message) = poll_fn(|context| connection.poll_message(context)).await {
-        match message {
-            // Class 25 is about our own BEGIN and COMMIT.
-            Ok(AsyncMessage::Notice(notice))
-                if notice.parsed_severity() == Some(Severity::Warning) && !notice.code().code().starts_with("25") =>
-            {
-                let (warning, detail, hint) = (notice.message(), notice.detail(), notice.hint());
-                tracing::warn!(warning, detail, hint, sqlstate = notice.code().code(), "the database sent a warning");
-            }
-            Ok(_) => {}
-            Err(error) => return tracing::debug!(error = %Cause::new(error), "a database connection ended"),
-        }
-    }
 }

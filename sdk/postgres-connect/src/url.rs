@@ -1,9 +1,8 @@
 //! Translates connection strings as libpq and hosted providers write them into the subset that the driver parses.
 
-use std::path::PathBuf;
+use std::{error::Error, path::PathBuf};
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use ratified_runtime::Cause;
 use tokio_postgres::Config;
 
 use crate::tls::TlsFiles;
@@ -104,21 +103,36 @@ impl Parameters {
 
 /// The driver's configuration, and the files that each connection reads.
 #[derive(Debug)]
-pub(super) struct Parsed {
-    pub(super) config: Config,
-    pub(super) tls_files: TlsFiles,
+#[non_exhaustive]
+pub struct Parsed {
+    /// The parameters that the driver understands.
+    pub config: Config,
+    /// The TLS parameters.
+    pub tls_files: TlsFiles,
     /// `None` if there is a password, which takes precedence.
-    pub(super) password_file: Option<PathBuf>,
+    pub password_file: Option<PathBuf>,
 }
 
-pub(super) fn parse(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Parsed, Cause> {
+/// Why a connection string is invalid. It does not quote the string.
+pub type UrlError = Box<dyn Error + Send + Sync>;
+
+/// The value of an environment variable, unless it is empty.
+pub fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Parses a URL or `key=value` pairs. `variable` looks up `PGPASSWORD` and the like for missing parameters.
+///
+/// # Errors
+/// The syntax is wrong, or a parameter is unknown or invalid.
+pub fn parse(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Parsed, UrlError> {
     let text = text.trim();
     let url = text.trim_start_matches("jdbc:").split_once("://");
     let url = url.filter(|(scheme, _)| matches!(scheme.split('+').next(), Some("postgres" | "postgresql")));
     let url = url.map(|(_, rest)| escape_credentials(rest));
     let split = url.as_deref().map_or_else(|| Some(("", split_pairs(text)?)), split_url);
-    let (address, mut parameters) = split.ok_or_else(|| Cause::new(SYNTAX))?;
-    let given: Config = format!("postgresql://{address}").parse().map_err(Cause::new)?;
+    let (address, mut parameters) = split.ok_or(SYNTAX)?;
+    let given: Config = format!("postgresql://{address}").parse()?;
     for (key, name) in VARIABLES {
         let is_given = match key {
             "host" | "port" => !given.get_hosts().is_empty() || parameters.has("host") || parameters.has("hostaddr"),
@@ -137,10 +151,10 @@ pub(super) fn parse(text: &str, variable: impl Fn(&str) -> Option<String>) -> Re
         let schema = schema.replace('\\', r"\\").replace(char::is_whitespace, r"\ ");
         parameters.push("options", format!("{options} -c search_path={schema}").trim_start());
     }
-    let (tls_files, password_file) = (parameters.take_tls().map_err(Cause::new)?, parameters.take("passfile"));
+    let (tls_files, password_file) = (parameters.take_tls()?, parameters.take("passfile"));
     let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
     let query: Vec<_> = parameters.0.iter().map(|(key, value)| format!("{}={}", encode(key), encode(value))).collect();
-    let config: Config = format!("postgresql://{address}?{}", query.join("&")).parse().map_err(Cause::new)?;
+    let config: Config = format!("postgresql://{address}?{}", query.join("&")).parse()?;
     let password_file = password_file.filter(|_| config.get_password().is_none_or(<[u8]>::is_empty)).map(Into::into);
     Ok(Parsed { config, tls_files, password_file })
 }
@@ -277,7 +291,7 @@ mod tests {
             ("mysql://me:secret@db?a=b", "expected postgresql://"),
             ("password='secret", "expected postgresql://"),
         ] {
-            let error = parse(text, |_| None).unwrap_err().to_string();
+            let error = crate::diagnosis::with_causes(&*parse(text, |_| None).unwrap_err());
             assert!(error.contains(expected) && !error.contains("secret"), "{error}");
         }
     }

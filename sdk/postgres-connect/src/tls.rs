@@ -17,8 +17,9 @@ use rustls::{
 };
 use rustls_platform_verifier::BuilderVerifierExt as _;
 
+/// The TLS parameters of a connection string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct TlsFiles {
+pub struct TlsFiles {
     /// Replaces the system's authorities.
     pub(crate) roots: Option<PathBuf>,
     /// Applies only with `roots`: a public authority signs for anyone.
@@ -30,7 +31,10 @@ pub(crate) struct TlsFiles {
 
 impl TlsFiles {
     /// Reads the files. Each connection does so, to pick up rotated certificates.
-    pub(crate) fn load(&self) -> Result<ClientConfig, String> {
+    ///
+    /// # Errors
+    /// A file is unreadable or invalid. The message names it.
+    pub fn load(&self) -> Result<ClientConfig, String> {
         #[allow(deprecated, reason = "enabling aws-lc-rs beside ring would make `ClientConfig::builder()` panic")]
         let provider = Arc::new(ring::default_provider());
         let algorithms = provider.signature_verification_algorithms;

@@ -1,12 +1,12 @@
 //! Text that becomes part of a statement.
 
 /// A name, quoted.
-pub(crate) fn identifier(name: &str) -> String {
+pub fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 /// A name in a schema, both quoted; without one, wherever the search path finds it.
-pub(crate) fn qualified(schema: Option<&str>, name: &str) -> String {
+pub fn qualified(schema: Option<&str>, name: &str) -> String {
     match schema {
         Some(schema) => format!("{}.{}", identifier(schema), identifier(name)),
         None => identifier(name),
@@ -14,7 +14,7 @@ pub(crate) fn qualified(schema: Option<&str>, name: &str) -> String {
 }
 
 /// A text constant. Whatever `standard_conforming_strings` says, a backslash is one.
-pub(crate) fn literal(text: &str) -> String {
+pub fn literal(text: &str) -> String {
     if text.contains('\\') {
         format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
     } else {

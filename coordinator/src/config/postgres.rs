@@ -1,0 +1,109 @@
+//! The settings of a store in PostgreSQL.
+
+use std::{fmt, path::PathBuf};
+
+use super::{Config, ConfigError, StoreKind};
+
+/// PostgreSQL truncates longer names, which could give two stores the same schema.
+const MAX_SCHEMA_BYTES: usize = 63;
+
+/// Settings for `store = "postgres"`, which needs this crate's `postgres` feature.
+#[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PostgresConfig {
+    /// Whether `store` is `"postgres"`. [`Config::store`] has no variant for it, and must keep its default.
+    pub enabled: bool,
+    /// `postgres_url`: URL or `key=value` pairs of the database. It is never displayed.
+    pub url: String,
+    /// `postgres_schema`: schema of this store's tables.
+    pub schema: String,
+    /// `postgres_password_file`: file with the password; read for each new connection.
+    pub password_file: Option<PathBuf>,
+    /// `postgres_request_timeout_ms`: timeout for one connection attempt or statement before it is retried.
+    pub request_timeout_ms: u64,
+}
+
+impl Default for PostgresConfig {
+    fn default() -> Self {
+        Self {
+            enabled: false,
+            url: String::new(),
+            schema: "ratifyd".to_owned(),
+            password_file: None,
+            request_timeout_ms: 10_000,
+        }
+    }
+}
+
+impl fmt::Debug for PostgresConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PostgresConfig")
+            .field("enabled", &self.enabled)
+            .field("url", &self.hidden_url())
+            .field("schema", &self.schema)
+            .field("password_file", &self.password_file)
+            .field("request_timeout_ms", &self.request_timeout_ms)
+            .finish()
+    }
+}
+
+impl PostgresConfig {
+    /// The URL can hold a password in several places, so no part of it is shown.
+    pub(super) fn hidden_url(&self) -> &'static str {
+        if self.url.is_empty() { "" } else { "***" }
+    }
+
+    /// Checks the keys, except for the URL's syntax.
+    ///
+    /// # Errors
+    /// A key is missing or invalid, or this build has no PostgreSQL store.
+    pub fn check(&self) -> Result<(), ConfigError> {
+        let reject = |key, problem: &str| Err(ConfigError::combination(key, problem.to_owned()));
+        if !cfg!(feature = "postgres") {
+            return reject(
+                "store",
+                "this build has no PostgreSQL store; build ratified-coordinator with its `postgres` feature",
+            );
+        }
+        if self.url.trim().is_empty() {
+            return reject("postgres_url", "required; set a URL such as postgresql://ratifyd@db.example/shop");
+        }
+        if !(1..=MAX_SCHEMA_BYTES).contains(&self.schema.len()) || self.schema.contains('\0') {
+            let problem = format!("{:?} must be 1..={MAX_SCHEMA_BYTES} bytes without a NUL character", self.schema);
+            return reject("postgres_schema", &problem);
+        }
+        Ok(())
+    }
+}
+
+impl Config {
+    /// Whether the store is in `data_dir`.
+    pub fn uses_data_dir(&self) -> bool {
+        self.store == StoreKind::Embedded && !self.postgres.enabled
+    }
+
+    /// The value of the key `store`.
+    pub(super) fn store_name(&self) -> &'static str {
+        if self.postgres.enabled { "postgres" } else { self.store.as_str() }
+    }
+
+    pub(super) fn set_store(&mut self, name: &str) -> Option<()> {
+        let is_postgres = name == "postgres";
+        self.store = if is_postgres { StoreKind::default() } else { StoreKind::of(name)? };
+        self.postgres.enabled = is_postgres;
+        Some(())
+    }
+
+    pub(super) fn check_postgres(&self) -> Result<(), ConfigError> {
+        if !self.postgres.enabled {
+            return Ok(());
+        }
+        if self.store == StoreKind::Etcd {
+            return Err(ConfigError::combination("store", "both etcd and PostgreSQL are enabled; choose one".to_owned()));
+        }
+        self.postgres.check()?;
+        #[cfg(feature = "postgres")]
+        crate::store::postgres::PostgresOptions::new(self)?;
+        Ok(())
+    }
+}

@@ -1,0 +1,100 @@
+//! A blocking connection that reconnects after any failure.
+
+use std::{sync::Arc, time::Duration};
+
+use ratified_postgres_connect::connect;
+use tokio::{
+    runtime::{Builder, Runtime},
+    task::JoinHandle,
+    time::timeout,
+};
+use tokio_postgres::{
+    Client, Error, Row,
+    types::{ToSql, Type},
+};
+
+use super::{fault::Fault, options::PostgresOptions};
+use crate::store::StoreError;
+
+pub(super) type Parameters<'a> = &'a [(&'a (dyn ToSql + Sync), Type)];
+
+/// Does its I/O on the calling thread, so that a write does not wait behind the HTTP server's tasks.
+#[derive(Debug)]
+pub(super) struct Connection {
+    options: Arc<PostgresOptions>,
+    session: Option<Session>,
+    /// `None` only while dropping.
+    runtime: Option<Runtime>,
+}
+
+#[derive(Debug)]
+struct Session {
+    client: Client,
+    task: JoinHandle<()>,
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Connection {
+    /// The first call connects.
+    pub(super) fn new(options: Arc<PostgresOptions>) -> Result<Self, StoreError> {
+        let runtime = Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| StoreError::refused("starting the PostgreSQL client", error))?;
+        Ok(Self { options, session: None, runtime: Some(runtime) })
+    }
+
+    /// Runs one unnamed statement as a transaction, in one round trip.
+    pub(super) fn query(&mut self, sql: &str, parameters: Parameters<'_>) -> Result<Vec<Row>, Fault> {
+        self.call(async |client| client.query_typed(sql, parameters).await)
+    }
+
+    /// Runs statements without parameters as one transaction.
+    pub(super) fn run(&mut self, sql: &str) -> Result<(), Fault> {
+        self.call(async |client| client.batch_execute(sql).await)
+    }
+
+    /// Makes the next call connect again, possibly to another server.
+    pub(super) fn disconnect(&mut self) {
+        self.session = None;
+        // The aborted task closes its socket only when the runtime runs.
+        self.runtime.iter().for_each(|runtime| runtime.block_on(tokio::task::yield_now()));
+    }
+
+    fn call<T>(&mut self, call: impl AsyncFnOnce(&Client) -> Result<T, Error>) -> Result<T, Fault> {
+        let runtime = self.runtime.as_ref().ok_or_else(|| Fault::Setup("the store is closed".to_owned()))?;
+        let limit = self.options.request_timeout;
+        runtime.block_on(async {
+            let session = match &mut self.session {
+                Some(session) => session,
+                none => none.insert(within(limit, open(&self.options)).await??),
+            };
+            Ok(within(limit, call(&session.client)).await??)
+        })
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        // Dropping a runtime blocks, which panics in an async task.
+        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}
+
+async fn open(options: &PostgresOptions) -> Result<Session, Fault> {
+    let (driver, missing) = options.login().map_err(Fault::Setup)?;
+    let tls = options.tls().map_err(Fault::Setup)?;
+    let connected = connect(&driver, tls).await;
+    let (client, task) = connected.map_err(|error| Fault::of_connect(&error, missing.as_deref()))?;
+    Ok(Session { client, task })
+}
+
+async fn within<T>(limit: Duration, future: impl Future<Output = T>) -> Result<T, Fault> {
+    timeout(limit, future).await.map_err(|_| {
+        let ms = limit.as_millis();
+        Fault::Temporary(format!("no response within {ms} ms; check the server, or raise postgres_request_timeout_ms"))
+    })
+}

@@ -1,0 +1,174 @@
+//! The owner row, and the rules that tell a takeover from lost writes.
+
+use ratified_protocol::LoadNonce;
+use uuid::Uuid;
+
+use crate::store::{Claim, StoreError};
+
+const LOST_WRITES: &str = "PostgreSQL failed over to a lagging standby or was restored. Switch to a server that has \
+     the writes, or run `ratifyd accept-restore`";
+const LOST_STORE: &str = "the PostgreSQL schema no longer holds this store. Switch to a server that has it, or \
+     restore a backup";
+
+/// Whether a store may be served.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum State {
+    Ready,
+    /// A move into this schema is unfinished.
+    Importing,
+    /// The store was moved away.
+    Moved,
+    /// Acknowledged writes are missing.
+    Halted,
+    /// `accept-restore` is unfinished.
+    Accepting,
+}
+
+impl State {
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Ready => "ready",
+            Self::Importing => "importing",
+            Self::Moved => "moved",
+            Self::Halted => "halted",
+            Self::Accepting => "accepting",
+        }
+    }
+
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let all = [Self::Ready, Self::Importing, Self::Moved, Self::Halted, Self::Accepting];
+        all.into_iter().find(|state| state.as_str() == text)
+    }
+
+    /// Rejects a store that must not be served.
+    pub(crate) fn check(self) -> Result<(), StoreError> {
+        let problem = match self {
+            Self::Ready => return Ok(()),
+            Self::Halted => return Err(StoreError::Restored { problem: LOST_WRITES }),
+            Self::Importing => "a move into this schema is unfinished; rerun `ratifyd move --to-postgres`",
+            Self::Moved => "the store was moved to a data directory; serve it there, or set another postgres_schema",
+            Self::Accepting => "a restore is unfinished; rerun `ratifyd accept-restore --yes`",
+        };
+        Err(StoreError::refused("use of the PostgreSQL store", problem))
+    }
+}
+
+/// The owner row. Only the process that wrote it may append to the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Owner {
+    pub(crate) store_id: Uuid,
+    pub(crate) state: State,
+    pub(crate) loads: u64,
+    pub(crate) nonce: LoadNonce,
+}
+
+impl Owner {
+    pub(crate) const fn claim(&self) -> Claim {
+        Claim { loads: self.loads, nonce: self.nonce }
+    }
+
+    /// The claim of the load that follows `previous`, or of a new store.
+    pub(crate) fn after(previous: Option<Self>, nonce: LoadNonce) -> Self {
+        match previous {
+            Some(previous) => Self { loads: previous.loads.saturating_add(1), nonce, ..previous },
+            None => Self { store_id: Uuid::new_v4(), state: State::Ready, loads: 1, nonce },
+        }
+    }
+}
+
+/// The newest row of the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct LogEnd {
+    pub(super) batch: u64,
+    /// The batches from this one on contain every live record.
+    pub(super) needs_from: u64,
+    /// The nonce of the load that wrote it.
+    pub(super) nonce: LoadNonce,
+}
+
+/// What a primary showed in one snapshot.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Observation {
+    pub(super) owner: Option<Owner>,
+    pub(super) end: Option<LogEnd>,
+    /// The nonce of the requested batch, if the log has it.
+    pub(super) requested_nonce: Option<LoadNonce>,
+}
+
+/// What this process knows to be committed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Hold {
+    pub(super) owner: Owner,
+    pub(super) end: Option<LogEnd>,
+}
+
+impl Hold {
+    pub(super) fn last_batch(&self) -> u64 {
+        self.end.map_or(0, |end| end.batch)
+    }
+
+    /// Checks that the store is still ours and has lost nothing. `found` must have requested [`Self::last_batch`].
+    pub(super) fn check(&self, found: &Observation) -> Result<(), StoreError> {
+        let ours = self.owner;
+        let Some(theirs) = found.owner else { return Err(StoreError::Restored { problem: LOST_STORE }) };
+        let has_lost_claim = theirs.loads <= ours.loads && theirs.nonce != ours.nonce;
+        let superseded = StoreError::LostOwnership { ours: ours.loads, found: theirs.loads };
+        if theirs.store_id != ours.store_id {
+            return Err(if has_lost_claim { StoreError::Restored { problem: LOST_STORE } } else { superseded });
+        }
+        if has_lost_claim || self.has_lost_batch(found) || theirs.state == State::Halted {
+            return Err(StoreError::Restored { problem: LOST_WRITES });
+        }
+        if theirs == ours { Ok(()) } else { Err(superseded) }
+    }
+
+    /// A successor may have written other batches under the same numbers, or compacted ours.
+    fn has_lost_batch(&self, found: &Observation) -> bool {
+        self.end.is_some_and(|ours| match found.requested_nonce {
+            Some(nonce) => nonce != ours.nonce,
+            None => found.end.is_none_or(|end| end.needs_from <= ours.batch),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn nonce(number: u128) -> LoadNonce {
+        LoadNonce::new(Uuid::from_u128(number))
+    }
+
+    fn owner(store: u128, loads: u64, by: u128) -> Owner {
+        Owner { store_id: Uuid::from_u128(store), state: State::Ready, loads, nonce: nonce(by) }
+    }
+
+    #[test]
+    fn a_takeover_is_told_from_lost_writes() {
+        let ours = owner(1, 5, 50);
+        let hold = Hold { owner: ours, end: Some(LogEnd { batch: 10, needs_from: 1, nonce: ours.nonce }) };
+        for (case, owner, batch, needs_from, tenth_by, expected) in [
+            ("unchanged", Some(ours), 10, 1, Some(50), "ours"),
+            ("a write in doubt has landed", Some(ours), 11, 1, Some(50), "ours"),
+            ("a batch is lost", Some(ours), 9, 1, None, "restored"),
+            ("the claim is lost", Some(owner(1, 4, 40)), 10, 1, Some(50), "restored"),
+            ("the load number was reused", Some(owner(1, 5, 51)), 20, 15, None, "restored"),
+            ("a successor", Some(owner(1, 6, 60)), 12, 1, Some(50), "superseded"),
+            ("a successor has compacted", Some(owner(1, 6, 60)), 20, 11, None, "superseded"),
+            ("a successor on a shorter log", Some(owner(1, 6, 60)), 9, 1, None, "restored"),
+            ("a successor on a diverged log", Some(owner(1, 6, 60)), 12, 1, Some(60), "restored"),
+            ("halted by a predecessor", Some(Owner { state: State::Halted, ..ours }), 10, 1, Some(50), "restored"),
+            ("the loss was accepted", Some(owner(2, 99, 70)), 10, 1, Some(70), "superseded"),
+            ("a new store", Some(owner(2, 1, 70)), 1, 1, None, "restored"),
+            ("no store", None, 10, 1, Some(50), "restored"),
+        ] {
+            let end = Some(LogEnd { batch, needs_from, nonce: nonce(0) });
+            let verdict = match hold.check(&Observation { owner, end, requested_nonce: tenth_by.map(nonce) }) {
+                Ok(()) => "ours",
+                Err(StoreError::Restored { .. }) => "restored",
+                Err(_) => "superseded",
+            };
+            assert_eq!(verdict, expected, "{case}");
+        }
+    }
+}

@@ -1,0 +1,19 @@
+//! Connections to PostgreSQL. This crate is internal to `ratified-postgres` and `ratified-coordinator`.
+
+mod address;
+mod connection;
+mod diagnosis;
+mod passfile;
+mod sql;
+mod tls;
+mod url;
+
+pub use self::{
+    address::{DEFAULT_PORT, address},
+    connection::connect,
+    diagnosis::{SetupError, describe, with_causes},
+    passfile::read_passfile,
+    sql::{identifier, literal, qualified},
+    tls::TlsFiles,
+    url::{Parsed, UrlError, parse, variable},
+};
