@@ -1,7 +1,7 @@
 //! The real coordinator as a process of its own, in a directory of its own, on a port of its own.
 
 use std::{
-    fs,
+    env, fs,
     os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
     process::{Command, ExitStatus, Stdio},
@@ -13,6 +13,9 @@ use ratified_servers::launcher::{Launcher, Signal};
 use tempfile::TempDir;
 
 use crate::{around::Around, binary, config::Config, poll, raw::Raw, tally};
+
+/// If this variable is set, each coordinator keeps its store in a schema of its own in that database.
+pub const POSTGRES_URL: &str = "TEST_STORE_POSTGRES_URL";
 
 /// A coordinator that can be killed and started again on the same data. It is killed when dropped; what it wrote to
 /// stderr is printed if the test fails.
@@ -109,6 +112,10 @@ impl Ratifyd {
             .args(["--listen", "127.0.0.1:0"])
             .stdin(Stdio::null())
             .stdout(Stdio::null());
+        if let Some(url) = env::var_os(POSTGRES_URL) {
+            command.env("RATIFIED_STORE", "postgres").env("RATIFIED_POSTGRES_URL", url);
+            command.env("RATIFIED_POSTGRES_SCHEMA", self.dir.path().file_name().unwrap());
+        }
         self.launcher.prepare(&mut command).unwrap();
         command
     }

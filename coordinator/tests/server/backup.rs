@@ -29,11 +29,11 @@ async fn filled(data_dir: &Path) -> (Handle, Http) {
     (handle, http)
 }
 
-fn txn(id: &str, call: &str) -> String {
+pub(crate) fn txn(id: &str, call: &str) -> String {
     format!("/v1/clients/c/txns/{id}{call}")
 }
 
-async fn call(http: &Http, method: &str, path: &str, body: Value, status: u16) -> Value {
+pub(crate) async fn call(http: &Http, method: &str, path: &str, body: Value, status: u16) -> Value {
     let response = http.request(method, path).json(&body).send().await.unwrap();
     let (got, text) = (response.status().as_u16(), response.text().await.unwrap());
     assert_eq!(got, status, "{method} {path}: {text}");
@@ -41,7 +41,7 @@ async fn call(http: &Http, method: &str, path: &str, body: Value, status: u16) -
 }
 
 /// The bytes of a backup, found whole, and what is in it.
-async fn take(http: &Http) -> (Vec<u8>, BackupSummary, BTreeMap<Vec<u8>, Vec<u8>>) {
+pub(crate) async fn take(http: &Http) -> (Vec<u8>, BackupSummary, BTreeMap<Vec<u8>, Vec<u8>>) {
     let response = http.request("POST", "/v1/backup").json(&json!({})).send().await.unwrap();
     assert_eq!((response.status().as_u16(), response.headers()["content-type"].to_str().unwrap()), (200, MEDIA_TYPE));
     let bytes = response.bytes().await.unwrap().to_vec();

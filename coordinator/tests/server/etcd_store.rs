@@ -36,7 +36,7 @@ struct Cluster {
 }
 
 /// Everything that a load visits.
-type Records = BTreeMap<Vec<u8>, Vec<u8>>;
+pub(crate) type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
 impl Cluster {
     fn of(endpoints: &str) -> Self {
@@ -87,7 +87,7 @@ impl Cluster {
 }
 
 /// Claims the partition and reads it back.
-fn load(store: &mut EtcdStore, nonce: u128) -> (Claim, Records) {
+pub(crate) fn load(store: &mut dyn Store, nonce: u128) -> (Claim, Records) {
     let nonce = LoadNonce::new(Uuid::from_u128(nonce));
     let loads = store.claim(nonce).unwrap().unwrap();
     let mut records = Records::new();
@@ -99,7 +99,7 @@ fn load(store: &mut EtcdStore, nonce: u128) -> (Claim, Records) {
     (Claim { loads, nonce }, records)
 }
 
-fn batch(number: u64, changes: &[(&str, Option<&str>)]) -> Batch {
+pub(crate) fn batch(number: u64, changes: &[(&str, Option<&str>)]) -> Batch {
     let change = |(key, value): &(&str, Option<&str>)| Change {
         key: key.as_bytes().to_owned(),
         value: value.map(|value| value.as_bytes().to_owned()),
@@ -107,7 +107,7 @@ fn batch(number: u64, changes: &[(&str, Option<&str>)]) -> Batch {
     Batch { number, changes: changes.iter().map(change).collect(), rewritten_since: None }
 }
 
-fn records(expected: &[(&str, &str)]) -> Records {
+pub(crate) fn records(expected: &[(&str, &str)]) -> Records {
     expected.iter().map(|(key, value)| (key.as_bytes().to_owned(), value.as_bytes().to_owned())).collect()
 }
 

@@ -21,6 +21,8 @@ mod known_store;
 mod metrics;
 mod operators;
 mod ownership;
+#[cfg(feature = "postgres")]
+mod postgres;
 mod process;
 mod rewriting;
 mod simulation;

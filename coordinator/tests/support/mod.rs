@@ -248,17 +248,18 @@ pub struct Http {
 
 impl Http {
     pub fn to(handle: &Handle) -> Self {
-        Self {
-            client: reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap(),
-            base: handle.base_url(),
-        }
+        Self::new(handle.base_url())
     }
 
     pub fn at(address: SocketAddr) -> Self {
-        Self {
-            client: reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap(),
-            base: format!("http://{address}"),
-        }
+        Self::new(format!("http://{address}"))
+    }
+
+    fn new(base: String) -> Self {
+        // reqwest has no provider of its own when this package is built alone.
+        #[allow(deprecated, reason = "the workspace uses ring")]
+        let _already_installed = rustls::crypto::ring::default_provider().install_default();
+        Self { client: reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap(), base }
     }
 
     pub fn request(&self, method: &str, path: &str) -> RequestBuilder {

@@ -16,6 +16,7 @@ mod open;
 mod operators;
 mod outcomes;
 mod participants;
+mod postgres;
 mod preserver;
 mod restart;
 mod transactions;

@@ -33,10 +33,10 @@ const LEGS: u32 = 5;
 const LONGEST: Duration = Duration::from_secs(180);
 
 /// A coordinator, or several that share a store, and those who call it.
-struct Site {
+pub(crate) struct Site {
     name: String,
-    _nodes: Vec<Ratifyd>,
-    callers: Vec<Arc<Opened>>,
+    pub(crate) nodes: Vec<Ratifyd>,
+    pub(crate) callers: Vec<Arc<Opened>>,
 }
 
 /// What a leg of a round came to, per second.
@@ -158,7 +158,7 @@ pub(crate) async fn until_serving(node: &Ratifyd, partitions: usize) {
 }
 
 impl Site {
-    async fn new(name: String, nodes: Vec<Ratifyd>) -> Self {
+    pub(crate) async fn new(name: String, nodes: Vec<Ratifyd>) -> Self {
         let urls = nodes.iter().map(Ratifyd::url).collect::<Vec<_>>().join(",");
         let api: CoordinatorApi = client(&urls, true);
         let open = |first| {
@@ -177,11 +177,11 @@ impl Site {
         for opened in opening {
             callers.extend(opened.await.expect("callers are there"));
         }
-        Self { name, _nodes: nodes, callers }
+        Self { name, nodes, callers }
     }
 
     /// So many coordinators that share a store.
-    async fn over(etcd: &Etcd, count: usize) -> Self {
+    pub(crate) async fn over(etcd: &Etcd, count: usize) -> Self {
         let mut nodes = Vec::new();
         for _ in 0..count {
             nodes.push(Ratifyd::start(shared(etcd, &prefix(count), PARTITIONS)).await);

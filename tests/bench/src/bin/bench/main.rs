@@ -30,6 +30,7 @@ mod replay;
 mod rewriting;
 mod rights;
 mod single;
+mod stores;
 mod table;
 mod tls;
 mod topic;
@@ -40,7 +41,7 @@ use ratified::{ApiOptions, ClientName, CoordinatorApi, Epoch, TxnId, protocol};
 use ratified_tests::{config::Config, process::Ratifyd};
 use uuid::Uuid;
 
-const PARTS: [&str; 21] = [
+const PARTS: [&str; 22] = [
     "single",
     "replay",
     "gathering",
@@ -61,6 +62,7 @@ const PARTS: [&str; 21] = [
     "topic",
     "cluster",
     "cluster-load",
+    "stores",
     "kafka",
 ];
 
@@ -114,6 +116,7 @@ async fn measure(arguments: Vec<String>) {
             "tls" => tls::measure(&ratifyd, round, rounds).await,
             "topic" => topic::measure(&ratifyd, round, rounds).await,
             "cluster" => cluster::measure(round, rounds).await,
+            "stores" => stores::measure(round, rounds).await,
             "cluster-load" => cluster_load::measure().await,
             #[cfg(feature = "kafka")]
             "kafka" => kafka::measure(&ratifyd, round, rounds).await,

@@ -1,0 +1,151 @@
+//! A running coordinator through kills, takeovers, outages and failovers.
+
+use ratified_coordinator::{
+    Coordinator,
+    store::postgres::{PostgresOptions, PostgresStore},
+};
+use ratified_servers::{launcher::Signal, postgres::JOB_ROLE};
+use serde_json::json;
+
+use super::{FILLED, Process, config, fill, ratifyd, run, server, states, url};
+use crate::{
+    backup::{call, txn},
+    support::{Http, T2, T3},
+};
+
+fn txn_id(number: u32) -> String {
+    format!("0190f2c4-7a61-7c3e-9d0a-{number:012x}")
+}
+
+/// Commits transactions until one fails, and returns the IDs of those that were acknowledged.
+async fn commit_until_failure(http: Http, first: u32, progress: tokio::sync::mpsc::UnboundedSender<()>) -> Vec<String> {
+    let mut committed = Vec::new();
+    for id in (first..).map(txn_id) {
+        for (method, path) in [("PUT", txn(&id, "")), ("POST", txn(&id, "/commit"))] {
+            let sent = http.request(method, &path).json(&json!({"epoch": 1})).send().await;
+            if !sent.is_ok_and(|response| response.status().is_success()) {
+                return committed;
+            }
+        }
+        committed.push(id);
+        let _ = progress.send(());
+    }
+    committed
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kills_and_overlapping_starts_behind_a_pooler_lose_no_commit() {
+    let postgres = server();
+    let pooler = postgres.pooler("pool_mode = transaction\nserver_reset_query = DISCARD ALL\nserver_reset_query_always = 1");
+    let url = pooler.url_as(JOB_ROLE);
+    let mut active = Process::start(ratifyd(&url, &["serve"]).env("RATIFIED_TRANSACTION_META_PERSIST_COUNT", "10000"));
+    active.http.open("c").await;
+    for round in 1..=6 {
+        let (progress, mut commits) = tokio::sync::mpsc::unbounded_channel();
+        let committing = tokio::spawn(commit_until_failure(active.http.clone(), round * 100_000, progress));
+        commits.recv().await.unwrap();
+        if round % 2 == 0 {
+            active.launcher.kill().unwrap();
+        }
+        let next = Process::start(ratifyd(&url, &["serve"]).env("RATIFIED_TRANSACTION_META_PERSIST_COUNT", "10000"));
+        let previous = std::mem::replace(&mut active, next);
+        for id in committing.await.unwrap() {
+            assert_eq!(active.http.get(&txn(&id, "")).await.body["state"], "COMMITTED");
+        }
+        if round % 2 == 1 {
+            assert!(previous.failure().contains("another coordinator has taken over the store"));
+        }
+    }
+    let _newest = Process::serve(&url);
+    assert!(active.failure().contains("load 8 supersedes load 7"), "an idle coordinator exits too");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_restart_is_waited_out_beyond_the_storage_timeout() {
+    let mut postgres = server();
+    let url = url(postgres.address());
+    let limits = ["serve", "--set", "storage_timeout_ms=200", "--set", "shutdown_timeout_ms=1"];
+    let process = Process::start(&mut ratifyd(&url, &limits));
+    fill(&process.http).await;
+    postgres.kill();
+    let http = process.http.clone();
+    let commit = tokio::spawn(async move { http.post(&txn(T2, "/commit"), json!({"epoch": 1})).await });
+    process.until_logged("is unavailable");
+    assert_eq!(process.http.get("/readyz").await.refusal(), (503, "STORAGE_UNAVAILABLE"));
+    assert_eq!(process.http.get("/healthz").await.status, 200);
+    let warning = process.http.get("/v1/overview").await.body["warnings"][0].to_string();
+    assert!(warning.contains(&postgres.address().to_string()), "{warning}");
+    // A start gives up after that timeout, so it has passed for the commit too.
+    assert!(run(&mut ratifyd(&url, &limits), 3).contains("is unavailable"));
+    postgres.start_again();
+    assert_eq!(commit.await.unwrap().body["state"], "COMMITTED");
+    assert_eq!(process.http.get("/readyz").await.status, 200);
+
+    postgres.shut_down();
+    process.launcher.signal(Signal::TERM);
+    assert!(process.failure().contains("is unavailable"), "an outage does not prevent a shutdown");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failover_that_loses_nothing_needs_no_operator() {
+    let mut primary = server();
+    let standby = primary.standby();
+    let on_standby = run(&mut ratifyd(&url(standby.address()), &["serve", "--set", "storage_timeout_ms=100"]), 3);
+    assert!(on_standby.contains("set postgres_url to the primary"), "{on_standby}");
+    let process = Process::serve(&format!("postgresql://{JOB_ROLE}@{},{}/postgres", primary.address(), standby.address()));
+    fill(&process.http).await;
+    standby.fall_behind(&primary);
+    primary.fail_over_to(&standby);
+    call(&process.http, "POST", &txn(T2, "/commit"), json!({"epoch": 1}), 200).await;
+    assert_eq!(states(&process.http).await, ["COMMITTED", "COMMITTED", "OPEN"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_lost_in_a_failover_stop_the_coordinator_until_the_restore_is_accepted() {
+    let mut primary = server();
+    let standby = primary.standby();
+    let url = format!("postgresql://{JOB_ROLE}@{},{}/postgres", primary.address(), standby.address());
+    let process = Process::serve(&url);
+    fill(&process.http).await;
+    standby.fall_behind(&primary);
+    assert_eq!(states(&process.http).await, FILLED);
+    call(&process.http, "POST", &txn(T3, "/commit"), json!({"epoch": 1}), 200).await;
+    primary.fail_over_to(&standby);
+    assert!(process.failure().contains("has lost acknowledged writes"));
+    assert!(run(&mut ratifyd(&url, &["serve"]), 1).contains("run `ratifyd accept-restore`"));
+
+    let accepted = run(&mut ratifyd(&url, &["accept-restore", "--yes"]), 0);
+    assert!(accepted.contains("1 clients are blocked") && accepted.contains("1 OPEN transactions"), "{accepted}");
+    // As if the command was killed before its last step.
+    standby.sql("UPDATE ratifyd.ratifyd_owner SET state = 'accepting'");
+    assert!(run(&mut ratifyd(&url, &["serve"]), 1).contains("rerun `ratifyd accept-restore --yes`"));
+    run(&mut ratifyd(&url, &["accept-restore", "--yes"]), 0);
+
+    let process = Process::serve(&url);
+    assert_eq!(states(&process.http).await, ["COMMITTED", "PREPARED", "unknown"]);
+    assert_eq!(process.http.open("c").await.refusal(), (409, "STORE_RESTORED"));
+    call(&process.http, "POST", "/v1/clients/c/accept", json!({"reason": "compared"}), 200).await;
+    let incarnation = json!({"incarnation": uuid::Uuid::new_v4()});
+    assert_eq!(process.http.post("/v1/clients/c/open", incarnation).await.body["epoch"], (1_u64 << 32) + 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_stays_bounded_and_keeps_every_record() {
+    let postgres = server();
+    let config = config(&url(postgres.address()));
+    let mut options = PostgresOptions::new(&config).unwrap();
+    options.slack_bytes = 16 << 10;
+    let store = Box::new(PostgresStore::new(options).unwrap());
+    let mut first = Coordinator::listen_with(config.clone(), store).await.unwrap();
+    first.loaded().await.unwrap();
+    let http = Http::to(&first);
+    fill(&http).await;
+    for _ in 0..300 {
+        let body = json!({"incarnation": uuid::Uuid::new_v4(), "create": true});
+        call(&http, "POST", "/v1/clients/busy/open", body, 200).await;
+    }
+    assert_eq!(postgres.sql("SELECT max(batch) > 300 AND count(*) < 150 FROM ratifyd.ratifyd_log"), "t");
+    first.shutdown().await.unwrap();
+    let second = Coordinator::start(config).await.unwrap();
+    assert_eq!(states(&Http::to(&second)).await, FILLED);
+}
