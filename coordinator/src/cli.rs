@@ -14,8 +14,8 @@ use std::{
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use ratified_coordinator::{
-    Config, Coordinator, Handle, LogFormat, Reloader, Sources, StartError, Supervisor, check_files,
-    flush_log, issue_token, log_to_stderr, say_last, store::log::legacy::ensure_migrated,
+    Config, Coordinator, Handle, LogFormat, Reloader, Sources, StartError, Supervisor, check_files, flush_log,
+    issue_token, log_to_stderr, say_last, store::log::legacy::ensure_migrated,
 };
 use ratified_protocol::CallerName;
 use tokio::signal::unix::{Signal, SignalKind, signal};

@@ -36,7 +36,8 @@ pub use access::{check_files, issue_token};
 pub use clock::{Clock, SystemClock};
 pub use cluster::ClusterError;
 pub use config::{
-    ClientAuth, Config, ConfigError, EtcdConfig, Periods, PostgresConfig, ServerName, ServerNameError, Sources, StoreKind, TlsVersion,
+    ClientAuth, Config, ConfigError, EtcdConfig, Periods, PostgresConfig, ServerName, ServerNameError, Sources,
+    StoreKind, TlsVersion,
 };
 pub use coordinator::{Coordinator, Handle};
 pub use failure::{Failure, StartError};

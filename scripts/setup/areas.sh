@@ -27,7 +27,7 @@ select_area() {
       KILLS='files|columnar' NEEDS=(servers)
       ;;
     postgres)
-      PACKAGES=(ratified-postgres csv-to-postgres)
+      PACKAGES=(ratified-postgres ratified-postgres-connect csv-to-postgres)
       ONLY='not binary(cdc)'
       KILLS=postgres NEEDS=(postgres18)
       ;;

@@ -39,7 +39,10 @@ pub(super) fn accept_restore(config: &Config, runtime: &Runtime, tell: &mut Tell
 /// Fails in a build without the PostgreSQL store.
 fn announce(config: &Config) -> Result<(), MoveError> {
     config.postgres.check()?;
-    say_last(&format!("ratifyd: using PostgreSQL; waiting up to {} ms if it is unavailable", config.storage_timeout_ms));
+    say_last(&format!(
+        "ratifyd: using PostgreSQL; waiting up to {} ms if it is unavailable",
+        config.storage_timeout_ms
+    ));
     Ok(())
 }
 

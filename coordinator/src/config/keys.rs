@@ -216,9 +216,9 @@ impl Key {
 /// What stands before a host is left out of messages, which end in logs: a name and a password. Whoever forgets the scheme, or leaves a
 /// slash in a password as it is, has written no URL, and the password all the same.
 pub(super) fn without_password(text: &str) -> String {
-    let parameter = text.match_indices("password").find(|(at, word)| {
-        text.get(at + word.len()..).is_some_and(|rest| rest.trim_start().starts_with('='))
-    });
+    let parameter = text
+        .match_indices("password")
+        .find(|(at, word)| text.get(at + word.len()..).is_some_and(|rest| rest.trim_start().starts_with('=')));
     match parameter.and_then(|(at, _)| text.get(..at)) {
         Some(before) => format!("{}password=***", without_credentials(before)),
         None => without_credentials(text),

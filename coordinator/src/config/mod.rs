@@ -259,7 +259,9 @@ impl Config {
         let shares = if self.uses_data_dir() { ": this coordinator shares no state with others" } else { "" };
         let warning = |(other, ignored): (&str, Vec<&str>)| {
             let ignored = ignored.join(", ");
-            format!("ignoring {ignored} because store is {store:?}{shares}; set store = {other:?} or remove these settings")
+            format!(
+                "ignoring {ignored} because store is {store:?}{shares}; set store = {other:?} or remove these settings"
+            )
         };
         let changed = keys::changed_by_store(self).into_iter();
         changed.filter(|(other, keys)| *other != store && !keys.is_empty()).map(warning).collect()

@@ -99,7 +99,10 @@ impl Config {
             return Ok(());
         }
         if self.store == StoreKind::Etcd {
-            return Err(ConfigError::combination("store", "both etcd and PostgreSQL are enabled; choose one".to_owned()));
+            return Err(ConfigError::combination(
+                "store",
+                "both etcd and PostgreSQL are enabled; choose one".to_owned(),
+            ));
         }
         self.postgres.check()?;
         #[cfg(feature = "postgres")]

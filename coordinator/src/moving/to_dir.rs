@@ -115,7 +115,12 @@ pub(super) fn join(parts: Vec<Contents>, store: StoreId, nonce: LoadNonce) -> Co
 }
 
 /// Writes it, reads it back, and compares.
-pub(super) fn write(store: &mut EmbeddedStore, contents: Contents, all: u64, tell: &mut Tell<'_>) -> Result<(), MoveError> {
+pub(super) fn write(
+    store: &mut EmbeddedStore,
+    contents: Contents,
+    all: u64,
+    tell: &mut Tell<'_>,
+) -> Result<(), MoveError> {
     tell(Step::Write.begins(all));
     fill(store, contents.clone(), &mut |done| tell(Progress { step: Step::Write, done: done.min(all), all }))?;
     tell(Step::Compare.begins(all));

@@ -162,7 +162,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         consent: Consent,
     },
-    /// Back up the embedded store while the coordinator runs. With etcd, use `etcdctl snapshot save`.
+    /// Back up the embedded or PostgreSQL store while the coordinator runs. With etcd, use `etcdctl snapshot save`.
     Backup {
         /// Backup file to write. It is replaced atomically.
         file: PathBuf,

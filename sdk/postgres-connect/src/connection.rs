@@ -24,6 +24,17 @@ pub async fn connect(config: &Config, tls: Option<rustls::ClientConfig>) -> Resu
     Ok((client, tokio::spawn(watch(connection))))
 }
 
+/// Asks the server, over a new connection, to cancel the client's running statement.
+///
+/// # Errors
+/// The request was not delivered.
+pub async fn cancel(client: &Client, tls: Option<rustls::ClientConfig>) -> Result<(), Error> {
+    match tls {
+        Some(tls) => client.cancel_token().cancel_query(MakeRustlsConnect::new(tls)).await,
+        None => client.cancel_token().cancel_query(NoTls).await,
+    }
+}
+
 async fn watch<S, T>(mut connection: Connection<S, T>)
 where
     S: AsyncRead + AsyncWrite + Unpin,

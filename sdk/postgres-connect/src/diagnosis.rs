@@ -72,4 +72,3 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
     }
     text
 }
-

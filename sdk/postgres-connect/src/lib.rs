@@ -10,7 +10,7 @@ mod url;
 
 pub use self::{
     address::{DEFAULT_PORT, address},
-    connection::connect,
+    connection::{cancel, connect},
     diagnosis::{SetupError, describe, with_causes},
     passfile::read_passfile,
     sql::{identifier, literal, qualified},

@@ -11,7 +11,8 @@ use crate::address::{DEFAULT_PORT, host_name};
 /// # Errors
 /// The file is unreadable or has no matching line. The server may not need a password.
 pub fn read_passfile(path: &Path, config: &Config) -> Result<String, String> {
-    let content = fs::read_to_string(path).map_err(|error| format!("cannot read the password file {path:?}: {error}"))?;
+    let content =
+        fs::read_to_string(path).map_err(|error| format!("cannot read the password file {path:?}: {error}"))?;
     find(&content, config).ok_or_else(|| format!("no host:port:database:user:password line of {path:?} matches"))
 }
 

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ratified_postgres_connect::connect;
+use ratified_postgres_connect::{cancel, connect};
 use tokio::{
     runtime::{Builder, Runtime},
     task::JoinHandle,
@@ -15,6 +15,8 @@ use tokio_postgres::{
 
 use super::{fault::Fault, options::PostgresOptions};
 use crate::store::StoreError;
+
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) type Parameters<'a> = &'a [(&'a (dyn ToSql + Sync), Type)];
 
@@ -72,7 +74,13 @@ impl Connection {
                 Some(session) => session,
                 none => none.insert(within(limit, open(&self.options)).await??),
             };
-            Ok(within(limit, call(&session.client)).await??)
+            let result = within(limit, call(&session.client)).await;
+            if result.is_err() {
+                // A blocked server process does not notice a closed socket, so retries would use up the connections.
+                let cancelling = cancel(&session.client, self.options.tls().ok().flatten());
+                let _best_effort = timeout(CANCEL_TIMEOUT, cancelling).await;
+            }
+            Ok(result??)
         })
     }
 }

@@ -65,7 +65,10 @@ impl PostgresOptions {
         let mut driver = self.driver.clone();
         if let Some(path) = &self.password_file {
             let text = fs::read_to_string(path).map_err(|error| {
-                format!("cannot read postgres_password_file {}: {error}; check the path and permissions", path.display())
+                format!(
+                    "cannot read postgres_password_file {}: {error}; check the path and permissions",
+                    path.display()
+                )
             })?;
             driver.password(text.trim_end_matches(['\r', '\n']));
         } else if let Some(path) = &self.passfile {

@@ -59,7 +59,9 @@ impl Statements {
                 "UPDATE {owner} SET {claim} = ($1, $2, $3, $4) \
                  WHERE {claim} IN (($1, $2, $3, $4), ($5, $6, $7, $8)) RETURNING {DURABLE}"
             ),
-            halt: format!("UPDATE {owner} SET state = 'halted' WHERE store_id = $1 AND state = 'ready' RETURNING {DURABLE}"),
+            halt: format!(
+                "UPDATE {owner} SET state = 'halted' WHERE store_id = $1 AND state = 'ready' RETURNING {DURABLE}"
+            ),
             // The row lock makes a new claim wait for this commit, and leaves no dead row. It also writes WAL, so a retry
             // that finds its batch already there still waits for the synchronous standbys.
             append: format!(

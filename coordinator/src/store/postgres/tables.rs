@@ -67,7 +67,8 @@ impl Tables {
             self.connection.disconnect();
             let problem = format!("{} is unavailable: {problem}", self.options);
             let pause = attempts.failed(Instant::now());
-            if !attempts.is_first_failure() && self.status.set_outage(Some(problem.clone())).as_ref() != Some(&problem) {
+            if !attempts.is_first_failure() && self.status.set_outage(Some(problem.clone())).as_ref() != Some(&problem)
+            {
                 tracing::warn!(action, "{problem}");
             }
             thread::sleep(pause.ok_or_else(|| StoreError::indeterminate(action, problem))?);

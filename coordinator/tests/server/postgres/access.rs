@@ -33,7 +33,8 @@ async fn coordinators_share_a_database_and_a_missing_privilege_names_its_remedy(
 async fn tls_is_verified_and_a_rotated_password_is_read_and_never_shown() {
     let mut postgres = server();
     postgres.sql(&format!("ALTER ROLE {JOB_ROLE} PASSWORD 'first-secret'"));
-    let rules = format!("local all {SUPERUSER} trust\nhost all {SUPERUSER} all trust\nhostssl all all all scram-sha-256\n");
+    let rules =
+        format!("local all {SUPERUSER} trust\nhost all {SUPERUSER} all trust\nhostssl all all all scram-sha-256\n");
     fs::write(postgres.dir().join("data/pg_hba.conf"), rules).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let roots = dir.path().join("ca.pem");
@@ -67,11 +68,14 @@ async fn tls_is_verified_and_a_rotated_password_is_read_and_never_shown() {
 fn configuration_output_and_errors_hide_the_password() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("ratifyd.toml");
-    for url in ["postgresql://me:secret@127.0.0.1/db", "postgresql://127.0.0.1/db?password=secret", "password = secret"] {
+    for url in ["postgresql://me:secret@127.0.0.1/db", "postgresql://127.0.0.1/db?password=secret", "password = secret"]
+    {
         let mut shown = format!("{:?}", config(url));
         shown += &run(&mut ratifyd(url, &["check-config"]), 0);
         shown += &run(&mut ratifyd(&format!("{url}?&x y"), &["check-config"]), 1);
-        for mistake in [format!("postgres_url = {url}"), format!("postgres_url = [{url:?}]"), format!("store = {url:?}")] {
+        for mistake in
+            [format!("postgres_url = {url}"), format!("postgres_url = [{url:?}]"), format!("store = {url:?}")]
+        {
             fs::write(&file, mistake).unwrap();
             shown += &run(&mut ratifyd(url, &["check-config", "--config", text(&file)]), 1);
         }

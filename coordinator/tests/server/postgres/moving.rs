@@ -37,7 +37,8 @@ async fn a_store_moves_in_both_directions_and_only_one_copy_is_served() {
     let url = url(postgres.address());
     let dir = tempfile::tempdir().unwrap();
     let [first, second, other] = ["first", "second", "other"].map(|name| dir.path().join(name));
-    let relocate = |direction, dir: &Path, code| run(&mut ratifyd(&url, &["move", direction, "--data-dir", text(dir)]), code);
+    let relocate =
+        |direction, dir: &Path, code| run(&mut ratifyd(&url, &["move", direction, "--data-dir", text(dir)]), code);
     assert!(relocate("--to-dir", &second, 1).contains("no store exists"));
     let process = serve_dir(&first);
     fill(&process.http).await;

@@ -36,7 +36,8 @@ async fn commit_until_failure(http: Http, first: u32, progress: tokio::sync::mps
 #[tokio::test(flavor = "multi_thread")]
 async fn kills_and_overlapping_starts_behind_a_pooler_lose_no_commit() {
     let postgres = server();
-    let pooler = postgres.pooler("pool_mode = transaction\nserver_reset_query = DISCARD ALL\nserver_reset_query_always = 1");
+    let pooler =
+        postgres.pooler("pool_mode = transaction\nserver_reset_query = DISCARD ALL\nserver_reset_query_always = 1");
     let url = pooler.url_as(JOB_ROLE);
     let mut active = Process::start(ratifyd(&url, &["serve"]).env("RATIFIED_TRANSACTION_META_PERSIST_COUNT", "10000"));
     active.http.open("c").await;
@@ -92,7 +93,8 @@ async fn a_failover_that_loses_nothing_needs_no_operator() {
     let standby = primary.standby();
     let on_standby = run(&mut ratifyd(&url(standby.address()), &["serve", "--set", "storage_timeout_ms=100"]), 3);
     assert!(on_standby.contains("set postgres_url to the primary"), "{on_standby}");
-    let process = Process::serve(&format!("postgresql://{JOB_ROLE}@{},{}/postgres", primary.address(), standby.address()));
+    let process =
+        Process::serve(&format!("postgresql://{JOB_ROLE}@{},{}/postgres", primary.address(), standby.address()));
     fill(&process.http).await;
     standby.fall_behind(&primary);
     primary.fail_over_to(&standby);

@@ -1,6 +1,6 @@
 //! The contract of `Store`.
 
-use std::{sync::Barrier, thread};
+use std::{sync::Barrier, thread, time::Duration};
 
 use ratified_coordinator::store::{
     Batch, Change, Claim, ErrorKind, Frozen, Store, StoreError,
@@ -86,7 +86,8 @@ fn of_simultaneous_first_starts_exactly_one_owns_the_store() {
         barrier.wait();
         (claim.loads, store.confirm(claim).map_err(|error| error.kind()))
     };
-    let mut results = thread::scope(|scope| [1, 2, 3, 4].map(|n| scope.spawn(move || start(n))).map(|t| t.join().unwrap()));
+    let mut results =
+        thread::scope(|scope| [1, 2, 3, 4].map(|n| scope.spawn(move || start(n))).map(|t| t.join().unwrap()));
     results.sort_by_key(|(loads, _)| *loads);
     let fenced = Err(ErrorKind::LostOwnership);
     assert_eq!(results, [(1, fenced), (2, fenced), (3, fenced), (4, Ok(()))]);
@@ -130,6 +131,36 @@ fn writes_survive_a_crash_although_the_role_commits_asynchronously() {
     postgres.crash();
     store.confirm(claim).unwrap();
     assert_eq!(load(&mut open(&url(postgres.address())), 2).1, records(&[("a", "3")]));
+}
+
+#[test]
+fn a_retried_write_waits_for_the_synchronous_standby_without_piling_up_connections() {
+    let postgres = server();
+    let mut options = PostgresOptions::new(&config(&url(postgres.address()))).unwrap();
+    options.request_timeout = Duration::from_millis(300);
+    let mut store = PostgresStore::new(options).unwrap();
+    let (claim, _) = load(&mut store, 1);
+    postgres.sql("ALTER SYSTEM SET synchronous_standby_names = 'absent'; SELECT pg_reload_conf()");
+    // The setting takes effect some time after the reload.
+    let probe = "BEGIN; CREATE TABLE probe (); DROP TABLE probe; COMMIT";
+    let cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    thread::scope(|scope| {
+        wait_for("commits to wait for the standby", || {
+            let probing = scope.spawn(|| postgres.try_sql(probe));
+            let mut has_waited = false;
+            while !probing.is_finished() {
+                has_waited |= postgres.sql(cancel) == "t";
+            }
+            has_waited.then_some(())
+        });
+    });
+    let cancelled = || postgres.log().matches("canceling wait for synchronous replication").count();
+    let before = cancelled();
+    let writing = thread::spawn(move || store.write(claim, batch(1, &[("a", Some("1"))])));
+    wait_for("three cancelled attempts", || (writing.is_finished() || cancelled() >= before + 3).then_some(()));
+    assert!(!writing.is_finished(), "the batch is visible, but not replicated");
+    postgres.sql("ALTER SYSTEM RESET synchronous_standby_names; SELECT pg_reload_conf()");
+    writing.join().unwrap().unwrap();
 }
 
 #[test]
@@ -190,7 +221,8 @@ fn damaged_tables_are_rejected() {
     ] {
         postgres.sql(damage);
         let mut store = open(&url);
-        let error = store.claim(LoadNonce::new(Uuid::new_v4())).and_then(|_| store.load(&mut |_, _| Ok(()))).unwrap_err();
+        let error =
+            store.claim(LoadNonce::new(Uuid::new_v4())).and_then(|_| store.load(&mut |_, _| Ok(()))).unwrap_err();
         assert!(matches!(error, StoreError::Damaged { .. }) && error.to_string().contains(expected), "{error}");
     }
 }

@@ -47,7 +47,8 @@ impl RotatingPassword {
         };
         let path = path.clone();
         let config = config.clone();
-        let read = tokio::task::spawn_blocking(move || read_passfile(&path, &config)).await.map_err(Cause::temporary)?;
+        let read =
+            tokio::task::spawn_blocking(move || read_passfile(&path, &config)).await.map_err(Cause::temporary)?;
         Ok(read.map_or_else(Fetched::Missing, Fetched::Password))
     }
 
