@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ratified_cluster::Partition;
 
-use super::{handlers::ask::prove, shared::frontend::Frontend};
+use super::shared::frontend::Frontend;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -14,8 +14,7 @@ pub(crate) async fn run(frontend: Frontend) {
         loop {
             tokio::time::sleep(INTERVAL).await;
             if let Ok(open) = frontend.door(Partition::FIRST) {
-                // The store and the writer report failures.
-                let _ = prove(&open).await;
+                open.inbox.request_proof();
             }
         }
     };

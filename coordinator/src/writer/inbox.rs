@@ -91,6 +91,7 @@ struct State {
     freezes: Vec<FreezeReply>,
     closed: Option<Code>,
     stop: bool,
+    wants_proof: bool,
     /// Whether a thread that is awake looks into the queue before it sleeps.
     is_attended: bool,
     /// Whether whoever sleeps has no room for requests.
@@ -231,6 +232,17 @@ impl Inbox {
     /// Asks for what the store holds, to be read while it goes on; the writer answers when nothing is on its way to the disk.
     pub fn freeze(&self) -> oneshot::Receiver<Result<Box<dyn Frozen>, StoreError>> {
         self.ask_aside(|state| &mut state.freezes)
+    }
+
+    /// Has the writer check its ownership of the store, without using a place in the queue.
+    pub fn request_proof(&self) {
+        self.lock().wants_proof = true;
+        self.call();
+    }
+
+    /// Whether [`request_proof`](Self::request_proof) was called since the last call of this.
+    pub(super) fn take_proof_request(&self) -> bool {
+        std::mem::take(&mut self.lock().wants_proof)
     }
 
     /// Asks for what needs no step. Nobody answers once the queue is closed.

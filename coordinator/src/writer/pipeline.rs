@@ -240,8 +240,12 @@ impl Pipeline {
     /// The caller must call [`Store::confirm`](crate::store::Store::confirm), then [`Pipeline::synced`],
     /// [`Pipeline::unproven`] or [`Pipeline::fail`].
     pub fn begin_proof(&mut self) -> bool {
-        let waits = self.is_shared && self.in_flight.is_none() && !self.staged.held.is_empty();
-        let begins = waits && self.staged.batch.changes.is_empty();
+        !self.staged.held.is_empty() && self.begin_idle_proof()
+    }
+
+    /// Like [`Pipeline::begin_proof`], even if nothing waits for it.
+    pub(super) fn begin_idle_proof(&mut self) -> bool {
+        let begins = self.is_shared && self.in_flight.is_none() && self.staged.batch.changes.is_empty();
         if begins {
             self.in_flight = Some(Stage { revision: self.synced, ..std::mem::take(&mut self.staged) });
         }

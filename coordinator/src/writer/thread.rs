@@ -311,13 +311,19 @@ impl Writer {
         let batch = self.pipeline.seal_with(meta)?;
         match &batch {
             Some(batch) => self.metrics.batch(steps, batch.bytes()),
-            None if self.pipeline.begin_proof() => self.is_proving = true,
+            None if self.pipeline.begin_proof() || self.begin_requested_proof() => self.is_proving = true,
             None => return Ok(None),
         }
         self.returning.iter_mut().for_each(Returning::left);
         self.sync_began = Some(Instant::now());
         let store = self.store.take().ok_or_else(|| StoreError::refused("write", "another batch is being written"))?;
         Ok(Some(Job { store, claim: self.claim, batch }))
+    }
+
+    fn begin_requested_proof(&mut self) -> bool {
+        // `returning` is set for a shared store. No other needs the inbox's lock here.
+        let may_begin = self.phase == Phase::Serving && self.returning.is_some() && self.store.is_some();
+        may_begin && self.inbox.take_proof_request() && self.pipeline.begin_idle_proof()
     }
 
     /// Answers whoever waits. What has changed is shown before that, and has its lines later: nobody waits for them.

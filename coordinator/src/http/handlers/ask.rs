@@ -94,7 +94,7 @@ async fn admitted<T>(open: &Open, said: Result<T, Problem>) -> Result<T, Problem
 }
 
 /// Returns when the store was still ours after the call began: what no terminal outcome is in is told after a proof only.
-pub(crate) async fn prove(open: &Open) -> Result<(), Problem> {
+async fn prove(open: &Open) -> Result<(), Problem> {
     let (filter, visible) = (TxnFilter::default(), NameSet::all());
     let page = Page { size: Some(1), ..Page::default() };
     submit(open, Sender::default(), Request::Txns { filter, visible, page }, 0).await.map(drop)
