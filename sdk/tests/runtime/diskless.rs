@@ -10,7 +10,6 @@ use std::{
 };
 
 use ratified::{
-    SinkError,
     job::{Command, CommandOptions, DirectorySource, JobBuilder, SeekTarget, StateDirectory},
     prelude::*,
     sinks::file::FileStep,
@@ -134,7 +133,7 @@ async fn no_commit_is_decided_before_its_predecessor_is_published() {
     site.append(1..=3);
     let counted = attempts.clone();
     let stalled = FileSink::json_lines(site.path("out"), "rows".parse().unwrap()).on_step(move |step| match step {
-        FileStep::Rename { .. } => Err(SinkError::determinate(format!("attempt {}", counted.fetch_add(1, Relaxed)))),
+        FileStep::Rename { .. } => Err(std::io::Error::other(format!("attempt {}", counted.fetch_add(1, Relaxed)))),
         _ => Ok(()),
     });
     let running = Running::start(job(&site, stalled.build().unwrap()).batch_records(1).checkpoint_records(1));
