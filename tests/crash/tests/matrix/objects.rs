@@ -11,7 +11,10 @@ use crate::{
     changes::is_campaign,
 };
 
-const CLAIMS: &str = "/_ratified/.claims/";
+/// Whether an object is a claim or a state snapshot, which stay.
+fn is_kept(key: &str) -> bool {
+    key.contains("/_ratified/.claims/") || key.contains("/_ratified/.state/")
+}
 
 pub(crate) struct Directory;
 
@@ -30,7 +33,7 @@ impl Destination for Directory {
 
     fn leftovers(&self, job: &JobSpec) -> Vec<String> {
         let files = [OUT, LETTERS].map(|part| files_below(&job.dir.join(part).join("_ratified"))).concat();
-        files.iter().map(|file| file.display().to_string()).filter(|file| !file.contains(CLAIMS)).collect()
+        files.iter().map(|file| file.display().to_string()).filter(|file| !is_kept(file)).collect()
     }
 }
 
@@ -118,7 +121,7 @@ pub(crate) mod s3 {
         fn leftovers(&self, job: &JobSpec) -> Vec<String> {
             let mut left = Vec::new();
             for prefix in [OUT, LETTERS].map(|part| job.location(part)) {
-                left.extend(self.list(&format!("{prefix}/_ratified/")).into_iter().filter(|key| !key.contains(CLAIMS)));
+                left.extend(self.list(&format!("{prefix}/_ratified/")).into_iter().filter(|key| !is_kept(key)));
                 let uploads = self.uploads(&format!("{prefix}/")).into_iter();
                 left.extend(uploads.filter(|upload| self.get(&format!("/{upload}")).contains("<Part>")));
             }
