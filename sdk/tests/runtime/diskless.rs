@@ -43,7 +43,7 @@ fn deliver(site: &Site, ids: std::ops::Range<u64>) {
 }
 
 #[tokio::test]
-async fn the_index_of_finished_files_moves_into_the_destination() {
+async fn the_index_of_finished_files_moves_into_the_destination_and_back() {
     let site = Site::new();
     let in_destination = || inbox(&site).state_in_destination().durable_dir(site.path("out"));
     deliver(&site, 0..250);
@@ -62,6 +62,14 @@ async fn the_index_of_finished_files_moves_into_the_destination() {
     assert!(!site.path("inbox/.ratified").exists());
     let status = in_destination().execute(Command::Status, CommandOptions::default()).await.unwrap();
     assert_eq!(status.clients[0].lag.lag_bytes, Some(0));
+
+    let on_disk = || inbox(&site).state_dir(site.path("again"));
+    on_disk().execute(Command::Seek(SeekTarget::Destination), CommandOptions::default()).await.unwrap();
+    deliver(&site, 500..501);
+    on_disk().run().await.unwrap();
+    fs::remove_dir_all(site.path("out/.state")).unwrap();
+    assert_eq!(on_disk().run().await.unwrap().records_in, 0);
+    assert_eq!(site.rows("out"), Vec::from_iter(0..501));
 }
 
 #[tokio::test]

@@ -90,6 +90,27 @@ impl Capabilities {
         self
     }
 
+    /// Adds a [start check](Self::start_check) that is skipped if the sink commits directly.
+    #[must_use]
+    pub fn staging_check<F>(mut self, check: impl Fn(ClientName) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<(), SinkError>> + Send + 'static,
+    {
+        self.services.staging_checks.push(Arc::new(move |client| Box::pin(check(client))));
+        self
+    }
+
+    /// Tells whether the target has records that a run from the start could duplicate. A job that
+    /// [keeps its state there](crate::job::JobBuilder::state_in_destination) and finds no state then does not start.
+    #[must_use]
+    pub fn has_output<F>(mut self, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<bool, SinkError>> + Send + 'static,
+    {
+        self.services.output_probes.push(Arc::new(move || Box::pin(probe())));
+        self
+    }
+
     /// Looks up the id of the database or cluster, which is the same under all its addresses. With the
     /// [`targets`](Self::targets), it shows that two copies of a job have one destination.
     #[must_use]
@@ -202,6 +223,8 @@ pub struct SourceCapabilities {
     /// then makes one row a dead letter instead of its whole record, and the dead-letter budget counts rows. The source
     /// must also [rewind](Self::can_rewind) and report [record sizes](super::Source::record_size).
     pub splits_records: bool,
+    /// Whether a return to an earlier position skips, without an error, input that was removed since.
+    pub(crate) skips_removed_input: bool,
 }
 
 impl SourceCapabilities {

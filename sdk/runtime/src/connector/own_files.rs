@@ -27,6 +27,8 @@ pub struct OwnFiles {
     state: Vec<PathBuf>,
     /// Set for a job that keeps its state in the destination.
     pub(crate) index: Option<IndexStorage>,
+    /// Set for any other named job, in case it once did.
+    pub(crate) earlier_index: Option<IndexStorage>,
 }
 
 /// Where a job without a state directory can keep its index of finished files.
@@ -70,6 +72,7 @@ impl OwnFiles {
             output: places.filter_map(|place| place.strip_prefix("directory ").map(PathBuf::from)).collect(),
             state: state.collect(),
             index: None,
+            earlier_index: None,
         }
     }
 

@@ -13,12 +13,16 @@ use ratified_protocol::ClientName;
 use crate::{error::SinkError, job::StateStore};
 
 type StartCheck = Arc<dyn Fn(ClientName) -> BoxFuture<'static, Result<(), SinkError>> + Send + Sync>;
+type Probe = Arc<dyn Fn() -> BoxFuture<'static, Result<bool, SinkError>> + Send + Sync>;
 type SystemId = Arc<dyn Fn() -> BoxFuture<'static, Result<Option<String>, SinkError>> + Send + Sync>;
 
 #[derive(Clone, Default)]
 pub(crate) struct Services {
     pub(crate) state_store: Option<Arc<dyn Fn() -> Arc<dyn StateStore> + Send + Sync>>,
     pub(crate) start_checks: Vec<StartCheck>,
+    /// The start checks that apply unless the sink commits directly.
+    pub(crate) staging_checks: Vec<StartCheck>,
+    pub(crate) output_probes: Vec<Probe>,
     /// `None` if the sink, or one of several, cannot identify its system.
     pub(crate) system_ids: Option<Vec<SystemId>>,
 }
@@ -28,15 +32,31 @@ impl Services {
         Self {
             state_store: self.state_store.or(other.state_store),
             start_checks: [self.start_checks, other.start_checks].concat(),
+            staging_checks: [self.staging_checks, other.staging_checks].concat(),
+            output_probes: [self.output_probes, other.output_probes].concat(),
             system_ids: self.system_ids.zip(other.system_ids).map(|(first, second)| [first, second].concat()),
         }
     }
 
-    pub(crate) async fn check_start(&self, client: &ClientName) -> Result<(), SinkError> {
-        for check in &self.start_checks {
+    /// For a sink that stages its output even if the job commits directly.
+    pub(crate) fn always_stage(&mut self) {
+        self.start_checks.append(&mut self.staging_checks);
+    }
+
+    pub(crate) async fn check_start(&self, client: &ClientName, is_direct: bool) -> Result<(), SinkError> {
+        for check in self.start_checks.iter().chain(self.staging_checks.iter().filter(|_| !is_direct)) {
             check(client.clone()).await?;
         }
         Ok(())
+    }
+
+    pub(crate) async fn has_output(&self) -> Result<bool, SinkError> {
+        for probe in &self.output_probes {
+            if probe().await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The ids of all systems, unless one is unknown.

@@ -15,8 +15,8 @@ impl DynSinkBuilder {
     /// Runs the sink's [start checks](crate::Capabilities::start_check).
     pub(crate) async fn check_start(&self, client: &ClientName) -> Result<(), RuntimeError> {
         let services = self.sink.capabilities().services;
-        sink_call("sink.start_check", self.coordinator.delays(), self.open_limit(), || services.check_start(client))
-            .await
+        let check = || services.check_start(client, self.settings.commits_directly);
+        sink_call("sink.start_check", self.coordinator.delays(), self.open_limit(), check).await
     }
 
     /// The destination by the ids of its systems, if all sinks know them.
@@ -55,8 +55,11 @@ impl DynSinkBuilder {
         {
             return Err(loss);
         }
-        // `open` rejects another job's state before it fences.
-        Ok((found.holder.is_some() && found.other_job.is_none()).then_some(inspector))
+        if found.other_job.is_some() {
+            // A mistyped table is the likelier cause. `open` rejects another job's state before it fences.
+            return self.check_start(client).await.map(|()| None);
+        }
+        Ok(found.holder.is_some().then_some(inspector))
     }
 
     fn open_limit(&self) -> Limit {

@@ -153,7 +153,10 @@ impl<R: Send + 'static> TwoPhaseSink for Composite<R> {
     type Committer = CompositeCommitter;
 
     fn capabilities(&self) -> Capabilities {
-        self.members.iter().map(|member| member.capabilities()).reduce(Capabilities::merge).unwrap_or_default()
+        let mut all: Vec<_> = self.members.iter().map(|member| member.capabilities()).collect();
+        // Only the first member that can commit directly does so.
+        all.iter_mut().skip_while(|one| !one.holds_transaction).skip(1).for_each(|one| one.services.always_stage());
+        all.into_iter().reduce(Capabilities::merge).unwrap_or_default()
     }
 
     crate::deprecated_flags!(sink);

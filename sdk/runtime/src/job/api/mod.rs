@@ -15,6 +15,7 @@ mod pipeline;
 mod positions;
 mod preflight;
 mod progress_line;
+mod restore_note;
 mod runner;
 mod signals;
 mod splits;

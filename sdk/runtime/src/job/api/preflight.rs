@@ -32,6 +32,9 @@ impl Splits {
                 if earlier.is_some() { self.store_before_switch() } else { self.settings.config.state_store.clone() };
             self.check_takeover(source, earlier.as_ref().unwrap_or(&builder), store).await?;
         }
+        if source.capabilities().skips_removed_input {
+            self.check_restore_note().await?;
+        }
         match earlier {
             Some(earlier) => self.switch(client, builder, earlier).await,
             None => Ok(()),

@@ -128,6 +128,7 @@ impl Splits {
         source.exclude(&self.own_files());
         let (is_bounded, is_whole_job) = (source.capabilities().is_bounded, split.is_none());
         self.has_boundaries.fetch_or(source.capabilities().has_boundaries, Relaxed);
+        let skips_removed_input = source.capabilities().skips_removed_input;
         let has_resumed = split.as_ref().and_then(|split| split.has_resumed);
         let (client, stop) =
             split.as_ref().map_or((&self.name, &self.context.stop), |split| (&split.client, &split.stop));
@@ -137,7 +138,11 @@ impl Splits {
             prepared = Box::pin(self.prepare(&mut *source, client, self.sink_builder(split.as_ref()))) => prepared?,
         }
         let mut counted = Counted { supervisor: self.supervisor(source, split), splits: self, has_resumed };
-        let report = counted.supervisor.run().await?;
+        let ended = counted.supervisor.run().await;
+        if let Some(error) = ended.as_ref().err().filter(|_| skips_removed_input && self.has_opened.load(Relaxed)) {
+            self.note_restore(error).await;
+        }
+        let report = ended?;
         self.update(|summary| {
             summary.has_unread_input |=
                 is_bounded && report.as_ref().is_none_or(|report| report.ended == Ended::Stopped);
@@ -151,12 +156,19 @@ impl Splits {
 
     pub(super) fn own_files(&self) -> OwnFiles {
         let clients: Vec<_> = redrive_client(&self.name).into_iter().chain([self.name.clone()]).collect();
-        let mut own = OwnFiles::new(&clients, &self.sinks.capabilities(), self.context.state_dir.as_deref());
-        own.index = self.context.options.settings.tenure.is_some().then(|| IndexStorage {
-            store: self.settings.config.state_store.clone(),
+        let capabilities = self.sinks.capabilities();
+        let mut own = OwnFiles::new(&clients, &capabilities, self.context.state_dir.as_deref());
+        let storage = |store| IndexStorage {
+            store,
             prefix: state::prefix(self.name.as_str()),
             durable_dirs: self.context.durable_dirs.clone(),
-        });
+        };
+        if self.context.options.settings.tenure.is_some() {
+            own.index = Some(storage(self.settings.config.state_store.clone()));
+        } else {
+            let configured = self.settings.config.state_store.clone().filter(|store| store.local_directory().is_none());
+            own.earlier_index = Some(storage(configured.or(capabilities.services.state_store.map(|create| create()))));
+        }
         own
     }
 

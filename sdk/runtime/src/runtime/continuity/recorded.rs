@@ -227,8 +227,7 @@ impl Guard {
 }
 
 pub(super) fn restored(client: &ClientName) -> RuntimeError {
-    of_claims(SinkError::unusable(format!(
-        "the destination has lost the latest records of {client}, so it was restored or has failed over. Connect to a \
-         destination that has them, or start the job again to continue after the last commit that remains"
+    of_claims(SinkError::lost(format!(
+        "the latest records of {client} are gone, so it was restored or has failed over"
     )))
 }

@@ -6,12 +6,12 @@ use ratified_protocol::{ClientName, Epoch, LastCommitted, TxnId, describe_positi
 use tokio::time::sleep;
 
 use super::{
-    guard::{BEHIND, Guard, Known},
+    guard::{BEHIND, Guard, Known, of_claims},
     heads::{Condition, HeadCommit, NO_STORE, Obstacle, Tenure, are_disjoint},
     lineage::Lineage,
     process::Liveness,
     recorded::{Outcomes, Recorded, heads_in, restored},
-    records::{ClaimValue, CommitValue, Key},
+    records::{ClaimValue, CommitValue, Key, Records},
 };
 use crate::{
     connector::Slot,
@@ -109,10 +109,26 @@ impl Opening {
                  `seek --to destination`. If that is another job, give this one another name",
                 self.place()
             ),
+            None if self.may_have_lost_state(reader, &found).await? => format!(
+                "the job has no state in {}, but its output is not empty. If the job wrote that output, restore its \
+                 state too, or empty the output to load all input again. To add all input to that output, call \
+                 .first_start(true) for one run",
+                self.place()
+            ),
             None => return Ok(()),
             Some(reason) => reason,
         };
         Err(RuntimeError::CannotContinue { client: reader.client.clone(), reason })
+    }
+
+    async fn may_have_lost_state(&self, reader: &Guard, found: &Recorded) -> Result<bool, RuntimeError> {
+        let has_state = |lists: &[Records]| heads_in(lists).epoch().is_some();
+        if has_state(&found.lists) || self.settings.first_start || self.settings.imported.is_some() {
+            return Ok(false);
+        }
+        let services = self.sink().capabilities().services;
+        // Another copy may have started meanwhile.
+        Ok(services.has_output().await.map_err(of_claims)? && !has_state(&reader.list().await?))
     }
 
     /// Such a writer's position may have moved without a record, and its staged data may be decided.

@@ -201,6 +201,8 @@ async fn check(session: &Session, settings: &Settings) -> Result<(), SinkError> 
         let name = settings.own(table);
         let why = if let Some(format) = format.filter(|format| format != "1") {
             format!("has format {format}, but this release supports only format 1; upgrade this job")
+        } else if has == *columns && !is_table.as_ref().is_ok_and(|is_table| *is_table) {
+            "is not a table with a primary key; if a restore is running, start the job once it has finished".to_owned()
         } else if !is_table.map_err(read)? || has != *columns {
             format!(
                 "has an unexpected definition: it has {has}, not {columns}, or no primary key; configure another \

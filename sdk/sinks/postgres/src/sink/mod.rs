@@ -97,10 +97,11 @@ impl<R> PostgresSink<R> {
 impl<R: Send + 'static> PostgresSink<R> {
     /// Opening a writer checks the tables, their keys and the permissions, and writes nothing to them.
     async fn check_start(self) -> Result<(), SinkError> {
-        if self.direct_writer().await?.is_none() {
-            self.writer().await?;
-        }
-        Ok(())
+        if self.direct_writer().await?.is_none() { self.check_staging().await } else { Ok(()) }
+    }
+
+    async fn check_staging(self) -> Result<(), SinkError> {
+        self.writer().await.map(drop)
     }
 }
 
@@ -113,9 +114,11 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
 
     fn capabilities(&self) -> Capabilities {
         let is_direct = !self.settings.has_chosen_staging;
-        let sink = self.clone();
+        let (sink, staging, settings) = (self.clone(), self.clone(), self.settings.clone());
         let mut capabilities = Capabilities::default()
             .start_check(move |_| sink.clone().check_start())
+            .staging_check(move |_| staging.clone().check_staging())
+            .has_output(move || services::has_appended_rows(settings.clone()))
             .place(self.settings.database.place(self.settings.sink.as_str()))
             .destination(self.destination())
             .ordered(self.settings.is_keyed())

@@ -174,7 +174,9 @@ pub(super) async fn find(session: &Session, table: &Table) -> Result<Found, Sink
         return Err(SinkError::rejected(format!("table {name} is unlogged or temporary: {why}")));
     }
     if !row.try_get::<_, bool>(3).map_err(read)? {
-        return Err(SinkError::rejected(format!("the role has no INSERT privilege on table {name}")));
+        return Err(SinkError::rejected(format!(
+            "the role has no INSERT privilege on table {name}: GRANT INSERT ON {name} to it"
+        )));
     }
     let schema: String = row.try_get(0).map_err(read)?;
     let relation: String = row.try_get(1).map_err(read)?;

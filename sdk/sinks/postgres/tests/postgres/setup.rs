@@ -50,7 +50,9 @@ async fn a_table_that_cannot_be_written_is_told_at_open() {
         .sql(&format!("GRANT USAGE ON SCHEMA {name}, own TO job; GRANT ALL ON ALL TABLES IN SCHEMA own TO job"));
     assert_eq!(
         refusal(&place, place.table("low"), "job").await,
-        format!("the role has no INSERT privilege on table \"{name}\".\"low\"")
+        format!(
+            "the role has no INSERT privilege on table \"{name}\".\"low\": GRANT INSERT ON \"{name}\".\"low\" to it"
+        )
     );
     assert!(refusal(&place, place.table("low"), "nobody").await.contains("role \"nobody\" does not exist"));
 }

@@ -1,9 +1,11 @@
 //! Reads a dead letter's content as a record of the file that it came from.
 
 use std::{
-    io::Write as _,
+    io::{self, Write as _},
     path::{Path, PathBuf},
 };
+
+use tempfile::NamedTempFile;
 
 use super::{
     FilePosition, FileRecord, FileSourceError, MAX_BAD_BYTES, TextEncoding,
@@ -40,7 +42,10 @@ fn decode<T: Send + 'static>(
     encoding: Option<TextEncoding>,
     content: &[u8],
 ) -> Result<Vec<FileRecord<T>>, FileSourceError> {
-    let mut file = tempfile::NamedTempFile::new().map_err(failed(&std::env::temp_dir()))?;
+    // A container with a read-only root file system can still write to /dev/shm.
+    let file = NamedTempFile::new().or_else(|error| NamedTempFile::new_in("/dev/shm").map_err(|_| error));
+    let file = file.map_err(|error| io::Error::other(format!("{error}; set TMPDIR to a writable directory")));
+    let mut file = file.map_err(failed(&std::env::temp_dir()))?;
     let (path, tail) = (file.path().to_owned(), Tail::default());
     let empty = format(Input::open(&path, tail)?).ok().filter(|decoder| !decoder.has_header());
     let mut decoder = empty.map_or_else(|| format(Input::open(origin, Tail { encoding, ..tail })?), Ok)?;

@@ -21,6 +21,7 @@ use crate::{
 };
 
 const IN_DOUBT: &str = "a dead letter that may have been redriven before is sent only with `redrive --again`";
+const AFTER_RESTORE: &str = "continues after the restored commit; later input is read only if its files are present";
 
 /// The change to one client.
 pub(super) struct Move {
@@ -50,6 +51,7 @@ impl Operator {
         command: &Command,
     ) -> Result<(), JobError> {
         let mut moves: Vec<Option<Move>> = Vec::new();
+        let is_restored = self.splits.has_restore_note().await?;
         let has_records = parts.iter().any(|part| part.found.newest_record.is_some());
         let is_return = *command == Command::Seek(SeekTarget::Destination);
         let shared = if is_return { self.plan_shared_return(inspector, &mut parts, has_records).await? } else { None };
@@ -65,6 +67,8 @@ impl Operator {
                 Command::Seek(target) => self.plan_seek(part, target).await?,
                 _ => self.plan_accept(inspector, part).await?,
             };
+            let is_held = is_restored && part.source.is_some();
+            let planned = planned.or_else(|| is_held.then(|| Move::new(unchanged(part), AFTER_RESTORE, None)));
             self.report.changes.extend(planned.iter().map(|planned| format!("{}: {}", part.client, planned.effect)));
             moves.push(planned);
         }
@@ -84,7 +88,7 @@ impl Operator {
             let Some(planned) = planned.or_else(|| write_back(&part)) else { continue };
             self.apply(&mut part, planned, *command == Command::Reset).await?;
         }
-        Ok(())
+        if is_restored { self.splits.remove_restore_note().await } else { Ok(()) }
     }
 
     pub(super) async fn apply(&mut self, part: &mut Part, planned: Move, is_reset: bool) -> Result<(), JobError> {

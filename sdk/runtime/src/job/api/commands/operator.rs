@@ -118,6 +118,9 @@ impl Operator {
             if let Some(reason) = part.found.other_job.clone().filter(|_| !is_move) {
                 return Err(JobError::Command(format!("nothing was changed: {reason}")));
             }
+            if part.found.other_job.is_some() {
+                self.splits.sink_builder(None).check_start(&part.client).await?;
+            }
             self.refuse_running(&part.client, &part.found)?;
             self.settle(&inspector, part).await?;
             part.found.has_other_store |=

@@ -80,10 +80,13 @@ impl DynSink for JobSinks {
     fn capabilities(&self) -> Capabilities {
         let output = self.output.capabilities();
         // Dead letters are rare, so their sink does not choose the checkpoint size.
-        let mut both = self.letters.iter().map(Composite::capabilities).fold(output.clone(), Capabilities::merge);
+        let mut letters = self.letters.as_ref().map(Composite::capabilities);
+        letters.iter_mut().for_each(|letters| letters.services.always_stage());
+        let mut both = letters.into_iter().fold(output.clone(), Capabilities::merge);
         both.checkpoint_hint = output.checkpoint_hint;
         both.destinations = output.described();
         both.targets = output.targets;
+        both.services.output_probes = output.services.output_probes;
         both.services.system_ids = output.services.system_ids;
         // Users delete dead letters freely.
         both.services.state_store = output.services.state_store;

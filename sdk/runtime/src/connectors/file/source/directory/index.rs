@@ -29,12 +29,14 @@ pub(super) struct Index {
     dir: PathBuf,
     /// If set, the directory is only read, for the pages of runs before the job's state moved.
     stored: Option<Arc<StoredPages>>,
+    /// Its pages are copied to the directory when they are read.
+    earlier: Option<Arc<StoredPages>>,
 }
 
 impl Index {
     pub(super) fn of(settings: &super::Settings, selection: &super::listing::Selection) -> Self {
         let dir = settings.index_dir.clone().unwrap_or_else(|| selection.root.join(".ratified"));
-        Self { dir, stored: settings.pages.clone() }
+        Self { dir, stored: settings.pages.clone(), earlier: settings.earlier_pages.clone() }
     }
 
     /// Fails if a job without a state directory would lose the index with its host.
@@ -93,6 +95,11 @@ impl Index {
         if let Some(content) = self.stored.as_ref().and_then(|stored| stored.get(id)) {
             return Ok(serde_json::from_slice(&content)?);
         }
+        if let Some(content) = self.earlier.as_ref().and_then(|earlier| earlier.get(id))
+            && !self.path(id).exists()
+        {
+            self.write_file(id, &content)?;
+        }
         let content = fs::read(self.path(id))?;
         if hash(&content) != id {
             return Err(io::Error::other("its checksum differs"));
@@ -104,19 +111,22 @@ impl Index {
     fn write(&self, page: &Page) -> io::Result<u128> {
         let content = serde_json::to_vec(page)?;
         let id = hash(&content);
-        if let Some(stored) = &self.stored {
-            stored.add(id, &content);
-            return Ok(id);
+        match &self.stored {
+            Some(stored) => stored.add(id, &content),
+            None => self.write_file(id, &content)?,
         }
+        Ok(id)
+    }
+
+    fn write_file(&self, id: u128, content: &[u8]) -> io::Result<()> {
         check_local(&self.dir)?;
         let dir = std::path::absolute(&self.dir)?;
         let missing = dir.ancestors().take_while(|dir| !dir.exists()).count();
         fs::create_dir_all(&dir)?;
         let mut file = tempfile::Builder::new().make_in(&dir, |path: &Path| fs::File::create_new(path))?;
-        file.write_all(&content)?;
+        file.write_all(content)?;
         file.as_file().sync_all()?;
         file.persist(self.path(id))?;
-        dir.ancestors().take(missing.max(1) + 1).try_for_each(sync_dir).map_err(io::Error::other)?;
-        Ok(id)
+        dir.ancestors().take(missing.max(1) + 1).try_for_each(sync_dir).map_err(io::Error::other)
     }
 }

@@ -80,6 +80,8 @@ struct Settings {
     poll_interval: Duration,
     index_dir: Option<PathBuf>,
     pages: Option<Arc<StoredPages>>,
+    /// The pages of runs that kept their state in the destination, if this one does not.
+    earlier_pages: Option<Arc<StoredPages>>,
     own: OwnFiles,
     accepted_loss: Option<String>,
 }
@@ -90,8 +92,22 @@ impl Settings {
     }
 
     async fn fetch_pages(&self, position: &DirectoryPosition) -> Result<(), Cause> {
-        let Some(pages) = self.pages.as_ref().filter(|_| position.finished.previous.is_some()) else { return Ok(()) };
-        pages.fetch().await
+        match (&self.pages, &self.earlier_pages) {
+            _ if position.finished.previous.is_none() => Ok(()),
+            (Some(pages), _) => pages.fetch().await,
+            (None, Some(earlier)) if !self.has_index(position).await => {
+                // The missing page is the more useful error.
+                earlier.fetch().await.or_else(|error| if error.is_temporary() { Err(error) } else { Ok(()) })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn has_index(&self, position: &DirectoryPosition) -> bool {
+        let (settings, latest) = (self.clone(), position.finished.clone());
+        let load =
+            move || index::Index::of(&settings, &listing::Selection::new(&settings.path)?).load(&latest).map(drop);
+        FileThread::default().run(load).await.is_ok()
     }
 
     async fn save_pages(&self) -> Result<(), Cause> {
@@ -114,6 +130,7 @@ impl<T> DirectorySource<T> {
             poll_interval: POLL_INTERVAL,
             index_dir: None,
             pages: None,
+            earlier_pages: None,
             own: OwnFiles::default(),
             accepted_loss: None,
         };
@@ -229,7 +246,7 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
 
     fn capabilities(&self) -> SourceCapabilities {
         let capabilities = SourceCapabilities::default().bounded(!self.settings.tail.follow).can_rewind(true);
-        capabilities.splits_records(self.batching.clone.is_some())
+        SourceCapabilities { skips_removed_input: true, ..capabilities.splits_records(self.batching.clone.is_some()) }
     }
 
     batching_methods!();
@@ -254,6 +271,9 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
             let store = storage.store.clone().filter(|_| !has_own_dir || self.has_default_index)?;
             Some(Arc::new(StoredPages::new(store, storage.prefix.clone())))
         });
+        let earlier = own.earlier_index.as_ref();
+        self.settings.earlier_pages = earlier
+            .and_then(|storage| Some(Arc::new(StoredPages::new(storage.store.clone()?, storage.prefix.clone()))));
     }
 
     fn lag_probe(&self) -> Option<Arc<dyn LagProbe<DirectoryPosition>>> {
