@@ -87,7 +87,13 @@ impl OwnFiles {
                 .filter(|path| !canonical_input.starts_with(path))
                 .collect()
         };
-        Self { marks: self.marks.clone(), output: resolve(&self.output), state: resolve(&self.state), index: None }
+        Self {
+            marks: self.marks.clone(),
+            output: resolve(&self.output),
+            state: resolve(&self.state),
+            index: None,
+            earlier_index: None,
+        }
     }
 
     /// Whether the job has written the file or directory at this canonical path. The directory of a sink may also hold
