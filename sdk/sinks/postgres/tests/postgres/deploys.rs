@@ -1,11 +1,12 @@
 //! Rolling deploys of a job that keeps its state in the database.
 
-use std::{fs, time::Duration};
+use std::{fs, sync::Arc, time::Duration};
 
 use ratified::job::{
     Command, CommandOptions, DirectorySource, Job, JsonLinesSource, MemorySource, SeekTarget, StateStore, channel,
 };
 use ratified_postgres::{Database, PostgresSink, PostgresSinkBuilder, PostgresStateStore};
+use ratified_servers::Postgres;
 
 use crate::site::{Number, Place, number};
 
@@ -13,7 +14,8 @@ const LOGINS: &str = "CREATE ROLE loaders; CREATE ROLE march LOGIN IN ROLE loade
      CREATE ROLE april LOGIN IN ROLE loaders; CREATE ROLE reader LOGIN; CREATE SCHEMA own AUTHORIZATION loaders";
 
 fn place() -> Place {
-    let place = Place::new();
+    let place =
+        Place::in_server(Arc::new(Postgres::start_with(&[("max_prepared_transactions", "0"), ("fsync", "off")])));
     place.server.sql(&format!(
         "{LOGINS}; GRANT USAGE ON SCHEMA {0} TO PUBLIC; GRANT INSERT ON ALL TABLES IN SCHEMA {0} TO loaders",
         place.name
@@ -115,7 +117,8 @@ async fn a_restart_does_not_forget_a_restore_after_which_input_files_may_be_miss
     let deliver = |n: u64| fs::write(inbox.path().join(format!("{n}.jsonl")), format!("{n}\n")).unwrap();
     let tables = ["own.staged", "own.marker", "own.owner", &format!("{}.low", place.name)];
     let for_each = |sql: fn(usize, &str) -> String| {
-        place.server.sql(&tables.iter().enumerate().map(|(index, table)| sql(index, table)).collect::<String>())
+        let statements: String = tables.iter().enumerate().map(|(index, table)| sql(index, table)).collect();
+        place.server.sql(&format!("BEGIN; LOCK {}; {statements} COMMIT", tables.join(", ")))
     };
     deliver(0);
     job(false).run().await.unwrap();
@@ -127,9 +130,7 @@ async fn a_restart_does_not_forget_a_restore_after_which_input_files_may_be_miss
     }
     fs::remove_file(inbox.path().join("1.jsonl")).unwrap();
     let restore = |index, table: &str| {
-        format!(
-            "LOCK own.staged; DELETE FROM {table}; INSERT INTO {table} OVERRIDING SYSTEM VALUE TABLE backup{index};"
-        )
+        format!("DELETE FROM {table}; INSERT INTO {table} OVERRIDING SYSTEM VALUE TABLE backup{index};")
     };
     for_each(restore);
     deliver(2);
