@@ -2,7 +2,8 @@
 
 use ratified::{
     BoxError,
-    job::{CsvSource, DirectorySource, Job, JobSource},
+    job::{DirectorySource, JobSource},
+    prelude::*,
 };
 use ratified_postgres::{Database, PostgresSink};
 use serde::{Deserialize, Serialize};
