@@ -68,6 +68,9 @@ const PARTS: [&str; 22] = [
 
 #[tokio::main(flavor = "multi_thread")]
 async fn main() {
+    // reqwest has no provider of its own when this package is built alone.
+    #[allow(deprecated, reason = "the workspace uses ring")]
+    let _already_installed = rustls::crypto::ring::default_provider().install_default();
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     if arguments.first().is_some_and(|word| word == "echo") {
         return echo::serve(&arguments[1]).await;
