@@ -30,8 +30,8 @@ use crate::{
 };
 
 const QUEUE_KIB: usize = 32 * 1024;
-/// librdkafka needs about 200 bytes for each queued record, which `QUEUE_KIB` does not count.
-const QUEUE_RECORDS: &str = "20000";
+/// Four full batches. librdkafka needs about 200 bytes for each queued record, which `QUEUE_KIB` does not count.
+const QUEUE_RECORDS: &str = "40000";
 /// Long, because librdkafka spins while records older than this wait for a response. Commits do not wait for it.
 const LINGER_MS: &str = "100";
 /// The delivery opaques of rows and of records in the marker topic.
