@@ -5,7 +5,11 @@ use std::{error::Error, fmt, sync::Arc, time::Duration};
 use ratified_protocol::{Code, Problem};
 use thiserror::Error;
 
-use crate::api::MetStore;
+use crate::{
+    api::MetStore,
+    connector::Replacement,
+    job::{Blamed, DeadLetter},
+};
 
 /// Any error. `?` converts standard errors, `anyhow::Error`, strings and [`Cause`] to it.
 pub type BoxError = Box<dyn Error + Send + Sync>;
@@ -26,6 +30,9 @@ struct Details {
     /// The commands that resolve a source's error.
     remedy: Option<&'static str>,
     position: Option<String>,
+    /// The input that `skip` can pass.
+    input: Option<Arc<Blamed>>,
+    replacement: Option<Replacement>,
 }
 
 /// A [`Cause`] inside a [`BoxError`].
@@ -89,6 +96,8 @@ impl Cause {
             commits_first: false,
             remedy: None,
             position: None,
+            input: None,
+            replacement: None,
         }))
     }
 
@@ -121,8 +130,8 @@ impl Cause {
         self.0.is_lost
     }
 
-    /// Names the commands that resolve a source's error, such as "To read the new file, use `seek --to start`". A named
-    /// job appends this sentence to its error.
+    /// Names the commands that resolve a source's error, such as "To read the new table, use `seek --to start`". A
+    /// named job appends this sentence to its error.
     #[must_use]
     pub fn with_remedy(mut self, remedy: &'static str) -> Self {
         Arc::make_mut(&mut self.0).remedy = Some(remedy);
@@ -135,6 +144,32 @@ impl Cause {
     pub fn after_commit(mut self) -> Self {
         Arc::make_mut(&mut self.0).commits_first = true;
         self
+    }
+
+    /// Names the one input on which [`read`](crate::job::Source::read) fails. The `skip` command then passes it with
+    /// [`pass_unreadable`](crate::job::Source::pass_unreadable).
+    #[must_use]
+    pub fn at_input(self, letter: DeadLetter) -> Self {
+        self.blaming(Some(Arc::new(Blamed::unreadable(letter))))
+    }
+
+    pub(crate) fn blaming(mut self, input: Option<Arc<Blamed>>) -> Self {
+        Arc::make_mut(&mut self.0).input = input;
+        self
+    }
+
+    pub(crate) fn input(&self) -> Option<&Arc<Blamed>> {
+        self.0.input.as_ref()
+    }
+
+    pub(crate) fn with_replacement(mut self, replacement: Replacement) -> Self {
+        Arc::make_mut(&mut self.0).replacement = Some(replacement);
+        self
+    }
+
+    /// What has taken the place of the input that was read.
+    pub(crate) fn replacement(&self) -> Option<Replacement> {
+        self.0.replacement
     }
 
     pub(crate) fn commits_first(&self) -> bool {

@@ -96,7 +96,7 @@ async fn a_lost_or_outdated_state_continues_from_the_destination() {
             site.copy("backup", "state")
         }
         let error = site.load(4..=4).await.unwrap_err();
-        assert_eq!(advised(&error), [RETURN, Command::Reset], "{error}");
+        assert_eq!(advised(&error), [RETURN], "{error}");
         assert!(site.execute(RETURN).await.is_applied);
         assert!(!site.execute(RETURN).await.is_applied);
         site.load(5..=5).await.unwrap();
@@ -224,4 +224,26 @@ async fn a_replaced_file_and_another_kind_of_source_start_over_on_command() {
     other().execute(advised(&error).remove(0), CommandOptions::default()).await.unwrap();
     other().run().await.unwrap();
     assert_eq!(site.rows("out"), [1, 2, 7, 8, 9, 5]);
+}
+
+#[tokio::test]
+async fn accept_never_repeats_input_that_only_the_destination_knows() {
+    let site = Site::new();
+    site.load(1..=2).await.unwrap();
+    fs::remove_dir_all(site.path("state")).unwrap();
+    site.execute(Command::Accept).await;
+    site.load(3..=3).await.unwrap();
+    assert_eq!(site.rows("out"), [1, 2, 3]);
+
+    for lost in ["state", "out/.claims"] {
+        fs::remove_dir_all(site.path(lost)).unwrap();
+    }
+    let stop = site.job().run().await.unwrap_err();
+    let refused = site.job().execute(Command::Accept, CommandOptions::default()).await.unwrap_err();
+    for error in [&stop, &refused] {
+        assert_eq!(advised(error)[0], Command::Seek(SeekTarget::End), "{error}");
+    }
+    site.execute(advised(&stop).remove(0)).await;
+    site.load(4..=4).await.unwrap();
+    assert_eq!(site.rows("out"), [1, 2, 3, 4]);
 }

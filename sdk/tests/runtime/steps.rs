@@ -63,7 +63,7 @@ async fn run<
 ) -> Result<(Summary, Vec<String>, Vec<String>), RunError> {
     let (world, letters) = (World::start().await, TestSink::default());
     let job = steps.map(|value| value.to_string()).sink(world.sink.clone()).coordinator_api(world.api());
-    let job = job.dead_letters_with(letters.clone(), |letter| format!("{}: {}", letter.content, letter.reason));
+    let job = job.dead_letters_with(letters.clone(), |letter| format!("{}: {}", letter.content, letter.cause()));
     let summary = job.retry_policy(RetryPolicy::default().max_restarts_without_progress(1)).run().await?;
     Ok((summary, world.sink.visible(), letters.visible()))
 }

@@ -93,6 +93,10 @@ impl Site {
         text.lines().map(str::to_owned).collect()
     }
 
+    pub(crate) fn letters(&self) -> Vec<DeadLetter> {
+        self.lines("rejects").iter().map(|line| serde_json::from_str(line).unwrap()).collect()
+    }
+
     pub(crate) fn rows(&self, dir: &str) -> Vec<u64> {
         self.lines(dir).iter().map(|line| line.parse().unwrap()).collect()
     }
@@ -126,6 +130,7 @@ pub(crate) fn advised(error: &RunError) -> Vec<Command> {
         "seek --to destination" => Command::Seek(SeekTarget::Destination),
         "seek --to start" => Command::Seek(SeekTarget::Start),
         "seek --to end" => Command::Seek(SeekTarget::End),
+        "seek --to next" => Command::Seek(SeekTarget::Next),
         "accept" => Command::Accept,
         "reset" => Command::Reset,
         "skip" => Command::Skip,

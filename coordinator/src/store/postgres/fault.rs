@@ -13,7 +13,7 @@ const GRANT: &str =
 pub(super) enum Fault {
     /// A retry may succeed. The statement may have been committed.
     Temporary(String),
-    /// It recurs until somebody changes the settings, the role or the server.
+    /// A retry fails until the settings, the role or the server are changed.
     Setup(String),
     /// The schema or a table does not exist.
     NoTables,

@@ -105,6 +105,18 @@ pub fn token(credential: &crate::credential::Credential) -> Result<String, crate
     Ok(header.to_str().map_err(crate::error::Cause::new)?.trim_start_matches("Bearer ").to_owned())
 }
 
+/// Whether this key of a [claim store](crate::ClaimStore) is the record of a commit.
+pub fn is_commit_record(key: &str) -> bool {
+    crate::connector::Key::parse(key).is_some_and(|key| key.txn().is_some())
+}
+
+/// The keys that record a published commit. A claim store that has lost all its records may list these with empty
+/// values, if the destination itself proves that this is the client's last commit.
+pub fn records_of_commit(txn: crate::TxnId) -> [String; 2] {
+    use crate::connector::Key;
+    [Key::Commit(txn), Key::Done(txn)].map(|key| key.to_string())
+}
+
 /// The permanent error of a commit whose data is neither staged nor published.
 pub fn lost(what: &impl Display) -> SinkError {
     SinkError::lost(format!(

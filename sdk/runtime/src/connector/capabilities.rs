@@ -101,13 +101,36 @@ impl Capabilities {
     }
 
     /// Tells whether the target has records that a run from the start could duplicate. A job that
-    /// [keeps its state there](crate::job::JobBuilder::state_in_destination) and finds no state then does not start.
+    /// [keeps its state there](crate::job::JobBuilder::state_in_destination) and finds no state then does not start. The
+    /// remedy for lost output depends on it too.
     #[must_use]
     pub fn has_output<F>(mut self, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<bool, SinkError>> + Send + 'static,
     {
         self.services.output_probes.push(Arc::new(move || Box::pin(probe())));
+        self
+    }
+
+    /// Like [`has_output`](Self::has_output), for the records of an [ordered](Self::is_ordered) sink that a run from the
+    /// start would not duplicate. Without this probe, such a sink is assumed to have some.
+    #[must_use]
+    pub fn has_keyed_output<F>(mut self, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<bool, SinkError>> + Send + 'static,
+    {
+        self.services.keyed_probes.push(Arc::new(move || Box::pin(probe())));
+        self
+    }
+
+    /// Tells whether a record can replace an earlier one, as in a compacted topic. `redrive` then needs consent. Without
+    /// this probe, it does for an [ordered](Self::is_ordered) sink.
+    #[must_use]
+    pub fn overwrites<F>(mut self, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<bool, SinkError>> + Send + 'static,
+    {
+        self.services.overwrite_probes.push(Arc::new(move || Box::pin(probe())));
         self
     }
 
@@ -150,7 +173,9 @@ impl Capabilities {
     }
 
     /// The capabilities of two sinks that commit together.
-    pub(crate) fn merge(mut self, other: Self) -> Self {
+    pub(crate) fn merge(mut self, mut other: Self) -> Self {
+        self.services.complete_probes(self.is_ordered);
+        other.services.complete_probes(other.is_ordered);
         let destinations = [self.described(), other.described()].concat();
         self.places.extend(other.places);
         Self {
@@ -223,8 +248,8 @@ pub struct SourceCapabilities {
     /// then makes one row a dead letter instead of its whole record, and the dead-letter budget counts rows. The source
     /// must also [rewind](Self::can_rewind) and report [record sizes](super::Source::record_size).
     pub splits_records: bool,
-    /// Whether a return to an earlier position skips, without an error, input that was removed since.
-    pub(crate) skips_removed_input: bool,
+    /// Whether a process gets each record only once, and cannot copy it.
+    pub(crate) is_read_once: bool,
 }
 
 impl SourceCapabilities {

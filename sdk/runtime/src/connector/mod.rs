@@ -4,6 +4,7 @@ mod capabilities;
 mod claims;
 mod commit_record;
 pub(crate) mod erased;
+mod line_sample;
 mod own_files;
 mod record_keys;
 mod relocation;
@@ -18,17 +19,19 @@ pub use self::{
     capabilities::{Capabilities, SourceCapabilities, WriterCapabilities},
     claims::{ClaimStore, Claims},
     commit_record::{CommitRecord, RecordChange},
+    line_sample::LineSample,
     own_files::OwnFiles,
-    relocation::{LagProbe, Relocate, Relocation},
+    relocation::{LagProbe, Relocate, Relocation, Replay},
     sink::{
         CommitOrder, Committed, Decider, MAX_VISIBLE, Place, SinkCommitter, SinkWriter, Slot, TwoPhaseSink, TxnContext,
     },
     size::{CheckpointHint, RecordSize},
-    source::{Read, Source, SourceProgress},
+    source::{PartitionRun, Read, Source, SourceProgress},
     unknown_fields::UnknownFields,
     wrapper::{Wrapped, WrappedCommitter, WrappedWriter, Wrapper},
 };
 pub(crate) use self::{
     own_files::{IndexStorage, is_durable},
     record_keys::{Claim, Head, Key},
+    relocation::Replacement,
 };

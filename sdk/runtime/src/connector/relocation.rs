@@ -23,6 +23,34 @@ pub enum Relocate {
     PastLoss,
     /// Past a file or message on which `seek` or `read` fails permanently. A source that can read returns `None`.
     PastFailure,
+    /// To the start of a new file that has replaced the one that was read. A source that can continue returns `None`.
+    Next,
+}
+
+/// Whether a source can return committed input again. See [`Source::can_replay`](super::Source::can_replay).
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Replay {
+    /// It has all of that input.
+    Complete,
+    /// It lacks this input: "offsets 0 to 49 of orders-1".
+    Gone(String),
+    /// It cannot tell.
+    #[default]
+    Unknown,
+}
+
+/// How a file relates to the one that was read under its name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Replacement {
+    /// It has none of the earlier records.
+    New,
+    /// It is new, but the earlier file was not read to its end.
+    Premature,
+    /// It has some of the earlier records.
+    Overlapping,
+    /// Nothing is known about the earlier records.
+    Unknown,
 }
 
 /// A new position, and what moving there means.

@@ -22,7 +22,11 @@ pub(crate) struct Services {
     pub(crate) start_checks: Vec<StartCheck>,
     /// The start checks that apply unless the sink commits directly.
     pub(crate) staging_checks: Vec<StartCheck>,
-    pub(crate) output_probes: Vec<Probe>,
+    pub(super) output_probes: Vec<Probe>,
+    /// A member of a composite sink has no output probe.
+    lacks_output_probe: bool,
+    pub(super) keyed_probes: Vec<Probe>,
+    pub(super) overwrite_probes: Vec<Probe>,
     /// `None` if the sink, or one of several, cannot identify its system.
     pub(crate) system_ids: Option<Vec<SystemId>>,
 }
@@ -30,6 +34,9 @@ pub(crate) struct Services {
 impl Services {
     pub(super) fn merge(self, other: Self) -> Self {
         Self {
+            lacks_output_probe: !(self.can_probe_output() && other.can_probe_output()),
+            keyed_probes: [self.keyed_probes, other.keyed_probes].concat(),
+            overwrite_probes: [self.overwrite_probes, other.overwrite_probes].concat(),
             state_store: self.state_store.or(other.state_store),
             start_checks: [self.start_checks, other.start_checks].concat(),
             staging_checks: [self.staging_checks, other.staging_checks].concat(),
@@ -50,13 +57,38 @@ impl Services {
         Ok(())
     }
 
-    pub(crate) async fn has_output(&self) -> Result<bool, SinkError> {
-        for probe in &self.output_probes {
-            if probe().await? {
-                return Ok(true);
+    /// Adds the answers that are assumed of an ordered sink without probes.
+    pub(crate) fn complete_probes(&mut self, is_ordered: bool) {
+        for probes in [&mut self.keyed_probes, &mut self.overwrite_probes] {
+            if is_ordered && probes.is_empty() {
+                probes.push(Arc::new(|| Box::pin(async { Ok(true) })));
             }
         }
-        Ok(false)
+    }
+
+    /// Describes only this sink's output, and not that of a sink that was merged with it.
+    pub(crate) fn take_probes(&mut self, output: &Self) {
+        self.output_probes.clone_from(&output.output_probes);
+        self.lacks_output_probe = output.lacks_output_probe;
+        self.keyed_probes.clone_from(&output.keyed_probes);
+        self.overwrite_probes.clone_from(&output.overwrite_probes);
+    }
+
+    /// Whether [`has_output`](Self::has_output) covers every target.
+    pub(crate) fn can_probe_output(&self) -> bool {
+        !self.output_probes.is_empty() && !self.lacks_output_probe
+    }
+
+    pub(crate) async fn has_output(&self) -> Result<bool, SinkError> {
+        any(&self.output_probes).await
+    }
+
+    pub(crate) async fn has_keyed_output(&self) -> Result<bool, SinkError> {
+        any(&self.keyed_probes).await
+    }
+
+    pub(crate) async fn overwrites(&self) -> Result<bool, SinkError> {
+        any(&self.overwrite_probes).await
     }
 
     /// The ids of all systems, unless one is unknown.
@@ -68,6 +100,15 @@ impl Services {
         }
         Ok(ids.into_iter().collect())
     }
+}
+
+async fn any(probes: &[Probe]) -> Result<bool, SinkError> {
+    for probe in probes {
+        if probe().await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Functions have no value to compare.

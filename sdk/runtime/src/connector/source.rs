@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{LagProbe, OwnFiles, RecordSize, Relocate, Relocation, SourceCapabilities};
+use super::{LagProbe, LineSample, OwnFiles, RecordSize, Relocate, Relocation, Replay, SourceCapabilities};
 use crate::{error::Cause, job::DeadLetter};
 
 /// The result of [`Source::read`].
@@ -78,6 +78,27 @@ impl SourceProgress {
     pub fn waiting_files(mut self, count: impl Into<Option<u64>>) -> Self {
         self.waiting_files = count.into();
         self
+    }
+}
+
+/// Consecutive records of one partition. See [`Source::partition_runs`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PartitionRun {
+    /// The topic. Its partitions usually have the same format.
+    pub topic: Arc<str>,
+    /// The partition's number.
+    pub partition: u32,
+    /// The number of records.
+    pub records: usize,
+    /// Whether the topic has other partitions, which other copies of the job may read.
+    pub is_shared: bool,
+}
+
+impl PartitionRun {
+    /// Creates a run.
+    pub const fn new(topic: Arc<str>, partition: u32, records: usize, is_shared: bool) -> Self {
+        Self { topic, partition, records, is_shared }
     }
 }
 
@@ -259,6 +280,36 @@ pub trait Source: Send + 'static {
                 Err(Cause::new("this source can only seek to the start; implement Source::relocate for other targets"))
             }
         }
+    }
+
+    /// Whether the input after `from` and up to `to` can be read again; `None` is the beginning. A job chooses the remedy
+    /// in an error by this, and names the missing input in the preview of a backward move. It is called without a `seek`,
+    /// and must change nothing outside the process. Default: [`Replay::Unknown`].
+    ///
+    /// # Errors
+    /// An error counts as `Unknown`.
+    async fn can_replay(&mut self, from: Option<&Self::Position>, to: &Self::Position) -> Result<Replay, Cause> {
+        let _ = (from, to);
+        Ok(Replay::Unknown)
+    }
+
+    /// Makes `read` return this input as an unreadable record, instead of failing on it. The `skip` command calls this
+    /// with the letter that the error has [named](Cause::at_input). The default does nothing.
+    fn pass_unreadable(&mut self, letter: &DeadLetter) {
+        let _ = letter;
+    }
+
+    /// The partitions of records that were just read, in order. The [dead-letter budget](crate::job::DeadLetterBudget)
+    /// then also applies to each topic. Default: none.
+    fn partition_runs(&self, records: &[Self::Record]) -> Vec<PartitionRun> {
+        let _ = records;
+        Vec::new()
+    }
+
+    /// The job stores this with each commit, and restores it before `seek`.
+    #[doc(hidden)]
+    fn line_sample(&mut self) -> Option<&mut LineSample> {
+        None
     }
 
     /// Turns a dead letter, which a user may have edited, back into a record for the `redrive` command. It is called

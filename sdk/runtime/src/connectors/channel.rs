@@ -8,7 +8,7 @@ use thiserror::Error;
 use tokio::sync::{mpsc, watch};
 
 use crate::{
-    connector::{Read, Source},
+    connector::{Read, Source, SourceCapabilities},
     error::Cause,
 };
 
@@ -173,6 +173,14 @@ where
 
     fn position(&self) -> Option<P> {
         self.position.clone()
+    }
+
+    fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities { is_read_once: true, ..SourceCapabilities::default() }
+    }
+
+    fn describe(&self, position: &Option<P>) -> String {
+        position.as_ref().map_or_else(|| "the start".to_owned(), |position| format!("position {position:?}"))
     }
 
     async fn acknowledge(&mut self, position: &Option<P>) -> Result<(), Cause> {

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 
 use crate::{
-    connector::{Read, Source, SourceCapabilities, SourceProgress},
+    connector::{Read, Replay, Source, SourceCapabilities, SourceProgress},
     error::Cause,
 };
 
@@ -44,6 +44,10 @@ impl<R: Clone + Send + Sync + 'static> Source for MemorySource<R> {
 
     fn position(&self) -> u64 {
         self.next
+    }
+
+    async fn can_replay(&mut self, _: Option<&Self::Position>, to: &Self::Position) -> Result<Replay, Cause> {
+        self.seek(Some(to)).await.map(|()| Replay::Complete)
     }
 
     fn capabilities(&self) -> SourceCapabilities {

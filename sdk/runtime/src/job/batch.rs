@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use tokio::{sync::Mutex, time::Instant};
 
+use super::DeadLetter;
 use crate::connector::{
-    SourceProgress,
+    LineSample, PartitionRun, SourceProgress,
     erased::{Batch, DynSource, Position},
 };
 
@@ -24,13 +25,22 @@ pub(super) struct Mark {
     /// The read that ended here found no records.
     pub(super) is_idle: bool,
     pub(super) progress: SourceProgress,
+    pub(super) sample: Option<LineSample>,
 }
 
 impl Mark {
-    pub(super) fn of(source: &dyn DynSource, is_described: bool) -> Self {
+    pub(super) fn of(source: &mut dyn DynSource, is_described: bool) -> Self {
         let position = source.position();
         let description = if is_described { source.describe(&position) } else { String::new() };
-        Self { position, description, is_boundary: source.at_boundary(), is_idle: false, progress: source.progress() }
+        let sample = source.line_sample().filter(|_| is_described).cloned();
+        Self {
+            position,
+            description,
+            is_boundary: source.at_boundary(),
+            is_idle: false,
+            progress: source.progress(),
+            sample,
+        }
     }
 }
 
@@ -47,6 +57,9 @@ pub(super) struct ReadInfo {
     /// The ascending indexes of the records that hold several rows.
     pub(super) batches: Vec<usize>,
     pub(super) copies: Batch,
+    /// Stand in for the copies of a source that can neither repeat nor copy its records.
+    pub(super) letters: Vec<DeadLetter>,
+    pub(super) runs: Vec<PartitionRun>,
     pub(super) end: Mark,
     /// The source is exhausted.
     pub(super) is_last: bool,

@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{DeadLetterBudget, StateStore, rejects::Siblings};
+use super::{
+    DeadLetterBudget, StateStore,
+    rejects::{Allowance, Rehearsal, Siblings},
+};
 use crate::connector::CheckpointHint;
 
 const MIB: u64 = 1 << 20;
@@ -30,10 +33,8 @@ pub(super) struct JobConfig {
     pub(super) idle_pause: Option<Duration>,
     /// Reads and transforms ahead of the sink, in batches of adaptive size.
     pub(super) reads_ahead: bool,
-    /// After this many inputs, each read takes one. `skip` can then stop directly after its input.
-    pub(super) reads_singly_after: usize,
-    /// A source of batches returns one row per record throughout.
-    pub(super) splits_records: bool,
+    /// Set by the `skip` command. A source of batches then returns one row per record throughout.
+    pub(super) allowance: Option<Arc<Allowance>>,
     pub(super) replay_buffer_bytes: usize,
     pub(super) budget: DeadLetterBudget,
     pub(super) siblings: Siblings,
@@ -59,8 +60,7 @@ impl JobConfig {
             batch_records: 512,
             idle_pause: None,
             reads_ahead: false,
-            reads_singly_after: usize::MAX,
-            splits_records: false,
+            allowance: None,
             replay_buffer_bytes: 64 << 20,
             budget: DeadLetterBudget::default(),
             siblings: Siblings::default(),
@@ -86,6 +86,10 @@ impl JobConfig {
             describes_positions: true,
             ..basic
         }
+    }
+
+    pub(super) fn rehearsal(&self) -> Option<&Rehearsal> {
+        self.allowance.as_ref()?.rehearsal.as_ref()
     }
 
     pub(super) fn set_checkpoint_records(&mut self, count: u64) {

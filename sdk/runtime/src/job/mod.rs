@@ -16,7 +16,9 @@ mod state;
 mod step;
 mod stop;
 mod supervisor;
+mod witness;
 
+pub(crate) use self::rejects::Blamed;
 pub use self::{
     api::*,
     error::JobError,
@@ -32,7 +34,10 @@ pub use self::{
 #[cfg(feature = "csv")]
 pub use crate::connectors::file::source::csv::*;
 pub use crate::{
-    connector::{LagProbe, OwnFiles, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
+    connector::{
+        LagProbe, LineSample, OwnFiles, PartitionRun, Read, Relocate, Relocation, Replay, Source, SourceCapabilities,
+        SourceProgress,
+    },
     connectors::{
         channel::{ChannelError, ChannelSender, ChannelSource, channel},
         file::source::*,

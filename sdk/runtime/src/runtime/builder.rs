@@ -280,6 +280,14 @@ impl<S, D> SinkBuilder<S, D> {
         self
     }
 
+    /// Declares that the client only stores positions, so that its sink needs no claims.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_output(mut self) -> Self {
+        self.settings.has_warned_of_claims = Arc::new(true.into());
+        self
+    }
+
     /// Continues despite [`RuntimeError::SinkAhead`]. The records that are already in the sink will be duplicated.
     #[must_use]
     pub fn accept_unknown_data(mut self, is_accepted: bool) -> Self {

@@ -208,6 +208,11 @@ impl DynJobSink {
         self.flush_commits().await
     }
 
+    /// The next commit stores these.
+    pub(crate) fn notes(&mut self) -> &mut super::Notes {
+        &mut self.lineage.notes
+    }
+
     /// The position in the destination's record of its last commit. Commits without output leave no record.
     pub(crate) async fn published_position(&mut self) -> Result<Option<Vec<u8>>, RuntimeError> {
         let (env, limit) = (self.intervals.env.clone(), self.limit());

@@ -36,8 +36,8 @@ mod unnamed;
 pub(crate) use builder::DynSinkBuilder;
 pub(crate) use committer::OwnedTask;
 pub(crate) use continuity::{
-    BEHIND, Condition, Imported, Inspection, Inspector, LACKS_CLAIMS, Liveness, Published, Repair, Tenure, Unchanged,
-    remembers_other_store,
+    BEHIND, Condition, Imported, Inspection, Inspector, LACKS_CLAIMS, Liveness, Notes, Published, Repair, Tenure,
+    Unchanged, lacks_state, remembers_other_store,
 };
 pub(crate) use decide::of_client;
 pub(crate) use env::{client_item, until_sink_settles};

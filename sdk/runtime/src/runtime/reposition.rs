@@ -7,7 +7,7 @@ use ratified_protocol::{
 use uuid::Uuid;
 
 use super::{
-    builder::Settings,
+    builder::DynSinkBuilder,
     continuity::Lineage,
     decide::{Progress, newest_of, of_ack, of_client},
     error::RuntimeError,
@@ -25,12 +25,12 @@ pub(crate) struct Revision {
 /// Fences the client's owner and commits a position. A client with an unfinished transaction counts as changed, because
 /// only its sink can finish that.
 pub(crate) async fn reposition(
-    coordinator: &CoordinatorApi,
-    settings: &Settings,
+    builder: &DynSinkBuilder,
     client: &ClientName,
     expected: Revision,
     position: Vec<u8>,
 ) -> Result<Revision, RuntimeError> {
+    let DynSinkBuilder { sink, coordinator, settings, .. } = builder;
     let incarnation = Incarnation::new(Uuid::new_v4()).if_epoch(expected.epoch);
     let (owner, generation) = (Some(settings.owner.clone()), settings.generation);
     let request = OpenRequest { incarnation, owner, create: expected.epoch.is_none(), generation };
@@ -39,7 +39,9 @@ pub(crate) async fn reposition(
     if last.map(|last| last.txn_id) != expected.last || !opened.unfinished.is_empty() {
         return Err(RuntimeError::Contended { client: client.clone() });
     }
-    let payload = Lineage::after_last(last)?.payload(Envelope::new(Slot::new(0), None, Some(position)))?;
+    let mut lineage = Lineage::after_last(last)?;
+    lineage.leave_for(&sink.capabilities().described().join(", "));
+    let payload = lineage.payload(Envelope::new(Slot::new(0), None, Some(position)))?;
     let (epoch, txn_id) = (Some(opened.epoch), IdSource::above(newest_of(&opened)).draw()?);
     let checkpoint_id = Some(Progress::resumed(last)?.checkpoint());
     let commit = CommitRequest { epoch, checkpoint_id, payload: Some(payload) };

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     error::SinkError,
-    job::{Relocate, Relocation},
+    job::{Relocate, Relocation, Replay},
 };
 
 /// Every commit stores the accepted gaps, at up to 25 bytes each.
@@ -37,7 +37,7 @@ pub(super) async fn relocate(
             return past_loss(log, bounds, committed).await;
         }
         Relocate::PastFailure => return Ok(None),
-        Relocate::Time(_) => {
+        Relocate::Time(_) | Relocate::Next => {
             return Err(SinkError::rejected("topic messages have no timestamp; seek to start, end or a frame number"));
         }
     };
@@ -60,6 +60,24 @@ pub(super) async fn relocate(
     } else {
         Relocation::forward(position, format!("skips the messages from frame {} to frame {at}", from.at))
     }))
+}
+
+pub(super) async fn can_replay(
+    log: &dyn Log,
+    from: Option<&TopicPosition>,
+    to: &TopicPosition,
+) -> Result<Replay, SinkError> {
+    let Bounds { first, next } = log.bounds().await?;
+    let start = from.map_or(Position::new(1), TopicPosition::at);
+    Ok(if to.log_id != log.id() {
+        Replay::Gone(format!("the messages of topic {}", to.log_id))
+    } else if next < to.at() {
+        Replay::Gone(format!("frames {next} to {} of topic {}", to.at(), to.log_id))
+    } else if start < first {
+        Replay::Gone(format!("the frames before {first} of topic {}", to.log_id))
+    } else {
+        Replay::Complete
+    })
 }
 
 fn parse(text: &str, Bounds { first, next }: Bounds) -> Result<Position, SinkError> {

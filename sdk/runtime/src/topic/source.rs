@@ -21,7 +21,10 @@ use super::{
 use crate::{
     author::Version,
     error::{Cause, SinkError},
-    job::{DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities},
+    job::{
+        DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Replay, Runner, Source,
+        SourceCapabilities,
+    },
 };
 
 /// How long a read waits for something new.
@@ -390,6 +393,10 @@ impl Source for TopicReader {
         committed: Option<&TopicPosition>,
     ) -> Result<Option<Relocation<TopicPosition>>, Cause> {
         relocate(self.topic.log().as_ref(), self.order, request, committed).await.map_err(cause)
+    }
+
+    async fn can_replay(&mut self, from: Option<&TopicPosition>, to: &TopicPosition) -> Result<Replay, Cause> {
+        super::relocate::can_replay(self.topic.log().as_ref(), from, to).await.map_err(cause)
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<Delivered, Cause> {

@@ -3,11 +3,16 @@
 //! A table can be restored or recreated without that directory, as when an Iceberg catalog fails over. The records must
 //! then go back in time with the table. So each receipt has a copy of them, and the copy of the table's head stands in for
 //! the files until the next write restores it.
+//!
+//! A cleaner can also remove the directory from an intact table. The table's head then stands in for the records.
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use ratified_runtime::{ClaimStore, ClientName, SinkError};
+use ratified_runtime::{
+    ClaimStore, ClientName, SinkError,
+    author::{is_commit_record, records_of_commit},
+};
 use tokio::sync::Mutex;
 
 use crate::{
@@ -22,6 +27,8 @@ pub(crate) struct LakeClaims {
     client: ClientName,
     /// Checked only until the table is first found intact. After that, `verify_committed` and `commit` report a loss.
     is_intact: Mutex<bool>,
+    /// The records that the last listing has inferred from the head. The next write stores them.
+    inferred: Mutex<Vec<String>>,
 }
 
 enum Records {
@@ -32,7 +39,7 @@ enum Records {
 
 impl LakeClaims {
     pub(crate) fn new(target: Arc<Target>, client: ClientName) -> Self {
-        Self { target, client, is_intact: Mutex::new(false) }
+        Self { target, client, is_intact: Mutex::new(false), inferred: Mutex::default() }
     }
 
     async fn records(&self) -> Result<Records, SinkError> {
@@ -52,11 +59,34 @@ impl LakeClaims {
         Ok(Records::RolledBack(view, copies))
     }
 
+    /// The records of a head that has neither records nor a receipt. A reset leaves the receipt.
+    async fn infer(&self, keys: &[String]) -> Result<Vec<String>, SinkError> {
+        if keys.iter().any(|key| is_commit_record(key)) {
+            return Ok(Vec::new());
+        }
+        let Some(View { staging, state, .. }) = View::find(&self.target, &self.client).await? else {
+            return Ok(Vec::new());
+        };
+        Ok(match state.head {
+            Some(head) if staging.proof(head).await?.is_none() => records_of_commit(head).into(),
+            _ => Vec::new(),
+        })
+    }
+
     /// `None` if the table does not exist.
     async fn writable(&self) -> Result<Option<Staging>, SinkError> {
         match self.records().await? {
             Records::NoTable => Ok(None),
-            Records::Current(staging) => Ok(Some(staging)),
+            Records::Current(staging) => {
+                let mut inferred = self.inferred.lock().await;
+                for key in inferred.iter() {
+                    if staging.claim(key).await?.is_none() {
+                        staging.write_claim(key, &[]).await?;
+                    }
+                }
+                inferred.clear();
+                Ok(Some(staging))
+            }
             Records::RolledBack(view, copies) => roll_back(&view, copies).await.map(|()| Some(view.staging)),
         }
     }
@@ -84,7 +114,12 @@ impl ClaimStore for LakeClaims {
     async fn list(&self) -> Result<Vec<String>, SinkError> {
         match self.records().await? {
             Records::NoTable => Ok(Vec::new()),
-            Records::Current(staging) => staging.claim_keys().await,
+            Records::Current(staging) => {
+                let keys = staging.claim_keys().await?;
+                let inferred = self.infer(&keys).await?;
+                self.inferred.lock().await.clone_from(&inferred);
+                Ok([keys, inferred].concat())
+            }
             Records::RolledBack(_, copies) => Ok(copies.into_keys().collect()),
         }
     }
@@ -92,7 +127,10 @@ impl ClaimStore for LakeClaims {
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
         match self.records().await? {
             Records::NoTable => Ok(None),
-            Records::Current(staging) => staging.claim(key).await,
+            Records::Current(staging) => {
+                let is_inferred = self.inferred.lock().await.iter().any(|inferred| inferred == key);
+                Ok(staging.claim(key).await?.or(is_inferred.then(Vec::new)))
+            }
             Records::RolledBack(_, mut copies) => Ok(copies.remove(key).map(|value| value.0)),
         }
     }

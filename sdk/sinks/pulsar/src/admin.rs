@@ -184,6 +184,15 @@ impl Admin {
         }
     }
 
+    /// Whether a partition has a message. `true` without the permission to find out.
+    pub(crate) async fn may_have_messages(&self, partition: &Topic) -> Result<bool> {
+        Ok(match self.call(Method::GET, &format!("{}/lastMessageId", partition.path())).await? {
+            Response::Found(id) => id.get("entryId").and_then(Value::as_i64).is_none_or(|entry| entry >= 0),
+            Response::Missing => false,
+            Response::Forbidden => true,
+        })
+    }
+
     /// The minutes after which an unused subscription is deleted. The broker's default needs a superuser to read.
     pub(crate) async fn subscription_expiry(&self, namespace: &str) -> Result<Option<u64>> {
         let minutes =

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use async_trait::async_trait;
 use ratified::{
     Cause,
-    job::{DeadLetter, Read, Relocate, Relocation, Source, SourceCapabilities},
+    job::{DeadLetter, Read, Relocate, Relocation, Replay, Source, SourceCapabilities},
 };
 use serde::{Deserialize, Serialize};
 
@@ -138,6 +138,15 @@ impl Source for Numbers {
             _ => return Ok(None),
         };
         Ok(at.filter(|at| **at < to).map(|at| Relocation::forward(to, format!("skips the inputs {at}..{to}"))))
+    }
+
+    async fn can_replay(&mut self, from: Option<&u64>, _: &u64) -> Result<Replay, Cause> {
+        let from = from.copied().unwrap_or(0);
+        Ok(if from < self.oldest {
+            Replay::Gone(format!("the inputs {from}..{}", self.oldest))
+        } else {
+            Replay::Complete
+        })
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<u64, Cause> {

@@ -6,7 +6,10 @@ use async_trait::async_trait;
 
 use super::{Batch, BatchSize, Erased, Position, PositionDecoder};
 use crate::{
-    connector::{LagProbe, OwnFiles, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
+    connector::{
+        LagProbe, LineSample, OwnFiles, PartitionRun, Read, Relocate, Relocation, Replay, Source, SourceCapabilities,
+        SourceProgress,
+    },
     error::Cause,
     job::DeadLetter,
 };
@@ -44,9 +47,22 @@ pub(crate) trait DynSource: Send {
         request: &Relocate,
         committed: Option<&Position>,
     ) -> Result<Option<Relocation<Position>>, Cause>;
+    async fn can_replay(&mut self, from: Option<&Position>, to: &Position) -> Result<Replay, Cause>;
+    fn pass_unreadable(&mut self, letter: &DeadLetter);
+    fn partition_runs(&self, records: &Batch) -> Vec<PartitionRun>;
+    fn line_sample(&mut self) -> Option<&mut LineSample>;
     /// Returns a batch of one record.
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<Batch, Cause>;
     async fn release(&mut self, committed: Option<&Position>) -> Result<(), Cause>;
+}
+
+impl dyn DynSource + '_ {
+    /// Gives the source the sample that was stored with a position.
+    pub(crate) fn restore_sample(&mut self, stored: Option<&LineSample>) {
+        if let Some(sample) = self.line_sample() {
+            *sample = stored.cloned().unwrap_or_default();
+        }
+    }
 }
 
 pub(crate) fn erase_source<Src: Source>(source: Src) -> Box<dyn DynSource> {
@@ -136,6 +152,22 @@ impl<Src: Source> DynSource for Erased<Src> {
         let Some(moved) = self.0.relocate(request, committed.map(Position::typed)).await? else { return Ok(None) };
         let Relocation { position, effect, repeats } = moved;
         Ok(Some(Relocation { position: position.map(Position::new), effect, repeats }))
+    }
+
+    async fn can_replay(&mut self, from: Option<&Position>, to: &Position) -> Result<Replay, Cause> {
+        self.0.can_replay(from.map(Position::typed), to.typed()).await
+    }
+
+    fn pass_unreadable(&mut self, letter: &DeadLetter) {
+        self.0.pass_unreadable(letter);
+    }
+
+    fn partition_runs(&self, records: &Batch) -> Vec<PartitionRun> {
+        self.0.partition_runs(records.as_slice())
+    }
+
+    fn line_sample(&mut self) -> Option<&mut LineSample> {
+        self.0.line_sample()
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<Batch, Cause> {

@@ -1,26 +1,20 @@
-//! The message for an error that stops a job, with the commands that resolve it. The first command gives exact output.
+//! The message for an error that stops a job, with the commands that resolve it.
 
-use ratified_protocol::Code;
-
-use super::outcome::reason;
+use super::{
+    diagnosis::stop_of,
+    outcome::reason,
+    remedy::{Facts, LastCommit, Stop, choose},
+};
 use crate::{
-    error::{ApiError, SinkError},
+    error::SinkError,
     job::{JobError, PositionError, Rejection, rejects::Unreadable},
-    runtime::{BEHIND, RuntimeError},
+    runtime::RuntimeError,
 };
 
 const BAD_RECORD: &str =
     "fix the record, or divert such records with .dead_letters(sink). To pass this one, use `skip`";
-const UNKNOWN_OUTPUT: &str = "If another copy of the job writes there, stop this one or give it another name. If this \
-    job's state was lost or restored, continue after the destination's last commit with `seek --to destination`, or start \
-    over with `reset`";
-const BEHIND_JOB: &str = "Connect to a destination that has this commit. Otherwise write the missing output again with \
-    `seek --to destination`, or continue without it with `accept`";
-const DAMAGED: &str = "To load everything again, empty the destination and use `seek --to start`. To continue without \
-    the lost output, use `accept`";
-
-const RELOAD: &str = "Connect to a destination that has this output. Otherwise empty the destination and load it again \
-    with `reset`, or continue without the lost output with `accept`";
+const OTHER_COPY: &str = "If another copy of the job writes there, stop this one or give it another name. Otherwise this \
+    job's state was lost or restored";
 
 pub(super) struct Explained {
     pub(super) text: String,
@@ -38,15 +32,31 @@ pub(super) fn fact(error: &RuntimeError) -> String {
     )
 }
 
-/// A source with boundaries, such as change capture, discards its committed input, so it cannot seek back.
-pub(super) fn explain(error: &JobError, has_boundaries: bool) -> Explained {
-    match with_commands(error, has_boundaries) {
-        Some(text) => Explained { text, names_commands: true },
-        None => Explained { text: plain(error), names_commands: false },
+pub(super) fn explain(error: &JobError, facts: &Facts) -> Explained {
+    let text = stop_of(error).map(|stop| of_stop(error, stop, facts)).or_else(|| with_commands(error));
+    Explained { names_commands: text.is_some(), text: text.unwrap_or_else(|| plain(error)) }
+}
+
+fn of_stop(error: &JobError, stop: Stop, facts: &Facts) -> String {
+    let advice = choose(stop, facts);
+    match error {
+        JobError::Runtime(error @ RuntimeError::SinkAhead { .. }) => {
+            format!("{}: resuming would duplicate records. {OTHER_COPY}. {advice}", fact(error))
+        }
+        JobError::Runtime(RuntimeError::NotRegistered { .. }) if facts.last_commit != LastCommit::Later => {
+            format!("{error}. To start over, use `reset`")
+        }
+        JobError::Runtime(error) if error.is_loss() => {
+            format!(
+                "the destination has lost output: {}. If another destination has it, connect to that. {advice}",
+                fact(error)
+            )
+        }
+        _ => format!("{error}. {advice}"),
     }
 }
 
-fn with_commands(error: &JobError, has_boundaries: bool) -> Option<String> {
+fn with_commands(error: &JobError) -> Option<String> {
     Some(match error {
         JobError::Rejected(Rejection { error, position, .. })
             if unreadable(error).is_some_and(Unreadable::lacks_position) =>
@@ -65,29 +75,22 @@ fn with_commands(error: &JobError, has_boundaries: bool) -> Option<String> {
         }
         JobError::Source(cause) => match cause.remedy() {
             Some(remedy) => format!("{error}. {remedy}"),
-            None if cause.is_lost() => format!("{error}. To continue without the lost input, use `accept`"),
+            None if cause.is_lost() => {
+                format!("{error}. No command gives exact output. To continue without the lost input, use `accept`")
+            }
+            None if cause.input().is_some() => format!("{error}. To pass this input, use `skip`"),
             None => return None,
         },
         JobError::Position(PositionError::Stored { .. }) => {
             format!("{error}. To give the job another kind of source, use `seek --to start` or `seek --to end`")
         }
-        JobError::Runtime(error @ RuntimeError::SinkAhead { .. }) => {
-            format!("{}: resuming would duplicate records. {UNKNOWN_OUTPUT}", fact(error))
+        JobError::Runtime(RuntimeError::Sink { error: SinkError::Rejected(cause), .. }) if cause.input().is_some() => {
+            let input = cause.position().unwrap_or_default();
+            format!(
+                "the sink failed: {cause} (input: {input}); fix the cause. If only this input is at fault, use `skip`"
+            )
         }
-        JobError::Runtime(error @ RuntimeError::Sink { call, .. }) if error.is_loss() => {
-            let remedy = match *call {
-                _ if has_boundaries => RELOAD,
-                BEHIND | "sink.commit" => BEHIND_JOB,
-                _ => DAMAGED,
-            };
-            format!("the destination has lost output: {}. {remedy}", fact(error))
-        }
-        JobError::Runtime(RuntimeError::NotRegistered { .. }) => format!("{error}. To start over, use `reset`"),
-        JobError::Runtime(RuntimeError::Coordinator(cause))
-            if matches!(cause, ApiError::StoreChanged { .. }) || cause.code() == Some(Code::StoreRestored) =>
-        {
-            format!("{error}. To continue after the destination's last commit, use `seek --to destination`")
-        }
+        JobError::TooManyRejected { .. } => format!("{error}. To make these inputs dead letters, use `skip`"),
         _ => return None,
     })
 }

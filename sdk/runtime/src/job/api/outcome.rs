@@ -4,7 +4,11 @@ use std::{any::Any, fmt, process::ExitCode, sync::Arc, time::Duration};
 
 use ratified_protocol::{ClientName, Escaped};
 
-use super::advice::{Explained, explain};
+use super::{
+    advice::{Explained, explain},
+    diagnosis::evident,
+    remedy::Facts,
+};
 use crate::{
     error::SinkError,
     job::{Ended, JobError, JobReport},
@@ -112,8 +116,8 @@ impl RunError {
         Self { message, names_commands: false, job_error: None, summary: None }
     }
 
-    pub(super) fn of(error: JobError, has_boundaries: bool) -> Self {
-        let Explained { text, names_commands } = explain(&error, has_boundaries);
+    pub(super) fn of(error: JobError, facts: &Facts) -> Self {
+        let Explained { text, names_commands } = explain(&error, facts);
         Self { names_commands, job_error: Some(Box::new(error)), ..Self::setup(text) }
     }
 
@@ -164,12 +168,13 @@ impl RunError {
 
 impl From<JobError> for RunError {
     fn from(error: JobError) -> Self {
-        Self::of(error, false)
+        let facts = evident(&error);
+        Self::of(error, &facts)
     }
 }
 
 /// The sink's or the transform's own message, without the name of the call.
-pub(super) fn reason(error: &RuntimeError) -> String {
+pub(in crate::job) fn reason(error: &RuntimeError) -> String {
     match error {
         RuntimeError::Sink { error: SinkError::Rejected(cause), .. } | RuntimeError::InvalidRecord(cause) => {
             cause.to_string()

@@ -186,7 +186,7 @@ impl JobStore {
                     CommittedState::load(client.to_string(), store, Some(state)).await.map_err(JobError::State)?;
                 state.restore(self.splits.transformation().step.states()).map_err(JobError::State)?;
             }
-            Ok(reposition(&self.builder.coordinator, &self.builder.settings, client, expected, checkpoint).await?)
+            Ok(reposition(&self.builder, client, expected, checkpoint).await?)
         })
     }
 }

@@ -32,8 +32,8 @@ impl Splits {
                 if earlier.is_some() { self.store_before_switch() } else { self.settings.config.state_store.clone() };
             self.check_takeover(source, earlier.as_ref().unwrap_or(&builder), store).await?;
         }
-        if source.capabilities().skips_removed_input {
-            self.check_restore_note().await?;
+        if earlier.is_none() {
+            self.check_restore(source, client).await?;
         }
         match earlier {
             Some(earlier) => self.switch(client, builder, earlier).await,
@@ -78,6 +78,7 @@ impl Splits {
         let position = stored.as_ref().map(|stored| source.position_decoder()(stored.position)).transpose()?;
         let state = CommittedState::load(self.name.to_string(), store, stored.map(|stored| stored.state));
         state.await.and_then(|state| state.restore(self.transformation().step.states())).map_err(JobError::State)?;
+        source.restore_sample(found.lineage.notes.sample.as_ref());
         source.check_position(position.as_ref()).await.map_err(JobError::Source)
     }
 }

@@ -1,7 +1,7 @@
 //! The interface through which a source runs its job, once or once per partition.
 
 use std::{
-    path::Path,
+    path::{Path, PathBuf},
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -21,7 +21,7 @@ use crate::{
         Source,
         erased::{DynSink, DynSource, Position, erase_source},
     },
-    job::{Command, JobError, StopHandle},
+    job::{Command, JobError, StopHandle, state, witness::Witness},
 };
 
 /// A configured job that only lacks its source. See [`JobSource::run`](super::JobSource::run).
@@ -89,6 +89,15 @@ impl<Src> Runner<Src> {
     /// The job's state directory, if it has one.
     pub fn state_dir(&self) -> Option<&Path> {
         self.inner.splits.context.state_dir.as_deref()
+    }
+
+    /// Makes a job without a disk note its commits in this directory, for a source that cannot notice missing input.
+    pub(crate) fn note_commits_in(&self, dir: PathBuf) {
+        let splits = &self.inner.splits;
+        if !self.has_coordinator() {
+            let store = splits.settings.config.state_store.clone();
+            splits.witness.get_or_init(|| Arc::new(Witness::new(dir, state::prefix(self.name().as_str()), store)));
+        }
     }
 
     /// The handle that stops the whole job.

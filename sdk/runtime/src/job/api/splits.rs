@@ -1,19 +1,18 @@
 //! Creates a supervised driver for each split of a named job, and sums their results.
 
-use std::sync::{
-    Arc, Mutex, PoisonError,
-    atomic::{AtomicBool, Ordering::Relaxed},
-};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, atomic::AtomicBool};
 
 use ratified_protocol::ClientName;
-use tokio::time::Instant;
+use tokio::{sync::OnceCell, time::Instant};
 
 use super::{
     commands::{Request, check_redriven, redrive_client},
+    diagnosis::stop_of,
     launch::Context,
     named::{DynJobSource, DynSteps, SourceType},
-    outcome::{RunError, Summary, reason},
+    outcome::{RunError, Summary},
     progress_line::ProgressLine,
+    remedy::{Facts, Stop},
     runner::{DynRunner, Split},
 };
 use crate::{
@@ -21,7 +20,6 @@ use crate::{
         IndexStorage,
         erased::{DynSink, DynSource},
     },
-    error::Cause,
     job::{
         Ended, JobError, OwnFiles, Progress, RetryPolicy, StateStore,
         config::JobConfig,
@@ -30,6 +28,7 @@ use crate::{
         rejects::{JobSinks, Siblings, Transformation},
         state,
         supervisor::Supervisor,
+        witness::Witness,
     },
     pending::MemoryStore,
     runtime::{DynSinkBuilder, JobSinkBuilder},
@@ -57,8 +56,10 @@ pub(super) struct Splits {
     summary: Mutex<Summary>,
     pub(super) has_opened: Arc<AtomicBool>,
     siblings: Siblings,
-    has_boundaries: AtomicBool,
-    has_checked_redriven: AtomicBool,
+    pub(super) witness: OnceLock<Arc<Witness>>,
+    /// The facts about the stop that was diagnosed last.
+    facts: Mutex<Option<(Stop, Facts)>>,
+    redriven_check: Arc<OnceCell<()>>,
     progress_line: Option<Arc<ProgressLine>>,
 }
 
@@ -84,8 +85,9 @@ impl Splits {
             summary,
             has_opened: Arc::default(),
             siblings: Siblings::default(),
-            has_boundaries: false.into(),
-            has_checked_redriven: false.into(),
+            witness: OnceLock::new(),
+            facts: Mutex::default(),
+            redriven_check: Arc::default(),
         }
     }
 
@@ -94,11 +96,11 @@ impl Splits {
         let fenced = metrics::gauge!(description: "1 if another instance took the job over.", "ratified_job_fenced", "client" => this.name.to_string());
         fenced.set(0);
         let runner = DynRunner::new(this.clone(), None);
-        source
-            .run(runner)
-            .await
-            .map_err(|error| RunError::of(error, this.has_boundaries.load(Relaxed)))
-            .inspect_err(|error| fenced.set(u8::from(error.is_fenced())))?;
+        if let Err(error) = source.run(runner).await {
+            let error = this.explain(error).await;
+            fenced.set(u8::from(error.is_fenced()));
+            return Err(error);
+        }
         let summary = this.update(|summary| summary.clone());
         let ended = match summary.report {
             Some((ended, _)) => ended,
@@ -116,8 +118,34 @@ impl Splits {
     ) -> Result<Summary, RunError> {
         let summary = Summary::new(self.name.clone());
         self.postpone_switch().await?;
-        source.operate(DynRunner::new(Arc::new(self), Some(request))).await?;
-        Ok(summary)
+        let this = Arc::new(self);
+        match source.operate(DynRunner::new(this.clone(), Some(request))).await {
+            Ok(()) => Ok(summary),
+            Err(error) => Err(this.explain(error).await),
+        }
+    }
+
+    /// Keeps the facts about an error for its message, while the source is at hand.
+    pub(super) async fn examine(
+        &self,
+        error: JobError,
+        client: &ClientName,
+        source: Option<&mut dyn DynSource>,
+    ) -> JobError {
+        if let Some(stop) = stop_of(&error) {
+            let facts = self.diagnose(&error, client, source).await;
+            *self.facts.lock().unwrap_or_else(PoisonError::into_inner) = Some((stop, facts));
+        }
+        error
+    }
+
+    async fn explain(&self, error: JobError) -> RunError {
+        let known = self.facts.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let facts = match known.filter(|(stop, _)| Some(*stop) == stop_of(&error)) {
+            Some((_, facts)) => facts,
+            None => self.diagnose(&error, &self.name, None).await,
+        };
+        RunError::of(error, &facts)
     }
 
     fn update<T>(&self, change: impl FnOnce(&mut Summary) -> T) -> T {
@@ -127,22 +155,28 @@ impl Splits {
     pub(super) async fn run_split(&self, mut source: Box<dyn DynSource>, split: Option<Split>) -> Result<(), JobError> {
         source.exclude(&self.own_files());
         let (is_bounded, is_whole_job) = (source.capabilities().is_bounded, split.is_none());
-        self.has_boundaries.fetch_or(source.capabilities().has_boundaries, Relaxed);
-        let skips_removed_input = source.capabilities().skips_removed_input;
         let has_resumed = split.as_ref().and_then(|split| split.has_resumed);
         let (client, stop) =
             split.as_ref().map_or((&self.name, &self.context.stop), |split| (&split.client, &split.stop));
-        tokio::select! {
+        let client = client.clone();
+        let prepared = tokio::select! {
             biased;
-            () = stop.stopped() => {}
-            prepared = Box::pin(self.prepare(&mut *source, client, self.sink_builder(split.as_ref()))) => prepared?,
+            () = stop.stopped() => Ok(()),
+            prepared = Box::pin(self.prepare(&mut *source, &client, self.sink_builder(split.as_ref()))) => prepared,
+        };
+        let is_alone = client == self.name;
+        if let Err(error) = prepared {
+            return Err(self.examine(error, &client, is_alone.then_some(&mut *source as _)).await);
         }
         let mut counted = Counted { supervisor: self.supervisor(source, split), splits: self, has_resumed };
-        let ended = counted.supervisor.run().await;
-        if let Some(error) = ended.as_ref().err().filter(|_| skips_removed_input && self.has_opened.load(Relaxed)) {
-            self.note_restore(error).await;
-        }
-        let report = ended?;
+        let report = match counted.supervisor.run().await {
+            Ok(report) => report,
+            Err(error) => {
+                self.note_restore(&error).await;
+                let mut source = counted.supervisor.driver.source().lock_owned().await;
+                return Err(self.examine(error, &client, is_alone.then_some(&mut **source as _)).await);
+            }
+        };
         self.update(|summary| {
             summary.has_unread_input |=
                 is_bounded && report.as_ref().is_none_or(|report| report.ended == Ended::Stopped);
@@ -197,30 +231,29 @@ impl Splits {
                 Some(Box::new(move |progress| line.update(earlier.replace(progress.clone()).as_ref(), progress)));
         }
         let config = JobConfig { siblings: self.siblings.member(), ..self.settings.config.clone() };
-        let driver = Driver::new(split.client, source, self.transformation(), sink, config, reporter, split.stop);
+        let mut driver = Driver::new(split.client, source, self.transformation(), sink, config, reporter, split.stop);
+        driver.witness = self.witness.get().cloned();
         let mut supervisor =
             Supervisor::new(driver, self.settings.retry, split.reclaim_after, self.has_opened.clone(), split.epoch);
         supervisor.readiness = self.context.readiness.clone();
-        if let Some(client) = redrive_client(&self.name).filter(|_| !self.has_checked_redriven.swap(true, Relaxed)) {
-            supervisor.start_check = Some(Box::pin(check_redriven(self.sink_builder(None), client)));
+        if let Some(client) = redrive_client(&self.name) {
+            let builder = self.sink_builder(None);
+            let once = self.redriven_check.clone();
+            supervisor.start_check = Some(Box::new(move |follows_outage| {
+                let check = check_redriven(builder.clone(), client.clone());
+                let once = once.clone();
+                // An outage may have been a failover. Otherwise one split checks for all.
+                Box::pin(async move {
+                    if follows_outage { check.await } else { once.get_or_try_init(|| check).await.map(drop) }
+                })
+            }));
         }
         supervisor
     }
 
     pub(super) fn transformation(&self) -> Transformation {
-        let mut transformation = Transformation::new((self.steps)());
-        let dead_letter = self.source_type.dead_letter;
-        transformation.dead_letter = Some(dead_letter);
-        if self.sinks.has_letters() {
-            let items = self.sinks.items;
-            transformation.find_letters = items.find_letters;
-            transformation.handler = Some(Box::new(move |rejected, rejection| {
-                let letter = rejected.get(0).map(|record| dead_letter(record, reason(&rejection.error)));
-                let letter = letter.ok_or_else(|| Cause::new("the rejected input is missing"))?;
-                Ok((items.from_letter)(letter.or_position(&rejection.position)))
-            }));
-        }
-        transformation
+        let letters = self.sinks.has_letters().then_some(self.sinks.items);
+        Transformation::named((self.steps)(), self.source_type.dead_letter, letters)
     }
 }
 

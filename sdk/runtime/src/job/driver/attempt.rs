@@ -17,6 +17,7 @@ use crate::{
         rejects::{Checkpoints, Inputs, RecentRejections, Rejects},
         state::{Clock, CommittedState},
         step::Period,
+        witness::Witness,
     },
     runtime::DynJobSink,
 };
@@ -37,6 +38,7 @@ pub(in crate::job) struct Attempt<'d> {
     pub(super) max_inputs: u64,
     pub(super) timers: Vec<Period>,
     published: &'d watch::Sender<Option<Position>>,
+    witness: Option<&'d Witness>,
     stop: StopHandle,
     close_deadline: Duration,
     resumed_from: Option<Position>,
@@ -55,9 +57,11 @@ impl<'d> Attempt<'d> {
             transformation,
             history,
             published,
+            witness,
             ..
         } = driver;
-        let stored = Checkpoint::of_commit(runtime.position())?;
+        let start = config.rehearsal().and_then(|rehearsal| rehearsal.start.as_deref());
+        let stored = Checkpoint::of_commit(start.or(runtime.position()))?;
         let decode_position = shared.lock().await.position_decoder();
         let resumed_from = stored.as_ref().map(|stored| decode_position(stored.position)).transpose()?;
         published.send_replace(resumed_from.clone());
@@ -68,40 +72,39 @@ impl<'d> Attempt<'d> {
         state.spares = config.spare_snapshots;
         state.restore(transform.step.states()).map_err(JobError::State)?;
         let traits = transform.traits();
-        let timers = transform.step.timers();
+        // A command leaves the timers to the job's next run.
+        let timers = if config.allowance.is_some() { Vec::new() } else { transform.step.timers() };
         state.clock = (!timers.is_empty()).then(|| state.clock.unwrap_or_else(Clock::starting_now));
         if traits.step.is_stateful {
             remove_old_snapshots(&mut state, &mut runtime).await?;
         }
         let mut source = shared.lock().await;
-        source.split_records(config.splits_records);
+        source.split_records(config.allowance.is_some());
+        source.restore_sample(runtime.notes().sample.as_ref());
         source.seek(resumed_from.as_ref()).await.map_err(JobError::Source)?;
         if let Some(position) = &resumed_from {
             // Opening has applied every commit, and the previous run may have ended before it acknowledged the last.
             source.acknowledge(position).await.map_err(JobError::Source)?;
         }
-        let (capabilities, mut known) = (source.capabilities(), history.lock().await);
+        let (mut capabilities, mut known) = (source.capabilities(), history.lock().await);
+        capabilities.has_boundaries &=
+            !config.allowance.as_ref().is_some_and(|allowance| allowance.ignores_boundaries());
         if (resumed_from.is_none() || capabilities.commits_start) && !capabilities.can_rewind {
             // The source may have started from a newer snapshot.
             *known = History::default();
         }
         known.resume(runtime.next_sequence().1);
-        let inputs = Inputs::new(shared.clone(), source.position(), resumed_from.is_none());
+        let inputs = Inputs::new(shared.clone(), source.position(), resumed_from.is_none(), transform.letter_of);
         let is_first_load = !runtime.has_written();
         let rejects = Rejects::new(config, inputs, capabilities, transformation.clone(), traits, recent, is_first_load);
         let of_sink = runtime.sink().capabilities();
+        witness.iter().for_each(|witness| witness.identify(runtime.notes()));
+        let stateful = traits.step.is_stateful.then(|| transformation.clone());
         Ok(Self {
             rejects,
-            checkpoints: Checkpointer::new(
-                runtime,
-                state,
-                transformation.clone(),
-                traits.step,
-                history.clone(),
-                reporter,
-            ),
+            checkpoints: Checkpointer::new(runtime, state, stateful, history.clone(), reporter, config),
             feed: None,
-            mark: Mark::of(&**source, config.describes_positions),
+            mark: Mark::of(&mut **source, config.describes_positions),
             unsent: Batch::default(),
             cadence: Cadence::new(config, capabilities.is_bounded, Instant::now())
                 .at_most(of_sink.checkpoint_hint.max_interval),
@@ -109,6 +112,7 @@ impl<'d> Attempt<'d> {
             max_inputs: if *starts_slowly { 1 } else { u64::MAX },
             timers,
             published,
+            witness: witness.as_deref(),
             stop: stop.clone(),
             close_deadline: sink.settings.close_deadline,
             resumed_from,
@@ -151,7 +155,7 @@ impl<'d> Attempt<'d> {
     async fn write_all(&mut self) -> Result<Ended, JobError> {
         if self.rejects.source.commits_start {
             self.commit(Totals::default(), self.rejects.recent()).await?;
-            self.rejects.restart(self.mark.position.clone()).await?;
+            self.rejects.restart(self.mark.position.clone(), 0).await?;
         }
         // A checkpoint that was postponed waits for another batch.
         let mut has_new_batch = false;
@@ -203,6 +207,16 @@ impl<'d> Attempt<'d> {
 
     /// Writes the next batch. Returns how the attempt ends, if it does, and the source's error that ends it.
     async fn receive(&mut self) -> Result<(Option<Ended>, Option<Cause>), JobError> {
+        if let Some(allowance) = self.config.allowance.as_ref().filter(|_| self.mark.is_boundary) {
+            let inputs = self.rejects.inputs.ordinal(0) + self.checkpoints.open.records_in;
+            if allowance.is_used_up(
+                &self.mark,
+                inputs,
+                self.rejects.source.has_boundaries || allowance.ignores_boundaries(),
+            ) {
+                return Ok((Some(Ended::Stopped), None));
+            }
+        }
         match self.feed()?.next().await {
             Ok(Some((read, emitted))) => {
                 let ended = read.is_last.then_some(Ended::EndOfInput);
@@ -241,7 +255,7 @@ impl<'d> Attempt<'d> {
         self.checkpoints.sink().discard().await?;
         self.rejects.rewind(self.checkpoints.open).await?;
         self.checkpoints.rewind().await?;
-        self.mark = Mark::of(&**self.rejects.inputs.source.lock().await, self.config.describes_positions);
+        self.mark = Mark::of(&mut **self.rejects.inputs.source.lock().await, self.config.describes_positions);
         self.unsent = Batch::default();
         self.cadence.restart(Instant::now());
         Ok(())
@@ -249,7 +263,10 @@ impl<'d> Attempt<'d> {
 
     /// Reports to the source what is visible in the sink, never earlier.
     async fn acknowledge(&mut self) -> Result<(), JobError> {
-        let Some(position) = self.checkpoints.take_visible() else { return Ok(()) };
+        let Some((txn, position)) = self.checkpoints.take_visible() else { return Ok(()) };
+        if let Some(witness) = self.witness {
+            witness.record(txn, &position).await;
+        }
         self.published.send_replace(Some(position.clone()));
         self.rejects.inputs.source.lock().await.acknowledge(&position).await.map_err(JobError::Source)
     }

@@ -8,14 +8,15 @@ use tokio::time::Instant;
 use super::history::History;
 use crate::{
     connector::erased::Position,
+    error::Cause,
     job::{
         Ended, JobError, JobReport, SourceProgress,
         batch::{Mark, Shared},
+        config::JobConfig,
         position::Checkpoint,
         progress::{Reporter, Totals},
-        rejects::{Checkpoints, Commit, Transformation},
-        state::CommittedState,
-        step::Properties,
+        rejects::{Allowance, Checkpoints, Commit, Transformation},
+        state::{self, CommittedState},
     },
     runtime::{DynJobSink, RuntimeError},
 };
@@ -31,6 +32,10 @@ pub(super) struct Checkpointer<'d> {
     pub(super) open: Totals,
     committed: Totals,
     unacknowledged: VecDeque<(TxnId, Position)>,
+    /// Set in a rehearsal, which aborts every checkpoint.
+    rehearsing: Option<&'d Allowance>,
+    /// The state after the last aborted checkpoint.
+    rehearsed_state: Option<Vec<u8>>,
 }
 
 impl Checkpoints for Checkpointer<'_> {
@@ -40,6 +45,10 @@ impl Checkpoints for Checkpointer<'_> {
 
     async fn commit(&mut self, commit: Commit) -> Result<(), JobError> {
         let Commit { position, description, mut totals, recent } = commit;
+        if let Some(allowance) = self.rehearsing {
+            allowance.note_aborted_checkpoint();
+            return self.abort_rehearsed(totals.records_in).await;
+        }
         let (encoded, next, mut saved) = (position.encode()?, self.runtime.next_sequence(), None);
         if let Some(clock) = &mut self.state.clock {
             clock.has_ended &= totals.records_in == 0;
@@ -73,7 +82,13 @@ impl Checkpoints for Checkpointer<'_> {
 
     async fn restore_state(&mut self) -> Result<(), JobError> {
         let Some(transformation) = &self.stateful else { return Ok(()) };
-        self.state.restore(transformation.lock().await.step.states()).map_err(JobError::State)
+        let mut transformation = transformation.lock().await;
+        let states = transformation.step.states();
+        let restored = match &self.rehearsed_state {
+            Some(snapshot) => state::restore(states, snapshot).map_err(Cause::new),
+            None => self.state.restore(states),
+        };
+        restored.map_err(JobError::State)
     }
 }
 
@@ -81,14 +96,37 @@ impl<'d> Checkpointer<'d> {
     pub(super) fn new(
         runtime: DynJobSink,
         state: CommittedState,
-        transformation: Shared<Transformation>,
-        step: Properties,
+        stateful: Option<Shared<Transformation>>,
         history: Shared<History>,
         reporter: &'d mut Reporter,
+        config: &'d JobConfig,
     ) -> Self {
-        let (stateful, (open, committed, unacknowledged)) =
-            (step.is_stateful.then_some(transformation), Default::default());
-        Self { runtime, state, stateful, history, reporter, open, committed, unacknowledged }
+        Self {
+            runtime,
+            state,
+            stateful,
+            history,
+            reporter,
+            open: Totals::default(),
+            committed: Totals::default(),
+            unacknowledged: VecDeque::new(),
+            rehearsing: config.allowance.as_deref().filter(|allowance| allowance.rehearsal.is_some()),
+            rehearsed_state: None,
+        }
+    }
+
+    /// Continues as if these inputs had been committed.
+    async fn abort_rehearsed(&mut self, inputs: u64) -> Result<(), JobError> {
+        self.runtime.discard().await?;
+        if let Some(transformation) = &self.stateful {
+            let snapshot = state::snapshot(transformation.lock().await.step.states()).await;
+            self.rehearsed_state = Some(snapshot.map_err(|why| JobError::State(Cause::new(why)))?);
+        }
+        let mut history = self.history.lock().await;
+        history.committing(0, inputs as usize);
+        history.committed();
+        self.open.records_in -= inputs;
+        Ok(())
     }
 
     pub(super) async fn rewind(&mut self) -> Result<(), JobError> {
@@ -98,11 +136,11 @@ impl<'d> Checkpointer<'d> {
         self.restore_state().await
     }
 
-    /// The newest position whose output has become visible since the last call.
-    pub(super) fn take_visible(&mut self) -> Option<Position> {
+    /// The newest commit whose output has become visible since the last call.
+    pub(super) fn take_visible(&mut self) -> Option<(TxnId, Position)> {
         let finished = self.runtime.finished();
         let visible = self.unacknowledged.partition_point(|(txn_id, _)| Some(*txn_id) <= finished);
-        self.unacknowledged.drain(..visible).next_back().map(|(_, position)| position)
+        self.unacknowledged.drain(..visible).next_back()
     }
 
     pub(super) fn report(&mut self, mark: &Mark) {

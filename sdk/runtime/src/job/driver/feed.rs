@@ -32,6 +32,7 @@ struct Transformer {
     /// The current batch, for steps that need an input again.
     inputs: Inputs,
     has_boundaries: bool,
+    prepares_letters: bool,
     history: Option<Shared<History>>,
     gate: Shared<()>,
     pace: Arc<Pace>,
@@ -55,11 +56,14 @@ impl Producer for Transformer {
         }
         self.has_boundaries |= read.count > 0 && !read.end.is_boundary;
         self.inputs.may_seek = !self.has_boundaries;
+        if self.prepares_letters {
+            self.inputs.prepare_letters(&mut read, &records);
+        }
         self.inputs.push(&mut read, true);
         let emitted = self.transformation.lock().await.apply(records, &mut self.inputs, 0).await?;
         self.pace.transformed(read.count, started.elapsed());
-        read.copies = self.inputs.take_copies();
-        self.inputs.restart(read.end.position.clone()).await.map_err(JobError::Source)?;
+        self.inputs.give_back(&mut read);
+        self.inputs.restart(read.end.position.clone(), read.count as u64).await.map_err(JobError::Source)?;
         // Without boundaries, a source that copies its records may return them in another order.
         if let Some(history) = self.history.as_ref().filter(|_| read.copies.is_empty() || self.has_boundaries) {
             history.lock().await.check(&emitted.counts)?;
@@ -86,13 +90,16 @@ impl Feed {
         let (step, inputs, gate) = (rejects.traits.step, rejects.inputs.fork(), Shared::default());
         let pace = Arc::new(Pace::new(config, step.concurrency, rejects.is_batched()));
         pace.set_needs_copies(rejects.needs_copies());
-        let reader = Reader::new(inputs.source.clone(), config.clone(), pace.clone(), stop.clone());
+        let mut reader = Reader::new(inputs.source.clone(), config.clone(), pace.clone(), stop.clone());
+        reader.base = inputs.ordinal(0);
+        reader.counts_partitions = rejects.traits.has_handler;
         let (reader, reading) = Stage::start("ratified-read", reader, config.reads_ahead)?;
         let transformer = Transformer {
             reader,
             transformation: rejects.transformation.clone(),
             inputs,
             has_boundaries: rejects.source.has_boundaries,
+            prepares_letters: rejects.source.is_read_once && (rejects.traits.has_handler || config.allowance.is_some()),
             // Batches may hold other rows the second time.
             history: (step.may_hide_state() && !rejects.source.splits_records).then_some(history),
             gate: gate.clone(),

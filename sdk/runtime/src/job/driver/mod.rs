@@ -27,6 +27,7 @@ use super::{
     config::JobConfig,
     progress::Reporter,
     rejects::Transformation,
+    witness::Witness,
 };
 use crate::{
     connector::erased::{DynSource, Position},
@@ -41,6 +42,7 @@ pub(super) struct Driver {
     /// The next attempt starts with a checkpoint of one input, and doubles their size.
     pub(super) starts_slowly: bool,
     pub(super) earlier_destination: Option<EarlierDestination>,
+    pub(super) witness: Option<Arc<Witness>>,
     config: JobConfig,
     /// The newest position whose output is visible.
     published: watch::Sender<Option<Position>>,
@@ -70,6 +72,7 @@ impl Driver {
             stop,
             starts_slowly: false,
             earlier_destination: None,
+            witness: None,
             published,
             _lag: lag,
             config,
@@ -85,6 +88,10 @@ impl Driver {
         let runtime = self.sink.clone().open(self.client.clone()).await?;
         self.earlier_destination = self.earlier_destination.take().or(runtime.report().earlier_destination.clone());
         Attempt::resume(self, runtime).await
+    }
+
+    pub(super) fn source(&self) -> SharedSource {
+        self.source.clone()
     }
 
     /// Another process may commit the inputs that this driver has transformed.

@@ -35,6 +35,9 @@ pub(super) struct Reader {
     pace: Arc<Pace>,
     stop: StopHandle,
     records_read: usize,
+    /// The inputs of the attempt before this reader's first.
+    pub(super) base: u64,
+    pub(super) counts_partitions: bool,
     has_ended: bool,
     /// Set while reads find nothing.
     idle: Option<Idle>,
@@ -44,15 +47,30 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn new(source: SharedSource, config: JobConfig, pace: Arc<Pace>, stop: StopHandle) -> Self {
-        Self { source, config, pace, stop, records_read: 0, has_ended: false, idle: None, deferred: None }
+        Self {
+            source,
+            config,
+            pace,
+            stop,
+            records_read: 0,
+            base: 0,
+            counts_partitions: false,
+            has_ended: false,
+            idle: None,
+            deferred: None,
+        }
+    }
+
+    fn max_read(&self) -> usize {
+        let ordinal = self.base + self.records_read as u64;
+        self.config.allowance.as_ref().map_or(usize::MAX, |allowance| allowance.max_read(ordinal))
     }
 
     async fn read(&mut self) -> Result<Inputs, JobError> {
         if let Some(idle) = self.idle.filter(|idle| idle.next_read >= Instant::now()) {
             let _ = tokio::time::timeout_at(idle.next_read, self.stop.stopped()).await;
         }
-        let allowed = self.config.reads_singly_after.saturating_sub(self.records_read).max(1);
-        let requested = self.pace.next_read(self.records_read).min(allowed);
+        let requested = self.pace.next_read(self.records_read).min(self.max_read());
         let mut source = self.source.lock().await;
         let bytes_before = source.progress().bytes_read.unwrap_or(0);
         // A source that fails more often than checkpoints are due would otherwise never get anywhere.
@@ -63,7 +81,10 @@ impl Reader {
             DynRead::Idle => (Batch::default(), true, false),
             DynRead::End => (Batch::default(), false, true),
         };
-        let (count, end) = (records.len(), Mark { is_idle, ..Mark::of(&**source, self.config.describes_positions) });
+        let count = records.len();
+        let mut end = Mark { is_idle, ..Mark::of(&mut **source, self.config.describes_positions) };
+        end.is_boundary |= self.config.allowance.as_ref().is_some_and(|allowance| allowance.ignores_boundaries());
+        let runs = if self.counts_partitions { source.partition_runs(&records) } else { Vec::new() };
         let BatchSize { rows, bytes: memory, multi_row: batches } = source.measure(&records);
         let memory = memory.unwrap_or(0);
         let copies = if self.pace.needs_copies() { source.copy_records(&records, 0..count) } else { Batch::default() };
@@ -78,7 +99,11 @@ impl Reader {
             let since = self.idle.map_or(read_at, |idle| idle.since);
             Idle { since, next_read: read_at + self.config.pause_after(read_at - since).min(LONGEST_PAUSE) }
         });
-        Ok((ReadInfo { read_at, requested, count, rows, bytes, memory, batches, copies, end, is_last }, records))
+        let letters = Vec::new();
+        Ok((
+            ReadInfo { read_at, requested, count, rows, bytes, memory, batches, copies, letters, runs, end, is_last },
+            records,
+        ))
     }
 }
 
@@ -95,7 +120,7 @@ impl Producer for Reader {
         while (1..self.pace.min_records()).contains(&info.count)
             && self.deferred.is_none()
             && Instant::now() < deadline
-            && self.records_read < self.config.reads_singly_after
+            && self.max_read() > 1
         {
             match self.read().await {
                 // A batch that contains a boundary must end at one.
@@ -104,6 +129,7 @@ impl Producer for Reader {
                     info.memory += more.memory;
                     records.append(more_records);
                     info.copies.append(more.copies);
+                    info.runs.extend(more.runs);
                     (info.count, info.rows, info.bytes) =
                         (records.len(), info.rows + more.rows, info.bytes + more.bytes);
                     info.end = more.end;

@@ -150,6 +150,7 @@ impl Attempt<'_> {
             return Ok(());
         }
         let has_letters = open.rejected > 0 || self.rejects.is_rejecting();
+        self.checkpoints.sink().notes().sample.clone_from(&self.mark.sample);
         if self.rejects.is_rejecting() {
             let _paused = self.feed()?.pause().await;
             if !Box::pin(self.rejects.search(&mut self.checkpoints, &self.mark, open, timing)).await? {
@@ -164,7 +165,7 @@ impl Attempt<'_> {
         self.cadence.committed(Instant::now(), written_at.elapsed(), has_letters);
         metrics::checkpoint(started.elapsed());
         (self.checkpoints.open, self.max_inputs) = (Totals::default(), self.max_inputs.saturating_mul(2));
-        self.rejects.restart(self.mark.position.clone()).await
+        self.rejects.restart(self.mark.position.clone(), open.records_in).await
     }
 
     pub(super) async fn commit(&mut self, totals: Totals, recent: RecentRejections) -> Result<(), JobError> {

@@ -4,6 +4,8 @@
 const MAX_POSTPONED_INPUTS: u64 = 100;
 /// Errors of unknown scope may be the sink's own, so this many in a row are enough at the default budget.
 const MIN_UNEXPLAINED: u64 = 10;
+/// How much longer rejections may last if they are confined to one partition of a consumer group.
+const BURST_FACTOR: u64 = 100;
 
 /// How many inputs may become dead letters. Beyond that, the cause is usually a wrong file, a changed format or a broken
 /// table. The job then stops with [`TooManyRejected`](crate::job::JobError::TooManyRejected), without committing the open
@@ -13,6 +15,9 @@ const MIN_UNEXPLAINED: u64 = 10;
 /// * the sink rejects 100 inputs in a row, or 10 with errors of [unknown scope](crate::ErrorScope::Unknown), in
 ///   checkpoints of which it accepts nothing;
 /// * the input ends, and the job has never accepted any of it.
+///
+/// The first rule also applies to each of several [topics](crate::job::Source::partition_runs). Rejections in just one of
+/// a consumer group's partitions count from 100 times as many inputs, because other copies may read healthy ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeadLetterBudget {
     max_percent: u8,
@@ -44,6 +49,7 @@ pub(super) struct Tally {
     /// The sink has blamed a record for at least one of those.
     pub(super) is_explained: bool,
     pub(super) has_accepted_output: bool,
+    pub(super) is_burst: bool,
 }
 
 /// Whether committing only dead letters would keep a corrected input from being loaded.
@@ -86,6 +92,10 @@ impl DeadLetterBudget {
         self
     }
 
+    pub(super) const fn limit(self, is_burst: bool) -> u64 {
+        self.min_records.saturating_mul(if is_burst { BURST_FACTOR } else { 1 })
+    }
+
     pub(super) fn is_over_share(self, rejected: u64, inputs: u64) -> bool {
         u128::from(rejected) * 100 > u128::from(inputs) * u128::from(self.max_percent)
     }
@@ -97,7 +107,7 @@ impl DeadLetterBudget {
         }
         let (inputs, rejected) =
             (recent.inputs.saturating_add(tally.inputs), recent.rejected.saturating_add(tally.rejected));
-        if self.is_over_share(tally.rejected, tally.inputs) && inputs >= self.min_records {
+        if self.is_over_share(tally.rejected, tally.inputs) && inputs >= self.limit(tally.is_burst) {
             return Verdict::Stop { rejected, records: inputs };
         }
         let is_sink_failing = tally.rejected_by_sink > 0 && !tally.has_accepted_output;
@@ -105,7 +115,7 @@ impl DeadLetterBudget {
             if tally.has_accepted_output { 0 } else { recent.sink_streak.saturating_add(tally.rejected_by_sink) };
         let max_unexplained = (self.min_records / MIN_UNEXPLAINED).max(MIN_UNEXPLAINED);
         if is_sink_failing
-            && (sink_streak >= self.min_records || (!tally.is_explained && sink_streak >= max_unexplained))
+            && (sink_streak >= self.limit(tally.is_burst) || (!tally.is_explained && sink_streak >= max_unexplained))
         {
             return Verdict::Stop { rejected: sink_streak, records: sink_streak };
         }

@@ -1,15 +1,18 @@
 //! The inputs of a checkpoint or a batch, numbered from 0. The transform consumes them, so they are obtained again from
 //! copies or by seeking back.
 
-use std::{ops::Range, time::Duration};
+use std::{any::Any, ops::Range, sync::Arc, time::Duration};
 
 use tokio::{sync::OwnedMutexGuard, time::Instant};
 
-use super::Rejection;
+use super::{Blamed, DeadLetter, Identity, Rejection};
 use crate::{
     connector::erased::{Batch, DynRead, DynSource, Position},
     error::Cause,
-    job::batch::{ReadInfo, SharedSource},
+    job::{
+        api::reason,
+        batch::{ReadInfo, SharedSource},
+    },
     runtime::RuntimeError,
 };
 
@@ -19,6 +22,9 @@ const REREAD_PAUSE: Duration = Duration::from_millis(10);
 
 /// Records, and the position after the last of them if the source can report it.
 type Fetched = (Batch, Option<Position>);
+
+/// Creates the dead letter of a record, with a reason.
+pub(in crate::job) type LetterOf = fn(&dyn Any, String) -> DeadLetter;
 
 /// The inputs of one batch.
 #[derive(Clone)]
@@ -48,10 +54,21 @@ pub(in crate::job) struct Inputs {
     /// Where the last reread ended, so that many rejections in one batch do not each read all of it.
     cursor: Option<(usize, Position)>,
     has_rewound: bool,
+    /// The inputs that this attempt has read before input 0.
+    base: u64,
+    /// `Some` in a named job.
+    letter_of: Option<LetterOf>,
+    /// Prepared for every input of a source that can neither repeat nor copy its records.
+    letters: Vec<DeadLetter>,
 }
 
 impl Inputs {
-    pub(in crate::job) fn new(source: SharedSource, start: Position, is_at_beginning: bool) -> Self {
+    pub(in crate::job) fn new(
+        source: SharedSource,
+        start: Position,
+        is_at_beginning: bool,
+        letter_of: Option<LetterOf>,
+    ) -> Self {
         let (paused, batches, copies, copied_bytes, cursor, has_rewound) = Default::default();
         Self {
             source,
@@ -64,12 +81,41 @@ impl Inputs {
             copied_bytes,
             cursor,
             has_rewound,
+            base: 0,
+            letter_of,
+            letters: Vec::new(),
         }
     }
 
     /// An empty set of inputs with the same start.
     pub(in crate::job) fn fork(&self) -> Self {
-        Self::new(self.source.clone(), self.start.clone(), self.is_at_beginning)
+        Self {
+            base: self.base,
+            ..Self::new(self.source.clone(), self.start.clone(), self.is_at_beginning, self.letter_of)
+        }
+    }
+
+    /// An input's number since the start of the attempt.
+    pub(in crate::job) fn ordinal(&self, input: usize) -> u64 {
+        self.base + input as u64
+    }
+
+    pub(super) fn has_letters(&self) -> bool {
+        self.letter_of.is_some()
+    }
+
+    /// The dead letter of a record, which may lack a position.
+    pub(super) fn letter(&self, input: usize, record: &dyn Any) -> Option<DeadLetter> {
+        self.letters.get(input).cloned().or_else(|| Some(self.letter_of?(record, String::new())))
+    }
+
+    /// Prepares the dead letters of a batch that cannot be read again.
+    pub(in crate::job) fn prepare_letters(&self, read: &mut ReadInfo, records: &Batch) {
+        let Some(letter_of) = self.letter_of else { return };
+        let letter = |(index, record)| {
+            letter_of(record, String::new()).or_position(&within_batch(index, read.count, &read.end.description))
+        };
+        read.letters = records.iter().enumerate().map(letter).collect();
     }
 
     /// Takes the source from the reader until the next checkpoint starts.
@@ -100,8 +146,10 @@ impl Inputs {
         self.has_rewound
     }
 
-    pub(in crate::job) fn take_copies(&mut self) -> Batch {
-        self.copies.take().unwrap_or_default()
+    /// Returns what [`push`](Self::push) has taken.
+    pub(in crate::job) fn give_back(&mut self, read: &mut ReadInfo) {
+        read.copies = self.copies.take().unwrap_or_default();
+        read.letters = std::mem::take(&mut self.letters);
     }
 
     pub(super) fn count(&self) -> usize {
@@ -117,6 +165,9 @@ impl Inputs {
         let first = self.count();
         let (inputs, end) = (first..first + read.count, read.end.position.clone());
         self.batches.push(Span { inputs, requested: read.requested, end, is_verified: false });
+        let size = |letter: &DeadLetter| size_of::<DeadLetter>() + letter.position.len() + letter.content.len();
+        self.copied_bytes += read.letters.iter().map(size).sum::<usize>();
+        self.letters.append(&mut read.letters);
         if keeps_copies && !read.copies.is_empty() {
             self.copied_bytes += read.copies.shallow_bytes() + read.bytes;
             self.copies.get_or_insert_default().append(std::mem::take(&mut read.copies));
@@ -141,9 +192,11 @@ impl Inputs {
         Ok(())
     }
 
-    /// Releases the source, and starts a new set of inputs at this position.
-    pub(in crate::job) async fn restart(&mut self, position: Position) -> Result<(), Cause> {
+    /// Releases the source, and starts a new set of inputs at this position, after this many more.
+    pub(in crate::job) async fn restart(&mut self, position: Position, inputs: u64) -> Result<(), Cause> {
         self.release().await?;
+        self.base += inputs;
+        self.letters.clear();
         (self.start, self.is_at_beginning, self.copies, self.copied_bytes) = (position, false, None, 0);
         self.batches.clear();
         Ok(())
@@ -160,24 +213,53 @@ impl Inputs {
     }
 
     /// A batch of one input, and the position after it (or else after its batch).
-    pub(super) async fn fetch_one(&mut self, input: usize) -> Result<(Batch, Position), Cause> {
+    async fn fetch_one(&mut self, input: usize) -> Result<(Batch, Position), Cause> {
         let (records, position) = self.fetch(input..input + 1).await?;
         let position = position.or_else(|| Some(self.batches.get(self.batch_of(input))?.end.clone()));
         Some(records).filter(|records| !records.is_empty()).zip(position).ok_or_else(differs)
     }
 
-    /// A rejected input, and its rejection with the position filled in.
+    /// A rejected input, and its rejection with the position filled in. The batch is empty if its letter was prepared.
     pub(super) async fn rejection(&mut self, input: usize, error: RuntimeError) -> Result<(Batch, Rejection), Cause> {
-        let (record, after) = self.fetch_one(input).await?;
-        let position = self.describe(&after).await;
-        Ok((record, Rejection { behind: format!("{after:?}"), position, error }))
+        let (record, behind, position) = match self.letters.get(input) {
+            Some(letter) => (Batch::default(), String::new(), letter.position.clone()),
+            None => {
+                let (record, after) = self.fetch_one(input).await?;
+                (record, format!("{after:?}"), self.describe(&after).await)
+            }
+        };
+        let blame = |mut letter: DeadLetter| {
+            letter.reason = DeadLetter::new("", "", reason(&error)).reason;
+            let identity = if letter.position.is_empty() { Identity::Ordinal } else { Identity::PositionAndContent };
+            Blamed {
+                letter: letter.or_position(&position),
+                ordinal: self.ordinal(input),
+                identity,
+                is_letter_rejected: false,
+            }
+        };
+        let letter =
+            record.get(0).map_or_else(|| self.letters.get(input).cloned(), |record| self.letter(input, record));
+        let input = letter.map(blame).map(Arc::new);
+        Ok((record, Rejection { behind, position, error, input }))
+    }
+
+    /// A position of its own for an input whose record has none. It is the same in a replay if the source can rewind.
+    pub(super) async fn position_of(&mut self, input: usize) -> Result<String, Cause> {
+        if self.pause().await.capabilities().can_rewind {
+            match self.fetch(input..input + 1).await {
+                Ok((_, Some(after))) => return Ok(self.describe(&after).await),
+                Err(error) if error.is_temporary() => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(self.approximate_position(input).await)
     }
 
     /// Where an input is that cannot be fetched.
     pub(super) async fn approximate_position(&mut self, input: usize) -> String {
         let Some(batch) = self.batches.get(self.batch_of(input)).cloned() else { return String::new() };
-        let (number, count) = (input - batch.inputs.start + 1, batch.inputs.len());
-        format!("record {number} of the {count} that end at {}", self.describe(&batch.end).await)
+        within_batch(input - batch.inputs.start, batch.inputs.len(), &self.describe(&batch.end).await)
     }
 
     /// The wanted inputs, up to the end of the batch that holds the first.
@@ -247,6 +329,10 @@ impl Inputs {
         }
         Ok(())
     }
+}
+
+fn within_batch(index: usize, count: usize, end: &str) -> String {
+    if count == 1 { end.to_owned() } else { format!("record {} of the {count} that end at {end}", index + 1) }
 }
 
 fn differs() -> Cause {

@@ -16,6 +16,7 @@ pub(in crate::job) struct ItemType {
     pub(in crate::job) find_letters: FindLetters,
     /// Creates a batch of one item.
     pub(in crate::job) from_letter: fn(DeadLetter) -> Batch,
+    pub(super) letter_at: fn(&mut Batch, usize) -> Option<&mut DeadLetter>,
     pub(super) view: fn(&dyn Any) -> Result<&dyn Any, &DeadLetter>,
     /// Moves all items into the parts.
     pub(super) split: fn(&mut Batch, &mut Parts),
@@ -37,6 +38,7 @@ impl ItemType {
         Self {
             find_letters: find_letters::<V>,
             from_letter: |letter| Batch::new::<Item<V>>(vec![Err(Box::new(letter))]),
+            letter_at: letter_at::<V>,
             view: |item| match typed::<Item<V>>(item) {
                 Ok(value) => Ok(value),
                 Err(letter) => Err(letter),
@@ -55,6 +57,10 @@ fn find_letters<V: 'static>(items: &Batch) -> Vec<(usize, &DeadLetter)> {
         }
     }
     letters
+}
+
+fn letter_at<V: Send + 'static>(items: &mut Batch, index: usize) -> Option<&mut DeadLetter> {
+    items.as_vec::<Item<V>>().get_mut(index)?.as_mut().err().map(|letter| &mut **letter)
 }
 
 fn split<V: Send + 'static>(items: &mut Batch, parts: &mut Parts) {

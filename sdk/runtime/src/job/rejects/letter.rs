@@ -1,12 +1,21 @@
 //! The record that a dead-letter sink receives.
 
-use base64::{Engine, engine::general_purpose::STANDARD};
-use serde::{Deserialize, Serialize, de::IgnoredAny};
+use std::hash::Hasher as _;
 
-use crate::error::Cause;
+use base64::{Engine, engine::general_purpose::STANDARD};
+use ratified_protocol::TxnId;
+use serde::{Deserialize, Serialize, de::IgnoredAny};
+use siphasher::sip::SipHasher13;
+
+use crate::{beginning::beginning, error::Cause};
 
 const BASE64_PREFIX: &str = "base64:";
 const METADATA_SEPARATOR: &str = " | metadata: ";
+const DETAILS_SEPARATOR: &str = " | letter: ";
+/// Ends the content of a letter that was shortened. It disappears when a user pastes the whole record.
+const CUT_MARK: &str = " [shortened]";
+/// Shortening stops at about this size.
+const SHORTEST_BYTES: usize = 256;
 
 /// A value on its way to the sink, or the dead letter that replaces it.
 pub(in crate::job) type Item<V> = Result<V, Box<DeadLetter>>;
@@ -20,7 +29,8 @@ pub struct DeadLetter {
     /// The original input. If that is not UTF-8, contains NUL or starts with `base64:`, this is `base64:` followed by
     /// its encoding.
     pub content: String,
-    /// Why it was not written. In a dead-letter sink, ` | metadata: ` and any [metadata](Self::metadata) follow.
+    /// Why it was not written. In a dead-letter sink, two JSON objects follow this [cause](Self::cause): after
+    /// ` | letter: ` the details that `redrive` needs, and after ` | metadata: ` any [metadata](Self::metadata).
     pub reason: String,
     /// The line number, for an input from a file. Not serialized.
     #[serde(skip)]
@@ -28,10 +38,34 @@ pub struct DeadLetter {
     /// A JSON object that is not yet part of `reason`.
     #[serde(skip)]
     pub(crate) metadata: Option<String>,
+    /// The details that are not yet part of `reason`.
+    #[serde(skip)]
+    pub(crate) details: Box<Details>,
+}
+
+/// Makes a letter independent of its source.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Details {
+    /// A hash of the original input and its place. It survives edits, and an input that is read again has the same.
+    pub(crate) id: String,
+    /// The commit that wrote the letter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) commit: Option<TxnId>,
+    /// What the source needs to parse the content, such as a CSV header.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) format: Option<serde_json::Value>,
+    /// The content is incomplete.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) shortened: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) without_metadata: bool,
+    /// Distinguishes the files that have had one name.
+    #[serde(skip)]
+    pub(crate) origin: u32,
 }
 
 impl DeadLetter {
-    /// Creates a dead letter. For an input that the sink rejected, the job replaces an empty position with the source's.
+    /// Creates a dead letter. The job replaces an empty position with the source's.
     pub fn new(position: impl Into<String>, content: impl AsRef<[u8]>, reason: impl Into<String>) -> Self {
         let content = match std::str::from_utf8(content.as_ref()) {
             Ok(text) if !text.contains('\0') && !text.starts_with(BASE64_PREFIX) => text.to_owned(),
@@ -43,6 +77,7 @@ impl DeadLetter {
             reason: escape_nul(&reason.into()),
             line: None,
             metadata: None,
+            details: Box::default(),
         }
     }
 
@@ -64,18 +99,74 @@ impl DeadLetter {
 
     /// The metadata as a JSON object, also of a letter that was read back from a sink.
     pub fn metadata(&self) -> Option<&str> {
-        // The reason may quote the separator, but then more than one JSON value follows it.
-        let stored = self.reason.match_indices(METADATA_SEPARATOR);
-        let mut stored = stored.filter_map(|(at, separator)| self.reason.get(at + separator.len()..));
-        let is_object = |json: &&str| json.starts_with('{') && serde_json::from_str::<IgnoredAny>(json).is_ok();
-        self.metadata.as_deref().or_else(|| stored.find(is_object))
+        self.metadata.as_deref().or_else(|| split_object(&self.reason, METADATA_SEPARATOR).1)
     }
 
-    /// Moves the metadata into `reason`, so that it fits the three columns of existing destinations.
-    pub(in crate::job) fn embed_metadata(&mut self) {
-        if let Some(json) = self.metadata.take() {
-            self.reason.extend([METADATA_SEPARATOR, &json]);
+    /// The reason without the details and the metadata that follow it in a dead-letter sink.
+    pub fn cause(&self) -> &str {
+        self.split_reason().0
+    }
+
+    fn split_reason(&self) -> (&str, Option<&str>) {
+        split_object(split_object(&self.reason, METADATA_SEPARATOR).0, DETAILS_SEPARATOR)
+    }
+
+    /// The details of a letter that was read back from a sink. Letters of release 0.3.0 have none.
+    pub(crate) fn stored_details(&self) -> Option<Details> {
+        serde_json::from_str(self.split_reason().1?).ok()
+    }
+
+    /// Whether the letter was shortened, and has not been completed since.
+    pub(in crate::job) fn is_incomplete(&self) -> bool {
+        let is_cut =
+            |details: Details| details.without_metadata || (details.shortened && self.content.contains(CUT_MARK));
+        self.stored_details().is_some_and(is_cut)
+    }
+
+    /// Sets the id, unless it has one.
+    fn identify(&mut self) {
+        if !self.details.id.is_empty() {
+            return;
         }
+        let mut hasher = SipHasher13::new();
+        for part in [&self.position, &self.content].into_iter().chain(&self.metadata) {
+            hasher.write(part.as_bytes());
+            hasher.write(&[0]);
+        }
+        hasher.write(&self.details.origin.to_le_bytes());
+        self.details.id = format!("{:016x}", hasher.finish());
+    }
+
+    /// The letter as this commit writes it. Everything is in the three columns of existing destinations.
+    pub(in crate::job) fn stored(&self, commit: TxnId) -> Self {
+        let mut stored = self.clone();
+        stored.identify();
+        let details = Details { commit: Some(commit), ..*std::mem::take(&mut stored.details) };
+        stored.reason.extend([DETAILS_SEPARATOR, &serde_json::to_string(&details).unwrap_or_default()]);
+        if let Some(json) = stored.metadata.take() {
+            stored.reason.extend([METADATA_SEPARATOR, &json]);
+        }
+        stored
+    }
+
+    /// Halves the largest part, for a sink that cannot hold the letter. Returns `false` if it is already short.
+    pub(in crate::job) fn shorten(&mut self) -> bool {
+        let metadata = self.metadata.as_ref().map_or(0, String::len);
+        let largest = self.content.len().max(self.reason.len()).max(metadata);
+        if largest <= SHORTEST_BYTES {
+            return false;
+        }
+        self.identify();
+        if largest == self.content.len() {
+            self.content = beginning(&self.content, largest / 2).to_owned() + CUT_MARK;
+            self.details.shortened = true;
+        } else if largest == self.reason.len() {
+            self.reason = beginning(&self.reason, largest / 2).to_owned();
+        } else {
+            self.metadata = None;
+            self.details.without_metadata = true;
+        }
+        true
     }
 
     /// Sets the line number.
@@ -94,6 +185,14 @@ impl DeadLetter {
     }
 }
 
+/// Splits off a trailing JSON object. The text may quote the separator, but then more than one JSON value follows it.
+fn split_object<'a>(text: &'a str, separator: &str) -> (&'a str, Option<&'a str>) {
+    let is_object = |json: &str| json.starts_with('{') && serde_json::from_str::<IgnoredAny>(json).is_ok();
+    let mut splits =
+        text.match_indices(separator).filter_map(|(at, _)| text.get(..at).zip(text.get(at + separator.len()..)));
+    splits.find(|(_, json)| is_object(json)).map_or((text, None), |(before, json)| (before, Some(json)))
+}
+
 /// PostgreSQL cannot store NUL in text, and a rejected dead letter stops the job.
 fn escape_nul(text: &str) -> String {
     text.replace('\0', "\\0")
@@ -103,14 +202,45 @@ fn escape_nul(text: &str) -> String {
 mod tests {
     use super::*;
 
+    fn read_back(letter: &DeadLetter) -> DeadLetter {
+        let stored = letter.stored("01920000-0000-7000-8000-000000000001".parse().unwrap());
+        serde_json::from_value(serde_json::to_value(stored).unwrap()).unwrap()
+    }
+
     #[test]
-    fn metadata_survives_a_sink_with_three_fields() {
+    fn details_and_metadata_survive_a_sink_with_three_fields() {
         let metadata = serde_json::json!({"key": "a\0 | metadata: {}"});
-        let mut letter = DeadLetter::new("", "", "bad | metadata: {\"key\":1}").with_metadata(&metadata);
-        letter.embed_metadata();
-        let read: DeadLetter = serde_json::from_value(serde_json::to_value(&letter).unwrap()).unwrap();
-        assert_eq!(read.metadata(), Some(metadata.to_string().as_str()));
+        let cause = r#"bad | letter: {"id":"x"} | metadata: {"key":1}"#;
+        let read = read_back(&DeadLetter::new("", "", cause).with_metadata(&metadata));
+        assert_eq!((read.cause(), read.metadata()), (cause, Some(metadata.to_string().as_str())));
+        let plain = read_back(&DeadLetter::new("", "", cause));
+        assert_eq!((plain.cause(), plain.metadata()), (cause, None));
+        assert_ne!(read.stored_details().unwrap().id, plain.stored_details().unwrap().id);
         assert_eq!(DeadLetter::new("", "", "bad | metadata: 1").metadata(), None);
+    }
+
+    #[test]
+    fn the_stored_form_is_stable() {
+        let reason = read_back(&DeadLetter::new("line 2", "x", "bad")).reason;
+        assert_eq!(
+            reason,
+            r#"bad | letter: {"id":"4295b02b2243035d","commit":"01920000-0000-7000-8000-000000000001"}"#
+        );
+    }
+
+    #[test]
+    fn a_shortened_letter_keeps_its_id_and_is_incomplete_until_its_content_is_replaced() {
+        let mut letter = DeadLetter::new("t-0@1", "é".repeat(5000), "r".repeat(900));
+        let id = read_back(&letter).stored_details().unwrap().id;
+        while letter.shorten() {}
+        let mut read = read_back(&letter);
+        assert!(read.content.len() <= SHORTEST_BYTES && read.cause().len() <= SHORTEST_BYTES && read.is_incomplete());
+        assert_eq!(read.stored_details().unwrap().id, id);
+        read.content = "whole".to_owned();
+        assert!(!read.is_incomplete());
+
+        let mut keyed = DeadLetter::new("", "", "").with_metadata(&serde_json::json!({"key": "k".repeat(900)}));
+        assert!(keyed.shorten() && read_back(&keyed).is_incomplete());
     }
 
     #[test]

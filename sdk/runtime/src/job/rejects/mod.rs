@@ -3,6 +3,7 @@
 //! An unreadable input, or one that a step rejects, is replaced before it reaches the sink. A rejection by the sink ends
 //! the transaction. The rest of the checkpoint is then only collected, and a [`Search`] stages it again.
 
+mod allowance;
 mod budget;
 mod buffer;
 mod causes;
@@ -14,12 +15,18 @@ mod search;
 mod siblings;
 mod sink;
 mod splitting;
+mod topics;
 mod transformation;
 
-use std::{collections::BTreeSet, mem};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    ops::Range,
+};
 
-pub use self::{budget::DeadLetterBudget, letter::DeadLetter, transformation::Rejection};
+pub(crate) use self::allowance::Blamed;
 pub(super) use self::{
+    allowance::{Allowance, Identity, Permissions, Rehearsal},
     budget::RecentRejections,
     inputs::Inputs,
     items::{FindLetters, rejected_inputs},
@@ -28,12 +35,14 @@ pub(super) use self::{
     sink::{JobSinks, Unreadable, without_letters},
     transformation::Transformation,
 };
+pub use self::{budget::DeadLetterBudget, letter::DeadLetter, transformation::Rejection};
 use self::{
     budget::{Load, Tally, Verdict},
     buffer::{ReplayBuffer, Retention},
     causes::{Causes, DeadLetterLog},
     search::Search,
     splitting::Splitting,
+    topics::{Finding, Topics},
     transformation::Traits,
 };
 use super::{
@@ -44,7 +53,10 @@ use super::{
     step::EmittedBatch,
 };
 use crate::{
-    connector::erased::{Batch, DynSink, Position},
+    connector::{
+        PartitionRun,
+        erased::{Batch, DynSink, Position},
+    },
     error::ErrorScope,
     runtime::{DynJobSink, RuntimeError},
 };
@@ -94,6 +106,8 @@ pub(super) struct Rejects<'d> {
     error: Option<RuntimeError>,
     /// The checkpoint's inputs that were replaced before they reached the sink, and why.
     diverted: (BTreeSet<usize>, Causes),
+    /// The partitions of the checkpoint's inputs, if the source has any.
+    runs: Vec<PartitionRun>,
     /// The position of the newest dead letter, for the budget's error.
     last_rejected: String,
     recent: RecentRejections,
@@ -115,7 +129,7 @@ impl<'d> Rejects<'d> {
     ) -> Self {
         let splitting = match source.splits_records && source.can_rewind && !source.has_boundaries {
             false => Splitting::Unsupported,
-            true if config.splits_records => Splitting::Rows,
+            true if config.allowance.is_some() => Splitting::Rows,
             true => Splitting::BATCHES,
         };
         let rewinds = (traits.step.is_repeatable && source.can_rewind) || splitting.is_batched();
@@ -134,6 +148,7 @@ impl<'d> Rejects<'d> {
             is_batch_diverted: false,
             error,
             diverted,
+            runs: Vec::new(),
             last_rejected,
             recent,
             first_load,
@@ -156,7 +171,7 @@ impl<'d> Rejects<'d> {
 
     /// Whether the reader must copy records, if the source can.
     pub(super) fn needs_copies(&self) -> bool {
-        self.is_buffering() || self.traits.step.is_fallible
+        self.is_buffering() || self.traits.step.is_fallible || self.config.allowance.is_some()
     }
 
     pub(super) fn is_batched(&self) -> bool {
@@ -174,7 +189,7 @@ impl<'d> Rejects<'d> {
 
     /// Whether single rows have passed for long enough to return to batches. This becomes true only at a commit.
     fn can_batch_again(&self) -> bool {
-        self.is_split() && !self.config.splits_records && !matches!(self.buffer.retention, Retention::KeepFor(_))
+        self.is_split() && self.config.allowance.is_none() && !matches!(self.buffer.retention, Retention::KeepFor(_))
     }
 
     /// Whether the sink has rejected a checkpoint whose outputs were not kept, or records must change their size.
@@ -267,6 +282,7 @@ impl<'d> Rejects<'d> {
             self.inputs.push(read, !self.is_buffer_exceeded());
             self.buffer.outputs.counts.append(&emitted.counts);
         }
+        self.runs.append(&mut read.runs);
         let received = self.budgeted(read.count as u64, read.rows);
         if written == emitted.records.len() as u64 && emitted.failures.is_empty() {
             self.config.siblings.receive(received, 0);
@@ -328,7 +344,8 @@ impl<'d> Rejects<'d> {
         // Even an error of the sink gets one more attempt if that is safe for the transform: a new writer sees a changed
         // schema, and `try_write` can distinguish a broken trigger from one that validates rows.
         let can_repeat = self.buffer.outputs.is_complete()
-            || (self.buffer.retention == Retention::Rewind && self.traits.step.is_repeatable);
+            || (self.buffer.retention == Retention::Rewind
+                && (self.traits.step.is_repeatable || self.config.allowance.is_some()));
         if self.source.has_boundaries
             || !error.staging_scope().is_some_and(|scope| scope != ErrorScope::Sink || can_repeat)
         {
@@ -359,17 +376,43 @@ impl<'d> Rejects<'d> {
             has_accepted_output: open.records_out > 0,
             ..Tally::default()
         };
-        self.enforce(self.recent, tally, load, || self.diverted.1.clone())
+        let topics = self.topics(0..open.records_in as usize, &BTreeMap::new());
+        self.enforce(self.recent, (tally, topics), load, || self.diverted.1.clone())
+    }
+
+    fn topics(&self, inputs: Range<usize>, by_sink: &BTreeMap<usize, RuntimeError>) -> Topics {
+        if self.runs.is_empty() {
+            return Topics::default();
+        }
+        let diverted = self.diverted.0.iter().filter(|input| !by_sink.contains_key(input));
+        Topics::of(&self.runs, inputs, by_sink.keys().chain(diverted).copied())
     }
 
     fn enforce(
         &self,
         recent: RecentRejections,
-        tally: Tally,
+        (tally, topics): (Tally, Topics),
         load: Load,
         causes: impl FnOnce() -> Causes,
     ) -> Result<Option<RecentRejections>, JobError> {
-        match self.config.budget.judge(recent, self.config.siblings.add_to(tally), load) {
+        let budget = self.config.budget;
+        let finding = self.config.siblings.topics().judge(&topics, budget);
+        // `skip` sees one partition at a time, so all that it finds would look like a burst.
+        let is_burst = finding == Finding::Burst && self.config.allowance.is_none();
+        let verdict = match finding {
+            Finding::Exceeded { rejected, records } => Verdict::Stop { rejected, records },
+            _ => budget.judge(recent, self.config.siblings.add_to(Tally { is_burst, ..tally }), load),
+        };
+        if let Some(allowance) = self.config.allowance.as_ref().filter(|allowance| !allowance.permissions.is_empty()) {
+            let is_exceeded = matches!(verdict, Verdict::Stop { .. });
+            if allowance.permissions.exceeds_budget
+                && (is_exceeded || !budget.is_over_share(tally.rejected, tally.inputs))
+            {
+                allowance.note_budget(is_exceeded);
+            }
+            return Ok(Some(RecentRejections::default()));
+        }
+        match verdict {
             Verdict::Commit(recent) => Ok(Some(recent)),
             Verdict::Postpone => Ok(None),
             Verdict::Stop { rejected, records } => {
@@ -408,21 +451,26 @@ impl<'d> Rejects<'d> {
         self.splitting = self.splitting.committed();
         self.buffer.clean_checkpoints = self.buffer.clean_checkpoints.saturating_add(1);
         let causes = mem::take(&mut self.diverted.1);
-        self.committed(totals, recent, &causes);
+        let topics = self.topics(0..totals.records_in as usize, &BTreeMap::new());
+        self.committed(totals, recent, &causes, topics);
     }
 
-    fn committed(&mut self, totals: Totals, recent: RecentRejections, causes: &Causes) {
+    fn committed(&mut self, totals: Totals, recent: RecentRejections, causes: &Causes, topics: Topics) {
         self.recent = recent;
+        self.config.siblings.topics().commit(topics, self.config.budget);
         self.first_load = self.first_load.filter(|_| totals.rejected == totals.records_in).map(|_| 0);
-        self.log.committed(totals.rejected, causes);
+        if self.config.rehearsal().is_none() {
+            self.log.committed(totals.rejected, causes);
+        }
     }
 
-    /// Starts the next checkpoint at this position.
-    pub(super) async fn restart(&mut self, position: Position) -> Result<(), JobError> {
+    /// Starts the next checkpoint at this position, after this many more inputs.
+    pub(super) async fn restart(&mut self, position: Position, inputs: u64) -> Result<(), JobError> {
         self.buffer.clear();
+        self.runs.clear();
         self.config.siblings.start_checkpoint();
         self.diverted = Default::default();
-        self.inputs.restart(position).await.map_err(JobError::Source)
+        self.inputs.restart(position, inputs).await.map_err(JobError::Source)
     }
 
     /// Returns the source to the last commit. Outputs are kept from now on, unless they are batches. The reader must have
@@ -442,7 +490,13 @@ impl<'d> Rejects<'d> {
         let keep = Retention::KeepFor(inputs.saturating_mul(2));
         self.buffer = ReplayBuffer::new(if self.is_batched() { Retention::Rewind } else { keep });
         (self.diverted, self.is_batch_diverted) = Default::default();
+        self.runs.clear();
+        self.rewind_allowance();
         Ok(())
+    }
+
+    fn rewind_allowance(&self) {
+        self.config.allowance.iter().for_each(|allowance| allowance.rewind(self.inputs.ordinal(0)));
     }
 
     fn warn_of_replay(&mut self, error: &RuntimeError) {

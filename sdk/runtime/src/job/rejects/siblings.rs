@@ -1,11 +1,11 @@
 //! Lets the splits of one process share a dead-letter budget.
 
 use std::sync::{
-    Arc,
+    Arc, Mutex, MutexGuard, PoisonError,
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use super::budget::Tally;
+use super::{budget::Tally, topics::Topics};
 
 #[derive(Debug, Default)]
 struct Counts {
@@ -19,12 +19,17 @@ pub(in crate::job) struct Siblings {
     all: Arc<Counts>,
     /// The part of `all` that is this split's own, or precedes its checkpoint.
     excluded: Arc<Counts>,
+    topics: Arc<Mutex<Topics>>,
 }
 
 impl Siblings {
     /// The view of another split.
     pub(in crate::job) fn member(&self) -> Self {
-        Self { all: self.all.clone(), excluded: Arc::default() }
+        Self { all: self.all.clone(), excluded: Arc::default(), topics: self.topics.clone() }
+    }
+
+    pub(super) fn topics(&self) -> MutexGuard<'_, Topics> {
+        self.topics.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn receive(&self, inputs: u64, rejected: u64) {

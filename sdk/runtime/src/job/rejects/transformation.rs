@@ -1,16 +1,20 @@
 //! A job's transform together with its dead-letter handler.
 
-use std::{any::Any, ops::Range};
+use std::{ops::Range, sync::Arc};
 
 use async_trait::async_trait;
 
-use super::{DeadLetter, Inputs, items::FindLetters};
+use super::{
+    Allowance, Blamed, DeadLetter, Identity, Inputs,
+    inputs::LetterOf,
+    items::{FindLetters, ItemType},
+};
 use crate::{
     connector::erased::Batch,
     error::Cause,
     job::{
         JobError,
-        step::{DynStep, EmittedBatch, Failure, Properties, RefetchBatch},
+        step::{DynStep, EmittedBatch, Failure, Properties, RefetchBatch, resume_panic},
     },
     runtime::RuntimeError,
 };
@@ -28,14 +32,18 @@ pub struct Rejection {
     pub position: String,
     /// The sink's error, or [`RuntimeError::InvalidRecord`] for a rejection by the transform.
     pub error: RuntimeError,
+    /// `Some` in a named job.
+    pub(crate) input: Option<Arc<Blamed>>,
 }
 
 pub(in crate::job) struct Transformation {
     pub(in crate::job) step: DynStep,
     pub(in crate::job) handler: Option<Handler>,
-    pub(in crate::job) find_letters: FindLetters,
-    /// Creates the dead letter of a record, for the position that it carries.
-    pub(in crate::job) dead_letter: Option<fn(&dyn Any, String) -> DeadLetter>,
+    /// `Some` if the job has a dead-letter sink.
+    letters: Option<ItemType>,
+    /// `Some` in a named job.
+    pub(in crate::job) letter_of: Option<LetterOf>,
+    pub(in crate::job) allowance: Option<Arc<Allowance>>,
 }
 
 /// The facts about a [`Transformation`] that the writer needs while another thread runs it.
@@ -48,20 +56,101 @@ pub(in crate::job) struct Traits {
 
 impl Transformation {
     pub(in crate::job) fn new(step: DynStep) -> Self {
-        Self { step, handler: None, find_letters: |_| Vec::new(), dead_letter: None }
+        Self { step, handler: None, letters: None, letter_of: None, allowance: None }
+    }
+
+    /// The transformation of a named job. `letters` is the type of its outputs, if it has a dead-letter sink.
+    pub(in crate::job) fn named(step: DynStep, letter_of: LetterOf, letters: Option<ItemType>) -> Self {
+        let handler = letters.map(|items| -> Handler {
+            Box::new(move |_, rejection| {
+                let input = rejection.input.as_ref().ok_or_else(|| Cause::new("the rejected input is missing"))?;
+                Ok((items.from_letter)(input.letter.clone()))
+            })
+        });
+        Self { step, handler, letters, letter_of: Some(letter_of), allowance: None }
     }
 
     pub(in crate::job) fn traits(&self) -> Traits {
-        Traits { step: self.step.properties, has_handler: self.handler.is_some(), find_letters: self.find_letters }
+        let find_letters = self.letters.map_or::<FindLetters, _>(|_| Vec::new(), |items| items.find_letters);
+        Traits { step: self.step.properties, has_handler: self.handler.is_some(), find_letters }
     }
 
     /// Transforms the inputs from `first` on. The handler's outputs stand in for those that a step rejects.
     pub(in crate::job) async fn apply(
         &mut self,
-        records: Batch,
+        mut records: Batch,
         inputs: &mut Inputs,
-        first: usize,
+        mut first: usize,
     ) -> Result<EmittedBatch, JobError> {
+        let Some(allowance) = self.allowance.clone() else { return self.transform(records, inputs, first).await };
+        let mut emitted = EmittedBatch::default();
+        while let Some((index, letter, is_listed)) = next_exception(&allowance, &records, inputs, first) {
+            let rest = records.split_off(index + 1);
+            let record = records.split_off(index);
+            emitted.append(self.transform(std::mem::replace(&mut records, rest), inputs, first).await?);
+            first += index;
+            if is_listed {
+                emitted.push(self.replacement(letter));
+            } else {
+                emitted.append(self.try_one(&allowance, (record, letter), inputs, first).await?);
+            }
+            first += 1;
+        }
+        emitted.append(self.transform(records, inputs, first).await?);
+        Ok(emitted)
+    }
+
+    /// Transforms one input, or passes it if a step fails.
+    async fn try_one(
+        &mut self,
+        allowance: &Allowance,
+        (record, letter): (Batch, DeadLetter),
+        inputs: &mut Inputs,
+        input: usize,
+    ) -> Result<EmittedBatch, JobError> {
+        let cause = match self.transform(record, inputs, input).await {
+            Err(JobError::Transform(cause)) if !cause.is_temporary() => cause,
+            result => return result,
+        };
+        let letter = cause.input().map_or(letter, |blamed| blamed.letter.clone());
+        allowance.pass(inputs.ordinal(input), letter.clone());
+        let mut emitted = EmittedBatch::default();
+        emitted.push(self.replacement(letter));
+        Ok(emitted)
+    }
+
+    /// The outputs that replace an input which the sink has rejected, if `skip` allows that. Later inputs are given up.
+    pub(super) fn pass_rejected(&self, rejection: &Rejection) -> Option<Batch> {
+        let (allowance, input) = self.allowance.as_ref().zip(rejection.input.as_ref())?;
+        if allowance.rehearsal.is_some() || !allowance.may_fail(input.ordinal) || allowance.is_passed(input.ordinal) {
+            return None;
+        }
+        allowance.rewind(input.ordinal);
+        allowance.pass(input.ordinal, input.letter.clone());
+        Some(self.replacement(input.letter.clone()))
+    }
+
+    /// A job without a dead-letter sink drops a passed input.
+    fn replacement(&self, letter: DeadLetter) -> Batch {
+        self.letters.map(|items| (items.from_letter)(letter)).unwrap_or_default()
+    }
+
+    async fn transform(&mut self, records: Batch, inputs: &mut Inputs, first: usize) -> Result<EmittedBatch, JobError> {
+        let mut emitted = self.run_steps(records, inputs, first).await?;
+        let Some(items) = self.letters else { return Ok(emitted) };
+        let letters = (items.find_letters)(&emitted.records).into_iter();
+        let unplaced: Vec<_> = letters.filter(|(_, letter)| letter.position.is_empty()).map(|(at, _)| at).collect();
+        let ends = if unplaced.is_empty() { Vec::new() } else { emitted.counts.ends() };
+        for output in unplaced {
+            let position = inputs.position_of(first + ends.partition_point(|end| *end <= output)).await;
+            if let Some(letter) = (items.letter_at)(&mut emitted.records, output) {
+                *letter = letter.clone().or_position(&position.map_err(JobError::Source)?);
+            }
+        }
+        Ok(emitted)
+    }
+
+    async fn run_steps(&mut self, records: Batch, inputs: &mut Inputs, first: usize) -> Result<EmittedBatch, JobError> {
         let mut emitted = match self.step.apply(records, &mut Refetcher { inputs, first }).await {
             Ok(emitted) if emitted.failures.is_empty() => return Ok(emitted),
             Ok(emitted) => emitted,
@@ -98,18 +187,39 @@ impl Transformation {
     }
 
     async fn failed(&mut self, inputs: &mut Inputs, input: usize, cause: Cause) -> JobError {
-        if cause.position().is_some() {
+        if self.letter_of.is_none() {
+            // The caller of `Job::new` handles failures itself.
+            resume_panic(&cause);
+        }
+        if cause.position().is_some() && cause.is_temporary() {
             return JobError::Transform(cause);
         }
-        JobError::Transform(match inputs.fetch_one(input).await {
-            Ok((record, after)) => {
-                let letter = self.dead_letter.zip(record.get(0)).map(|(create, record)| create(record, String::new()));
-                let cause = cause.or_position(letter.map(|letter| letter.position).unwrap_or_default());
-                cause.or_position(ending_at(&inputs.describe(&after).await))
+        JobError::Transform(match inputs.rejection(input, RuntimeError::InvalidRecord(cause.clone())).await {
+            Ok((_, Rejection { position, input, .. })) => {
+                let placed = input.as_ref().filter(|input| input.identity != Identity::Ordinal);
+                let position = placed.map_or_else(|| ending_at(&position), |input| input.letter.position.clone());
+                cause.or_position(position).blaming(input)
             }
             Err(_) => cause.or_position(inputs.approximate_position(input).await),
         })
     }
+}
+
+/// The first record that `skip` lists or allows to fail: its index, its letter, and whether it is listed.
+fn next_exception(
+    allowance: &Allowance,
+    records: &Batch,
+    inputs: &Inputs,
+    first: usize,
+) -> Option<(usize, DeadLetter, bool)> {
+    let has_listed = !allowance.permissions.inputs.is_empty();
+    records.iter().enumerate().find_map(|(index, record)| {
+        let ordinal = inputs.ordinal(first + index);
+        let may_fail = allowance.may_fail(ordinal);
+        let letter = if has_listed || may_fail { inputs.letter(first + index, record)? } else { return None };
+        let listed = allowance.bypass(ordinal, &letter).map(|letter| (index, letter, true));
+        listed.or(may_fail.then_some((index, letter, false)))
+    })
 }
 
 fn ending_at(position: &str) -> String {

@@ -28,7 +28,7 @@ impl Counts {
     }
 
     /// For each input, where its outputs end.
-    pub(super) fn ends(&self) -> Vec<usize> {
+    pub(in crate::job) fn ends(&self) -> Vec<usize> {
         let add = |end: &mut usize, count| {
             *end += count;
             Some(*end)

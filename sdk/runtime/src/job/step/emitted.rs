@@ -56,6 +56,14 @@ impl EmittedBatch {
         self.records.append(outputs);
     }
 
+    /// Appends the results of the next inputs.
+    pub(in crate::job) fn append(&mut self, later: Self) {
+        let first = self.counts.inputs();
+        self.records.append(later.records);
+        self.counts.append(&later.counts);
+        self.failures.extend(later.failures.into_iter().map(|(input, cause)| (first + input, cause)));
+    }
+
     /// Replaces the results of these ascending inputs with those of `new`, which has one for each.
     pub(in crate::job) fn replace(self, inputs: &[usize], new: Self) -> Self {
         let mut failures = self.failures;

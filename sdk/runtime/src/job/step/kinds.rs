@@ -1,6 +1,6 @@
 //! The steps that call a user's function.
 
-use std::time::SystemTime;
+use std::{panic::AssertUnwindSafe, time::SystemTime};
 
 use async_trait::async_trait;
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
@@ -8,6 +8,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     Apply, Emitted, Failure, Period, Refetch, Tick, Transform,
+    panics::{catch, cause_of},
     retry::{Backoff, Breaker},
 };
 use crate::{
@@ -24,7 +25,7 @@ fn for_each<I, O>(
 ) -> Result<Emitted<O>, Failure> {
     let (mut emitted, mut emit) = (Emitted::with_capacity(inputs.len()), Vec::new());
     for (index, input) in inputs.enumerate() {
-        if let Err(cause) = call(input, &mut emit) {
+        if let Err(cause) = catch(|| call(input, &mut emit)).flatten() {
             if !(cause.is_invalid_record() || (is_retried && cause.is_temporary())) {
                 return Err(Failure { input: index, cause });
             }
@@ -59,7 +60,9 @@ impl<I: Send + 'static, O, F: Fn(I) -> O + Send> Apply<I, O> for Pure<F> {
     async fn apply(&mut self, inputs: Vec<I>, _: &mut dyn Refetch<I>) -> Result<Emitted<O>, Failure> {
         let mut emitted = Emitted::with_capacity(0);
         emitted.counts.push(1, inputs.len());
-        emitted.records = inputs.into_iter().map(&self.0).collect();
+        let mut done = 0;
+        let mapped = catch(|| inputs.into_iter().map(&self.0).inspect(|_| done += 1).collect());
+        emitted.records = mapped.map_err(|cause| Failure { input: done, cause })?;
         Ok(emitted)
     }
 }
@@ -77,7 +80,7 @@ impl<I: Send + 'static, O: Send, F: Fn(I) -> Result<O, (I, Cause)> + Send> Apply
         for (index, mut input) in inputs.into_iter().enumerate() {
             for retries in 0.. {
                 let cause;
-                (input, cause) = match (self.map)(input) {
+                (input, cause) = match catch(|| (self.map)(input)).map_err(|cause| Failure { input: index, cause })? {
                     Ok(output) => {
                         emitted.records.push(output);
                         break;
@@ -167,8 +170,8 @@ where
             while running.len() < self.limit
                 && let Some((index, input)) = inputs.next()
             {
-                match breaker.check() {
-                    Ok(()) => running.push(numbered(index, (self.call)(input))),
+                match breaker.check().and_then(|()| catch(|| (self.call)(input))) {
+                    Ok(call) => running.push(numbered(index, call)),
                     Err(cause) => finished.push((index, Err(cause))),
                 }
             }
@@ -189,5 +192,6 @@ fn numbered<T>(
     index: usize,
     call: impl Future<Output = Result<T, BoxError>> + Send,
 ) -> impl Future<Output = (usize, Result<T, Cause>)> + Send {
-    call.map(move |result| (index, result.map_err(Cause::new)))
+    let call = AssertUnwindSafe(call).catch_unwind();
+    call.map(move |result| (index, result.map_err(cause_of).and_then(|result| result.map_err(Cause::new))))
 }

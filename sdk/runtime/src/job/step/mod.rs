@@ -2,10 +2,10 @@
 
 mod chain;
 mod counts;
-mod divert;
 mod emitted;
 mod erased;
 mod kinds;
+mod panics;
 mod retry;
 mod timer;
 
@@ -28,6 +28,7 @@ pub(super) use self::{
     counts::Counts,
     emitted::EmittedBatch,
     erased::{DynStep, RefetchBatch},
+    panics::resume_panic,
     retry::NoRefetch,
     timer::Period,
 };

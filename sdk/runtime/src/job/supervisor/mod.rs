@@ -30,7 +30,7 @@ use crate::{
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 
 pub(super) struct Supervisor {
-    driver: Driver,
+    pub(super) driver: Driver,
     policy: RetryPolicy,
     /// `None` if fencing ends the job.
     reclaim_after: Option<Duration>,
@@ -41,9 +41,11 @@ pub(super) struct Supervisor {
     has_opened: Arc<AtomicBool>,
     pub(super) restarts: u64,
     pub(super) readiness: Readiness,
-    /// Runs once, between the first `open` and the first read.
-    pub(super) start_check: Option<BoxFuture<'static, Result<(), JobError>>>,
+    pub(super) start_check: Option<StartCheck>,
 }
+
+/// Runs between each `open` and the first read. Its argument says whether an outage came before.
+pub(super) type StartCheck = Box<dyn Fn(bool) -> BoxFuture<'static, Result<(), JobError>> + Send + Sync>;
 
 impl Supervisor {
     pub(super) fn new(
@@ -117,8 +119,8 @@ impl Supervisor {
 
     async fn open(&mut self) -> Result<Attempt<'_>, JobError> {
         let attempt = self.driver.open().await?;
-        if let Some(check) = self.start_check.take()
-            && let Err(error) = check.await
+        if let Some(check) = &self.start_check
+            && let Err(error) = check(self.restarts > 0).await
         {
             return Err(attempt.abandon(error).await);
         }

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::{
     guard::{Foreign, Guard, Known},
     lineage::{Lineage, Write},
+    notes::Notes,
     process::Liveness,
     recorded::{Outcomes, heads_in},
     records::{ClaimValue, CommitValue, Evidence, Key, Records},
@@ -40,6 +41,14 @@ pub(crate) struct Published {
     pub(crate) is_done: bool,
     /// Whether at least one sink has published it.
     pub(crate) is_visible: bool,
+}
+
+impl Published {
+    pub(crate) fn notes(&self) -> Notes {
+        let mut lineage = Lineage::after(self.write.txn, &self.payload).unwrap_or_default();
+        lineage.notes.has_other_input = Some(lineage.has_other_input());
+        lineage.notes
+    }
 }
 
 #[derive(Debug, Default)]
@@ -314,6 +323,14 @@ impl Inspector {
 }
 
 impl Inspection {
+    pub(crate) fn has_output(&self) -> bool {
+        self.lineage.previous.is_some()
+    }
+
+    pub(crate) fn last_txn(&self) -> Option<TxnId> {
+        self.last.as_ref().map(|last| last.txn_id)
+    }
+
     /// Whether the process that last opened the client still has its claim.
     pub(crate) fn is_held_by_owner(&self) -> bool {
         let owner = self.item.as_ref().and_then(|item| item.owner.as_ref());

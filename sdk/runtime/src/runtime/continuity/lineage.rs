@@ -3,13 +3,16 @@
 use ratified_protocol::{CheckpointId, LastCommitted, Payload, TxnId, WallTime};
 use serde::{Deserialize, Serialize};
 
+use super::notes::Notes;
 use crate::{
     author::Version,
+    beginning::beginning,
     connector::Slot,
     runtime::{error::RuntimeError, payload::Envelope},
 };
 
 const MAX_ACTIONS: usize = 5;
+pub(super) const MAX_DESTINATION_BYTES: usize = 1000;
 
 /// A commit that wrote to the sink.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,6 +73,8 @@ pub(crate) struct Lineage {
     /// The engine's checkpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) checkpoint: Option<CheckpointId>,
+    #[serde(default, skip_serializing_if = "Notes::is_empty")]
+    pub(crate) notes: Notes,
 }
 
 impl Lineage {
@@ -103,7 +108,21 @@ impl Lineage {
             Some(Write { txn, handle: String::from_utf8_lossy(handle).into(), places: self.places.clone() });
     }
 
+    /// Notes that later output goes elsewhere. The tables of the last commit may then be dropped, so its handle is too.
+    pub(crate) fn leave_for(&mut self, destination: &str) {
+        let destination = beginning(destination, MAX_DESTINATION_BYTES);
+        if !self.destination.is_empty() && !destination.is_empty() && self.destination != destination {
+            self.previous.iter_mut().for_each(|write| write.handle.clear());
+        }
+    }
+
+    /// Any command of release 0.3.0 may have moved the position away from input that is gone.
+    pub(crate) fn has_other_input(&self) -> bool {
+        self.notes.has_other_input.unwrap_or(!self.actions.is_empty())
+    }
+
     pub(crate) fn record(&mut self, action: Action) {
+        self.notes.has_other_input = Some(self.has_other_input());
         self.actions.insert(0, action);
         self.actions.truncate(MAX_ACTIONS);
     }

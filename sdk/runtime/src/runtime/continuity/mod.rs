@@ -11,6 +11,7 @@ mod guard;
 mod heads;
 mod inspect;
 mod lineage;
+mod notes;
 mod opening;
 mod process;
 mod publish;
@@ -26,9 +27,10 @@ pub(crate) use self::{
     heads::{Condition, Tenure},
     inspect::{Inspection, Inspector, Published},
     lineage::Lineage,
+    notes::Notes,
     opening::LACKS_CLAIMS,
     process::Liveness,
     publish::WATCH_PERIOD,
     repair::{Repair, Unchanged, open_from_destination, remembers_other_store},
-    takeover::Imported,
+    takeover::{Imported, lacks_state},
 };

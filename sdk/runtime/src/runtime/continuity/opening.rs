@@ -9,7 +9,7 @@ use ratified_protocol::{ClientName, Epoch, Escaped, LastCommitted, Outcome, Told
 
 use super::{
     guard::{Foreign, Guard, Known, of_claims},
-    lineage::{Action, EarlierDestination, Lineage},
+    lineage::{Action, EarlierDestination, Lineage, MAX_DESTINATION_BYTES},
     records::{CommitValue, Evidence, Key, Records},
     repair::Repair,
 };
@@ -26,7 +26,6 @@ use crate::{
     },
 };
 
-const MAX_DESTINATION_BYTES: usize = 1000;
 const MAX_EFFECT_BYTES: usize = 300;
 
 pub(crate) const LACKS_CLAIMS: &str = "a sink stores no claims, so guarantees 9 (one writer per destination) and 10 (no \
@@ -237,6 +236,9 @@ impl Opening {
         guard.set_held(true);
         one.floors.extend(staged);
         self.lineage.accepted = one.floors.iter().copied().max();
+        if let Some(published) = &repair.adopts {
+            self.lineage.notes.adopt(published.notes());
+        }
         self.lineage.previous = repair.adopts.map(|published| published.write);
         let mut known = guard.known();
         (known.published, known.accepted) = (None, self.lineage.accepted);
@@ -351,7 +353,11 @@ impl Opening {
         &self,
         txn: &crate::connector::TxnContext,
     ) -> Result<(), RuntimeError> {
+        let is_published =
+            self.settings.repair.as_ref().is_some_and(|repair| repair.previewed_output >= Some(txn.txn_id));
         match self.env.sink_abort(self.limit, txn, None).await {
+            // The sink's remedy would be to delete output that the operator has chosen to keep.
+            Err(RuntimeError::Sink { error: SinkError::Rejected(_), .. }) if is_published => Ok(()),
             Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
                 tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %why, "cannot remove a transaction; it may be published in part");
                 Ok(())

@@ -50,8 +50,17 @@ pub(super) fn other_job(found: &Recorded, own: &[String]) -> Option<String> {
     })
 }
 
+/// Says that a job without a disk has found output, but no state.
+pub(crate) fn lacks_state(place: &str) -> String {
+    format!(
+        "the job has no state in {place}, but its output is not empty. If the job wrote that output, restore its state too, \
+         or give the seek command the position of the first missing record. If it is a new job, use `seek --to start`, \
+         or call .first_start(true) for one run"
+    )
+}
+
 impl Opening {
-    /// Takes the next epoch, fences earlier owners, and decides anew the last commit that they have left.
+    /// Takes the next epoch, fences earlier owners, and records their last commit again.
     pub(in crate::runtime) async fn take_over(
         &self,
         tenure: &Tenure,
@@ -109,12 +118,7 @@ impl Opening {
                  `seek --to destination`. If that is another job, give this one another name",
                 self.place()
             ),
-            None if self.may_have_lost_state(reader, &found).await? => format!(
-                "the job has no state in {}, but its output is not empty. If the job wrote that output, restore its \
-                 state too, or empty the output to load all input again. To add all input to that output, call \
-                 .first_start(true) for one run",
-                self.place()
-            ),
+            None if self.may_have_lost_state(reader, &found).await? => lacks_state(&self.place()),
             None => return Ok(()),
             Some(reason) => reason,
         };

@@ -58,8 +58,9 @@ fn published_end<'a>(
         return Ok(Some(published.iter().rfind(is_kept)));
     }
     Err(Cause::new(format!(
-        "the destination may lack the output of {topic} [{number}] from offset {from} to {}, but has later output. Remove \
-         that and use `seek --to {topic}:{number}={from}`, or continue as it is with `accept`",
+        "the destination may lack the output of {topic} [{number}] from offset {from} to {}, but has later output. No \
+         command gives exact output. To continue with the gap, use `accept`. Only if the topic still has everything from \
+         offset {from} on, you can instead remove that later output and use `seek --to {topic}:{number}={from}`",
         lost.next
     )))
 }
@@ -94,7 +95,7 @@ impl SharedPositions<KafkaPosition> for Partitions {
             return Ok(None);
         }
         let published = by_partition(splits.iter().filter_map(|split| split.published.as_ref()));
-        let diverged = splits.iter().filter(|split| split.has_diverged);
+        let diverged = splits.iter().filter(|split| split.has_diverged && !split.is_complete);
         let doubtful = by_partition(diverged.filter_map(|split| split.committed.as_ref()));
         let stored: Vec<_> = splits.iter().map(|split| (split.client.clone(), split.committed.clone())).collect();
         let restore = |(split, own): (&SplitRecords<KafkaPosition>, Option<KafkaPosition>)| {
@@ -173,6 +174,20 @@ mod tests {
         };
         assert!(with(25).unwrap_err().contains("`seek --to t:1=6`"));
         assert_eq!(with(20).unwrap(), [5, 6, 3].map(Some), "the later turn has not advanced the partition");
+    }
+
+    #[test]
+    fn a_restored_coordinator_has_lost_nothing_that_a_later_turn_supersedes() {
+        let records = |number, committed, published: Option<KafkaPosition>| {
+            let mut split = SplitRecords::new(client(number), committed, published.clone(), published.is_some());
+            split.is_complete = published.is_some();
+            split
+        };
+        let (old, new) = (lead(1, &[(0, 10), (1, 10)]), lead(2, &[(0, 30), (1, 30)]));
+        let positions = partitions(2).restore(&[records(0, old, new), records(1, follower(1, 0, (1, 0)), None)]);
+        let offsets =
+            positions.unwrap().unwrap().into_iter().zip(0..).map(|(position, number)| position?.offset(number));
+        assert_eq!(Vec::from_iter(offsets), [Some(30); 2]);
     }
 
     #[test]

@@ -15,7 +15,7 @@ pub(super) async fn open(
     client: ClientName,
     is_plan: bool,
 ) -> Result<PositionStore, RuntimeError> {
-    JobSinkBuilder::new(NoSink { is_plan }, api.clone()).first_start(is_plan).open(client).await
+    JobSinkBuilder::new(NoSink { is_plan }, api.clone()).first_start(is_plan).without_output().open(client).await
 }
 
 #[derive(Clone)]

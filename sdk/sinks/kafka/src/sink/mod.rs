@@ -41,7 +41,7 @@ use std::{
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    Capabilities, CheckpointHint, ClientName, Decider, SinkCommitter as _, SinkError, TwoPhaseSink,
+    Capabilities, CheckpointHint, ClientName, Decider, SinkCommitter as _, SinkError, TwoPhaseSink, author::blocking,
 };
 
 use self::{
@@ -116,6 +116,25 @@ impl KafkaSink {
         Ok(())
     }
 
+    /// Whether a topic has ever had a record. Consumers may have read those that have expired.
+    async fn has_output(self) -> Result<bool, SinkError> {
+        let layout = self.look(OwnTopics::CheckOnly).await?;
+        let reader = self.settings.readers.uncommitted.for_queries()?;
+        let has_records = move || {
+            for target in layout.targets.iter().map(|target| target.known()) {
+                if reader.ends_of(&target.name, 0..target.partitions)?.values().any(|end| *end > 0) {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        };
+        blocking(has_records).await
+    }
+
+    async fn is_compacted(self) -> Result<bool, SinkError> {
+        Ok(self.look(OwnTopics::CheckOnly).await?.targets.iter().any(|target| target.known().needs_keys))
+    }
+
     async fn cluster_id(self) -> Result<Option<String>, SinkError> {
         cluster::id(&self.settings, self.plain.get()?).await
     }
@@ -125,6 +144,11 @@ impl KafkaSink {
         let noun = if topics.len() == 1 { "topic" } else { "topics" };
         format!("Kafka {noun} {} at {}", topics.join(", "), brokers.sorted_servers())
     }
+}
+
+/// Whether the brokers may have removed records between a topic's first and last offsets.
+pub(crate) async fn is_compacted(brokers: &crate::Brokers, topic: &str) -> Result<bool, SinkError> {
+    Ok(cluster::describe(brokers, topic).await?.needs_keys)
 }
 
 #[async_trait]
@@ -140,7 +164,11 @@ impl TwoPhaseSink for KafkaSink {
         let hint = CheckpointHint::default().records(500_000).interval(Duration::from_secs(1)).prompt(is_direct);
         let longest = self.settings.transaction_timeout / direct::TIMEOUT_DIVISOR;
         let (checked, identified) = (self.clone(), self.clone());
+        let probed = self.clone();
+        let compacted = self.clone();
         let mut capabilities = Capabilities::default()
+            .has_output(move || probed.clone().has_output())
+            .overwrites(move || compacted.clone().is_compacted())
             .start_check(move |client| checked.clone().check_start(client))
             .system_id(move || identified.clone().cluster_id())
             .threads_per_client(if self.settings.is_dead_letters { 0 } else { PRODUCER_THREADS })

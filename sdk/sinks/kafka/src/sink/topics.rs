@@ -149,7 +149,8 @@ pub(super) struct Target {
     pub(super) name: String,
     pub(super) partitions: i32,
     pub(super) max_message_bytes: usize,
-    needs_keys: bool,
+    /// The topic is compacted.
+    pub(super) needs_keys: bool,
     codec: Option<Codec>,
     /// How far a timestamp may lie before and behind the brokers' clock, in milliseconds, if they keep it.
     pub(super) before_ms: i64,

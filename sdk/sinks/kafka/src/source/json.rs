@@ -9,8 +9,8 @@ use async_trait::async_trait;
 use ratified_runtime::{
     Cause,
     job::{
-        DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities,
-        SourceProgress,
+        DeadLetter, JobError, JobSource, LagProbe, PartitionRun, Read, Relocate, Relocation, Replay, Runner, Source,
+        SourceCapabilities, SourceProgress,
     },
 };
 use serde::de::DeserializeOwned;
@@ -142,6 +142,14 @@ impl<T: DeserializeOwned + Send + 'static> Source for KafkaJson<T> {
         committed: Option<&KafkaPosition>,
     ) -> Result<Option<Relocation<KafkaPosition>>, Cause> {
         self.source.relocate(request, committed).await
+    }
+
+    async fn can_replay(&mut self, from: Option<&KafkaPosition>, to: &KafkaPosition) -> Result<Replay, Cause> {
+        self.source.can_replay(from, to).await
+    }
+
+    fn partition_runs(&self, records: &[Self::Record]) -> Vec<PartitionRun> {
+        self.source.runs(records.iter().map(|record| &record.message))
     }
 
     /// A transform sees only the value, so this works after the original record has expired.

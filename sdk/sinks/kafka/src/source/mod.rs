@@ -13,6 +13,7 @@ pub(crate) mod position;
 mod probe;
 mod progress;
 mod relocate;
+mod replay;
 pub(crate) mod sharing;
 pub(crate) mod start;
 mod topic;
@@ -34,8 +35,8 @@ use async_trait::async_trait;
 use ratified_runtime::{
     Cause, ClientName, CoordinatorApi,
     job::{
-        DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities,
-        SourceProgress,
+        DeadLetter, JobError, JobSource, LagProbe, PartitionRun, Read, Relocate, Relocation, Replay, Runner, Source,
+        SourceCapabilities, SourceProgress,
     },
 };
 use serde::de::DeserializeOwned;
@@ -482,6 +483,14 @@ impl Source for KafkaSource {
             *position = position.take().map(|position| position.succeeding(history));
         }
         Ok(relocation)
+    }
+
+    async fn can_replay(&mut self, from: Option<&KafkaPosition>, to: &KafkaPosition) -> Result<Replay, Cause> {
+        self.replay(from, to).await
+    }
+
+    fn partition_runs(&self, records: &[KafkaMessage]) -> Vec<PartitionRun> {
+        self.runs(records.iter())
     }
 
     /// A letter without metadata gets its key, headers and timestamp from the topic, and is invalid if those have expired.

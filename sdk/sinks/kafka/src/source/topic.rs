@@ -43,6 +43,8 @@ pub(super) struct TopicReader {
     /// Whether the last seek chose a position that a later one might not choose again.
     pub(super) commits_start: bool,
     pub(super) bytes_read: u64,
+    /// Whether the topic had several partitions at the last seek.
+    pub(super) has_several_partitions: bool,
     /// The end offsets, for the lag.
     ends: BTreeMap<i32, i64>,
     ends_at: Instant,
@@ -80,6 +82,7 @@ impl TopicReader {
             pinned: None,
             commits_start: false,
             bytes_read: 0,
+            has_several_partitions: false,
             ends: BTreeMap::new(),
             ends_at: Instant::now(),
             arena: Arena::default(),
@@ -117,6 +120,7 @@ impl TopicReader {
         }
         self.commits_start =
             has_losses || stored.is_none_or(|stored| stored.partitions.len() < position.partitions.len());
+        self.has_several_partitions = look.count > Some(1);
         self.ends = look.ends.iter().map(|(partition, ends)| (*partition, ends.high)).collect();
         if !settings.repeats_order {
             self.progress = Progress::default();

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use ratified_runtime::{
     Cause,
     job::{
-        DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities,
-        SourceProgress,
+        DeadLetter, JobError, JobSource, LagProbe, PartitionRun, Read, Relocate, Relocation, Replay, Runner, Source,
+        SourceCapabilities, SourceProgress,
     },
 };
 
@@ -83,6 +83,8 @@ pub struct KafkaTyped<T, S = KafkaSource> {
     pub(crate) decoder: Arc<Decoder<T>>,
     /// The position before a record that cannot be decoded for now, and the error of the next read.
     blocked: Option<(KafkaPosition, Cause)>,
+    /// The place of a record that `skip` passes.
+    passed: Option<String>,
 }
 
 impl<T, S: fmt::Debug> fmt::Debug for KafkaTyped<T, S> {
@@ -135,7 +137,7 @@ impl Undecoded {
 
 impl<T: 'static, S> KafkaTyped<T, S> {
     pub(crate) fn new(source: S, schemas: Schemas, decode: Decode<T>) -> Self {
-        Self { source, decoder: Arc::new(Decoder { decode, schemas }), blocked: None }
+        Self { source, decoder: Arc::new(Decoder { decode, schemas }), blocked: None, passed: None }
     }
 
     /// Passes each value on with its key, headers, timestamp and offset.
@@ -149,7 +151,7 @@ impl<T: 'static, S> KafkaTyped<T, S> {
 
     fn into_parts(self) -> (S, Wrap<KafkaTyped<T>>) {
         let Self { source, decoder, .. } = self;
-        (source, Arc::new(move |source| KafkaTyped { source, decoder: decoder.clone(), blocked: None }))
+        (source, Arc::new(move |source| KafkaTyped { source, decoder: decoder.clone(), blocked: None, passed: None }))
     }
 }
 
@@ -210,7 +212,12 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
             };
             match value {
                 Ok(value) => records.push(self.record(message, value)),
+                Err(error) if !error.is_temporary() && self.passed == Some(message.place()) => {
+                    records.push(self.record(message, Err(Undecoded::Invalid(error.to_string()))));
+                }
                 Err(error) => {
+                    let letter = KafkaSource::dead_letter(&message, error.to_string());
+                    let error = error.at_input(letter);
                     let (position, error) =
                         (before.after_all(records.iter().map(TypedMessage::message)), error.after_commit());
                     self.blocked = Some((position, error.clone()));
@@ -261,6 +268,18 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
         committed: Option<&KafkaPosition>,
     ) -> Result<Option<Relocation<KafkaPosition>>, Cause> {
         self.source.relocate(request, committed).await
+    }
+
+    async fn can_replay(&mut self, from: Option<&KafkaPosition>, to: &KafkaPosition) -> Result<Replay, Cause> {
+        self.source.can_replay(from, to).await
+    }
+
+    fn partition_runs(&self, records: &[Self::Record]) -> Vec<PartitionRun> {
+        self.source.runs(records.iter().map(|record| &record.message))
+    }
+
+    fn pass_unreadable(&mut self, letter: &DeadLetter) {
+        self.passed = Some(letter.position.clone());
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<TypedMessage<T>, Cause> {

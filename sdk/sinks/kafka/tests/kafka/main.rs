@@ -18,6 +18,7 @@ mod meeting;
 mod moving;
 mod refusals;
 mod registry;
+mod remedies;
 mod replays;
 mod rows;
 mod scaling;

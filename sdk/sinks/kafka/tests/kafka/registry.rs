@@ -208,7 +208,7 @@ async fn a_bad_registry_or_schema_causes_no_dead_letter(server: &Registry, gatew
     let mut lenient = registry.clone();
     for (id, why) in [(unfit, "has no field \"n\""), (4040, "does not know")] {
         let error = stop_of(job(&lenient)).await;
-        assert!(error.contains(why) && error.contains(&format!("dead_letter_schema({id})")), "{error}");
+        assert!(error.contains(why) && error.contains("dead_letter_schema") && error.contains("`skip`"), "{error}");
         assert_eq!(site.sorted_output(), [0, 1, 2, 3]);
         lenient = lenient.dead_letter_schema(id);
     }
@@ -216,6 +216,13 @@ async fn a_bad_registry_or_schema_causes_no_dead_letter(server: &Registry, gatew
     let mut letters = letters(rejects.path());
     letters.sort_by(|a, b| a.position.cmp(&b.position));
     assert!(letters.len() == 3 && letters[0].reason.contains("1 bytes follow"), "{letters:?}");
+
+    site.put_bytes(b"k", &[framed(unfit, b"\x08"), framed(5050, b"\x0a")]);
+    for _ in 0..2 {
+        assert!(stop_of(job(&registry)).await.contains("`skip`"));
+        crate::commands::apply(job(&registry), Command::Skip).await;
+    }
+    assert_eq!((job(&registry).run().await.unwrap().records_in, self::letters(rejects.path()).len()), (0, 5));
 
     let file = tempfile::NamedTempFile::new().unwrap();
     letters[1].content = DeadLetter::new("", framed(second, b"\x08"), "").content;

@@ -25,17 +25,17 @@ use crate::{
 };
 
 const WORKER: &str = "KAFKA_SHARING_WORKER";
-const TABLES: &str =
+pub(crate) const TABLES: &str =
     "CREATE TABLE rows (k bigint, v bigint NOT NULL); CREATE TABLE rejects (position text, content text, reason text)";
 
 #[derive(Serialize)]
-struct Row {
+pub(crate) struct Row {
     k: u64,
     v: u64,
 }
 
 impl Fixture {
-    fn send(&self, records: impl IntoIterator<Item = (u64, String)>) {
+    pub(crate) fn send(&self, records: impl IntoIterator<Item = (u64, String)>) {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", &self.cluster.brokers).set("enable.idempotence", "true");
         let producer: BaseProducer = config.create().unwrap();
@@ -45,18 +45,18 @@ impl Fixture {
         producer.flush(PATIENCE).unwrap();
     }
 
-    fn spread(&self, numbers: Range<u64>, partitions: u64) {
+    pub(crate) fn spread(&self, numbers: Range<u64>, partitions: u64) {
         self.send(numbers.map(|number| (number % partitions, number.to_string())));
     }
 
-    fn to_table(&self, server: &Postgres) -> JobBuilder<impl JobSource, PostgresSink<Row>> {
+    pub(crate) fn to_table(&self, server: &Postgres) -> JobBuilder<impl JobSource, PostgresSink<Row>> {
         let sink = PostgresSink::table(&Database::new(&server.url()).unwrap(), "rows").build().unwrap();
         let job = Job::named(&self.job).source(self.group().json::<u64>()).map(|k| Row { k, v: 0 }).sink(sink);
         job.coordinator(self.url()).checkpoint_interval(Duration::from_millis(200)).stop_on_signals(false)
     }
 }
 
-fn has_numbers(server: &Postgres, count: u64) -> bool {
+pub(crate) fn has_numbers(server: &Postgres, count: u64) -> bool {
     let found = server.sql("SELECT count(*), count(DISTINCT k) FROM rows");
     let (all, distinct) = found.split_once('|').unwrap();
     assert_eq!(all, distinct, "duplicates");

@@ -1,7 +1,7 @@
 //! Claim records, and tables that were restored, recreated or replaced by another one.
 
 use ratified_lake::format::TableFormat as _;
-use ratified_runtime::{Claims, SinkCommitter as _, TwoPhaseSink as _};
+use ratified_runtime::{Claims, SinkCommitter as _, TwoPhaseSink as _, author::records_of_commit};
 
 use super::{Fixture, Lake, append, failures::verify, new_txn, row};
 
@@ -40,6 +40,22 @@ pub(crate) async fn records(lake: &Lake<impl Fixture>) {
     claims.store().forget_commits().await.unwrap();
     assert_eq!(committer.list_visible(&txn.client).await.unwrap(), Some(vec![last.0.txn_id]));
     assert_eq!(lake.ids(), [1, 2]);
+}
+
+/// A cleaner removes the staging directory of an intact table.
+pub(crate) async fn cleaned_directory(lake: &Lake<impl Fixture>) {
+    let first = lake.append(1).await;
+    std::fs::remove_dir_all(lake.directory().await.join("_ratified")).unwrap();
+    let (claims, proof) = (open(lake).await, records_of_commit(first.0.txn_id));
+    assert_eq!(keys(&claims).await, proof);
+    verify(lake, &first).await.unwrap();
+    claims.store().put("owner", &[]).await.unwrap();
+    lake.append(2).await;
+    assert_eq!(keys(&open(lake).await).await, [&proof[..], &["owner".to_owned()]].concat());
+    for key in &proof {
+        claims.store().delete(key).await.unwrap();
+    }
+    assert_eq!((keys(&claims).await, lake.ids()), (vec!["owner".to_owned()], vec![1, 2]));
 }
 
 /// Only the log or the catalog goes back. The staging directory keeps its newer files.

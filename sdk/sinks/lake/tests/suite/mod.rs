@@ -39,7 +39,7 @@ macro_rules! tests {
         $crate::suite::tests!($fixture, false, commits_with_unknown_outcomes_apply_once:
             failures::lost_response, failures::late_request, failures::racing_committers,
             failures::maintenance_during_an_outage, failures::sleeping_committer, failures::pruned_receipts,
-            failures::separate_location);
+            failures::separate_location, continuity::cleaned_directory);
         $crate::suite::tests!($fixture, false, damage_is_reported:
             failures::missing_staged_file, failures::rollback, failures::lost_history, failures::recreated_table,
             failures::outside_prefix, failures::schema_changes, failures::changed_partitioning,

@@ -6,7 +6,7 @@ use ratified_runtime::{
 };
 
 use super::{
-    CdcPosition, Lsn,
+    CdcPosition, Lsn, gap,
     known::Known,
     memory::Memory,
     publication::Control,
@@ -30,7 +30,7 @@ pub(super) async fn relocate(
         Relocate::PastFailure => Ok(None),
         _ => Err(Cause::new(
             "change capture cannot seek: the slot has discarded earlier changes, and later ones depend on those that a \
-             seek would skip. For a new snapshot, use `reset`, empty the destination and run the job again",
+             seek would skip. To add a new snapshot to the output, use `reset`",
         )),
     }
 }
@@ -38,7 +38,12 @@ pub(super) async fn relocate(
 /// Adds the token of the change that stops the job to its position.
 async fn accept_change(settings: &Settings, committed: &CdcPosition) -> Result<Option<Relocation<CdcPosition>>, Cause> {
     let Err(error) = rehearse(settings, committed).await else { return Ok(None) };
-    let Some(Unaccepted { token, change, .. }) = error.as_error().downcast_ref() else { return Err(error) };
+    if gap::is_gap(&error) && !settings.feeds_mirror() {
+        return Ok(Some(gap::continuation(settings, committed)));
+    }
+    let Some(Unaccepted { token, change, .. }) = error.as_error().downcast_ref() else {
+        return Err(gap::explain(error, settings));
+    };
     let mut position = committed.clone();
     position.accepted.push(token.clone());
     Ok(Some(Relocation::forward(

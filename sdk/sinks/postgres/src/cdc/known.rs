@@ -175,7 +175,7 @@ impl Known {
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Cause> {
         postcard::from_bytes(bytes)
-            .map_err(|error| Cause::new(format!("the stored position is damaged: {error}; {}", super::START_OVER)))
+            .map_err(|error| Cause::new(format!("the stored position is damaged: {error}; {}", super::gap::START_OVER)))
     }
 
     /// A name that has passed between this table, now called `name`, and another one.

@@ -2,12 +2,12 @@
 
 use ratified_runtime::Cause;
 
-use super::{CdcPosition, Lsn, START_OVER, record::Commit, wire::Connection};
+use super::{CdcPosition, Lsn, gap::gap, record::Commit, wire::Connection};
 
 fn restored(detail: &str, position: Lsn) -> Cause {
-    Cause::new(format!(
-        "the source was restored or failed over: {detail} the job's position {position}. Connect to the original server; \
-         otherwise {START_OVER}"
+    gap(format!(
+        "the source was restored or failed over: {detail} the job's position {position}. Connect to the original server if \
+         you can"
     ))
 }
 
@@ -16,9 +16,9 @@ pub(super) async fn verify(connection: &mut Connection, database: u32, position:
     let server = connection.query_one("IDENTIFY_SYSTEM").await?;
     let (system, timeline, wal_end): (u64, u32, Lsn) = (server.get(0)?, server.get(1)?, server.get(2)?);
     if (system, database) != (position.system, position.database) {
-        return Err(Cause::new(format!(
+        return Err(gap(format!(
             "the job's position belongs to system identifier {} and database OID {}, but the source has {system} and \
-             {database}. Correct the URL; otherwise {START_OVER}",
+             {database}. Correct the URL if it is wrong",
             position.system, position.database
         )));
     }

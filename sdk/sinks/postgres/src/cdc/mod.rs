@@ -12,6 +12,7 @@ mod copy_text;
 mod decoder;
 mod envelope;
 mod export;
+mod gap;
 mod known;
 mod lag;
 mod layout;
@@ -53,8 +54,6 @@ pub(crate) use self::{
 const APPLICATION: &str = "ratified-cdc";
 /// A read ends once its records have this size.
 const BATCH_BYTES: usize = 2 * 1024 * 1024;
-/// The remedy when changes are no longer available.
-const START_OVER: &str = "a new snapshot is needed: use `reset`, empty the destination and run the job again";
 /// Gives values the same text in the snapshot and the stream, whatever the server's and the role's defaults are.
 const SESSION_SETTINGS: &str = "SET DateStyle = 'ISO'; SET IntervalStyle = 'postgres'; SET TimeZone = 'UTC'; \
      SET extra_float_digits = 3; SET bytea_output = 'hex'; SET lc_monetary = 'C'; SET search_path = pg_catalog; \

@@ -52,6 +52,9 @@ pub struct CdcPosition {
     /// The tokens of changes that the `accept` command has passed, until the stream has caught up with them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) accepted: Vec<String>,
+    /// The next snapshot continues earlier output, after `accept` has given up the slot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) follows_gap: bool,
 }
 
 impl CdcPosition {

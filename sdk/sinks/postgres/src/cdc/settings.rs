@@ -22,6 +22,8 @@ pub(super) struct Settings {
     pub(super) claims_slot: bool,
     /// The stream is read only to find the change that stops it.
     pub(super) is_rehearsal: bool,
+    /// As in the position of the last seek.
+    pub(super) follows_gap: bool,
     pub(super) mirror: MirrorLink,
 }
 

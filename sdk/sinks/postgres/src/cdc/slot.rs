@@ -8,7 +8,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::{error::SqlState, types::Type};
 
 use super::{
-    APPLICATION, Lsn, START_OVER, checks,
+    APPLICATION, Lsn, checks,
+    gap::gap,
     publication::{Control, WAL_END, query_json},
     settings::Settings,
     wire::{Connection, has_state},
@@ -93,12 +94,13 @@ impl Slot {
 
     pub(super) fn usable(slot: Option<Self>, name: &str) -> Result<Self, Cause> {
         match slot {
-            None => Err(Cause::new(format!(
-                "replication slot {name} does not exist; {START_OVER}. A slot survives a failover only on PostgreSQL 17 \
-                 and later, with sync_replication_slots on the standby"
+            None => Err(gap(format!(
+                "replication slot {name} does not exist. A slot survives a failover only on PostgreSQL 17 and later, with \
+                 sync_replication_slots on the standby. If another server has the slot, connect to that"
             ))),
-            Some(Self { is_lost: true, .. }) => Err(Cause::new(format!(
-                "replication slot {name} has lost its WAL (see max_slot_wal_keep_size); {START_OVER}"
+            Some(Self { is_lost: true, .. }) => Err(gap(format!(
+                "replication slot {name} has lost its WAL (see max_slot_wal_keep_size). If another server has an intact \
+                 slot, connect to that"
             ))),
             Some(slot) => Ok(slot),
         }
@@ -167,7 +169,10 @@ pub(super) async fn create(
 
 /// Creates the job's slot, unless a snapshot that did not finish has left it.
 pub(super) async fn ensure(settings: &Settings, control: &Control, connection: &mut Connection) -> Result<(), Cause> {
-    let (name, existing) = (&settings.slot, Slot::released(&control.session, settings).await?);
+    let (name, mut existing) = (&settings.slot, Slot::released(&control.session, settings).await?);
+    if existing.take_if(|_| settings.follows_gap).is_some() {
+        remove(&control.session, name).await?;
+    }
     control.require_slots(1 + i64::from(existing.is_none())).await?;
     if existing.is_some() {
         if !settings.claims_slot {

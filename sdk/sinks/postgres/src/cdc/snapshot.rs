@@ -107,14 +107,17 @@ impl Snapshot {
         let catalog = control.catalog().await?;
         checks::warn(&control.server, &catalog);
         checks::check_not_empty(&catalog).and(checks::check_tables(&catalog, &settings)).map_err(Cause::new)?;
-        check_copy(&settings, &control, &catalog, &catalog.published().collect::<Vec<_>>()).await?;
+        let scope = if settings.follows_gap && !settings.copies_tables { Scope::New } else { Scope::Whole };
+        if scope == Scope::Whole {
+            check_copy(&settings, &control, &catalog, &catalog.published().collect::<Vec<_>>()).await?;
+        }
         Known::of(&catalog).encode()?;
         slot::ensure(&settings, &control, &mut connection).await?;
         for _ in 0..ATTEMPTS {
             let Some(mut frozen) = Frozen::begin(&settings, &control).await? else { continue };
             let (catalog, lsn) = (frozen.catalog.clone(), frozen.reading.flushed);
             checks::check_tables(&catalog, &settings).map_err(Cause::new)?;
-            let scopes: BTreeMap<_, _> = catalog.published().map(|table| (table.oid, Scope::Whole)).collect();
+            let scopes: BTreeMap<_, _> = catalog.published().map(|table| (table.oid, scope.clone())).collect();
             if !frozen.lock(&settings, &control, &scopes).await? {
                 continue;
             }
@@ -140,7 +143,7 @@ impl Snapshot {
             // The first streamed transaction can commit exactly at the consistent point, and must sort after the snapshot.
             let place = (Lsn(lsn.0.saturating_sub(1)), 0);
             let mut snapshot = Self::start(&settings, frozen, &mut control, &scopes, migration, place).await?;
-            snapshot.truncates = false;
+            snapshot.truncates = settings.follows_gap;
             return Ok((snapshot, end, catalog));
         }
         Err(Cause::temporary(

@@ -10,16 +10,16 @@ use async_trait::async_trait;
 use ratified_runtime::{
     Cause,
     job::{
-        DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities,
-        SourceProgress,
+        DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Replay, Runner, Source,
+        SourceCapabilities, SourceProgress,
     },
 };
 use tokio::sync::watch;
 
 use super::{
-    CdcPosition, Change, Lsn, MirrorLink, Publication, catalog::Catalog, checks, commands, lag::WalLag, memory::Memory,
-    monitor::Monitor, publication::Control, repair::Redo, settings::Settings, slot, snapshot::Snapshot, stream::Stream,
-    task::Task,
+    CdcPosition, Change, Lsn, MirrorLink, Publication, catalog::Catalog, checks, commands, gap, lag::WalLag,
+    memory::Memory, monitor::Monitor, publication::Control, repair::Redo, settings::Settings, slot, snapshot::Snapshot,
+    stream::Stream, task::Task,
 };
 use crate::{Database, PostgresError, database::checked_name};
 
@@ -79,6 +79,7 @@ impl CdcSource {
             accepted: Vec::new(),
             claims_slot: false,
             is_rehearsal: false,
+            follows_gap: false,
             mirror: MirrorLink::default(),
         };
         let (position, acknowledged) = Default::default();
@@ -164,13 +165,13 @@ impl CdcSource {
     async fn open_stream(&mut self) -> Result<Box<Stream>, Cause> {
         let signals = self.monitor.as_ref().map(|monitor| monitor.signals.clone()).unwrap_or_default();
         let opened = Box::pin(Stream::open(&self.settings, self.position.clone(), signals, &self.memory));
-        let mut stream = Box::new(opened.await?);
+        let mut stream = Box::new(opened.await.map_err(|error| gap::explain(error, &self.settings))?);
         stream.acknowledge(self.acknowledged).await;
         Ok(stream)
     }
 
     async fn await_snapshot(&mut self, mut task: Task<Initial>) -> Result<Read<Change>, Cause> {
-        let started = task.result().await?;
+        let started = task.result().await.map_err(|error| gap::explain(error, &self.settings))?;
         self.phase = started.map_or(Phase::Starting(task), |initial| Phase::Snapshot(Box::new(initial)));
         Ok(Read::Idle)
     }
@@ -253,6 +254,7 @@ impl Source for CdcSource {
     async fn seek(&mut self, position: Option<&CdcPosition>) -> Result<(), Cause> {
         (self.phase, self.acknowledged) = (Phase::Closed, Lsn::default());
         self.position = position.cloned().unwrap_or_default();
+        self.settings.follows_gap = self.position.follows_gap;
         self.monitor = Some(Monitor::start(self.settings.clone()));
         self.memory.restart(self.settings.mirror.get()).await?;
         let needs_snapshot = self.position.lsn == Lsn::default();
@@ -273,7 +275,8 @@ impl Source for CdcSource {
     }
 
     async fn check_position(&mut self, position: Option<&CdcPosition>) -> Result<(), Cause> {
-        Box::pin(Stream::check(&self.settings, &position.cloned().unwrap_or_default())).await
+        let checked = Box::pin(Stream::check(&self.settings, &position.cloned().unwrap_or_default())).await;
+        checked.map_err(|error| gap::explain(error, &self.settings))
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Change>, Cause> {
@@ -293,10 +296,12 @@ impl Source for CdcSource {
                 Read::End
             }
             Phase::Snapshot(snapshot) => self.read_snapshot(snapshot, max_records).await?,
-            Phase::Stream(stream) => self.read_stream(stream, max_records).await?,
+            Phase::Stream(stream) => {
+                self.read_stream(stream, max_records).await.map_err(|error| gap::explain(error, &self.settings))?
+            }
             Phase::Disconnected => {
                 let stream = self.open_stream().await?;
-                self.read_stream(stream, max_records).await?
+                self.read_stream(stream, max_records).await.map_err(|error| gap::explain(error, &self.settings))?
             }
         };
         if let Read::Records(changes) = &read {
@@ -350,7 +355,15 @@ impl Source for CdcSource {
         Some(Arc::new(WalLag::new(self.settings.clone(), self.snapshot_rows.subscribe())))
     }
 
-    /// Passes the schema or publication change that stops the job. Every `seek` is an error.
+    /// Only a mirror can be written again, from a new snapshot.
+    async fn can_replay(&mut self, from: Option<&CdcPosition>, to: &CdcPosition) -> Result<Replay, Cause> {
+        if from.is_none() && self.settings.feeds_mirror() {
+            return Ok(Replay::Complete);
+        }
+        Ok(Replay::Gone(format!("the changes before LSN {}", to.lsn)))
+    }
+
+    /// Passes the schema change, the publication change or the lost slot that stops the job. Every `seek` is an error.
     async fn relocate(
         &mut self,
         request: &Relocate,

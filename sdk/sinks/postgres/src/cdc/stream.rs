@@ -11,11 +11,12 @@ use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 
 use super::{
-    CdcPosition, Change, Lsn, Operation, START_OVER, TableSchema,
+    CdcPosition, Change, Lsn, Operation, TableSchema,
     batch::Batch,
     catalog::{Relation, Table},
     checks,
     decoder::{Decoder, Event},
+    gap::gap,
     lineage::{self, Overlap},
     memory::Memory,
     monitor::Signals,
@@ -132,9 +133,9 @@ impl Stream {
         // Nobody else can move the slot from here on.
         let confirmed = Slot::usable(Slot::read(&tracker.control.session, name).await?, name)?.confirmed;
         if confirmed > position.lsn {
-            return Err(Cause::new(format!(
+            return Err(gap(format!(
                 "replication slot {name} is at {confirmed}, after the job's position {}: it was recreated, advanced or \
-                 used by another job, and the changes in between are gone; {START_OVER}",
+                 used by another job, and the changes in between are gone. Check that this is the job's server",
                 position.lsn
             )));
         }
@@ -283,9 +284,9 @@ impl Stream {
                 "the publication was missing for a time",
             );
         }
-        Cause::new(format!(
+        gap(format!(
             "{error}. The publication was missing for a time, and the slot cannot pass that. Set copy_tables(true) to \
-             send all tables again; otherwise {START_OVER}"
+             send all tables again"
         ))
     }
 

@@ -3,7 +3,6 @@
 use ratified_runtime::Cause;
 
 use super::{
-    START_OVER,
     catalog::Catalog,
     known::{Digest, KnownTable, digest},
     review::{Baseline, Finding, Kind},
@@ -39,7 +38,7 @@ pub(super) fn require_accepted<'a>(
     } else {
         format!(
             "The stream does not carry the affected rows. Set copy_tables(true) to send a truncation and all rows of those \
-             tables. To continue without them, use `accept` or resume with accept({token:?}). Otherwise {START_OVER}"
+             tables. To continue without them, use `accept` or resume with accept({token:?})"
         )
     };
     Err(Cause::new(Unaccepted { token, change: texts.join("; "), remedy }))

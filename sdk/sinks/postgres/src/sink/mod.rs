@@ -115,10 +115,14 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
     fn capabilities(&self) -> Capabilities {
         let is_direct = !self.settings.has_chosen_staging;
         let (sink, staging, settings) = (self.clone(), self.clone(), self.settings.clone());
+        let keyed = self.settings.clone();
+        let overwrites = self.settings.tables.iter().any(Table::changes_rows);
         let mut capabilities = Capabilities::default()
             .start_check(move |_| sink.clone().check_start())
             .staging_check(move |_| staging.clone().check_staging())
-            .has_output(move || services::has_appended_rows(settings.clone()))
+            .has_output(move || services::has_rows(settings.clone(), false))
+            .has_keyed_output(move || services::has_rows(keyed.clone(), true))
+            .overwrites(move || std::future::ready(Ok(overwrites)))
             .place(self.settings.database.place(self.settings.sink.as_str()))
             .destination(self.destination())
             .ordered(self.settings.is_keyed())

@@ -97,6 +97,10 @@ impl Table {
         self.mode != Mode::Append
     }
 
+    pub(super) fn changes_rows(&self) -> bool {
+        matches!(self.mode, Mode::Upsert | Mode::Delete)
+    }
+
     /// The index of each key column in a row.
     pub(super) fn key_indexes(&self) -> Vec<usize> {
         self.key.iter().filter_map(|key| self.columns.iter().position(|column| column == key)).collect()

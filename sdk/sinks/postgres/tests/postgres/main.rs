@@ -13,6 +13,7 @@ mod fencing;
 mod late_rows;
 mod later;
 mod markers;
+mod operator;
 mod orphans;
 mod positions;
 mod records;

@@ -9,6 +9,7 @@ mod invariant;
 mod keyed;
 mod operations;
 mod outages;
+mod remedies;
 mod routed;
 mod small;
 mod unknown_fields;

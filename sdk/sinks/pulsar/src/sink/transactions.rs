@@ -49,6 +49,15 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+async fn has_output(client: Arc<Client>, topic: Topic) -> Result<bool, SinkError> {
+    for partition in client.partitions(&topic).await? {
+        if client.admin.may_have_messages(&partition).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 impl Session {
     pub(super) fn new(pulsar: &Pulsar, output: &Topic) -> Arc<Self> {
         let (client, (is_checked, logs, idle, open)) = (Client::new(pulsar), Default::default());
@@ -183,7 +192,10 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
             let (client, topic) = (client.clone(), topic.clone());
             async move { Ok(Output::new().discover(&client, &topic).await?) }
         };
+        let session = self.session.clone();
+        let topic = self.settings.topic.clone();
         Capabilities::default()
+            .has_output(move || has_output(session.client.clone(), topic.clone()))
             .checkpoint_hint(hint.max_interval(self.settings.transaction_timeout / TIMEOUT_DIVISOR))
             .target(self.settings.topic.to_string())
             .start_check(check)

@@ -144,3 +144,17 @@ async fn the_marker_topic_is_trimmed_but_keeps_the_proof_and_its_loss_stops_the_
     assert!(error.contains("missing from the marker") || error.contains("recreated"), "{error}");
     assert_eq!(numbers(&broker, &topic), (0..12).collect::<Vec<_>>());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_without_a_disk_or_markers_does_not_append_to_a_topic_with_messages() {
+    let broker = Broker::shared();
+    let topic = broker.create_topic(2);
+    let job = |name| {
+        let sink = PulsarSink::json(&connect(&broker), &topic).unwrap();
+        Job::named(name).source(MemorySource::new([1_u64, 2])).sink(sink).state_in_destination()
+    };
+    job("first").run().await.unwrap();
+    let error = job("without-markers").run().await.unwrap_err().to_string();
+    assert!(error.contains("has no state"), "{error}");
+    assert_eq!((job("first").run().await.unwrap().records_in, numbers(&broker, &topic)), (0, vec![1, 2]));
+}

@@ -3,10 +3,11 @@
 //! A block may start inside a quoted field. The line that opens that field is then not ordinary, so the block before it
 //! ends early and all later blocks are discarded.
 
-use std::{path::Path, sync::Arc};
+use std::sync::Arc;
 
 use super::{
     FileRecord, FileSourceError,
+    facts::FileFacts,
     input::Input,
     record::Origin,
     run::{Accepted, LineSpan},
@@ -23,7 +24,7 @@ const MIN_PREFETCHED_ROWS: usize = 1024;
 
 /// Consecutive lines that are not empty and are valid UTF-8.
 pub(super) struct Block<'a> {
-    path: &'a Arc<Path>,
+    file: &'a Arc<FileFacts>,
     text: Arc<str>,
     /// The offset of `text` in the run.
     offset: usize,
@@ -36,12 +37,12 @@ pub(super) type Converted<T> = (Vec<FileRecord<T>>, usize);
 
 impl<'a> Block<'a> {
     /// Leaves out the lines from the first invalid one on.
-    fn new(path: &'a Arc<Path>, run: &[u8], spans: &'a [LineSpan], first_line: u64) -> Self {
+    fn new(file: &'a Arc<FileFacts>, run: &[u8], spans: &'a [LineSpan], first_line: u64) -> Self {
         let (offset, end) = (spans.first().map_or(0, |span| span.start), spans.last().map_or(0, |span| span.next));
         let bytes = run.get(offset..end).unwrap_or_default();
         let text = str::from_utf8(bytes).unwrap_or_else(|_| bytes.utf8_chunks().next().map_or("", |part| part.valid()));
         let valid = spans.partition_point(|span| span.next <= offset + text.len());
-        Self { path, text: text.into(), offset, spans: spans.split_at(valid).0, first_line }
+        Self { file, text: text.into(), offset, spans: spans.split_at(valid).0, first_line }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -73,7 +74,7 @@ impl<'a> Block<'a> {
     }
 
     fn origin(&self, size: Option<RecordSize>) -> Origin {
-        Origin::of_text(self.path.clone(), self.text.clone(), size)
+        Origin::of_text(self.file.clone(), self.text.clone(), size)
     }
 
     #[inline]
@@ -117,13 +118,15 @@ impl Blocks {
         if max_lines >= MIN_PREFETCHED_ROWS {
             input.prefetch(max_bytes)?;
         }
-        let (path, run) = (input.shared_path(), input.run()?);
+        input.start_line()?;
+        let file = input.facts().clone();
+        let run = input.run()?;
         let spans: Vec<_> =
             run.spans(max_line_bytes).take(max_lines).take_while(|span| span.start < max_bytes).collect();
         let Some(last) = spans.last() else { return Ok(false) };
         let lines_each = spans.len().div_ceil((last.next / MIN_PARALLEL_BYTES).clamp(1, max_blocks));
         let converted = cpu::map(spans.chunks(lines_each).enumerate().collect(), |(index, spans)| {
-            convert(&Block::new(&path, run.bytes, spans, run.first_line + (index * lines_each) as u64))
+            convert(&Block::new(&file, run.bytes, spans, run.first_line + (index * lines_each) as u64))
         });
         let mut lines = 0;
         for (mut records, accepted) in converted {

@@ -56,6 +56,16 @@ impl<R: Reader> Cursor<R> {
             .lag_bytes(self.length.saturating_sub(offset))
     }
 
+    /// Makes the next seek open the file again.
+    pub(super) fn close(&mut self) {
+        self.reader = None;
+    }
+
+    /// See [`Input::text_length`].
+    pub(super) fn text_length(&mut self) -> u64 {
+        self.reader.as_mut().map_or(0, |reader| reader.input().text_length(&self.position))
+    }
+
     /// Reuses the open file, so that going back a few records does not reread it from the start.
     pub(super) async fn seek(
         &mut self,

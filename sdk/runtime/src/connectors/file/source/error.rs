@@ -49,7 +49,7 @@ pub enum FileSourceError {
         why: &'static str,
     },
     /// The file was edited, truncated or replaced, during a run or between runs.
-    #[error("{}: the file changed after its first {} bytes ({} lines) were read, and only appends are allowed; restore it, or read the new file under a new client name", path.display(), at.offset, at.lines)]
+    #[error("{}: the file changed after its first {} bytes ({} lines) were read, and only appends are allowed", path.display(), at.offset, at.lines)]
     Changed {
         /// The file.
         path: PathBuf,
@@ -167,9 +167,6 @@ impl FileSourceError {
         match self {
             _ if self.is_temporary() => Cause::temporary(self),
             Self::Removed { .. } => Cause::lost(self),
-            Self::Changed { .. } => {
-                Cause::new(self).with_remedy("To read the new file from its start, use `seek --to start`")
-            }
             Self::Grown { .. } => {
                 Cause::new(self).with_remedy("To continue, cut the line back to that byte, or use `seek --to LINE`")
             }

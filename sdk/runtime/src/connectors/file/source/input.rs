@@ -14,6 +14,7 @@ use super::{
     FilePosition, FileSourceError, TextEncoding,
     content::Content,
     error::failed,
+    facts::{FileFacts, FileStart},
     format,
     run::{Accepted, Run},
     watched::{CHUNK_BYTES, PROGRESS_BYTES, Prefix, Stamp},
@@ -32,6 +33,8 @@ pub(super) struct Tail {
     /// The file is opened again if it has grown, so an incomplete line is not an error.
     pub(super) is_revisited: bool,
     pub(super) encoding: Option<TextEncoding>,
+    /// This line is a bad row by itself, even if it opens a quote.
+    pub(super) passed_line: Option<u64>,
 }
 
 impl Tail {
@@ -83,7 +86,8 @@ pub(super) struct Taken {
 
 #[derive(Debug)]
 pub(super) struct Input {
-    path: Arc<Path>,
+    facts: Arc<FileFacts>,
+    file_start: FileStart,
     file: Content,
     /// The offset at which the file is taken to end, in order to repeat an earlier read.
     limit: Option<u64>,
@@ -108,7 +112,8 @@ impl Input {
             return Err(FileSourceError::NotAFile { path: path.to_owned() });
         }
         let mut input = Self {
-            path: path.into(),
+            facts: Arc::new(FileFacts::new(path)),
+            file_start: FileStart::default(),
             limit: None,
             file: Content::open(path, tail.encoding, tail.follow).map_err(failed(path))?,
             tail,
@@ -131,7 +136,7 @@ impl Input {
         self.poll();
         let target = Prefix { length: to.offset, crc32: to.crc32 };
         if to.offset < self.taken.length {
-            self.rewind(target).map_err(failed(&self.path))?;
+            self.rewind(target).map_err(failed(&self.facts.path))?;
         }
         while self.taken.length < to.offset && self.peek()?.is_some() {
             let before = self.taken.length;
@@ -143,7 +148,7 @@ impl Input {
         }
         if self.taken.length < to.offset && self.is_truncated() {
             let why = "the compressed data is truncated; run again when the file is complete";
-            return Err(failed(&self.path)(std::io::Error::other(why)));
+            return Err(failed(&self.facts.path)(std::io::Error::other(why)));
         }
         if self.taken != target {
             return Err(FileSourceError::Changed { path: self.path().to_owned(), at: *to });
@@ -175,11 +180,21 @@ impl Input {
     }
 
     pub(super) fn path(&self) -> &Path {
-        &self.path
+        &self.facts.path
     }
 
-    pub(super) fn shared_path(&self) -> Arc<Path> {
-        self.path.clone()
+    pub(super) fn facts(&self) -> &Arc<FileFacts> {
+        &self.facts
+    }
+
+    pub(super) fn set_header(&mut self, header: super::facts::CsvHeader) {
+        Arc::make_mut(&mut self.facts).header = Some(Arc::new(header));
+    }
+
+    /// The length of the text, or the offset of `last_record` if only blank lines follow it.
+    pub(super) fn text_length(&self, last_record: &FilePosition) -> u64 {
+        let is_buffered = self.taken.length + self.ahead().len() as u64 >= self.length();
+        if is_buffered && self.ahead().trim_ascii_start().is_empty() { last_record.offset } else { self.length() }
     }
 
     /// The length of the text at the last check.
@@ -213,7 +228,7 @@ impl Input {
         let census = if is_marked {
             None
         } else {
-            self.file.census(&self.path, self.tail.encoding).map_err(failed(&self.path))?
+            self.file.census(&self.facts.path, self.tail.encoding).map_err(failed(&self.facts.path))?
         };
         let why = match (census, self.tail.encoding) {
             (Some(census), None) if census.is_legacy() => {
@@ -322,12 +337,16 @@ impl Input {
             let (offset, wanted) = (self.taken.length + self.buffer.len() as u64, self.buffer.len().max(CHUNK_BYTES));
             let known_length = self.file.length();
             let allowed = self.limit.map_or(wanted, |limit| limit.saturating_sub(offset).min(wanted as u64) as usize);
-            let read =
-                self.file.read(offset, allowed, &mut self.buffer, self.tail.follow).map_err(failed(&self.path))?;
+            let read = self
+                .file
+                .read(offset, allowed, &mut self.buffer, self.tail.follow)
+                .map_err(failed(&self.facts.path))?;
             let read =
                 read.ok_or_else(|| FileSourceError::Changed { path: self.path().to_owned(), at: self.position() })?;
             self.is_at_end = read < wanted && self.file.length() == known_length;
             if read > 0 {
+                let bytes = self.buffer.get(self.buffer.len() - read..).unwrap_or_default();
+                self.file_start.extend(offset, bytes, &mut self.facts);
                 return Ok(true);
             }
         }
@@ -404,7 +423,7 @@ impl Input {
             Content::Decoded(file) => file.has_grown(self.tail.settle),
             Content::Plain(file) => file.has_grown(self.tail.settle),
         };
-        match has_grown.map_err(failed(&self.path))? {
+        match has_grown.map_err(failed(&self.facts.path))? {
             true if !self.tail.is_revisited => Err(FileSourceError::StillWritten { path: self.path().to_owned() }),
             has_grown => Ok(!has_grown),
         }

@@ -11,12 +11,13 @@ use super::{
     FilePosition, FileRecord, FileSourceError, MAX_BAD_BYTES, TextEncoding,
     cursor::fill,
     error::failed,
+    facts::StoredHeader,
     input::{Input, Tail},
     typed::{Demand, Format},
 };
 use crate::{error::Cause, job::DeadLetter};
 
-/// `origin` is opened only if the format needs its header.
+/// `origin` is opened only if the format needs a header, and the letter does not have it.
 pub(super) async fn parse<T: Send + 'static>(
     format: Format<T>,
     origin: PathBuf,
@@ -27,8 +28,11 @@ pub(super) async fn parse<T: Send + 'static>(
     if content.len() == MAX_BAD_BYTES {
         return Err(Cause::invalid_record("its content was cut short; paste the whole record from the input"));
     }
-    let decoded =
-        tokio::task::spawn_blocking(move || decode(&format, &origin, encoding, &content)).await.map_err(Cause::new)?;
+    let header = letter.stored_details().and_then(|details| details.format).map(serde_json::from_value).transpose();
+    let header =
+        header.map_err(|_| Cause::invalid_record("the format in its reason is invalid; restore that field"))?;
+    let decode = move || decode(&format, (&origin, encoding), header, &content);
+    let decoded = tokio::task::spawn_blocking(decode).await.map_err(Cause::new)?;
     let records = decoded.map_err(Cause::invalid_record)?;
     let count = if records.is_empty() { "no record" } else { "more than one record" };
     let [record] =
@@ -38,8 +42,8 @@ pub(super) async fn parse<T: Send + 'static>(
 
 fn decode<T: Send + 'static>(
     format: &Format<T>,
-    origin: &Path,
-    encoding: Option<TextEncoding>,
+    (origin, encoding): (&Path, Option<TextEncoding>),
+    header: Option<StoredHeader>,
     content: &[u8],
 ) -> Result<Vec<FileRecord<T>>, FileSourceError> {
     // A container with a read-only root file system can still write to /dev/shm.
@@ -47,14 +51,22 @@ fn decode<T: Send + 'static>(
     let file = file.map_err(|error| io::Error::other(format!("{error}; set TMPDIR to a writable directory")));
     let mut file = file.map_err(failed(&std::env::temp_dir()))?;
     let (path, tail) = (file.path().to_owned(), Tail::default());
-    let empty = format(Input::open(&path, tail)?).ok().filter(|decoder| !decoder.has_header());
-    let mut decoder = empty.map_or_else(|| format(Input::open(origin, Tail { encoding, ..tail })?), Ok)?;
-    if decoder.lacks_header() {
-        return Err(FileSourceError::Header {
-            path: origin.to_owned(),
-            line: 1,
-            why: "it is missing; restore the file".into(),
-        });
+    let mut empty = Input::open(&path, tail)?;
+    let mut decoder = match &header {
+        Some(StoredHeader::Whole(header)) => {
+            empty.set_header(header.clone());
+            format(empty)?
+        }
+        _ => match format(empty).ok().filter(|decoder| !decoder.has_header()) {
+            Some(decoder) => decoder,
+            None => format(Input::open(origin, Tail { encoding, ..tail })?)?,
+        },
+    };
+    let is_other = matches!(header, Some(StoredHeader::Checksum { .. }))
+        && decoder.input().facts().header.as_ref().map(|found| found.stored()) != header;
+    if decoder.lacks_header() || is_other {
+        let why = "it is missing, or not the one that the record had; restore the file".to_owned();
+        return Err(FileSourceError::Header { path: origin.to_owned(), line: 1, why });
     }
     // The decoder keeps its header, and expects records after the header's end. Blank lines take its place.
     let blank = vec![b'\n'; decoder.input().position().offset as usize + 1];

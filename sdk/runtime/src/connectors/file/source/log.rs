@@ -105,7 +105,7 @@ impl<T: Send + 'static> Log<T> {
             }
             return Err(error);
         };
-        let rotated = found.file.input().shared_path();
+        let rotated = found.file.input().facts().path.clone();
         if self.tail.is_edit(&self.path, &rotated) {
             return Err(error);
         }
@@ -117,7 +117,7 @@ impl<T: Send + 'static> Log<T> {
     }
 
     /// The rotated files, oldest first. A file that is being compressed counts once.
-    fn generations(&self) -> io::Result<Vec<(PathBuf, Stamp)>> {
+    pub(super) fn generations(&self) -> io::Result<Vec<(PathBuf, Stamp)>> {
         let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let (own, mut found) = (self.path.file_name().unwrap_or_default(), Vec::new());
         for entry in fs::read_dir(dir)? {

@@ -13,6 +13,7 @@ mod decoded;
 mod directory;
 mod encoding;
 mod error;
+mod facts;
 mod format;
 mod input;
 mod json;
@@ -24,6 +25,7 @@ mod log;
 mod position;
 mod record;
 mod relocate;
+mod replaced;
 mod rotated;
 mod run;
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::{fmt, ops::Range, path::Path, sync::Arc};
 
-use super::input::Input;
+use super::{MAX_BAD_BYTES, facts::FileFacts, input::Input};
 use crate::{connector::RecordSize, job::DeadLetter};
 
 /// A record of a [`FileSource`](super::FileSource) or [`DirectorySource`](super::DirectorySource).
@@ -20,15 +20,15 @@ pub(super) struct Origin(Arc<Shared>);
 
 #[derive(Clone)]
 struct Shared {
-    path: Arc<Path>,
+    file: Arc<FileFacts>,
     content: Arc<[u8]>,
     /// Set for a batch, which has an origin of its own.
     size: Option<RecordSize>,
 }
 
 impl Origin {
-    pub(super) fn of_text(path: Arc<Path>, text: Arc<str>, size: Option<RecordSize>) -> Self {
-        Self(Arc::new(Shared { path, content: text.into(), size }))
+    pub(super) fn of_text(file: Arc<FileFacts>, text: Arc<str>, size: Option<RecordSize>) -> Self {
+        Self(Arc::new(Shared { file, content: text.into(), size }))
     }
 
     #[inline]
@@ -39,13 +39,13 @@ impl Origin {
 
 impl<T> FileRecord<T> {
     pub(super) fn single(value: Result<T, String>, input: &Input, line: u64, content: &[u8]) -> Self {
-        let origin = Origin(Arc::new(Shared { path: input.shared_path(), content: content.into(), size: None }));
+        let origin = Origin(Arc::new(Shared { file: input.facts().clone(), content: content.into(), size: None }));
         Self { value: value.map_err(Into::into), line, origin, span: 0..content.len() }
     }
 
     /// Stands for a part of a file that cannot be read.
     pub(super) fn set_aside(path: &Path, line: u64, reason: &str) -> Self {
-        let origin = Origin::of_text(path.into(), Arc::default(), None);
+        let origin = Origin::of_text(Arc::new(FileFacts::new(path)), Arc::default(), None);
         Self { value: Err(reason.into()), line, origin, span: 0..0 }
     }
 
@@ -58,6 +58,10 @@ impl<T> FileRecord<T> {
 
     pub(super) fn size(&self) -> Option<RecordSize> {
         self.origin.0.size
+    }
+
+    pub(super) fn rows(&self) -> u64 {
+        self.size().map_or(1, |size| size.rows.max(1))
     }
 
     pub(super) fn copy(&self, clone: fn(&T) -> T) -> Self {
@@ -84,7 +88,7 @@ impl<T> FileRecord<T> {
 
     /// The file's path.
     pub fn path(&self) -> &Path {
-        &self.origin.0.path
+        &self.origin.0.file.path
     }
 
     /// The number of the record's first line, starting at 1.
@@ -93,13 +97,17 @@ impl<T> FileRecord<T> {
     }
 
     /// The record as it is in the file, without its line end. A line that is too long or not UTF-8 may be cut to
-    /// [`MAX_BAD_BYTES`](super::MAX_BAD_BYTES).
+    /// [`MAX_BAD_BYTES`].
     pub fn content(&self) -> &[u8] {
         self.origin.0.content.get(self.span.clone()).unwrap_or_default()
     }
 
     pub(super) fn dead_letter(&self, reason: String) -> DeadLetter {
-        DeadLetter::new(describe(self.path(), self.line), self.content(), reason).with_line(self.line)
+        let mut letter = DeadLetter::new(describe(self.path(), self.line), self.content(), reason).with_line(self.line);
+        letter.details.format = self.origin.0.file.format();
+        letter.details.origin = self.origin.0.file.origin(self.line);
+        letter.details.shortened = self.value.is_err() && self.content().len() == MAX_BAD_BYTES;
+        letter
     }
 }
 

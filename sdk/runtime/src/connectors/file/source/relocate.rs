@@ -13,12 +13,14 @@ use super::{
     cursor::fill,
     encoding::to_convert,
     input::{Input, Tail},
-    thread::FileThread,
+    log::{FirstFile, Log},
+    replaced::{Comparison, compare, sample_file},
     typed::{Demand, Format},
 };
 use crate::{
+    connector::Replacement,
     error::Cause,
-    job::{LagProbe, Relocate, Relocation, SourceProgress},
+    job::{LagProbe, LineSample, Relocate, Relocation, Replay, SourceProgress},
 };
 
 const MAX_BATCH: usize = 4096;
@@ -30,36 +32,32 @@ pub(super) struct Located<T> {
     pub(super) path: PathBuf,
     pub(super) tail: Tail,
     pub(super) format: Format<T>,
+    /// That of the committed position, and after a move that of the new one.
+    pub(super) sample: LineSample,
 }
 
+type Moved = Result<Option<Relocation<FilePosition>>, Cause>;
+
 impl<T: Send + 'static> Located<T> {
-    pub(super) async fn relocate(
-        self,
-        request: &Relocate,
-        committed: Option<FilePosition>,
-    ) -> Result<Option<Relocation<FilePosition>>, Cause> {
-        let (path, done) = (self.path.clone(), committed.map_or(0, |committed| committed.lines));
-        let lines = match request {
-            Relocate::Start => {
-                return Ok(
-                    committed.map(|_| Relocation::back(None, format!("reads {} again from line 1", path.display())))
-                );
-            }
-            Relocate::PastLoss | Relocate::PastFailure => return Ok(None),
-            Relocate::End => u64::MAX,
-            Relocate::At(text) => text.parse::<u64>().ok().and_then(|line| line.checked_sub(1)).ok_or_else(|| {
+    /// Blocks.
+    pub(super) fn relocate(&mut self, request: &Relocate, committed: Option<FilePosition>) -> Moved {
+        let lines = match (request, committed) {
+            (Relocate::Start | Relocate::Next | Relocate::PastLoss, None) | (Relocate::PastFailure, _) => return Ok(None),
+            (Relocate::Start, Some(at)) => return Ok(Some(self.start_over(&at))),
+            (Relocate::Next, Some(at)) => return self.next_file(&at),
+            (Relocate::PastLoss, Some(at)) => return self.past_change(&at),
+            (Relocate::End, _) => u64::MAX,
+            (Relocate::At(text), _) => text.parse::<u64>().ok().and_then(|line| line.checked_sub(1)).ok_or_else(|| {
                 Cause::new(format!(
-                    "{text:?} is not a position in a file; give the number of the next line to read, or start or end"
+                    "{text:?} is not a position in a file; give the number of the next line to read, or start, end or next"
                 ))
             })?,
-            Relocate::Time(_) => {
+            (Relocate::Time(_), _) => {
                 return Err(Cause::new("the lines of a file have no time; give the number of the next line to read"));
             }
         };
-        let to = FileThread::default().run(move || self.after_lines(lines)).await?;
-        if lines != u64::MAX && to.lines < lines {
-            return Err(Cause::new(format!("{} has only {} lines; use `seek --to end`", path.display(), to.lines)));
-        }
+        let to = self.move_after(lines)?;
+        let done = committed.map_or(0, |committed| committed.lines);
         Ok(match to.lines.cmp(&done) {
             _ if Some(to) == committed => None,
             std::cmp::Ordering::Less => Some(Relocation::back(to, format!("repeats lines {} to {done}", to.lines + 1))),
@@ -67,6 +65,107 @@ impl<T: Send + 'static> Located<T> {
             std::cmp::Ordering::Greater => {
                 Some(Relocation::forward(to, format!("skips lines {} to {}", done + 1, to.lines)))
             }
+        })
+    }
+
+    fn start_over(&mut self, at: &FilePosition) -> Relocation<FilePosition> {
+        let replaced = self.replaced(at).ok().flatten().map(|compared| compared.replacement);
+        self.leave_file(replaced.is_some());
+        let effect = format!("reads {} again from line 1", self.path.display());
+        let repeats = !matches!(replaced, Some(Replacement::New | Replacement::Premature));
+        Relocation { position: None, effect, repeats }
+    }
+
+    fn next_file(&mut self, at: &FilePosition) -> Moved {
+        let Some(Comparison { replacement, .. }) = self.replaced(at).map_err(FileSourceError::into_cause)? else {
+            return Ok(None);
+        };
+        if replacement == Replacement::Premature {
+            let changed = FileSourceError::Changed { path: self.path.clone(), at: *at };
+            return Err(changed.into_cause().with_replacement(replacement));
+        }
+        let moved = self.start_of_new_file("")?;
+        Ok(Some(Relocation { repeats: replacement == Replacement::Overlapping, ..moved }))
+    }
+
+    fn past_change(&mut self, at: &FilePosition) -> Moved {
+        let Ok(Some(Comparison { replacement, lines })) = self.replaced(at) else { return Ok(None) };
+        match replacement {
+            Replacement::New => self.start_of_new_file("").map(Some),
+            Replacement::Premature => {
+                self.start_of_new_file(&format!(", and gives up the earlier one after line {}", at.lines)).map(Some)
+            }
+            Replacement::Overlapping | Replacement::Unknown => {
+                let to = self.move_after(lines)?;
+                let path = self.path.display();
+                let effect =
+                    format!("takes the first {} lines of {path} as read, and loads no change in them", to.lines);
+                Ok(Some(Relocation::forward(to, effect)))
+            }
+        }
+    }
+
+    fn start_of_new_file(&mut self, loss: &str) -> Result<Relocation<FilePosition>, Cause> {
+        let checked = Input::open(&self.path, self.tail).and_then(|mut input| input.check_encoding());
+        checked.map_err(FileSourceError::into_cause)?;
+        self.leave_file(true);
+        let effect = format!("reads the new {} from its start{loss}", self.path.display());
+        Ok(Relocation::forward(FilePosition::default(), effect))
+    }
+
+    fn leave_file(&mut self, is_replaced: bool) {
+        let earlier_files = self.sample.earlier_files + u64::from(is_replaced);
+        self.sample = LineSample { earlier_files, ..LineSample::default() };
+    }
+
+    fn move_after(&mut self, lines: u64) -> Result<FilePosition, Cause> {
+        let to = self.after_lines(lines).map_err(FileSourceError::into_cause)?;
+        if lines != u64::MAX && to.lines < lines {
+            return Err(Cause::new(format!(
+                "{} has only {} lines; use `seek --to end`",
+                self.path.display(),
+                to.lines
+            )));
+        }
+        let opened = Input::open(&self.path, self.tail).and_then(&*self.format);
+        let sampled = opened.and_then(|mut decoder| sample_file(&mut self.sample, decoder.input(), &to));
+        sampled.map(|()| to).map_err(FileSourceError::into_cause)
+    }
+
+    fn log(&self) -> Log<T> {
+        Log { path: self.path.clone(), tail: self.tail, format: self.format.clone(), first_file: FirstFile::default() }
+    }
+
+    /// `None` if reading can continue at this position, in the file or in a rotated one.
+    fn replaced(&self, at: &FilePosition) -> Result<Option<Comparison>, FileSourceError> {
+        match self.log().open(Some(*at)) {
+            Err(FileSourceError::Changed { .. }) => self.compare(at).map(Some),
+            opened => opened.map(|_| None),
+        }
+    }
+
+    pub(super) fn compare(&self, at: &FilePosition) -> Result<Comparison, FileSourceError> {
+        compare(&self.path, self.tail, &self.sample, at)
+    }
+
+    /// Blocks.
+    pub(super) fn can_replay(&self, from: Option<FilePosition>, to: FilePosition) -> Result<Replay, FileSourceError> {
+        let path = self.path.display();
+        let is_present = |opened: Result<(), FileSourceError>| match opened {
+            Err(error) if error.is_moved() => Ok(false),
+            Err(FileSourceError::Grown { .. }) => Ok(true),
+            opened => opened.map(|()| true),
+        };
+        let is_whole = match from {
+            Some(from) => is_present([from, to].into_iter().try_for_each(|at| self.log().open(Some(at)).map(drop)))?,
+            // A new start does not read rotated files.
+            None => is_present(Input::open(&self.path, self.tail).and_then(|mut input| input.seek(&to)))?,
+        };
+        Ok(match from {
+            _ if !is_whole => Replay::Gone(format!("the earlier content of {path}")),
+            None if self.sample.earlier_files > 0 => Replay::Gone(format!("the earlier files named {path}")),
+            None if self.log().generations().is_ok_and(|rotated| !rotated.is_empty()) => Replay::Unknown,
+            _ => Replay::Complete,
         })
     }
 

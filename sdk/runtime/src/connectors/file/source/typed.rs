@@ -16,12 +16,18 @@ use super::{
     input::{Input, Tail},
     letter,
     log::{FirstFile, Log},
-    record::file_record_methods,
+    record::{describe, file_record_methods},
     relocate::Located,
+    replaced::sample_records,
+    thread::FileThread,
 };
 use crate::{
+    connector::Replacement,
     error::Cause,
-    job::{DeadLetter, JobError, JobSource, Read, Relocate, Relocation, Runner, Source, SourceCapabilities},
+    job::{
+        DeadLetter, JobError, JobSource, LineSample, Read, Relocate, Relocation, Replay, Runner, Source,
+        SourceCapabilities,
+    },
 };
 
 /// How long a file must be unchanged before a last line without a line end counts as complete.
@@ -100,13 +106,20 @@ pub struct FileSource<T> {
     pub(super) format: Format<T>,
     pub(super) batching: Batching<T>,
     first_file: FirstFile,
+    sample: LineSample,
 }
 
 impl<T: 'static> FileSource<T> {
     pub(super) fn new(path: PathBuf, tail: Tail, format: Format<T>) -> Self {
         let mut cursor = Cursor::new(path);
         cursor.tail = Tail { settle: SETTLE_TIME, ..tail };
-        Self { cursor, format, batching: Batching::NONE, first_file: FirstFile::default() }
+        Self {
+            cursor,
+            format,
+            batching: Batching::NONE,
+            first_file: FirstFile::default(),
+            sample: LineSample::default(),
+        }
     }
 
     /// Declares that the format returns batches.
@@ -120,6 +133,33 @@ impl<T: 'static> FileSource<T> {
     /// The file's path.
     pub fn path(&self) -> &Path {
         &self.cursor.path
+    }
+}
+
+impl<T: Send + 'static> FileSource<T> {
+    fn located(&self) -> Located<T> {
+        Located {
+            path: self.cursor.path.clone(),
+            tail: self.cursor.tail,
+            format: self.format.clone(),
+            sample: self.sample.clone(),
+        }
+    }
+
+    /// Adds the facts that an error's remedy depends on.
+    async fn examine(&mut self, error: Cause, at: FilePosition) -> Cause {
+        match error.as_error().downcast_ref() {
+            Some(FileSourceError::Changed { .. }) => {
+                let file = self.located();
+                let compared = FileThread::default().run(move || file.compare(&at)).await;
+                error.with_replacement(compared.map_or(Replacement::Unknown, |compared| compared.replacement))
+            }
+            Some(FileSourceError::StrayQuote { path, line }) => {
+                let letter = DeadLetter::new(describe(path, *line), "", "it has an unmatched quote").with_line(*line);
+                error.at_input(letter)
+            }
+            _ => error,
+        }
     }
 }
 
@@ -137,14 +177,27 @@ impl<T: Send + 'static> Source for FileSource<T> {
     async fn seek(&mut self, position: Option<&FilePosition>) -> Result<(), Cause> {
         let (path, tail, to) = (self.cursor.path.clone(), self.cursor.tail, position.copied());
         let log = Log { path, tail, format: self.format.clone(), first_file: self.first_file.clone() };
-        self.cursor.seek_with(to, move || log.open(to), |decoder, to| decoder.resume(to)).await
+        let at = to.unwrap_or_default();
+        if let Err(error) = self.cursor.seek_with(to, move || log.open(to), |decoder, to| decoder.resume(to)).await {
+            return Err(self.examine(error, at).await);
+        }
+        self.sample.truncate(at.lines);
+        Ok(())
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
         let is_batched = self.batching.is_batched();
         let step =
             move |decoder: &mut Decoder<T>, records, out: &mut _| decoder.decode(Demand { records, is_batched }, out);
-        self.cursor.read(max_records, step).await
+        let read = match self.cursor.read(max_records, step).await {
+            Err(error) => return Err(self.examine(error, self.cursor.position).await),
+            Ok(read) => read,
+        };
+        if let Read::Records(records) = &read {
+            sample_records(&mut self.sample, records);
+            self.sample.length = self.cursor.text_length();
+        }
+        Ok(read)
     }
 
     async fn relocate(
@@ -152,8 +205,27 @@ impl<T: Send + 'static> Source for FileSource<T> {
         request: &Relocate,
         committed: Option<&FilePosition>,
     ) -> Result<Option<Relocation<FilePosition>>, Cause> {
-        let file = Located { path: self.cursor.path.clone(), tail: self.cursor.tail, format: self.format.clone() };
-        file.relocate(request, committed.copied()).await
+        let mut file = self.located();
+        let request = request.clone();
+        let committed = committed.copied();
+        let planned = FileThread::default().run(move || Ok((file.relocate(&request, committed), file.sample))).await?;
+        self.sample = planned.1;
+        planned.0
+    }
+
+    async fn can_replay(&mut self, from: Option<&FilePosition>, to: &FilePosition) -> Result<Replay, Cause> {
+        let file = self.located();
+        let range = (from.copied(), *to);
+        FileThread::default().run(move || file.can_replay(range.0, range.1)).await
+    }
+
+    fn pass_unreadable(&mut self, letter: &DeadLetter) {
+        self.cursor.tail.passed_line = letter.line;
+        self.cursor.close();
+    }
+
+    fn line_sample(&mut self) -> Option<&mut LineSample> {
+        Some(&mut self.sample)
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {

@@ -32,7 +32,7 @@ pub enum JobCommand {
     Status,
     /// Move the position, to replay or to skip input
     Seek {
-        /// start, end, destination (its last commit), an RFC 3339 time, or a position such as a line number
+        /// start, end, destination (its last commit), next (a new file), an RFC 3339 time, or a position such as a line number
         #[arg(long, value_name = "TARGET", value_parser = parse_target)]
         to: SeekTarget,
         /// How the change is confirmed.
@@ -42,17 +42,18 @@ pub enum JobCommand {
     /// Make the input that stopped the job a dead letter, or set a bad file aside
     Skip(ChangeFlags),
     /// Send dead letters, possibly edited, through the transform to the sink, each once
+    #[command(mut_arg("overwrite", |arg| arg.hide(false)))]
     Redrive {
         /// A JSON Lines file of dead letters, or a directory of such files
         file: PathBuf,
-        /// Also send letters that may have been delivered before a replay or a loss
+        /// Also send letters whose rows a replay or an earlier redrive may have written
         #[arg(long)]
         again: bool,
         /// How the change is confirmed.
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Continue despite the loss that stopped the job
+    /// Continue despite the loss or the edit that stopped the job
     Accept(ChangeFlags),
     /// Remove the job's position, state, claims, markers and slots, but not its output
     Reset(ChangeFlags),
@@ -74,6 +75,9 @@ pub struct ChangeFlags {
     /// Override the claim of a crashed process on another host
     #[arg(long)]
     force: bool,
+    /// Send the letters although they may replace newer rows
+    #[arg(long, hide = true)]
+    overwrite: bool,
 }
 
 /// Runs an exactly-once job, or inspects or repairs it.
@@ -94,6 +98,7 @@ fn parse_target(text: &str) -> Result<SeekTarget, String> {
         "start" => SeekTarget::Start,
         "end" => SeekTarget::End,
         "destination" => SeekTarget::Destination,
+        "next" => SeekTarget::Next,
         _ if is_date => match chrono::DateTime::parse_from_rfc3339(text) {
             Ok(time) => SeekTarget::Time(time.into()),
             Err(error) => return Err(format!("{error}; write a time with its zone, such as 2026-03-01T00:00:00Z")),
@@ -136,7 +141,11 @@ async fn dispatch(mut job: DynJob, command: Option<JobCommand>) -> ExitCode {
         JobCommand::Reset(flags) => (Command::Reset, flags),
     };
     let (is_shown, is_status) = (Arc::new(AtomicBool::new(false)), command == Command::Status);
-    let options = CommandOptions::default().dry_run(flags.dry_run).force(flags.force).again(sends_again);
+    let options = CommandOptions::default()
+        .dry_run(flags.dry_run)
+        .force(flags.force)
+        .again(sends_again)
+        .overwrite(flags.overwrite);
     let shown = is_shown.clone();
     let options = options.reason(flags.reason.unwrap_or_default()).confirm(move |preview| {
         print(&CommandReport { notes: Vec::new(), ..preview.clone() }.to_string());
@@ -188,6 +197,12 @@ mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
     use super::*;
+
+    #[test]
+    fn only_redrive_shows_the_flag_to_overwrite() {
+        let help = |command| CommandLine::try_parse_from(["job", command, "--help"]).err().unwrap().to_string();
+        assert_eq!(["redrive", "skip"].map(|command| help(command).contains("--overwrite")), [true, false]);
+    }
 
     #[test]
     fn a_target_that_starts_like_a_date_must_be_a_time_with_its_zone() {

@@ -8,11 +8,12 @@ use siphasher::sip128::SipHasher13;
 
 use crate::{
     author::Version,
+    error::ApiError,
     job::{DeadLetter, JobError, decode_position, encode_position, position::Checkpoint, rejects::RecentRejections},
-    runtime::{BEHIND, DynSinkBuilder, Inspector, RuntimeError, client_item},
+    runtime::{BEHIND, DynSinkBuilder, Inspector, Notes, RuntimeError, client_item},
 };
 
-/// By the hash of a letter's position: the hash of its content, and [`Memory::replays`] at its delivery.
+/// By the hash of a letter's position and id: the hash of its content, and [`Memory::replays`] at its delivery.
 pub(super) type Delivered = BTreeMap<u128, (u64, u32)>;
 
 /// How far [`Delivered`] can be trusted. It is the client's position.
@@ -34,9 +35,20 @@ pub(super) enum Verdict {
     Doubtful,
 }
 
+fn hash(text: &str) -> u128 {
+    SipHasher13::new().hash(text.as_bytes()).as_u128()
+}
+
+/// The key of a letter in [`Delivered`], and the hash of its content. Letters of release 0.3.0 have no id.
 pub(super) fn identity(letter: &DeadLetter) -> (u128, u64) {
-    let hash = |text: &str| SipHasher13::new().hash(text.as_bytes()).as_u128();
-    (hash(&letter.position), hash(&letter.content) as u64)
+    let id = letter.stored_details().map(|details| format!("\0{}", details.id)).unwrap_or_default();
+    (hash(&format!("{}{id}", letter.position)), hash(&letter.content) as u64)
+}
+
+/// Whether the job has read the letter's input again since, and so may have written its row.
+pub(super) fn is_outdated(letter: &DeadLetter, notes: &[Notes]) -> bool {
+    let commit = letter.stored_details().and_then(|details| details.commit);
+    commit.is_some_and(|commit| notes.iter().any(|notes| notes.is_replayed(commit)))
 }
 
 impl Memory {
@@ -51,10 +63,12 @@ impl Memory {
             .encode(description))
     }
 
-    pub(super) fn judge(self, delivered: &Delivered, letter: &DeadLetter) -> Verdict {
-        let (position, content) = identity(letter);
-        match delivered.get(&position) {
-            None if !self.has_gaps => Verdict::New,
+    pub(super) fn judge(self, delivered: &Delivered, letter: &DeadLetter, is_outdated: bool) -> Verdict {
+        let (key, content) = identity(letter);
+        // It may have been sent from a copy without its id.
+        let without_id = || delivered.get(&hash(&letter.position)).filter(|(sent, _)| *sent == content);
+        match delivered.get(&key).or_else(without_id) {
+            None if !self.has_gaps && !is_outdated => Verdict::New,
             Some(entry) if *entry == (content, self.replays) => Verdict::Delivered,
             Some((_, replays)) if *replays == self.replays => Verdict::DeliveredWithOtherContent,
             _ => Verdict::Doubtful,
@@ -69,9 +83,14 @@ pub(in crate::job::api) fn redrive_client(job: &ClientName) -> Option<ClientName
 
 /// Fails if the destination has lost redriven rows, which are not among the job's own commits.
 pub(in crate::job::api) async fn check_redriven(builder: DynSinkBuilder, client: ClientName) -> Result<(), JobError> {
-    // A restore of the destination also restores the state in it. A token that cannot see the client has not used it.
-    if builder.settings.tenure.is_some() || !matches!(client_item(&builder.coordinator, &client).await, Ok(Some(_))) {
+    // A restore of the destination also restores the state in it.
+    if builder.settings.tenure.is_some() {
         return Ok(());
+    }
+    match client_item(&builder.coordinator, &client).await {
+        // A token that cannot see the client has not used it.
+        Ok(None) | Err(ApiError::Refused(_)) => return Ok(()),
+        found => drop(found.map_err(RuntimeError::from)?),
     }
     match Inspector::new(&builder, false).await?.inspect(&client).await?.problem {
         // The job has just found its own records there, so the destination can say which letters it has.

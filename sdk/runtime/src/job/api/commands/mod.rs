@@ -7,6 +7,7 @@ mod moves;
 mod operator;
 mod redrive;
 mod report;
+mod returns;
 mod shared;
 mod skip;
 
@@ -35,11 +36,12 @@ pub enum Command {
     /// Moves the position.
     Seek(SeekTarget),
     /// Makes the input that stopped the job a dead letter, or sets a bad file aside. The inputs before it are written.
+    /// If the job has exceeded its dead-letter budget, this passes all of those inputs.
     Skip,
     /// Sends the dead letters in a JSON Lines file, or a directory of them, through the transform to the sink. Each is
     /// written once, however often the command is repeated.
     Redrive(PathBuf),
-    /// Continues despite the lost input or output, or the unknown output, that stopped the job.
+    /// Continues despite the lost or edited input, or the lost output, that stopped the job. It repeats no input.
     Accept,
     /// Finishes pending commits, and then removes the job's position, state, claims, markers and slots. The output stays.
     Reset,
@@ -60,6 +62,9 @@ pub enum SeekTarget {
     /// The last commit that the destination has. This neither repeats nor omits output, after the destination was
     /// restored or the job's state was lost.
     Destination,
+    /// The start of a new file that has replaced the one that was read. It changes nothing if there is none, so a
+    /// scheduler can give it before each run.
+    Next,
 }
 
 type Confirm = Arc<dyn Fn(&CommandReport) -> bool + Send + Sync>;
@@ -70,6 +75,7 @@ pub struct CommandOptions {
     is_dry_run: bool,
     is_forced: bool,
     sends_again: bool,
+    may_overwrite: bool,
     reason: String,
     confirm: Option<Confirm>,
 }
@@ -89,10 +95,17 @@ impl CommandOptions {
         self
     }
 
-    /// Makes `redrive` also send letters that it may have delivered before a replay or a loss. Each is sent once more.
+    /// Makes `redrive` also send letters whose rows a replay or an earlier `redrive` may have written. Each is sent once more.
     #[must_use]
     pub fn again(mut self, sends_again: bool) -> Self {
         self.sends_again = sends_again;
+        self
+    }
+
+    /// Lets `redrive` write to a sink in which a record can replace a newer one, such as an upserting table.
+    #[must_use]
+    pub fn overwrite(mut self, may_overwrite: bool) -> Self {
+        self.may_overwrite = may_overwrite;
         self
     }
 

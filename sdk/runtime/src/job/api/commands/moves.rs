@@ -1,41 +1,47 @@
 //! `seek`, `accept` and `reset`: commits without output that give a job another position.
 
-use ratified_protocol::{ClientName, describe_position};
+use ratified_protocol::TxnId;
 
 use super::{
     Command, SeekTarget,
     delivered::Memory,
     operator::{Operator, Part},
-    shared::{has_diverged, write_back},
+    shared::{Gaps, has_diverged, write_back},
 };
 use crate::{
-    connector::erased::Position,
+    connector::{Replay, erased::Position},
     job::{
         JobError, Relocate, Relocation,
-        api::advice,
+        api::{advice, diagnosis::replay, remedy::Rows},
         position::Checkpoint,
-        rejects::{RecentRejections, without_letters},
+        rejects::RecentRejections,
         state::CommittedState,
     },
     runtime::{Inspector, Published, Repair, RuntimeError},
 };
 
-const IN_DOUBT: &str = "a dead letter that may have been redriven before is sent only with `redrive --again`";
-const AFTER_RESTORE: &str = "continues after the restored commit; later input is read only if its files are present";
+const OVERLAP: &str =
+    "the file is not new: it has records that were already written. To continue after those, use `accept`";
+pub(super) const IN_DOUBT: &str =
+    "a dead letter that may have been redriven before is sent only with `redrive --again`";
 
 /// The change to one client.
 pub(super) struct Move {
     /// The new checkpoint; empty for the start.
     position: Vec<u8>,
     pub(super) effect: String,
-    repair: Option<Repair>,
+    pub(super) repair: Option<Repair>,
     /// Whether committed input is read again although the destination may have its output.
     repeats: bool,
+    /// `Some` if the input of the commits after this one is read again, which outdates their dead letters.
+    pub(super) replays_after: Option<Option<TxnId>>,
+    /// Whether the old position accounts for input that may be gone. The new one need not.
+    forgets_input: bool,
 }
 
 impl Move {
     pub(super) fn new(position: Vec<u8>, effect: impl Into<String>, repair: Option<Repair>) -> Self {
-        Self { position, effect: effect.into(), repair, repeats: false }
+        Self { position, effect: effect.into(), repair, repeats: false, replays_after: None, forgets_input: false }
     }
 }
 
@@ -51,24 +57,32 @@ impl Operator {
         command: &Command,
     ) -> Result<(), JobError> {
         let mut moves: Vec<Option<Move>> = Vec::new();
-        let is_restored = self.splits.has_restore_note().await?;
         let has_records = parts.iter().any(|part| part.found.newest_record.is_some());
-        let is_return = *command == Command::Seek(SeekTarget::Destination);
-        let shared = if is_return { self.plan_shared_return(inspector, &mut parts, has_records).await? } else { None };
+        let gaps = match command {
+            Command::Seek(SeekTarget::Destination) => Some(Gaps::Filled),
+            Command::Accept if parts.iter().any(Part::is_behind) => Some(Gaps::Kept),
+            _ => None,
+        };
+        let shared = match gaps {
+            Some(gaps) => self.plan_shared_return(inspector, &mut parts, has_records, gaps).await?,
+            None => None,
+        };
         let (is_shared_return, mut shared) = (shared.is_some(), shared.into_iter().flatten());
         for part in &mut parts {
             let planned = match command {
                 _ if is_shared_return && part.source.is_some() => shared.next().flatten(),
                 Command::Seek(SeekTarget::Destination) => self.plan_return(inspector, part, has_records).await?,
-                Command::Reset => Some(plan_reset(part)),
+                Command::Reset => Some(plan_reset(part).await),
+                Command::Seek(SeekTarget::Next) if part.found.problem.is_some() => {
+                    return self.check_problem(part).await;
+                }
                 _ if part.source.is_none() && part.found.other_job.is_none() => {
                     plan_doubt(part, moves.iter().flatten().any(|planned| planned.repeats))?
                 }
                 Command::Seek(target) => self.plan_seek(part, target).await?,
                 _ => self.plan_accept(inspector, part).await?,
             };
-            let is_held = is_restored && part.source.is_some();
-            let planned = planned.or_else(|| is_held.then(|| Move::new(unchanged(part), AFTER_RESTORE, None)));
+            let planned = if planned.is_none() { self.plan_after_restore(part).await? } else { planned };
             self.report.changes.extend(planned.iter().map(|planned| format!("{}: {}", part.client, planned.effect)));
             moves.push(planned);
         }
@@ -88,7 +102,16 @@ impl Operator {
             let Some(planned) = planned.or_else(|| write_back(&part)) else { continue };
             self.apply(&mut part, planned, *command == Command::Reset).await?;
         }
-        if is_restored { self.splits.remove_restore_note().await } else { Ok(()) }
+        Ok(())
+    }
+
+    /// Any commit after a restore confirms it.
+    async fn plan_after_restore(&mut self, part: &mut Part) -> Result<Option<Move>, JobError> {
+        let Some(source) = part.source.as_deref_mut() else { return Ok(None) };
+        let gone = self.splits.gone_since_restore(source, &part.found).await?;
+        Ok(gone.map(|input| {
+            Move::new(unchanged(part), format!("continues after the restored commit, without {input}"), None)
+        }))
     }
 
     pub(super) async fn apply(&mut self, part: &mut Part, planned: Move, is_reset: bool) -> Result<(), JobError> {
@@ -102,6 +125,11 @@ impl Operator {
             sink.close().await?;
             return Err(JobError::Source(error));
         }
+        let notes = sink.notes();
+        notes.sample = part.source.as_mut().and_then(|source| source.line_sample().cloned());
+        notes.has_other_input = notes.has_other_input.max(Some(planned.forgets_input));
+        let newest = part.found.last_txn().max(part.found.newest_record).max(part.found.newest_visible);
+        planned.replays_after.zip(newest).into_iter().for_each(|(after, through)| notes.replay(after, through));
         let mut result = sink.commit_action(&planned.position).await;
         if is_reset && result.is_ok() {
             result = sink.forget().await;
@@ -123,11 +151,12 @@ impl Operator {
         async move { loading.await.map_err(JobError::State) }
     }
 
-    async fn plan_seek(&mut self, part: &mut Part, target: &SeekTarget) -> Result<Option<Move>, JobError> {
+    pub(super) async fn plan_seek(&mut self, part: &mut Part, target: &SeekTarget) -> Result<Option<Move>, JobError> {
         let request = match target {
             SeekTarget::End => Relocate::End,
             SeekTarget::Time(time) => Relocate::Time(*time),
             SeekTarget::At(text) => Relocate::At(text.clone()),
+            SeekTarget::Next => Relocate::Next,
             SeekTarget::Start | SeekTarget::Destination => Relocate::Start,
         };
         // Another kind of source may have stored the position. Any move may then repeat input.
@@ -138,28 +167,19 @@ impl Operator {
             }
             None => None,
         };
-        if is_start && relocation.is_none() && (committed.is_none() || part.found.problem.is_some()) {
+        if is_start && relocation.is_none() && (committed.is_none() || part.found.problem.is_some() || part.lacks_state)
+        {
             relocation = Some(Relocation::back(None, "starts from the beginning"));
         }
         if committed.is_none() {
             relocation.iter_mut().for_each(|relocation| relocation.repeats = true);
         }
+        let is_overlap = request == Relocate::Next && relocation.as_ref().is_some_and(|relocation| relocation.repeats);
+        if is_overlap && self.splits.rows().await != Rows::Keyed {
+            return Err(JobError::Command(OVERLAP.to_owned()));
+        }
         let planned = self.plan_move(part, "seek", relocation, is_start).await?;
         Ok(resolving(part, planned, is_start))
-    }
-
-    /// Continues after a commit that only the destination knows, and that some of the job's sinks may never get.
-    async fn plan_partial_commit(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Move>, JobError> {
-        let mut planned = match self.plan_return(inspector, part, true).await {
-            Err(JobError::Command(_)) => None,
-            planned => planned?,
-        };
-        let Some(Move { effect, repair: Some(repair), .. }) = &mut planned else { return Ok(None) };
-        repair.accepts_loss = repair.adopts.as_ref().is_some_and(|last| last.is_visible && !last.is_done);
-        let place = effect.trim_start_matches("seek: ");
-        *effect = format!("accept: {place}, without any of that commit's dead letters or other output that is lost");
-        let is_partial = repair.accepts_loss;
-        Ok(planned.filter(|_| is_partial))
     }
 
     async fn plan_accept(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Move>, JobError> {
@@ -167,8 +187,8 @@ impl Operator {
             let effect = "accept: keeps the position, and writes later output to this job's tables or topics";
             return Ok(resolving(part, Some(Move::new(unchanged(part), effect, None)), false));
         }
-        if matches!(part.found.problem, Some(RuntimeError::SinkAhead { .. }))
-            && let Some(planned) = self.plan_partial_commit(inspector, part).await?
+        if part.is_behind()
+            && let Some(planned) = self.plan_catch_up(inspector, part).await?
         {
             return Ok(Some(planned));
         }
@@ -195,12 +215,19 @@ impl Operator {
         relocation: Option<Relocation<Position>>,
         starts_over: bool,
     ) -> Result<Option<Move>, JobError> {
-        let Some(Relocation { position, effect, repeats }) = relocation else { return Ok(None) };
+        let Some(Relocation { position, mut effect, repeats }) = relocation else { return Ok(None) };
+        if repeats || starts_over {
+            effect += &gone_before(part, position.as_ref().filter(|_| !starts_over)).await;
+        }
+        let replays_after = repeats.then_some(None);
+        let forgets_input = part.client == self.splits.name && !gone_before(part, None).await.is_empty();
         let mut step = self.splits.transformation().step;
         let is_stateful = step.properties.is_stateful && part.source.is_some();
         let Some((position, source)) = position.zip(part.source.as_ref()) else {
-            let cleared = if is_stateful { ", and clears the transform's state" } else { "" };
-            return Ok(Some(Move { repeats, ..Move::new(Vec::new(), format!("{command}: {effect}{cleared}"), None) }));
+            let cleared = if is_stateful { "; clears the transform's state" } else { "" };
+            // A position may now mean another input.
+            let planned = Move::new(Vec::new(), format!("{command}: {effect}{cleared}"), None);
+            return Ok(Some(Move { repeats: repeats || starts_over, replays_after, forgets_input, ..planned }));
         };
         let description = source.describe(&position);
         let kept = part.checkpoint().ok().flatten().filter(|_| !starts_over).map(|stored| stored.state.to_vec());
@@ -212,6 +239,7 @@ impl Operator {
         }
         let state = match kept {
             None if is_stateful => {
+                effect += "; the transform's state starts empty";
                 let empty = self.load_state(part, None).await?;
                 empty.save(step.states(), (0, 0)).await.map_err(JobError::State)?.encode()
             }
@@ -220,89 +248,33 @@ impl Operator {
         let checkpoint =
             Checkpoint { position: &position.encode()?, recent: RecentRejections::default(), state: &state };
         let effect = format!("{command}: {effect}; continues after {description}");
-        Ok(Some(Move { repeats, ..Move::new(checkpoint.encode(&description), effect, None) }))
-    }
-
-    /// The part's last commit in the destination, or why that is unknown. `has_records`: whether the destination has
-    /// records of any of the job's clients.
-    pub(super) async fn published(
-        inspector: &Inspector,
-        part: &mut Part,
-        has_records: bool,
-    ) -> Result<Result<Option<Published>, String>, JobError> {
-        // Dead letters may be elsewhere, and then survive a restore of the output.
-        let output = inspector.narrowed(without_letters);
-        Ok(match output.published(&part.client).await? {
-            // The rows may have been restored without the records.
-            Ok(None) if !has_records && part.found.has_published => Err("it has no record of any commit".to_owned()),
-            published => published,
-        })
-    }
-
-    async fn plan_return(
-        &mut self,
-        inspector: &Inspector,
-        part: &mut Part,
-        has_records: bool,
-    ) -> Result<Option<Move>, JobError> {
-        if part.found.problem.is_none() && part.found.pending == 0 {
-            return Ok(resolving(part, None, false));
-        }
-        let published = match Self::published(inspector, part, has_records).await? {
-            Err(_) if part.source.is_none() => return plan_doubt(part, true),
-            Err(why) => return Err(lacks_position(&part.client, &why)),
-            Ok(None) if part.source.is_none() => {
-                let effect = "forgets all redriven dead letters, which the destination lacks; redrive them again";
-                return Ok(Some(Move::new(Vec::new(), effect, repair(part, true, None))));
-            }
-            Ok(None) => {
-                let planned = self.plan_seek(part, &SeekTarget::Start).await?;
-                return Ok(planned.map(|planned| Move { repair: repair(part, true, None), ..planned }));
-            }
-            Ok(Some(published)) => published,
-        };
-        let stored = Checkpoint::of_commit(Some(&published.position))?;
-        match self.load_state(part, stored.as_ref().map(|stored| stored.state)).await {
-            Err(JobError::State(why)) if !why.is_temporary() && part.source.is_none() => {
-                let position = Memory::LOST.checkpoint(&[], "dead letters in doubt")?;
-                return Ok(Some(Move::new(position, IN_DOUBT, repair(part, true, Some(published)))));
-            }
-            Err(JobError::State(why)) if !why.is_temporary() => {
-                return Err(JobError::Command(format!(
-                    "cannot load the state of the destination's last commit: {why}. Without it, empty the destination and \
-                     use `seek --to start`, or write the output after the job's own last commit again with `accept`"
-                )));
-            }
-            loaded => drop(loaded?),
-        }
-        if let Some((source, stored)) = part.source.as_mut().zip(stored) {
-            match source.seek(Some(&source.position_decoder()(stored.position)?)).await {
-                Err(error) if error.is_lost() && !source.capabilities().has_boundaries => {
-                    self.report.notes.push(format!("the job will stop again, until you accept this loss: {error}"));
-                }
-                sought => sought.map_err(|error| {
-                    JobError::Command(format!(
-                        "the source cannot return to the destination's last commit: {error}. Empty the destination and \
-                         use `reset`, or continue as it is with `accept`"
-                    ))
-                })?,
-            }
-        }
-        let described = describe_position(published.payload.as_bytes()).unwrap_or_default();
-        let effect = match part.source {
-            Some(_) => format!(
-                "seek: continues after {described}, where the destination's commit {} ends",
-                published.write.txn
-            ),
-            None => format!("remembers the {described} that the destination has; redrive any others again"),
-        };
-        Ok(Some(Move::new(published.position.clone(), effect, repair(part, true, Some(published)))))
+        Ok(Some(Move {
+            repeats,
+            replays_after,
+            forgets_input,
+            ..Move::new(checkpoint.encode(&description), effect, None)
+        }))
     }
 }
 
-fn plan_reset(part: &Part) -> Move {
+/// For a preview: the committed input after `from` that cannot be read again.
+pub(super) async fn gone_before(part: &mut Part, from: Option<&Position>) -> String {
+    let committed = part.position();
+    let Some(source) = part.source.as_deref_mut().filter(|_| !matches!(committed, Ok(None))) else {
+        return String::new();
+    };
+    match replay(source, from, committed.ok().flatten().as_ref()).await {
+        Replay::Complete => String::new(),
+        Replay::Gone(input) => format!("; the source no longer has {input}"),
+        Replay::Unknown => "; any input that the source has discarded is not read again".to_owned(),
+    }
+}
+
+async fn plan_reset(part: &mut Part) -> Move {
     let effect = "reset: removes the position, state, claims, markers and slots. The output stays, and the next run writes all input again";
-    Move::new(Vec::new(), effect, repair(part, false, None))
+    let gone = gone_before(part, None).await;
+    let planned = Move::new(Vec::new(), format!("{effect}{gone}"), repair(part, false, None));
+    Move { replays_after: part.source.as_ref().map(|_| None), forgets_input: !gone.is_empty(), ..planned }
 }
 
 fn unchanged(part: &Part) -> Vec<u8> {
@@ -322,8 +294,8 @@ pub(super) fn resolving(part: &Part, planned: Option<Move>, starts_over: bool) -
         return Some(Move { repair: repair(part, false, None), ..planned });
     };
     let consequence = match problem {
-        RuntimeError::SinkAhead { .. } => "their input may be written a second time",
         _ if starts_over => "output that the destination still has is written a second time",
+        RuntimeError::SinkAhead { .. } => "they stay as they are",
         _ => "the lost output is not written again",
     };
     let planned = planned.unwrap_or_else(|| Move::new(unchanged(part), "accept", None));
@@ -332,7 +304,7 @@ pub(super) fn resolving(part: &Part, planned: Option<Move>, starts_over: bool) -
 }
 
 /// The move of `redrive`'s client, when it can no longer tell which letters the destination has.
-fn plan_doubt(part: &Part, is_replay: bool) -> Result<Option<Move>, JobError> {
+pub(super) fn plan_doubt(part: &Part, is_replay: bool) -> Result<Option<Move>, JobError> {
     let (stored, problem) = (part.checkpoint()?, part.found.problem.as_ref());
     if problem.is_none() && !(is_replay && stored.is_some()) {
         return Ok(resolving(part, None, false));
@@ -345,13 +317,7 @@ fn plan_doubt(part: &Part, is_replay: bool) -> Result<Option<Move>, JobError> {
     Ok(Some(Move::new(position, IN_DOUBT, repair(part, false, None).filter(|_| is_repair))))
 }
 
+/// A changed input has a remedy of its own.
 pub(super) fn refused(why: crate::error::Cause) -> JobError {
-    JobError::Command(why.to_string())
-}
-
-pub(super) fn lacks_position(client: &ClientName, why: &str) -> JobError {
-    JobError::Command(format!(
-        "cannot tell how far the destination of {client} has come: {why}. Empty it and use `seek --to start`, or continue \
-         as it is with `accept`"
-    ))
+    if why.replacement().is_some() { JobError::Source(why) } else { JobError::Command(why.to_string()) }
 }

@@ -9,14 +9,14 @@ use ratified_protocol::{ClientName, Escaped, describe_position};
 
 use super::{ClientStatus, Command, CommandOptions, CommandReport, SharedPositions, redrive_client};
 use crate::{
-    connector::erased::{DynSource, Position, PositionDecoder},
+    connector::erased::{DynSink, DynSource, Position, PositionDecoder},
     job::{
         JobError, SourceProgress, Split,
         api::{advice, splits::Splits},
         position::Checkpoint,
     },
     runtime::{
-        Action, DynSinkBuilder, Inspection, Inspector, LACKS_CLAIMS, Liveness, Repair, RuntimeError,
+        Action, DynSinkBuilder, Inspection, Inspector, LACKS_CLAIMS, Liveness, Repair, RuntimeError, lacks_state,
         remembers_other_store,
     },
 };
@@ -42,6 +42,8 @@ pub(super) struct Part {
     pub(super) resolved: Option<Vec<u8>>,
     /// Whether the stored checkpoint holds the positions of other parts.
     pub(super) is_lead: bool,
+    /// The job keeps its state in the destination, which has output and no state.
+    pub(super) lacks_state: bool,
     decode_position: PositionDecoder,
 }
 
@@ -52,11 +54,25 @@ impl Part {
         source: Option<Box<dyn DynSource>>,
         decode_position: PositionDecoder,
     ) -> Self {
-        Self { client, split, source, found: Inspection::default(), resolved: None, is_lead: false, decode_position }
+        Self {
+            client,
+            split,
+            source,
+            found: Inspection::default(),
+            resolved: None,
+            is_lead: false,
+            lacks_state: false,
+            decode_position,
+        }
     }
 
     pub(super) fn encoded(&self) -> Option<&[u8]> {
         self.resolved.as_deref().or(self.found.position.as_deref())
+    }
+
+    /// Whether the destination has output that the part's state lacks.
+    pub(super) fn is_behind(&self) -> bool {
+        matches!(self.found.problem, Some(RuntimeError::SinkAhead { .. }))
     }
 
     pub(super) fn checkpoint(&self) -> Result<Option<Checkpoint<'_>>, JobError> {
@@ -125,6 +141,10 @@ impl Operator {
             self.settle(&inspector, part).await?;
             part.found.has_other_store |=
                 remembers_other_store(&self.splits.sink_builder(part.split.as_ref()), &part.client).await?;
+            if let Some(source) = &mut part.source {
+                source.restore_sample(part.found.lineage.notes.sample.as_ref());
+            }
+            self.check_state(part, command).await?;
         }
         if let Command::Redrive(path) = command {
             return Box::pin(self.redrive(&inspector, parts, path)).await;
@@ -136,6 +156,28 @@ impl Operator {
             Command::Skip => Box::pin(self.skip(&inspector, parts)).await,
             _ => Box::pin(self.relocate(&inspector, parts, command)).await,
         }
+    }
+
+    /// Only a command that says where to continue may give state to a job that has output without it.
+    async fn check_state(&mut self, part: &mut Part, command: &Command) -> Result<(), JobError> {
+        let settings = &self.splits.context.options.settings;
+        if settings.tenure.is_none() || settings.first_start || part.found.item.is_some() || part.source.is_none() {
+            return Ok(());
+        }
+        let capabilities = self.splits.sinks.capabilities();
+        let has_output = capabilities.services.has_output().await;
+        part.lacks_state = has_output.map_err(|error| RuntimeError::Sink { call: "sink.has_output", error })?;
+        if part.lacks_state && part.found.problem.is_none() && !matches!(command, Command::Seek(_) | Command::Reset) {
+            return Err(JobError::Command(lacks_state(&capabilities.described().join(", "))));
+        }
+        Ok(())
+    }
+
+    /// Fails with the error that would stop the part's job, if there is one.
+    pub(super) async fn check_problem(&mut self, part: &mut Part) -> Result<(), JobError> {
+        let Some(problem) = part.found.problem.clone() else { return Ok(()) };
+        let source = part.source.as_deref_mut().filter(|_| part.client == self.splits.name);
+        Err(self.splits.examine(problem.into(), &part.client, source.map(|source| source as _)).await)
     }
 
     /// Settles a direct commit that a crash left undecided, as the job's next start would. The preview needs its outcome.
@@ -250,12 +292,20 @@ impl Operator {
         Ok(())
     }
 
-    async fn status_of(&mut self, part: Part) -> ClientStatus {
+    async fn problem_of(&mut self, part: &mut Part) -> Option<String> {
+        // While the job runs, its commits move between the reads of an inspection.
+        let problem = JobError::from(part.found.problem.clone().filter(|_| !part.found.is_held_by_owner())?);
+        let source = part.source.as_deref_mut().filter(|_| part.client == self.splits.name);
+        let facts = self.splits.diagnose(&problem, &part.client, source.map(|source| source as _)).await;
+        Some(advice::explain(&problem, &facts).text)
+    }
+
+    async fn status_of(&mut self, mut part: Part) -> ClientStatus {
+        let problem = self.problem_of(&mut part).await;
         let (position, Part { client, source, found, .. }) = (part.position().ok(), part);
         let described =
             source.as_ref().zip(position.as_ref().and_then(Option::as_ref)).map(|(source, at)| source.describe(at));
         let stored = found.last.as_ref().and_then(|last| describe_position(last.payload.as_ref()?.as_bytes()));
-        let has_boundaries = source.as_ref().is_some_and(|source| source.capabilities().has_boundaries);
         let mut lag = SourceProgress::default();
         if let Some((probe, position)) = source.and_then(|source| source.lag_probe()).zip(position) {
             match tokio::time::timeout(STATUS_TIMEOUT, probe.lag(position.as_ref())).await {
@@ -266,8 +316,6 @@ impl Operator {
                 }
             }
         }
-        // While the job runs, its commits move between the reads of an inspection.
-        let problem = found.problem.clone().filter(|_| !found.is_held_by_owner());
         ClientStatus {
             client,
             position: described.or(stored),
@@ -277,7 +325,7 @@ impl Operator {
             owner: found.item.and_then(|item| Some((item.owner?, item.epoch))),
             claimed_by: found.holder.map(|(_, owner)| owner),
             destination: Some(found.lineage.destination).filter(|destination| !destination.is_empty()),
-            problem: problem.map(|problem| advice::explain(&problem.into(), has_boundaries).text),
+            problem,
             actions: found.lineage.actions,
         }
     }

@@ -1,6 +1,6 @@
 //! `redrive`: sends dead letters through the transform to the sink.
 //!
-//! A letter is identified by its position, so it can be edited and sent again until it is accepted.
+//! A letter is identified by its position and the id in its reason, so it can be edited and sent again until it is accepted.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,21 +10,20 @@ use std::{
 };
 
 use super::{
-    delivered::{Delivered, Memory, Verdict, identity},
+    delivered::{Delivered, Memory, Verdict, identity, is_outdated},
     operator::{Operator, Part},
-    skip::first_rejection,
 };
 use crate::{
-    connector::erased::{Batch, DynSource},
+    connector::erased::{Batch, DynSink, DynSource},
     error::ErrorScope,
     job::{
         DeadLetter, JobError, State,
         api::outcome::reason,
-        rejects::FindLetters,
+        rejects::{FindLetters, rejected_inputs},
         state::{CommittedState, StateCell},
         step::{DynStep, Failure, NoRefetch},
     },
-    runtime::{DynJobSink, Inspector},
+    runtime::{DynJobSink, Inspector, Notes, RuntimeError},
 };
 
 const MAX_INPUT_BYTES: u64 = 512 << 20;
@@ -39,8 +38,8 @@ struct Delivery {
     state: CommittedState,
     delivered: StateCell<Delivered>,
     memory: Memory,
-    /// The position and the reason of each letter that is still rejected.
-    failed: BTreeMap<String, String>,
+    /// Each letter that is still rejected, by its position and its key, with the reason.
+    failed: BTreeMap<(String, u128), String>,
 }
 
 impl Operator {
@@ -55,9 +54,10 @@ impl Operator {
             let why = "a stateful transform would see the dead letters out of order; add them to the input instead";
             return Err(JobError::Command(why.to_owned()));
         }
-        if let Some(problem) = parts.iter().find_map(|part| part.found.problem.clone()) {
-            return Err(problem.into());
+        for part in &mut parts {
+            self.check_problem(part).await?;
         }
+        let notes: Vec<_> = parts.iter().map(|part| part.found.lineage.notes.clone()).collect();
         let source = parts.first_mut().and_then(|part| part.source.take());
         let (Some(mut source), Some(mut own)) = (source, parts.pop().filter(|part| part.client != self.splits.name))
         else {
@@ -73,11 +73,14 @@ impl Operator {
         let owned = path.to_owned();
         let read = tokio::task::spawn_blocking(move || read_letters(&owned)).await.map_err(io::Error::other).flatten();
         let letters = read.map_err(|error| JobError::Command(format!("cannot read {}: {error}", path.display())))?;
-        let letters = self.select(letters, memory, &delivered.value);
+        let letters = self.select(letters, memory, &delivered.value, &notes);
         let effect = match letters.first() {
             Some(first) => match source.parse_letter(first).await {
                 Err(error) if !error.is_invalid_record() => return Err(JobError::Command(error.to_string())),
-                _ => format!("redrive: sends {} dead letters of {} to the sink", letters.len(), path.display()),
+                _ => {
+                    let risk = self.check_overwrites().await?;
+                    format!("redrive: sends {} dead letters of {} to the sink{risk}", letters.len(), path.display())
+                }
             },
             // Letters count as delivered once their commit is decided, and only this command can publish it.
             None if own.found.pending > 0 => "redrive: publishes the letters of an interrupted redrive".to_owned(),
@@ -95,34 +98,67 @@ impl Operator {
         let closed = delivery.sink.close().await;
         result.and(closed.map_err(JobError::from))?;
         self.report.notes.push(format!("{} dead letters were delivered", letters.len() - delivery.failed.len()));
-        delivery.failed.iter().for_each(|(position, why)| self.undelivered(position, why));
+        delivery.failed.iter().for_each(|((position, _), why)| self.undelivered(position, why));
         Ok(())
     }
 
+    /// Requires consent if a letter can replace newer input. Returns what the preview says about that.
+    async fn check_overwrites(&mut self) -> Result<&'static str, JobError> {
+        let services = self.splits.sinks.capabilities().services;
+        let overwrites =
+            services.overwrites().await.map_err(|error| RuntimeError::Sink { call: "sink.overwrites", error })?;
+        let options = &self.request.options;
+        match (overwrites, options.may_overwrite || options.is_dry_run) {
+            (false, _) => Ok(""),
+            (true, true) => Ok(", where they may overwrite or delete newer rows"),
+            (true, false) => Err(JobError::Command(
+                "nothing was changed: a redriven record replaces the row with its key, even if newer input has changed or \
+                 deleted that row. Remove such letters from the file, and add --overwrite"
+                    .to_owned(),
+            )),
+        }
+    }
+
     /// The letters that are not delivered yet, each once.
-    fn select(&mut self, letters: Vec<DeadLetter>, memory: Memory, delivered: &Delivered) -> Vec<DeadLetter> {
-        let mut versions = BTreeMap::<_, BTreeSet<_>>::new();
-        for (position, content) in letters.iter().map(identity) {
-            versions.entry(position).or_default().insert(content);
+    fn select(
+        &mut self,
+        letters: Vec<DeadLetter>,
+        memory: Memory,
+        delivered: &Delivered,
+        notes: &[Notes],
+    ) -> Vec<DeadLetter> {
+        // A replay that rejects an input again writes a second letter with the same id.
+        let mut versions = BTreeMap::<_, (BTreeSet<_>, bool)>::new();
+        for letter in &letters {
+            let (key, content) = identity(letter);
+            let (contents, is_current) = versions.entry(key).or_default();
+            contents.insert(content);
+            *is_current |= !is_outdated(letter, notes);
         }
         let (mut selected, mut repeated) = (Vec::new(), 0);
         for letter in letters {
-            let Some(contents) = versions.remove(&identity(&letter).0) else { continue };
-            match memory.judge(delivered, &letter) {
-                _ if contents.len() > 1 => {
-                    self.undelivered(&letter.position, "it is listed twice with different content; keep one version");
+            let Some((contents, is_current)) = versions.remove(&identity(&letter).0) else { continue };
+            let why = match memory.judge(delivered, &letter, !is_current) {
+                _ if contents.len() > 1 => "it is listed twice with different content; keep one version",
+                Verdict::Delivered => {
+                    repeated += 1;
+                    continue;
                 }
-                Verdict::Delivered => repeated += 1,
-                Verdict::DeliveredWithOtherContent => self.undelivered(
-                    &letter.position,
-                    "it was delivered with other content; to send this version too, change its position",
-                ),
-                Verdict::Doubtful if !self.request.options.sends_again => self.undelivered(
-                    &letter.position,
-                    "it may have been delivered before a replay or a loss; if the destination lacks it, add --again",
-                ),
-                Verdict::New | Verdict::Doubtful => selected.push(letter),
-            }
+                Verdict::DeliveredWithOtherContent => {
+                    "it was delivered with other content; to send this version too, change its position"
+                }
+                _ if letter.is_incomplete() => {
+                    "it was shortened to fit the dead-letter sink; paste the whole record from the input"
+                }
+                Verdict::Doubtful if !self.request.options.sends_again => {
+                    "a replay or an earlier redrive may have written its row; if the destination lacks that, add --again"
+                }
+                Verdict::New | Verdict::Doubtful => {
+                    selected.push(letter);
+                    continue;
+                }
+            };
+            self.undelivered(&letter.position, why);
         }
         if repeated > 0 {
             self.report.notes.push(format!("{repeated} dead letters were already delivered"));
@@ -150,7 +186,7 @@ impl Delivery {
                     self.sink.discard().await?;
                     let (first, second) = batch.split_at(batch.len() / 2);
                     match batch {
-                        [letter] => drop(self.failed.insert(letter.position.clone(), reason(&error))),
+                        [letter] => drop(self.failed.insert(key_of(letter), reason(&error))),
                         _ => batches.extend([second, first]),
                     }
                 }
@@ -164,7 +200,7 @@ impl Delivery {
         let mut outputs = Batch::default();
         let mut sent = Vec::new();
         for letter in batch {
-            if self.failed.contains_key(&letter.position) {
+            if self.failed.contains_key(&key_of(letter)) {
                 continue;
             }
             match self.transform(letter).await? {
@@ -172,7 +208,7 @@ impl Delivery {
                     outputs.append(more);
                     sent.push(identity(letter));
                 }
-                Err(why) => drop(self.failed.insert(letter.position.clone(), why)),
+                Err(why) => drop(self.failed.insert(key_of(letter), why)),
             }
         }
         if !outputs.is_empty() {
@@ -197,11 +233,16 @@ impl Delivery {
         };
         Ok(match self.step.apply(record, &mut NoRefetch).await {
             Ok(emitted) => {
-                first_rejection(&emitted, self.find_letters).map_or(Ok(emitted.records), |(_, why)| Err(why))
+                let rejection = rejected_inputs(&emitted, self.find_letters).pop().map(|input| input.reason);
+                rejection.map_or(Ok(emitted.records), Err)
             }
             Err(Failure { cause, .. }) => Err(cause.to_string()),
         })
     }
+}
+
+fn key_of(letter: &DeadLetter) -> (String, u128) {
+    (letter.position.clone(), identity(letter).0)
 }
 
 /// Reads a file, or the files of a directory in the order of their names. Hidden files belong to the sink.

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use ratified_protocol::{ClientName, Told, TxnState};
 
 use super::{
-    moves::{Move, lacks_position, refused, repair, resolving},
+    moves::{Move, gone_before, refused, repair, resolving},
     operator::{Operator, Part, changed},
+    returns::unknown_end,
 };
 use crate::{
     connector::{
@@ -14,7 +15,7 @@ use crate::{
         erased::{DynSource, Position},
     },
     error::Cause,
-    job::{JobError, position::Checkpoint, rejects::RecentRejections},
+    job::{JobError, api::diagnosis::published, position::Checkpoint, rejects::RecentRejections},
     runtime::{Inspector, Published, Unchanged},
 };
 
@@ -48,12 +49,14 @@ pub struct SplitRecords<P> {
     pub published: Option<P>,
     /// Whether the destination is ahead or behind, or has yet to get a commit.
     pub has_diverged: bool,
+    /// Whether none of its commits needs to be written again, although it has diverged.
+    pub is_complete: bool,
 }
 
 impl<P> SplitRecords<P> {
     /// Creates the records of one client.
     pub fn new(client: ClientName, committed: Option<P>, published: Option<P>, has_diverged: bool) -> Self {
-        Self { client, committed, published, has_diverged }
+        Self { client, committed, published, has_diverged, is_complete: false }
     }
 }
 
@@ -92,8 +95,22 @@ impl<Src: Source> SharedPositions<Position> for Erased<Src> {
             committed: Self::typed(split.committed.as_ref()),
             published: Self::typed(split.published.as_ref()),
             has_diverged: split.has_diverged,
+            is_complete: split.is_complete,
         };
         Ok(self.0.restore(&splits.iter().map(typed).collect::<Vec<_>>())?.map(Self::erased))
+    }
+}
+
+/// What a return to the destination's last commits does about commits that it has lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Gaps {
+    Filled,
+    Kept,
+}
+
+impl Gaps {
+    fn keeps(self, part: &Part) -> bool {
+        self == Self::Kept && part.found.problem.as_ref().is_some_and(|problem| problem.is_loss())
     }
 }
 
@@ -161,33 +178,60 @@ impl Operator {
         inspector: &Inspector,
         parts: &mut [Part],
         has_records: bool,
+        gaps: Gaps,
     ) -> Result<Option<Vec<Option<Move>>>, JobError> {
         let Some(shared) = self.shared.clone().filter(|_| parts.iter().any(has_diverged)) else { return Ok(None) };
         let (mut records, mut commits) = (Vec::new(), Vec::new());
         for part in parts.iter_mut().filter(|part| part.source.is_some()) {
-            let published = Self::published(inspector, part, has_records).await?;
+            let published = published(inspector, &part.client, &part.found, has_records).await?;
             let position = published.as_ref().ok().and_then(Option::as_ref).map(|commit| &commit.position[..]);
             let committed = part.decode(part.found.position.as_deref()).ok().flatten();
-            records.push(SplitRecords::new(part.client.clone(), committed, part.decode(position)?, has_diverged(part)));
+            let mut split =
+                SplitRecords::new(part.client.clone(), committed, part.decode(position)?, has_diverged(part));
+            // A commit is published only onto its predecessors, so a later one proves all that the coordinator knows.
+            let last = published.as_ref().ok().and_then(Option::as_ref).map(|commit| commit.write.txn);
+            split.is_complete = last > part.found.last_txn() || gaps.keeps(part);
+            records.push(split);
             commits.push(published);
         }
         let Some(positions) = shared.restore(&records).map_err(refused)? else { return Ok(None) };
-        let sources = parts.iter().filter(|part| part.source.is_some());
-        let moves = sources.zip(commits).zip(positions).map(|((part, published), position)| {
-            self.return_to(part, published.map_err(|why| lacks_position(&part.client, &why))?, position)
-        });
-        moves.collect::<Result<_, _>>().map(Some)
+        let mut moves = Vec::new();
+        let sources = parts.iter_mut().filter(|part| part.source.is_some());
+        for ((part, published), position) in sources.zip(commits).zip(positions) {
+            let is_backward = part.position().ok().flatten() != position && !part.is_behind();
+            let gone = if is_backward { gone_before(part, position.as_ref()).await } else { String::new() };
+            let planned = match published {
+                _ if gaps.keeps(part) => Ok(self.keep_gap(part, position)?),
+                Ok(published) => self.return_to(part, published, position)?,
+                Err(why) => Err(why),
+            };
+            match planned {
+                Ok(mut planned) => {
+                    planned.iter_mut().for_each(|planned| planned.effect += &gone);
+                    moves.push(planned);
+                }
+                Err(why) => return Err(self.cannot_return(part, &unknown_end(part, &why)).await),
+            }
+        }
+        Ok(Some(moves))
     }
 
+    fn keep_gap(&self, part: &Part, position: Option<Position>) -> Result<Option<Move>, JobError> {
+        let Some(source) = &part.source else { return Ok(None) };
+        let state = part.checkpoint()?.map_or(&[][..], |stored| stored.state);
+        Ok(resolving(part, Some(Move::new(encoded(&**source, position.as_ref(), state)?, "accept", None)), false))
+    }
+
+    /// The inner error says why the part cannot return.
     fn return_to(
         &self,
         part: &Part,
         published: Option<Published>,
         position: Option<Position>,
-    ) -> Result<Option<Move>, JobError> {
+    ) -> Result<Result<Option<Move>, String>, JobError> {
         let is_unchanged = !has_diverged(part) && position == part.position()?;
         let Some(source) = part.source.as_ref().filter(|_| !is_unchanged) else {
-            return Ok(resolving(part, None, false));
+            return Ok(Ok(resolving(part, None, false)));
         };
         let stored = Checkpoint::of_commit(published.as_ref().map(|commit| &commit.position[..]))?;
         let state = stored.map_or(&[][..], |stored| stored.state);
@@ -197,11 +241,14 @@ impl Operator {
         if self.splits.transformation().step.properties.is_stateful
             && own.map(|own| source.describe(&own)) != position.as_ref().map(|_| description.clone())
         {
-            return Err(lacks_position(&part.client, "it has no transform state for its last output"));
+            return Ok(Err("it has no transform state for its last output".to_owned()));
         }
         let checkpoint = encoded(&**source, position.as_ref(), state)?;
         let effect = format!("seek: continues after {description}, where the destination's output ends");
+        let replays_after = has_diverged(part).then(|| published.as_ref().map(|commit| commit.write.txn));
         let repair = repair(part, true, published).filter(|_| has_diverged(part) || part.found.has_other_store);
-        Ok(Some(Move::new(checkpoint, effect, repair)))
+        let mut planned = Move::new(checkpoint, effect, repair);
+        planned.replays_after = replays_after;
+        Ok(Ok(Some(planned)))
     }
 }

@@ -1,52 +1,47 @@
-//! `skip`: finds the input that stops the job, and runs the job past it.
+//! `skip`: runs the ordinary driver without committing to find what stops the job, and then again to pass it.
 
-use std::{
-    collections::HashSet,
-    hash::{BuildHasher as _, RandomState},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::sync::Arc;
 
-use tokio::time::{Instant, sleep};
+use tokio::sync::Mutex;
 
 use super::{
     moves::{Move, refused},
-    operator::{Operator, Part},
+    operator::{Operator, Part, changed},
 };
 use crate::{
     beginning::beginning,
-    connector::erased::{Batch, DynRead, DynSource},
-    error::{Cause, ErrorScope},
+    error::{Cause, ErrorScope, SinkError},
     job::{
-        DeadLetter, DeadLetterBudget, JobError, Relocate, StopHandle,
-        api::outcome::reason,
+        Blamed, DeadLetter, JobError, Relocate, StopHandle,
         driver::Driver,
-        progress::Reporter,
-        rejects::{FindLetters, rejected_inputs},
-        step::{EmittedBatch, Failure, NoRefetch},
+        progress::{Reporter, Totals},
+        rejects::{Allowance, Identity, Permissions, Rehearsal},
     },
-    runtime::Inspector,
+    runtime::{Inspector, RuntimeError},
 };
 
-const BATCH: usize = 512;
-/// No job reads this far past its last commit.
-const MAX_INPUTS: usize = 10_000_000;
-/// How long a source that reports no lag may be idle before it counts as caught up.
-const IDLE_TIME: Duration = Duration::from_secs(3);
 const SHOWN_BYTES: usize = 200;
-
-struct Culprit {
-    letter: DeadLetter,
-    /// The inputs between the last commit and this one.
-    preceding: usize,
-}
+/// Each rehearsal finds one more input: an earlier one, or another of the same source transaction.
+const MAX_REHEARSALS: usize = 100;
 
 enum Skip {
-    Input(Culprit),
+    Inputs(Permissions, String),
     File(Move),
+}
+
+impl Skip {
+    fn effect(&self) -> &str {
+        match self {
+            Self::Inputs(_, effect) | Self::File(Move { effect, .. }) => effect,
+        }
+    }
+}
+
+/// The outcome of one run of the driver.
+struct Run {
+    result: Result<(), JobError>,
+    allowance: Arc<Allowance>,
+    committed: Totals,
 }
 
 impl Operator {
@@ -54,51 +49,31 @@ impl Operator {
         parts.retain(|part| part.source.is_some());
         let mut skips = Vec::new();
         for part in &mut parts {
-            if let Some(problem) = part.found.problem.clone() {
-                return Err(problem.into());
-            }
-            let skip = match self.find(inspector, part).await {
+            self.check_problem(part).await?;
+            let skip = match self.plan_skip(inspector, part).await {
                 Err(JobError::Source(error)) if !error.is_temporary() && !error.is_lost() => {
                     Some(Skip::File(self.plan_aside(part).await?.ok_or(JobError::Source(error))?))
                 }
-                found => found?.map(Skip::Input),
+                planned => planned?,
             };
-            let effect = skip.as_ref().map(|skip| format!("{}: {}", part.client, self.effect(skip)));
-            self.report.changes.extend(effect);
+            self.report.changes.extend(skip.iter().map(|skip| format!("{}: {}", part.client, skip.effect())));
             skips.push(skip);
         }
         if self.report.changes.is_empty() {
-            self.report.notes.push("no input after the last commit stops the job".to_owned());
+            self.report.notes.push("no input near the last commit stops the job".to_owned());
         }
         if !self.confirm(inspector, &mut parts).await? {
             return Ok(());
         }
         self.dissolve(inspector, &mut parts).await?;
-        for (mut part, skip) in parts.into_iter().zip(skips) {
+        for (part, skip) in parts.iter_mut().zip(skips) {
             match skip {
-                Some(Skip::File(planned)) => self.apply(&mut part, planned, false).await?,
-                Some(Skip::Input(culprit)) => self.run_past(part, culprit).await?,
+                Some(Skip::File(planned)) => self.apply(part, planned, false).await?,
+                Some(Skip::Inputs(permissions, effect)) => self.pass(part, permissions, &effect).await?,
                 None => {}
             }
         }
         Ok(())
-    }
-
-    fn effect(&self, skip: &Skip) -> String {
-        match skip {
-            Skip::File(planned) => planned.effect.clone(),
-            Skip::Input(culprit) => self.effect_of(culprit),
-        }
-    }
-
-    fn effect_of(&self, Culprit { letter, .. }: &Culprit) -> String {
-        let fate = if self.splits.sinks.has_letters() {
-            "becomes a dead letter"
-        } else {
-            "is dropped, as the job has no dead-letter sink"
-        };
-        let input = if letter.position.is_empty() { "an input" } else { &letter.position };
-        format!("skip: {input} {fate}: {}. Its content is {:?}", letter.reason, beginning(&letter.content, SHOWN_BYTES))
     }
 
     async fn plan_aside(&mut self, part: &mut Part) -> Result<Option<Move>, JobError> {
@@ -108,129 +83,166 @@ impl Operator {
         self.plan_move(part, "skip", relocation, false).await
     }
 
-    /// Reads and transforms from the last commit, and drops the outputs.
-    async fn find(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Culprit>, JobError> {
-        let (committed, stored) = (part.position()?, part.checkpoint()?.map(|stored| stored.state.to_vec()));
-        let (mut step, has_letters) = (self.splits.transformation().step, self.splits.sinks.has_letters());
-        self.load_state(part, stored.as_deref()).await?.restore(step.states()).map_err(JobError::State)?;
-        let Some(source) = &mut part.source else { return Ok(None) };
-        if source.capabilities().has_boundaries {
-            return Err(JobError::Command(
-                "a change cannot be skipped apart from its transaction; use `accept`".to_owned(),
-            ));
+    async fn plan_skip(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Skip>, JobError> {
+        let source = part.source.as_ref().map(|source| source.capabilities()).unwrap_or_default();
+        let mut permissions = Permissions::default();
+        if source.is_read_once {
+            permissions.failures_from = Some(0);
+            let effect = format!("skip: runs the job, and the first input that stops it {}", self.fate());
+            return Ok(Some(Skip::Inputs(permissions, effect)));
         }
-        source.split_records(true);
-        source.seek(committed.as_ref()).await.map_err(JobError::Source)?;
-        let (mut preceding, mut unnamed, hasher) = (0, HashSet::new(), RandomState::new());
-        let dead_letter = self.splits.source_type.dead_letter;
-        while let Some(records) = next_batch(&mut part.source, preceding).await? {
-            let mut letters: Vec<_> = records.iter().map(|record| dead_letter(record, String::new())).collect();
-            let failure = match step.apply(records, &mut NoRefetch).await {
-                Err(Failure { cause, .. }) if cause.is_temporary() => return Err(JobError::Transform(cause)),
-                Err(Failure { input, cause }) => Some((input, cause.to_string())),
-                Ok(_) if has_letters => None,
-                Ok(emitted) => match first_rejection(&emitted, self.splits.sinks.items.find_letters) {
-                    // A job stops directly before an input that the sink rejects.
-                    None if preceding == 0 => {
-                        self.try_sink(inspector, part, emitted.records).await?.map(|why| (0, why))
-                    }
-                    rejection => rejection,
-                },
-            };
-            let (count, before) = (letters.len(), failure.as_ref().map_or(letters.len(), |(input, _)| *input));
-            let nameless = letters.iter().take(before).filter(|letter| letter.position.is_empty());
-            unnamed.extend(nameless.map(|letter| hasher.hash_one(&letter.content)));
-            if let Some((input, reason)) = failure.filter(|(input, _)| *input < count) {
-                let letter = DeadLetter { reason, ..letters.swap_remove(input) };
-                if unnamed.contains(&hasher.hash_one(&letter.content)) {
-                    let why =
-                        "the failing input has no position, and an earlier input has the same content; use `seek`";
-                    return Err(JobError::Command(why.to_owned()));
+        if let Some(txn) = part.found.undecided {
+            return Err(JobError::Command(format!(
+                "{txn} is undecided, so the next input is unknown; run the job first"
+            )));
+        }
+        let mut ignores_boundaries = false;
+        for _ in 0..MAX_REHEARSALS {
+            let Run { result, allowance, .. } =
+                self.rehearse(inspector, part, &permissions, ignores_boundaries).await?;
+            let was_searching = std::mem::take(&mut ignores_boundaries);
+            let error = match result {
+                Ok(()) if was_searching => return Err(did_not_recur()),
+                Ok(()) => {
+                    return Ok(self.effect_of(&allowance.passed()).map(|effect| Skip::Inputs(permissions, effect)));
                 }
-                return Ok(Some(Culprit { letter, preceding: preceding + input }));
-            }
-            preceding += count;
-            if preceding / (BATCH * 1000) > (preceding - count) / (BATCH * 1000) {
-                tracing::warn!(client = %part.client, "still looking for the failing input after {preceding} inputs");
+                // The record that it refers to may be in a checkpoint that the rehearsal has aborted.
+                Err(error)
+                    if scope_of(&error) == Some(ErrorScope::Reference) && allowance.has_aborted_checkpoints() =>
+                {
+                    return Ok(None);
+                }
+                Err(JobError::TooManyRejected { rejected, records, cause, position }) => {
+                    let effect = format!(
+                        "skip: makes {rejected} of {records} inputs dead letters, up to {position}, and those that follow \
+                         until the job is within its budget again. Most common cause: {cause}"
+                    );
+                    return Ok(Some(Skip::Inputs(Permissions { exceeds_budget: true, ..permissions }, effect)));
+                }
+                Err(error) => error,
+            };
+            let is_new =
+                |input: &Arc<Blamed>| !permissions.inputs.iter().any(|known| known.is(input.ordinal, &input.letter));
+            match blamed(&error).filter(is_new) {
+                Some(input) if !source.has_boundaries => permissions.inputs = vec![input],
+                Some(input) if matches!(error, JobError::Transform(_)) && permissions.failures_from.is_none() => {
+                    permissions.failures_from = Some(input.ordinal);
+                }
+                Some(input) => permissions.inputs.push(input),
+                None if source.has_boundaries && !was_searching && scope_of(&error).is_some() => {
+                    ignores_boundaries = true
+                }
+                None => return Err(error),
             }
         }
-        Ok(None)
+        Err(JobError::Command(format!(
+            "over {} inputs fail together; filter them in the transform",
+            MAX_REHEARSALS / 2
+        )))
     }
 
-    /// Stages one input's outputs and aborts them. Returns the sink's reason if it rejects them.
-    async fn try_sink(
+    fn fate(&self) -> &'static str {
+        if self.splits.sinks.has_letters() {
+            "becomes a dead letter"
+        } else {
+            "is dropped, as the job has no dead-letter sink"
+        }
+    }
+
+    fn effect_of(&self, passed: &[DeadLetter]) -> Option<String> {
+        let (DeadLetter { position, content, reason, .. }, others) = passed.split_first()?;
+        let mut effect =
+            format!("skip: {position} {}: {reason}. Its content is {:?}", self.fate(), beginning(content, SHOWN_BYTES));
+        if let Some(last) = others.last() {
+            effect += &format!(". So do {} more inputs of its transaction, up to {}", others.len(), last.position);
+        }
+        Some(effect)
+    }
+
+    /// A rehearsal fences the client and finishes its pending commits, so the part is inspected again.
+    async fn rehearse(
         &mut self,
         inspector: &Inspector,
         part: &mut Part,
-        mut outputs: Batch,
-    ) -> Result<Option<String>, JobError> {
-        if outputs.is_empty() || part.found.item.is_none() {
-            return Ok(None);
+        permissions: &Permissions,
+        ignores_boundaries: bool,
+    ) -> Result<Run, JobError> {
+        let rehearsal = Rehearsal { start: part.resolved.clone(), ignores_boundaries };
+        let run = self.run(part, Allowance::new(permissions.clone(), Some(rehearsal)), "").await?;
+        let found = inspector.inspect(&part.client).await?;
+        if found.last_txn() != part.found.last_txn() {
+            return Err(changed(&part.client));
         }
-        let mut sink = self.conditional(part, "", None).await?.open(part.client.clone()).await?;
-        let mut tried = sink.stage(&mut outputs, true).await;
-        if tried.is_ok() {
-            tried = sink.seal().await;
-        }
-        sink.discard().await?;
-        sink.close().await?;
-        part.found = inspector.inspect(&part.client).await?;
-        match tried {
-            Err(error) if error.staging_scope().is_some_and(|scope| scope != ErrorScope::Sink) => {
-                Ok(Some(reason(&error)))
-            }
-            tried => Ok(tried.map(|()| None)?),
-        }
+        part.found = found;
+        Ok(run)
     }
 
-    /// Runs the job until the culprit, which bypasses the transform, and commits directly after it.
-    async fn run_past(&mut self, mut part: Part, culprit: Culprit) -> Result<(), JobError> {
-        let effect = self.effect_of(&culprit);
-        let builder = self.conditional(&mut part, &effect, None).await?;
-        let Some(source) = part.source else { return Ok(()) };
+    async fn pass(&mut self, part: &mut Part, permissions: Permissions, effect: &str) -> Result<(), JobError> {
+        let was_previewed = !part.source.as_ref().is_some_and(|source| source.capabilities().is_read_once);
+        let exceeds_budget = permissions.exceeds_budget;
+        let Run { result, allowance, committed } = self.run(part, Allowance::new(permissions, None), effect).await?;
+        let passed = allowance.passed();
+        match result {
+            // The search has committed the rejected input's replacement, and given up the inputs after it.
+            Err(JobError::Rejected(rejection))
+                if rejection.input.as_ref().is_some_and(|input| passed.contains(&input.letter)) => {}
+            result => result?,
+        }
+        let note = match self.effect_of(&passed) {
+            _ if exceeds_budget => format!("{} inputs became dead letters", committed.rejected),
+            Some(_) if was_previewed => return Ok(()),
+            Some(effect) => effect,
+            None if was_previewed => return Err(did_not_recur()),
+            None => format!("no input stopped the job; {} were loaded", committed.records_in),
+        };
+        self.report.notes.push(format!("{}: {note}", part.client));
+        Ok(())
+    }
+
+    /// Lends the part's source to a driver.
+    async fn run(&mut self, part: &mut Part, allowance: Allowance, effect: &str) -> Result<Run, JobError> {
+        let builder = self.conditional(part, effect, None).await?;
+        let missing = || JobError::Source(Cause::new("the source is still in use"));
+        let mut source = part.source.take().ok_or_else(missing)?;
+        let unreadable = allowance.permissions.inputs.iter().filter(|input| input.identity == Identity::Position);
+        unreadable.for_each(|input| source.pass_unreadable(&input.letter));
+        let allowance = Arc::new(allowance);
         let mut config = self.splits.settings.config.clone();
-        (config.reads_ahead, config.budget) = (false, DeadLetterBudget::unlimited());
-        (config.reads_singly_after, config.splits_records) = (culprit.preceding, true);
-        let (stop, is_passed) = (StopHandle::default(), Arc::new(AtomicBool::new(false)));
-        let (stopper, passed, has_letters, mut seen) =
-            (stop.clone(), is_passed.clone(), self.splits.sinks.has_letters(), 0);
-        let dead_letter = self.splits.source_type.dead_letter;
-        let from_letter = self.splits.sinks.items.from_letter;
+        config.reads_ahead = false;
+        config.allowance = Some(allowance.clone());
         let mut transformation = self.splits.transformation();
-        transformation.step = transformation.step.diverting(move |record| {
-            let (letter, wanted) = (dead_letter(record, culprit.letter.reason.clone()), &culprit.letter);
-            let is_culprit = (&letter.position, &letter.content) == (&wanted.position, &wanted.content);
-            seen += 1;
-            if is_culprit || seen > MAX_INPUTS {
-                stopper.stop();
-            }
-            passed.fetch_or(is_culprit, Ordering::Relaxed);
-            is_culprit.then(|| if has_letters { from_letter(letter.or_position("skipped")) } else { Batch::default() })
-        });
-        let mut driver = Driver::new(part.client, source, transformation, builder, config, Reporter::default(), stop);
-        Box::pin(driver.open()).await?.run().await?;
-        if is_passed.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        Err(JobError::Source(Cause::new("the failing input did not appear again, so nothing was skipped")))
+        transformation.allowance = Some(allowance.clone());
+        let client = part.client.clone();
+        let mut driver =
+            Driver::new(client, source, transformation, builder, config, Reporter::default(), StopHandle::default());
+        let result = Box::pin(async { driver.open().await?.run().await.map(drop) }).await;
+        let committed = driver.reporter.committed;
+        let source = driver.source();
+        drop(driver);
+        part.source = Some(Arc::into_inner(source).map(Mutex::into_inner).ok_or_else(missing)?);
+        Ok(Run { result, allowance, committed })
     }
 }
 
-/// The next inputs, starting with a single one. `None` once the source has caught up.
-async fn next_batch(source: &mut Option<Box<dyn DynSource>>, read: usize) -> Result<Option<Batch>, JobError> {
-    let deadline = Instant::now() + IDLE_TIME;
-    while let Some(source) = source.as_mut().filter(|_| read < MAX_INPUTS && Instant::now() < deadline) {
-        match source.read(if read == 0 { 1 } else { BATCH }).await.map_err(JobError::Source)? {
-            DynRead::Records(records) if !records.is_empty() => return Ok(Some(records)),
-            DynRead::End => break,
-            _ if source.progress().lag_records.or(source.progress().lag_bytes) == Some(0) => break,
-            _ => sleep(Duration::from_millis(20)).await,
-        }
-    }
-    Ok(None)
+fn did_not_recur() -> JobError {
+    JobError::Source(Cause::new("the failing input did not appear again, so nothing was skipped"))
 }
 
-/// The first input that is unreadable or that a step rejects, and the reason.
-pub(super) fn first_rejection(emitted: &EmittedBatch, find_letters: FindLetters) -> Option<(usize, String)> {
-    rejected_inputs(emitted, find_letters).into_iter().next().map(|input| (input.index, input.reason))
+fn scope_of(error: &JobError) -> Option<ErrorScope> {
+    match error {
+        JobError::Rejected(rejection) => rejection.error.staging_scope(),
+        JobError::Runtime(error) => error.staging_scope(),
+        _ => None,
+    }
+}
+
+fn blamed(error: &JobError) -> Option<Arc<Blamed>> {
+    match error {
+        _ if error.is_temporary() => None,
+        JobError::Rejected(rejection) => rejection.input.clone(),
+        JobError::Source(cause)
+        | JobError::Transform(cause)
+        | JobError::Runtime(RuntimeError::Sink { error: SinkError::Rejected(cause), .. }) => cause.input().cloned(),
+        _ => None,
+    }
 }

@@ -8,6 +8,7 @@
 //! Either way, an input is rejected only if all inputs before it were staged and it then failed. Indexes from the sink
 //! only choose what to try next.
 
+mod blame;
 mod pass;
 mod replay;
 mod stride;
@@ -21,6 +22,7 @@ use super::{
     budget::{Load, Tally},
     causes::Causes,
     outputs::{Group, Groups},
+    topics::Topics,
 };
 use crate::{
     connector::erased::{Batch, Position, Slots},
@@ -156,7 +158,9 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
         loop {
             // No record may be blamed for a commit that is not visible yet.
             self.checkpoints.sink().flush_commits().await?;
-            self.stage_piece().await?;
+            if let Err(error) = self.stage_piece().await {
+                return Err(self.blame(error).await);
+            }
             let load = if self.piece.inputs.len() == self.groups.len() { load } else { Load::Established };
             let Some(recent) = self.check_budget(self.piece.inputs.end, load)? else {
                 self.checkpoints.sink().discard().await?;
@@ -201,7 +205,7 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
             };
             match narrowed {
                 Ok(()) => {}
-                Err(Interrupt::Unhandled(input, error)) => self.stop_before(input, error).await?,
+                Err(Interrupt::Unhandled(input, error)) => self.stop_at(input, error).await?,
                 Err(Interrupt::Failed(failure)) => return Err(failure.error.into()),
                 Err(Interrupt::Fatal(error)) => return Err(error),
             }
@@ -329,15 +333,6 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
         staged.await.map_err(|error| Interrupt::Fatal(error.into()))
     }
 
-    async fn stop_before(&mut self, input: usize, error: RuntimeError) -> Result<(), JobError> {
-        let stop = JobError::Rejected(self.rejection(input, error).await?.1);
-        if self.shorten(input).await.is_err() {
-            return Err(stop);
-        }
-        self.piece.stop = Some(stop);
-        Ok(())
-    }
-
     async fn shorten(&mut self, end: usize) -> Result<(), JobError> {
         if end != self.piece.inputs.end {
             let cut = self.find_cut(end).await?.ok_or_else(|| self.last_error.clone())?;
@@ -352,7 +347,7 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
         let cut = inputs.batch_end_before(end).filter(|(at, _)| *at > start);
         if end == self.piece.inputs.end {
             return Ok(None);
-        } else if end <= start || cut.as_ref().is_some_and(|(at, _)| *at == end) {
+        } else if end <= start || self.rejects.source.is_read_once || cut.as_ref().is_some_and(|(at, _)| *at == end) {
             return Ok(cut);
         }
         match inputs.fetch(end - 1..end).await {
@@ -385,12 +380,17 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
             rejected_by_sink: self.rejected.len() as u64,
             is_explained: self.rejected.values().any(|error| error.staging_scope() != Some(ErrorScope::Unknown)),
             has_accepted_output: self.accepted_before(end).next().is_some(),
+            is_burst: false,
         }
+    }
+
+    fn topics(&self, end: usize) -> Topics {
+        self.rejects.topics(self.piece.inputs.start..end, &self.rejected)
     }
 
     fn check_budget(&self, end: usize, load: Load) -> Result<Option<RecentRejections>, JobError> {
         let recent = RecentRejections { sink_streak: self.rejects.recent.sink_streak, ..self.recent };
-        self.rejects.enforce(recent, self.tally(end), load, || self.causes())
+        self.rejects.enforce(recent, (self.tally(end), self.topics(end)), load, || self.causes())
     }
 
     async fn commit_piece(&mut self, recent: RecentRejections) -> Result<(), JobError> {
@@ -409,7 +409,8 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
         (self.committed_letters, self.open.rows_in) =
             (self.committed_letters + rejected, self.open.rows_in.saturating_sub(rows_in));
         let causes = self.causes();
-        self.rejects.committed(totals, recent, &causes);
+        let topics = self.topics(end);
+        self.rejects.committed(totals, recent, &causes, topics);
         Ok(())
     }
 

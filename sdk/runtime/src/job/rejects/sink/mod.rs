@@ -78,7 +78,8 @@ impl JobSinks {
 #[async_trait]
 impl DynSink for JobSinks {
     fn capabilities(&self) -> Capabilities {
-        let output = self.output.capabilities();
+        let mut output = self.output.capabilities();
+        output.services.complete_probes(output.is_ordered);
         // Dead letters are rare, so their sink does not choose the checkpoint size.
         let mut letters = self.letters.as_ref().map(Composite::capabilities);
         letters.iter_mut().for_each(|letters| letters.services.always_stage());
@@ -86,7 +87,7 @@ impl DynSink for JobSinks {
         both.checkpoint_hint = output.checkpoint_hint;
         both.destinations = output.described();
         both.targets = output.targets;
-        both.services.output_probes = output.services.output_probes;
+        both.services.take_probes(&output.services);
         both.services.system_ids = output.services.system_ids;
         // Users delete dead letters freely.
         both.services.state_store = output.services.state_store;

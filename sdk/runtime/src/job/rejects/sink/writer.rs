@@ -48,6 +48,19 @@ fn for_letters(txn: &TxnContext) -> TxnContext {
     TxnContext { record: None, is_single_batch: false, ..txn.clone() }
 }
 
+/// The stored form of a letter, shortened until the sink accepts it. If that does not help, the sink gets all of it.
+fn fitted(writer: &mut CompositeWriter<DeadLetter>, letter: &DeadLetter, txn: &TxnContext) -> DeadLetter {
+    let mut is_rejected =
+        |stored: &DeadLetter| writer.check_record(stored).is_err_and(|error| error.scope() == ErrorScope::Record);
+    let whole = letter.stored(txn.txn_id);
+    if !is_rejected(&whole) {
+        return whole;
+    }
+    let mut letter = letter.clone();
+    let mut shorter = std::iter::from_fn(|| letter.shorten().then(|| letter.stored(txn.txn_id)));
+    shorter.find(|stored| !is_rejected(stored)).unwrap_or(whole)
+}
+
 /// Converts an index among the outputs to one in the whole batch.
 fn locate(batch: &Parts, error: SinkError) -> SinkError {
     let Some(index) = error.record_index() else { return error };
@@ -118,8 +131,8 @@ impl Writer {
             absent => absent.insert(writer.begin(txn).await.map_err(of_letters)?),
         };
         self.has_letters = true;
-        batch.letters.iter_mut().for_each(DeadLetter::embed_metadata);
-        let written = writer.write_borrowed(txn, part, &mut batch.letters).await;
+        let mut stored = batch.letters.iter().map(|letter| fitted(writer, letter, txn)).collect();
+        let written = writer.write_borrowed(txn, part, &mut stored).await;
         written.map(Ok).map_err(|error| of_letters(error).at_record(index))
     }
 }

@@ -1,6 +1,12 @@
 //! The hooks behind a job's commands and lag metrics.
 
-use ratified::job::{DeadLetter, Relocate, Source};
+use std::{fs, path::Path};
+
+use ratified::{
+    job::{Command, CommandOptions, DeadLetter, JobBuilder, Relocate, Source},
+    prelude::{FileSink, Job, JobExt as _},
+};
+use ratified_postgres::cdc::{CdcSource, Change};
 use ratified_servers::Postgres;
 
 use super::reader::*;
@@ -67,4 +73,63 @@ async fn lag_counts_from_the_commit_however_far_the_source_has_read() {
     reader.finish(&mut running).await.unwrap();
     assert!(probe.lag(committed.as_ref()).await.unwrap().lag_bytes > Some(500_000));
     assert!(probe.lag(reader.position.as_ref()).await.unwrap().lag_bytes.unwrap() < 100_000);
+}
+
+/// Logs each change as its operation and id. It fails on negative ids.
+fn log(source: CdcSource, dir: &Path) -> JobBuilder<CdcSource, FileSink<String>> {
+    let line = |change: Change| {
+        let json = serde_json::to_value(&change)?;
+        let id = json["after"]["id"].as_i64().unwrap_or(0);
+        if id < 0 { Err("negative".into()) } else { Ok(format!("{}{id}", json["op"].as_str().unwrap())) }
+    };
+    let job =
+        Job::named("log").source(source.until_caught_up(true)).try_map(line).sink(FileSink::json(dir.join("out")));
+    job.dead_letters(FileSink::json(dir.join("rejects"))).state_dir(dir.join("state")).stop_on_signals(false)
+}
+
+fn lines(dir: &Path) -> Vec<String> {
+    let mut files =
+        Vec::from_iter(fs::read_dir(dir).unwrap().map(|file| file.unwrap().path()).filter(|file| file.is_file()));
+    files.sort();
+    files
+        .iter()
+        .flat_map(|file| Vec::from_iter(fs::read_to_string(file).unwrap().lines().map(|line| line.replace('"', ""))))
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_log_continues_after_its_slot_is_lost() {
+    for (copies, expected) in [(true, "r1 t0 r1 r2 c3"), (false, "r1 c3")] {
+        let (server, dir) = (server(&format!("{TABLE} INSERT INTO t VALUES (1)")), tempfile::tempdir().unwrap());
+        let job = || log(source(&server).copy_tables(copies), dir.path());
+        job().run().await.unwrap();
+        source(&server).retire().await.unwrap();
+        server.sql("INSERT INTO t VALUES (2)");
+        let error = job().run().await.unwrap_err().to_string();
+        assert_eq!(Vec::from_iter(error.split('`').skip(1).step_by(2)), ["accept"], "{error}");
+        let report = job().execute(Command::Accept, CommandOptions::default()).await.unwrap();
+        assert!(report.to_string().contains("gives up the changes from LSN"), "{report}");
+        job().run().await.unwrap();
+        server.sql("INSERT INTO t VALUES (3)");
+        job().run().await.unwrap();
+        assert_eq!(lines(&dir.path().join("out")).join(" "), expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn skip_passes_the_failing_changes_of_one_transaction_or_of_the_snapshot() {
+    let (server, dir) = (server(&format!("{TABLE} INSERT INTO t VALUES (1), (-1), (2)")), tempfile::tempdir().unwrap());
+    let job = || log(source(&server), dir.path());
+    for (sql, letters) in
+        [("SELECT", 1), ("INSERT INTO t VALUES (3), (-2), (-3), (4)", 3), ("INSERT INTO t VALUES (-4)", 4)]
+    {
+        server.sql(sql);
+        let error = job().run().await.unwrap_err().to_string();
+        assert!(error.contains("public.t LSN") && error.contains("`skip`"), "{error}");
+        job().execute(Command::Skip, CommandOptions::default()).await.unwrap();
+        assert_eq!(lines(&dir.path().join("rejects")).len(), letters);
+    }
+    server.sql("INSERT INTO t VALUES (5)");
+    job().run().await.unwrap();
+    assert_eq!(lines(&dir.path().join("out")).join(" "), "r1 r2 c3 c4 c5");
 }

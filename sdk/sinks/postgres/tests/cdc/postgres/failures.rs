@@ -16,7 +16,7 @@ async fn an_advanced_missing_or_recreated_slot_stops_the_job() {
     let own = reader.position.as_ref().unwrap().lsn();
     reader.fails(source(&server), &format!("is at {moved}, after the job's position {own}")).await;
     assert!(source(&server).retire().await.unwrap());
-    reader.fails(source(&server), "does not exist; a new snapshot is needed").await;
+    reader.fails(source(&server), "does not exist").await;
     assert!(!source(&server).retire().await.unwrap());
     server.sql("SELECT pg_create_logical_replication_slot('s', 'pgoutput')");
     reader.fails(source(&server), "recreated").await;
@@ -29,10 +29,12 @@ async fn a_slot_that_lost_its_wal_stops_the_job() {
     server.sql("ALTER SYSTEM SET max_slot_wal_keep_size = 0; SELECT pg_reload_conf()");
     let write = "TRUNCATE t; SELECT pg_switch_wal(); CHECKPOINT; SELECT wal_status FROM pg_replication_slots";
     until(async || server.sql(write).ends_with("lost")).await;
-    reader.fails(source(&server), "lost its WAL (see max_slot_wal_keep_size); a new snapshot is needed").await;
+    reader.fails(source(&server), "lost its WAL (see max_slot_wal_keep_size)").await;
     let mut resetting = source(&server);
-    let error = resetting.relocate(&Relocate::PastLoss, reader.position.as_ref()).await.unwrap_err();
-    assert!(error.to_string().contains("`reset`"), "{error}");
+    reader.position =
+        resetting.relocate(&Relocate::PastLoss, reader.position.as_ref()).await.unwrap().unwrap().position;
+    reader.run(source(&server)).await.unwrap();
+    assert_eq!(server.sql("SELECT wal_status FROM pg_replication_slots"), "reserved");
     resetting.release(reader.position.as_ref()).await.unwrap();
     assert_eq!(server.sql("SELECT count(*) FROM pg_replication_slots"), "0");
 }

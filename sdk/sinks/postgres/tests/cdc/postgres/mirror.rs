@@ -407,7 +407,7 @@ async fn the_commands_resolve_a_foreign_slot_a_removed_table_and_a_dropped_slot(
 
     released(&mirror.server).await;
     mirror.server.sql("SELECT pg_drop_replication_slot('s'); INSERT INTO t VALUES (3)");
-    mirror.assert_stops(&["does not exist", "`reset`, empty the destination"]).await;
+    mirror.assert_stops(&["does not exist", "`reset`, and run the job with empty target tables"]).await;
     mirror.execute(Command::Reset).await;
     mirror.target("TRUNCATE t");
     mirror.assert_equal_after("").await;

@@ -224,7 +224,7 @@ async fn a_small_checkpoint_stores_and_rejects_the_same_rows_as_copy() {
             assert_eq!(has_inserted, can_insert && buffer_bytes > 1, "{columns}");
             results.push(shop.server.sql(
                 "ALTER TABLE t DROP n, DROP verb; SELECT t::text FROM t ORDER BY earlier; \
-                 SELECT position, reason FROM letters ORDER BY n",
+                 SELECT position, split_part(reason, ' | letter: ', 1) FROM letters ORDER BY n",
             ));
         }
         assert_eq!(results[0], results[1], "{columns}");

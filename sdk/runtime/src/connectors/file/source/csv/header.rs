@@ -9,7 +9,7 @@ use super::{
     record::Records,
     shape::Shape,
 };
-use crate::connectors::file::source::{FilePosition, FileSourceError, input::Input};
+use crate::connectors::file::source::{FilePosition, FileSourceError, facts::CsvHeader, input::Input};
 
 const SAMPLE_ROWS: usize = 20;
 /// A preamble is recognized within this many rows.
@@ -68,6 +68,13 @@ struct Search<'a> {
 /// Reads from the start of the file to the end of the header. `None` if there is no header yet.
 pub(super) fn read(input: &mut Input, settings: &Settings, shape: &Shape) -> Result<Option<Header>, FileSourceError> {
     input.seek(&FilePosition::default())?;
+    // The content of a dead letter comes with its header.
+    if let Some(header) = input.facts().header.clone() {
+        let start = input.position();
+        let row = Candidate { line: 0, end: start, cells: header.columns.clone() };
+        let mut search = Search { input, start, settings, expected: Expected::new(settings, shape), shape };
+        return search.accept(&row, header.delimiter, header.trim);
+    }
     for _ in 0..settings.skip_lines.unwrap_or(0) {
         if input.take_line(0)?.is_none() {
             let why = "the file has fewer lines than skip_lines";
@@ -330,7 +337,9 @@ impl Search<'_> {
         let columns = self.expected.bind(&row.cells);
         let columns = columns.map_err(|found| mismatch(self.input.path(), row.line, row.cells.iter(), found))?;
         self.input.seek(&row.end)?;
-        let mut records = Records::new(delimiter, self.settings.trim.unwrap_or(trim), self.settings.limits);
+        let trim = self.settings.trim.unwrap_or(trim);
+        self.input.set_header(CsvHeader { columns: row.cells.clone(), delimiter, trim });
+        let mut records = Records::new(delimiter, trim, self.settings.limits);
         records.width = Some(columns.len());
         Ok(Some(Header { line: row.line, end: row.end, columns, records }))
     }

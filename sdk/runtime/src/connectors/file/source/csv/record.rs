@@ -71,6 +71,9 @@ impl Records {
             }
         }
         let (line, Limits { bytes, lines, .. }) = (input.position().lines + 1, self.limits);
+        if input.tail.passed_line == Some(line) {
+            return self.bad_line(input, line, RowFault::OpenQuote { bytes, lines: 1 });
+        }
         loop {
             let window = input.ahead().get(..bytes.saturating_add(1)).unwrap_or(input.ahead());
             let only_line =
@@ -135,7 +138,7 @@ impl Records {
     /// Consumes one line as a bad row, provided the next line is certain to start a record.
     fn bad_line(&mut self, input: &mut Input, line: u64, fault: RowFault) -> Result<Option<Framed>, FileSourceError> {
         let Some(taken) = input.take_line(MAX_BAD_BYTES)? else { return Ok(None) };
-        if taken.has_quote && self.limits.quoting && self.limits.lines > 1 {
+        if taken.has_quote && self.limits.quoting && self.limits.lines > 1 && input.tail.passed_line != Some(line) {
             return Err(FileSourceError::RecordTooLong {
                 path: input.path().to_owned(),
                 line,

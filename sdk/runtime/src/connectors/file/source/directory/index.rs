@@ -35,8 +35,15 @@ pub(super) struct Index {
 
 impl Index {
     pub(super) fn of(settings: &super::Settings, selection: &super::listing::Selection) -> Self {
-        let dir = settings.index_dir.clone().unwrap_or_else(|| selection.root.join(".ratified"));
-        Self { dir, stored: settings.pages.clone(), earlier: settings.earlier_pages.clone() }
+        Self {
+            dir: Self::directory(settings, selection),
+            stored: settings.pages.clone(),
+            earlier: settings.earlier_pages.clone(),
+        }
+    }
+
+    pub(super) fn directory(settings: &super::Settings, selection: &super::listing::Selection) -> PathBuf {
+        settings.index_dir.clone().unwrap_or_else(|| selection.root.join(".ratified"))
     }
 
     /// Fails if a job without a state directory would lose the index with its host.

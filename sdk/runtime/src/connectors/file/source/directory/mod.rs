@@ -11,6 +11,7 @@ mod plan;
 mod position;
 mod reader;
 mod relocate;
+mod replay;
 mod rewrite;
 mod successors;
 
@@ -38,7 +39,7 @@ use crate::{
     connector::is_durable,
     error::Cause,
     job::{
-        DeadLetter, JobError, JobSource, LagProbe, OwnFiles, Read, Relocate, Relocation, Runner, Source,
+        DeadLetter, JobError, JobSource, LagProbe, OwnFiles, Read, Relocate, Relocation, Replay, Runner, Source,
         SourceCapabilities, SourceProgress,
     },
 };
@@ -246,7 +247,7 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
 
     fn capabilities(&self) -> SourceCapabilities {
         let capabilities = SourceCapabilities::default().bounded(!self.settings.tail.follow).can_rewind(true);
-        SourceCapabilities { skips_removed_input: true, ..capabilities.splits_records(self.batching.clone.is_some()) }
+        capabilities.splits_records(self.batching.clone.is_some())
     }
 
     batching_methods!();
@@ -285,7 +286,7 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
         request: &Relocate,
         committed: Option<&DirectoryPosition>,
     ) -> Result<Option<Relocation<DirectoryPosition>>, Cause> {
-        if let Relocate::At(_) = request {
+        if let Relocate::At(_) | Relocate::Next = request {
             return Err(Cause::new(
                 "a directory has no single position; seek to the start, the end or a modification time",
             ));
@@ -298,6 +299,15 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
         let relocation = self.thread.run(move || relocate::relocate(&settings, &format, &request, committed)).await?;
         self.settings.save_pages().await?;
         Ok(relocation)
+    }
+
+    async fn can_replay(&mut self, from: Option<&DirectoryPosition>, to: &DirectoryPosition) -> Result<Replay, Cause> {
+        let from = from.cloned().unwrap_or_default();
+        let to = to.clone();
+        self.settings.fetch_pages(&to).await?;
+        let settings = self.settings.clone();
+        let format = self.format.clone();
+        self.thread.run(move || replay::can_replay(settings, format, &from, &to)).await
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {
@@ -327,6 +337,10 @@ impl<T: Send + 'static> JobSource for DirectorySource<T> {
     file_record_methods!();
 
     async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
+        // A path that is invalid is reported by the first seek.
+        if let Ok(selection) = listing::Selection::new(&self.settings.path) {
+            job.note_commits_in(index::Index::directory(&self.settings, &selection));
+        }
         self.settings.index_dir = self.settings.index_dir.or_else(|| Some(job.state_dir()?.join("files")));
         job.run(self).await
     }

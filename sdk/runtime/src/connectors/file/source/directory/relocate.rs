@@ -62,7 +62,7 @@ pub(super) fn relocate<T: Send + 'static>(
             };
             (file, effect)
         }
-        Relocate::At(_) => return Ok(None),
+        Relocate::At(_) | Relocate::Next => return Ok(None),
     };
     let mut reader = open(from)?;
     if *request == Relocate::PastFailure && reader.position.current.is_none() {

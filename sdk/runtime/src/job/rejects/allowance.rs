@@ -1,0 +1,190 @@
+//! What the `skip` command allows one run of the ordinary driver to pass, and when that run ends.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use super::DeadLetter;
+use crate::job::batch::Mark;
+
+/// How long a source must be idle to count as caught up: without lag, with an unknown or small lag, and with a large one.
+const IDLE_TIMES: [Duration; 3] = [Duration::from_millis(100), Duration::from_secs(3), Duration::from_secs(10)];
+const LARGE_LAG_BYTES: u64 = 1 << 20;
+/// A job stops within one checkpoint of its last commit, which may have been several times as large as a first one.
+const REHEARSED_CHECKPOINTS: u64 = 6;
+const MIN_REHEARSED_INPUTS: u64 = 10_000;
+
+/// The input that an error is about.
+#[derive(Debug, Clone)]
+pub(crate) struct Blamed {
+    pub(in crate::job) letter: DeadLetter,
+    /// The inputs between the last commit and this one, or a lower bound.
+    pub(in crate::job) ordinal: u64,
+    pub(in crate::job) identity: Identity,
+    /// The failure was that of its dead letter.
+    pub(in crate::job) is_letter_rejected: bool,
+}
+
+/// How an input is recognized when it is read again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::job) enum Identity {
+    /// Partitions may be interleaved differently, so a position is preferred to an ordinal.
+    PositionAndContent,
+    /// The source could not return the record.
+    Position,
+    Ordinal,
+}
+
+impl Blamed {
+    pub(crate) fn unreadable(letter: DeadLetter) -> Self {
+        Self { letter, ordinal: 0, identity: Identity::Position, is_letter_rejected: false }
+    }
+
+    pub(in crate::job) fn is(&self, ordinal: u64, letter: &DeadLetter) -> bool {
+        let own = &self.letter;
+        match self.identity {
+            Identity::PositionAndContent => (&own.position, &own.content) == (&letter.position, &letter.content),
+            Identity::Position => own.position == letter.position,
+            Identity::Ordinal => self.ordinal == ordinal && own.content == letter.content,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub(in crate::job) struct Permissions {
+    /// These inputs bypass the transform.
+    pub(in crate::job) inputs: Vec<Arc<Blamed>>,
+    /// From this input on, the first that fails is passed, with all others that fail before the next boundary.
+    pub(in crate::job) failures_from: Option<u64>,
+    /// The first run of checkpoints that exceed the dead-letter budget is committed.
+    pub(in crate::job) exceeds_budget: bool,
+}
+
+impl Permissions {
+    pub(in crate::job) fn is_empty(&self) -> bool {
+        self.inputs.is_empty() && self.failures_from.is_none() && !self.exceeds_budget
+    }
+}
+
+/// A run whose checkpoints are staged and then aborted.
+#[derive(Debug, Clone, Default)]
+pub(in crate::job) struct Rehearsal {
+    /// The checkpoint to start from, if the client's own is shared with other partitions.
+    pub(in crate::job) start: Option<Vec<u8>>,
+    /// Lets the search for a rejected record cut the source's transactions.
+    pub(in crate::job) ignores_boundaries: bool,
+}
+
+#[derive(Debug)]
+pub(in crate::job) struct Allowance {
+    pub(in crate::job) permissions: Permissions,
+    pub(in crate::job) rehearsal: Option<Rehearsal>,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    /// By ordinal, each with whether it is one of the listed inputs.
+    passed: BTreeMap<u64, (DeadLetter, bool)>,
+    has_exceeded_budget: bool,
+    is_within_budget_again: bool,
+    aborted_checkpoints: u64,
+    idle_since: Option<Instant>,
+}
+
+impl Allowance {
+    pub(in crate::job) fn new(permissions: Permissions, rehearsal: Option<Rehearsal>) -> Self {
+        Self { permissions, rehearsal, progress: Mutex::default() }
+    }
+
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(in crate::job) fn ignores_boundaries(&self) -> bool {
+        self.rehearsal.as_ref().is_some_and(|rehearsal| rehearsal.ignores_boundaries)
+    }
+
+    /// The size of the read that starts at this input. Reading singly lets the run end directly after a passed input.
+    pub(in crate::job) fn max_read(&self, ordinal: u64) -> usize {
+        let Permissions { inputs, failures_from, .. } = &self.permissions;
+        let listed = inputs.iter().map(|input| input.ordinal).min().filter(|_| !self.has_passed());
+        let first = listed.into_iter().chain(*failures_from).min().unwrap_or(u64::MAX);
+        usize::try_from(first.saturating_sub(ordinal)).unwrap_or(usize::MAX).max(1)
+    }
+
+    pub(super) fn may_fail(&self, ordinal: u64) -> bool {
+        self.permissions.failures_from.is_some_and(|first| first <= ordinal)
+    }
+
+    /// The letter that replaces this input, if it is listed.
+    pub(super) fn bypass(&self, ordinal: u64, letter: &DeadLetter) -> Option<DeadLetter> {
+        let listed = self.permissions.inputs.iter().find(|input| input.is(ordinal, letter))?;
+        let mut letter = letter.clone().or_position(&listed.letter.position);
+        letter.reason.clone_from(&listed.letter.reason);
+        while listed.is_letter_rejected && letter.shorten() {}
+        self.progress().passed.insert(ordinal, (letter.clone(), true));
+        Some(letter)
+    }
+
+    pub(super) fn pass(&self, ordinal: u64, letter: DeadLetter) {
+        self.progress().passed.insert(ordinal, (letter, false));
+    }
+
+    pub(super) fn is_passed(&self, ordinal: u64) -> bool {
+        self.progress().passed.contains_key(&ordinal)
+    }
+
+    /// Forgets the inputs from this one on, which the run gives up or reads again.
+    pub(super) fn rewind(&self, ordinal: u64) {
+        self.progress().passed.retain(|passed, _| *passed < ordinal);
+    }
+
+    pub(in crate::job) fn passed(&self) -> Vec<DeadLetter> {
+        self.progress().passed.values().map(|(letter, _)| letter.clone()).collect()
+    }
+
+    fn has_passed(&self) -> bool {
+        let passed = &self.progress().passed;
+        let listed = self.permissions.inputs.len();
+        !passed.is_empty() && passed.values().filter(|(_, is_listed)| *is_listed).take(listed).count() == listed
+    }
+
+    pub(super) fn note_budget(&self, is_exceeded: bool) {
+        let mut progress = self.progress();
+        progress.is_within_budget_again = progress.has_exceeded_budget && !is_exceeded;
+        progress.has_exceeded_budget |= is_exceeded;
+    }
+
+    pub(in crate::job) fn note_aborted_checkpoint(&self) {
+        self.progress().aborted_checkpoints += 1;
+    }
+
+    pub(in crate::job) fn has_aborted_checkpoints(&self) -> bool {
+        self.progress().aborted_checkpoints > 0
+    }
+
+    /// Whether the run ends at this boundary, after this many inputs.
+    pub(in crate::job) fn is_used_up(&self, mark: &Mark, inputs: u64, has_boundaries: bool) -> bool {
+        if self.has_passed() {
+            return true;
+        }
+        let mut progress = self.progress();
+        progress.idle_since = mark.is_idle.then(|| progress.idle_since.unwrap_or_else(Instant::now));
+        let [without_lag, usual, with_lag] = IDLE_TIMES;
+        let idle_time = match (mark.progress.lag_records, mark.progress.lag_bytes) {
+            (Some(2..), _) | (_, Some(LARGE_LAG_BYTES..)) => with_lag,
+            // The lag of a log is measured in the background, and starts at 0.
+            (Some(0), _) | (None, Some(0)) if !has_boundaries => without_lag,
+            _ => usual,
+        };
+        let has_seen_enough = progress.aborted_checkpoints >= REHEARSED_CHECKPOINTS && inputs >= MIN_REHEARSED_INPUTS;
+        progress.is_within_budget_again
+            || (has_seen_enough && self.permissions.is_empty())
+            || progress.idle_since.is_some_and(|since| since.elapsed() >= idle_time)
+    }
+}

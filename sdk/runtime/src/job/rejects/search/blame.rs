@@ -1,0 +1,90 @@
+//! Names the input at which a search must stop the job.
+
+use std::{ops::Range, sync::Arc};
+
+use super::{Interrupt, Search};
+use crate::{
+    error::{ErrorScope, SinkError},
+    job::{
+        Blamed, JobError,
+        rejects::{Checkpoints, outputs::Group},
+    },
+    runtime::RuntimeError,
+};
+
+impl<C: Checkpoints> Search<'_, '_, C> {
+    /// Ends the piece before a rejected input that has no handler. Under `skip`, the piece may end with it instead.
+    pub(super) async fn stop_at(&mut self, input: usize, error: RuntimeError) -> Result<(), JobError> {
+        let (_, rejection) = self.rejection(input, error).await?;
+        let replacement = self.rejects.transformation.lock().await.pass_rejected(&rejection);
+        let end = input + usize::from(replacement.is_some());
+        if let Some((outputs, group)) = replacement.zip(self.groups.get_mut(input)) {
+            *group = Group::new(input, outputs.len());
+            self.slots.put([group.portion()], vec![outputs]);
+        }
+        let stop = JobError::Rejected(rejection);
+        if self.shorten(end).await.is_err() {
+            self.rejects.rewind_allowance();
+            return Err(stop);
+        }
+        self.piece.stop = Some(stop);
+        Ok(())
+    }
+
+    /// Adds the input to an error that the sink reports as its own, if other inputs do not cause it. A row without a
+    /// partition is an example.
+    pub(super) async fn blame(&mut self, error: JobError) -> JobError {
+        if !self.rejects.inputs.has_letters() || !is_of_sink(&error) {
+            return error;
+        }
+        let Some((input, JobError::Runtime(found))) = self.first_failing().await else { return error };
+        let is_letter_rejected = self.is_letter(input);
+        let Ok((_, rejection)) = self.rejection(input, found).await else { return error };
+        let (RuntimeError::Sink { call, error: SinkError::Rejected(cause) }, Some(blamed)) =
+            (rejection.error, rejection.input)
+        else {
+            return error;
+        };
+        let cause = cause.or_position(blamed.letter.position.clone());
+        let blamed = Blamed { is_letter_rejected, ..Arc::unwrap_or_clone(blamed) };
+        RuntimeError::Sink { call, error: SinkError::Rejected(cause.blaming(Some(Arc::new(blamed)))) }.into()
+    }
+
+    fn is_letter(&self, input: usize) -> bool {
+        self.rejected.contains_key(&input) || self.rejects.diverted.0.contains(&input)
+    }
+
+    /// `None` if the failure does not recur, or the sink fails whatever it gets.
+    async fn first_failing(&mut self) -> Option<(usize, JobError)> {
+        let Range { start, end } = self.piece.inputs;
+        let mut failing = self.reached.min(end);
+        let mut with_outputs =
+            self.groups.iter().enumerate().take(end).skip(start).filter(|(_, group)| group.count > 0);
+        let (first, _) = with_outputs.next()?;
+        let second = with_outputs.next().map(|(input, _)| input);
+        if let Some(error) = self.fails(start..first + 1).await? {
+            let other = second.map_or(start..start, |second| second..second + 1);
+            let is_broken = self.fails(other).await?.is_some();
+            // The last pass shows whether the input or its letter has failed.
+            return if is_broken { None } else { Some((first, self.fails(start..first + 1).await?.unwrap_or(error))) };
+        }
+        let mut passing = first + 1;
+        while passing + 1 < failing {
+            let middle = passing.midpoint(failing);
+            if self.fails(start..middle).await?.is_some() { failing = middle } else { passing = middle }
+        }
+        Some((passing, self.fails(start..(passing + 1).min(end)).await??))
+    }
+
+    /// The sink's own error for these inputs, if they cause one. The outer `None` means that the pass was inconclusive.
+    async fn fails(&mut self, inputs: Range<usize>) -> Option<Option<JobError>> {
+        match self.pass(inputs).await {
+            Err(Interrupt::Fatal(error)) => is_of_sink(&error).then_some(Some(error)),
+            _ => Some(None),
+        }
+    }
+}
+
+fn is_of_sink(error: &JobError) -> bool {
+    matches!(error, JobError::Runtime(error) if error.staging_scope() == Some(ErrorScope::Sink))
+}

@@ -1,0 +1,77 @@
+//! What the topics still have of the input that a job has committed, and which partitions a batch comes from.
+
+use ratified_runtime::{
+    Cause,
+    job::{PartitionRun, Replay},
+};
+
+use super::{KafkaMessage, KafkaPosition, KafkaSource, cluster::Cluster, position::Look};
+use crate::sink::is_compacted;
+
+const MAX_NAMED_PARTITIONS: usize = 5;
+
+impl KafkaSource {
+    pub(super) async fn replay(&self, from: Option<&KafkaPosition>, to: &KafkaPosition) -> Result<Replay, Cause> {
+        let mut gone = Vec::new();
+        let mut may_have_gaps = false;
+        for topic in &self.settings.topics {
+            let Some(to) = to.topic(topic) else { continue };
+            let (_, look) = Cluster::open(&self.settings, topic).await?;
+            gone.extend(missing(from.and_then(|from| from.topic(topic)), to, &look));
+            may_have_gaps |= is_compacted(&self.settings.brokers, topic).await.unwrap_or(true);
+        }
+        let others = gone.split_off(gone.len().min(MAX_NAMED_PARTITIONS)).len();
+        Ok(match (gone.is_empty(), others) {
+            (true, _) if may_have_gaps => Replay::Unknown,
+            (true, _) => Replay::Complete,
+            (false, 0) => Replay::Gone(gone.join(", ")),
+            (false, _) => Replay::Gone(format!("{}, and offsets of {others} more partitions", gone.join(", "))),
+        })
+    }
+
+    pub(super) fn runs<'a>(&self, messages: impl Iterator<Item = &'a KafkaMessage>) -> Vec<PartitionRun> {
+        let mut runs: Vec<PartitionRun> = Vec::new();
+        for KafkaMessage { topic, partition, .. } in messages {
+            let partition = partition.cast_unsigned();
+            match runs.last_mut() {
+                Some(run) if run.partition == partition && run.topic == *topic => run.records += 1,
+                _ => {
+                    let has_several = self.readers.iter().any(|one| one.topic == *topic && one.has_several_partitions);
+                    let is_shared = has_several && self.settings.group_offsets.is_some();
+                    runs.push(PartitionRun::new(topic.clone(), partition, 1, is_shared));
+                }
+            }
+        }
+        runs
+    }
+}
+
+/// The ranges between two positions in one topic that it no longer has.
+fn missing(from: Option<&KafkaPosition>, to: &KafkaPosition, look: &Look) -> Vec<String> {
+    let topic = &look.origin.topic;
+    if !to.origin.is_same_log(&look.origin) {
+        return vec![format!("the records of the earlier topic {topic}")];
+    }
+    let of_partition = |(partition, end): (i32, i64)| {
+        let ends = look.ends.get(&partition)?;
+        let start = from.and_then(|from| from.offset(partition)).unwrap_or(0);
+        let gone = [start..end.min(ends.low), start.max(ends.high)..end].into_iter().find(|range| !range.is_empty())?;
+        Some(format!("offsets {} to {} of {topic}-{partition}", gone.start, gone.end - 1))
+    };
+    to.offsets().filter_map(of_partition).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::source::{position::Ends, sharing::tests::offsets};
+
+    #[test]
+    fn expired_and_truncated_offsets_are_named() {
+        let to = offsets(&[(0, 50), (1, 50), (2, 50)]);
+        let ends = [(0, Ends { low: 20, high: 60 }), (1, Ends { low: 0, high: 45 }), (2, Ends { low: 0, high: 50 })];
+        let look = Look { origin: to.origin.clone(), count: Some(3), ends: ends.into(), first: Default::default() };
+        assert_eq!(missing(None, &to, &look), ["offsets 0 to 19 of t-0", "offsets 45 to 49 of t-1"]);
+        assert_eq!(missing(Some(&offsets(&[(0, 20), (1, 50)])), &to, &look), [""; 0]);
+    }
+}
