@@ -158,11 +158,12 @@ impl Input {
 
 /// Restates the library's remedies in terms of the command line.
 pub(crate) fn explain(error: &anyhow::Error) -> String {
-    const OTHER_INPUT: &str = "OUTPUT_DIR holds another input, or rows that have since changed; use a new OUTPUT_DIR. To load \
-         several files into one, pass their directory as INPUT";
+    const NEW_OUTPUT: &str = "use a new OUTPUT_DIR. To load several files into one, pass their directory as INPUT";
     let cause = match error.downcast_ref().and_then(RunError::job_error) {
         Some(JobError::Position(_)) => {
-            return format!("{OTHER_INPUT}. If it has none of this input, append `seek --to start`");
+            return format!(
+                "OUTPUT_DIR holds another input; {NEW_OUTPUT}. If it has none of this input, append `seek --to start`"
+            );
         }
         Some(JobError::TooManyRejected { rejected, records, cause, .. }) => {
             let problem = if rejected == records { "no record was readable" } else { "too few records were readable" };
@@ -175,7 +176,7 @@ pub(crate) fn explain(error: &anyhow::Error) -> String {
         _ => None,
     };
     let message = match cause {
-        Some(FileSourceError::Changed { .. }) => format!("{error:#}\n{OTHER_INPUT}"),
+        Some(FileSourceError::Changed { .. }) => format!("{error:#}\nTo keep this input apart instead, {NEW_OUTPUT}"),
         Some(FileSourceError::Grown { .. } | FileSourceError::StillWritten { .. }) => {
             format!("{error:#}\nflag: --require-line-end")
         }

@@ -149,17 +149,18 @@ async fn a_restored_job_adopts_the_state_of_its_destination_or_names_the_alterna
             fs::rename(world.dir.path().join("backup.rbk.state/state"), &store).unwrap();
         }
         let error = job(&world, 11).run().await.unwrap_err();
-        assert!(error.to_string().contains("`seek --to destination`"), "{error}");
-        let sought = job(&world, 11).execute(Command::Seek(SeekTarget::Destination), CommandOptions::default()).await;
+        assert_eq!(error.to_string().contains("`seek --to destination`"), !has_lost_store, "{error}");
+        for command in [Command::Seek(SeekTarget::Destination), Command::Accept] {
+            let result = job(&world, 11).execute(command, CommandOptions::default()).await;
+            assert_eq!(result.is_err(), has_lost_store, "{result:?}");
+        }
         if has_lost_store {
-            assert!(sought.unwrap_err().to_string().contains("`accept`"));
-            job(&world, 11).execute(Command::Accept, CommandOptions::default()).await.unwrap();
-        } else {
-            assert!(sought.unwrap().is_applied);
+            assert!(error.to_string().contains("empty the destination and use `seek --to start`"), "{error}");
+            fs::remove_dir_all(&out).unwrap();
+            job(&world, 11).execute(Command::Seek(SeekTarget::Start), CommandOptions::default()).await.unwrap();
         }
         job(&world, 11).run().await.unwrap();
-        let expected: &[&str] =
-            if has_lost_store { &["0:0", "5:15", "5:15", "10:55"] } else { &["0:0", "5:15", "10:55"] };
+        let expected = ["0:0", "5:15", "10:55"];
         assert_eq!((rows(&out), files(&store).len()), (expected.iter().map(ToString::to_string).collect(), 1));
     }
 }

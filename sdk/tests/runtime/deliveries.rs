@@ -41,9 +41,16 @@ async fn a_scheduler_can_repeat_the_commands_that_load_each_new_file() {
 
 #[tokio::test]
 async fn a_corrected_file_is_never_loaded_a_second_time() {
-    let corrected = |rows: &mut Vec<String>| rows[49] = "50".to_owned();
-    let removed = |rows: &mut Vec<String>| drop(rows.remove(49));
-    for edit in [corrected as fn(&mut Vec<String>), removed] {
+    type Edit = fn(&mut Vec<String>);
+    let edits: [(Edit, &[u64], &str); 6] = [
+        (|rows| rows[49] = "50".to_owned(), &[101, 102], "first 101 lines"),
+        (|rows| drop(rows.remove(49)), &[102], "use `seek --to 101` instead"),
+        (|rows| rows[10..].rotate_left(1), &[101, 102], "first 101 lines"),
+        (|rows| rows.rotate_right(1), &[], "another order"),
+        (|rows| rows.reverse(), &[], "another order"),
+        (|rows| rows.iter_mut().for_each(|id| *id = format!("\"{id}\"")), &[101, 102], "first 101 lines"),
+    ];
+    for (edit, added, preview) in edits {
         let (site, mut rows) = (Site::new(), ids(1..=100));
         rows[49] = "5O".to_owned();
         site.load(rows.clone()).await.unwrap();
@@ -51,12 +58,117 @@ async fn a_corrected_file_is_never_loaded_a_second_time() {
         deliver(&site, [rows, ids(101..=102)].concat());
         let stop = site.job().run().await.unwrap_err();
         let refused = site.job().execute(NEXT, CommandOptions::default()).await.unwrap_err();
-        assert_eq!([advised(&stop), advised(&refused)], [[Command::Accept], [Command::Accept]], "{stop}");
+        assert_eq!(
+            [advised(&stop).remove(0), advised(&refused).remove(0)],
+            [Command::Accept, Command::Accept],
+            "{stop}"
+        );
         assert!(stop.to_string().contains("No command is sure"), "{stop}");
-        site.execute(Command::Accept).await;
+        let report = site.execute(Command::Accept).await;
+        assert!(report.to_string().contains(preview), "{report}");
         site.job().run().await.unwrap();
-        assert_eq!(site.rows("out"), Vec::from_iter((1..=49).chain(51..=102)));
+        assert_eq!(site.rows("out"), Vec::from_iter((1..=49).chain(51..=100).chain(added.iter().copied())));
     }
+}
+
+#[tokio::test]
+async fn an_empty_short_or_earlier_file_is_no_new_delivery() {
+    let site = Site::new();
+    for day in [1..=10, 11..=3000] {
+        deliver(&site, day);
+        site.execute(NEXT).await;
+        site.job().run().await.unwrap();
+    }
+    for (rows, why) in [
+        (vec![], "is complete"),
+        (ids(11..=12), "is complete"),
+        (ids(11..=30), "is complete"),
+        (ids(1..=10), "not new"),
+    ] {
+        deliver(&site, rows);
+        let error = site.job().execute(NEXT, CommandOptions::default()).await.unwrap_err();
+        assert!(error.to_string().contains(why), "{error}");
+    }
+    deliver(&site, 11..=3001);
+    site.job().run().await.unwrap();
+    assert_eq!(site.rows("out"), Vec::from_iter(1..=3001));
+}
+
+#[tokio::test]
+async fn a_delivery_of_which_nothing_was_loaded_may_be_corrected_but_not_replaced() {
+    let site = Site::new();
+    site.load(1..=3).await.unwrap();
+    deliver(&site, [4, POISON, 6]);
+    site.execute(NEXT).await;
+    site.job().run().await.unwrap_err();
+    deliver(&site, 7..=9);
+    for error in
+        [site.job().execute(NEXT, CommandOptions::default()).await.unwrap_err(), site.job().run().await.unwrap_err()]
+    {
+        assert!(error.to_string().contains("not read to its end"), "{error}");
+    }
+    for day in [4..=6, 7..=9] {
+        deliver(&site, day);
+        site.execute(NEXT).await;
+        site.job().run().await.unwrap();
+    }
+    assert_eq!(site.rows("out"), Vec::from_iter(1..=9));
+}
+
+#[tokio::test]
+async fn a_reload_is_not_called_exact_after_a_rotation_even_if_the_state_is_lost() {
+    let site = Site::new();
+    site.load(1..=3).await.unwrap();
+    fs::rename(site.path("in.csv"), site.path("in.csv.1")).unwrap();
+    deliver(&site, 4..=6);
+    site.job().run().await.unwrap();
+    fs::remove_file(site.path("in.csv.1")).unwrap();
+    for has_state in [true, false] {
+        if !has_state {
+            fs::remove_dir_all(site.path("state")).unwrap();
+        }
+        let preview = site.job().execute(Command::Reset, CommandOptions::default().dry_run(true)).await.unwrap();
+        assert!(preview.to_string().contains("no longer has the earlier files named"), "{preview}");
+    }
+}
+
+#[tokio::test]
+async fn the_letter_of_a_half_written_line_is_outdated_once_the_line_is_read() {
+    let site = Site::new();
+    fs::write(site.path("in.csv"), "note,id\nn,1\nn,").unwrap();
+    site.job().run().await.unwrap();
+    deliver(&site, 1..=3);
+    site.job().run().await.unwrap();
+    let mut letter = site.letters().remove(0);
+    letter.content = "n,2".to_owned();
+    fs::write(site.path("letters"), serde_json::to_string(&letter).unwrap()).unwrap();
+    assert_eq!(site.execute(Command::Redrive(site.path("letters"))).await.undelivered, 1);
+    assert_eq!(site.rows("out"), [1, 2, 3]);
+}
+
+#[tokio::test]
+async fn a_job_without_a_disk_notices_a_delivery_that_a_restore_has_removed() {
+    let site = Site::new();
+    let job = || {
+        let steps = Job::named("load").source(CsvSource::<Row>::new(site.path("in.csv"))).map(|row| row.id);
+        steps.sink(FileSink::json(site.path("out"))).state_in_destination().durable_dir(site.path(""))
+    };
+    deliver(&site, [1]);
+    job().run().await.unwrap();
+    site.copy("out", "backup");
+    for day in 2..=3 {
+        deliver(&site, [day]);
+        job().execute(NEXT, CommandOptions::default()).await.unwrap();
+        job().run().await.unwrap();
+    }
+    site.copy("backup", "out");
+    let error = job().execute(NEXT, CommandOptions::default()).await.unwrap_err();
+    assert!(error.to_string().contains("was restored"), "{error}");
+    assert!(
+        job().execute(Command::Accept, CommandOptions::default()).await.unwrap().to_string().contains("no longer has")
+    );
+    job().run().await.unwrap();
+    assert_eq!(site.rows("out"), [1, 3]);
 }
 
 #[tokio::test]

@@ -360,7 +360,7 @@ async fn a_commit_whose_dead_letters_are_lost_with_the_coordinator_is_accepted_w
     (0..2).for_each(|_| shop.letters.fail("commit", ratified::SinkError::lost("the spool is missing")));
     assert_eq!(advised(&shop.job().run().await.unwrap_err())[0], RETURN);
     let error = shop.job().execute(RETURN, CommandOptions::default()).await.unwrap_err();
-    assert_eq!(advised(&error), [Command::Seek(SeekTarget::Start), Command::Accept], "{error}");
+    assert_eq!(advised(&error), [Command::Accept], "{error}");
     shop.execute(Command::Accept).await;
     shop.job().run().await.unwrap();
     assert_eq!(shop.database.rows(), sums(INPUTS));

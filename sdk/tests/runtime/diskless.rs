@@ -59,7 +59,9 @@ async fn the_index_of_finished_files_moves_into_the_destination_and_back() {
     assert_eq!(in_destination().run().await.unwrap().records_in, 250);
     assert_eq!(in_destination().run().await.unwrap().records_in, 0);
     assert_eq!(site.rows("out"), Vec::from_iter(0..500));
-    assert!(!site.path("inbox/.ratified").exists());
+    let beside_input =
+        Vec::from_iter(fs::read_dir(site.path("inbox/.ratified")).unwrap().map(|file| file.unwrap().path()));
+    assert!(matches!(&beside_input[..], [note] if note.is_file()), "{beside_input:?}");
     let status = in_destination().execute(Command::Status, CommandOptions::default()).await.unwrap();
     assert_eq!(status.clients[0].lag.lag_bytes, Some(0));
 

@@ -123,9 +123,10 @@ async fn a_line_with_an_unmatched_quote_becomes_a_dead_letter() {
 
 #[tokio::test]
 async fn a_channel_gets_past_a_rejected_record_and_a_failing_one() {
-    for has_letters in [true, false] {
+    for (has_letters, is_of_sink) in [(true, false), (false, false), (true, true)] {
         let (world, site) = (World::start().await, Site::new());
-        world.sink.reject("pre_commit", "3");
+        let error = move || if is_of_sink { SinkError::unusable("no partition") } else { SinkError::rejected("three") };
+        world.sink.validate("pre_commit", move |records| records.contains(&"3".to_owned()).then(error));
         let job = || {
             let (mut sender, source) = channel::<u8, u8>(16);
             tokio::spawn(async move {
@@ -139,7 +140,7 @@ async fn a_channel_gets_past_a_rejected_record_and_a_failing_one() {
                 Job::named("fed").source(source).try_map(check).sink(world.sink.clone()).coordinator_api(world.api());
             if has_letters { job.dead_letters(FileSink::json(site.path("rejects"))) } else { job }
         };
-        for _ in 0..if has_letters { 1 } else { 2 } {
+        for _ in 0..if has_letters && !is_of_sink { 1 } else { 2 } {
             job().run().await.unwrap_err();
             job().execute(Command::Skip, apply()).await.unwrap();
         }

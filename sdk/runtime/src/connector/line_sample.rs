@@ -3,24 +3,46 @@
 use serde::{Deserialize, Serialize};
 
 /// Bounds the size of each commit.
-const MAX_LINES: usize = 8;
+const MAX_LINES: usize = 10;
+const MAX_EARLIER_FILES: usize = 31;
 
 /// Stored beside a file's position, which has no room for it.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LineSample {
-    /// Line numbers with the checksums of their text, ascending: the first record, some powers of two, and the last one.
+    /// Line numbers with the checksums of their text, ascending: the first record, the first and the latest powers of
+    /// two, and the last record.
     pub(crate) lines: Vec<(u64, u32)>,
     /// The length of the file's text when it was last read, without blank lines at its end.
     pub(crate) length: u64,
-    /// The files that were read under this name before.
-    #[serde(default)]
-    pub(crate) earlier_files: u64,
+    /// The lines are those of a new file, of which nothing is committed yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_unread: bool,
+    /// Whether other files were read under this name before they were replaced or rotated.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_earlier_files: bool,
+    /// The checksums of the latest replaced files.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) earlier_files: Vec<u32>,
+    /// The last seek has returned to a half-written line, whose dead letter is now outdated.
+    #[serde(skip)]
+    pub(crate) repeats_letter: bool,
 }
 
 impl LineSample {
+    /// Ignores quotes and spaces, which another export of the same records may have elsewhere.
     pub(crate) fn checksum(line: &[u8]) -> u32 {
-        crc32fast::hash(line.trim_ascii())
+        let mut hasher = crc32fast::Hasher::new();
+        line.trim_ascii().split(|byte| matches!(byte, b'"' | b' ')).for_each(|part| hasher.update(part));
+        hasher.finalize()
+    }
+
+    /// Forgets the lines, to start over. `replaced` is the checksum of their file, if another has taken its place.
+    pub(crate) fn leave(&mut self, replaced: Option<u32>) {
+        self.has_earlier_files |= replaced.is_some();
+        self.earlier_files.extend(replaced);
+        self.earlier_files.drain(..self.earlier_files.len().saturating_sub(MAX_EARLIER_FILES));
+        (self.lines, self.length, self.is_unread) = (Vec::new(), 0, false);
     }
 
     /// Adds the line that was read last. A lower number than the previous one means a rewind or a rotation.
@@ -30,7 +52,7 @@ impl LineSample {
             self.lines.pop_if(|(last, _)| !last.is_power_of_two());
         }
         if self.lines.len() >= MAX_LINES {
-            self.lines.remove(1);
+            self.lines.remove(2);
         }
         self.lines.push((number, Self::checksum(text)));
     }
@@ -50,11 +72,11 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_keeps_the_first_line_the_last_one_and_the_latest_powers_of_two() {
+    fn a_sample_keeps_the_first_lines_the_last_one_and_the_latest_powers_of_two() {
         let mut sample = LineSample::default();
-        (3..=1000).for_each(|number| sample.push(number, b"x"));
-        assert_eq!(numbers(&sample), [3, 16, 32, 64, 128, 256, 512, 1000]);
+        (3..=3000).for_each(|number| sample.push(number, b"x"));
+        assert_eq!(numbers(&sample), [3, 4, 32, 64, 128, 256, 512, 1024, 2048, 3000]);
         sample.push(40, b"x");
-        assert_eq!(numbers(&sample), [3, 16, 32, 40]);
+        assert_eq!(numbers(&sample), [3, 4, 32, 40]);
     }
 }

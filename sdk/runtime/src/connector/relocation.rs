@@ -47,6 +47,8 @@ pub(crate) enum Replacement {
     New,
     /// It is new, but the earlier file was not read to its end.
     Premature,
+    /// It has only the first of the earlier records, or no records at all.
+    Shortened,
     /// It has some of the earlier records.
     Overlapping,
     /// Nothing is known about the earlier records.

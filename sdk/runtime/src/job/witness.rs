@@ -1,7 +1,7 @@
 //! Records outside the destination how far a job without a disk has come.
 //!
-//! Such a job goes back with a restored destination. A directory source would then skip, without a trace, the files that
-//! were archived after the restored commit. So each commit is also noted in a hidden file beside the input. If that is
+//! Such a job goes back with a restored destination. A file source would then skip, without a trace, the files that
+//! were removed after the restored commit. So each commit is also noted in a hidden file beside the input. If that is
 //! not writable, only a job that is running during the restore can note it, in the destination.
 
 use std::{
@@ -93,7 +93,7 @@ impl Witness {
             tracing::warn!(
                 dir = %self.dir.display(), %error,
                 "cannot note commits beside the input, so a restore of the destination goes unnoticed while the job is \
-                 stopped; set index_dir to a writable directory that every host of the job has"
+                 stopped; make that directory writable, or give a DirectorySource an index_dir that every host of the job has"
             );
         }
     }

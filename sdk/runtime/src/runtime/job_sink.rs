@@ -202,6 +202,19 @@ impl DynJobSink {
         self.lineage.previous.is_some()
     }
 
+    /// Outdates the dead letters of the last commit with output, because some of its input is read again.
+    pub(crate) fn replay_last_write(&mut self) {
+        self.lineage.previous.iter().for_each(|write| self.lineage.notes.replay_one(write.txn));
+    }
+
+    /// Notes the rows that the destination has before the job's first, which no reload restores.
+    pub(crate) async fn note_other_rows(&mut self) {
+        let services = self.sink().capabilities().services;
+        if self.lineage.notes.has_other_input != Some(true) && services.has_output().await.unwrap_or(false) {
+            self.lineage.notes.has_other_input = Some(true);
+        }
+    }
+
     /// Commits the action of a command, also if the position stays the same.
     pub(crate) async fn commit_action(&mut self, position: &[u8]) -> Result<(), RuntimeError> {
         self.store_position(position).await?;

@@ -134,9 +134,13 @@ impl Splits {
         let found = inspector.inspect(client).await?;
         let published = published(&inspector, client, &found, found.newest_record.is_some()).await?;
         let own = found.lineage.previous.as_ref().map(|write| write.txn);
+        let is_later = matches!(&published, Ok(Some(last)) if Some(last.write.txn) > own && stop_of(error) == Some(Stop::UnknownOutput));
+        let published = if is_later { published } else { Published::verified(published) };
+        let is_unverified = matches!(&published, Ok(Some(last)) if last.loss.is_some());
         let last_commit = match published.as_ref().map(|last| last.as_ref().map(|last| last.write.txn)) {
             _ if facts.last_commit == LastCommit::Same => LastCommit::Same,
             Err(_) => LastCommit::Unrecorded,
+            Ok(_) if is_unverified => LastCommit::Unverified,
             // Redriven rows are missing, or the job's state has gone back with the destination.
             Ok(_) if failed_call(error) == BEHIND => LastCommit::Earlier,
             Ok(txn) if txn.is_some() && (txn == own || txn == found.undecided) => LastCommit::Same,
@@ -144,7 +148,8 @@ impl Splits {
             Ok(_) => LastCommit::Earlier,
         };
         let Some(source) = source else {
-            facts.last_commit = if last_commit == LastCommit::Same { last_commit } else { facts.last_commit };
+            facts.last_commit =
+                if last_commit == LastCommit::Same || is_unverified { last_commit } else { facts.last_commit };
             return Ok(());
         };
         facts.last_commit = last_commit;
@@ -152,7 +157,7 @@ impl Splits {
         let from = position_in(source, published.as_ref().map(|last| &last.position[..]))?;
         let mut to = position_in(source, found.position.as_deref())?;
         let mut notes = found.lineage.notes.clone();
-        if let Some(last) = published.filter(|_| last_commit == LastCommit::Later) {
+        if let Some(last) = published.filter(|_| last_commit == LastCommit::Later || is_unverified) {
             notes = last.notes();
             to.clone_from(&from);
             source.restore_sample(notes.sample.as_ref());

@@ -22,6 +22,8 @@ pub(super) enum LastCommit {
     Earlier,
     Same,
     Later,
+    /// It is later, but its table was recreated since.
+    Unverified,
     /// The destination has no usable record of it.
     Unrecorded,
     #[default]
@@ -73,8 +75,9 @@ pub(super) struct Advice {
 }
 
 const WITHOUT_OUTPUT: (&str, Remedy) = ("To continue without the lost output", Remedy::Accept);
-const MAY_RELOAD: (&str, Remedy) = ("Only if the source has all input and no other job writes there", Remedy::Reload);
-const RELOAD: (&str, Remedy) = ("The source still has all input. If no other job writes there", Remedy::Reload);
+const MAY_RELOAD: (&str, Remedy) =
+    ("Only if the source has all input and this job wrote all the rows there", Remedy::Reload);
+const RELOAD: (&str, Remedy) = ("The source still has all input. If this job wrote all the rows there", Remedy::Reload);
 const RESTART: (&str, Remedy) = ("To load all input again", Remedy::Restart);
 
 type Choice = (Option<String>, Vec<(&'static str, Remedy)>);
@@ -83,6 +86,7 @@ pub(super) fn choose(stop: Stop, facts: &Facts) -> Advice {
     let (caveat, remedies) = match (stop, facts.last_commit) {
         (Stop::ChangedInput(replacement), _) => changed_input(replacement, facts),
         (Stop::UnknownOutput, LastCommit::Unrecorded) => unknown_end(facts),
+        (Stop::UnknownOutput, LastCommit::Unverified) => unknown_loss(facts),
         (Stop::UnknownOutput, _) => (None, vec![("To continue after the destination's last commit", Remedy::Return)]),
         (Stop::LostOutput, LastCommit::Same) => (
             Some("a part of the last commit, such as its dead letters, is lost".to_owned()),
@@ -108,7 +112,7 @@ fn earlier_commit(facts: &Facts) -> Choice {
         _ if facts.needs_reset && facts.since_start == Replay::Complete => return (None, vec![RELOAD, WITHOUT_OUTPUT]),
         _ if facts.needs_reset => return (doubt(&facts.since_start), vec![WITHOUT_OUTPUT]),
         Replay::Complete => "To write the missing output again",
-        _ => "To write the missing output again from the input that remains",
+        _ => "Put that input back if you can. To write the missing output again from the input that remains",
     };
     (doubt(&facts.since_commit), vec![(first, Remedy::Return), WITHOUT_OUTPUT])
 }
@@ -155,15 +159,25 @@ fn changed_input(replacement: Replacement, facts: &Facts) -> Choice {
             Some("the earlier file was not read to its end"),
             vec![("Restore it, or to give up its rest and read the new one", Remedy::Accept)],
         ),
+        Replacement::Shortened => (
+            Some("it ends before the records that were read, and has no new ones"),
+            vec![(
+                "Run the job again once the file is complete or replaced. Only if those records were removed on purpose",
+                Remedy::Accept,
+            )],
+        ),
         _ if facts.rows == Rows::Keyed && !facts.is_stateful => {
             (None, vec![("To apply all its records again", Remedy::Next), (edited, Remedy::Accept)])
         }
         Replacement::Overlapping => (
             Some("it has records that were already written, and a job cannot change those"),
-            vec![(
-                "A corrected dead letter can be redriven. To continue after the records that were read",
-                Remedy::Accept,
-            )],
+            vec![
+                (
+                    "A corrected dead letter can be redriven. To continue after the records that were read",
+                    Remedy::Accept,
+                ),
+                ("Only if it is a new delivery, to write all its records", Remedy::Restart),
+            ],
         ),
         Replacement::Unknown => (
             Some("the job cannot tell whether it is a new file"),
@@ -199,11 +213,11 @@ mod tests {
 
     fn all_cases() -> Vec<(Stop, Facts)> {
         use {LastCommit::*, Replacement::*};
-        let changes = [New, Premature, Overlapping, Unknown].map(Stop::ChangedInput);
+        let changes = [New, Premature, Shortened, Overlapping, Unknown].map(Stop::ChangedInput);
         let replays = [Replay::Complete, Replay::Gone("a.csv".to_owned()), Replay::Unknown];
         let mut cases = Vec::new();
         for stop in [Stop::UnknownOutput, Stop::LostOutput].into_iter().chain(changes) {
-            for last_commit in [Earlier, Same, Later, Unrecorded, Unchecked] {
+            for last_commit in [Earlier, Same, Later, Unverified, Unrecorded, Unchecked] {
                 for number in 0..3 * 3 * 3 * 2 * 2 {
                     let facts = Facts {
                         last_commit,
@@ -233,7 +247,7 @@ mod tests {
                 Remedy::Return if stop == Stop::LostOutput => {
                     advice.caveat.is_none() == (facts.since_commit == Replay::Complete)
                 }
-                Remedy::Return => facts.last_commit != LastCommit::Unrecorded,
+                Remedy::Return => !matches!(facts.last_commit, LastCommit::Unrecorded | LastCommit::Unverified),
                 Remedy::Next => stop == Stop::ChangedInput(Replacement::New) || facts.rows == Rows::Keyed,
                 Remedy::Accept | Remedy::End => advice.caveat.is_some(),
             };

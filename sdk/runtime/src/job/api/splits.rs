@@ -220,6 +220,7 @@ impl Splits {
 
     fn supervisor(&self, source: Box<dyn DynSource>, split: Option<Split>) -> Supervisor {
         let sink = self.sink_builder(split.as_ref());
+        let is_whole_job = split.is_none();
         let split = split.unwrap_or_else(|| Split::new(self.name.clone(), self.context.stop.clone()));
         let mut reporter = Reporter::default();
         if let Some(observer) = self.settings.on_progress.clone() {
@@ -232,6 +233,7 @@ impl Splits {
         }
         let config = JobConfig { siblings: self.siblings.member(), ..self.settings.config.clone() };
         let mut driver = Driver::new(split.client, source, self.transformation(), sink, config, reporter, split.stop);
+        driver.is_whole_job = is_whole_job;
         driver.witness = self.witness.get().cloned();
         let mut supervisor =
             Supervisor::new(driver, self.settings.retry, split.reclaim_after, self.has_opened.clone(), split.epoch);

@@ -6,7 +6,7 @@ use tokio::{sync::watch, time::Instant};
 
 use super::{Driver, cadence::Cadence, checkpoint::Checkpointer, feed::Feed, history::History};
 use crate::{
-    connector::erased::{Batch, Position},
+    connector::erased::{Batch, DynSource, Position},
     error::Cause,
     job::{
         Ended, JobError, JobReport, StopHandle,
@@ -58,6 +58,7 @@ impl<'d> Attempt<'d> {
             history,
             published,
             witness,
+            is_whole_job,
             ..
         } = driver;
         let start = config.rehearsal().and_then(|rehearsal| rehearsal.start.as_deref());
@@ -78,14 +79,12 @@ impl<'d> Attempt<'d> {
         if traits.step.is_stateful {
             remove_old_snapshots(&mut state, &mut runtime).await?;
         }
+        if *is_whole_job && resumed_from.is_none() && !runtime.has_written() {
+            runtime.note_other_rows().await;
+        }
         let mut source = shared.lock().await;
         source.split_records(config.allowance.is_some());
-        source.restore_sample(runtime.notes().sample.as_ref());
-        source.seek(resumed_from.as_ref()).await.map_err(JobError::Source)?;
-        if let Some(position) = &resumed_from {
-            // Opening has applied every commit, and the previous run may have ended before it acknowledged the last.
-            source.acknowledge(position).await.map_err(JobError::Source)?;
-        }
+        resume(&mut **source, &mut runtime, resumed_from.as_ref()).await.map_err(JobError::Source)?;
         let (mut capabilities, mut known) = (source.capabilities(), history.lock().await);
         capabilities.has_boundaries &=
             !config.allowance.as_ref().is_some_and(|allowance| allowance.ignores_boundaries());
@@ -100,6 +99,7 @@ impl<'d> Attempt<'d> {
         let of_sink = runtime.sink().capabilities();
         witness.iter().for_each(|witness| witness.identify(runtime.notes()));
         let stateful = traits.step.is_stateful.then(|| transformation.clone());
+        let max_inputs = if *starts_slowly || rejects.skips_without_replay() { 1 } else { u64::MAX };
         Ok(Self {
             rejects,
             checkpoints: Checkpointer::new(runtime, state, stateful, history.clone(), reporter, config),
@@ -109,7 +109,7 @@ impl<'d> Attempt<'d> {
             cadence: Cadence::new(config, capabilities.is_bounded, Instant::now())
                 .at_most(of_sink.checkpoint_hint.max_interval),
             collects: of_sink.holds_transaction,
-            max_inputs: if *starts_slowly { 1 } else { u64::MAX },
+            max_inputs,
             timers,
             published,
             witness: witness.as_deref(),
@@ -264,12 +264,25 @@ impl<'d> Attempt<'d> {
     /// Reports to the source what is visible in the sink, never earlier.
     async fn acknowledge(&mut self) -> Result<(), JobError> {
         let Some((txn, position)) = self.checkpoints.take_visible() else { return Ok(()) };
-        if let Some(witness) = self.witness {
+        // A file that only grows keeps all its input.
+        let may_forget = self.mark.sample.as_ref().is_none_or(|sample| sample.has_earlier_files);
+        if let Some(witness) = self.witness.filter(|_| may_forget) {
             witness.record(txn, &position).await;
         }
         self.published.send_replace(Some(position.clone()));
         self.rejects.inputs.source.lock().await.acknowledge(&position).await.map_err(JobError::Source)
     }
+}
+
+async fn resume(source: &mut dyn DynSource, runtime: &mut DynJobSink, from: Option<&Position>) -> Result<(), Cause> {
+    source.restore_sample(runtime.notes().sample.as_ref());
+    source.seek(from).await?;
+    if source.line_sample().is_some_and(|sample| sample.repeats_letter) {
+        runtime.replay_last_write();
+    }
+    // Opening has applied every commit, and the previous run may have ended before it acknowledged the last.
+    let Some(position) = from else { return Ok(()) };
+    source.acknowledge(position).await
 }
 
 /// Keeps the snapshots of the last commit, and of the last one that the destination has.

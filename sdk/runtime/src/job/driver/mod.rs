@@ -43,6 +43,8 @@ pub(super) struct Driver {
     pub(super) starts_slowly: bool,
     pub(super) earlier_destination: Option<EarlierDestination>,
     pub(super) witness: Option<Arc<Witness>>,
+    /// Set for a named job that has no other splits.
+    pub(super) is_whole_job: bool,
     config: JobConfig,
     /// The newest position whose output is visible.
     published: watch::Sender<Option<Position>>,
@@ -73,6 +75,7 @@ impl Driver {
             starts_slowly: false,
             earlier_destination: None,
             witness: None,
+            is_whole_job: false,
             published,
             _lag: lag,
             config,

@@ -151,6 +151,9 @@ impl Attempt<'_> {
         }
         let has_letters = open.rejected > 0 || self.rejects.is_rejecting();
         self.checkpoints.sink().notes().sample.clone_from(&self.mark.sample);
+        // If the sink consumes its records, only a checkpoint of one input shows which input it rejects.
+        let may_grow = !self.rejects.skips_without_replay()
+            || (open.records_out > 0 && !self.rejects.is_rejecting() && self.rejects.has_all_outputs());
         if self.rejects.is_rejecting() {
             let _paused = self.feed()?.pause().await;
             if !Box::pin(self.rejects.search(&mut self.checkpoints, &self.mark, open, timing)).await? {
@@ -164,7 +167,8 @@ impl Attempt<'_> {
         }
         self.cadence.committed(Instant::now(), written_at.elapsed(), has_letters);
         metrics::checkpoint(started.elapsed());
-        (self.checkpoints.open, self.max_inputs) = (Totals::default(), self.max_inputs.saturating_mul(2));
+        (self.checkpoints.open, self.max_inputs) =
+            (Totals::default(), self.max_inputs.saturating_mul(1 + u64::from(may_grow)));
         self.rejects.restart(self.mark.position.clone(), open.records_in).await
     }
 

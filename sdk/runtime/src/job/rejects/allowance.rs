@@ -135,8 +135,8 @@ impl Allowance {
         self.progress().passed.insert(ordinal, (letter, false));
     }
 
-    pub(super) fn is_passed(&self, ordinal: u64) -> bool {
-        self.progress().passed.contains_key(&ordinal)
+    pub(super) fn may_pass_rejected(&self, ordinal: u64) -> bool {
+        self.rehearsal.is_none() && self.may_fail(ordinal) && !self.progress().passed.contains_key(&ordinal)
     }
 
     /// Forgets the inputs from this one on, which the run gives up or reads again.

@@ -104,6 +104,8 @@ pub(super) struct Rejects<'d> {
     /// While set, outputs are only collected, and a search stages them at the checkpoint. It stays set after a checkpoint
     /// with dead letters, because the next one is likely to have some too.
     error: Option<RuntimeError>,
+    /// `error` stops the job, so a search only names its input.
+    is_fatal: bool,
     /// The checkpoint's inputs that were replaced before they reached the sink, and why.
     diverted: (BTreeSet<usize>, Causes),
     /// The partitions of the checkpoint's inputs, if the source has any.
@@ -146,6 +148,7 @@ impl<'d> Rejects<'d> {
             buffer,
             splitting,
             is_batch_diverted: false,
+            is_fatal: false,
             error,
             diverted,
             runs: Vec::new(),
@@ -172,6 +175,15 @@ impl<'d> Rejects<'d> {
     /// Whether the reader must copy records, if the source can.
     pub(super) fn needs_copies(&self) -> bool {
         self.is_buffering() || self.traits.step.is_fallible || self.config.allowance.is_some()
+    }
+
+    /// Whether `skip` runs on a source that cannot repeat its input. A search then depends on the kept outputs.
+    pub(super) fn skips_without_replay(&self) -> bool {
+        self.source.is_read_once && self.config.allowance.is_some()
+    }
+
+    pub(super) fn has_all_outputs(&self) -> bool {
+        self.buffer.outputs.is_complete()
     }
 
     pub(super) fn is_batched(&self) -> bool {
@@ -346,9 +358,9 @@ impl<'d> Rejects<'d> {
         let can_repeat = self.buffer.outputs.is_complete()
             || (self.buffer.retention == Retention::Rewind
                 && (self.traits.step.is_repeatable || self.config.allowance.is_some()));
-        if self.source.has_boundaries
-            || !error.staging_scope().is_some_and(|scope| scope != ErrorScope::Sink || can_repeat)
-        {
+        self.is_fatal = error.staging_scope() == Some(ErrorScope::Sink) && !can_repeat;
+        let can_blame = self.inputs.has_letters() && self.is_buffering();
+        if self.source.has_boundaries || error.staging_scope().is_none() || (self.is_fatal && !can_blame) {
             return Err(error.into());
         }
         self.error = Some(error);

@@ -122,7 +122,7 @@ impl Transformation {
     /// The outputs that replace an input which the sink has rejected, if `skip` allows that. Later inputs are given up.
     pub(super) fn pass_rejected(&self, rejection: &Rejection) -> Option<Batch> {
         let (allowance, input) = self.allowance.as_ref().zip(rejection.input.as_ref())?;
-        if allowance.rehearsal.is_some() || !allowance.may_fail(input.ordinal) || allowance.is_passed(input.ordinal) {
+        if !allowance.may_pass_rejected(input.ordinal) {
             return None;
         }
         allowance.rewind(input.ordinal);

@@ -41,9 +41,16 @@ pub(crate) struct Published {
     pub(crate) is_done: bool,
     /// Whether at least one sink has published it.
     pub(crate) is_visible: bool,
+    /// Why its output cannot be verified, as after the table was recreated. The handle is then empty.
+    pub(crate) loss: Option<String>,
 }
 
 impl Published {
+    /// Turns a commit whose output may be lost into the reason.
+    pub(crate) fn verified(found: Result<Option<Self>, String>) -> Result<Option<Self>, String> {
+        found.and_then(|last| last.as_ref().and_then(|last| last.loss.clone()).map_or(Ok(last), Err))
+    }
+
     pub(crate) fn notes(&self) -> Notes {
         let mut lineage = Lineage::after(self.write.txn, &self.payload).unwrap_or_default();
         lineage.notes.has_other_input = Some(lineage.has_other_input());
@@ -284,7 +291,7 @@ impl Inspector {
                 guard.get::<CommitValue>(Key::Commit(txn)).await?.and_then(|CommitValue { payload, .. }| {
                     let position = Envelope::from_payload(&payload).ok()?.position?;
                     let write = Lineage::after(txn, &payload).ok()?.previous?;
-                    Some(Published { write, payload, position, is_done: false, is_visible: has_output })
+                    Some(Published { write, payload, position, is_done: false, is_visible: has_output, loss: None })
                 });
             // The record of a direct commit is no decision.
             let is_decided = |one: &Published| staged.contains(&txn) && deciding_sink(one.payload.as_bytes()).is_none();
@@ -311,7 +318,8 @@ impl Inspector {
                 if published.is_done { guard.verify(&self.env, &published.write, &[]).await } else { Ok(()) };
             return match verified {
                 Err(RuntimeError::Sink { error: crate::error::SinkError::Rejected(why), .. }) => {
-                    Ok(Err(why.to_string()))
+                    published.write.handle.clear();
+                    Ok(Ok(Some(Published { loss: Some(why.to_string()), ..published })))
                 }
                 verified => verified.map(|()| Ok(Some(published))),
             };

@@ -14,7 +14,7 @@ pub(crate) struct Notes {
     /// Distinguishes deployments of one name that keep their state in different destinations. A restore keeps it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) deployment: Option<u32>,
-    /// Whether the output has input that the position no longer accounts for. Set with the first recorded action.
+    /// Whether the output has rows that the position does not account for. Set by a first start or a command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) has_other_input: Option<bool>,
     /// The commits whose input a command has made the job read again, ascending.
@@ -50,6 +50,11 @@ impl Notes {
             let oldest = self.replayed.remove(0);
             self.replayed.iter_mut().take(1).for_each(|next| next.after = oldest.after);
         }
+    }
+
+    pub(crate) fn replay_one(&mut self, txn: TxnId) {
+        let before = u128::from_be_bytes(*txn.as_bytes()).saturating_sub(1);
+        self.replay(TxnId::from_bytes(before.to_be_bytes()).ok(), txn);
     }
 
     /// Continues after a commit of the destination, which has these notes.

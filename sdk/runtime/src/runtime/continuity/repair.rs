@@ -84,7 +84,7 @@ pub(crate) async fn open_from_destination(
     if found.problem.is_none() && found.pending == 0 && !has_other_store {
         return Err(error);
     }
-    let adopted = match inspector.published(&client).await? {
+    let adopted = match Published::verified(inspector.published(&client).await?) {
         // The output may have been restored without its records.
         Ok(None) if found.newest_record.is_none() && found.has_published => Err("it has no commit record".to_owned()),
         adopted => adopted.map_err(|why| why.to_string()),

@@ -46,15 +46,16 @@ enum Incident {
     /// It is recreated with all its rows.
     Rebuild,
     LostState,
+    LostStateAndRebuild,
     /// Another host with a copy of the state loads the next delivery.
     SecondCopy,
     BadRecord,
     EditedFile,
 }
 
-const INCIDENTS: [Incident; 7] = {
+const INCIDENTS: [Incident; 8] = {
     use Incident::*;
-    [Restore, Recreate, Rebuild, LostState, SecondCopy, BadRecord, EditedFile]
+    [Restore, Recreate, Rebuild, LostState, LostStateAndRebuild, SecondCopy, BadRecord, EditedFile]
 };
 const LOSSES: [&str; 3] = ["no longer has", "not written again", "is not read again"];
 
@@ -252,6 +253,12 @@ impl Site<'_> {
                 })
             }
             Incident::LostState => fs::remove_dir_all(self.path("state")).unwrap(),
+            // A directory's hidden files have the only other record of the position.
+            Incident::LostStateAndRebuild if self.server.is_none() => {}
+            Incident::LostStateAndRebuild => {
+                Box::pin(self.cause(Incident::LostState)).await;
+                Box::pin(self.cause(Incident::Rebuild)).await;
+            }
             Incident::SecondCopy => {
                 copy(&self.path("state"), &self.path("second"));
                 self.load("second").await;

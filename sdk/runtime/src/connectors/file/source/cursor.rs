@@ -95,6 +95,11 @@ impl<R: Reader> Cursor<R> {
         Ok(())
     }
 
+    /// Whether a seek to this position has gone back to the start of its last line.
+    pub(super) fn is_before(&mut self, at: &FilePosition) -> bool {
+        self.reader.as_mut().is_some_and(|reader| reader.input().position().offset < at.offset)
+    }
+
     pub(super) async fn read<T: Send + 'static>(
         &mut self,
         max_records: usize,

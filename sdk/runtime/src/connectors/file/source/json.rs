@@ -100,6 +100,6 @@ impl<T: DeserializeOwned + Send + 'static> JobSource for JsonLinesSource<T> {
     file_record_methods!();
 
     async fn run(self, job: Runner<FileSource<T>>) -> Result<(), JobError> {
-        job.run(self.into()).await
+        JobSource::run(FileSource::from(self), job).await
     }
 }

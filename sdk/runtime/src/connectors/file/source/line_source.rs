@@ -176,7 +176,7 @@ impl JobSource for LineSource {
     file_record_methods!();
 
     async fn run(self, job: Runner<FileSource<String>>) -> Result<(), JobError> {
-        job.run(self.into()).await
+        JobSource::run(FileSource::from(self), job).await
     }
 }
 

@@ -14,7 +14,7 @@ use super::{
     encoding::to_convert,
     input::{Input, Tail},
     log::{FirstFile, Log},
-    replaced::{Comparison, compare, sample_file},
+    replaced::{Comparison, UNREAD_LINES, compare, sample_file},
     typed::{Demand, Format},
 };
 use crate::{
@@ -70,7 +70,7 @@ impl<T: Send + 'static> Located<T> {
 
     fn start_over(&mut self, at: &FilePosition) -> Relocation<FilePosition> {
         let replaced = self.replaced(at).ok().flatten().map(|compared| compared.replacement);
-        self.leave_file(replaced.is_some());
+        self.sample.leave(replaced.map(|_| at.crc32));
         let effect = format!("reads {} again from line 1", self.path.display());
         let repeats = !matches!(replaced, Some(Replacement::New | Replacement::Premature));
         Relocation { position: None, effect, repeats }
@@ -80,42 +80,51 @@ impl<T: Send + 'static> Located<T> {
         let Some(Comparison { replacement, .. }) = self.replaced(at).map_err(FileSourceError::into_cause)? else {
             return Ok(None);
         };
-        if replacement == Replacement::Premature {
+        if matches!(replacement, Replacement::Premature | Replacement::Shortened) {
             let changed = FileSourceError::Changed { path: self.path.clone(), at: *at };
             return Err(changed.into_cause().with_replacement(replacement));
         }
-        let moved = self.start_of_new_file("")?;
+        let moved = self.start_of_new_file(at, "")?;
         Ok(Some(Relocation { repeats: replacement == Replacement::Overlapping, ..moved }))
     }
 
     fn past_change(&mut self, at: &FilePosition) -> Moved {
-        let Ok(Some(Comparison { replacement, lines })) = self.replaced(at) else { return Ok(None) };
+        let Ok(Some(Comparison { replacement, lines, end })) = self.replaced(at) else { return Ok(None) };
         match replacement {
-            Replacement::New => self.start_of_new_file("").map(Some),
+            Replacement::New => self.start_of_new_file(at, "").map(Some),
             Replacement::Premature => {
-                self.start_of_new_file(&format!(", and gives up the earlier one after line {}", at.lines)).map(Some)
+                self.start_of_new_file(at, &format!(", and gives up the earlier one after line {}", at.lines)).map(Some)
             }
-            Replacement::Overlapping | Replacement::Unknown => {
+            Replacement::Overlapping | Replacement::Shortened | Replacement::Unknown => {
                 let to = self.move_after(lines)?;
-                let path = self.path.display();
+                let unread = match end {
+                    None => ". They have another order, and any new records among them are left out".to_owned(),
+                    Some(end) if end < to.lines => {
+                        format!(". If those after line {end} are new, use `seek --to {}` instead", end + 1)
+                    }
+                    Some(end) if end > at.lines => format!(", nor the {} that were added", end - at.lines),
+                    Some(_) => String::new(),
+                };
+                let (lines, path) = (to.lines, self.path.display());
                 let effect =
-                    format!("takes the first {} lines of {path} as read, and loads no change in them", to.lines);
+                    format!("takes the first {lines} lines of {path} as read, and loads no change in them{unread}");
                 Ok(Some(Relocation::forward(to, effect)))
             }
         }
     }
 
-    fn start_of_new_file(&mut self, loss: &str) -> Result<Relocation<FilePosition>, Cause> {
-        let checked = Input::open(&self.path, self.tail).and_then(|mut input| input.check_encoding());
-        checked.map_err(FileSourceError::into_cause)?;
-        self.leave_file(true);
+    fn start_of_new_file(&mut self, at: &FilePosition, loss: &str) -> Result<Relocation<FilePosition>, Cause> {
+        let checked = Input::open(&self.path, self.tail).and_then(|mut input| input.check_encoding().map(|()| input));
+        let mut input = checked.map_err(FileSourceError::into_cause)?;
+        self.sample.leave(Some(at.crc32));
+        // The job itself reports a file that it cannot read, such as one with another header.
+        let sampled = match Input::open(&self.path, self.tail).and_then(&*self.format) {
+            Ok(mut decoder) => sample_file(&mut self.sample, decoder.input(), UNREAD_LINES),
+            Err(_) => sample_file(&mut self.sample, &mut input, UNREAD_LINES),
+        };
+        self.sample.is_unread = sampled.is_ok() && !self.sample.lines.is_empty();
         let effect = format!("reads the new {} from its start{loss}", self.path.display());
         Ok(Relocation::forward(FilePosition::default(), effect))
-    }
-
-    fn leave_file(&mut self, is_replaced: bool) {
-        let earlier_files = self.sample.earlier_files + u64::from(is_replaced);
-        self.sample = LineSample { earlier_files, ..LineSample::default() };
     }
 
     fn move_after(&mut self, lines: u64) -> Result<FilePosition, Cause> {
@@ -128,8 +137,10 @@ impl<T: Send + 'static> Located<T> {
             )));
         }
         let opened = Input::open(&self.path, self.tail).and_then(&*self.format);
-        let sampled = opened.and_then(|mut decoder| sample_file(&mut self.sample, decoder.input(), &to));
-        sampled.map(|()| to).map_err(FileSourceError::into_cause)
+        let mut decoder = opened.map_err(FileSourceError::into_cause)?;
+        sample_file(&mut self.sample, decoder.input(), to.lines).map_err(FileSourceError::into_cause)?;
+        (self.sample.length, self.sample.is_unread) = (decoder.input().text_length(&to), false);
+        Ok(to)
     }
 
     fn log(&self) -> Log<T> {
@@ -140,8 +151,18 @@ impl<T: Send + 'static> Located<T> {
     fn replaced(&self, at: &FilePosition) -> Result<Option<Comparison>, FileSourceError> {
         match self.log().open(Some(*at)) {
             Err(FileSourceError::Changed { .. }) => self.compare(at).map(Some),
-            opened => opened.map(|_| None),
+            opened => opened.and_then(|_| self.replaced_unread(at)),
         }
+    }
+
+    /// A position at the start fits every file, so only the sample shows that an unread file was replaced.
+    pub(super) fn replaced_unread(&self, at: &FilePosition) -> Result<Option<Comparison>, FileSourceError> {
+        let compared = self.sample.is_unread.then(|| self.compare(at)).transpose()?;
+        Ok(compared.filter(|compared| compared.replacement == Replacement::Premature))
+    }
+
+    fn file_of(&self, at: FilePosition) -> Result<PathBuf, FileSourceError> {
+        Ok(self.log().open(Some(at))?.input().path().to_owned())
     }
 
     pub(super) fn compare(&self, at: &FilePosition) -> Result<Comparison, FileSourceError> {
@@ -163,7 +184,9 @@ impl<T: Send + 'static> Located<T> {
         };
         Ok(match from {
             _ if !is_whole => Replay::Gone(format!("the earlier content of {path}")),
-            None if self.sample.earlier_files > 0 => Replay::Gone(format!("the earlier files named {path}")),
+            // A generation between the two may have been removed.
+            Some(from) if self.file_of(from)? != self.file_of(to)? => Replay::Unknown,
+            None if self.sample.has_earlier_files => Replay::Gone(format!("the earlier files named {path}")),
             None if self.log().generations().is_ok_and(|rotated| !rotated.is_empty()) => Replay::Unknown,
             _ => Replay::Complete,
         })

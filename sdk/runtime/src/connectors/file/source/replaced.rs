@@ -10,6 +10,8 @@ use crate::connector::{LineSample, Replacement};
 
 /// Only this much of a line is compared.
 const LINE_BYTES: usize = 4096;
+/// A file that is still unread is recognized by this many lines.
+pub(super) const UNREAD_LINES: u64 = 4096;
 
 fn push(sample: &mut LineSample, number: u64, line: &[u8]) {
     sample.push(number, line.get(..LINE_BYTES).unwrap_or(line));
@@ -38,29 +40,26 @@ pub(super) fn sample_records<T>(sample: &mut LineSample, records: &[FileRecord<T
     push_from(sample, last, end);
 }
 
-/// Replaces the sample with one of the lines between the input's position and `end`.
-pub(super) fn sample_file(
-    sample: &mut LineSample,
-    input: &mut Input,
-    end: &FilePosition,
-) -> Result<(), FileSourceError> {
+/// Replaces the sample with one of the lines after the input's position, up to this one.
+pub(super) fn sample_file(sample: &mut LineSample, input: &mut Input, last: u64) -> Result<(), FileSourceError> {
     sample.lines.clear();
-    while input.position().lines < end.lines
+    while input.position().lines < last
         && let Some(line) = input.take_line(LINE_BYTES)?
     {
         if !line.text.trim_ascii().is_empty() {
             push(sample, input.position().lines, &line.text);
         }
     }
-    sample.length = input.text_length(end);
     Ok(())
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Comparison {
     pub(super) replacement: Replacement,
-    /// The lines of the new file that correspond to those that were read, unless it is new.
+    /// The lines of the new file that may have records which were read.
     pub(super) lines: u64,
+    /// The line at which those records seem to end. `None` if they have another order.
+    pub(super) end: Option<u64>,
 }
 
 /// Searches a file for the sampled lines of the one that was read up to `at`.
@@ -70,42 +69,68 @@ pub(super) fn compare(
     sample: &LineSample,
     at: &FilePosition,
 ) -> Result<Comparison, FileSourceError> {
-    let known: Vec<_> = sample.lines.iter().copied().filter(|(number, _)| *number <= at.lines).collect();
+    let (sampled, searched) = if sample.is_unread { (UNREAD_LINES, 2 * UNREAD_LINES) } else { (at.lines, u64::MAX) };
+    let known: Vec<_> = sample.lines.iter().copied().filter(|(number, _)| *number <= sampled).collect();
     let mut found: Vec<(u64, Option<u64>)> = known.iter().map(|(number, _)| (*number, None)).collect();
     let mut input = Input::open(path, tail)?;
-    let mut last_line = 0;
+    let mut end = FilePosition::default();
     while !known.is_empty()
+        && end.lines < searched
         && let Some(line) = input.take_line(LINE_BYTES)?
     {
         if line.text.trim_ascii().is_empty() {
             continue;
         }
-        last_line = input.position().lines;
+        end = input.position();
         let checksum = LineSample::checksum(&line.text);
         for (_, (old, new)) in known.iter().zip(&mut found).filter(|((_, known), _)| *known == checksum) {
-            if new.is_none_or(|new| last_line.abs_diff(*old) < new.abs_diff(*old)) {
-                *new = Some(last_line);
+            if new.is_none_or(|new| end.lines.abs_diff(*old) < new.abs_diff(*old)) {
+                *new = Some(end.lines);
             }
         }
     }
-    Ok(classify(&found, last_line, at.lines, sample.length > at.offset))
+    let compared = classify(&found, end.lines, at.lines, sample.is_unread || sample.length > at.offset);
+    let is_earlier_file = compared.replacement == Replacement::New && sample.earlier_files.contains(&end.crc32);
+    let earlier_file = Comparison { replacement: Replacement::Overlapping, lines: end.lines, end: Some(end.lines) };
+    Ok(if is_earlier_file { earlier_file } else { compared })
 }
 
 /// `found` has each sampled line's number in the old file and in the new one.
 fn classify(found: &[(u64, Option<u64>)], last_line: u64, lines_read: u64, had_more: bool) -> Comparison {
     // Deliveries may share a fixed first line and a fixed last one.
-    let is_frame = |index: usize, (old, new): (u64, u64)| {
+    let is_frame = |index: usize, old: u64, new: u64| {
         found.len() > 2 && ((index == 0 && old == new) || (index + 1 == found.len() && new == last_line))
     };
-    let matches = found.iter().enumerate().filter_map(|(index, (old, new))| Some((index, (*old, (*new)?))));
-    let replacement = match matches.clone().any(|(index, lines)| !is_frame(index, lines)) {
-        _ if found.is_empty() => Replacement::Unknown,
-        true => Replacement::Overlapping,
-        false if had_more => Replacement::Premature,
-        false => Replacement::New,
+    // A copy may end in the middle of a line.
+    let is_copied = |index: usize, old: u64, new: Option<u64>| {
+        new == Some(old) || (new.is_none() && (old > last_line || (old == last_line && index > 0)))
     };
-    let lines = matches.clone().next_back().map_or(lines_read, |(_, (old, new))| lines_read - old + new);
-    Comparison { replacement, lines }
+    let lines = || found.iter().enumerate().map(|(index, (old, new))| (index, *old, *new));
+    let replacement = match found.last() {
+        None => Replacement::Unknown,
+        Some((last, _)) if last_line < *last && lines().all(|(index, old, new)| is_copied(index, old, new)) => {
+            Replacement::Shortened
+        }
+        _ if lines().any(|(index, old, new)| new.is_some_and(|new| !is_frame(index, old, new))) => {
+            Replacement::Overlapping
+        }
+        _ if had_more => Replacement::Premature,
+        _ => Replacement::New,
+    };
+    // Where each match puts the last line that was read.
+    let ends = Vec::from_iter(found.iter().filter_map(|(old, new)| Some((lines_read + (*new)?).saturating_sub(*old))));
+    let is_ordered = found.iter().filter_map(|(_, new)| *new).is_sorted();
+    let end = ends.last().copied().unwrap_or(lines_read);
+    let has_lost_only_its_start =
+        matches!(found, [(_, None), .., (_, Some(_))]) && ends.iter().all(|other| *other == end);
+    // A line that is missing before the end may have moved behind it.
+    let lines = match () {
+        () if !is_ordered => last_line,
+        () if has_lost_only_its_start => end,
+        () => ends.into_iter().fold(lines_read, u64::max),
+    };
+    let lines = if found.is_empty() { lines } else { lines.min(last_line) };
+    Comparison { replacement, lines, end: is_ordered.then_some(end.min(lines)) }
 }
 
 #[cfg(test)]
@@ -114,9 +139,9 @@ mod tests {
 
     #[test]
     fn a_file_is_new_unless_it_has_a_sampled_line_other_than_its_frame() {
-        use Replacement::{New, Overlapping, Premature, Unknown};
+        use Replacement::{New, Overlapping, Premature, Shortened, Unknown};
         let compared = |new: [Option<u64>; 4], had_more| {
-            let Comparison { replacement, lines } =
+            let Comparison { replacement, lines, .. } =
                 classify(&Vec::from_iter([2, 4, 8, 10].into_iter().zip(new)), 12, 10, had_more);
             (replacement, (replacement == Overlapping).then_some(lines))
         };
@@ -128,8 +153,12 @@ mod tests {
             (Overlapping, Some(10)),
             "the last row was edited"
         );
-        assert_eq!(compared([Some(2), None, Some(7), Some(9)], true), (Overlapping, Some(9)), "a row was removed");
+        assert_eq!(compared([Some(2), None, Some(7), Some(9)], true), (Overlapping, Some(10)), "a row was removed");
+        assert_eq!(compared([Some(3), Some(5), Some(9), Some(2)], false), (Overlapping, Some(12)), "another order");
         assert_eq!(compared([None, None, None, Some(3)], false), (Overlapping, Some(3)), "a sliding window");
-        assert_eq!(classify(&[], 0, 10, false), Comparison { replacement: Unknown, lines: 10 });
+        assert_eq!(classify(&[], 0, 10, false), Comparison { replacement: Unknown, lines: 10, end: Some(10) });
+        let short = |first, last_line| classify(&[(2, first), (4, None), (10, None)], last_line, 10, false).replacement;
+        assert_eq!([short(None, 0), short(None, 1), short(Some(2), 3), short(Some(2), 4)], [Shortened; 4]);
+        assert_eq!([short(None, 2), short(Some(2), 5)], [New; 2]);
     }
 }

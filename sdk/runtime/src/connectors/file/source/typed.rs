@@ -178,10 +178,20 @@ impl<T: Send + 'static> Source for FileSource<T> {
         let (path, tail, to) = (self.cursor.path.clone(), self.cursor.tail, position.copied());
         let log = Log { path, tail, format: self.format.clone(), first_file: self.first_file.clone() };
         let at = to.unwrap_or_default();
+        if self.sample.is_unread && to.is_some() {
+            let file = self.located();
+            if FileThread::default().run(move || file.replaced_unread(&at)).await?.is_some() {
+                let changed = FileSourceError::Changed { path: self.cursor.path.clone(), at };
+                return Err(changed.into_cause().with_replacement(Replacement::Premature));
+            }
+        }
         if let Err(error) = self.cursor.seek_with(to, move || log.open(to), |decoder, to| decoder.resume(to)).await {
             return Err(self.examine(error, at).await);
         }
-        self.sample.truncate(at.lines);
+        self.sample.repeats_letter = self.cursor.is_before(&at);
+        if !self.sample.is_unread {
+            self.sample.truncate(at.lines);
+        }
         Ok(())
     }
 
@@ -194,6 +204,10 @@ impl<T: Send + 'static> Source for FileSource<T> {
             Ok(read) => read,
         };
         if let Read::Records(records) = &read {
+            if self.sample.is_unread {
+                self.sample.leave(None);
+            }
+            self.sample.has_earlier_files |= self.first_file.lock().is_ok_and(|first| first.is_some());
             sample_records(&mut self.sample, records);
             self.sample.length = self.cursor.text_length();
         }
@@ -248,6 +262,7 @@ impl<T: Send + 'static> JobSource for FileSource<T> {
     file_record_methods!();
 
     async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
+        job.note_commits_in(self.path().with_file_name(".ratified"));
         job.run(self).await
     }
 }

@@ -12,7 +12,11 @@ use crate::{
     connector::{Replay, erased::Position},
     job::{
         JobError, Relocate, Relocation,
-        api::{advice, diagnosis::replay, remedy::Rows},
+        api::{
+            advice,
+            diagnosis::{published, replay},
+            remedy::Rows,
+        },
         position::Checkpoint,
         rejects::RecentRejections,
         state::CommittedState,
@@ -20,8 +24,8 @@ use crate::{
     runtime::{Inspector, Published, Repair, RuntimeError},
 };
 
-const OVERLAP: &str =
-    "the file is not new: it has records that were already written. To continue after those, use `accept`";
+const OVERLAP: &str = "the file is not new: it has records that were already written. To continue after those, use `accept`. Only if it is a new \
+     delivery, to write all its records, use `seek --to start`";
 pub(super) const IN_DOUBT: &str =
     "a dead letter that may have been redriven before is sent only with `redrive --again`";
 
@@ -69,20 +73,18 @@ impl Operator {
         };
         let (is_shared_return, mut shared) = (shared.is_some(), shared.into_iter().flatten());
         for part in &mut parts {
+            self.prepare_move(inspector, part, command).await?;
             let planned = match command {
                 _ if is_shared_return && part.source.is_some() => shared.next().flatten(),
                 Command::Seek(SeekTarget::Destination) => self.plan_return(inspector, part, has_records).await?,
                 Command::Reset => Some(plan_reset(part).await),
-                Command::Seek(SeekTarget::Next) if part.found.problem.is_some() => {
-                    return self.check_problem(part).await;
-                }
                 _ if part.source.is_none() && part.found.other_job.is_none() => {
                     plan_doubt(part, moves.iter().flatten().any(|planned| planned.repeats))?
                 }
                 Command::Seek(target) => self.plan_seek(part, target).await?,
                 _ => self.plan_accept(inspector, part).await?,
             };
-            let planned = if planned.is_none() { self.plan_after_restore(part).await? } else { planned };
+            let planned = self.plan_after_restore(part, planned).await?;
             self.report.changes.extend(planned.iter().map(|planned| format!("{}: {}", part.client, planned.effect)));
             moves.push(planned);
         }
@@ -105,13 +107,41 @@ impl Operator {
         Ok(())
     }
 
+    async fn prepare_move(
+        &mut self,
+        inspector: &Inspector,
+        part: &mut Part,
+        command: &Command,
+    ) -> Result<(), JobError> {
+        match command {
+            // A scheduler runs this command, so it must resolve no other stop.
+            Command::Seek(SeekTarget::Next) => {
+                self.check_problem(part).await?;
+                let Some(source) = part.source.as_deref_mut() else { return Ok(()) };
+                self.splits.check_restore(source, &part.client).await
+            }
+            Command::Reset | Command::Seek(SeekTarget::Start) if part.is_behind() => {
+                let Ok(Some(last)) = published(inspector, &part.client, &part.found, true).await? else {
+                    return Ok(());
+                };
+                part.reached = part.decode(Some(&last.position)).ok().flatten();
+                let notes = last.notes();
+                part.source.iter_mut().for_each(|source| source.restore_sample(notes.sample.as_ref()));
+                part.found.lineage.notes.adopt(notes);
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Any commit after a restore confirms it.
-    async fn plan_after_restore(&mut self, part: &mut Part) -> Result<Option<Move>, JobError> {
-        let Some(source) = part.source.as_deref_mut() else { return Ok(None) };
-        let gone = self.splits.gone_since_restore(source, &part.found).await?;
-        Ok(gone.map(|input| {
-            Move::new(unchanged(part), format!("continues after the restored commit, without {input}"), None)
-        }))
+    async fn plan_after_restore(&mut self, part: &mut Part, planned: Option<Move>) -> Result<Option<Move>, JobError> {
+        let Some(source) = part.source.as_deref_mut() else { return Ok(planned) };
+        let Some(input) = self.splits.gone_since_restore(source, &part.found).await? else { return Ok(planned) };
+        let mut planned =
+            planned.unwrap_or_else(|| Move::new(unchanged(part), "continues after the restored commit", None));
+        planned.effect += &format!("; the source no longer has {input}, whose output the restore may have removed");
+        Ok(Some(planned))
     }
 
     pub(super) async fn apply(&mut self, part: &mut Part, planned: Move, is_reset: bool) -> Result<(), JobError> {
@@ -259,11 +289,12 @@ impl Operator {
 
 /// For a preview: the committed input after `from` that cannot be read again.
 pub(super) async fn gone_before(part: &mut Part, from: Option<&Position>) -> String {
-    let committed = part.position();
-    let Some(source) = part.source.as_deref_mut().filter(|_| !matches!(committed, Ok(None))) else {
-        return String::new();
-    };
+    let committed = part.reached.clone().map_or_else(|| part.position(), |reached| Ok(Some(reached)));
+    let has_input = !matches!(committed, Ok(None)) || part.is_behind();
+    let has_other_input = from.is_none() && part.found.lineage.has_other_input();
+    let Some(source) = part.source.as_deref_mut().filter(|_| has_input) else { return String::new() };
     match replay(source, from, committed.ok().flatten().as_ref()).await {
+        Replay::Complete if has_other_input => "; the destination may have rows that the input lacks".to_owned(),
         Replay::Complete => String::new(),
         Replay::Gone(input) => format!("; the source no longer has {input}"),
         Replay::Unknown => "; any input that the source has discarded is not read again".to_owned(),

@@ -44,6 +44,8 @@ pub(super) struct Part {
     pub(super) is_lead: bool,
     /// The job keeps its state in the destination, which has output and no state.
     pub(super) lacks_state: bool,
+    /// The position of the destination's last commit, if only the destination knows it.
+    pub(super) reached: Option<Position>,
     decode_position: PositionDecoder,
 }
 
@@ -62,6 +64,7 @@ impl Part {
             resolved: None,
             is_lead: false,
             lacks_state: false,
+            reached: None,
             decode_position,
         }
     }

@@ -30,7 +30,7 @@ impl Operator {
         if part.found.problem.is_none() && part.found.pending == 0 {
             return Ok(resolving(part, None, false));
         }
-        match published(inspector, &part.client, &part.found, has_records).await? {
+        match Published::verified(published(inspector, &part.client, &part.found, has_records).await?) {
             Err(_) if part.source.is_none() => plan_doubt(part, true),
             Err(why) => Err(self.cannot_return(part, &unknown_end(part, &why)).await),
             Ok(None) if part.source.is_none() => {
@@ -64,7 +64,9 @@ impl Operator {
             _ => return Ok(None),
         };
         let is_partial = last.is_visible && !last.is_done;
+        let loss = loss_of(&last);
         let mut planned = self.return_source(part, last, "accept").await?;
+        planned.effect += &loss;
         if is_partial {
             planned.effect += ", without any of that commit's dead letters or other output that is lost";
             planned.repair.iter_mut().for_each(|repair| repair.accepts_loss = true);
@@ -136,8 +138,15 @@ impl Operator {
             }
             None => Facts::default(),
         };
-        JobError::Command(format!("{why}. {}", choose(stop, &Facts { last_commit: LastCommit::Unrecorded, ..facts })))
+        let last_commit = Some(facts.last_commit).filter(|last| *last == LastCommit::Unverified);
+        let facts = Facts { last_commit: last_commit.unwrap_or(LastCommit::Unrecorded), ..facts };
+        JobError::Command(format!("{why}. {}", choose(stop, &facts)))
     }
+}
+
+/// For a preview: the output that `accept` gives up when it continues after this commit.
+pub(super) fn loss_of(commit: &Published) -> String {
+    commit.loss.as_ref().map(|why| format!("; {why}; any lost output is not written again")).unwrap_or_default()
 }
 
 pub(super) fn unknown_end(part: &Part, why: &str) -> String {

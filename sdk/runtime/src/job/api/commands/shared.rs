@@ -7,7 +7,7 @@ use ratified_protocol::{ClientName, Told, TxnState};
 use super::{
     moves::{Move, gone_before, refused, repair, resolving},
     operator::{Operator, Part, changed},
-    returns::unknown_end,
+    returns::{loss_of, unknown_end},
 };
 use crate::{
     connector::{
@@ -184,6 +184,7 @@ impl Operator {
         let (mut records, mut commits) = (Vec::new(), Vec::new());
         for part in parts.iter_mut().filter(|part| part.source.is_some()) {
             let published = published(inspector, &part.client, &part.found, has_records).await?;
+            let published = if gaps == Gaps::Kept { published } else { Published::verified(published) };
             let position = published.as_ref().ok().and_then(Option::as_ref).map(|commit| &commit.position[..]);
             let committed = part.decode(part.found.position.as_deref()).ok().flatten();
             let mut split =
@@ -244,7 +245,8 @@ impl Operator {
             return Ok(Err("it has no transform state for its last output".to_owned()));
         }
         let checkpoint = encoded(&**source, position.as_ref(), state)?;
-        let effect = format!("seek: continues after {description}, where the destination's output ends");
+        let loss = published.as_ref().map(loss_of).unwrap_or_default();
+        let effect = format!("seek: continues after {description}, where the destination's output ends{loss}");
         let replays_after = has_diverged(part).then(|| published.as_ref().map(|commit| commit.write.txn));
         let repair = repair(part, true, published).filter(|_| has_diverged(part) || part.found.has_other_store);
         let mut planned = Move::new(checkpoint, effect, repair);

@@ -31,23 +31,45 @@ impl<C: Checkpoints> Search<'_, '_, C> {
         Ok(())
     }
 
-    /// Adds the input to an error that the sink reports as its own, if other inputs do not cause it. A row without a
-    /// partition is an example.
-    pub(super) async fn blame(&mut self, error: JobError) -> JobError {
-        if !self.rejects.inputs.has_letters() || !is_of_sink(&error) {
-            return error;
+    /// Deals with a checkpoint that must not or cannot be staged again as it is.
+    pub(super) async fn blame_without_retry(&mut self) -> Result<(), JobError> {
+        let error = self.last_error.clone();
+        let is_only_suspect =
+            self.rejects.skips_without_replay() && matches!(&self.groups[..], [only] if !only.is_present);
+        match (self.rejects.is_fatal, is_only_suspect) {
+            (false, false) => Ok(()),
+            (false, true) => {
+                let rejected = self.reject_bisected(0, error).await;
+                self.handle(rejected).await
+            }
+            (true, _) => {
+                self.reached = self.groups.len();
+                self.blame(error.into()).await
+            }
         }
-        let Some((input, JobError::Runtime(found))) = self.first_failing().await else { return error };
+    }
+
+    /// Adds the input to an error that the sink reports as its own, if other inputs do not cause it. A row without a
+    /// partition is an example. Succeeds if `skip` may pass that input.
+    pub(super) async fn blame(&mut self, error: JobError) -> Result<(), JobError> {
+        if !self.rejects.inputs.has_letters() || !is_of_sink(&error) {
+            return Err(error);
+        }
+        let Some((input, JobError::Runtime(found))) = self.first_failing().await else { return Err(error) };
+        let ordinal = self.rejects.inputs.ordinal(input);
+        if self.rejects.config.allowance.as_ref().is_some_and(|allowance| allowance.may_pass_rejected(ordinal)) {
+            return self.stop_at(input, found).await;
+        }
         let is_letter_rejected = self.is_letter(input);
-        let Ok((_, rejection)) = self.rejection(input, found).await else { return error };
+        let Ok((_, rejection)) = self.rejection(input, found).await else { return Err(error) };
         let (RuntimeError::Sink { call, error: SinkError::Rejected(cause) }, Some(blamed)) =
             (rejection.error, rejection.input)
         else {
-            return error;
+            return Err(error);
         };
         let cause = cause.or_position(blamed.letter.position.clone());
         let blamed = Blamed { is_letter_rejected, ..Arc::unwrap_or_clone(blamed) };
-        RuntimeError::Sink { call, error: SinkError::Rejected(cause.blaming(Some(Arc::new(blamed)))) }.into()
+        Err(RuntimeError::Sink { call, error: SinkError::Rejected(cause.blaming(Some(Arc::new(blamed)))) }.into())
     }
 
     fn is_letter(&self, input: usize) -> bool {

@@ -155,11 +155,12 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
 
     /// Commits every input. If the budget postpones the checkpoint, it commits nothing and returns the outputs.
     pub(super) async fn run(mut self, load: Load) -> Result<Option<Groups>, JobError> {
+        // No record may be blamed for a commit that is not visible yet.
+        self.checkpoints.sink().flush_commits().await?;
+        self.blame_without_retry().await?;
         loop {
-            // No record may be blamed for a commit that is not visible yet.
-            self.checkpoints.sink().flush_commits().await?;
-            if let Err(error) = self.stage_piece().await {
-                return Err(self.blame(error).await);
+            while let Err(error) = self.stage_piece().await {
+                self.blame(error).await?;
             }
             let load = if self.piece.inputs.len() == self.groups.len() { load } else { Load::Established };
             let Some(recent) = self.check_budget(self.piece.inputs.end, load)? else {
@@ -167,13 +168,13 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
                 return Ok(Some(Groups { by_input: self.groups, slots: self.slots }));
             };
             self.commit_piece(recent).await?;
-            if let Some(error) = self.piece.stop.take() {
-                self.checkpoints.sink().flush_commits().await?;
-                return Err(error);
-            }
-            if self.piece.inputs.end == self.groups.len() {
+            if self.piece.stop.is_none() && self.piece.inputs.end == self.groups.len() {
                 self.rejects.error = self.rejected.into_values().next();
                 return Ok(None);
+            }
+            self.checkpoints.sink().flush_commits().await?;
+            if let Some(error) = self.piece.stop.take() {
+                return Err(error);
             }
             self.piece = Piece::new(self.piece.inputs.end..self.groups.len(), self.end.position.clone());
         }
@@ -203,12 +204,16 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
                 Ok(Some(failure)) => self.narrow(failure).await,
                 Err(interrupt) => Err(interrupt),
             };
-            match narrowed {
-                Ok(()) => {}
-                Err(Interrupt::Unhandled(input, error)) => self.stop_at(input, error).await?,
-                Err(Interrupt::Failed(failure)) => return Err(failure.error.into()),
-                Err(Interrupt::Fatal(error)) => return Err(error),
-            }
+            self.handle(narrowed).await?;
+        }
+    }
+
+    async fn handle(&mut self, narrowed: Result<(), Interrupt>) -> Result<(), JobError> {
+        match narrowed {
+            Ok(()) => Ok(()),
+            Err(Interrupt::Unhandled(input, error)) => self.stop_at(input, error).await,
+            Err(Interrupt::Failed(failure)) => Err(failure.error.into()),
+            Err(Interrupt::Fatal(error)) => Err(error),
         }
     }
 
