@@ -105,7 +105,7 @@ async fn the_command_that_each_stop_names_leads_to_the_right_rows() {
     assert_eq!(ids(), "5 6");
 
     server.sql("TRUNCATE orders");
-    assert_eq!(stops_and_follows(2, 2, "unknown transactions", "reset"), "1 2");
+    assert_eq!(stops_and_follows(2, 2, "unknown transactions", "seek --to start"), "1 2");
 }
 
 /// Holds every COPY while the table `hold` has a row.

@@ -74,24 +74,24 @@ async fn a_corrected_file_is_never_loaded_a_second_time() {
 #[tokio::test]
 async fn an_empty_short_or_earlier_file_is_no_new_delivery() {
     let site = Site::new();
-    for day in [1..=10, 11..=3000] {
+    for day in [1..=10, 1001..=4000] {
         deliver(&site, day);
         site.execute(NEXT).await;
         site.job().run().await.unwrap();
     }
     for (rows, why) in [
         (vec![], "is complete"),
-        (ids(11..=12), "is complete"),
-        (ids(11..=30), "is complete"),
+        (ids(1001..=1002), "is complete"),
+        (ids(1001..=1020), "is complete"),
         (ids(1..=10), "not new"),
     ] {
         deliver(&site, rows);
         let error = site.job().execute(NEXT, CommandOptions::default()).await.unwrap_err();
         assert!(error.to_string().contains(why), "{error}");
     }
-    deliver(&site, 11..=3001);
+    deliver(&site, 1001..=4001);
     site.job().run().await.unwrap();
-    assert_eq!(site.rows("out"), Vec::from_iter(1..=3001));
+    assert_eq!(site.rows("out"), Vec::from_iter((1..=10).chain(1001..=4001)));
 }
 
 #[tokio::test]

@@ -15,7 +15,11 @@ use ratified::{
 };
 use serde::Deserialize;
 
-use crate::support::site::{Site, advised};
+use crate::support::{
+    World, api_at,
+    proxy::{Mischief, Proxy},
+    site::{Site, advised},
+};
 
 #[derive(Deserialize)]
 struct Order {
@@ -177,4 +181,21 @@ async fn a_letter_of_an_earlier_release_is_delivered_once() {
     fs::remove_dir_all(site.path("out")).unwrap();
     let error = site.job().run().await.unwrap_err();
     assert_eq!(advised(&error)[0], Command::Accept, "a reload would lose the redriven row: {error}");
+}
+
+#[tokio::test]
+async fn an_outage_does_not_cancel_the_check_for_lost_redriven_rows() {
+    let (world, site) = (World::start().await, Site::new());
+    let proxy = Proxy::start(world.addr()).await;
+    let job = |is_fixed| {
+        orders!(site, CsvSource::<Order>::new(site.path("in.csv")), is_fixed).coordinator_api(api_at(proxy.addr))
+    };
+    fs::write(site.path("in.csv"), "id,cents\n1,10\n2,9000\n").unwrap();
+    job(false).run().await.unwrap();
+    site.copy("out", "backup");
+    job(true).execute(Command::Redrive(site.path("rejects")), CommandOptions::default()).await.unwrap();
+    site.copy("backup", "out");
+    proxy.plan("orders.redrive", Mischief::BadGateway, 2);
+    let error = job(true).run().await.unwrap_err();
+    assert!(proxy.is_spent() && advised(&error)[0] == Command::Seek(SeekTarget::Destination), "{error}");
 }

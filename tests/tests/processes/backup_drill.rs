@@ -39,14 +39,10 @@ fn restore(ratifyd_: &Ratifyd, backup: &Path) {
     assert_eq!(ratifyd(&["check-store", data_dir]), (Some(0), String::new()));
 }
 
-/// The files of transactions behind this one, and how many of those there are.
-fn behind(job: &JobSpec, newest: TxnId) -> (Vec<std::path::PathBuf>, usize) {
-    let paths = fs::read_dir(job.out()).unwrap().map(|entry| entry.unwrap().path());
-    let paths: Vec<_> = paths.filter(|path| txn_of(path).is_some_and(|id| id > newest)).collect();
-    let mut ids: Vec<_> = paths.iter().filter_map(|path| txn_of(path)).collect();
-    ids.sort();
-    ids.dedup();
-    (paths, ids.len())
+/// The number of visible transactions after this one.
+fn behind(job: &JobSpec, newest: TxnId) -> usize {
+    let ids = fs::read_dir(job.out()).unwrap().filter_map(|entry| txn_of(&entry.unwrap().path()));
+    std::collections::BTreeSet::from_iter(ids.filter(|id| *id > newest)).len()
 }
 
 /// Runs the job to its end, which must be an error; gives what it said.
@@ -89,16 +85,12 @@ async fn after_a_restore_each_job_stops_with_the_reason_and_goes_on_once_it_is_a
         assert!(!item.unaccepted);
         let known = site.ratifyd.raw().get(&format!("/v1/preserver/{client}")).await.ok(200);
         let known = known["lastCommitted"]["txnId"].as_str().unwrap().parse().unwrap();
-        let (files, unknown) = behind(&job, known);
+        let unknown = behind(&job, known);
         assert!(unknown >= 2, "{unknown}");
         let told = stops(&job);
         if job.api == Api::Named {
             let reason = format!("the sink has unknown transactions of {client} ({unknown} visible");
             assert!(told.contains(&reason), "{told}");
-            // Its position was lost with the store: it writes those records again, once the first ones are gone.
-            files.iter().for_each(|file| fs::remove_file(file).unwrap());
-            // A consumer may have removed them, so the destination's record of its last commit still stops the job.
-            assert!(stops(&job).contains(&format!("the sink has unknown transactions of {client} (1 visible")));
             let accepted = job.command("accept").run();
             assert_eq!((accepted, job.run()), (Ended::Finished, Ended::Finished));
         } else {

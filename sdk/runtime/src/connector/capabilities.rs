@@ -123,8 +123,8 @@ impl Capabilities {
         self
     }
 
-    /// Tells whether a record can replace an earlier one, as in a compacted topic. `redrive` then needs consent. Without
-    /// this probe, it does for an [ordered](Self::is_ordered) sink.
+    /// Tells whether a record can replace an earlier one, as in a compacted topic. `redrive` then needs `--overwrite`. For an
+    /// [ordered](Self::is_ordered) sink without this probe, the operator consents by confirming the preview.
     #[must_use]
     pub fn overwrites<F>(mut self, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
     where

@@ -30,11 +30,16 @@ pub struct LineSample {
 }
 
 impl LineSample {
-    /// Ignores quotes and spaces, which another export of the same records may have elsewhere.
+    /// Ignores quotes, spaces and the kind of separator, which may differ in another export of the same records.
     pub(crate) fn checksum(line: &[u8]) -> u32 {
-        let mut hasher = crc32fast::Hasher::new();
-        line.trim_ascii().split(|byte| matches!(byte, b'"' | b' ')).for_each(|part| hasher.update(part));
-        hasher.finalize()
+        let normal = line.iter().filter_map(|byte| match byte {
+            b'"' | b' ' | b'\r' | b'\n' => None,
+            b';' | b'\t' | b'|' => Some(b','),
+            other => Some(*other),
+        });
+        let text: Vec<u8> = normal.collect();
+        let end = text.iter().rposition(|byte| *byte != b',').map_or(0, |last| last + 1);
+        crc32fast::hash(text.get(..end).unwrap_or_default())
     }
 
     /// Forgets the lines, to start over. `replaced` is the checksum of their file, if another has taken its place.
@@ -69,6 +74,15 @@ mod tests {
 
     fn numbers(sample: &LineSample) -> Vec<u64> {
         sample.lines.iter().map(|(number, _)| *number).collect()
+    }
+
+    #[test]
+    fn another_export_of_a_line_has_the_same_checksum() {
+        let is_same = |line: &str| LineSample::checksum(line.as_bytes()) == LineSample::checksum(b"1,23,a b");
+        assert_eq!(
+            ["1;23;a b;\r\n", "1\t23\t\"a b\"", "12,3,a b", "23,1,a b"].map(is_same),
+            [true, true, false, false]
+        );
     }
 
     #[test]

@@ -57,12 +57,10 @@ impl Services {
         Ok(())
     }
 
-    /// Adds the answers that are assumed of an ordered sink without probes.
+    /// Adds the answer that is assumed of an ordered sink without a probe.
     pub(crate) fn complete_probes(&mut self, is_ordered: bool) {
-        for probes in [&mut self.keyed_probes, &mut self.overwrite_probes] {
-            if is_ordered && probes.is_empty() {
-                probes.push(Arc::new(|| Box::pin(async { Ok(true) })));
-            }
+        if is_ordered && self.keyed_probes.is_empty() {
+            self.keyed_probes.push(Arc::new(|| Box::pin(async { Ok(true) })));
         }
     }
 
@@ -87,8 +85,9 @@ impl Services {
         any(&self.keyed_probes).await
     }
 
-    pub(crate) async fn overwrites(&self) -> Result<bool, SinkError> {
-        any(&self.overwrite_probes).await
+    /// `None` if the sink does not say.
+    pub(crate) async fn overwrites(&self) -> Result<Option<bool>, SinkError> {
+        Ok(Some(any(&self.overwrite_probes).await?).filter(|_| !self.overwrite_probes.is_empty()))
     }
 
     /// The ids of all systems, unless one is unknown.

@@ -74,6 +74,7 @@ pub(super) struct Advice {
     needs_reset: bool,
 }
 
+const CATCH_UP: (&str, Remedy) = ("To continue after the destination's last commit", Remedy::Return);
 const WITHOUT_OUTPUT: (&str, Remedy) = ("To continue without the lost output", Remedy::Accept);
 const MAY_RELOAD: (&str, Remedy) =
     ("Only if the source has all input and this job wrote all the rows there", Remedy::Reload);
@@ -87,7 +88,10 @@ pub(super) fn choose(stop: Stop, facts: &Facts) -> Advice {
         (Stop::ChangedInput(replacement), _) => changed_input(replacement, facts),
         (Stop::UnknownOutput, LastCommit::Unrecorded) => unknown_end(facts),
         (Stop::UnknownOutput, LastCommit::Unverified) => unknown_loss(facts),
-        (Stop::UnknownOutput, _) => (None, vec![("To continue after the destination's last commit", Remedy::Return)]),
+        (Stop::UnknownOutput, _) if facts.rows == Rows::None => {
+            (None, vec![CATCH_UP, ("If it was emptied to load the input again", Remedy::Restart)])
+        }
+        (Stop::UnknownOutput, _) => (None, vec![CATCH_UP]),
         (Stop::LostOutput, LastCommit::Same) => (
             Some("a part of the last commit, such as its dead letters, is lost".to_owned()),
             vec![("To keep the rest and continue", Remedy::Accept)],

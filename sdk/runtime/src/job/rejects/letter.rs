@@ -1,10 +1,10 @@
 //! The record that a dead-letter sink receives.
 
-use std::hash::Hasher as _;
+use std::{borrow::Cow, hash::Hasher as _};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use ratified_protocol::TxnId;
-use serde::{Deserialize, Serialize, de::IgnoredAny};
+use serde::{Deserialize, Serialize, Serializer, de::IgnoredAny, ser::SerializeStruct as _};
 use siphasher::sip::SipHasher13;
 
 use crate::{beginning::beginning, error::Cause};
@@ -21,7 +21,7 @@ const SHORTEST_BYTES: usize = 256;
 pub(in crate::job) type Item<V> = Result<V, Box<DeadLetter>>;
 
 /// An input that could not be read, or that the sink rejected. It serializes as three text fields.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct DeadLetter {
     /// Where the input is in the source.
@@ -29,8 +29,8 @@ pub struct DeadLetter {
     /// The original input. If that is not UTF-8, contains NUL or starts with `base64:`, this is `base64:` followed by
     /// its encoding.
     pub content: String,
-    /// Why it was not written. In a dead-letter sink, two JSON objects follow this [cause](Self::cause): after
-    /// ` | letter: ` the details that `redrive` needs, and after ` | metadata: ` any [metadata](Self::metadata).
+    /// Why it was not written. For a dead-letter sink, any [metadata](Self::metadata) follows after ` | metadata: `. The
+    /// serialized field is [`stored_reason`](Self::stored_reason).
     pub reason: String,
     /// The line number, for an input from a file. Not serialized.
     #[serde(skip)]
@@ -38,9 +38,26 @@ pub struct DeadLetter {
     /// A JSON object that is not yet part of `reason`.
     #[serde(skip)]
     pub(crate) metadata: Option<String>,
-    /// The details that are not yet part of `reason`.
+    /// Empty in a letter that was read back, which has them in `reason`.
     #[serde(skip)]
     pub(crate) details: Box<Details>,
+}
+
+impl PartialEq for DeadLetter {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.position, &self.content, &self.reason, self.line, &self.metadata)
+            == (&other.position, &other.content, &other.reason, other.line, &other.metadata)
+    }
+}
+
+impl Serialize for DeadLetter {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = serializer.serialize_struct("DeadLetter", 3)?;
+        fields.serialize_field("position", &self.position)?;
+        fields.serialize_field("content", &self.content)?;
+        fields.serialize_field("reason", &self.stored_reason())?;
+        fields.end()
+    }
 }
 
 /// Makes a letter independent of its source.
@@ -62,6 +79,9 @@ pub(crate) struct Details {
     /// Distinguishes the files that have had one name.
     #[serde(skip)]
     pub(crate) origin: u32,
+    /// The length of the reason without its metadata.
+    #[serde(skip)]
+    cause_bytes: usize,
 }
 
 impl DeadLetter {
@@ -102,6 +122,18 @@ impl DeadLetter {
         self.metadata.as_deref().or_else(|| split_object(&self.reason, METADATA_SEPARATOR).1)
     }
 
+    /// The reason with the details that `redrive` needs, as a JSON object after ` | letter: `. Store this if you convert
+    /// letters to a record type of your own.
+    pub fn stored_reason(&self) -> Cow<'_, str> {
+        if self.details.commit.is_none() {
+            return Cow::Borrowed(&self.reason);
+        }
+        let (cause, metadata) = self.reason.split_at_checked(self.details.cause_bytes).unwrap_or((&self.reason, ""));
+        Cow::Owned(
+            [cause, DETAILS_SEPARATOR, &serde_json::to_string(&self.details).unwrap_or_default(), metadata].concat(),
+        )
+    }
+
     /// The reason without the details and the metadata that follow it in a dead-letter sink.
     pub fn cause(&self) -> &str {
         self.split_reason().0
@@ -111,7 +143,8 @@ impl DeadLetter {
         split_object(split_object(&self.reason, METADATA_SEPARATOR).0, DETAILS_SEPARATOR)
     }
 
-    /// The details of a letter that was read back from a sink. Letters of release 0.3.0 have none.
+    /// The details of a letter that was read back from a sink. Letters of release 0.3.0 have none, and a conversion
+    /// may have dropped them.
     pub(crate) fn stored_details(&self) -> Option<Details> {
         serde_json::from_str(self.split_reason().1?).ok()
     }
@@ -120,7 +153,7 @@ impl DeadLetter {
     pub(in crate::job) fn is_incomplete(&self) -> bool {
         let is_cut =
             |details: Details| details.without_metadata || (details.shortened && self.content.contains(CUT_MARK));
-        self.stored_details().is_some_and(is_cut)
+        self.stored_details().map_or_else(|| self.content.ends_with(CUT_MARK), is_cut)
     }
 
     /// Sets the id, unless it has one.
@@ -141,8 +174,7 @@ impl DeadLetter {
     pub(in crate::job) fn stored(&self, commit: TxnId) -> Self {
         let mut stored = self.clone();
         stored.identify();
-        let details = Details { commit: Some(commit), ..*std::mem::take(&mut stored.details) };
-        stored.reason.extend([DETAILS_SEPARATOR, &serde_json::to_string(&details).unwrap_or_default()]);
+        (stored.details.commit, stored.details.cause_bytes) = (Some(commit), stored.reason.len());
         if let Some(json) = stored.metadata.take() {
             stored.reason.extend([METADATA_SEPARATOR, &json]);
         }
@@ -217,6 +249,12 @@ mod tests {
         assert_eq!((plain.cause(), plain.metadata()), (cause, None));
         assert_ne!(read.stored_details().unwrap().id, plain.stored_details().unwrap().id);
         assert_eq!(DeadLetter::new("", "", "bad | metadata: 1").metadata(), None);
+    }
+
+    #[test]
+    fn a_conversion_sees_the_letter_without_its_details() {
+        let letter = DeadLetter::new("line 2", "x", "bad");
+        assert_eq!(letter.stored("01920000-0000-7000-8000-000000000001".parse().unwrap()), letter);
     }
 
     #[test]

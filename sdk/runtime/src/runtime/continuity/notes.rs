@@ -33,6 +33,10 @@ impl Notes {
         *self == Self::default()
     }
 
+    pub(crate) fn has_replays(&self) -> bool {
+        !self.replayed.is_empty()
+    }
+
     pub(crate) fn is_replayed(&self, txn: TxnId) -> bool {
         self.replayed.iter().any(|commits| commits.after < Some(txn) && txn <= commits.through)
     }

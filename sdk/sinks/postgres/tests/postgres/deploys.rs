@@ -137,7 +137,7 @@ async fn a_restart_does_not_forget_a_restore_after_which_input_files_may_be_miss
     let error = running.await.unwrap().unwrap_err().to_string();
     assert!(error.contains("was restored"), "{error}");
     let error = job(false).run().await.unwrap_err().to_string();
-    assert!(error.contains("Put back the input files"), "{error}");
+    assert!(error.contains("no longer has 1 file"), "{error}");
     deliver(1);
     job(false).execute(Command::Seek(SeekTarget::Destination), CommandOptions::default()).await.unwrap();
     job(false).run().await.unwrap();

@@ -48,7 +48,7 @@ pub(super) fn identity(letter: &DeadLetter) -> (u128, u64) {
 /// Whether the job has read the letter's input again since, and so may have written its row.
 pub(super) fn is_outdated(letter: &DeadLetter, notes: &[Notes]) -> bool {
     let commit = letter.stored_details().and_then(|details| details.commit);
-    commit.is_some_and(|commit| notes.iter().any(|notes| notes.is_replayed(commit)))
+    notes.iter().any(|notes| commit.map_or_else(|| notes.has_replays(), |commit| notes.is_replayed(commit)))
 }
 
 impl Memory {

@@ -104,11 +104,15 @@ impl Operator {
 
     /// Requires consent if a letter can replace newer input. Returns what the preview says about that.
     async fn check_overwrites(&mut self) -> Result<&'static str, JobError> {
-        let services = self.splits.sinks.capabilities().services;
-        let overwrites =
-            services.overwrites().await.map_err(|error| RuntimeError::Sink { call: "sink.overwrites", error })?;
+        let capabilities = self.splits.sinks.capabilities();
+        let overwrites = capabilities
+            .services
+            .overwrites()
+            .await
+            .map_err(|error| RuntimeError::Sink { call: "sink.overwrites", error })?;
         let options = &self.request.options;
-        match (overwrites, options.may_overwrite || options.is_dry_run) {
+        let has_consent = options.may_overwrite || options.is_dry_run || overwrites.is_none();
+        match (overwrites.unwrap_or(capabilities.is_ordered), has_consent) {
             (false, _) => Ok(""),
             (true, true) => Ok(", where they may overwrite or delete newer rows"),
             (true, false) => Err(JobError::Command(
