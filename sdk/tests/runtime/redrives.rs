@@ -195,7 +195,11 @@ async fn an_outage_does_not_cancel_the_check_for_lost_redriven_rows() {
     site.copy("out", "backup");
     job(true).execute(Command::Redrive(site.path("rejects")), CommandOptions::default()).await.unwrap();
     site.copy("backup", "out");
-    proxy.plan("orders.redrive", Mischief::BadGateway, 2);
-    let error = job(true).run().await.unwrap_err();
+    // The check's second request outlasts the deadline, so the job reopens.
+    proxy.plan("orders.redrive", Mischief::Twice, 1);
+    proxy.plan("orders.redrive", Mischief::Silence, 1);
+    proxy.plan("ifEpoch", Mischief::BadGateway, 1);
+    let deadline = std::time::Duration::from_secs(4);
+    let error = job(true).sink_options(move |options| options.open_deadline(deadline)).run().await.unwrap_err();
     assert!(proxy.is_spent() && advised(&error)[0] == Command::Seek(SeekTarget::Destination), "{error}");
 }

@@ -217,7 +217,8 @@ async fn an_error_names_its_input() {
     let (mut sender, source) = channel::<u64, u64>(10);
     let job = run(Job::named("channel").source(source).try_map(|number| Ok(u8::try_from(number)?)));
     let (result, _) = tokio::join!(job, sender.send(41, 300));
-    assert!(result.unwrap_err().to_string().contains("(input: the record that ends at Some(41))"));
+    let error = result.unwrap_err().to_string();
+    assert!(error.contains("(input: 41)"), "{error}");
 }
 
 #[tokio::test]

@@ -233,10 +233,15 @@ async fn racing_committers_apply_each_staged_transaction_once() {
         let mut handle = writer.begin(&txn).await.unwrap();
         writer.write(&txn, &mut handle, vec![f64::from(number)]).await.unwrap();
         writer.pre_commit(&txn, &mut handle).await.unwrap();
-        let commit = async |racer: &ratified::direct::DirectCommitter<_>| loop {
-            match racer.commit(&txn, &handle).await {
-                Err(ratified::SinkError::Retry { .. }) => tokio::time::sleep(Duration::from_millis(20)).await,
-                result => break result.unwrap(),
+        // Racers that retry in step can abort each other for minutes, so they back off with jitter, as a job does.
+        let commit = async |racer: &ratified::direct::DirectCommitter<_>| {
+            let mut limit = 20;
+            loop {
+                match racer.commit(&txn, &handle).await {
+                    Err(ratified::SinkError::Retry { .. }) => limit = (limit * 2).min(2000),
+                    result => break result.unwrap(),
+                }
+                tokio::time::sleep(Duration::from_millis(uuid::Uuid::now_v7().as_u64_pair().1 % limit)).await;
             }
         };
         IS_RACING.store(true, SeqCst);
