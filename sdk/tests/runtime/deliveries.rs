@@ -107,6 +107,12 @@ async fn a_delivery_of_which_nothing_was_loaded_may_be_corrected_but_not_replace
     {
         assert!(error.to_string().contains("not read to its end"), "{error}");
     }
+    deliver(&site, 1..=3);
+    site.job().run().await.unwrap_err();
+    assert!(site.execute(Command::Accept).await.to_string().contains("an earlier delivery"));
+    site.job().run().await.unwrap();
+    deliver(&site, [4, POISON, 6]);
+    site.execute(NEXT).await;
     for day in [4..=6, 7..=9] {
         deliver(&site, day);
         site.execute(NEXT).await;

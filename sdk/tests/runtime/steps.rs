@@ -218,7 +218,7 @@ async fn an_error_names_its_input() {
     let job = run(Job::named("channel").source(source).try_map(|number| Ok(u8::try_from(number)?)));
     let (result, _) = tokio::join!(job, sender.send(41, 300));
     let error = result.unwrap_err().to_string();
-    assert!(error.contains("(input: 41)"), "{error}");
+    assert!(error.contains("(input: position 41)"), "{error}");
 }
 
 #[tokio::test]

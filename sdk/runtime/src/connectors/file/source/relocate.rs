@@ -89,8 +89,14 @@ impl<T: Send + 'static> Located<T> {
     }
 
     fn past_change(&mut self, at: &FilePosition) -> Moved {
-        let Ok(Some(Comparison { replacement, lines, end })) = self.replaced(at) else { return Ok(None) };
+        let Ok(Some(Comparison { replacement, lines, end, is_earlier })) = self.replaced(at) else { return Ok(None) };
         match replacement {
+            _ if is_earlier => {
+                let effect = format!("takes {} as read, because it is an earlier delivery", self.path.display());
+                let loss =
+                    if replacement == Replacement::Premature { ", and gives up the rest of the last one" } else { "" };
+                Ok(Some(Relocation::forward(self.move_after(lines)?, effect + loss)))
+            }
             Replacement::New => self.start_of_new_file(at, "").map(Some),
             Replacement::Premature => {
                 self.start_of_new_file(at, &format!(", and gives up the earlier one after line {}", at.lines)).map(Some)

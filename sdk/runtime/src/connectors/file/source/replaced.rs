@@ -60,6 +60,8 @@ pub(super) struct Comparison {
     pub(super) lines: u64,
     /// The line at which those records seem to end. `None` if they have another order.
     pub(super) end: Option<u64>,
+    /// It is one of the files that were read under this name before.
+    pub(super) is_earlier: bool,
 }
 
 /// Searches a file for the sampled lines of the one that was read up to `at`.
@@ -69,13 +71,13 @@ pub(super) fn compare(
     sample: &LineSample,
     at: &FilePosition,
 ) -> Result<Comparison, FileSourceError> {
-    let (sampled, searched) = if sample.is_unread { (UNREAD_LINES, 2 * UNREAD_LINES) } else { (at.lines, u64::MAX) };
+    let sampled = if sample.is_unread { UNREAD_LINES } else { at.lines };
     let known: Vec<_> = sample.lines.iter().copied().filter(|(number, _)| *number <= sampled).collect();
     let mut found: Vec<(u64, Option<u64>)> = known.iter().map(|(number, _)| (*number, None)).collect();
     let mut input = Input::open(path, tail)?;
     let mut end = FilePosition::default();
     while !known.is_empty()
-        && end.lines < searched
+        && !(sample.is_unread && found.iter().all(|(_, new)| new.is_some()))
         && let Some(line) = input.take_line(LINE_BYTES)?
     {
         if line.text.trim_ascii().is_empty() {
@@ -90,9 +92,12 @@ pub(super) fn compare(
         }
     }
     let compared = classify(&found, end.lines, at.lines, sample.is_unread || sample.length > at.offset);
-    let is_earlier_file = compared.replacement == Replacement::New && sample.earlier_files.contains(&end.crc32);
-    let earlier_file = Comparison { replacement: Replacement::Overlapping, lines: end.lines, end: Some(end.lines) };
-    Ok(if is_earlier_file { earlier_file } else { compared })
+    let replacement = match compared.replacement {
+        _ if !sample.earlier_files.contains(&end.crc32) => return Ok(compared),
+        Replacement::New => Replacement::Overlapping,
+        other => other,
+    };
+    Ok(Comparison { replacement, lines: end.lines, end: Some(end.lines), is_earlier: true })
 }
 
 /// `found` has each sampled line's number in the old file and in the new one.
@@ -130,7 +135,7 @@ fn classify(found: &[(u64, Option<u64>)], last_line: u64, lines_read: u64, had_m
         () => ends.into_iter().fold(lines_read, u64::max),
     };
     let lines = if found.is_empty() { lines } else { lines.min(last_line) };
-    Comparison { replacement, lines, end: is_ordered.then_some(end.min(lines)) }
+    Comparison { replacement, lines, end: is_ordered.then_some(end.min(lines)), is_earlier: false }
 }
 
 #[cfg(test)]
@@ -156,7 +161,10 @@ mod tests {
         assert_eq!(compared([Some(2), None, Some(7), Some(9)], true), (Overlapping, Some(10)), "a row was removed");
         assert_eq!(compared([Some(3), Some(5), Some(9), Some(2)], false), (Overlapping, Some(12)), "another order");
         assert_eq!(compared([None, None, None, Some(3)], false), (Overlapping, Some(3)), "a sliding window");
-        assert_eq!(classify(&[], 0, 10, false), Comparison { replacement: Unknown, lines: 10, end: Some(10) });
+        assert_eq!(
+            classify(&[], 0, 10, false),
+            Comparison { replacement: Unknown, lines: 10, end: Some(10), is_earlier: false }
+        );
         let short = |first, last_line| classify(&[(2, first), (4, None), (10, None)], last_line, 10, false).replacement;
         assert_eq!([short(None, 0), short(None, 1), short(Some(2), 3), short(Some(2), 4)], [Shortened; 4]);
         assert_eq!([short(None, 2), short(Some(2), 5)], [New; 2]);
