@@ -9,7 +9,7 @@ use crate::{
     connector::erased::{Batch, DynSource, Position},
     error::Cause,
     job::{
-        Ended, JobError, JobReport, StopHandle,
+        Ended, JobError, JobReport, SourceCapabilities, StopHandle,
         batch::Mark,
         config::JobConfig,
         position::Checkpoint,
@@ -79,22 +79,20 @@ impl<'d> Attempt<'d> {
         if traits.step.is_stateful {
             remove_old_snapshots(&mut state, &mut runtime).await?;
         }
-        if *is_whole_job && resumed_from.is_none() && !runtime.has_written() {
+        let is_first_load = !runtime.has_written();
+        if *is_whole_job && resumed_from.is_none() && is_first_load {
             runtime.note_other_rows().await;
         }
         let mut source = shared.lock().await;
         source.split_records(config.allowance.is_some());
-        resume(&mut **source, &mut runtime, resumed_from.as_ref()).await.map_err(JobError::Source)?;
-        let (mut capabilities, mut known) = (source.capabilities(), history.lock().await);
-        capabilities.has_boundaries &=
-            !config.allowance.as_ref().is_some_and(|allowance| allowance.ignores_boundaries());
+        resume_source(&mut **source, &mut runtime, resumed_from.as_ref()).await.map_err(JobError::Source)?;
+        let (capabilities, mut known) = (capabilities_of(&**source, config), history.lock().await);
         if (resumed_from.is_none() || capabilities.commits_start) && !capabilities.can_rewind {
             // The source may have started from a newer snapshot.
             *known = History::default();
         }
         known.resume(runtime.next_sequence().1);
         let inputs = Inputs::new(shared.clone(), source.position(), resumed_from.is_none(), transform.letter_of);
-        let is_first_load = !runtime.has_written();
         let rejects = Rejects::new(config, inputs, capabilities, transformation.clone(), traits, recent, is_first_load);
         let of_sink = runtime.sink().capabilities();
         witness.iter().for_each(|witness| witness.identify(runtime.notes()));
@@ -274,7 +272,17 @@ impl<'d> Attempt<'d> {
     }
 }
 
-async fn resume(source: &mut dyn DynSource, runtime: &mut DynJobSink, from: Option<&Position>) -> Result<(), Cause> {
+fn capabilities_of(source: &dyn DynSource, config: &JobConfig) -> SourceCapabilities {
+    let mut capabilities = source.capabilities();
+    capabilities.has_boundaries &= !config.allowance.as_ref().is_some_and(|allowance| allowance.ignores_boundaries());
+    capabilities
+}
+
+async fn resume_source(
+    source: &mut dyn DynSource,
+    runtime: &mut DynJobSink,
+    from: Option<&Position>,
+) -> Result<(), Cause> {
     source.restore_sample(runtime.notes().sample.as_ref());
     source.seek(from).await?;
     if source.line_sample().is_some_and(|sample| sample.repeats_letter) {

@@ -131,7 +131,7 @@ impl KafkaSink {
         blocking(has_records).await
     }
 
-    async fn is_compacted(self) -> Result<bool, SinkError> {
+    async fn overwrites(self) -> Result<bool, SinkError> {
         Ok(self.look(OwnTopics::CheckOnly).await?.targets.iter().any(|target| target.known().needs_keys))
     }
 
@@ -168,7 +168,7 @@ impl TwoPhaseSink for KafkaSink {
         let compacted = self.clone();
         let mut capabilities = Capabilities::default()
             .has_output(move || probed.clone().has_output())
-            .overwrites(move || compacted.clone().is_compacted())
+            .overwrites(move || compacted.clone().overwrites())
             .start_check(move |client| checked.clone().check_start(client))
             .system_id(move || identified.clone().cluster_id())
             .threads_per_client(if self.settings.is_dead_letters { 0 } else { PRODUCER_THREADS })

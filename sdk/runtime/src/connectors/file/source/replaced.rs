@@ -76,8 +76,8 @@ pub(super) fn compare(
     let mut found: Vec<(u64, Option<u64>)> = known.iter().map(|(number, _)| (*number, None)).collect();
     let mut input = Input::open(path, tail)?;
     let mut end = FilePosition::default();
-    while !known.is_empty()
-        && !(sample.is_unread && found.iter().all(|(_, new)| new.is_some()))
+    // An unread file needs no reading beyond its sampled lines.
+    while found.iter().any(|(_, new)| new.is_none() || !sample.is_unread)
         && let Some(line) = input.take_line(LINE_BYTES)?
     {
         if line.text.trim_ascii().is_empty() {

@@ -43,9 +43,7 @@ pub(super) fn can_replay<T: Send + 'static>(
     // A renamed file has a second entry with the same end.
     let gone: HashMap<_, _> =
         read.iter().filter(|entry| !present.contains(&entry.end)).map(|one| (one.end, one)).collect();
-    let times = gone
-        .values()
-        .map(|entry| WallTime::from_unix_millis((entry.traits.modified / 1_000_000).try_into().unwrap_or_default()));
+    let times = gone.values().map(|entry| WallTime::from_unix_millis(entry.traits.modified / 1_000_000));
     if let Some((first, last)) = times.clone().min().zip(times.max()) {
         let lines: u64 = gone.keys().map(|end| end.lines).sum();
         return Ok(Replay::Gone(match gone.len() {
