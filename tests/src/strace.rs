@@ -183,6 +183,10 @@ fn progress(log: &str) -> BTreeMap<PathBuf, Progress> {
         let begins_at = if call == "pwrite64" { offset } else { 0 };
         let file = files.entry(path).or_insert(Progress { written: begins_at, synced: begins_at, failed: false });
         match (call, u64::try_from(result)) {
+            // The coordinator prepares each segment under the same name, so this is a new file.
+            ("pwrite64", Ok(bytes)) if offset < file.synced => {
+                *file = Progress { written: offset + bytes, synced: offset, ..*file };
+            }
             ("pwrite64", Ok(bytes)) => file.written = file.written.max(offset + bytes),
             ("fdatasync", Ok(_)) if !file.failed => file.synced = file.written,
             ("fdatasync", Err(_)) => file.failed = true,
@@ -216,5 +220,16 @@ mod tests {
             ("/d/next", Progress { written: 3, synced: 0, failed: false }),
         ];
         assert_eq!(progress(log), expected.map(|(path, progress)| (PathBuf::from(path), progress)).into());
+    }
+
+    #[test]
+    fn a_file_that_reuses_a_name_does_not_inherit_its_sync() {
+        let log = "\
+8 pwrite64(15</d/next>, \"\"..., 512, 0) = 512
+8 fdatasync(15</d/next>) = 0
+8 pwrite64(16</d/next>, \"\"..., 512, 0) = 512
+8 fdatasync(16</d/next>) = ?
+";
+        assert_eq!(progress(log)[Path::new("/d/next")], Progress { written: 512, synced: 0, failed: true });
     }
 }
