@@ -130,10 +130,35 @@ async fn past_loss(
     topic: &Arc<str>,
     from: Option<&KafkaPosition>,
 ) -> Result<Option<Moved>, Cause> {
-    let (_, _, Begun { position, losses }) = resolve(settings, topic, from).await?;
-    let (change, repeats) = describe(from, &position);
-    let effect = format!("{}, so the job {change}", told_losses(&losses));
+    let (_, look, Begun { mut position, losses }) = resolve(settings, topic, from).await?;
+    let truncated = from.map(|from| keep_truncated(from, &mut position, &look)).unwrap_or_default();
+    let mut from = from.cloned();
+    // Offsets that no longer exist are not repeated.
+    from.iter_mut().for_each(|from| from.partitions.extend(&truncated));
+    let (change, repeats) = describe(from.as_ref(), &position);
+    let mut effect = format!("{}, so the job {change}", told_losses(&losses));
+    if !truncated.is_empty() {
+        let offsets: Vec<_> = truncated.iter().map(|(partition, next)| format!("{topic}:{partition}={next}")).collect();
+        effect += &format!(
+            ". It continues at {}, without any records that were written before that since the truncation. If you know \
+             where the log was cut, give those offsets to the seek command instead",
+            offsets.join(",")
+        );
+    }
     Ok((!losses.is_empty()).then_some(Moved { position, effect, repeats }))
+}
+
+/// The start of a truncated partition has committed records. It therefore stays at its offset, or moves to its end if
+/// that is earlier. Returns those partitions and offsets.
+fn keep_truncated(from: &KafkaPosition, to: &mut KafkaPosition, look: &Look) -> BTreeMap<i32, i64> {
+    let is_same_topic = from.origin.is_same_log(&look.origin)
+        && from.offsets().all(|(partition, _)| look.ends.contains_key(&partition));
+    let truncated = from.offsets().filter(|(partition, next)| is_same_topic && to.offset(*partition) < Some(*next));
+    let kept: BTreeMap<_, _> = truncated
+        .filter_map(|(partition, next)| Some((partition, next.min(look.ends.get(&partition)?.high))))
+        .collect();
+    kept.iter().for_each(|(partition, next)| to.restart(*partition, *next));
+    kept
 }
 
 /// The position with the topics that have moved, and all others as they are.
@@ -229,6 +254,18 @@ mod tests {
         for (offsets, error) in [((0, 1), "no offset 1"), ((0, 10), "no offset 10"), ((3, 0), "no partition 3")] {
             assert!(seek(Some(stored()), &look(), &[offsets].into()).unwrap_err().contains(error), "{error}");
         }
+    }
+
+    #[test]
+    fn accepting_a_truncation_repeats_no_committed_record() {
+        let from = KafkaPosition { partitions: [(0, 12), (2, 5)].into(), ..stored() };
+        let restarted = KafkaPosition { partitions: [(0, 2), (2, 0)].into(), ..stored() };
+        let mut to = restarted.clone();
+        assert_eq!(keep_truncated(&from, &mut to, &look()), [(0, 9), (2, 5)].into());
+        assert_eq!(to.partitions, [(0, 9), (2, 5)].into());
+        let mut recreated = look();
+        recreated.origin.topic_id = Some("new".to_owned());
+        assert_eq!(keep_truncated(&from, &mut restarted.clone(), &recreated), [].into());
     }
 
     #[test]

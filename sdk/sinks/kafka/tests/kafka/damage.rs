@@ -8,7 +8,7 @@ use std::{
 
 use ratified::{
     Cause, CoordinatorApi, JobSinkBuilder,
-    job::{Job, Source as _},
+    job::{Job, Relocate, Source as _},
 };
 use ratified_coordinator::{Config, Coordinator};
 use ratified_kafka::{KafkaMessage, KafkaRecord};
@@ -73,6 +73,12 @@ async fn a_log_that_lost_its_tail_and_grew_again_is_detected() {
         assert!(error.starts_with(&format!("{topic} [0] was truncated")), "{how:?}: {error}");
         let error = failure(&mut running).await;
         assert!(error.contains(&topic) && error.contains("truncated"), "{how:?}: {error}");
+        let accepted = source(&cluster, &topic).relocate(&Relocate::PastLoss, Some(&position)).await.unwrap().unwrap();
+        let after = rest(&mut opened(source(&cluster, &topic).until_end(), accepted.position.as_ref()).await).await;
+        assert!(
+            !accepted.repeats && after.len() >= 2 && after.iter().all(|value| value.starts_with("later")),
+            "{after:?}"
+        );
         let mut accepting = opened(source(&cluster, &topic).accept_loss(true).until_end(), Some(&position)).await;
         assert_eq!(rest(&mut accepting).await, cluster.visible(&topic));
     }
