@@ -33,7 +33,7 @@ async fn a_scheduler_can_repeat_the_commands_that_load_each_new_file() {
     assert_eq!(site.rows("out"), Vec::from_iter(1..=203));
 
     deliver(&site, 204..=205);
-    assert_eq!(advised(&site.job().run().await.unwrap_err()), [NEXT]);
+    assert_eq!(advised(&site.job().run().await.unwrap_err()), [NEXT, Command::Seek(SeekTarget::End)]);
     fs::remove_dir_all(site.path("out")).unwrap();
     let error = site.job().execute(NEXT, CommandOptions::default()).await.unwrap_err();
     assert!(error.to_string().contains("no longer has") && advised(&error)[0] == Command::Accept, "{error}");
@@ -68,6 +68,51 @@ async fn a_corrected_file_is_never_loaded_a_second_time() {
         assert!(report.to_string().contains(preview), "{report}");
         site.job().run().await.unwrap();
         assert_eq!(site.rows("out"), Vec::from_iter((1..=49).chain(51..=100).chain(added.iter().copied())));
+    }
+}
+
+#[tokio::test]
+async fn another_export_of_a_file_is_no_new_delivery_but_the_next_snapshot_is() {
+    type Line = fn(u64) -> String;
+    let exports: [(&str, Line, bool); 5] = [
+        ("id,day,price", |id| format!("{id},1/5/2026,{id}.5"), false),
+        ("price,id,day", |id| format!("{id}.50,{id},2026-01-05"), false),
+        ("id,day,price,unit", |id| format!("{id},2026-01-05,{id}.50,kg"), false),
+        ("id,day", |id| format!("{id},2026-01-05"), false),
+        ("id,day,price", |id| format!("{id},2026-01-06,{id}.50"), true),
+    ];
+    for (header, line, is_new) in exports {
+        let site = Site::new();
+        let write = |header: &str, line: Line| {
+            let lines: String = (11..=110).map(|id| line(id) + "\n").collect();
+            fs::write(site.path("in.csv"), format!("{header}\n{lines}")).unwrap();
+        };
+        write("id,day,price", |id| format!("{id},2026-01-05,{id}.50"));
+        site.job().run().await.unwrap();
+        write(header, line);
+        let advice = advised(&site.job().run().await.unwrap_err()).remove(0);
+        assert_eq!(site.job().execute(NEXT, CommandOptions::default()).await.is_ok(), is_new, "{}", line(1));
+        site.execute(advice).await;
+        site.job().run().await.unwrap();
+        assert_eq!(site.rows("out").len(), if is_new { 200 } else { 100 }, "{}", line(1));
+    }
+}
+
+#[tokio::test]
+async fn a_letter_without_its_header_is_not_parsed_with_other_columns() {
+    let site = Site::new();
+    site.load(["1", "x", "3"]).await.unwrap();
+    fs::write(site.path("in.csv"), "id,note\n4,n\n").unwrap();
+    site.execute(NEXT).await;
+    site.job().run().await.unwrap();
+    for (content, rows) in [("9,2", &[1, 3, 4][..]), ("note,id\n9,2", &[1, 2, 3, 4])] {
+        let letter = serde_json::json!({"position": "in.csv line 3", "content": content, "reason": "invalid digit"});
+        fs::write(site.path("letters"), letter.to_string()).unwrap();
+        let redriven = site.job().execute(Command::Redrive(site.path("letters")), CommandOptions::default()).await;
+        assert_eq!(format!("{redriven:?}").contains("add that header"), rows.len() == 3, "{redriven:?}");
+        let mut found = site.rows("out");
+        found.sort_unstable();
+        assert_eq!(found, rows);
     }
 }
 

@@ -2,8 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::line_sketch::LineSketch;
+
 /// Bounds the size of each commit.
 const MAX_LINES: usize = 10;
+const MAX_SKETCHES: usize = 4;
 const MAX_EARLIER_FILES: usize = 31;
 
 /// Stored beside a file's position, which has no room for it.
@@ -13,6 +16,15 @@ pub struct LineSample {
     /// Line numbers with the checksums of their text, ascending: the first record, the first and the latest powers of
     /// two, and the last record.
     pub(crate) lines: Vec<(u64, u32)>,
+    /// The first of those lines in more detail.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    sketches: Vec<(u64, LineSketch)>,
+    /// The checksum of the CSV columns that were read last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    header: Option<u32>,
+    /// Whether earlier files under this name had other columns.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_other_headers: bool,
     /// The length of the file's text when it was last read, without blank lines at its end.
     pub(crate) length: u64,
     /// The lines are those of a new file, of which nothing is committed yet.
@@ -47,7 +59,28 @@ impl LineSample {
         self.has_earlier_files |= replaced.is_some();
         self.earlier_files.extend(replaced);
         self.earlier_files.drain(..self.earlier_files.len().saturating_sub(MAX_EARLIER_FILES));
-        (self.lines, self.length, self.is_unread) = (Vec::new(), 0, false);
+        self.truncate(0);
+        (self.length, self.is_unread) = (0, false);
+    }
+
+    pub(crate) fn note_header(&mut self, checksum: u32) {
+        self.has_other_headers |= self.header.replace(checksum).is_some_and(|earlier| earlier != checksum);
+    }
+
+    /// Whether all records that were read under this name had these columns, as far as is known.
+    pub(crate) fn is_only_header(&self, checksum: u32) -> bool {
+        !self.has_other_headers && self.header.is_none_or(|known| known == checksum)
+    }
+
+    /// Whether this line of another file may be the sampled line of the same number in another export.
+    pub(crate) fn resembles(&self, number: u64, text: &[u8]) -> bool {
+        let others = self.sketches.iter().filter(move |(other, _)| *other != number).map(|(_, sketch)| sketch);
+        self.sketches.iter().any(|(own, sketch)| *own == number && sketch.resembles(text, others.clone()))
+    }
+
+    /// Whether so many similar lines make a file another export of the sampled one.
+    pub(crate) fn is_export(&self, similar: usize) -> bool {
+        similar >= 2 && 4 * similar >= 3 * self.sketches.len()
     }
 
     /// Adds the line that was read last. A lower number than the previous one means a rewind or a rotation.
@@ -60,11 +93,15 @@ impl LineSample {
             self.lines.remove(2);
         }
         self.lines.push((number, Self::checksum(text)));
+        if self.sketches.len() < MAX_SKETCHES {
+            self.sketches.push((number, LineSketch::of(text)));
+        }
     }
 
     /// Forgets the lines after this one.
     pub(crate) fn truncate(&mut self, last: u64) {
         self.lines.retain(|(number, _)| *number <= last);
+        self.sketches.retain(|(number, _)| *number <= last);
     }
 }
 

@@ -5,6 +5,7 @@ mod claims;
 mod commit_record;
 pub(crate) mod erased;
 mod line_sample;
+mod line_sketch;
 mod own_files;
 mod record_keys;
 mod relocation;

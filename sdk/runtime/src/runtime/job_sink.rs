@@ -207,10 +207,11 @@ impl DynJobSink {
         self.lineage.previous.iter().for_each(|write| self.lineage.notes.replay_one(write.txn));
     }
 
-    /// Notes the rows that the destination has before the job's first, which no reload restores.
+    /// Notes the rows that the destination has before the job's first, which no reload restores. If the probe fails, it
+    /// may have some.
     pub(crate) async fn note_other_rows(&mut self) {
         let services = self.sink().capabilities().services;
-        if self.lineage.notes.has_other_input != Some(true) && services.has_output().await.unwrap_or(false) {
+        if self.lineage.notes.has_other_input != Some(true) && services.has_output().await.unwrap_or(true) {
             self.lineage.notes.has_other_input = Some(true);
         }
     }

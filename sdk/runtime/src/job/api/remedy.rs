@@ -158,7 +158,13 @@ fn unknown_end(facts: &Facts) -> Choice {
 fn changed_input(replacement: Replacement, facts: &Facts) -> Choice {
     let edited = "If it was edited, to continue after the records that were read";
     let (caveat, remedies) = match replacement {
-        Replacement::New => (None, vec![("It has other records now. To add them", Remedy::Next)]),
+        Replacement::New => (
+            None,
+            vec![
+                ("It has none of the records that the job sampled. If it is a new delivery", Remedy::Next),
+                ("If it only has the loaded records in another form", Remedy::End),
+            ],
+        ),
         Replacement::Premature => (
             Some("the earlier file was not read to its end"),
             vec![("Restore it, or to give up its rest and read the new one", Remedy::Accept)],

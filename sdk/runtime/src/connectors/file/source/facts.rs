@@ -54,6 +54,11 @@ impl FileFacts {
         serde_json::to_value(self.header.as_ref()?.stored()).ok()
     }
 
+    pub(super) fn header_checksum(&self) -> Option<u32> {
+        let header = self.header.as_ref()?;
+        Some(crc32fast::hash(header.columns.join(&char::from(header.delimiter).to_string()).as_bytes()))
+    }
+
     /// Distinguishes this line from the same line of another file with this name.
     pub(super) fn origin(&self, line: u64) -> u32 {
         self.start.filter(|_| line > START_LINES as u64).unwrap_or(0)

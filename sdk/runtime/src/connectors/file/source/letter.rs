@@ -2,7 +2,7 @@
 
 use std::{
     io::{self, Write as _},
-    path::{Path, PathBuf},
+    path::PathBuf,
 };
 
 use tempfile::NamedTempFile;
@@ -13,15 +13,24 @@ use super::{
     error::failed,
     facts::StoredHeader,
     input::{Input, Tail},
-    typed::{Demand, Format},
+    typed::{Decoder, Demand, Format},
 };
-use crate::{error::Cause, job::DeadLetter};
+use crate::{connector::LineSample, error::Cause, job::DeadLetter};
 
-/// `origin` is opened only if the format needs a header, and the letter does not have it.
+const OTHER_COLUMNS: &str = "the columns have changed, and this letter does not say which it had; add that header as the \
+                             first line of its content";
+
+/// The file that a letter names. It is opened only if the format needs a header, and the letter does not have it.
+pub(super) struct LetterFile {
+    pub(super) path: PathBuf,
+    pub(super) encoding: Option<TextEncoding>,
+    /// Knows whether that header has changed.
+    pub(super) sample: LineSample,
+}
+
 pub(super) async fn parse<T: Send + 'static>(
     format: Format<T>,
-    origin: PathBuf,
-    encoding: Option<TextEncoding>,
+    origin: LetterFile,
     letter: &DeadLetter,
 ) -> Result<FileRecord<T>, Cause> {
     let content = letter.bytes()?;
@@ -31,7 +40,7 @@ pub(super) async fn parse<T: Send + 'static>(
     let header = letter.stored_details().and_then(|details| details.format).map(serde_json::from_value).transpose();
     let header =
         header.map_err(|_| Cause::invalid_record("the format in its reason is invalid; restore that field"))?;
-    let decode = move || decode(&format, (&origin, encoding), header, &content);
+    let decode = move || decode(&format, &origin, header, &content);
     let decoded = tokio::task::spawn_blocking(decode).await.map_err(Cause::new)?;
     let records = decoded.map_err(Cause::invalid_record)?;
     let count = if records.is_empty() { "no record" } else { "more than one record" };
@@ -42,7 +51,7 @@ pub(super) async fn parse<T: Send + 'static>(
 
 fn decode<T: Send + 'static>(
     format: &Format<T>,
-    (origin, encoding): (&Path, Option<TextEncoding>),
+    LetterFile { path: origin, encoding, sample }: &LetterFile,
     header: Option<StoredHeader>,
     content: &[u8],
 ) -> Result<Vec<FileRecord<T>>, FileSourceError> {
@@ -59,7 +68,7 @@ fn decode<T: Send + 'static>(
         }
         _ => match format(empty).ok().filter(|decoder| !decoder.has_header()) {
             Some(decoder) => decoder,
-            None => format(Input::open(origin, Tail { encoding, ..tail })?)?,
+            None => format(Input::open(origin, Tail { encoding: *encoding, ..tail })?)?,
         },
     };
     let is_other = matches!(header, Some(StoredHeader::Checksum { .. }))
@@ -68,13 +77,29 @@ fn decode<T: Send + 'static>(
         let why = "it is missing, or not the one that the record had; restore the file".to_owned();
         return Err(FileSourceError::Header { path: origin.to_owned(), line: 1, why });
     }
+    let present = decoder.input().facts().header_checksum().filter(|_| header.is_none());
+    if present.is_some_and(|checksum| !sample.is_only_header(checksum)) {
+        file.write_all(&[content, b"\n"].concat()).map_err(failed(&path))?;
+        let with_header = Input::open(&path, tail).and_then(&**format);
+        let records = with_header.and_then(|mut decoder| first_records(&mut decoder, FilePosition::default()));
+        let error = || FileSourceError::Header { path: origin.clone(), line: 1, why: OTHER_COLUMNS.to_owned() };
+        return records.ok().filter(|records| !records.is_empty()).ok_or_else(error);
+    }
     // The decoder keeps its header, and expects records after the header's end. Blank lines take its place.
     let blank = vec![b'\n'; decoder.input().position().offset as usize + 1];
     file.write_all(&[&blank, content, b"\n"].concat()).map_err(failed(&path))?;
     let start = FilePosition { offset: blank.len() as u64, lines: blank.len() as u64, crc32: crc32fast::hash(&blank) };
     *decoder.input() = Input::open(&path, tail)?;
     decoder.input().seek(&start)?;
-    let mut decode = |max| fill(&mut decoder, start, max, |decoder, max, out| decoder.decode(Demand::rows(max), out));
+    first_records(&mut decoder, start)
+}
+
+/// Up to two, so that a letter with several records is noticed.
+fn first_records<T: Send + 'static>(
+    decoder: &mut Decoder<T>,
+    start: FilePosition,
+) -> Result<Vec<FileRecord<T>>, FileSourceError> {
+    let mut decode = |max| fill(decoder, start, max, |decoder, max, out| decoder.decode(Demand::rows(max), out));
     let mut records = decode(1)?.0;
     records.extend(decode(1)?.0);
     Ok(records)

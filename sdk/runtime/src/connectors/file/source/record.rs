@@ -64,6 +64,10 @@ impl<T> FileRecord<T> {
         self.size().map_or(1, |size| size.rows.max(1))
     }
 
+    pub(super) fn header_checksum(&self) -> Option<u32> {
+        self.origin.0.file.header_checksum()
+    }
+
     pub(super) fn copy(&self, clone: fn(&T) -> T) -> Self {
         let value = self.value.as_ref().map(clone).map_err(Clone::clone);
         Self { value, line: self.line, origin: self.origin.clone(), span: self.span.clone() }

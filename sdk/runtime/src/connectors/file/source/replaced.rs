@@ -28,6 +28,7 @@ fn push_from<T>(sample: &mut LineSample, record: &FileRecord<T>, number: u64) {
 /// Samples a batch without visiting each of its records.
 pub(super) fn sample_records<T>(sample: &mut LineSample, records: &[FileRecord<T>]) {
     let Some((first, last)) = records.first().zip(records.last()) else { return };
+    last.header_checksum().into_iter().for_each(|checksum| sample.note_header(checksum));
     if sample.lines.first().is_none_or(|(number, _)| *number >= first.line()) {
         push_from(sample, first, first.line());
     }
@@ -42,7 +43,7 @@ pub(super) fn sample_records<T>(sample: &mut LineSample, records: &[FileRecord<T
 
 /// Replaces the sample with one of the lines after the input's position, up to this one.
 pub(super) fn sample_file(sample: &mut LineSample, input: &mut Input, last: u64) -> Result<(), FileSourceError> {
-    sample.lines.clear();
+    sample.truncate(0);
     while input.position().lines < last
         && let Some(line) = input.take_line(LINE_BYTES)?
     {
@@ -76,6 +77,7 @@ pub(super) fn compare(
     let mut found: Vec<(u64, Option<u64>)> = known.iter().map(|(number, _)| (*number, None)).collect();
     let mut input = Input::open(path, tail)?;
     let mut end = FilePosition::default();
+    let mut similar = 0;
     // An unread file needs no reading beyond its sampled lines.
     while found.iter().any(|(_, new)| new.is_none() || !sample.is_unread)
         && let Some(line) = input.take_line(LINE_BYTES)?
@@ -84,6 +86,7 @@ pub(super) fn compare(
             continue;
         }
         end = input.position();
+        similar += usize::from(sample.resembles(end.lines, &line.text));
         let checksum = LineSample::checksum(&line.text);
         for (_, (old, new)) in known.iter().zip(&mut found).filter(|((_, known), _)| *known == checksum) {
             if new.is_none_or(|new| end.lines.abs_diff(*old) < new.abs_diff(*old)) {
@@ -91,7 +94,11 @@ pub(super) fn compare(
             }
         }
     }
-    let compared = classify(&found, end.lines, at.lines, sample.is_unread || sample.length > at.offset);
+    let mut compared = classify(&found, end.lines, at.lines, sample.is_unread || sample.length > at.offset);
+    if sample.is_export(similar) && matches!(compared.replacement, Replacement::New | Replacement::Premature) {
+        let lines = at.lines.min(end.lines);
+        compared = Comparison { replacement: Replacement::Overlapping, lines, end: Some(lines), is_earlier: false };
+    }
     let replacement = match compared.replacement {
         _ if !sample.earlier_files.contains(&end.crc32) => return Ok(compared),
         Replacement::New => Replacement::Overlapping,

@@ -243,7 +243,9 @@ impl<T: Send + 'static> Source for FileSource<T> {
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {
-        letter::parse(self.format.clone(), self.cursor.path.clone(), self.cursor.tail.encoding, letter).await
+        let path = self.cursor.path.clone();
+        let file = letter::LetterFile { path, encoding: self.cursor.tail.encoding, sample: self.sample.clone() };
+        letter::parse(self.format.clone(), file, letter).await
     }
 
     fn capabilities(&self) -> SourceCapabilities {

@@ -36,7 +36,7 @@ use super::{
     typed::Format,
 };
 use crate::{
-    connector::is_durable,
+    connector::{LineSample, is_durable},
     error::Cause,
     job::{
         DeadLetter, JobError, JobSource, LagProbe, OwnFiles, Read, Relocate, Relocation, Replay, Runner, Source,
@@ -312,7 +312,9 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {
         let file = letter.position.rsplit_once(" line ").map_or(&*letter.position, |(file, _)| file);
-        letter::parse(self.format.clone(), file.into(), self.settings.tail.encoding, letter).await
+        let encoding = self.settings.tail.encoding;
+        let file = letter::LetterFile { path: file.into(), encoding, sample: LineSample::default() };
+        letter::parse(self.format.clone(), file, letter).await
     }
 
     async fn acknowledge(&mut self, position: &DirectoryPosition) -> Result<(), Cause> {

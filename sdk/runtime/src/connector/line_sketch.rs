@@ -1,0 +1,82 @@
+//! Recognizes a record in another export: with reformatted dates and numbers, or with other columns.
+
+use serde::{Deserialize, Serialize};
+
+const KEPT_WORDS: usize = 8;
+
+/// A summary of the words and numbers of a line, whatever their order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LineSketch {
+    count: usize,
+    sum: u32,
+    /// The smallest of their hashes, ascending.
+    words: Vec<u16>,
+}
+
+/// The hashes of the words, ascending. Case and the zeros that pad a number do not count.
+fn words(line: &[u8]) -> Vec<u32> {
+    let mut hashes = Vec::new();
+    let mut start = 0;
+    for word in line.split(|byte| byte.is_ascii() && !byte.is_ascii_alphanumeric()) {
+        let is_fraction = matches!(line.get(..start), Some([.., b'0'..=b'9', b'.']));
+        start += word.len() + 1;
+        let mut word = word;
+        while is_fraction && let [rest @ .., b'0'] = word {
+            word = rest;
+        }
+        while let [b'0', rest @ ..] = word
+            && !rest.is_empty()
+        {
+            word = rest;
+        }
+        if !word.is_empty() {
+            // CRC-32 is linear, so the sums of similar words would collide.
+            hashes.push(siphasher::sip::SipHasher13::new().hash(&word.to_ascii_lowercase()) as u32);
+        }
+    }
+    hashes.sort_unstable_by_key(|hash| *hash as u16);
+    hashes
+}
+
+impl LineSketch {
+    pub(crate) fn of(line: &[u8]) -> Self {
+        let all = words(line);
+        Self {
+            count: all.len(),
+            sum: all.iter().copied().fold(0, u32::wrapping_add),
+            words: all.iter().take(KEPT_WORDS).map(|hash| *hash as u16).collect(),
+        }
+    }
+
+    /// Whether a line has the same words, or has only gained or only lost some. Words that the `others` have too, such as
+    /// the names of JSON fields, are no evidence.
+    pub(crate) fn resembles<'a>(&self, line: &[u8], others: impl Iterator<Item = &'a Self> + Clone) -> bool {
+        let all = words(line);
+        if all.len() == self.count {
+            return Self::of(line).sum == self.sum;
+        }
+        let limit = self.words.last().copied().filter(|_| self.count > KEPT_WORDS).unwrap_or(u16::MAX);
+        let found: Vec<_> = all.iter().map(|hash| *hash as u16).filter(|word| *word <= limit).collect();
+        let (part, whole) = if all.len() > self.count { (&self.words, &found) } else { (&found, &self.words) };
+        let is_distinctive = |word: &u16| !others.clone().all(|other| other.words.contains(word));
+        part.iter().all(|word| whole.contains(word)) && part.iter().any(is_distinctive)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_resembles_its_other_exports_and_no_other_record() {
+        let sketch = LineSketch::of(b"7,Ann,2026-01-05,12.50,paid");
+        let others = [LineSketch::of(b"8,Bob,2026-01-05,3.10,paid")];
+        let resembles = |line: &str| sketch.resembles(line.as_bytes(), others.iter());
+        let exports =
+            ["7,ann,1/5/2026,12.5,PAID", "paid;12,5;Ann;7;05.01.2026", "7,Ann,2026-01-05,12.50,paid,EUR", "7,Ann"];
+        assert_eq!(exports.map(resembles), [true; 4]);
+        let records =
+            ["7,Ann,2026-01-06,12.50,paid", "7,Ann,2026-01-06,12.50,paid,EUR", "2026-01-05,paid", "70,Ann", ""];
+        assert_eq!(records.map(resembles), [false; 5]);
+    }
+}
