@@ -60,7 +60,7 @@ select_area() {
       PACKAGES=(quickstart mini-flink orders outbox sqlite-sink timely-sink kafka-to-lake)
       KILLS=sqlite NEEDS=(servers kafka iceberg)
       ;;
-    values) PACKAGES=(ratified-values) HAS_DOCTESTS=false NEEDS=(servers kafka iceberg) ;;
+    values) PACKAGES=(ratified-values) PROGRAMS=(ingest) HAS_DOCTESTS=false NEEDS=(servers kafka iceberg) ;;
     harness) PACKAGES=(ratified-servers ratified-crash ratified-drill) NEEDS=(servers kafka iceberg pulsar) ;;
     manual) PACKAGES=(ratified-docs) PROGRAMS=(quickstart ratified-coordinator ratified-cli) ;;
     *) return 1 ;;

@@ -21,6 +21,18 @@ pub(crate) struct Input {
     /// The CSV delimiter, or `tab` [default: detected]
     #[arg(long, value_parser = delimiter)]
     delimiter: Option<u8>,
+    /// With typed columns: read 3,50 as 3.50. A number with a point is then text, or unreadable in a numeric column
+    #[arg(long)]
+    decimal_comma: bool,
+    /// Remove the spaces around CSV fields [default: if the header has them]
+    #[arg(long)]
+    trim: bool,
+    /// Read a CSV column under another name. May be repeated
+    #[arg(long, value_parser = renaming, value_name = "OLD=NEW")]
+    rename_column: Vec<(String, String)>,
+    /// Leave a CSV column out. May be repeated
+    #[arg(long, value_name = "NAME")]
+    ignore_column: Vec<String>,
     /// Read quotes in CSV as ordinary characters
     #[arg(long)]
     no_quoting: bool,
@@ -72,6 +84,11 @@ fn delimiter(text: &str) -> Result<u8> {
     }
 }
 
+fn renaming(text: &str) -> Result<(String, String)> {
+    let (old, new) = text.rsplit_once('=').ok_or_else(|| anyhow!("use OLD=NEW"))?;
+    Ok((old.to_owned(), new.to_owned()))
+}
+
 impl Input {
     pub(crate) fn files<F: BatchFormat>(&self, is_json: bool, format: F) -> FileSource<F::Batch> {
         if is_json { self.json().batches_of(format) } else { self.csv().batches_of(format) }
@@ -83,6 +100,12 @@ impl Input {
         csv = self.skip_lines.into_iter().fold(csv, CsvSource::skip_lines);
         csv = self.max_record_lines.into_iter().fold(csv, CsvSource::max_record_lines);
         csv = self.encoding.into_iter().fold(csv, CsvSource::encoding);
+        csv = self.rename_column.iter().fold(csv, |csv, (old, new)| csv.rename_column(old, new));
+        csv = self.ignore_column.iter().fold(csv, |csv, name| csv.ignore_column(name));
+        csv = csv.decimal_comma(self.decimal_comma);
+        if self.trim {
+            csv = csv.trim(true);
+        }
         if self.no_header || !self.columns.is_empty() {
             csv = csv.column_names(&self.columns);
         }
@@ -183,11 +206,6 @@ pub(crate) fn explain(error: &anyhow::Error) -> String {
         Some(FileSourceError::StrayQuote { .. }) => {
             format!("{error:#}\nflags: --max-record-lines 1, --no-quoting")
         }
-        Some(FileSourceError::Header { why, .. }) if why.contains("is not in the schema") => format!("{error:#}")
-            .replace(
-                "add it, or set ignore_column",
-                "the first run fixed the columns, so load this file into a new OUTPUT_DIR",
-            ),
         Some(FileSourceError::Header { .. }) => {
             format!(
                 "{error:#}\nflags: --skip-lines N, --delimiter CHAR, --no-header, --columns NAMES. With --skip-lines 0, line 1 is the header"

@@ -7,7 +7,8 @@ mod parquet;
 mod record;
 
 use std::{
-    fs,
+    fmt, fs,
+    io::Write as _,
     path::{Path, PathBuf},
     process::ExitCode,
     time::Duration,
@@ -18,11 +19,32 @@ use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 use ratified::{
     TwoPhaseSink,
-    job::{BatchFormat, DirectorySource, JobBuilder, JobCommand, JobSource},
+    job::{FileSource, JobBuilder, JobCommand, JobError, JobSource},
     prelude::*,
 };
 
 use crate::{input::Input, json_lines::ToJsonLines};
+
+/// A run starts again at most this often for input that arrived after its survey.
+const MAX_RESTARTS: usize = 10;
+
+/// Input that arrived during the run needs a new or wider column.
+#[derive(Debug)]
+#[cfg_attr(not(feature = "parquet"), allow(dead_code, reason = "only Parquet files have a schema"))]
+struct Outdated;
+
+impl fmt::Display for Outdated {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("input that arrived during the run needs other columns; run the same command again")
+    }
+}
+
+impl std::error::Error for Outdated {}
+
+fn is_outdated(error: &anyhow::Error) -> bool {
+    let error = error.downcast_ref().and_then(RunError::job_error);
+    matches!(error, Some(JobError::Source(cause)) if cause.as_error().is::<Outdated>())
+}
 
 #[derive(Parser)]
 struct Args {
@@ -33,11 +55,11 @@ struct Args {
     /// Write Parquet instead of JSON Lines; needs `--features parquet`
     #[arg(long)]
     parquet: bool,
-    /// With --parquet: give each column the type that holds all its values unchanged. The first run fixes the schema
+    /// With --parquet: give each column the type that holds all its values unchanged. Later runs add columns and widen numbers
     #[arg(long, requires = "parquet")]
     infer_types: bool,
     /// With --parquet: declare a column as text, boolean, integer, bigint, double, decimal(P,S), date, timestamp or
-    /// timestamptz. May be repeated. The first run fixes the schema
+    /// timestamptz. May be repeated
     #[arg(long, requires = "parquet", value_name = "NAME=TYPE")]
     column_type: Vec<String>,
     /// Continue even if almost all records are unreadable
@@ -71,7 +93,14 @@ fn parse_args() -> Args {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    ingest(&parse_args()).await.unwrap_or_else(|error| {
+    let args = parse_args();
+    let mut result = ingest(&args).await;
+    for _ in 0..MAX_RESTARTS {
+        if result.as_ref().is_err_and(is_outdated) {
+            result = ingest(&args).await;
+        }
+    }
+    result.unwrap_or_else(|error| {
         eprintln!("error: {}", input::explain(&error));
         error.downcast_ref().map_or(ExitCode::FAILURE, RunError::exit_code)
     })
@@ -107,38 +136,41 @@ async fn ingest(args: &Args) -> Result<ExitCode> {
     if args.parquet {
         #[cfg(feature = "parquet")]
         {
-            let (format, sink) = parquet::prepare(args, is_json).await?;
-            return load(args, "ingest-parquet", is_json, format, sink).await;
+            let parquet::ParquetJob { files, sink, output } = parquet::prepare(args, is_json)?;
+            let (code, rows) = load(args, "ingest-parquet", files, sink).await?;
+            return if rows > 0 { output.finish().map(|()| code) } else { Ok(code) };
         }
         #[cfg(not(feature = "parquet"))]
         anyhow::bail!("--parquet needs a build with `--features parquet`");
     }
-    load(args, "ingest", is_json, ToJsonLines, json_lines::sink(out)?).await
+    Ok(load(args, "ingest", args.input.files(is_json, ToJsonLines), json_lines::sink(out)?).await?.0)
 }
 
-impl Args {
-    fn directory<F: BatchFormat>(&self, is_json: bool, format: F) -> DirectorySource<F::Batch> {
-        self.input.directory(self.input.files(is_json, format)).index_dir(self.output_dir.join("_state/files"))
-    }
+/// The load goes on if nobody reads the report.
+fn report(line: &str) {
+    let _ = writeln!(std::io::stdout(), "{line}");
 }
 
-async fn load<F: BatchFormat>(
+/// Also returns the number of rows that a run has written.
+async fn load<T: Send + 'static>(
     args: &Args,
     name: &str,
-    is_json: bool,
-    format: F,
-    sink: impl TwoPhaseSink<Record = F::Batch>,
-) -> Result<ExitCode> {
+    files: FileSource<T>,
+    sink: impl TwoPhaseSink<Record = T>,
+) -> Result<(ExitCode, u64)> {
     if args.input.path.is_file() {
-        return run(args, Job::named(name).source(args.input.files(is_json, format)).sink(sink)).await;
+        return run(args, Job::named(name).source(files).sink(sink)).await;
     }
-    run(args, Job::named(name).source(args.directory(is_json, format)).sink(sink)).await
+    let directory = args.input.directory(files).index_dir(args.output_dir.join("_state/files"));
+    run(args, Job::named(name).source(directory).sink(sink)).await
 }
 
-async fn run(args: &Args, job: JobBuilder<impl JobSource, impl TwoPhaseSink>) -> Result<ExitCode> {
+async fn run(args: &Args, job: JobBuilder<impl JobSource, impl TwoPhaseSink>) -> Result<(ExitCode, u64)> {
     let bar =
         ProgressBar::new(1000).with_style(ProgressStyle::with_template("{wide_bar} {percent}% {msg}, {eta} left")?);
-    let (shown, mut next_line, rejected) = (bar.clone(), 1, args.output_dir.join("_rejected"));
+    let shown = bar.clone();
+    let mut next_line = 1;
+    let rejected = args.output_dir.join("_rejected");
     let job = job
         // Not .jsonl, so that a reader of OUTPUT_DIR/**/*.jsonl finds only data.
         .dead_letters(FileSink::json(&rejected).extension("txt"))
@@ -159,14 +191,14 @@ async fn run(args: &Args, job: JobBuilder<impl JobSource, impl TwoPhaseSink>) ->
         });
     let job = if args.state_in_destination { job.state_in_destination().durable_dir(&args.output_dir) } else { job };
     if args.command.as_ref().is_some_and(|command| !matches!(command, JobCommand::Run)) {
-        return Ok(job.run_command(args.command.clone()).await);
+        return Ok((job.run_command(args.command.clone()).await, 0));
     }
     let summary = job.with_commands().run().await;
     bar.finish_and_clear();
     let summary = summary?;
-    println!("{summary}\noutput: {}", args.output_dir.display());
+    report(&format!("{summary}\noutput: {}", args.output_dir.display()));
     if summary.dead_letters > 0 {
-        println!("unreadable records, with line numbers and reasons: {}", rejected.display());
+        report(&format!("unreadable records, with line numbers and reasons: {}", rejected.display()));
     }
-    Ok(ExitCode::SUCCESS)
+    Ok((ExitCode::SUCCESS, summary.records_out))
 }

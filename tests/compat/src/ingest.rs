@@ -1,4 +1,4 @@
-//! The example `ingest`, whose first run fixes the types of its Parquet columns.
+//! The example `ingest`, whose later runs keep or widen the types of its Parquet columns.
 
 use std::{
     fs::{self, File},
@@ -13,8 +13,8 @@ use crate::{Programs, job::files, process::run, python};
 
 const COLUMNS: [&str; 5] = ["id", "zip", "price", "day", "note"];
 const FIRST_ROWS: &str = "id,zip,price,day,note\n1,01234,1.50,2026-01-01,a\n2,99999,20.25,2026-01-02,b\n";
-/// A new inference would widen `price` for this row. The stored schema rejects it.
-const MISFIT: &str = "4,00004,0.125,2026-01-04,d";
+/// A new inference would make `price` text for this row. The stored schema rejects it.
+const MISFIT: &str = "4,00004,free,2026-01-04,d";
 
 fn command(programs: &Programs, dir: &Path) -> Command {
     let program = programs.job.with_file_name("ingest");

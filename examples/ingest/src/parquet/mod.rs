@@ -1,142 +1,83 @@
 //! Parquet output. Columns are text, unless their types are inferred or declared.
 
+mod committed;
+mod convert;
+mod output;
 mod schema;
 mod survey;
 mod types;
+mod values;
 
-use std::{
-    collections::{HashMap, HashSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::Result;
 use ratified::{
-    job::{BatchError, BatchFormat, CsvRows},
+    CheckpointHint, RecordSize,
+    job::FileSource,
     object_store::{
-        ArrowFormat,
+        Encoder, Format,
         arrow::{
             array::RecordBatch,
-            schema::{self as arrow, Field},
+            schema::{DataType, Field, Schema},
         },
     },
     prelude::*,
 };
-use serde_json::value::{RawValue, to_raw_value};
 
 use self::{
-    schema::{Column, Schema},
-    survey::Survey,
-    types::{ColumnType, Values},
+    convert::ToColumns,
+    output::{ColumnSurvey, Output},
+    schema::Flags,
+    survey::ToFindings,
 };
-use crate::{
-    Args,
-    json_lines::unusable,
-    record::{Record, object},
-};
+use crate::Args;
 
-pub(crate) async fn prepare(args: &Args, is_json: bool) -> Result<(ToColumns, ObjectStoreSink<RecordBatch>)> {
-    let columns = columns(args, is_json).await?.columns;
-    let fields: Vec<_> = columns.iter().map(|column| Field::new(&column.name, column.kind.data_type(), true)).collect();
-    let schema = Arc::new(arrow::Schema::new(fields));
-    let sink =
-        ObjectStoreSink::local(&args.output_dir, "parquet".parse()?, Parquet::batches(schema.clone())).build()?;
-    let arrow = ArrowFormat::new(schema).exact_names().keep_empty_text().deny_unknown_fields();
-    Ok((ToColumns { arrow, columns: columns.into_iter().map(|column| (column.name.clone(), column)).collect() }, sink))
+pub(crate) struct ParquetJob {
+    pub(crate) files: FileSource<RecordBatch>,
+    pub(crate) sink: ObjectStoreSink<RecordBatch>,
+    pub(crate) output: Arc<Output>,
 }
 
-async fn columns(args: &Args, is_json: bool) -> Result<Schema> {
-    let declared: Vec<_> = args.column_type.iter().map(|flag| schema::declared(flag)).collect::<Result<_>>()?;
-    let names: HashSet<_> = declared.iter().map(|column| &column.name).collect();
-    ensure!(names.len() == declared.len(), "a column is declared twice; remove one --column-type");
-    let (file, is_typed) = (args.output_dir.join("_state/schema.json"), args.infer_types || !declared.is_empty());
-    if let Some(fixed) = Schema::load(&file)? {
-        return fixed.check(&declared, args.infer_types).map(|()| fixed);
-    }
-    let has_output = args.output_dir.join("parquet").read_dir().is_ok_and(|mut files| files.next().is_some());
-    ensure!(
-        !(is_typed && has_output),
-        "OUTPUT_DIR has Parquet files with text columns; use a new OUTPUT_DIR for typed ones"
-    );
-    let survey = Survey { infers_types: args.infer_types };
-    let found = match args.input.path.is_file() {
-        true => survey::columns(args.input.files(is_json, survey)).await?,
-        false => survey::columns(args.directory(is_json, survey)).await?,
-    };
-    let schema = Schema::new(found, &declared, args.infer_types)?;
-    if is_typed && !schema.columns.is_empty() {
-        schema.save(&file).with_context(|| format!("cannot create {}", file.display()))?;
-        let shown: Vec<_> = schema.columns.iter().map(|column| format!("{:?} {}", column.name, column.kind)).collect();
-        println!("columns: {}", shown.join(", "));
-    }
-    Ok(schema)
+pub(crate) fn prepare(args: &Args, is_json: bool) -> Result<ParquetJob> {
+    let flags = Flags::parse(args.infer_types, &args.column_type)?;
+    let output = Arc::new(Output::new(args.output_dir.clone(), flags));
+    let surveyed = args.input.files(is_json, ToFindings(output.clone()));
+    let files = args.input.files(is_json, ToColumns(output.clone())).survey(surveyed, ColumnSurvey(output.clone()));
+    let undecided = Parquet::batches(Arc::new(Schema::new(vec![Field::new("none", DataType::Utf8, false)])));
+    let format = LateParquet { output: output.clone(), undecided };
+    let sink = ObjectStoreSink::local(&args.output_dir, "parquet".parse()?, format).build()?;
+    Ok(ParquetJob { files, sink, output })
 }
 
-/// Converts rows to the output's columns.
-pub(crate) struct ToColumns {
-    arrow: ArrowFormat,
-    columns: HashMap<String, Column>,
+/// Parquet files whose schema is decided after the sink has been built, and before it receives a row.
+struct LateParquet {
+    output: Arc<Output>,
+    undecided: Parquet<RecordBatch>,
 }
 
-impl ToColumns {
-    /// The type of a column that was inferred. Rows that arrive after the first run may not fit it.
-    fn inferred(&self, name: &str) -> Option<ColumnType> {
-        self.columns
-            .get(name)
-            .filter(|column| !column.is_declared && column.kind != ColumnType::Text)
-            .map(|column| column.kind)
+impl Format<RecordBatch> for LateParquet {
+    fn extension(&self) -> &str {
+        self.undecided.extension()
     }
 
-    /// Quotes the values that must reach their column as written.
-    fn quoted(&self, index: usize, line: &str) -> Result<String, BatchError> {
-        let (mut fields, mut names, Record(parsed)) = (Vec::new(), HashSet::new(), object(index, line)?);
-        for (name, value) in &parsed {
-            let (text, invalid) =
-                (value.get(), |why: &str| BatchError::Row { index, reason: format!("field {name:?}: {why}") });
-            if !names.insert(name) {
-                return Err(invalid("it occurs twice"));
-            }
-            if let Some(kind) = self.inferred(name).filter(|kind| !kind.accepts(Values::of_json(text))) {
-                return Err(invalid(&misfit(kind)));
-            }
-            let Some(column) = self.columns.get(&**name) else {
-                return Err(invalid("the first run fixed the columns without it"));
-            };
-            let is_string =
-                text.starts_with('"') && (!text.contains("\\u") || serde_json::from_str::<String>(text).is_ok());
-            let is_quoted =
-                matches!(column.kind, ColumnType::Text | ColumnType::Decimal(..)) && !is_string && text != "null";
-            fields.push((
-                name,
-                if is_quoted { to_raw_value(text).map_err(unusable)? } else { RawValue::to_owned(value) },
-            ));
-        }
-        serde_json::to_string(&Record(fields)).map_err(unusable)
-    }
-}
-
-fn misfit(kind: ColumnType) -> String {
-    format!("the column's inferred type, {kind}, cannot hold the value as it is written")
-}
-
-impl BatchFormat for ToColumns {
-    type Batch = RecordBatch;
-
-    fn convert_csv(&self, rows: &CsvRows<'_>) -> Result<RecordBatch, BatchError> {
-        for (column, kind) in rows.columns().filter_map(|(column, name)| Some((column, self.inferred(name)?))) {
-            if let Some(row) = (0..rows.count()).find(|row| !kind.accepts(Values::of_cell(rows.text(*row, column)))) {
-                return Err(rows.invalid(row, column, misfit(kind)));
-            }
-        }
-        self.arrow.convert_csv(rows)
+    fn content_type(&self) -> &str {
+        self.undecided.content_type()
     }
 
-    fn convert_json(&self, lines: &[&str]) -> Result<RecordBatch, BatchError> {
-        let lines: Vec<_> =
-            lines.iter().enumerate().map(|(index, line)| self.quoted(index, line)).collect::<Result<_, _>>()?;
-        self.arrow.convert_json(&lines.iter().map(String::as_str).collect::<Vec<_>>())
+    fn encoder(&self) -> Result<Box<dyn Encoder<RecordBatch>>, Cause> {
+        let decided = self.output.decided().filter(|columns| !columns.schema.columns.is_empty());
+        decided.map_or_else(|| self.undecided.encoder(), |columns| columns.parquet.encoder())
     }
 
-    fn memory_bytes(&self, batch: &RecordBatch) -> usize {
-        self.arrow.memory_bytes(batch)
+    fn borrowed_rows(&self) -> usize {
+        self.undecided.borrowed_rows()
+    }
+
+    fn checkpoint_hint(&self) -> CheckpointHint {
+        self.undecided.checkpoint_hint()
+    }
+
+    fn record_size(&self, batch: &RecordBatch) -> Option<RecordSize> {
+        self.undecided.record_size(batch)
     }
 }

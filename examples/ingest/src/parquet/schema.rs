@@ -1,82 +1,182 @@
-//! The output's columns, and the file that fixes them across runs.
+//! The output's columns, and how flags and new input change them.
 
-use std::{fs, io, path::Path};
-
-use anyhow::{Context as _, Result, anyhow, ensure};
-use ratified::author::{Version, sync_dir};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use ratified::author::Version;
 use serde::{Deserialize, Serialize};
 
-use super::{survey::Columns, types::ColumnType};
+use super::{
+    survey::{Findings, Found},
+    types::ColumnType,
+    values::Values,
+};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Column {
     pub(super) name: String,
     #[serde(rename = "type")]
     pub(super) kind: ColumnType,
-    /// A declared type also converts values such as `007`.
+    /// A declared type also converts values such as `007`, and only a flag widens it.
     pub(super) is_declared: bool,
+    /// Some value was written with a trailing zero, as in `1.10`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_padded: bool,
 }
 
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Schema {
     version: Version<1>,
-    is_inferred: bool,
+    pub(super) is_inferred: bool,
     pub(super) columns: Vec<Column>,
 }
 
-/// Parses `NAME=TYPE`.
-pub(super) fn declared(flag: &str) -> Result<Column> {
-    let (name, kind) = flag.rsplit_once('=').with_context(|| format!("--column-type {flag:?} is not NAME=TYPE"))?;
-    let kind = kind.parse().map_err(|why| anyhow!("column {name:?}: {why}"))?;
-    Ok(Column { name: name.to_owned(), kind, is_declared: true })
+/// The types that the command line asks for.
+#[derive(Debug, Clone)]
+pub(super) struct Flags {
+    infers_types: bool,
+    declared: Vec<Column>,
 }
 
-impl Schema {
-    pub(super) fn new(found: Columns, declared: &[Column], is_inferred: bool) -> Result<Self> {
-        let column = |(name, values): (String, super::types::Values)| {
-            let declared = declared.iter().find(|column| column.name == name).cloned();
-            declared.unwrap_or(Column { name, kind: values.column_type(), is_declared: false })
+impl Flags {
+    pub(super) fn parse(infers_types: bool, column_types: &[String]) -> Result<Self> {
+        let mut declared = Vec::<Column>::new();
+        for flag in column_types {
+            let (name, kind) =
+                flag.rsplit_once('=').with_context(|| format!("--column-type {flag:?} is not NAME=TYPE"))?;
+            let kind = kind.parse().map_err(|why| anyhow!("column {name:?}: {why}"))?;
+            ensure!(
+                declared.iter().all(|other| other.name != name),
+                "a column is declared twice; remove one --column-type"
+            );
+            declared.push(Column { name: name.to_owned(), kind, is_declared: true, is_padded: false });
+        }
+        Ok(Self { infers_types, declared })
+    }
+
+    /// The committed columns with the declared types. Fails if old and new files could not be read together.
+    pub(super) fn apply(&self, committed: Option<&Schema>) -> Result<Schema> {
+        const REMEDY: &str = "Omit the flag, or use a new OUTPUT_DIR";
+        let Some(mut schema) = committed.cloned() else {
+            return Ok(Schema { is_inferred: self.infers_types, ..Schema::default() });
         };
-        let schema = Self { version: Version, is_inferred, columns: found.list.into_iter().map(column).collect() };
-        for Column { name, .. } in declared.iter().filter(|_| !schema.columns.is_empty()) {
-            let names: Vec<_> = schema.columns.iter().take(30).map(|column| &column.name).collect();
-            let is_known = schema.columns.iter().any(|column| column.name == *name);
-            ensure!(is_known, "the input has no column {name:?}, only {names:?}; correct --column-type");
+        if self.infers_types && !schema.is_inferred {
+            ensure!(
+                schema.is_typed(),
+                "OUTPUT_DIR has Parquet files with text columns; use a new OUTPUT_DIR for typed ones"
+            );
+            bail!("the output was written without --infer-types. {REMEDY}");
+        }
+        for declared @ Column { name, kind, .. } in &self.declared {
+            let Some(column) = schema.columns.iter_mut().find(|column| column.name == *name) else { continue };
+            let old = column.kind;
+            ensure!(
+                old.may_become(*kind),
+                "column {name:?} is {old} in the schema of the output, and cannot become {kind}. {REMEDY}"
+            );
+            column.clone_from(declared);
         }
         Ok(schema)
     }
 
-    /// Rejects flags that ask for other types.
-    pub(super) fn check(&self, declared: &[Column], infers_types: bool) -> Result<()> {
-        const REMEDY: &str = "Omit the flag, or use a new OUTPUT_DIR";
-        ensure!(self.is_inferred || !infers_types, "the first run fixed the schema without --infer-types. {REMEDY}");
-        for Column { name, kind, .. } in declared {
-            let fixed = self.columns.iter().find(|column| column.name == *name).map(|column| column.kind);
-            let shown = fixed.map_or("absent".to_owned(), |fixed| fixed.to_string());
-            ensure!(
-                fixed == Some(*kind),
-                "column {name:?} is {shown} in the schema that the first run fixed, not {kind}. {REMEDY}"
+    /// Adds the columns of the unread input, and widens types for its values. Also returns what the user must know.
+    pub(super) fn extend(&self, mut schema: Schema, findings: &Findings) -> Result<(Schema, Vec<String>)> {
+        let mut notes = Vec::new();
+        let old = schema.columns.len();
+        for found in &findings.columns {
+            let index =
+                schema.columns.iter().take(old).position(|column| column.name == found.name).unwrap_or_else(|| {
+                    let declared = self.declared.iter().find(|column| column.name == found.name).cloned();
+                    let kind = ColumnType::of(found.values);
+                    schema.columns.push(declared.unwrap_or(Column {
+                        name: found.name.clone(),
+                        kind,
+                        is_declared: false,
+                        is_padded: false,
+                    }));
+                    schema.columns.len() - 1
+                });
+            notes.extend(
+                schema
+                    .columns
+                    .get_mut(index)
+                    .filter(|column| !column.is_declared)
+                    .and_then(|column| column.take(found)),
             );
         }
-        Ok(())
-    }
-
-    pub(super) fn load(path: &Path) -> Result<Option<Self>> {
-        let failed = || format!("cannot read {}; restore it, or use a new OUTPUT_DIR", path.display());
-        match fs::read(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            content => serde_json::from_slice(&content.with_context(failed)?).with_context(failed),
+        for Column { name, .. } in self.declared.iter().filter(|_| !findings.columns.is_empty()) {
+            let names: Vec<_> = schema.columns.iter().take(30).map(|column| &column.name).collect();
+            let is_known = schema.columns.iter().any(|column| column.name == *name);
+            ensure!(is_known, "the input has no column {name:?}, only {names:?}; correct --column-type");
         }
+        Ok((schema, notes))
     }
 
-    /// Creates the file atomically and durably. If another process was first, it fails.
-    pub(super) fn save(&self, path: &Path) -> Result<()> {
-        let dir = path.parent().unwrap_or(path);
-        fs::create_dir_all(dir)?;
-        let file = tempfile::NamedTempFile::new_in(dir)?;
-        serde_json::to_writer_pretty(&file, self)?;
-        file.as_file().sync_all()?;
-        file.persist_noclobber(path)?;
-        Ok(sync_dir(dir)?)
+    /// Adds the declared columns that the output lacks. A redrive has no input that could show them.
+    pub(super) fn with_declared(&self, mut schema: Schema) -> Schema {
+        let is_new = |declared: &&Column| schema.columns.iter().all(|column| column.name != declared.name);
+        let added: Vec<_> = self.declared.iter().filter(is_new).cloned().collect();
+        schema.columns.extend(added);
+        schema
+    }
+}
+
+impl Column {
+    /// Widens an inferred column. Returns a note if its type may not be what the values mean.
+    fn take(&mut self, found: &Found) -> Option<String> {
+        self.kind = found.wider.iter().fold(self.kind, |kind, value| kind.widened(*value).unwrap_or(kind));
+        let flag = |kind| format!("--column-type {:?}", format!("{}={kind}", self.name));
+        let Values::Numbers(numbers) = found.values else {
+            return (found.may_group_thousands && self.kind == ColumnType::Text).then(|| {
+                format!(
+                    "column {:?} stays text, because a point may group thousands in a file with semicolons. If it is a \
+                     decimal point, pass --delimiter ';' with a new OUTPUT_DIR",
+                    self.name
+                )
+            });
+        };
+        self.is_padded |= numbers.is_padded;
+        let scale = self.kind.scale()?.max(numbers.scale.into());
+        let has_other_scales = usize::from(numbers.min_scale) < scale || found.old_scale.is_some_and(|old| old < scale);
+        (self.is_padded && has_other_scales).then(|| {
+            format!(
+                "column {:?} is {}, where 1.1 and 1.10 are equal. If it has version numbers or codes, pass {} with a new \
+                 OUTPUT_DIR",
+                self.name,
+                self.kind,
+                flag("text")
+            )
+        })
+    }
+}
+
+impl Schema {
+    pub(super) fn new(is_inferred: bool, columns: Vec<Column>) -> Self {
+        Self { version: Version, is_inferred, columns }
+    }
+
+    pub(super) fn is_typed(&self) -> bool {
+        self.is_inferred || self.columns.iter().any(|column| column.is_declared)
+    }
+
+    /// Whether this can be a later state of the other schema.
+    pub(super) fn extends(&self, other: &Self) -> bool {
+        let mut pairs = other.columns.iter().zip(&self.columns);
+        self.columns.len() >= other.columns.len()
+            && pairs.all(|(old, new)| old.name == new.name && old.kind.may_become(new.kind))
+    }
+
+    /// What the report says about this schema, if it is new or has changed.
+    pub(super) fn changes(&self, committed: Option<&Self>) -> Option<String> {
+        let old = committed.map(|committed| committed.columns.as_slice()).unwrap_or_default();
+        let is_changed = |(index, new): &(usize, &Column)| old.get(*index).is_none_or(|old| old.kind != new.kind);
+        let changed = self.columns.iter().enumerate().filter(is_changed);
+        let changed: Vec<_> = changed.map(|(_, column)| format!("{:?} {}", column.name, column.kind)).collect();
+        match (old, changed.join(", ")) {
+            _ if changed.is_empty() => None,
+            ([], list) => self.is_typed().then(|| format!("columns: {list}")),
+            (_, list) => Some(format!(
+                "new or wider columns: {list}. Earlier files keep their schema, so combine the files by column name \
+                 (union_by_name in DuckDB)"
+            )),
+        }
     }
 }

@@ -1,91 +1,134 @@
-//! Reads the whole input once, because any record or file may add a column or rule out a type.
+//! Finds the columns and types in the unread input, because any record may add a column or rule out a type.
 
-use std::{collections::HashMap, time::Duration};
+use std::{collections::HashMap, sync::Arc};
 
-use anyhow::{Result, ensure};
-use indicatif::ProgressBar;
-use ratified::{
-    job::{BatchError, BatchFormat, CsvRows, FileRecord, JobError, Read, Source},
-    prelude::*,
+use ratified::job::{BatchError, BatchFormat, CsvRows};
+
+use super::{
+    output::Output,
+    schema::Column,
+    types::ColumnType,
+    values::{Values, may_group_thousands},
 };
-
-use super::types::Values;
 use crate::record::object;
 
-const MAX_COLUMNS: usize = 10_000;
-const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// What the input has in one column.
+#[derive(Debug, Clone)]
+pub(super) struct Found {
+    pub(super) name: String,
+    /// For a committed column, only the values that it can take.
+    pub(super) values: Values,
+    /// Those that need a wider type than the committed one.
+    pub(super) wider: Vec<Values>,
+    pub(super) old_scale: Option<usize>,
+    pub(super) may_group_thousands: bool,
+}
 
-/// In the order of their first appearance.
-#[derive(Clone, Default)]
-pub(super) struct Columns {
-    pub(super) list: Vec<(String, Values)>,
+/// The columns in the order of their first appearance.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Findings {
+    pub(super) columns: Vec<Found>,
     indexes: HashMap<String, usize>,
 }
 
-impl Columns {
-    fn add(&mut self, name: &str, values: Values) {
-        if let Some((_, known)) = self.indexes.get(name).and_then(|index| self.list.get_mut(*index)) {
-            *known = known.and(values);
-        } else {
-            self.indexes.insert(name.to_owned(), self.list.len());
-            self.list.push((name.to_owned(), values));
+impl Found {
+    #[inline]
+    fn add(&mut self, value: Values, committed: Option<ColumnType>) {
+        match committed.map(|kind| (kind, kind.widened(value))) {
+            Some((_, None)) => return,
+            Some((kind, Some(wider))) if wider != kind && !self.wider.contains(&value) => self.wider.push(value),
+            _ => {}
+        }
+        self.values = self.values.and(value);
+    }
+}
+
+impl Findings {
+    fn column(&mut self, name: &str, old_scale: Option<usize>) -> Option<&mut Found> {
+        let index = self.indexes.get(name).copied().unwrap_or_else(|| {
+            let found = Found {
+                name: name.to_owned(),
+                values: Values::Null,
+                wider: Vec::new(),
+                old_scale,
+                may_group_thousands: false,
+            };
+            self.columns.push(found);
+            *self.indexes.entry(name.to_owned()).or_insert(self.columns.len() - 1)
+        });
+        self.columns.get_mut(index)
+    }
+
+    pub(super) fn merge(&mut self, later: &Self) {
+        for more in &later.columns {
+            let Some(found) = self.column(&more.name, more.old_scale) else { continue };
+            found.values = found.values.and(more.values);
+            found.may_group_thousands |= more.may_group_thousands;
+            let wider: Vec<_> = more.wider.iter().filter(|value| !found.wider.contains(value)).collect();
+            found.wider.extend(wider);
         }
     }
 }
 
-pub(super) struct Survey {
-    pub(super) infers_types: bool,
+/// The format of the survey.
+pub(crate) struct ToFindings(pub(super) Arc<Output>);
+
+/// The columns that the output has before the survey.
+#[derive(Debug, Default)]
+pub(super) struct Known {
+    pub(super) is_inferred: bool,
+    pub(super) columns: HashMap<String, Column>,
 }
 
-impl BatchFormat for Survey {
-    type Batch = Columns;
+impl Known {
+    /// Whether the values of a column matter, and its type so far.
+    fn rule(&self, name: &str) -> (bool, Option<ColumnType>) {
+        match self.columns.get(name) {
+            Some(column) => (!column.is_declared && column.kind.is_numeric(), Some(column.kind)),
+            None => (self.is_inferred, None),
+        }
+    }
+}
 
-    fn convert_csv(&self, rows: &CsvRows<'_>) -> Result<Columns, BatchError> {
-        let mut columns = Columns::default();
+impl BatchFormat for ToFindings {
+    type Batch = Findings;
+
+    fn convert_csv(&self, rows: &CsvRows<'_>) -> Result<Findings, BatchError> {
+        let known = self.0.known();
+        let mut findings = Findings::default();
         for (column, name) in rows.columns() {
-            let (mut values, mut row) = (Values::Null, 0);
-            while self.infers_types && row < rows.count() && !values.is_text() {
-                (values, row) = (values.and(Values::of_cell(rows.text(row, column))), row + 1);
+            let (has_type, committed) = known.rule(name);
+            let Some(found) = findings.column(name, committed.and_then(ColumnType::scale)).filter(|_| has_type) else {
+                continue;
+            };
+            for row in 0..rows.count() {
+                found.add(Values::of_cell(rows, row, column), committed);
+                if found.values.is_text() {
+                    found.may_group_thousands =
+                        rows.has_ambiguous_points() && may_group_thousands(rows.text(row, column));
+                    break;
+                }
             }
-            columns.add(name, values);
         }
-        Ok(columns)
+        Ok(findings)
     }
 
-    fn convert_json(&self, lines: &[&str]) -> Result<Columns, BatchError> {
-        let mut columns = Columns::default();
+    fn convert_json(&self, lines: &[&str]) -> Result<Findings, BatchError> {
+        let known = self.0.known();
+        let mut findings = Findings::default();
         for (index, line) in lines.iter().enumerate() {
             for (name, value) in object(index, line)?.0 {
-                columns.add(&name, if self.infers_types { Values::of_json(value.get()) } else { Values::Null });
+                let (has_type, committed) = known.rule(&name);
+                if let Some(found) = findings.column(&name, committed.and_then(ColumnType::scale)).filter(|_| has_type)
+                {
+                    found.add(Values::of_json(value.get()), committed);
+                }
             }
         }
-        Ok(columns)
+        Ok(findings)
     }
 
-    fn memory_bytes(&self, columns: &Columns) -> usize {
-        size_of_val(columns.list.as_slice())
-    }
-}
-
-pub(super) async fn columns(mut source: impl Source<Record = FileRecord<Columns>>) -> Result<Columns> {
-    let failed = |cause| RunError::from(JobError::Source(cause));
-    let (mut all, mut reports) = (Columns::default(), 1);
-    let spinner = ProgressBar::new_spinner().with_message("finding the columns");
-    source.seek(None).await.map_err(failed)?;
-    loop {
-        match source.read(4096).await.map_err(failed)? {
-            Read::Records(records) => {
-                let found = records.iter().filter_map(FileRecord::value).flat_map(|columns| &columns.list);
-                found.for_each(|(name, values)| all.add(name, *values));
-            }
-            Read::Idle => tokio::time::sleep(Duration::from_millis(50)).await,
-            Read::End => return Ok(all),
-        }
-        ensure!(all.list.len() <= MAX_COLUMNS, "the input has more than {MAX_COLUMNS} field names; omit --parquet");
-        spinner.tick();
-        if spinner.is_hidden() && spinner.elapsed() >= REPORT_INTERVAL * reports {
-            eprintln!("finding the columns: {} MiB read", source.progress().bytes_read.unwrap_or(0) >> 20);
-            reports += 1;
-        }
+    fn memory_bytes(&self, findings: &Findings) -> usize {
+        size_of_val(findings.columns.as_slice())
     }
 }

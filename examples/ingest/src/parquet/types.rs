@@ -1,16 +1,16 @@
-//! Column types, and the rules that infer them without changing a value.
+//! Column types, and the rules that choose and widen them without changing a value.
 
 use std::{fmt, str::FromStr};
 
-use ratified::{
-    object_store::arrow::schema::{DataType, TimeUnit},
-    value::PlainTime,
-};
+use ratified::object_store::arrow::schema::{DataType, TimeUnit};
 use serde::{Deserialize, Serialize};
+
+use super::values::Values;
 
 const MAX_DIGITS: usize = 38;
 /// A decimal with this many digits is stored in eight bytes.
-const SHORT_DIGITS: usize = 18;
+pub(super) const SHORT_DIGITS: usize = 18;
+const BIGINT_DIGITS: usize = 19;
 /// Later rows may be larger than those that were seen.
 const SPARE_DIGITS: usize = 3;
 
@@ -57,6 +57,32 @@ impl fmt::Display for ColumnType {
 }
 
 impl ColumnType {
+    /// The type of a new column with these values.
+    pub(super) fn of(values: Values) -> Self {
+        match values {
+            Values::Numbers(numbers) if numbers.are_bigints => Self::Bigint,
+            Values::Numbers(numbers) => match usize::from(numbers.whole) + usize::from(numbers.scale) {
+                digits if digits + SPARE_DIGITS <= SHORT_DIGITS => Self::Decimal(SHORT_DIGITS as u8, numbers.scale),
+                ..=MAX_DIGITS => Self::Decimal(MAX_DIGITS as u8, numbers.scale),
+                _ => Self::Text,
+            },
+            Values::Null => Self::Text,
+            Values::Other(kind) => kind,
+        }
+    }
+
+    /// The inverse of [`data_type`](Self::data_type).
+    pub(super) fn of_data_type(kind: &DataType) -> Option<Self> {
+        use ColumnType::{Bigint, Boolean, Date, Double, Integer, Text, Timestamp, Timestamptz};
+
+        if let DataType::Decimal128(precision, scale) = *kind {
+            return Some(Self::Decimal(precision, scale.try_into().ok()?));
+        }
+        [Text, Boolean, Integer, Bigint, Double, Date, Timestamp, Timestamptz]
+            .into_iter()
+            .find(|own| own.data_type() == *kind)
+    }
+
     pub(super) fn data_type(self) -> DataType {
         match self {
             Self::Text => DataType::Utf8,
@@ -71,116 +97,51 @@ impl ColumnType {
         }
     }
 
-    /// Whether an inferred column may take such a value. Its conversion still checks the range.
-    pub(super) fn accepts(self, values: Values) -> bool {
-        match (self, values) {
-            (Self::Text, _) | (_, Values::Null) | (Self::Decimal(..), Values::Numbers { .. }) => true,
-            _ => self == values.column_type(),
-        }
-    }
-}
-
-/// What the values of a column have in common.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Values {
-    Null,
-    /// The most digits before and after the point.
-    Numbers {
-        whole: usize,
-        scale: usize,
-        are_bigints: bool,
-    },
-    Other(ColumnType),
-}
-
-impl Values {
-    const TEXT: Self = Self::Other(ColumnType::Text);
-
-    #[inline]
-    pub(super) fn of_cell(text: &str) -> Self {
-        match text {
-            "" => Self::Null,
-            "true" | "false" | "TRUE" | "FALSE" | "True" | "False" => Self::Other(ColumnType::Boolean),
-            _ => number(text, false).unwrap_or_else(|| Self::of_string(text)),
-        }
-    }
-
-    /// A JSON string stays text unless it is a date or a time, for which JSON has no other form.
-    pub(super) fn of_json(text: &str) -> Self {
-        match text.strip_prefix('"').and_then(|text| text.strip_suffix('"')) {
-            Some(string) => Self::of_string(string),
-            None if text == "null" => Self::Null,
-            None => number(text, true).unwrap_or_else(|| Self::of_cell(text)),
-        }
-    }
-
-    /// A column cannot keep an offset or nanoseconds.
-    #[inline]
-    fn of_string(text: &str) -> Self {
-        let time = PlainTime::parse(text.as_bytes()).filter(|time| time.micros().is_some());
-        Self::Other(match time.map(|time| (time.nanos, time.offset)) {
-            Some((None, _)) => ColumnType::Date,
-            Some((_, None)) => ColumnType::Timestamp,
-            Some((_, Some(0))) => ColumnType::Timestamptz,
-            _ => ColumnType::Text,
-        })
-    }
-
-    pub(super) fn is_text(self) -> bool {
-        self == Self::TEXT
-    }
-
-    #[inline]
-    pub(super) fn and(self, other: Self) -> Self {
-        match (self, other) {
-            (Self::Null, values) | (values, Self::Null) => values,
-            (Self::Numbers { whole, scale, are_bigints }, Self::Numbers { whole: w, scale: s, are_bigints: b }) => {
-                Self::Numbers { whole: whole.max(w), scale: scale.max(s), are_bigints: are_bigints && b }
-            }
-            _ if self == other => self,
-            _ => Self::TEXT,
-        }
-    }
-
-    pub(super) fn column_type(self) -> ColumnType {
+    /// The digits before and after the point.
+    const fn digits(self) -> Option<(usize, usize)> {
         match self {
-            Self::Numbers { are_bigints: true, .. } => ColumnType::Bigint,
-            Self::Numbers { whole, scale, .. } if whole + scale <= MAX_DIGITS => {
-                let precision = if whole + scale + SPARE_DIGITS <= SHORT_DIGITS { SHORT_DIGITS } else { MAX_DIGITS };
-                ColumnType::Decimal(precision as u8, scale as u8)
-            }
-            Self::Null | Self::Numbers { .. } => ColumnType::Text,
-            Self::Other(kind) => kind,
+            Self::Integer => Some((10, 0)),
+            Self::Bigint => Some((BIGINT_DIGITS, 0)),
+            Self::Decimal(precision, scale) => Some((precision.saturating_sub(scale) as usize, scale as usize)),
+            _ => None,
         }
     }
-}
 
-/// `None` for text that a number would not preserve, such as `007` or `+44`. In CSV, `12E3` may be a code.
-#[inline]
-fn number(text: &str, is_json: bool) -> Option<Values> {
-    let digits = |text: &[u8]| text.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let unsigned = text.strip_prefix('-').unwrap_or(text).as_bytes();
-    let (whole, mut rest) = unsigned.split_at(digits(unsigned));
-    if matches!(whole, [] | [b'0', _, ..]) {
-        return None;
+    pub(super) fn is_numeric(self) -> bool {
+        self == Self::Double || self.digits().is_some()
     }
-    if rest.is_empty() {
-        let are_bigints = whole.len() <= SHORT_DIGITS || text.parse::<i64>().is_ok();
-        return Some(Values::Numbers { whole: whole.len(), scale: 0, are_bigints });
+
+    pub(super) fn scale(self) -> Option<usize> {
+        self.digits().map(|(_, scale)| scale)
     }
-    let mut scale = 0;
-    if let [b'.', fraction @ ..] = rest {
-        scale = Some(digits(fraction)).filter(|count| *count > 0)?;
-        rest = fraction.split_at(scale).1;
-    }
-    let exponent: i8 = match rest {
-        [] => 0,
-        [b'e' | b'E', exponent @ ..] if is_json || scale > 0 || exponent.starts_with(b"-") => {
-            str::from_utf8(exponent).ok()?.parse().ok()?
+
+    /// The type of an inferred column that also holds this value. `None` if it would have to be of another kind, or would
+    /// leave too few digits before the point.
+    #[inline]
+    pub(super) fn widened(self, value: Values) -> Option<Self> {
+        let number = match (self, value) {
+            (Self::Text, _) | (_, Values::Null) => return Some(self),
+            (_, Values::Other(kind)) => return (kind == self).then_some(self),
+            (Self::Bigint, Values::Numbers(number)) if number.fit_bigint => return Some(self),
+            (_, Values::Numbers(number)) => number,
+        };
+        let (whole, scale) = self.digits()?;
+        let needed = usize::from(number.whole);
+        let places = scale.max(number.places.into());
+        if self != Self::Bigint && needed <= whole && places == scale {
+            return Some(self);
         }
-        _ => return None,
-    };
-    let (whole, scale) =
-        (whole.len().saturating_add_signed(exponent.into()), scale.saturating_add_signed(-isize::from(exponent)));
-    Some(Values::Numbers { whole, scale, are_bigints: false })
+        let wanted = if needed > whole { needed + SPARE_DIGITS } else { whole };
+        let fits = needed.max(whole.min(BIGINT_DIGITS)) + places <= MAX_DIGITS;
+        fits.then(|| Self::Decimal((wanted + places).min(MAX_DIGITS) as u8, places as u8))
+    }
+
+    /// Whether a column may change to the other type, so that a reader can combine old and new files without rounding.
+    pub(super) fn may_become(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Integer, Self::Bigint) => true,
+            (_, Self::Decimal(..)) => self.scale().is_some_and(|scale| Some(scale) <= other.scale()),
+            _ => self == other,
+        }
+    }
 }

@@ -117,7 +117,7 @@ async fn without_dead_letters_a_job_stops_at_the_row_that_the_table_rejects() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn parquet_files_are_read_once_and_a_changed_set_stops_the_job() {
+async fn parquet_files_are_read_once_with_their_partitions() {
     let dir = input("unused", "");
     let write = |name: &str, ids: &str| {
         let table = format!("pa.table({{'id': pa.array({ids}, pa.int64())}})");
@@ -146,7 +146,6 @@ async fn parquet_files_are_read_once_and_a_changed_set_stops_the_job() {
     write("day=c/1.parquet", "range(2000, 2010)");
     assert_eq!(job().run().await.unwrap().records_in, 10);
     write("day=b/late.parquet", "[-1]");
-    assert!(job().run().await.unwrap_err().to_string().contains("sorts before"));
     job().execute(Command::Seek(SeekTarget::End), CommandOptions::default()).await.unwrap();
     assert_eq!(job().run().await.unwrap().records_in, 0);
     assert_eq!(totals(&dir), json!([2009, 2009]));

@@ -21,20 +21,32 @@ struct Producer {
     /// The last id of each file, by its present name.
     files: BTreeMap<String, u64>,
     /// The file whose upload has paused inside a row, and the rest of that row.
-    paused: Option<(String, String)>,
+    paused: Option<(String, Vec<u8>)>,
     generations: u32,
+    /// Its files are Parquet, and it has no log.
+    is_parquet: bool,
 }
 
 impl Producer {
-    fn append(&self, name: &str, text: &str) {
-        let mut file = fs::File::options().append(true).create(true).open(self.inbox.join(name)).unwrap();
-        let header = if file.metadata().unwrap().len() == 0 { "note,id\n" } else { "" };
-        file.write_all(format!("{header}{text}").as_bytes()).unwrap();
+    fn new(dir: &TempDir, is_parquet: bool) -> Self {
+        let inbox = dir.path().join("in");
+        fs::create_dir(&inbox).unwrap();
+        Self { inbox, rows: 0, files: BTreeMap::new(), paused: None, generations: 0, is_parquet }
     }
 
-    fn rows(&mut self, count: u64) -> String {
+    fn append(&self, name: &str, bytes: &[u8]) {
+        let mut file = fs::File::options().append(true).create(true).open(self.inbox.join(name)).unwrap();
+        let header = if file.metadata().unwrap().len() == 0 && !self.is_parquet { "note,id\n" } else { "" };
+        file.write_all(&[header.as_bytes(), bytes].concat()).unwrap();
+    }
+
+    fn rows(&mut self, count: u64) -> Vec<u8> {
         self.rows += count;
-        (self.rows - count..self.rows).map(|id| format!("x,{id:05}\n")).collect()
+        let ids = self.rows - count..self.rows;
+        if self.is_parquet {
+            return crate::parquet_input::encode(ids.map(u64::cast_signed));
+        }
+        ids.flat_map(|id| format!("x,{id:05}\n").into_bytes()).collect()
     }
 
     fn rename(&self, from: &str, to: &str) {
@@ -45,6 +57,24 @@ impl Producer {
         if let Some((name, rest)) = self.paused.take() {
             self.append(&name, &rest);
             self.files.insert(name, self.rows - 1);
+        }
+    }
+
+    /// Rotates as logrotate, Log4j or the kubelet does.
+    fn rotate(&mut self, scheme: u32) {
+        let dated = format!("app-2026-03-04-{}.log", self.rows);
+        match scheme {
+            0 => {
+                let shift = |n| self.rename(&format!("app.log.{n}"), &format!("app.log.{}", n + 1));
+                (1..=self.generations).rev().for_each(shift);
+                self.rename("app.log", "app.log.1");
+                self.generations += 1;
+            }
+            1 => {
+                self.rename("app.log", &dated);
+                run(Command::new("gzip").arg(self.inbox.join(dated))).unwrap();
+            }
+            _ => self.rename("app.log", &format!("app.log.20260304-{:06}", self.rows)),
         }
     }
 
@@ -77,19 +107,55 @@ impl Producer {
                 self.rename(&name, &moved);
                 self.files.insert(moved, last);
             }
+            (5, _) if self.is_parquet => {}
             (5, _) if self.files.contains_key(&name) => {
                 run(Command::new("gzip").arg(self.inbox.join(&name))).unwrap();
                 let last = self.files.remove(&name).unwrap();
                 self.files.insert(format!("{name}.gz"), last);
             }
-            (6, _) if self.inbox.join("log").exists() => {
-                (1..=self.generations).rev().for_each(|n| self.rename(&format!("log.{n}"), &format!("log.{}", n + 1)));
-                self.rename("log", "log.1");
-                self.generations += 1;
-            }
+            (6, _) if self.inbox.join("app.log").exists() => self.rotate(random.random_range(0..3)),
+            _ if self.is_parquet => {}
             _ => {
                 let rows = self.rows(count);
-                self.append("log", &rows);
+                self.append("app.log", &rows);
+            }
+        }
+    }
+}
+
+fn seeds(default: u64) -> std::ops::Range<u64> {
+    0..std::env::var("PRODUCER_SEEDS").map_or(default, |seeds| seeds.parse().unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_job_loads_the_parquet_files_of_a_busy_producer() {
+    for seed in seeds(2) {
+        let dir = tempdir().unwrap();
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut producer = Producer::new(&dir, true);
+        let job = |follows| {
+            let source =
+                ParquetSource::new(dir.path().join("in")).follow(follows).poll_interval(Duration::from_millis(5));
+            crate::parquet_input::job(dir.path(), source).batch_records(1).stop_on_signals(false)
+        };
+        let mut loaded = 0;
+        for round in 0..9 {
+            let running = job(true);
+            let stop = running.stop_handle();
+            let running = tokio::spawn(running.run());
+            for _ in 0..random.random_range(1..16) {
+                producer.step(&mut random, loaded);
+                tokio::time::sleep(Duration::from_millis(random.random_range(10..20))).await;
+            }
+            stop.stop();
+            running.await.unwrap().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            if round % 3 == 2 {
+                producer.resume();
+                job(false).run().await.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+                loaded = producer.rows;
+                let mut ids: Vec<u64> = output(&dir).lines().map(|line| line.parse().unwrap()).collect();
+                ids.sort_unstable();
+                assert!(ids == Vec::from_iter(0..loaded), "seed {seed}, round {round}");
             }
         }
     }
@@ -97,11 +163,9 @@ impl Producer {
 
 #[test]
 fn a_killed_job_loads_what_a_busy_producer_has_written() {
-    for seed in 0..std::env::var("PRODUCER_SEEDS").map_or(1, |seeds| seeds.parse().unwrap()) {
+    for seed in seeds(1) {
         let (dir, mut random, mut loaded) = (tempdir().unwrap(), StdRng::seed_from_u64(seed), 0);
-        let mut producer =
-            Producer { inbox: dir.path().join("in"), rows: 0, files: BTreeMap::new(), paused: None, generations: 0 };
-        fs::create_dir(&producer.inbox).unwrap();
+        let mut producer = Producer::new(&dir, false);
         for round in 0..12 {
             let mut job = command(&dir, "in out").stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
             for _ in 0..random.random_range(1..12) {

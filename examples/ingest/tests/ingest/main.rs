@@ -4,7 +4,10 @@
 mod batches;
 mod columnar;
 mod deliveries;
+mod parquet_input;
 mod partitions;
+#[cfg(feature = "parquet")]
+mod second_day;
 #[cfg(feature = "parquet")]
 mod types;
 

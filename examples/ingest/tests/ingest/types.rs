@@ -62,13 +62,13 @@ fn a_type_is_inferred_only_if_it_changes_no_value() {
 }
 
 #[test]
-fn the_first_run_fixes_the_schema() {
+fn a_value_of_another_kind_is_rejected_and_a_declared_type_stays() {
     let dir = input("a.csv", "id,zip,price\n1,00501,1.5\n2,x,2\n");
     assert!(ingest(&dir, "*.csv out --parquet --column-type price=money").unwrap_err().contains("unknown type"));
     assert!(ingest(&dir, "*.csv out --parquet --column-type cost=date").unwrap_err().contains("no column \"cost\""));
     let flags = "--parquet --infer-types --column-type price=decimal(5,2)";
     ingest(&dir, &format!("*.csv out {flags}")).unwrap();
-    fs::write(dir.path().join("b.csv"), "price,id\n03,3\n4,007\n5.555,5\n6,6.5\n").unwrap();
+    fs::write(dir.path().join("b.csv"), "price,id\n03,3\n4,007\n5.555,5\n6,true\n").unwrap();
     ingest(&dir, "*.csv out --parquet").unwrap();
     let expected = json!([
         ["id", "int64", "1", "2", "3"],
@@ -78,9 +78,6 @@ fn the_first_run_fixes_the_schema() {
     assert_eq!(columns(&dir), expected);
     assert_eq!(content(&dir.path().join("out/_rejected"), "txt").lines().count(), 3);
     assert!(ingest(&dir, "*.csv out --parquet --column-type id=text").unwrap_err().contains("is bigint in the schema"));
-    fs::write(dir.path().join("c.csv"), "id,late\n8,x\n").unwrap();
-    assert!(ingest(&dir, &format!("*.csv out {flags}")).unwrap_err().contains("new OUTPUT_DIR"));
-    assert_eq!(columns(&dir), expected);
     ingest(&dir, "a.csv text --parquet").unwrap();
     assert!(ingest(&dir, "a.csv text --parquet --infer-types").unwrap_err().contains("with text columns"));
 }
@@ -92,7 +89,7 @@ fn json_strings_stay_text_and_json_numbers_keep_their_digits() {
     ingest(&dir, "in.jsonl out --parquet --infer-types").unwrap();
     fs::write(
         dir.path().join("in.jsonl"),
-        format!("{lines}{{\"late\":1}}\n{{\"e\":\"true\"}}\n{{\"a\":\"x\",\"a\":\"y\"}}\n"),
+        format!("{lines}{{\"d\":1}}\n{{\"e\":\"true\"}}\n{{\"a\":\"x\",\"a\":\"y\"}}\n"),
     )
     .unwrap();
     assert!(ingest(&dir, "in.jsonl out --parquet --infer-types").unwrap().contains("3 dead letters"));

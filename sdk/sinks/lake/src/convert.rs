@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use arrow_schema::{Schema, SchemaRef};
-use ratified_object_store::arrow::to_table_batch;
+use ratified_object_store::arrow::{cast_batch, to_table_batch};
 use ratified_runtime::{SinkError, value::Shape};
 use serde::Serialize;
 
-use crate::{cast::cast_batch, settings::Settings, unknown::Unknown};
+use crate::{settings::Settings, unknown::Unknown};
 
 type ToBatches<R> = fn(&SchemaRef, &Settings, &[R]) -> Result<Vec<RecordBatch>, SinkError>;
 
@@ -36,7 +36,8 @@ impl<R: Serialize> Converter<R> {
                 let convert = |schema: &SchemaRef| to_table_batch(schema, records, policy).map_err(SinkError::Rejected);
                 Ok(vec![match settings.declared().apply(schema.fields())? {
                     fields if fields == *schema.fields() => convert(schema)?,
-                    fields => cast_batch(&convert(&Arc::new(Schema::new(fields)))?, schema, policy)?,
+                    fields => cast_batch(&convert(&Arc::new(Schema::new(fields)))?, schema, policy)
+                        .map_err(SinkError::Rejected)?,
                 }])
             },
             note_unknown: |record, table, unknown| unknown.add_record(Shape::of(record), table.fields()),
@@ -50,7 +51,9 @@ impl Converter<RecordBatch> {
         Self {
             to_batches: |schema, settings, batches| {
                 let policy = settings.unknown_fields;
-                let cast = |(index, batch)| cast_batch(batch, schema, policy).map_err(|error| error.at_record(index));
+                let cast = |(index, batch)| {
+                    cast_batch(batch, schema, policy).map_err(|cause| SinkError::Rejected(cause).at_record(index))
+                };
                 batches.iter().enumerate().map(cast).collect()
             },
             note_unknown: |batch, table, unknown| unknown.add_batch(batch.schema_ref().fields(), table.fields()),

@@ -4,7 +4,6 @@
 //! the *head*, the id of the client's latest transaction. Before the head is replaced, a *receipt* records that it was
 //! committed. This proof survives compaction, snapshot expiry and vacuum.
 
-mod cast;
 mod claims;
 mod columns;
 mod committer;

@@ -17,8 +17,8 @@ use parquet::{
 
 use super::{
     arrow::{
-        annotated, conform, data_bytes, dictionaries::Dictionaries, parallel::FileWriter, schema_of, schema_with,
-        to_record_batch,
+        annotated, cast::cast_to_file, conform, data_bytes, dictionaries::Dictionaries, parallel::FileWriter,
+        schema_of, schema_with, to_record_batch,
     },
     format::{Encoder, Format, misconfigured, scoped},
 };
@@ -44,6 +44,13 @@ const CHECKPOINT_BYTES: u64 = 128 * 1024 * 1024;
 type AsBatch<R> = Option<fn(&R) -> &RecordBatch>;
 type ToBatch<R> = Arc<dyn Fn(&[R]) -> Result<RecordBatch, Cause> + Send + Sync>;
 
+#[derive(Clone)]
+struct Schemas {
+    declared: SchemaRef,
+    /// With the types that the files have.
+    stored: SchemaRef,
+}
+
 /// Writes `.parquet` objects, compressed with Snappy by default.
 ///
 /// ```
@@ -57,7 +64,7 @@ type ToBatch<R> = Arc<dyn Fn(&[R]) -> Result<RecordBatch, Cause> + Send + Sync>;
 pub struct Parquet<R> {
     as_batch: AsBatch<R>,
     omitted: Vec<String>,
-    schema: SchemaRef,
+    schema: Schemas,
     to_batch: ToBatch<R>,
     properties: WriterProperties,
     /// `None` with the user's own properties.
@@ -68,7 +75,7 @@ pub struct Parquet<R> {
 
 impl<R> fmt::Debug for Parquet<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Parquet").field("schema", &self.schema).finish_non_exhaustive()
+        f.debug_struct("Parquet").field("schema", &self.schema.declared).finish_non_exhaustive()
     }
 }
 
@@ -103,14 +110,14 @@ impl<R: Serialize> Parquet<R> {
 }
 
 impl Parquet<RecordBatch> {
-    /// Writes records that are Arrow batches. Columns match the schema by name, and a batch is rejected as a whole
-    /// unless its source can [split it](ratified_runtime::job::Source::split_records).
+    /// Writes records that are Arrow batches. Columns match the schema by name and are converted to its types, and an
+    /// absent nullable one is null. A batch is rejected as a whole unless its source can [split it](ratified_runtime::job::Source::split_records).
     pub fn batches(schema: SchemaRef) -> Self {
         let wanted = schema.clone();
         let concat = move |batches: &[RecordBatch]| match batches {
-            [batch] => Ok(batch.clone()),
+            [batch] => cast_to_file(batch, &wanted),
             _ => {
-                let batches: Result<Vec<_>, _> = batches.iter().map(|batch| conform(batch.clone(), &wanted)).collect();
+                let batches: Result<Vec<_>, _> = batches.iter().map(|batch| cast_to_file(batch, &wanted)).collect();
                 arrow_select::concat::concat_batches(&wanted, &batches?).map_err(misconfigured)
             }
         };
@@ -120,7 +127,7 @@ impl Parquet<RecordBatch> {
 
 impl<R> Parquet<R> {
     /// Creates the format. `to_batch` must return one row per record, in order. Its columns and nested fields are
-    /// matched to `schema` by name; a missing, extra or mistyped column stops the job.
+    /// matched to `schema` by name; a missing or extra column, or a type that does not convert, stops the job.
     pub fn new(
         schema: SchemaRef,
         to_batch: impl Fn(&[R]) -> Result<RecordBatch, Cause> + Send + Sync + 'static,
@@ -129,7 +136,7 @@ impl<R> Parquet<R> {
         Self {
             as_batch: None,
             omitted: Vec::new(),
-            schema,
+            schema: Schemas { stored: Arc::new(annotated::schema(&schema)), declared: schema },
             to_batch: Arc::new(to_batch),
             properties: properties.set_writer_version(WriterVersion::PARQUET_1_0).build(),
             dictionaries: Some(Dictionaries::default()),
@@ -147,10 +154,11 @@ impl<R> Parquet<R> {
 
     /// The indexes of the columns that are written.
     fn projection(&self) -> Result<Vec<usize>, Cause> {
-        if let Some(name) = self.omitted.iter().find(|name| self.schema.fields().find(name).is_none()) {
+        if let Some(name) = self.omitted.iter().find(|name| self.schema.stored.fields().find(name).is_none()) {
             return Err(misconfigured(format!("the Parquet schema has no column {name:?}; correct omit_columns")));
         }
-        let kept = self.schema.fields().iter().enumerate().filter(|(_, field)| !self.omitted.contains(field.name()));
+        let kept =
+            self.schema.stored.fields().iter().enumerate().filter(|(_, field)| !self.omitted.contains(field.name()));
         let kept: Vec<_> = kept.map(|(index, _)| index).collect();
         if kept.is_empty() { Err(misconfigured("a Parquet file needs at least one column")) } else { Ok(kept) }
     }
@@ -197,9 +205,9 @@ impl<R: Send + 'static> Format<R> for Parquet<R> {
                 return Err(Cause::new(format!("{key} must be between 1 and {max}")));
             }
         }
-        check_codecs(&self.schema, &self.properties)?;
+        check_codecs(&self.schema.stored, &self.properties)?;
         let projection = self.projection()?;
-        let written = Arc::new(annotated::schema(&self.schema.project(&projection).map_err(misconfigured)?));
+        let written = Arc::new(self.schema.stored.project(&projection).map_err(misconfigured)?);
         let writer = FileWriter::new(written, &self.properties, self.dictionaries.clone());
         Ok(Box::new(ParquetEncoder {
             writer: writer.map_err(Cause::new)?,
@@ -256,7 +264,7 @@ fn check_codecs(schema: &SchemaRef, properties: &WriterProperties) -> Result<(),
 fn convert<R>(
     to_batch: &ToBatch<R>,
     as_batch: AsBatch<R>,
-    schema: &SchemaRef,
+    schema: &Schemas,
     records: &[R],
 ) -> Result<RecordBatch, Cause> {
     let batch = to_batch(records).map_err(|cause| {
@@ -276,7 +284,7 @@ fn convert<R>(
             "to_batch returned {rows} rows for {records} records; return one row per record"
         )));
     }
-    annotated::batch(conform(batch, schema)?)
+    conform(conform(batch, &schema.declared)?, &schema.stored)
 }
 
 /// Reuses the allocation of a row group, which is usually the larger of the two.
@@ -291,7 +299,7 @@ fn append(out: &mut Vec<u8>, mut bytes: Vec<u8>) {
 
 struct ParquetEncoder<R> {
     writer: FileWriter,
-    schema: SchemaRef,
+    schema: Schemas,
     to_batch: ToBatch<R>,
     as_batch: AsBatch<R>,
     projection: Vec<usize>,
@@ -466,7 +474,7 @@ mod tests {
             "to_batch returned 1 rows for 2 records; return one row per record"
         );
         let schema = Arc::new(Schema::new(vec![Field::new("other", DataType::Utf8, false)]));
-        let wrong = Parquet { schema, ..numbers().batch_rows(1) };
+        let wrong = Parquet { schema: Schemas { declared: schema.clone(), stored: schema }, ..numbers().batch_rows(1) };
         assert!(encode(&wrong, 0..1).is_err());
     }
 

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
 mod new_fields;
+mod parquet_input;
 mod readers;
 mod sinks;
 mod spark;
@@ -93,6 +94,20 @@ async fn load(servers: &Servers, source: &str, output: &Output) -> u64 {
     }
 }
 
+/// Runs the example program with declared types, and returns the number of dead letters.
+fn ingest(servers: &Servers, input: &str, output: &Output) -> u64 {
+    let program = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("ingest");
+    let types =
+        ["amount=decimal(38,18)", "ratio=double", "at=timestamptz"].map(|column| format!("--column-type={column}"));
+    let out = servers.path(&output.name);
+    let mut command = Command::new(program);
+    command.arg(servers.path(input)).arg(&out).args(["--parquet", "--infer-types"]).args(types);
+    let done = command.output().expect("build the package ingest with its feature parquet");
+    assert!(done.status.success(), "{}", ratified_servers::program::text(&done));
+    let files = fs::read_dir(out.join("_rejected")).unwrap().map(|entry| entry.unwrap().path());
+    files.filter(|path| path.is_file()).map(|path| fs::read_to_string(path).unwrap().lines().count() as u64).sum()
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_value_arrives_exactly_or_is_a_dead_letter() {
     let (servers, cases) = (Servers::start(), cases());
@@ -110,6 +125,11 @@ async fn every_value_arrives_exactly_or_is_a_dead_letter() {
             let letters = Box::pin(load(&servers, source, &output)).await;
             runs.push((source, output, letters));
         }
+    }
+    for (source, input) in [("csv", "input.csv"), ("json", "input.jsonl")] {
+        let output = Output { kind: "ingest", name: format!("{source}_ingest") };
+        let letters = ingest(&servers, input, &output);
+        runs.push((source, output, letters));
     }
     let texts = Vec::from_iter(cases.iter().map(|case| (case.column, &case.text)));
     let request = json!([texts, Vec::from_iter(runs.iter().map(|(_, output, _)| output.for_reader(&servers)))]);

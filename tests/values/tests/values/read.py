@@ -23,6 +23,12 @@ def rows(kind, place):
 
         paths = pathlib.Path(place).glob("rows/*.parquet")
         return [row for path in paths for row in pyarrow.parquet.read_table(path).to_pylist()]
+    if kind == "ingest":
+        import pyarrow.parquet
+
+        # An empty cell of a text column is an empty string.
+        found = pyarrow.parquet.read_table(pathlib.Path(place) / "parquet").to_pylist()
+        return [{name: value for name, value in row.items() if value != ""} for row in found]
     if kind == "delta":
         import deltalake
 

@@ -149,6 +149,20 @@ impl DeadLetter {
         serde_json::from_str(self.split_reason().1?).ok()
     }
 
+    /// Keeps what the source needs to parse the content.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_format(mut self, format: Option<serde_json::Value>) -> Self {
+        self.details.format = format;
+        self
+    }
+
+    /// That format, also of a letter that was read back from a sink.
+    #[doc(hidden)]
+    pub fn format(&self) -> Option<serde_json::Value> {
+        self.details.format.clone().or_else(|| self.stored_details()?.format)
+    }
+
     /// Whether the letter was shortened, and has not been completed since.
     pub(in crate::job) fn is_incomplete(&self) -> bool {
         let is_cut =

@@ -16,8 +16,17 @@ pub(super) fn fits_f32(value: f64) -> bool {
     value.is_nan() || f64::from(narrow) == value || narrow.to_string().parse() == Ok(value)
 }
 
+/// The integer that a float with this many significant bits stands for. A larger one may have been rounded.
+pub(super) fn whole_float(value: f64, bits: u32) -> Result<i64, String> {
+    match value.fract() == 0.0 {
+        true if value.abs() < (1_u64 << bits) as f64 => Ok(value as i64),
+        true => Err(format!("the float {value} may have lost digits")),
+        false => Err(format!("{value} is not an integer")),
+    }
+}
+
 /// The number without an exponent, or `None` if the text is not a number.
-pub(super) fn plain_decimal(text: &str) -> Option<Cow<'_, str>> {
+pub(crate) fn plain_decimal(text: &str) -> Option<Cow<'_, str>> {
     let scientific = text.split_once(['e', 'E']);
     let (whole, fraction) = split_digits(scientific.map_or(text, |(mantissa, _)| mantissa));
     if whole.len() + fraction.len() == 0 || !whole.bytes().chain(fraction.bytes()).all(|digit| digit.is_ascii_digit()) {
@@ -34,7 +43,7 @@ pub(super) fn plain_decimal(text: &str) -> Option<Cow<'_, str>> {
 }
 
 /// Whether a plain decimal number has no non-zero digits beyond the scale.
-pub(super) fn fits_scale(text: &str, scale: i8) -> bool {
+pub(crate) fn fits_scale(text: &str, scale: i8) -> bool {
     let (whole, fraction) = split_digits(text);
     whole
         .bytes()

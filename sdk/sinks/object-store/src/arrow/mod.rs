@@ -1,21 +1,24 @@
 //! Conversion of serde records to Arrow, and the versions of the Arrow and Parquet crates that this sink uses.
 
 pub(crate) mod annotated;
+pub(crate) mod cast;
 mod checked;
-mod conform;
 mod derive;
 pub(crate) mod dictionaries;
-mod exact;
+pub(crate) mod exact;
 mod footer;
 mod nested;
+mod origin;
 pub(crate) mod parallel;
 mod probe;
 pub(crate) mod row;
+mod size;
 pub(crate) mod split;
 mod table_rules;
 pub(crate) mod temporal;
 #[cfg(test)]
 mod tests;
+pub(crate) mod walk;
 
 use arrow_array::RecordBatch;
 use arrow_schema::{Field, SchemaRef};
@@ -28,15 +31,18 @@ pub use arrow_array as array;
 pub use arrow_schema as schema;
 
 use self::checked::{Column, Conversion};
-pub use self::{
-    conform::conform,
-    derive::{schema_of, schema_with},
-};
 #[doc(hidden)]
 pub use self::{
+    cast::cast_batch,
     footer::finish_file,
+    origin::Origin,
     row::ArrowValue,
+    size::data_bytes,
     table_rules::{COLUMN_DEFAULT, type_of},
+};
+pub use self::{
+    cast::conform,
+    derive::{schema_of, schema_with},
 };
 use crate::format::{invalid_record, misconfigured};
 
@@ -87,12 +93,6 @@ fn convert<T: Serialize>(
     }
     let batch = conform(builder.into_record_batch().map_err(unsupported)?, schema)?;
     RecordBatch::try_new(schema.clone(), batch.columns().to_vec()).map_err(misconfigured)
-}
-
-/// The size of the rows, without the rest of any buffers that they share with other batches.
-#[doc(hidden)]
-pub fn data_bytes(batch: &RecordBatch) -> usize {
-    batch.columns().iter().map(|column| column.to_data().get_slice_memory_size().unwrap_or_default()).sum()
 }
 
 /// The message, with the path and type of the field.

@@ -5,14 +5,14 @@ use arrow_schema::SchemaRef;
 use parquet::{
     arrow::{
         ArrowWriter,
-        arrow_writer::{ArrowColumnWriter, ArrowRowGroupWriterFactory, compute_leaves},
+        arrow_writer::{ArrowColumnWriter, ArrowRowGroupWriterFactory, ArrowWriterOptions, compute_leaves},
     },
     errors::Result,
     file::{properties::WriterProperties, writer::SerializedFileWriter},
 };
 use ratified_runtime::author::cpu::{self, Task};
 
-use super::{data_bytes, dictionaries::Dictionaries, footer::for_old_readers};
+use super::{annotated, data_bytes, dictionaries::Dictionaries, footer::for_old_readers};
 
 /// A smaller batch is not worth waking another thread.
 const MIN_PARALLEL_BYTES: usize = 32 * 1024;
@@ -46,14 +46,24 @@ impl FileWriter {
         properties: &WriterProperties,
         dictionaries: Option<Dictionaries>,
     ) -> Result<Self> {
-        let writer = ArrowWriter::try_new(Vec::new(), schema.clone(), Some(properties.clone()))?;
+        let columns = annotated::columns(&schema, properties.coerce_types())?;
+        let options = ArrowWriterOptions::new().with_parquet_schema(columns);
+        let writer = ArrowWriter::try_new_with_options(
+            Vec::new(),
+            schema.clone(),
+            options.clone().with_properties(properties.clone()),
+        )?;
         if properties.content_defined_chunking().is_some() || properties.max_row_group_bytes().is_some() {
             return Ok(Self::Serial(Box::new(writer)));
         }
         let ((file, factory), max_rows) = (writer.into_serialized_writer()?, properties.max_row_group_row_count());
         let plain = dictionaries.map(|dictionaries| {
             let properties = properties.clone().into_builder().set_dictionary_enabled(false).build();
-            let unused = ArrowWriter::try_new(std::io::sink(), schema.clone(), Some(properties))?;
+            let unused = ArrowWriter::try_new_with_options(
+                std::io::sink(),
+                schema.clone(),
+                options.with_properties(properties),
+            )?;
             unused.into_serialized_writer().map(|(_, factory)| (dictionaries, factory))
         });
         let plain = plain.transpose()?;

@@ -8,14 +8,16 @@ use arrow_array::{
     downcast_dictionary_array,
     types::{
         Date32Type, Decimal128Type, Float16Type, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type,
-        TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType, UInt8Type,
-        UInt16Type, UInt32Type, UInt64Type,
+        IntervalMonthDayNano, IntervalMonthDayNanoType, TimestampMicrosecondType, TimestampMillisecondType,
+        TimestampNanosecondType, TimestampSecondType, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
     },
 };
 use arrow_cast::display::{ArrayFormatter, FormatOptions};
-use arrow_schema::{DataType, TimeUnit};
+use arrow_schema::{DataType, IntervalUnit, TimeUnit};
 use chrono::Datelike;
 use serde::{Serialize, Serializer, ser::Error};
+
+use super::{cast::counts, exact::whole_float};
 
 /// One value of an array. It serializes as the Rust type that the column would be derived from: dates, times, decimals and
 /// UUIDs as text, lists as sequences, and structs and maps as maps.
@@ -24,15 +26,22 @@ pub struct ArrowValue<'a> {
     array: &'a dyn Array,
     index: usize,
     has_uuids: bool,
-    /// Writes the floats that JSON lacks as text.
-    is_json: bool,
+    /// Writes a form that a dead letter can be read back from, where the usual one fails or is ambiguous.
+    is_letter: bool,
+    are_floats_whole: bool,
 }
 
 impl<'a> ArrowValue<'a> {
     /// With `has_uuids`, 16 fixed bytes are a UUID.
     #[inline]
     pub fn new(array: &'a dyn Array, index: usize, has_uuids: bool) -> Self {
-        Self { array, index, has_uuids, is_json: false }.resolved()
+        Self { array, index, has_uuids, is_letter: false, are_floats_whole: false }.resolved()
+    }
+
+    /// Serializes floats as integers, and fails for those that are none.
+    #[must_use]
+    pub const fn with_whole_floats(self, are_floats_whole: bool) -> Self {
+        Self { are_floats_whole, ..self }
     }
 
     /// Looks a dictionary's value up.
@@ -46,7 +55,14 @@ impl<'a> ArrowValue<'a> {
     }
 
     fn child<'b>(self, array: &'b dyn Array, index: usize) -> ArrowValue<'b> {
-        ArrowValue { array, index, has_uuids: self.has_uuids, is_json: self.is_json }.resolved()
+        ArrowValue {
+            array,
+            index,
+            has_uuids: self.has_uuids,
+            is_letter: self.is_letter,
+            are_floats_whole: self.are_floats_whole,
+        }
+        .resolved()
     }
 
     /// The value, if it is a string.
@@ -67,7 +83,12 @@ impl<'a> ArrowValue<'a> {
 
     fn float<S: Serializer>(self, value: impl Serialize + Into<f64> + Copy, serializer: S) -> Result<S::Ok, S::Error> {
         let wide = value.into();
-        if self.is_json && !wide.is_finite() { serializer.collect_str(&wide) } else { value.serialize(serializer) }
+        if self.are_floats_whole {
+            let bits =
+                if size_of_val(&value) == size_of::<f64>() { f64::MANTISSA_DIGITS } else { f32::MANTISSA_DIGITS };
+            return serializer.serialize_i64(whole_float(wide, bits).map_err(Error::custom)?);
+        }
+        if self.is_letter && !wide.is_finite() { serializer.collect_str(&wide) } else { value.serialize(serializer) }
     }
 
     fn timestamp<S: Serializer>(self, unit: TimeUnit, suffix: &str, serializer: S) -> Result<S::Ok, S::Error> {
@@ -78,28 +99,48 @@ impl<'a> ArrowValue<'a> {
             TimeUnit::Microsecond => array.as_primitive::<TimestampMicrosecondType>().value_as_datetime(index),
             TimeUnit::Nanosecond => array.as_primitive::<TimestampNanosecondType>().value_as_datetime(index),
         };
-        calendar(time, suffix, serializer)
+        self.calendar(time, suffix, serializer)
+    }
+
+    fn calendar<S: Serializer>(
+        self,
+        time: Option<impl Datelike + Debug>,
+        suffix: &str,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        use std::fmt::Write as _;
+
+        let Some(time) = time.filter(|time| (1..=9999).contains(&time.year())) else {
+            return self.count(S::Error::custom("the date is not in the years 1 to 9999"), serializer);
+        };
+        let mut text = String::with_capacity(32);
+        write!(text, "{time:?}{suffix}").map_err(Error::custom)?;
+        serializer.serialize_str(&text)
+    }
+
+    /// A letter has the number of units for a time that has no text.
+    fn count<S: Serializer>(self, error: S::Error, serializer: S) -> Result<S::Ok, S::Error> {
+        let counts = self.is_letter.then(|| counts(&self.array.slice(self.index, 1)).ok()).flatten();
+        counts.ok_or(error)?.value(0).serialize(serializer)
+    }
+
+    fn map<S: Serializer>(self, serializer: S) -> Result<S::Ok, S::Error> {
+        let entries = self.array.as_map().value(self.index);
+        let part = |column, entry| self.child(entries.column(column).as_ref(), entry);
+        let pairs = (0..entries.len()).map(|entry| (part(0, entry), part(1, entry)));
+        let key = entries.column(0).data_type();
+        let is_name = key.is_string() || key.is_integer();
+        if self.is_letter && !is_name { serializer.collect_seq(pairs) } else { serializer.collect_map(pairs) }
     }
 
     fn displayed<S: Serializer>(self, serializer: S) -> Result<S::Ok, S::Error> {
         let formatter = ArrayFormatter::try_new(self.array, &FormatOptions::new().with_display_error(false));
         let text = formatter.and_then(|formatter| formatter.value(self.index).try_to_string());
-        serializer.serialize_str(&text.map_err(Error::custom)?)
+        match text {
+            Ok(text) => serializer.serialize_str(&text),
+            Err(error) => self.count(Error::custom(error), serializer),
+        }
     }
-}
-
-fn calendar<S: Serializer>(
-    time: Option<impl Datelike + Debug>,
-    suffix: &str,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    use std::fmt::Write as _;
-
-    let time = time.filter(|time| (1..=9999).contains(&time.year()));
-    let time = time.ok_or_else(|| S::Error::custom("the date is not in the years 1 to 9999"))?;
-    let mut text = String::with_capacity(32);
-    write!(text, "{time:?}{suffix}").map_err(Error::custom)?;
-    serializer.serialize_str(&text)
 }
 
 /// Arrow's own formatter cuts a value that exceeds its column's precision.
@@ -116,6 +157,11 @@ fn decimal(units: i128, scale: i8) -> String {
         text.extend(std::iter::repeat_n('0', places));
     }
     text
+}
+
+/// In words that both PostgreSQL and Arrow parse.
+fn interval(IntervalMonthDayNano { months, days, nanoseconds }: IntervalMonthDayNano) -> String {
+    format!("{months} months {days} days {} seconds", decimal(nanoseconds.into(), 9))
 }
 
 impl Serialize for ArrowValue<'_> {
@@ -144,7 +190,7 @@ impl Serialize for ArrowValue<'_> {
             DataType::Float32 => self.float(value!(Float32Type), serializer),
             DataType::Float64 => self.float(value!(Float64Type), serializer),
             DataType::Decimal128(_, scale) => serializer.serialize_str(&decimal(value!(Decimal128Type), *scale)),
-            DataType::Date32 => calendar(array.as_primitive::<Date32Type>().value_as_date(index), "", serializer),
+            DataType::Date32 => self.calendar(array.as_primitive::<Date32Type>().value_as_date(index), "", serializer),
             DataType::Timestamp(unit, zone) => self.timestamp(*unit, if zone.is_some() { "Z" } else { "" }, serializer),
             DataType::Binary => serializer.serialize_bytes(array.as_binary::<i32>().value(index)),
             DataType::LargeBinary => serializer.serialize_bytes(array.as_binary::<i64>().value(index)),
@@ -158,15 +204,19 @@ impl Serialize for ArrowValue<'_> {
             }
             DataType::List(_) => self.list(&array.as_list::<i32>().value(index), serializer),
             DataType::LargeList(_) => self.list(&array.as_list::<i64>().value(index), serializer),
+            DataType::ListView(_) => self.list(&array.as_list_view::<i32>().value(index), serializer),
+            DataType::LargeListView(_) => self.list(&array.as_list_view::<i64>().value(index), serializer),
             DataType::FixedSizeList(..) => self.list(&array.as_fixed_size_list().value(index), serializer),
             DataType::Struct(fields) => {
                 let children = array.as_struct().columns().iter().map(|child| self.child(child.as_ref(), index));
                 serializer.collect_map(fields.iter().map(|field| field.name()).zip(children))
             }
-            DataType::Map(..) => {
-                let entries = array.as_map().value(index);
-                let part = |column, entry| self.child(entries.column(column).as_ref(), entry);
-                serializer.collect_map((0..entries.len()).map(|entry| (part(0, entry), part(1, entry))))
+            DataType::Map(..) => self.map(serializer),
+            DataType::Interval(IntervalUnit::MonthDayNano) => {
+                serializer.serialize_str(&interval(value!(IntervalMonthDayNanoType)))
+            }
+            DataType::Duration(_) | DataType::Date64 if self.is_letter => {
+                self.count(Error::custom("no count"), serializer)
             }
             kind if kind.is_primitive() => self.displayed(serializer),
             kind => Err(Error::custom(format_args!("the Arrow type {kind} is not supported; cast the column"))),
@@ -177,7 +227,9 @@ impl Serialize for ArrowValue<'_> {
 /// The rows as JSON objects, one per line. A value that JSON cannot express becomes Arrow's text for it.
 pub(crate) fn json_rows(batch: &RecordBatch) -> String {
     let member = |(field, array): (&arrow_schema::FieldRef, &arrow_array::ArrayRef), index| {
-        let value = ArrowValue { array: array.as_ref(), index, has_uuids: true, is_json: true }.resolved();
+        let value =
+            ArrowValue { array: array.as_ref(), index, has_uuids: true, is_letter: true, are_floats_whole: false }
+                .resolved();
         let shown = || serde_json::Value::from(format!("{:?}", array.slice(index, 1))).to_string();
         format!(
             "{}:{}",

@@ -5,7 +5,6 @@
 
 mod csv;
 mod parquet;
-mod parquet_files;
 
 use arrow_array::RecordBatch;
 use arrow_schema::SchemaRef;

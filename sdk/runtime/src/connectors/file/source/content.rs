@@ -10,6 +10,8 @@ use std::{
 use super::{
     decoded::{Codec, DecodedFile, START_BYTES},
     encoding::{self, Census, TextEncoding},
+    input::Tail,
+    row_index::RowIndex,
     watched::{CHUNK_BYTES, WatchedFile},
 };
 
@@ -17,10 +19,15 @@ use super::{
 pub(super) enum Content {
     Plain(WatchedFile),
     Decoded(Box<DecodedFile>),
+    Rows(RowIndex),
 }
 
 impl Content {
-    pub(super) fn open(path: &Path, declared: Option<TextEncoding>, follow: bool) -> io::Result<Self> {
+    pub(super) fn open(path: &Path, tail: Tail) -> io::Result<Self> {
+        let Tail { encoding: declared, follow, .. } = tail;
+        if let Some(layout) = tail.rows {
+            return RowIndex::open(path, layout, follow).map(Self::Rows);
+        }
         let mut start = Vec::new();
         File::open(path)?.take(START_BYTES).read_to_end(&mut start)?;
         match (Codec::detect(path, &start), encoding::to_convert(&start, declared)) {
@@ -33,6 +40,7 @@ impl Content {
     /// because the file is declared as UTF-8 or is UTF-16.
     pub(super) fn census(&self, path: &Path, declared: Option<TextEncoding>) -> io::Result<Option<Census>> {
         Ok(match self {
+            Self::Rows(_) => None,
             Self::Decoded(file) if file.is_truncated || file.encoding.is_some_and(encoding::is_utf16) => None,
             Self::Decoded(file) if file.encoding.is_some() => Some(Census::of(path, file.decompressed()?)?),
             _ if declared.is_some() => None,
@@ -46,6 +54,7 @@ impl Content {
         match self {
             Self::Plain(file) => file.length(),
             Self::Decoded(file) => file.length(),
+            Self::Rows(index) => index.length(),
         }
     }
 
@@ -66,6 +75,10 @@ impl Content {
                 let read = file.read(offset, length, buffer)?;
                 Ok(file.is_intact(read < length)?.then_some(read))
             }
+            Self::Rows(index) => {
+                let read = index.read(offset, length, buffer)?;
+                Ok(index.is_intact()?.then_some(read))
+            }
         }
     }
 
@@ -73,9 +86,14 @@ impl Content {
     pub(super) fn scan(&mut self, range: Range<u64>, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
         match self {
             Self::Plain(file) => file.scan(range, visit),
-            Self::Decoded(file) => range.clone().step_by(CHUNK_BYTES).try_for_each(|offset| {
+            _ => range.clone().step_by(CHUNK_BYTES).try_for_each(|offset| {
                 let mut chunk = Vec::new();
-                file.read(offset, (range.end - offset).min(CHUNK_BYTES as u64) as usize, &mut chunk)?;
+                let length = (range.end - offset).min(CHUNK_BYTES as u64) as usize;
+                match self {
+                    Self::Plain(file) => file.read(offset, length, &mut chunk),
+                    Self::Decoded(file) => file.read(offset, length, &mut chunk),
+                    Self::Rows(index) => index.read(offset, length, &mut chunk),
+                }?;
                 visit(&chunk);
                 Ok(())
             }),

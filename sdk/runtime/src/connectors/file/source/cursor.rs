@@ -161,7 +161,11 @@ pub(super) fn fill<R: Reader + ?Sized, T>(
 ) -> Result<(Vec<T>, FilePosition), FileSourceError> {
     let (mut records, mut position) = (Vec::with_capacity(max_records.min(4096)), start);
     reader.input().poll();
-    while records.len() < max_records && position.offset.abs_diff(start.offset) < MAX_BATCH_BYTES {
+    let decoded = reader.input().decoded_bytes;
+    while records.len() < max_records
+        && position.offset.abs_diff(start.offset) + reader.input().decoded_bytes.saturating_sub(decoded)
+            < MAX_BATCH_BYTES
+    {
         let before = records.len();
         step(reader, max_records - before, &mut records)?;
         if records.len() == before {

@@ -1,17 +1,17 @@
 //! Buffered bytes of a file, with the position of those consumed.
 
 use std::{
-    collections::{BTreeSet, HashSet},
-    fs,
+    collections::BTreeSet,
+    fs::{self, File},
     path::Path,
     sync::Arc,
-    time::Duration,
 };
 
 use memchr::{memchr, memchr2, memchr2_iter};
 
+pub(super) use super::tail::Tail;
 use super::{
-    FilePosition, FileSourceError, TextEncoding,
+    FilePosition, FileSourceError,
     content::Content,
     error::failed,
     facts::{FileFacts, FileStart},
@@ -19,45 +19,10 @@ use super::{
     run::{Accepted, Run},
     watched::{CHUNK_BYTES, PROGRESS_BYTES, Prefix, Stamp},
 };
+use crate::connector::RecordSize;
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const MAX_EARLY_ENDS: usize = 16 * 1024;
-
-/// How a file is decoded, and how its end is treated.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Tail {
-    pub(super) follow: bool,
-    pub(super) require_line_end: bool,
-    /// How long the file must be unchanged before a last line without a line end is a record.
-    pub(super) settle: Duration,
-    /// The file is opened again if it has grown, so an incomplete line is not an error.
-    pub(super) is_revisited: bool,
-    pub(super) encoding: Option<TextEncoding>,
-    /// This line is a bad row by itself, even if it opens a quote.
-    pub(super) passed_line: Option<u64>,
-}
-
-impl Tail {
-    /// Whether a file is an edited version of its backup, rather than a log that was rotated: most of its first lines are
-    /// in both. A file that is declared to grow is taken for a log.
-    pub(super) fn is_edit(self, path: &Path, backup: &Path) -> bool {
-        if self.follow || self.require_line_end {
-            return false;
-        }
-        let (Ok(file), Ok(backup)) = (Input::open(path, self), Input::open(backup, self)) else { return false };
-        let lines = |input: &'_ Input| {
-            input
-                .ahead()
-                .split(|byte| *byte == b'\n')
-                .skip(1)
-                .filter(|line| !line.is_empty())
-                .map(crc32fast::hash)
-                .collect::<Vec<_>>()
-        };
-        let (lines, old) = (lines(&file), lines(&backup).into_iter().collect::<HashSet<_>>());
-        2 * lines.iter().filter(|line| old.contains(line)).count() > lines.len()
-    }
-}
 
 /// Counts line ends across chunks; `\r\n` is one.
 #[derive(Debug, Clone, Copy, Default)]
@@ -103,6 +68,8 @@ pub(super) struct Input {
     text_start: u64,
     /// Offsets where a record ended at the end of the file, before its line end was complete. A replay must end it there too.
     early_ends: BTreeSet<u64>,
+    /// The memory of the rows that were taken from a binary file, which its offsets do not show.
+    pub(super) decoded_bytes: u64,
 }
 
 impl Input {
@@ -115,7 +82,7 @@ impl Input {
             facts: Arc::new(FileFacts::new(path)),
             file_start: FileStart::default(),
             limit: None,
-            file: Content::open(path, tail.encoding, tail.follow).map_err(failed(path))?,
+            file: Content::open(path, tail).map_err(failed(path))?,
             tail,
             buffer: Vec::new(),
             start: 0,
@@ -124,6 +91,7 @@ impl Input {
             ends: LineEnds::default(),
             text_start: 0,
             early_ends: BTreeSet::new(),
+            decoded_bytes: 0,
         };
         input.start_line()?;
         Ok(input)
@@ -207,7 +175,11 @@ impl Input {
     }
 
     pub(super) fn is_truncated(&self) -> bool {
-        matches!(&self.file, Content::Decoded(file) if file.is_truncated)
+        match &self.file {
+            Content::Plain(_) => false,
+            Content::Decoded(file) => file.is_truncated,
+            Content::Rows(index) => index.is_incomplete(),
+        }
     }
 
     pub(super) fn is_compressed(&self) -> bool {
@@ -219,6 +191,7 @@ impl Input {
         match &self.file {
             Content::Plain(file) => file.stamp(),
             Content::Decoded(file) => file.stamp(),
+            Content::Rows(index) => index.stamp,
         }
     }
 
@@ -247,6 +220,9 @@ impl Input {
     /// The checksum of the next line that is not empty, or of its start if it is long. `None` if it is incomplete.
     pub(super) fn first_line(&mut self) -> Option<u32> {
         const MAX_BYTES: usize = 1024;
+        if let Content::Rows(index) = &self.file {
+            return index.first_row();
+        }
         while self.ahead().len() < 2 * MAX_BYTES && self.more().ok()? {}
         let text = self.ahead().trim_ascii_start();
         let length = memchr2(b'\n', b'\r', text).unwrap_or(usize::MAX).min(MAX_BYTES);
@@ -420,6 +396,7 @@ impl Input {
         }
         let has_grown = match &self.file {
             Content::Decoded(file) if file.codec.is_some() => return Ok(true),
+            Content::Rows(_) => return Ok(true),
             Content::Decoded(file) => file.has_grown(self.tail.settle),
             Content::Plain(file) => file.has_grown(self.tail.settle),
         };
@@ -456,5 +433,36 @@ impl Input {
         }
         self.take_rest();
         Ok(Some(line))
+    }
+}
+
+/// The methods for a binary file of rows.
+impl Input {
+    pub(super) fn complete_row_file(&self) -> Option<&File> {
+        if let Content::Rows(index) = &self.file { (!index.is_incomplete()).then_some(&index.file) } else { None }
+    }
+
+    pub(super) fn check_row_file(&self) -> Result<(), FileSourceError> {
+        match &self.file {
+            Content::Rows(index) if !index.is_intact().map_err(failed(self.path()))? => {
+                Err(FileSourceError::Changed { path: self.path().to_owned(), at: self.position() })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn unread_rows(&self) -> u64 {
+        let Content::Rows(index) = &self.file else { return 0 };
+        index.rows_before(self.limit.unwrap_or(u64::MAX)).saturating_sub(self.ends.count)
+    }
+
+    pub(super) fn take_rows(&mut self, size: RecordSize) -> Result<(), FileSourceError> {
+        let Content::Rows(index) = &self.file else { return Ok(()) };
+        let end = index.offset(self.ends.count + size.rows);
+        while self.taken.length < end && self.peek()?.is_some() {
+            self.take(usize::try_from(end - self.taken.length).unwrap_or(usize::MAX).min(self.ahead().len()));
+        }
+        self.decoded_bytes += size.bytes as u64;
+        Ok(())
     }
 }

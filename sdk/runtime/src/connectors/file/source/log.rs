@@ -14,8 +14,9 @@ use super::{
     FilePosition, FileRecord, FileSourceError,
     cursor::Reader,
     error::failed,
+    generations::{self, Generation},
     input::{Input, Tail},
-    rotated,
+    rotated::{self, Kinship},
     typed::{Decode, Decoder, Demand, Format},
     watched::Stamp,
 };
@@ -25,6 +26,9 @@ pub(super) const TRUNCATION_WARNING: &str = "the log was copied and truncated; l
 
 /// A writer that has not reopened the log yet still appends to the rotated file.
 const ROTATION_WAIT: Duration = Duration::from_secs(5);
+
+/// Of the files with unrelated names, only the newest are searched for a position.
+const MAX_UNRELATED: usize = 32;
 
 /// How far the first file was read before it was rotated. The start of a file does not identify it.
 pub(super) type FirstFile = Arc<Mutex<Option<FilePosition>>>;
@@ -45,6 +49,8 @@ pub(super) struct LogReader<T> {
     first_line: Option<u32>,
     /// This rotated file was read to its end, so it may be removed.
     is_exhausted: bool,
+    /// That of a rotated file. It decides which other files count as generations.
+    kinship: Kinship,
     /// The generation before this one, and its length when it was left.
     previous: Option<(fs::File, u64)>,
 }
@@ -77,7 +83,7 @@ impl<T: Send + 'static> Log<T> {
             format: self.format.clone(),
             first_file: self.first_file.clone(),
         };
-        Ok(LogReader { log, file, start, first_line, is_exhausted: false, previous: None })
+        Ok(LogReader { log, file, start, first_line, is_exhausted: false, kinship: Kinship::Named, previous: None })
     }
 
     fn reader_at(&self, path: &Path, at: &FilePosition) -> Result<LogReader<T>, FileSourceError> {
@@ -92,15 +98,22 @@ impl<T: Send + 'static> Log<T> {
             found => return found,
         };
         let Ok(generations) = self.generations() else { return Err(error) };
-        let mut found = generations.iter().rev().find_map(|(path, _)| self.reader_at(path, at).ok());
-        if let (None, Some(_), Some((newest, _))) = (&found, first_line, generations.last()) {
-            found = Input::open(newest, self.tail).and_then(|input| self.reader(input)).ok();
+        let holder =
+            |file: &Generation| Some(LogReader { kinship: file.kinship, ..self.reader_at(&file.path, at).ok()? });
+        let mut found = generations.iter().rev().find_map(holder);
+        if let (None, Some(_), Some(newest)) = (&found, first_line, generations.last()) {
+            let copy = Input::open(&newest.path, self.tail).and_then(|input| self.reader(input));
+            found = copy.ok().map(|copy| LogReader { kinship: newest.kinship, ..copy });
             found.take_if(|copy| copy.first_line != first_line || copy.file.input().length() >= at.offset);
             found.iter_mut().try_for_each(|copy| copy.file.input().skip_all().map(drop))?;
         }
+        if found.is_none() && self.tail.is_log(&self.path) {
+            let others = generations::of_log(&self.path, |_, kinship| kinship == Kinship::Unrelated);
+            found = others.unwrap_or_default().iter().rev().take(MAX_UNRELATED).find_map(holder);
+        }
         let Some(mut found) = found else {
-            if let Some((oldest, _)) = generations.first() {
-                let (path, oldest) = (self.path.display(), oldest.display());
+            if let Some(oldest) = generations.iter().find(|file| file.kinship == Kinship::Named) {
+                let (path, oldest) = (self.path.display(), oldest.path.display());
                 tracing::warn!(%path, %oldest, "no rotated file has the lines that were read last. Starting over reads only the log itself, so load any unread rotated files separately");
             }
             return Err(error);
@@ -116,21 +129,9 @@ impl<T: Send + 'static> Log<T> {
         Ok(found)
     }
 
-    /// The rotated files, oldest first. A file that is being compressed counts once.
-    pub(super) fn generations(&self) -> io::Result<Vec<(PathBuf, Stamp)>> {
-        let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let (own, mut found) = (self.path.file_name().unwrap_or_default(), Vec::new());
-        for entry in fs::read_dir(dir)? {
-            let Ok(name) = entry?.file_name().into_string() else { continue };
-            if rotated::logs(&name).any(|log| log == own)
-                && !rotated::uncompressed(&name).is_some_and(|plain| dir.join(plain).exists())
-                && let Ok(metadata) = fs::metadata(dir.join(&name))
-            {
-                found.push((rotated::age_key(&name, metadata.modified()?), Stamp::of(&metadata)));
-            }
-        }
-        found.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-        Ok(found.into_iter().map(|((.., name), stamp)| (self.path.with_file_name(name), stamp)).collect())
+    /// The files with related names, oldest first.
+    pub(super) fn generations(&self) -> io::Result<Vec<Generation>> {
+        generations::of_log(&self.path, |_, kinship| kinship < Kinship::Unrelated)
     }
 }
 
@@ -160,15 +161,20 @@ impl<T: Send + 'static> LogReader<T> {
     /// The next generation that has a record, and that record. Until there is one, the writer may still append to this one.
     fn next_generation(&mut self) -> Result<Option<(Self, FileRecord<T>)>, FileSourceError> {
         let own = self.file.input().stamp();
-        let listed = || self.log.generations().map_err(failed(&self.log.path));
+        let name = self.file.input().path().to_string_lossy().into_owned();
+        let is_generation = |path: &Path, kinship| {
+            kinship == Kinship::Named
+                || (kinship <= self.kinship && rotated::are_of_one_series(&name, &path.to_string_lossy()))
+        };
+        let listed = || generations::of_log(&self.log.path, is_generation).map_err(failed(&self.log.path));
         let generations = listed()?;
         // This generation may have been compressed or removed.
-        let index = generations.iter().position(|(_, found)| found.inode() == own.inode());
+        let index = generations.iter().position(|found| found.stamp.inode() == own.inode());
         let newer = index.map_or_else(
-            || generations.partition_point(|(_, found)| found.modified <= own.modified),
+            || generations.partition_point(|found| found.stamp.modified <= own.modified),
             |index| index + 1,
         );
-        for path in generations.iter().skip(newer).map(|(path, _)| path).chain([&self.log.path]) {
+        for path in generations.iter().skip(newer).map(|found| &found.path).chain([&self.log.path]) {
             let mut first = Vec::new();
             let opened = Input::open(path, self.log.tail).and_then(|input| self.log.reader(input));
             match opened.and_then(|mut next| next.file.decode(Demand::rows(1), &mut first).map(|()| next)) {
@@ -239,7 +245,7 @@ impl<T: Send + 'static> Decode<T> for LogReader<T> {
             let previous = fs::File::open(left.path())
                 .ok()
                 .filter(|file| file.metadata().is_ok_and(|now| Stamp::of(&now).inode() == inode));
-            *self = Self { previous: previous.map(|file| (file, left.stamp().length)), ..next };
+            *self = Self { previous: previous.map(|file| (file, left.stamp().length)), kinship: self.kinship, ..next };
             out.push(first);
         }
         Ok(())

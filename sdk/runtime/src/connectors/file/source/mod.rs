@@ -15,6 +15,7 @@ mod encoding;
 mod error;
 mod facts;
 mod format;
+mod generations;
 mod input;
 mod json;
 mod json_batches;
@@ -27,7 +28,11 @@ mod record;
 mod relocate;
 mod replaced;
 mod rotated;
+mod row_index;
+mod rows;
 mod run;
+mod survey;
+mod tail;
 #[cfg(test)]
 mod tests;
 mod thread;
@@ -44,6 +49,8 @@ pub use self::{
     lines::{DEFAULT_MAX_LINE_BYTES, LineReader, RawLine},
     position::FilePosition,
     record::FileRecord,
+    rows::{RowFile, RowLayout, RowSummary},
+    survey::Survey,
     typed::FileSource,
 };
 

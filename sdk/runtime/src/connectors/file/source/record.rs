@@ -43,6 +43,11 @@ impl<T> FileRecord<T> {
         Self { value: value.map_err(Into::into), line, origin, span: 0..content.len() }
     }
 
+    /// A batch of a binary file, which has no text.
+    pub(super) fn of_rows(batch: T, input: &Input, first_row: u64, size: RecordSize) -> Self {
+        Origin::of_text(input.facts().clone(), Arc::default(), Some(size)).record(batch, first_row, 0..0)
+    }
+
     /// Stands for a part of a file that cannot be read.
     pub(super) fn set_aside(path: &Path, line: u64, reason: &str) -> Self {
         let origin = Origin::of_text(Arc::new(FileFacts::new(path)), Arc::default(), None);

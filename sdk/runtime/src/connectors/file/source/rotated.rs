@@ -6,6 +6,7 @@ const COMPRESSED: [&str; 3] = [".gz", ".zst", ".zstd"];
 const SEPARATORS: [char; 3] = ['.', '-', '_'];
 /// A larger suffix is a date, where greater means newer.
 const MAX_GENERATION: u32 = 9999;
+const DATE_DIGITS: usize = 8;
 
 /// The name without the extension of a compression format, if it has one.
 pub(super) fn uncompressed(name: &str) -> Option<&str> {
@@ -31,16 +32,73 @@ pub(super) fn origins(name: &str) -> impl Iterator<Item = &str> {
     uncompressed(name).into_iter().chain(logs(name))
 }
 
+/// How well a file's name or place shows that it is a generation of a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kinship {
+    /// The name suffices.
+    Named,
+    /// It counts if it has lines that were read from the log, or is named like a file that has. `app-2.log` may as well be
+    /// the log of another process.
+    Likely,
+    /// The same, but only for a file that is known to be a log.
+    Unrelated,
+}
+
+pub(super) fn has_log_extension(name: &str) -> bool {
+    uncompressed(name).unwrap_or(name).ends_with(".log")
+}
+
+/// The logs whose name has a date or a number before the extension in this one: `app.log` for `app-2024-03-04.log.gz`.
+pub(super) fn infixed_logs(name: &str) -> Vec<(String, Kinship)> {
+    let is_extension = |text: &str| !text.contains('/') && text.contains(|c: char| c.is_ascii_alphabetic());
+    let split = uncompressed(name).unwrap_or(name).rsplit_once('.');
+    let Some((stem, extension)) = split.filter(|(_, extension)| is_extension(extension)) else { return Vec::new() };
+    let is_stamp = |c: char| c.is_ascii_digit() || SEPARATORS.contains(&c) || "TZ:+".contains(c);
+    let shortest = stem.trim_end_matches(is_stamp).len();
+    let log = |(at, _): (usize, &str)| {
+        let (log, stamp) = stem.split_at_checked(at).filter(|(log, _)| !log.is_empty() && !log.ends_with('/'))?;
+        let is_dated = extension == "log" && stamp.matches(|c: char| c.is_ascii_digit()).count() >= DATE_DIGITS;
+        let kinship = if is_dated { Kinship::Named } else { Kinship::Likely };
+        stamp.as_bytes().get(1)?.is_ascii_digit().then(|| (format!("{log}.{extension}"), kinship))
+    };
+    stem.match_indices(SEPARATORS).filter(|(at, _)| *at >= shortest).filter_map(log).collect()
+}
+
+/// All logs of which this may be an older generation.
+pub(super) fn kin(name: &str) -> Vec<(String, Kinship)> {
+    logs(name).map(|log| (log.to_owned(), Kinship::Named)).chain(infixed_logs(name)).collect()
+}
+
+/// Whether two names differ only in their numbers and their compression.
+pub(super) fn are_of_one_series(one: &str, other: &str) -> bool {
+    fn words(name: &str) -> impl Iterator<Item = &str> {
+        uncompressed(name).unwrap_or(name).split(|c: char| c.is_ascii_digit()).filter(|word| !word.is_empty())
+    }
+    words(one).eq(words(other))
+}
+
 /// Orders the generations of one log, oldest first.
 pub(super) fn age_key<Time>(name: &str, modified: Time) -> (Time, Reverse<u32>, String) {
     let plain = uncompressed(name).unwrap_or(name);
-    let number = plain.rsplit_once('.').and_then(|(_, suffix)| suffix.parse().ok());
+    let number = plain.rsplit('.').take(2).find_map(|suffix| suffix.parse().ok());
     (modified, Reverse(number.filter(|number| *number <= MAX_GENERATION).unwrap_or(0)), name.to_owned())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stamp_before_the_extension_names_a_log_only_if_it_is_a_date() {
+        use Kinship::{Likely, Named};
+        let first = |name| infixed_logs(name).into_iter().next();
+        let log = |name: &str, kinship| Some((name.to_owned(), kinship));
+        assert_eq!(first("a/app-2026-03-04T10-00-00.000.log.gz"), log("a/app.log", Named));
+        assert_eq!(first("app.1.log"), log("app.log", Likely));
+        assert_eq!(first("orders_20260304.csv"), log("orders.csv", Likely));
+        assert_eq!(["app.log.1", "a/-1.log", "app2.log", "a-1.b/app"].map(first), [None, None, None, None]);
+        assert!(are_of_one_series("app-9.log.gz", "app-10.log") && !are_of_one_series("app-1.log", "app-1-2.log"));
+    }
 
     #[test]
     fn a_name_reveals_its_origins() {

@@ -19,6 +19,7 @@ use super::{
     record::{describe, file_record_methods},
     relocate::Located,
     replaced::sample_records,
+    survey::{PendingSurvey, Start},
     thread::FileThread,
 };
 use crate::{
@@ -100,11 +101,12 @@ impl<T: 'static> Reader for Decoder<T> {
 /// [`JsonLinesSource`](super::JsonLinesSource) or a [`LineSource`](super::LineSource). `Job::named` converts them itself.
 ///
 /// A last line without a line end is read only after the file has been unchanged for a second. If the file is rotated
-/// to a name such as `app.log.1` or `app.log-20240304.gz`, reading continues there and then in the new file.
+/// to a name such as `app.log.1` or `app-2024-03-04.log.gz`, reading continues there and then in the new file.
 pub struct FileSource<T> {
     pub(super) cursor: Cursor<Decoder<T>>,
     pub(super) format: Format<T>,
     pub(super) batching: Batching<T>,
+    pub(super) survey: PendingSurvey,
     first_file: FirstFile,
     sample: LineSample,
 }
@@ -117,6 +119,7 @@ impl<T: 'static> FileSource<T> {
             cursor,
             format,
             batching: Batching::NONE,
+            survey: PendingSurvey::default(),
             first_file: FirstFile::default(),
             sample: LineSample::default(),
         }
@@ -178,6 +181,7 @@ impl<T: Send + 'static> Source for FileSource<T> {
         let (path, tail, to) = (self.cursor.path.clone(), self.cursor.tail, position.copied());
         let log = Log { path, tail, format: self.format.clone(), first_file: self.first_file.clone() };
         let at = to.unwrap_or_default();
+        self.survey.is_first = to.is_none();
         if self.sample.is_unread && to.is_some() {
             let file = self.located();
             if FileThread::default().run(move || file.replaced_unread(&at)).await?.is_some() {
@@ -199,7 +203,11 @@ impl<T: Send + 'static> Source for FileSource<T> {
         let is_batched = self.batching.is_batched();
         let step =
             move |decoder: &mut Decoder<T>, records, out: &mut _| decoder.decode(Demand { records, is_batched }, out);
-        let read = match self.cursor.read(max_records, step).await {
+        let Cursor { ref path, tail, position, .. } = self.cursor;
+        self.survey.run(|| Start::File(path.clone(), tail, position)).await?;
+        let read = self.cursor.read(max_records, step).await;
+        self.survey.check()?;
+        let read = match read {
             Err(error) => return Err(self.examine(error, self.cursor.position).await),
             Ok(read) => read,
         };
@@ -236,6 +244,7 @@ impl<T: Send + 'static> Source for FileSource<T> {
     fn pass_unreadable(&mut self, letter: &DeadLetter) {
         self.cursor.tail.passed_line = letter.line;
         self.cursor.close();
+        self.survey.is_done = false;
     }
 
     fn line_sample(&mut self) -> Option<&mut LineSample> {

@@ -1,7 +1,7 @@
 //! Writes the rows of an Arrow batch by the rules for serde records.
 
-use ratified_object_store::arrow::{ArrowValue, array::RecordBatch, data_bytes, schema::DataType};
-use ratified_runtime::RecordSize;
+use ratified_object_store::arrow::{ArrowValue, Origin, array::RecordBatch, data_bytes, schema::DataType};
+use ratified_runtime::{RecordSize, UnknownFields};
 
 use super::{Format, Mapping, fields::Fields, value::Problem};
 use crate::sink::columns::Kind;
@@ -21,11 +21,18 @@ impl Mapping<RecordBatch> {
 fn fill(batch: &RecordBatch, row: usize, fields: &mut Fields) -> Result<(), Problem> {
     for (field, array) in batch.schema_ref().fields().iter().zip(batch.columns()) {
         let name = field.name();
-        let is_binary =
-            |fields: &Fields| fields.columns.iter().any(|column| column.kind == Kind::Bytes && column.name == *name);
         let kind = array.data_type();
-        let lacks_bytes = kind.is_primitive() || kind.is_string() || *kind == DataType::Boolean;
-        let value = ArrowValue::new(array.as_ref(), row, lacks_bytes || !is_binary(fields));
+        let is_plain = (kind.is_primitive() && !kind.is_floating()) || kind.is_string() || *kind == DataType::Boolean;
+        let column = || fields.kind(name.as_bytes());
+        let is_optional =
+            Origin::of(field) == Some(Origin::ParentDirectory) && fields.unknown_fields != UnknownFields::Add;
+        if is_optional && column().is_none() {
+            continue;
+        }
+        let column = if is_plain { None } else { column() };
+        // pandas turns an integer column with gaps into floats.
+        let value = ArrowValue::new(array.as_ref(), row, column != Some(Kind::Bytes))
+            .with_whole_floats(column == Some(Kind::Integer));
         match value.as_str() {
             // A JSON column takes a `str` as its JSON text.
             Some(text) => fields.add(name.as_bytes(), text)?,

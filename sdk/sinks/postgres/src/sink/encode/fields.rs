@@ -30,7 +30,7 @@ pub(super) struct Fields {
     pub(super) may_vary: bool,
     /// The current key of a map.
     name: Vec<u8>,
-    unknown_fields: UnknownFields,
+    pub(super) unknown_fields: UnknownFields,
     /// Fields that are missing from the rows so far, which therefore must not be committed.
     pub(super) new_fields: NewFields,
 }
@@ -53,16 +53,22 @@ impl Fields {
         if self.is_delete && !self.key.iter().any(|key| key.as_bytes() == name) {
             return Ok(());
         }
-        let is_named = |(_, column): &(usize, &Column)| column.name.as_bytes() == name;
-        let guess = self.previous.get(self.order.len()).and_then(|index| Some((*index, self.columns.get(*index)?)));
-        let found = guess.filter(is_named).or_else(|| self.columns.iter().enumerate().find(is_named));
-        let Some((index, column)) = found else { return self.no_column(name, value) };
+        let Some((index, column)) = find(&self.columns, self.previous.get(self.order.len()), name) else {
+            return self.no_column(name, value);
+        };
         if !self.order.is_empty() {
             self.row.push(b'\t');
         }
         self.order.push(index);
         let written = Cell::new(&mut self.row, column.kind, column.delimiter).checking(column.coercion).write(value);
         written.map_err(|problem| in_field(problem, column, is_type::<T, serde_json::Value>()))
+    }
+
+    /// The kind of the next field's column.
+    #[inline]
+    #[cfg(feature = "arrow")]
+    pub(super) fn kind(&self, name: &[u8]) -> Option<Kind> {
+        find(&self.columns, self.previous.get(self.order.len()), name).map(|(_, column)| column.kind)
     }
 
     #[cold]
@@ -82,6 +88,13 @@ impl Fields {
             UnknownFields::REMEDY
         )))
     }
+}
+
+#[inline]
+fn find<'a>(columns: &'a [Column], guess: Option<&usize>, name: &[u8]) -> Option<(usize, &'a Column)> {
+    let is_named = |(_, column): &(usize, &Column)| column.name.as_bytes() == name;
+    let guess = guess.and_then(|index| Some((*index, columns.get(*index)?)));
+    guess.filter(is_named).or_else(|| columns.iter().enumerate().find(is_named))
 }
 
 #[cold]

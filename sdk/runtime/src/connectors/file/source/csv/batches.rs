@@ -25,6 +25,7 @@ pub struct CsvRows<'a> {
     columns: &'a [Column],
     cells: &'a [Cow<'a, str>],
     decimal_comma: bool,
+    has_ambiguous_points: bool,
 }
 
 impl<'a> CsvRows<'a> {
@@ -47,6 +48,12 @@ impl<'a> CsvRows<'a> {
     /// Whether numbers have a decimal comma.
     pub const fn has_decimal_comma(&self) -> bool {
         self.decimal_comma
+    }
+
+    /// Whether a point may group thousands, as in `12.000`: the file has semicolons, and the program has set neither
+    /// `delimiter` nor `decimal_comma`.
+    pub const fn has_ambiguous_points(&self) -> bool {
+        self.has_ambiguous_points
     }
 
     /// Reads a cell as a struct's field of type `T` would.
@@ -89,18 +96,19 @@ impl<F: BatchFormat> Decode<F::Batch> for BatchReader<F> {
 
     fn decode(&mut self, demand: Demand, out: &mut Vec<FileRecord<F::Batch>>) -> Result<(), FileSourceError> {
         let (format, decimal_comma) = (&*self.format, self.rows.decimal_comma());
+        let has_ambiguous_points = self.rows.has_ambiguous_points();
         let is_read = self.rows.read_blocks(demand, out, |plain, block: &Block<'_>| {
             let (columns, width) = (plain.columns(), plain.columns().len());
             let mut cells = Vec::with_capacity(block.len() * width);
             let count = block.lines().take_while(|line| plain.split(line, &mut cells)).count();
             convert_block(format, block, count, demand.is_batched, |rows| {
                 let cells = cells.get(rows.start * width..rows.end * width).unwrap_or_default();
-                format.convert_csv(&CsvRows { columns, cells, decimal_comma })
+                format.convert_csv(&CsvRows { columns, cells, decimal_comma, has_ambiguous_points })
             })
         })?;
         if !is_read {
             let record = self.rows.next_record(|columns, cells| {
-                format.convert_csv(&CsvRows { columns, cells, decimal_comma }).map_err(row_error)
+                format.convert_csv(&CsvRows { columns, cells, decimal_comma, has_ambiguous_points }).map_err(row_error)
             })?;
             out.extend(record.map(|record| record.sized(|batch| format.memory_bytes(batch))));
         }

@@ -114,6 +114,11 @@ impl RowReader {
         self.settings.decimal_comma
     }
 
+    pub(super) fn has_ambiguous_points(&self) -> bool {
+        let has_semicolons = self.input.facts().header.as_ref().is_some_and(|header| header.delimiter == b';');
+        has_semicolons && self.settings.delimiter.is_none() && !self.settings.decimal_comma
+    }
+
     /// Appends the records of the next plain rows. Returns `false` if the next row needs [`Self::next_record`].
     pub(super) fn read_blocks<T: Send>(
         &mut self,

@@ -36,7 +36,7 @@ pub(super) struct Survey {
 
 impl<T: Send + 'static> Files<T> {
     pub(super) fn new(settings: Settings, format: Format<T>) -> Result<Self, FileSourceError> {
-        Ok(Self { selection: Selection::new(&settings.path)?, settings, format })
+        Ok(Self { selection: Selection::of(&settings)?, settings, format })
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
@@ -47,9 +47,9 @@ impl<T: Send + 'static> Files<T> {
     pub(super) fn survey(&self, finished: &Finished, is_wide: bool) -> Result<Survey, FileSourceError> {
         let (mut survey, mut seen) = (Survey::default(), HashSet::new());
         let is_wanted = |name: &str| is_wide || finished.get(name).is_some();
-        self.selection.list(&self.settings.own, is_wanted, |name, metadata, is_selected| {
-            let (known, found) =
-                (finished.get(&name), Found::new(name, metadata, self.settings.settle_time(), is_selected));
+        self.selection.list(&self.settings.own, is_wanted, |name, metadata, is_selected, relative| {
+            let known = finished.get(&name);
+            let found = Found { relative, ..Found::new(name, metadata, self.settings.settle_time(), is_selected) };
             seen.extend(known.map(|known| known.name));
             survey.total_bytes += if is_selected || known.is_some() { found.size } else { 0 };
             let is_settling = known.is_some_and(|known| known.stamp == incomplete(found.stamp) && found.is_fresh);
@@ -75,7 +75,10 @@ impl<T: Send + 'static> Files<T> {
         }
     }
 
-    fn input(&self, name: &str, is_fresh: bool) -> Result<Input, FileSourceError> {
+    pub(super) fn input(&self, name: &str, is_fresh: bool) -> Result<Input, FileSourceError> {
+        // A job that is given one binary file must not end as if it had loaded it.
+        let is_due = || self.settings.tail.rows.is_some() && !self.settings.tail.follow && self.settings.path.is_file();
+        let is_fresh = is_fresh && !is_due();
         let tail = Tail { follow: is_fresh, settle: Duration::ZERO, is_revisited: true, ..self.settings.tail };
         let mut input = Input::open(&self.path(name), tail)?;
         // Compression marks the end of the data.
@@ -112,6 +115,11 @@ impl<T: Send + 'static> Files<T> {
         self.input(&file.name, file.is_fresh).and_then(|mut input| input.skip_all()).ok()
     }
 
+    /// The checksum of a file's first record.
+    pub(super) fn first_line(&self, file: &Found) -> Option<u32> {
+        self.open(&file.name, file.is_fresh, false).ok()?.input().first_line()
+    }
+
     /// The length of a file's text, and the tag of its first record as if it had this name.
     pub(super) fn outline(&self, file: &Found, name: &str) -> Result<(u64, u32), FileSourceError> {
         let mut decoder = self.open(&file.name, file.is_fresh, false)?;
@@ -122,7 +130,11 @@ impl<T: Send + 'static> Files<T> {
 /// A tag that the generations of a log share if they start with the same record, and are all compressed or all not. It is
 /// 0 if there is no record yet. The input must be before its first record.
 pub(super) fn first_record(name: &str, input: &mut Input) -> u32 {
+    record_tag(name, input.first_line())
+}
+
+pub(super) fn record_tag(name: &str, first_line: Option<u32>) -> u32 {
     let plain = rotated::uncompressed(name);
     let log = hash(rotated::logs(name).next().or(plain).unwrap_or(name)) ^ u128::from(plain.is_some());
-    input.first_line().map_or(0, |line| tag([&log.to_le_bytes()[..], &line.to_le_bytes()].concat()))
+    first_line.map_or(0, |line| tag([&log.to_le_bytes()[..], &line.to_le_bytes()].concat()))
 }

@@ -6,8 +6,15 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use super::position::{Entry, State, Traits, hash};
-use crate::connectors::file::source::{FilePosition, rotated, watched::Stamp};
+use super::{
+    listing::Relative,
+    position::{Entry, State, Traits, hash},
+};
+use crate::connectors::file::source::{
+    FilePosition,
+    rotated::{self, Kinship},
+    watched::Stamp,
+};
 
 pub(super) struct Finished {
     by_name: HashMap<u128, Entry>,
@@ -75,6 +82,7 @@ pub(super) struct Found {
     pub(super) is_fresh: bool,
     /// Other files are read only if they are rotated parts of selected ones.
     pub(super) is_selected: bool,
+    pub(super) relative: Relative,
 }
 
 impl Found {
@@ -83,7 +91,20 @@ impl Found {
         let traits =
             Traits { inode: tag(stamp.inode().to_le_bytes()), modified: nanos(metadata.modified().ok()), first: 0 };
         let (size, created, is_fresh) = (metadata.len(), metadata.created().ok(), stamp.age() < settle_time);
-        Self { name, size, stamp: self::stamp(metadata), traits, created, is_fresh, is_selected }
+        Self { name, size, stamp: self::stamp(metadata), traits, created, is_fresh, is_selected, relative: None }
+    }
+
+    /// The logs of which this may be an older generation.
+    pub(super) fn kin(&self) -> Vec<(String, Kinship)> {
+        self.relative.iter().map(|log| (**log).clone()).chain(rotated::kin(&self.name)).collect()
+    }
+
+    pub(super) fn kinship(&self, log: u128) -> Kinship {
+        self.kin().into_iter().find(|(name, _)| hash(name) == log).map_or(Kinship::Unrelated, |(_, kinship)| kinship)
+    }
+
+    pub(super) fn is_named_generation(&self) -> bool {
+        self.kin().iter().any(|(_, kinship)| *kinship == Kinship::Named)
     }
 
     /// Whether this is the file that had this identity and these traits. Without creation times, an identity changes

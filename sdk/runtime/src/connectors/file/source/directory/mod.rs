@@ -2,6 +2,7 @@
 
 mod files;
 mod finished;
+mod import;
 mod index;
 mod journal;
 mod listing;
@@ -32,6 +33,7 @@ use super::{
     input::Tail,
     letter,
     record::{describe, file_record_methods},
+    survey::{PendingSurvey, Start},
     thread::FileThread,
     typed::Format,
 };
@@ -68,10 +70,11 @@ pub struct DirectorySource<T> {
     thread: FileThread,
     /// The program has not set `index_dir`.
     has_default_index: bool,
+    survey: PendingSurvey,
 }
 
 #[derive(Debug, Clone)]
-struct Settings {
+pub(super) struct Settings {
     path: PathBuf,
     tail: Tail,
     /// A job that does not follow waits for files to settle only if this is set.
@@ -106,8 +109,7 @@ impl Settings {
 
     async fn has_index(&self, position: &DirectoryPosition) -> bool {
         let (settings, latest) = (self.clone(), position.finished.clone());
-        let load =
-            move || index::Index::of(&settings, &listing::Selection::new(&settings.path)?).load(&latest).map(drop);
+        let load = move || index::Index::of(&settings, &listing::Selection::of(&settings)?).load(&latest).map(drop);
         FileThread::default().run(load).await.is_ok()
     }
 
@@ -121,7 +123,7 @@ impl<T> DirectorySource<T> {
     /// Takes a file source whose path is a directory or a glob, and applies its options to each file. With
     /// `follow(true)`, the job waits for more files.
     pub fn new(files: impl Into<FileSource<T>>) -> Self {
-        let FileSource { cursor, format, batching, .. } = files.into();
+        let FileSource { cursor, format, batching, survey, .. } = files.into();
         let settings = Settings {
             path: cursor.path,
             tail: cursor.tail,
@@ -143,6 +145,7 @@ impl<T> DirectorySource<T> {
             reader: None,
             thread: FileThread::default(),
             has_default_index: true,
+            survey,
         }
     }
 
@@ -197,6 +200,68 @@ impl<T> DirectorySource<T> {
     }
 }
 
+/// For sources in other crates that are built on this one.
+#[doc(hidden)]
+impl<T: Send + 'static> DirectorySource<T> {
+    pub fn follow(mut self, follow: bool) -> Self {
+        self.settings.tail.follow = follow;
+        self
+    }
+
+    /// The selected files with their relative names. The function blocks.
+    pub fn lister(&self) -> impl FnOnce() -> Result<Vec<(String, PathBuf)>, Cause> + Send + use<T> {
+        let settings = self.settings.clone();
+        let format = self.format.clone();
+        move || import::list(settings, format).map_err(FileSourceError::into_cause)
+    }
+
+    /// The position after these binary files, of which the last was read up to a row.
+    pub async fn position_after(&mut self, names: Vec<String>, last_rows: u64) -> Result<DirectoryPosition, Cause> {
+        let settings = self.settings.clone();
+        let format = self.format.clone();
+        let position = self.thread.run(move || import::position_after(settings, format, &names, last_rows)).await?;
+        self.settings.save_pages().await?;
+        Ok(position)
+    }
+
+    /// Takes the defaults that depend on the job.
+    pub fn for_job<Src: Source>(mut self, job: &Runner<Src>) -> Self {
+        // A path that is invalid is reported by the first seek.
+        if let Ok(selection) = listing::Selection::of(&self.settings) {
+            job.note_commits_in(index::Index::directory(&self.settings, &selection));
+        }
+        self.settings.index_dir = self.settings.index_dir.or_else(|| Some(job.state_dir()?.join("files")));
+        self
+    }
+}
+
+/// Reads all input after a position without waiting for more, and passes bad files. Blocks.
+pub(super) fn scan<T: Send + 'static>(
+    mut settings: Settings,
+    format: Format<T>,
+    position: DirectoryPosition,
+    mut observe: impl FnMut(Vec<FileRecord<T>>, u64) -> bool,
+) -> Result<(), FileSourceError> {
+    settings.sets_aside = true;
+    settings.tail.follow = false;
+    let mut reader = DirectoryReader::open(settings, format, position)?;
+    reader.is_batched = true;
+    loop {
+        let is_wanted = match reader.read(usize::from(u16::MAX))? {
+            Read::Records(records) => observe(records, reader.progress().bytes_read.unwrap_or(0)),
+            Read::Idle => {
+                std::thread::sleep(Duration::from_millis(50));
+                true
+            }
+            Read::End => false,
+        };
+        if !is_wanted {
+            return Ok(());
+        }
+        reader.acknowledge(reader.position.visits);
+    }
+}
+
 impl<T> fmt::Debug for DirectorySource<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DirectorySource").field("settings", &self.settings).finish_non_exhaustive()
@@ -210,6 +275,7 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
 
     async fn seek(&mut self, position: Option<&DirectoryPosition>) -> Result<(), Cause> {
         self.position = position.cloned().unwrap_or_default();
+        self.survey.is_first = position.is_none();
         let (settings, format, to) = (self.settings.clone(), self.format.clone(), self.position.clone());
         let mut kept = self.reader.take();
         self.settings.fetch_pages(&to).await?;
@@ -234,8 +300,10 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
         let interrupted = || Cause::new(FileSourceError::Interrupted { path: self.settings.path.clone() });
         let mut reader = self.reader.take().ok_or_else(interrupted)?;
         reader.is_batched = self.batching.is_batched();
-        let (read, reader) =
-            self.thread.run(move || Ok((reader.read(max_records)?, reader))).await.map_err(with_skip)?;
+        self.survey.run(|| Start::Directory(Box::new(self.settings.clone()), self.position.clone())).await?;
+        let read = self.thread.run(move || Ok((reader.read(max_records)?, reader))).await;
+        self.survey.check()?;
+        let (read, reader) = read.map_err(with_skip)?;
         self.settings.save_pages().await?;
         self.position = self.reader.insert(reader).position.clone();
         Ok(read)
@@ -259,6 +327,7 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
 
     fn describe(&self, position: &DirectoryPosition) -> String {
         match &position.current {
+            Some(current) if self.settings.tail.rows.is_some() => format!("{} row {}", current.name, current.at.lines),
             Some(current) => describe(Path::new(&current.name), current.at.lines),
             None => format!("{} after {} file reads", self.settings.path.display(), position.visits),
         }
@@ -338,12 +407,8 @@ impl<T: Send + 'static> JobSource for DirectorySource<T> {
 
     file_record_methods!();
 
-    async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
-        // A path that is invalid is reported by the first seek.
-        if let Ok(selection) = listing::Selection::new(&self.settings.path) {
-            job.note_commits_in(index::Index::directory(&self.settings, &selection));
-        }
-        self.settings.index_dir = self.settings.index_dir.or_else(|| Some(job.state_dir()?.join("files")));
-        job.run(self).await
+    async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
+        let source = self.for_job(&job);
+        job.run(source).await
     }
 }

@@ -4,11 +4,15 @@ use super::{
     files::{Files, first_record},
     finished::{Finished, Found, identity, removed},
     journal::Visit,
-    position::{Current, Traits},
+    position::{Current, Traits, hash},
     rewrite::OnRewrite,
     successors::is_compressed,
 };
-use crate::connectors::file::source::{FileSourceError, rotated, typed::Decoder};
+use crate::connectors::file::source::{
+    FileSourceError,
+    rotated::{self, Kinship},
+    typed::Decoder,
+};
 
 /// A visit that has not read anything yet.
 fn visit_of(file: &Found, start: Current) -> Visit {
@@ -99,10 +103,11 @@ impl<T: Send + 'static> Files<T> {
         }
         let is_truncated = holder.as_ref().is_some_and(is_same);
         let is_successor = |file: &Found| {
-            let is_related = rotated::origins(&file.name).any(|name| name == current.name);
+            let is_related = rotated::uncompressed(&file.name) == Some(&*current.name)
+                || file.kinship(hash(&current.name)) < Kinship::Unrelated;
             let is_rotated = rotated::logs(&file.name).any(|log| rotated::logs(&current.name).any(|own| own == log));
-            let is_archive =
-                is_compressed(file) && (is_related || is_rotated || file.traits.modified == current.traits.modified);
+            let is_archive = is_compressed(file)
+                && (holder.is_some() || is_related || is_rotated || file.traits.modified == current.traits.modified);
             let is_copy =
                 (is_archive || (holder.is_some() && is_related)) && file.traits.is_as_recent_as(current.traits);
             let is_renamed =

@@ -12,7 +12,11 @@ use super::{
     rewrite::{Content, OnRewrite, Verdict},
     successors::{Arrivals, Departed, is_compressed},
 };
-use crate::connectors::file::source::{FilePosition, FileSourceError, log::TRUNCATION_WARNING, rotated};
+use crate::connectors::file::source::{
+    FilePosition, FileSourceError,
+    log::TRUNCATION_WARNING,
+    rotated::{self, Kinship},
+};
 
 #[derive(Default)]
 pub(super) struct Plan {
@@ -90,7 +94,7 @@ impl Planner {
                 draft.held.extend(old.holder.map(|file| &*file.name));
                 draft.plan.is_stale = true;
             } else if draft.is_gone(old)? {
-                draft.retire(old)?;
+                draft.retire(old, None)?;
                 if old.entry.state == State::Incomplete && !(old.is_overwritten && old.entry.end.offset == 0) {
                     let (file, lines) = (self.incomplete.get(&old.entry.name), old.entry.end.lines);
                     tracing::warn!(file, lines, "a file was removed before its last record was complete");
@@ -134,9 +138,11 @@ impl Planner {
         let (files, known) = (draft.files, std::mem::take(&mut self.copies));
         for file in new.iter().filter(|file| file.is_selected && !draft.arrivals.taken.contains(&*file.name)) {
             let mut is_copy = known.get(&file.name) == Some(&file.stamp);
-            for origin in rotated::origins(&file.name) {
+            let infixed = rotated::infixed_logs(&file.name);
+            let infixed = infixed.iter().map(|(log, kinship)| (log.as_str(), *kinship == Kinship::Named));
+            for (origin, is_named) in rotated::origins(&file.name).map(|origin| (origin, true)).chain(infixed) {
                 let entry = draft.finished.get(origin);
-                if is_copy || !(entry.is_some() || files.selection.selects(origin, false)) {
+                if is_copy || !(entry.is_some() || (is_named && files.selection.selects(origin, false))) {
                     continue;
                 }
                 let Some(original) = files.stat(origin)? else {
@@ -144,7 +150,8 @@ impl Planner {
                     draft.plan.is_stale |= entry.is_some_and(|entry| !departed.contains(&entry.name));
                     continue;
                 };
-                if (is_compressed(file) || file.created >= original.created) && !draft.arrivals.is_spoken_for(file)? {
+                let may_be_copy = is_named && (is_compressed(file) || file.created >= original.created);
+                if may_be_copy && !draft.arrivals.is_spoken_for(file)? {
                     is_copy = files.end(file).map_or(Ok(false), |end| files.holds(&original, &end))?;
                 }
                 if let Some(entry) = entry.filter(|entry| !is_copy && original.is(identity(entry.stamp), entry.traits))
@@ -181,8 +188,7 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
         let (mut copied, mut unexplained, mut followed) = (Vec::new(), Vec::new(), Vec::new());
         for old in departed {
             // A file that is only renamed out of the glob, such as to `a.csv.done`, is finished.
-            let is_part =
-                |file: &&Found| file.is_selected || old.holder.is_some() || rotated::logs(&file.name).next().is_some();
+            let is_part = |file: &&Found| file.is_selected || old.holder.is_some() || file.is_named_generation();
             match self.arrivals.renamed(&old.entry)?.filter(is_part) {
                 Some(file) => followed.push(self.succeed(old, file, old.entry.end)),
                 None => copied.push(old),
@@ -193,32 +199,39 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
                 unexplained.push(old);
                 continue;
             };
-            if let Some(path) =
-                old.holder.filter(|_| old.is_overwritten || !is_compressed(file)).map(|log| self.files.path(&log.name))
-            {
+            let is_truncated = old.is_overwritten || !is_compressed(file);
+            let may_be_backup = is_truncated || file.kinship(old.entry.name) != Kinship::Named;
+            if let Some(path) = old.holder.filter(|_| may_be_backup).map(|log| self.files.path(&log.name)) {
                 if self.files.settings.tail.is_edit(&path, &self.files.path(&file.name)) {
                     self.held.insert(&file.name);
                     unexplained.push(old);
                     continue;
                 }
-                tracing::warn!(path = %path.display(), "{TRUNCATION_WARNING}");
+                if is_truncated {
+                    tracing::warn!(path = %path.display(), "{TRUNCATION_WARNING}");
+                }
             }
             followed.push(self.succeed(old, file, end));
         }
-        followed.into_iter().try_for_each(|old| self.retire(old))?;
+        followed.into_iter().try_for_each(|(old, file)| self.retire(old, Some(file)))?;
         Ok(unexplained)
     }
 
-    fn succeed<'d>(&mut self, old: &'d Departed<'a>, file: &'a Found, end: FilePosition) -> &'d Departed<'a> {
+    fn succeed<'d>(
+        &mut self,
+        old: &'d Departed<'a>,
+        file: &'a Found,
+        end: FilePosition,
+    ) -> (&'d Departed<'a>, &'a Found) {
         self.arrivals.taken.insert(&file.name);
         self.successors.push(file.entry(end, old.entry.traits.first));
-        old
+        (old, file)
     }
 
     /// Frees a name, so that its next file is read in full.
-    fn retire(&mut self, old: &Departed<'a>) -> Result<(), FileSourceError> {
+    fn retire(&mut self, old: &Departed<'a>, successor: Option<&Found>) -> Result<(), FileSourceError> {
         self.plan.entries.push(Entry { state: State::Gone, ..old.entry });
-        for file in self.arrivals.unseen_generations(old)? {
+        for file in self.arrivals.unseen_generations(old, successor)? {
             self.arrivals.taken.insert(&file.name);
             self.successors.push(file.entry(FilePosition::default(), 0));
         }
@@ -307,8 +320,12 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
 fn sort_last_first(queue: &mut [Found], finished: &Finished) {
     queue.sort_unstable_by(|one, other| other.name.cmp(&one.name));
     let is_known =
-        |log: &&str| queue.binary_search_by(|file| log.cmp(&&*file.name)).is_ok() || finished.last(log).is_some();
-    let log_of = |file: &Found| Some((file.name.clone(), rotated::logs(&file.name).find(is_known)?.to_owned()));
+        |log: &str| queue.binary_search_by(|file| log.cmp(&file.name)).is_ok() || finished.last(log).is_some();
+    let log_of = |file: &Found| {
+        let is_rotated = |log: &str, kinship| kinship == Kinship::Named || !file.is_selected || log.ends_with(".log");
+        let (log, _) = file.kin().into_iter().find(|(log, kinship)| is_rotated(log, *kinship) && is_known(log))?;
+        Some((file.name.clone(), log))
+    };
     let logs: HashMap<_, _> = queue.iter().filter_map(log_of).collect();
     if !logs.is_empty() {
         queue.sort_by_cached_key(|file| {

@@ -337,10 +337,11 @@ impl<T: Send + 'static> DirectoryReader<T> {
             return self.check_gone(current, has_returned_more).map(|()| Vec::new());
         };
         let is_batched = self.is_batched;
+        let decoded = decoder.input().decoded_bytes;
         let (records, end) = fill(&mut decoder, current.at, max, |decoder, max, out| {
             decoder.decode(Demand { records: max, is_batched }, out)
         })?;
-        self.bytes_read += end.offset.saturating_sub(current.at.offset);
+        self.bytes_read += end.offset.saturating_sub(current.at.offset) + (decoder.input().decoded_bytes - decoded);
         (*current, self.decoder) = (Current { at: end, ..visit.start.clone() }, Some(decoder));
         if end.offset >= visit.reached.offset {
             visit.reached = end;

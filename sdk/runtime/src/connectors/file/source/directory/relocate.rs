@@ -121,17 +121,25 @@ impl LagProbe<DirectoryPosition> for DirectoryLag {
 }
 
 fn unread_bytes(settings: &Settings, position: &DirectoryPosition) -> Result<u64, FileSourceError> {
-    let selection = Selection::new(&settings.path)?;
+    let selection = Selection::of(settings)?;
     let (entries, mut bytes) = (Index::of(settings, &selection).load(&position.finished)?, 0);
     selection.list(
         &settings.own,
         |_| false,
-        |name, metadata, _| {
+        |name, metadata, _, _| {
             let entry = entries.get(&hash(&name)).filter(|entry| entry.state != State::Gone);
             let current = position.current.as_ref().filter(|current| current.name == name);
             if current.is_some() || entry.is_none_or(|entry| entry.stamp != finished::stamp(metadata)) {
                 let read = current.map(|current| current.at).or(entry.map(|entry| entry.end)).unwrap_or_default();
-                bytes += metadata.len().saturating_sub(read.offset);
+                // The offsets of a binary file count rows.
+                let read = match current.filter(|_| settings.tail.rows.is_some()) {
+                    Some(current) => {
+                        u128::from(metadata.len()) * u128::from(read.offset) / u128::from(current.length.max(1))
+                    }
+                    None if settings.tail.rows.is_some() => 0,
+                    None => read.offset.into(),
+                };
+                bytes += metadata.len().saturating_sub(read as u64);
             }
         },
     )?;

@@ -98,6 +98,7 @@ mod tests {
                 created,
                 is_fresh: true,
                 is_selected: true,
+                relative: None,
             };
             let content = Content { starts_as_read, length, first };
             assert_eq!([Detect, ReadAgain, Resume].map(|rule| rule.judge(&old, &file, content)), expected, "{what}");

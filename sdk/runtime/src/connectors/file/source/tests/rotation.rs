@@ -13,9 +13,27 @@ use super::{
     *,
 };
 
-/// Writes numbered lines, and rotates as logrotate does.
+/// How the generations of `app.log` are named.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Scheme {
+    Logrotate,
+    /// `app.1.log` is the newest.
+    Logback,
+    /// The date is before the extension, and compression sets a new modification time.
+    Log4j,
+    /// The same, in a directory per month.
+    Archive,
+    /// `app.log` links to a file in another directory, which is rotated there.
+    Kubelet,
+}
+
+const SCHEMES: [Scheme; 5] = [Scheme::Logrotate, Scheme::Logback, Scheme::Log4j, Scheme::Archive, Scheme::Kubelet];
+
+/// Writes numbered lines, and rotates its log.
 struct Logger {
     dir: TempDir,
+    pods: TempDir,
+    scheme: Scheme,
     lines: u32,
     /// The start of the next line has been written.
     is_paused: bool,
@@ -24,14 +42,30 @@ struct Logger {
 }
 
 impl Logger {
-    fn new() -> Self {
-        let dir = TempDir::new().unwrap();
-        put(&dir, "app.log", "");
-        Self { dir, lines: 0, is_paused: false, generations: 0, clock: SystemTime::now() - Duration::from_secs(600) }
+    fn new(scheme: Scheme) -> Self {
+        let [dir, pods] = [(); 2].map(|()| TempDir::new().unwrap());
+        let clock = SystemTime::now() - Duration::from_secs(600);
+        let logger = Self { dir, pods, scheme, lines: 0, is_paused: false, generations: 0, clock };
+        fs::write(logger.path(0), "").unwrap();
+        if scheme == Scheme::Kubelet {
+            std::os::unix::fs::symlink(logger.path(0), logger.dir.path().join("app.log")).unwrap();
+        }
+        logger
     }
 
-    fn path(&self, suffix: impl std::fmt::Display) -> PathBuf {
-        self.dir.path().join(format!("app.log{suffix}"))
+    /// The log itself has the age 0.
+    fn path(&self, age: u32) -> PathBuf {
+        let number = (self.generations + 1).wrapping_sub(age);
+        let name = match (self.scheme, age) {
+            (Scheme::Kubelet, 0) => return self.pods.path().join("0.log"),
+            (Scheme::Kubelet, _) => return self.pods.path().join(format!("0.log.20260304-{number:06}")),
+            (_, 0) => "app.log".to_owned(),
+            (Scheme::Logrotate, _) => format!("app.log.{age}"),
+            (Scheme::Logback, _) => format!("app.{age}.log"),
+            (Scheme::Log4j, _) => format!("app-2026-03-04-{number}.log"),
+            (Scheme::Archive, _) => format!("2026-{:02}/app-{number}.log", number / 3),
+        };
+        self.dir.path().join(name)
     }
 
     /// The file system's clock is too coarse to order these steps.
@@ -42,31 +76,39 @@ impl Logger {
 
     fn write(&mut self, pauses: bool) {
         let start = if self.is_paused { "" } else { "line " };
-        append(&self.path(""), format!("{start}{}\n{}", self.lines, if pauses { "line " } else { "" }));
+        append(&self.path(0), format!("{start}{}\n{}", self.lines, if pauses { "line " } else { "" }));
         (self.lines, self.is_paused) = (self.lines + 1, pauses);
-        self.touch(&self.path(""));
+        self.touch(&self.path(0));
     }
 
     fn rotate(&mut self, copies: bool) {
         self.write(false);
-        for (number, end) in (1..=self.generations).rev().flat_map(|number| [(number, ""), (number, ".gz")]) {
-            let _ = fs::rename(self.path(format!(".{number}{end}")), self.path(format!(".{}{end}", number + 1)));
+        let is_shifted = matches!(self.scheme, Scheme::Logrotate | Scheme::Logback);
+        for (age, end) in (1..=self.generations).rev().flat_map(|age| [(age, ""), (age, ".gz")]).filter(|_| is_shifted)
+        {
+            let [from, to] = [age, age + 1].map(|age| format!("{}{end}", self.path(age).display()));
+            let _ = fs::rename(from, to);
         }
         self.generations += 1;
+        fs::create_dir_all(self.path(1).parent().unwrap()).unwrap();
         // A new file must not share both its inode and its creation time with one that was just removed.
         std::thread::sleep(Duration::from_millis(10));
-        if copies {
-            fs::copy(self.path(""), self.path(".1")).unwrap();
-            self.touch(&self.path(".1"));
+        if copies && self.scheme == Scheme::Logrotate {
+            fs::copy(self.path(0), self.path(1)).unwrap();
+            self.touch(&self.path(1));
         } else {
-            fs::rename(self.path(""), self.path(".1")).unwrap();
+            fs::rename(self.path(0), self.path(1)).unwrap();
         }
-        fs::write(self.path(""), "").unwrap();
-        self.touch(&self.path(""));
+        fs::write(self.path(0), "").unwrap();
+        self.touch(&self.path(0));
+        if copies && matches!(self.scheme, Scheme::Log4j | Scheme::Archive) {
+            self.compress(1);
+            self.touch(Path::new(&format!("{}.gz", self.path(1).display())));
+        }
     }
 
-    fn compress(&self, number: u32) {
-        let plain = self.path(format!(".{number}"));
+    fn compress(&self, age: u32) {
+        let plain = self.path(age);
         if plain.exists() {
             gzip(&plain);
             fs::remove_file(plain).unwrap();
@@ -83,7 +125,8 @@ fn gzip(path: &Path) {
 
 /// Interleaves the logger with reads, commits, rereads and restarts. Every line must be committed once and in order.
 async fn play<S: Source<Record = FileRecord<String>>>(seed: u64, open: impl Fn(&Path) -> S) {
-    let (mut random, mut logger) = (StdRng::seed_from_u64(seed), Logger::new());
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut logger = Logger::new(SCHEMES[seed as usize % SCHEMES.len()]);
     let (mut source, mut lines, mut steps) = (open(logger.dir.path()), Vec::new(), Vec::new());
     let read = async |source: &mut S, lines: &mut Vec<String>, max| match source.read(max).await? {
         Read::Records(records) => {
@@ -132,7 +175,7 @@ async fn play<S: Source<Record = FileRecord<String>>>(seed: u64, open: impl Fn(&
 }
 
 fn seeds() -> std::ops::Range<u64> {
-    0..std::env::var("ROTATION_SEEDS").map_or(30, |seeds| seeds.parse().unwrap())
+    0..std::env::var("ROTATION_SEEDS").map_or(50, |seeds| seeds.parse().unwrap())
 }
 
 #[tokio::test]
@@ -144,7 +187,7 @@ async fn one_file_is_followed_through_any_rotation() {
 
 #[tokio::test]
 async fn a_glob_is_followed_through_any_rotation() {
-    for (seed, glob) in seeds().flat_map(|seed| [(seed, "app.log*"), (seed, "*.log")]) {
+    for (seed, glob) in seeds().flat_map(|seed| [(seed, "*"), (seed, "*.log"), (seed, "**/*")]) {
         let files = |dir: &Path| DirectorySource::new(LineSource::new(dir.join(glob)).follow(true));
         play(seed, |dir| files(dir).poll_interval(Duration::ZERO).settle_time(Duration::from_secs(3600))).await;
     }
@@ -178,6 +221,37 @@ async fn a_file_that_is_edited_after_a_backup_is_not_a_rotated_log() {
 }
 
 #[tokio::test]
+async fn a_log_is_found_under_any_name_but_the_log_of_another_process_is_not_read() {
+    for rotated in ["app.log.1", "old_7.txt"] {
+        let dir = TempDir::new().unwrap();
+        let log = || FileSource::from(LineSource::new(dir.path().join("app.log")));
+        put(&dir, "app.log", "a\n");
+        let (_, positions) = read_all(&mut log(), None, 9).await.unwrap();
+        append(&dir.path().join("app.log"), "b\n");
+        fs::rename(dir.path().join("app.log"), dir.path().join(rotated)).unwrap();
+        std::thread::sleep(Duration::from_millis(20));
+        put(&dir, "app-2.log", "other\n");
+        put(&dir, "app.log", "c\n");
+        let (records, _) = read_all(&mut log(), positions.last(), 9).await.unwrap();
+        assert_eq!(Vec::from_iter(records.iter().map(FileRecord::content)), [b"b", b"c"], "{rotated}");
+    }
+}
+
+#[tokio::test]
+async fn another_export_beside_a_dated_backup_is_not_a_rotated_log() {
+    let rows = |day: &'static str| (1..9000).map(move |id| format!("{id},{day}\n"));
+    for export in [rows("2026-01-05").rev().collect::<String>(), rows("1/5/2026").collect()] {
+        let dir = TempDir::new().unwrap();
+        let file = || FileSource::from(LineSource::new(dir.path().join("orders.csv")));
+        put(&dir, "orders.csv", &rows("2026-01-05").collect::<String>());
+        let (_, positions) = read_all(&mut file(), None, 9000).await.unwrap();
+        fs::rename(dir.path().join("orders.csv"), dir.path().join("orders-2026-01-05.csv")).unwrap();
+        put(&dir, "orders.csv", &export);
+        assert!(read_all(&mut file(), positions.last(), 9).await.unwrap_err().contains("the file changed"));
+    }
+}
+
+#[tokio::test]
 async fn a_file_that_is_compressed_in_place_is_not_read_again() {
     let (dir, path) = file("a\n");
     let mut stored = None;
@@ -201,14 +275,14 @@ async fn a_file_that_is_compressed_in_place_is_not_read_again() {
 
 #[tokio::test]
 async fn a_line_that_reaches_a_rotated_file_too_late_stops_the_source() {
-    let mut logger = Logger::new();
+    let mut logger = Logger::new(Scheme::Logrotate);
     logger.write(false);
-    let mut source = FileSource::from(LineSource::new(logger.path("")).follow(true));
+    let mut source = FileSource::from(LineSource::new(logger.path(0)).follow(true));
     source.seek(None).await.unwrap();
     source.read(9).await.unwrap();
     logger.rotate(false);
     logger.write(false);
     while matches!(source.read(9).await.unwrap(), Read::Records(_)) {}
-    append(&logger.path(".1"), "late\n");
+    append(&logger.path(1), "late\n");
     assert!(source.read(9).await.unwrap_err().to_string().contains("those lines were not read"));
 }

@@ -1,0 +1,82 @@
+//! How a file is decoded, and whether it is a log.
+
+use std::{collections::HashSet, path::Path, time::Duration};
+
+use super::{TextEncoding, input::Input, rotated, rows::RowLayout};
+use crate::connector::LineSample;
+
+/// Only this much of a line is compared.
+const LINE_BYTES: usize = 4096;
+const COMPARED_LINES: usize = 256;
+
+/// How a file is decoded, and how its end is treated.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Tail {
+    pub(super) follow: bool,
+    pub(super) require_line_end: bool,
+    /// How long the file must be unchanged before a last line without a line end is a record.
+    pub(super) settle: Duration,
+    /// The file is opened again if it has grown, so an incomplete line is not an error.
+    pub(super) is_revisited: bool,
+    pub(super) encoding: Option<TextEncoding>,
+    /// This line is a bad row by itself, even if it opens a quote.
+    pub(super) passed_line: Option<u64>,
+    /// Set for a binary file.
+    pub(super) rows: Option<&'static RowLayout>,
+}
+
+impl Tail {
+    /// Whether the file is declared to grow, or is named like a log.
+    pub(super) fn is_log(self, path: &Path) -> bool {
+        self.follow || self.require_line_end || rotated::has_log_extension(&path.to_string_lossy())
+    }
+
+    /// Whether a file is an edited version of its backup, rather than a log that was rotated: most of its first lines are
+    /// in both. A file that is declared to grow is taken for a log.
+    pub(super) fn is_edit(self, path: &Path, backup: &Path) -> bool {
+        if self.follow || self.require_line_end {
+            return false;
+        }
+        let is_log = self.is_log(path);
+        let (Ok(mut file), Ok(mut backup)) = (Input::open(path, self), Input::open(backup, self)) else { return false };
+        if self.rows.is_some() {
+            return file.first_line().is_some_and(|row| Some(row) == backup.first_line());
+        }
+        let lines = |input: &'_ Input| {
+            input
+                .ahead()
+                .split(|byte| *byte == b'\n')
+                .skip(1)
+                .filter(|line| !line.is_empty())
+                .map(crc32fast::hash)
+                .collect::<Vec<_>>()
+        };
+        let (lines, old) = (lines(&file), lines(&backup).into_iter().collect::<HashSet<_>>());
+        2 * lines.iter().filter(|line| old.contains(line)).count() > lines.len()
+            || (!is_log && is_export(&mut file, &mut backup))
+    }
+}
+
+/// The numbered lines after the first, which may be a header.
+fn records(input: &mut Input) -> impl Iterator<Item = (u64, Vec<u8>)> {
+    input.tail.settle = Duration::ZERO;
+    let lines = std::iter::from_fn(|| Some(input.take_line(LINE_BYTES).ok()??.text));
+    (1..).zip(lines).skip(1).filter(|(_, line)| !line.is_empty())
+}
+
+/// Whether the file starts with records of the backup in another order or format.
+fn is_export(file: &mut Input, backup: &mut Input) -> bool {
+    let mut sample = LineSample::default();
+    let mut unmatched = HashSet::new();
+    for (number, line) in records(file).take(COMPARED_LINES) {
+        sample.push(number, &line);
+        unmatched.insert(LineSample::checksum(&line));
+    }
+    let distinct = unmatched.len();
+    let mut similar = 0;
+    for (number, line) in records(backup) {
+        similar += usize::from(sample.resembles(number, &line));
+        unmatched.remove(&LineSample::checksum(&line));
+    }
+    sample.is_export(similar) || 2 * unmatched.len() < distinct
+}

@@ -1,0 +1,80 @@
+//! Identifies a Parquet file. Everything here blocks.
+
+use std::{
+    fs::File,
+    io::{self, Read as _, Seek as _, SeekFrom},
+    panic::{AssertUnwindSafe, catch_unwind},
+};
+
+use parquet::{
+    arrow::{ProjectionMask, arrow_reader::ParquetRecordBatchReaderBuilder},
+    file::metadata::ParquetMetaDataReader,
+};
+use ratified_runtime::job::{RowLayout, RowSummary};
+
+use crate::arrow::row::json_rows;
+
+const MAGIC: &[u8; 4] = b"PAR1";
+const MAX_FOOTER_BYTES: u32 = 256 << 20;
+/// The first row is compared by this many columns.
+const COMPARED_COLUMNS: usize = 16;
+
+pub(super) static LAYOUT: RowLayout = RowLayout { summarize, first_row };
+
+/// Runs a decoder, which may panic on a damaged file.
+pub(super) fn decode<T, E: ToString>(work: impl FnOnce() -> Result<T, E>) -> io::Result<T> {
+    let result = catch_unwind(AssertUnwindSafe(work)).map_err(|_| damaged("its decoder panicked"))?;
+    result.map_err(|error| damaged(&error.to_string()))
+}
+
+pub(super) fn damaged(why: &str) -> io::Error {
+    io::Error::other(format!("cannot read this Parquet file: {why}; restore the file"))
+}
+
+/// The file's metadata, which has the size and the bounds of every column chunk. `None` if it has no such end.
+pub(super) fn footer(mut file: &File) -> io::Result<Option<Vec<u8>>> {
+    let mut tail = [0; 8];
+    let Ok(end) = file.seek(SeekFrom::End(-8)) else { return Ok(None) };
+    file.read_exact(&mut tail)?;
+    let [a, b, c, d, magic @ ..] = tail;
+    let length = u32::from_le_bytes([a, b, c, d]);
+    if magic != *MAGIC || length > MAX_FOOTER_BYTES || u64::from(length) > end {
+        return Ok(None);
+    }
+    file.seek(SeekFrom::Start(end - u64::from(length)))?;
+    let mut footer = vec![0; length as usize];
+    file.read_exact(&mut footer)?;
+    Ok(Some(footer))
+}
+
+fn summarize(mut file: &File, may_be_incomplete: bool) -> io::Result<Option<RowSummary>> {
+    let Some(footer) = footer(file)? else {
+        let mut start = Vec::new();
+        file.rewind()?;
+        file.take(MAGIC.len() as u64).read_to_end(&mut start)?;
+        let why = "it is not a complete Parquet file; wait until it is written, or leave it out with a glob";
+        return if may_be_incomplete && MAGIC.starts_with(&start) { Ok(None) } else { Err(io::Error::other(why)) };
+    };
+    let metadata = decode(|| ParquetMetaDataReader::decode_metadata(&footer))?;
+    let total = metadata.file_metadata().num_rows();
+    let sum = |sum: u64, rows: i64| sum.checked_add(rows.try_into().ok()?);
+    match metadata.row_groups().iter().map(|group| group.num_rows()).try_fold(0, sum) {
+        Some(rows) if u64::try_from(total) == Ok(rows) => {
+            Ok(Some(RowSummary { rows, checksum: crc32fast::hash(&footer) }))
+        }
+        _ => Err(damaged(&format!("its footer counts {total} rows, but its row groups have another number"))),
+    }
+}
+
+fn first_row(file: &File) -> Option<u32> {
+    let file = file.try_clone().ok()?;
+    let mut reader = decode(|| {
+        let builder = ParquetRecordBatchReaderBuilder::try_new(file)?;
+        let roots = 0..builder.schema().fields().len().min(COMPARED_COLUMNS);
+        let columns = ProjectionMask::roots(builder.parquet_schema(), roots);
+        builder.with_projection(columns).with_batch_size(1).build()
+    })
+    .ok()?;
+    let row = decode(|| reader.next().transpose()).ok()??;
+    Some(crc32fast::hash(json_rows(&row).as_bytes()))
+}
