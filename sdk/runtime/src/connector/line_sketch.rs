@@ -69,14 +69,14 @@ mod tests {
 
     #[test]
     fn a_line_resembles_its_other_exports_and_no_other_record() {
-        let sketch = LineSketch::of(b"7,Ann,2026-01-05,12.50,paid");
+        let sketch = LineSketch::of(b"7,Ann,2026-01-05,12.30,paid");
         let others = [LineSketch::of(b"8,Bob,2026-01-05,3.10,paid")];
         let resembles = |line: &str| sketch.resembles(line.as_bytes(), others.iter());
         let exports =
-            ["7,ann,1/5/2026,12.5,PAID", "paid;12,5;Ann;7;05.01.2026", "7,Ann,2026-01-05,12.50,paid,EUR", "7,Ann"];
+            ["7,ann,1/5/2026,12.3,PAID", "paid;12,3;Ann;7;05.01.2026", "7,Ann,2026-01-05,12.30,paid,EUR", "7,Ann"];
         assert_eq!(exports.map(resembles), [true; 4]);
         let records =
-            ["7,Ann,2026-01-06,12.50,paid", "7,Ann,2026-01-06,12.50,paid,EUR", "2026-01-05,paid", "70,Ann", ""];
+            ["7,Ann,2026-01-06,12.30,paid", "7,Ann,2026-01-06,12.30,paid,EUR", "2026-01-05,paid", "70,Ann", ""];
         assert_eq!(records.map(resembles), [false; 5]);
     }
 }

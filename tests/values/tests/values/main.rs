@@ -102,7 +102,7 @@ fn ingest(servers: &Servers, input: &str, output: &Output) -> u64 {
     let out = servers.path(&output.name);
     let mut command = Command::new(program);
     command.arg(servers.path(input)).arg(&out).args(["--parquet", "--infer-types"]).args(types);
-    let done = command.output().expect("build the package ingest with its feature parquet");
+    let done = command.output().unwrap_or_else(|error| panic!("build ingest with its feature parquet: {error}"));
     assert!(done.status.success(), "{}", ratified_servers::program::text(&done));
     let files = fs::read_dir(out.join("_rejected")).unwrap().map(|entry| entry.unwrap().path());
     files.filter(|path| path.is_file()).map(|path| fs::read_to_string(path).unwrap().lines().count() as u64).sum()

@@ -1,6 +1,6 @@
 //! The names that files get when they are rotated or compressed.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, path::Path};
 
 const COMPRESSED: [&str; 3] = [".gz", ".zst", ".zstd"];
 const SEPARATORS: [char; 3] = ['.', '-', '_'];
@@ -75,6 +75,10 @@ pub(super) fn are_of_one_series(one: &str, other: &str) -> bool {
         uncompressed(name).unwrap_or(name).split(|c: char| c.is_ascii_digit()).filter(|word| !word.is_empty())
     }
     words(one).eq(words(other))
+}
+
+pub(super) fn are_siblings(one: &str, other: &str) -> bool {
+    Path::new(one).parent() == Path::new(other).parent()
 }
 
 /// Orders the generations of one log, oldest first.

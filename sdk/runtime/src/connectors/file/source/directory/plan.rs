@@ -300,8 +300,11 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
                 let name = hash([gone.name, gone.stamp.into()].map(u128::to_le_bytes).concat());
                 plan.entries.push(Entry { name, state: State::Gone, ..gone });
             }
-            // The new file must be known even if it is rotated before its visit.
-            if retired.contains(&hash(&file.name)) && !arrivals.taken.contains(&*file.name) {
+            // A new log and its new generations must be known even if they are rotated or compressed before their visit.
+            let is_generation =
+                || finished.get(&file.name).is_none() && file.kin().iter().any(|(log, _)| retired.contains(&hash(log)));
+            let is_in_rotation = !retired.is_empty() && (retired.contains(&hash(&file.name)) || is_generation());
+            if is_in_rotation && !arrivals.taken.contains(&*file.name) {
                 let first = files.outline(file, &file.name).map_or(0, |(_, first)| first);
                 plan.entries.push(file.entry(FilePosition::default(), first));
             }

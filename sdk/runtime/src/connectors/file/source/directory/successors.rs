@@ -163,11 +163,15 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
         let is_log = old.holder.is_some_and(|log| self.files.settings.tail.is_log(log.name.as_ref()));
         let proven = successor.map(|file| file.kinship(name)).filter(|kinship| is_log || *kinship < Kinship::Unrelated);
         let candidates = if proven == Some(Kinship::Unrelated) { Some(&self.all) } else { self.by_origin.get(&name) };
+        // A log that was empty when it was last read has no successor that shows the scheme.
+        let only_by_name = old.holder.filter(|_| is_log && successor.is_none() && !self.has_generations(&old.entry));
         for file in candidates.into_iter().flatten().filter(|file| !file.is_selected) {
+            let is_put_aside = |log: &Found| is_compressed(file) || !rotated::are_siblings(&log.name, &file.name);
             let is_newer = traits.modified > 0 && file.traits.modified >= traits.modified + u64::from(end.offset > 0);
             let is_in_series = successor.is_some_and(|known| rotated::are_of_one_series(&known.name, &file.name));
             let is_generation = match file.kinship(name) {
                 Kinship::Named => true,
+                Kinship::Likely if only_by_name.is_some_and(is_put_aside) => true,
                 Kinship::Unrelated if file.kin().iter().any(|(log, _)| self.files.path(log).exists()) => false,
                 kinship => is_in_series && Some(kinship) <= proven,
             };

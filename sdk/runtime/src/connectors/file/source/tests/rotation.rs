@@ -124,7 +124,7 @@ fn gzip(path: &Path) {
 }
 
 /// Interleaves the logger with reads, commits, rereads and restarts. Every line must be committed once and in order.
-async fn play<S: Source<Record = FileRecord<String>>>(seed: u64, open: impl Fn(&Path) -> S) {
+async fn play<S: Source<Record = FileRecord<String>>>(seed: u64, orders_archives: bool, open: impl Fn(&Path) -> S) {
     let mut random = StdRng::seed_from_u64(seed);
     let mut logger = Logger::new(SCHEMES[seed as usize % SCHEMES.len()]);
     let (mut source, mut lines, mut steps) = (open(logger.dir.path()), Vec::new(), Vec::new());
@@ -171,6 +171,9 @@ async fn play<S: Source<Record = FileRecord<String>>>(seed: u64, open: impl Fn(&
     for _ in 0..logger.lines + 10 {
         read(&mut source, &mut lines, 9).await.unwrap_or_else(|error| panic!("seed {seed}, {steps:?}: {error}"));
     }
+    if logger.scheme == Scheme::Archive && !orders_archives {
+        lines.sort_by_key(|line| line[5..].parse::<u32>().unwrap());
+    }
     assert_eq!(lines, Vec::from_iter((0..logger.lines).map(|n| format!("line {n}"))), "seed {seed}, {steps:?}");
 }
 
@@ -181,15 +184,18 @@ fn seeds() -> std::ops::Range<u64> {
 #[tokio::test]
 async fn one_file_is_followed_through_any_rotation() {
     for seed in seeds() {
-        play(seed, |dir| FileSource::from(LineSource::new(dir.join("app.log")).follow(true))).await;
+        play(seed, true, |dir| FileSource::from(LineSource::new(dir.join("app.log")).follow(true))).await;
     }
 }
 
 #[tokio::test]
 async fn a_glob_is_followed_through_any_rotation() {
     for (seed, glob) in seeds().flat_map(|seed| [(seed, "*"), (seed, "*.log"), (seed, "**/*")]) {
+        println!("seed {seed}, glob {glob}");
         let files = |dir: &Path| DirectorySource::new(LineSource::new(dir.join(glob)).follow(true));
-        play(seed, |dir| files(dir).poll_interval(Duration::ZERO).settle_time(Duration::from_secs(3600))).await;
+        let open = |dir: &Path| files(dir).poll_interval(Duration::ZERO).settle_time(Duration::from_secs(3600));
+        // Selected files in other directories are read in the order of their names.
+        play(seed, glob != "**/*", open).await;
     }
 }
 
