@@ -130,6 +130,11 @@ impl ToColumns {
                 {
                     RawValue::from_string(if whole == "-0" { "0" } else { whole }.to_owned())
                 }
+                // Declaring the type accepts that digits are rounded.
+                (ColumnType::Double, _) if column.is_declared && !is_string => match text.parse::<f64>() {
+                    Ok(number) if number.is_normal() => to_raw_value(&number),
+                    _ => Ok(RawValue::to_owned(value)),
+                },
                 _ => Ok(RawValue::to_owned(value)),
             };
             fields.push((name, value.map_err(unusable)?));

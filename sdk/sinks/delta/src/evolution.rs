@@ -1,6 +1,6 @@
 //! Decides whether files that were staged under an earlier schema can still be committed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use ratified_runtime::author::VersionUpTo;
 use serde::{Deserialize, Serialize};
@@ -46,10 +46,10 @@ impl StoredLayout {
 
     fn check_struct(&self, staged: &Self, old: &Value, new: &Value, prefix: &str) -> Result<(), String> {
         let path = |field: &Value| format!("{prefix}{}", field["name"].as_str().unwrap_or_default());
-        let is_same = |old: &Value, new: &Value| staged.physical_name(old) == self.physical_name(new);
         let (old, new) = (items(old.get("fields")), items(new.get("fields")));
+        let mut unmatched: HashMap<_, _> = old.iter().map(|old| (staged.physical_name(old), old)).collect();
         for field in new {
-            let before = old.iter().find(|old| is_same(old, field));
+            let before = unmatched.remove(self.physical_name(field));
             if field["nullable"] == false && before.is_none_or(|before| before["nullable"] == true) {
                 return Err(format!("column {:?} is now required", path(field)));
             }
@@ -59,7 +59,7 @@ impl StoredLayout {
         }
         // Only column mapping distinguishes a dropped column from a renamed one.
         let is_dropped = |old: &Value| self.column_mapping && new.iter().all(|new| new["name"] != old["name"]);
-        match old.iter().find(|old| !new.iter().any(|new| is_same(old, new)) && !is_dropped(old)) {
+        match old.iter().find(|old| unmatched.contains_key(staged.physical_name(old)) && !is_dropped(old)) {
             Some(field) => Err(format!("column {:?} was removed or replaced", path(field))),
             None => Ok(()),
         }

@@ -17,7 +17,7 @@ use parquet::{
     basic::Compression,
     file::properties::WriterProperties,
 };
-use ratified_object_store::arrow::finish_file;
+use ratified_object_store::arrow::{dictionaries_fit, finish_file};
 use ratified_runtime::SinkError;
 
 use crate::{
@@ -31,6 +31,8 @@ use crate::{
 /// Limits are checked after at most this many rows or bytes.
 const SLICE_ROWS: usize = 8192;
 const SLICE_BYTES: usize = 1 << 20;
+/// Each slice has a fixed cost per column.
+const SLICE_BYTES_PER_COLUMN: usize = 4 << 10;
 /// Memory that the Parquet writer does not report: per file, and per column chunk's metadata.
 const FILE_OVERHEAD_BYTES: usize = 12 << 10;
 const CHUNK_OVERHEAD_BYTES: usize = 1536;
@@ -159,7 +161,8 @@ impl Encoder {
         memory_bytes: usize,
     ) -> Result<(), SinkError> {
         let row_bytes = (memory_size(batch) / batch.num_rows().max(1)).max(1);
-        let step = (SLICE_BYTES.min(self.file_bytes / 2) / row_bytes).clamp(1, SLICE_ROWS);
+        let slice_bytes = SLICE_BYTES.max(SLICE_BYTES_PER_COLUMN * batch.num_columns());
+        let step = (slice_bytes.min(self.file_bytes / 2) / row_bytes).clamp(1, SLICE_ROWS);
         for start in (0..batch.num_rows()).step_by(step) {
             let mut file = match self.take(index) {
                 Some(file) => file,
@@ -230,8 +233,11 @@ impl OpenFile {
         compression: Compression,
         bound_bytes: usize,
     ) -> Result<Self, SinkError> {
-        let mut properties =
-            WriterProperties::builder().set_compression(compression).set_statistics_truncate_length(Some(bound_bytes));
+        let columns = batch.schema_ref().flattened_fields().len();
+        let mut properties = WriterProperties::builder()
+            .set_compression(compression)
+            .set_statistics_truncate_length(Some(bound_bytes))
+            .set_dictionary_enabled(dictionaries_fit(batch.schema_ref()));
         for (field, column) in batch.schema_ref().fields().iter().zip(batch.columns()) {
             if looks_unique(column) {
                 properties = properties.set_column_dictionary_enabled(field.name().as_str().into(), false);
@@ -239,7 +245,6 @@ impl OpenFile {
         }
         let options = ArrowWriterOptions::new().with_properties(properties.build()).with_skip_arrow_metadata(true);
         let writer = ArrowWriter::try_new_with_options(Vec::new(), batch.schema(), options).map_err(failed)?;
-        let columns = batch.schema_ref().flattened_fields().len();
         Ok(Self { partition, writer, content: Vec::new(), columns, usage: Usage::default() })
     }
 

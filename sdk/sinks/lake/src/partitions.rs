@@ -4,9 +4,13 @@ use std::{collections::HashMap, sync::Arc};
 
 use arrow_array::RecordBatch;
 use arrow_row::{RowConverter, SortField};
+use ratified_object_store::arrow::data_bytes;
 use ratified_runtime::SinkError;
 
 use crate::format::{Layout, Partition};
+
+/// The memory of an array apart from its values.
+const ARRAY_BYTES: usize = 1024;
 
 /// A validated batch in the schema of the data files.
 pub(crate) struct Rows {
@@ -64,11 +68,7 @@ impl Partitions {
     }
 }
 
-/// Counts spare capacity, but not the whole of a buffer that the batch is a small slice of.
+/// Counts spare capacity, but not the whole of a buffer or a dictionary of which the batch uses a small part.
 pub(crate) fn memory_size(batch: &RecordBatch) -> usize {
-    let sizes = batch.columns().iter().map(|column| {
-        let allocated = column.get_array_memory_size();
-        column.to_data().get_slice_memory_size().map_or(allocated, |used| allocated.min(2 * used + 1024))
-    });
-    sizes.sum()
+    batch.get_array_memory_size().min(2 * data_bytes(batch) + ARRAY_BYTES * batch.num_columns())
 }

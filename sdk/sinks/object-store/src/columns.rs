@@ -17,8 +17,8 @@ use parquet::{
 
 use super::{
     arrow::{
-        annotated, cast::cast_to_file, conform, data_bytes, dictionaries::Dictionaries, parallel::FileWriter,
-        schema_of, schema_with, to_record_batch,
+        annotated, cast::cast_to_file, conform, data_bytes, dictionaries::Dictionaries, dictionaries_fit,
+        parallel::FileWriter, schema_of, schema_with, to_record_batch,
     },
     format::{Encoder, Format, misconfigured, scoped},
 };
@@ -132,14 +132,16 @@ impl<R> Parquet<R> {
         schema: SchemaRef,
         to_batch: impl Fn(&[R]) -> Result<RecordBatch, Cause> + Send + Sync + 'static,
     ) -> Self {
-        let properties = WriterProperties::builder().set_compression(Compression::SNAPPY);
+        let has_dictionaries = dictionaries_fit(&schema);
+        let properties =
+            WriterProperties::builder().set_compression(Compression::SNAPPY).set_dictionary_enabled(has_dictionaries);
         Self {
             as_batch: None,
             omitted: Vec::new(),
             schema: Schemas { stored: Arc::new(annotated::schema(&schema)), declared: schema },
             to_batch: Arc::new(to_batch),
             properties: properties.set_writer_version(WriterVersion::PARQUET_1_0).build(),
-            dictionaries: Some(Dictionaries::default()),
+            dictionaries: has_dictionaries.then(Dictionaries::default),
             batch_rows: DEFAULT_BATCH_ROWS,
             row_group_bytes: DEFAULT_ROW_GROUP_BYTES,
         }
@@ -164,7 +166,8 @@ impl<R> Parquet<R> {
     }
 
     /// Sets the writer's properties, such as compression and statistics. Snappy, zstd, gzip and LZ4 are built in.
-    /// They also decide which columns get a dictionary. By default, a column of mostly distinct values loses its own.
+    /// They also decide which columns get a dictionary. By default, a column of mostly distinct values loses its own,
+    /// and a file with more than 1,000 columns has none.
     #[must_use]
     pub fn properties(mut self, properties: WriterProperties) -> Self {
         (self.properties, self.dictionaries) = (properties, None);
@@ -290,6 +293,7 @@ fn convert<R>(
 /// Reuses the allocation of a row group, which is usually the larger of the two.
 fn append(out: &mut Vec<u8>, mut bytes: Vec<u8>) {
     if bytes.len() > out.len() {
+        bytes.reserve_exact(out.len());
         bytes.splice(..0, out.iter().copied());
         *out = bytes;
     } else {

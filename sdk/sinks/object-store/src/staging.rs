@@ -227,6 +227,8 @@ impl Output {
             return None;
         }
         let rest = self.buffer.split_off(part_bytes);
+        // Otherwise each part in flight would hold the memory of a whole row group.
+        self.buffer.shrink_to_fit();
         Some(self.take_part(rest))
     }
 

@@ -2,12 +2,21 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use arrow_schema::Schema;
 use parquet::{basic::Type, file::metadata::ColumnChunkMetaData};
 
 /// After this many row groups without a dictionary, a column gets one again, in case its values have changed.
 const PLAIN_GROUPS: u8 = 15;
 /// A smaller dictionary is cheap, and says little about a full row group.
 const MIN_DICTIONARY_BYTES: i64 = 128 * 1024;
+
+/// The writer allocates 72 KiB for each dictionary before it has a value.
+const MAX_DICTIONARIES: usize = 1000;
+
+/// Whether there is memory for a dictionary in each column.
+pub fn dictionaries_fit(schema: &Schema) -> bool {
+    schema.flattened_fields().iter().filter(|field| !field.data_type().is_nested()).count() <= MAX_DICTIONARIES
+}
 
 /// For each leaf column, how many more row groups it is written without a dictionary.
 #[derive(Clone, Default)]

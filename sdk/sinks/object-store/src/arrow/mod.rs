@@ -34,6 +34,7 @@ use self::checked::{Column, Conversion};
 #[doc(hidden)]
 pub use self::{
     cast::cast_batch,
+    dictionaries::dictionaries_fit,
     footer::finish_file,
     origin::Origin,
     row::ArrowValue,
