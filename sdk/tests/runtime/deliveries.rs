@@ -143,7 +143,7 @@ async fn an_empty_short_or_earlier_file_is_no_new_delivery() {
 async fn a_delivery_of_which_nothing_was_loaded_may_be_corrected_but_not_replaced() {
     let site = Site::new();
     site.load(1..=3).await.unwrap();
-    deliver(&site, [4, POISON, 6]);
+    deliver(&site, [POISON, 5, 6]);
     site.execute(NEXT).await;
     site.job().run().await.unwrap_err();
     deliver(&site, 7..=9);
@@ -156,7 +156,7 @@ async fn a_delivery_of_which_nothing_was_loaded_may_be_corrected_but_not_replace
     site.job().run().await.unwrap_err();
     assert!(site.execute(Command::Accept).await.to_string().contains("an earlier delivery"));
     site.job().run().await.unwrap();
-    deliver(&site, [4, POISON, 6]);
+    deliver(&site, [POISON, 5, 6]);
     site.execute(NEXT).await;
     for day in [4..=6, 7..=9] {
         deliver(&site, day);

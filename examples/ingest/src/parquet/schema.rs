@@ -81,6 +81,7 @@ impl Flags {
     pub(super) fn extend(&self, mut schema: Schema, findings: &Findings) -> Result<(Schema, Vec<String>)> {
         let mut notes = Vec::new();
         let old = schema.columns.len();
+        self.check_spelling(&schema, findings)?;
         for found in &findings.columns {
             let index =
                 schema.columns.iter().take(old).position(|column| column.name == found.name).unwrap_or_else(|| {
@@ -108,6 +109,24 @@ impl Flags {
             ensure!(is_known, "the input has no column {name:?}, only {names:?}; correct --column-type");
         }
         Ok((schema, notes))
+    }
+
+    /// Many readers ignore the case of names, and would hide one of the two columns.
+    fn check_spelling(&self, schema: &Schema, findings: &Findings) -> Result<()> {
+        let is_known = |name: &String| schema.columns.iter().chain(&self.declared).any(|column| column.name == *name);
+        for Found { name, values, .. } in findings.columns.iter().filter(|found| !is_known(&found.name)) {
+            if let Some(Column { name: old, .. }) =
+                schema.columns.iter().find(|old| old.name.eq_ignore_ascii_case(name))
+            {
+                bail!(
+                    "the input has a column {name:?}, and the output has {old:?}. If they are the same, pass --rename-column {:?} \
+                     for CSV, or correct the input. To keep both, pass --column-type {:?}",
+                    format!("{name}={old}"),
+                    format!("{name}={}", ColumnType::of(*values))
+                );
+            }
+        }
+        Ok(())
     }
 
     /// Adds the declared columns that the output lacks. A redrive has no input that could show them.

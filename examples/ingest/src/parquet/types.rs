@@ -63,7 +63,8 @@ impl ColumnType {
             Values::Numbers(numbers) if numbers.are_bigints => Self::Bigint,
             Values::Numbers(numbers) => match usize::from(numbers.whole) + usize::from(numbers.scale) {
                 digits if digits + SPARE_DIGITS <= SHORT_DIGITS => Self::Decimal(SHORT_DIGITS as u8, numbers.scale),
-                ..=MAX_DIGITS => Self::Decimal(MAX_DIGITS as u8, numbers.scale),
+                // The digits that are left over let the scale grow later.
+                digits @ ..=MAX_DIGITS => Self::Decimal((digits + SPARE_DIGITS).min(MAX_DIGITS) as u8, numbers.scale),
                 _ => Self::Text,
             },
             Values::Null => Self::Text,
@@ -132,7 +133,8 @@ impl ColumnType {
             return Some(self);
         }
         let wanted = if needed > whole { needed + SPARE_DIGITS } else { whole };
-        let fits = needed.max(whole.min(BIGINT_DIGITS)) + places <= MAX_DIGITS;
+        // A reader that combines old and new files would round if the widest of each part did not fit one type.
+        let fits = needed.max(whole) + places <= MAX_DIGITS;
         fits.then(|| Self::Decimal((wanted + places).min(MAX_DIGITS) as u8, places as u8))
     }
 

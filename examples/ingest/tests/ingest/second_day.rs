@@ -129,3 +129,24 @@ fn a_file_that_arrives_during_a_run_gets_its_columns_too() {
     let script = "import duckdb\nresult = duckdb.sql(\"SELECT count(*), min(v)::text, max(w) FROM read_parquet('out/parquet/*', union_by_name = true)\").fetchall()";
     assert_eq!(python(&dir, script), json!([[100_001, "0.5", "x"]]));
 }
+
+#[test]
+fn a_redrive_does_not_guess_what_a_point_means() {
+    let dir = inbox("1.csv", "id;v\n1;5,5\n");
+    ingest(&dir, &format!("{TYPED} --decimal-comma")).unwrap();
+    put(&dir, "2.csv", "id;v\n2;12.000\n3;7\n");
+    ingest(&dir, "in out --parquet").unwrap();
+    assert!(ingest(&dir, "in out --parquet redrive out/_rejected --yes").unwrap_err().contains("may group thousands"));
+    assert_eq!(values(&dir, "v"), json!(["5.5", "7.0"]));
+}
+
+#[test]
+fn a_column_in_another_case_stops_the_run_until_it_is_renamed() {
+    let dir = inbox("1.csv", "id,v\n1,12345678901234567890\n");
+    ingest(&dir, TYPED).unwrap();
+    put(&dir, "2.csv", "id,V\n2,0.5\n");
+    put(&dir, "3.csv", "id,v\n3,1\n");
+    assert!(ingest(&dir, "in out --parquet").unwrap_err().contains(r#"--rename-column "V=v""#));
+    ingest(&dir, "in out --parquet --rename-column V=v").unwrap();
+    assert_eq!(values(&dir, "v"), json!(["12345678901234567890.0", "0.5", "1.0"]));
+}

@@ -22,7 +22,7 @@ fn columns(dir: &TempDir) -> Value {
 fn a_type_is_inferred_only_if_it_changes_no_value() {
     let cases = [
         ["1", "-9223372036854775808", "int64", "1", "-9223372036854775808"],
-        ["1", "12345678901234567890", "decimal128(38, 0)", "1", "12345678901234567890"],
+        ["1", "12345678901234567890", "decimal128(23, 0)", "1", "12345678901234567890"],
         ["2", "0.10", "decimal128(18, 2)", "2.00", "0.10"],
         ["1e-3", "", "decimal128(18, 3)", "0.001", "null"],
         ["TRUE", "false", "bool", "True", "False"],
@@ -95,7 +95,7 @@ fn json_strings_stay_text_and_json_numbers_keep_their_digits() {
     assert!(ingest(&dir, "in.jsonl out --parquet --infer-types").unwrap().contains("3 dead letters"));
     let expected = json!([
         ["a", "string", "1", "2"],
-        ["b", "decimal128(38, 20)", "0.12345678901234567891", "3.00000000000000000000"],
+        ["b", "decimal128(24, 20)", "0.12345678901234567891", "3.00000000000000000000"],
         ["c", "string", "1", "[true]"],
         ["d", "date32[day]", "2024-01-01", null],
         ["e", "bool", null, "False"]

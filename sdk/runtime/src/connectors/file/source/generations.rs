@@ -42,6 +42,8 @@ pub(super) fn of_log(log: &Path, is_wanted: impl Fn(&Path, Kinship) -> bool) -> 
     let mut paths: Vec<_> = elsewhere(&[log], |_| true).into_iter().map(|(_, path, kinship)| (path, kinship)).collect();
     let real = target(log);
     for (home, is_real) in [(log, real.is_none())].into_iter().chain(real.as_deref().map(|real| (real, true))) {
+        // Without the log, a file of any name that has its lines is more likely to be the input under a mistyped path.
+        let has_strays = is_real && home.exists();
         for entry in fs::read_dir(parent(home))? {
             let Ok(name) = entry?.file_name().into_string() else { continue };
             let kin = rotated::kin(&name);
@@ -49,7 +51,7 @@ pub(super) fn of_log(log: &Path, is_wanted: impl Fn(&Path, Kinship) -> bool) -> 
             let is_stray = || {
                 let path = home.with_file_name(&name);
                 let is_of_other_log = || kin.iter().any(|(log, _)| home.with_file_name(log).exists());
-                is_real && !name.starts_with('.') && is_wanted(&path, Kinship::Unrelated) && !is_of_other_log()
+                has_strays && !name.starts_with('.') && is_wanted(&path, Kinship::Unrelated) && !is_of_other_log()
             };
             match kinship {
                 Some(kinship) if home == log => paths.push((home.with_file_name(&name), kinship)),

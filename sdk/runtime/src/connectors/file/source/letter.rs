@@ -3,6 +3,7 @@
 use std::{
     io::{self, Write as _},
     path::PathBuf,
+    sync::Arc,
 };
 
 use tempfile::NamedTempFile;
@@ -89,7 +90,11 @@ fn decode<T: Send + 'static>(
     let blank = vec![b'\n'; decoder.input().position().offset as usize + 1];
     file.write_all(&[&blank, content, b"\n"].concat()).map_err(failed(&path))?;
     let start = FilePosition { offset: blank.len() as u64, lines: blank.len() as u64, crc32: crc32fast::hash(&blank) };
+    let header = decoder.input().facts().header.clone();
     *decoder.input() = Input::open(&path, tail)?;
+    if let Some(header) = header {
+        decoder.input().set_header(Arc::unwrap_or_clone(header));
+    }
     decoder.input().seek(&start)?;
     first_records(&mut decoder, start)
 }

@@ -81,11 +81,15 @@ pub(super) fn are_siblings(one: &str, other: &str) -> bool {
     Path::new(one).parent() == Path::new(other).parent()
 }
 
-/// Orders the generations of one log, oldest first.
-pub(super) fn age_key<Time>(name: &str, modified: Time) -> (Time, Reverse<u32>, String) {
+/// Orders the generations of one log, oldest first. The kubelet compresses a generation after the next one was written, so
+/// its stamp, as in `0.log.20240304-101500`, goes before the modification time.
+pub(super) fn age_key<Time>(name: &str, modified: Time) -> (Option<(u32, u32)>, Time, Reverse<u32>, String) {
     let plain = uncompressed(name).unwrap_or(name);
     let number = plain.rsplit('.').take(2).find_map(|suffix| suffix.parse().ok());
-    (modified, Reverse(number.filter(|number| *number <= MAX_GENERATION).unwrap_or(0)), name.to_owned())
+    let stamp = plain.rsplit_once(".log.").and_then(|(_, stamp)| stamp.split_once('-'));
+    let stamp = stamp.filter(|(day, time)| (day.len(), time.len()) == (DATE_DIGITS, 6));
+    let stamp = stamp.and_then(|(day, time)| day.parse().ok().zip(time.parse().ok()));
+    (stamp, modified, Reverse(number.filter(|number| *number <= MAX_GENERATION).unwrap_or(0)), name.to_owned())
 }
 
 #[cfg(test)]
@@ -117,5 +121,6 @@ mod tests {
             assert_eq!(origins(name).collect::<Vec<_>>(), expected, "{name}");
         }
         assert!(age_key("a.10.gz", 0) < age_key("a.2", 0) && age_key("a.20240101", 0) < age_key("a.20240102", 0));
+        assert!(age_key("0.log.20240304-101500.gz", 9) < age_key("0.log.20240304-111500", 1));
     }
 }

@@ -86,7 +86,7 @@ impl Cast {
                 None if self.allows_missing && field.is_nullable() => new_null_array(field.data_type(), array.len()),
                 None => {
                     return Err(self.mismatch(
-                        format!("column {path:?} is required; add it to the batch"),
+                        format!("the table requires column {path:?}; add it to the batch"),
                         array,
                         wanted,
                         prefix,

@@ -151,7 +151,7 @@ impl Selection {
         let ends = |suffix| name.ends_with(suffix) && !spelled().any(|level| level.ends_with(suffix));
         starts('.')
             || (starts('_') && !name.contains(if is_dir || self.hides_underscores { '=' } else { '.' }))
-            || TEMPORARY_SUFFIXES.into_iter().any(ends)
+            || (TEMPORARY_SUFFIXES.into_iter().any(ends) && !(is_dir && name.contains('=')))
             || (is_dir && name == "lost+found")
     }
 

@@ -190,7 +190,7 @@ impl<'a, T: Send + 'static> Arrivals<'a, T> {
 
     /// Whether older generations of this name have arrived.
     pub(super) fn has_generations(&self, old: &Entry) -> bool {
-        self.by_origin.get(&old.name).into_iter().flatten().any(|file| file.is_named_generation())
+        self.by_origin.get(&old.name).into_iter().flatten().any(|file| file.kinship(old.name) == Kinship::Named)
     }
 
     /// Whether a file is a successor already, or was read under another name.

@@ -23,11 +23,13 @@ enum Scheme {
     Log4j,
     /// The same, in a directory per month.
     Archive,
+    DatedArchive,
     /// `app.log` links to a file in another directory, which is rotated there.
     Kubelet,
 }
 
-const SCHEMES: [Scheme; 5] = [Scheme::Logrotate, Scheme::Logback, Scheme::Log4j, Scheme::Archive, Scheme::Kubelet];
+const SCHEMES: [Scheme; 6] =
+    [Scheme::Logrotate, Scheme::Logback, Scheme::Log4j, Scheme::Archive, Scheme::DatedArchive, Scheme::Kubelet];
 
 /// Writes numbered lines, and rotates its log.
 struct Logger {
@@ -64,6 +66,7 @@ impl Logger {
             (Scheme::Logback, _) => format!("app.{age}.log"),
             (Scheme::Log4j, _) => format!("app-2026-03-04-{number}.log"),
             (Scheme::Archive, _) => format!("2026-{:02}/app-{number}.log", number / 3),
+            (Scheme::DatedArchive, _) => format!("2026-{:02}/app-2026-03-04-{number}.log", number / 3),
         };
         self.dir.path().join(name)
     }
@@ -101,7 +104,7 @@ impl Logger {
         }
         fs::write(self.path(0), "").unwrap();
         self.touch(&self.path(0));
-        if copies && matches!(self.scheme, Scheme::Log4j | Scheme::Archive) {
+        if copies && matches!(self.scheme, Scheme::Log4j | Scheme::Archive | Scheme::DatedArchive) {
             self.compress(1);
             self.touch(Path::new(&format!("{}.gz", self.path(1).display())));
         }
@@ -171,7 +174,7 @@ async fn play<S: Source<Record = FileRecord<String>>>(seed: u64, orders_archives
     for _ in 0..logger.lines + 10 {
         read(&mut source, &mut lines, 9).await.unwrap_or_else(|error| panic!("seed {seed}, {steps:?}: {error}"));
     }
-    if logger.scheme == Scheme::Archive && !orders_archives {
+    if matches!(logger.scheme, Scheme::Archive | Scheme::DatedArchive) && !orders_archives {
         lines.sort_by_key(|line| line[5..].parse::<u32>().unwrap());
     }
     assert_eq!(lines, Vec::from_iter((0..logger.lines).map(|n| format!("line {n}"))), "seed {seed}, {steps:?}");
@@ -291,4 +294,26 @@ async fn a_line_that_reaches_a_rotated_file_too_late_stops_the_source() {
     while matches!(source.read(9).await.unwrap(), Read::Records(_)) {}
     append(&logger.path(1), "late\n");
     assert!(source.read(9).await.unwrap_err().to_string().contains("those lines were not read"));
+}
+
+#[tokio::test]
+async fn the_archives_of_a_log_that_was_empty_are_found_in_subdirectories() {
+    let (mut logger, mut stored) = (Logger::new(Scheme::DatedArchive), None);
+    let glob = logger.dir.path().join("*.log");
+    logger.write(false);
+    assert_eq!(run(source(&glob), &mut stored).await.unwrap(), "line 0");
+    logger.rotate(true);
+    assert_eq!(run(source(&glob), &mut stored).await.unwrap(), "line 1");
+    (0..2).for_each(|_| logger.rotate(true));
+    assert_eq!(run(source(&glob), &mut stored).await.unwrap(), "line 2line 3");
+}
+
+#[tokio::test]
+async fn a_partition_whose_value_ends_like_a_temporary_name_is_read() {
+    let dir = TempDir::new().unwrap();
+    for name in ["k=wheel.part", "upload.part"] {
+        fs::create_dir(dir.path().join(name)).unwrap();
+        put(&dir, &format!("{name}/rows"), &format!("{name}\n"));
+    }
+    assert_eq!(run(source(dir.path()), &mut None).await.unwrap(), "k=wheel.part");
 }
