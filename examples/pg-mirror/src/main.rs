@@ -1,14 +1,17 @@
 //! Mirrors the tables of a publication into another PostgreSQL database, exactly once.
 
+mod compare;
+
 use std::{net::SocketAddr, path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::Context as _;
 use clap::{CommandFactory as _, Parser, Subcommand, error::ErrorKind};
 use ratified::{
     job::{Command, CommandOptions, JobCommand},
-    postgres::{Comparison, Verification},
     prelude::*,
 };
+
+use self::compare::Compare;
 
 #[derive(Parser)]
 struct Args {
@@ -73,6 +76,9 @@ enum MirrorCommand {
         #[arg(long)]
         repair: bool,
     },
+    /// After writes have stopped: catch up, verify, set the target's sequences, and print the SQL for the definitions that
+    /// it lacks. Exits with 1 unless the target is ready for the application
+    Cutover,
     /// Have the job copy these tables again, now or at its next start
     Copy {
         /// Published tables, as SCHEMA.NAME or NAME
@@ -96,32 +102,6 @@ fn parse_args() -> CommandLine {
     // An argument, such as the publication, may have the name of a command.
     CommandLine::try_parse()
         .unwrap_or_else(|error| CommandLine { args: Args::try_parse().unwrap_or_else(|_| error.exit()), command: None })
-}
-
-/// Prints each result as progress, and then the tables that are not equal.
-async fn verify(sink: &MirrorSink) -> anyhow::Result<Verification> {
-    let verified =
-        sink.verify(|table, left| eprintln!("{table}; tables left: {left}")).await.map_err(anyhow::Error::msg)?;
-    let (equal, others): (Vec<_>, Vec<_>) = verified.tables.iter().partition(|table| table.is_equal());
-    others.iter().for_each(|table| println!("{table}"));
-    println!("{} of {} tables are equal", equal.len(), verified.tables.len());
-    Ok(verified)
-}
-
-/// Returns the exit code, or `None` if the job must run to make the repair.
-async fn verify_and_repair(sink: &MirrorSink, repairs: bool) -> anyhow::Result<Option<ExitCode>> {
-    let mut verified = verify(sink).await?;
-    let differing = verified.differing();
-    if !differing.is_empty() && repairs {
-        println!("copying the differing tables again");
-        if !sink.copy_again(&differing).await.map_err(anyhow::Error::msg)? {
-            return Ok(None);
-        }
-        verified = verify(sink).await?;
-    } else if !differing.is_empty() {
-        println!("to copy the differing tables again, add --repair");
-    }
-    Ok(Some(if verified.tables.iter().all(Comparison::is_equal) { ExitCode::SUCCESS } else { ExitCode::FAILURE }))
 }
 
 #[tokio::main]
@@ -148,25 +128,25 @@ async fn main() -> anyhow::Result<ExitCode> {
         .follow_drops(args.follow_drops)
         .add_columns(args.add_columns)
         .extra_columns(args.extra_columns);
-    let mut repaired = None;
-    let command = match command {
-        Some(MirrorCommand::Verify { repair }) => {
-            if let Some(code) = Box::pin(verify_and_repair(&sink, repair)).await? {
-                return Ok(code);
-            }
-            (source, repaired) = (source.until_caught_up(true), Some(sink.clone()));
-            None
-        }
+    let (command, compare) = match command {
+        Some(MirrorCommand::Verify { repair }) => (None, Some(Compare::Verify { repairs: repair })),
+        Some(MirrorCommand::Cutover) => (None, Some(Compare::Cutover)),
         Some(MirrorCommand::Copy { tables }) => {
             let is_running = sink.copy_again(&tables).await.map_err(anyhow::Error::msg)?;
             println!("the job copies these tables {}", if is_running { "now" } else { "at its next start" });
             return Ok(ExitCode::SUCCESS);
         }
-        Some(MirrorCommand::Job(command)) => Some(command),
-        None => None,
+        Some(MirrorCommand::Job(command)) => (Some(command), None),
+        None => (None, None),
     };
+    if let Some(compare) = compare {
+        if let Some(code) = compare.begin(&sink).await? {
+            return Ok(code);
+        }
+        source = source.until_caught_up(true);
+    }
     let state_dir = args.state_dir.unwrap_or_else(|| format!("{}.state", args.name).into());
-    let mut job = Job::named(&args.name).source(source).sink(sink).state_dir(state_dir);
+    let mut job = Job::named(&args.name).source(source).sink(sink.clone()).state_dir(state_dir);
     if args.state_in_destination {
         job = job.state_in_destination();
     }
@@ -176,13 +156,14 @@ async fn main() -> anyhow::Result<ExitCode> {
     if let Some(address) = args.metrics {
         job = job.serve_metrics(address);
     }
-    if !args.retire {
+    if let Some(compare @ Compare::Cutover) = compare {
+        // The job's summary must stay out of the script on standard output.
+        eprintln!("{}", Box::pin(job.run()).await?);
+        return compare.finish(&sink).await;
+    } else if !args.retire {
         let code = job.run_command(command).await;
-        let Some(sink) = repaired.filter(|_| code == ExitCode::SUCCESS) else { return Ok(code) };
-        let verified = Box::pin(verify_and_repair(&sink, false))
-            .await
-            .context("the tables were copied, but cannot be verified")?;
-        return Ok(verified.unwrap_or(code));
+        let Some(compare) = compare.filter(|_| code == ExitCode::SUCCESS) else { return Ok(code) };
+        return compare.finish(&sink).await.context("the mirror has caught up, but cannot be compared");
     }
     let reset = job.execute(Command::Reset, CommandOptions::default().reason("--retire")).await;
     reset.context("cannot finish the pending transactions in the target; fix the cause and repeat --retire")?;

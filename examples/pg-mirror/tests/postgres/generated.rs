@@ -3,6 +3,8 @@
 //! `MIGRATION_SEEDS=FIRST..END` chooses the seeds, and `MIGRATION_STEPS` the length of each run. Odd seeds run on
 //! PostgreSQL 18.
 
+mod jobs;
+
 use std::{
     collections::BTreeMap,
     env,
@@ -84,6 +86,8 @@ const DDL: &[&str] = &[
 /// A member that comes and goes between two readings of the catalog is missing from the commits in between. This change
 /// makes the job pass that time in one commit.
 const TRACE: &str = "ALTER TABLE clock ALTER n SET STATISTICS 1";
+const FIRST_ROWS: &str =
+    "SELECT tools.write(name, first, 1) FROM unnest('{a,b,p}'::text[]) AS name, generate_series(1, 16, 5) AS first";
 /// A value prints with the present definition of its type, whatever the reader's snapshot is.
 const TYPES: &str = "SELECT xmin::text FROM pg_enum UNION ALL SELECT a.xmin::text FROM pg_attribute AS a \
     JOIN pg_class ON oid = attrelid WHERE relkind = 'c' ORDER BY 1";
@@ -135,6 +139,8 @@ struct Run {
     is_under_repair: bool,
     history: Vec<String>,
     reads: u32,
+    /// The condition for the rows that the target gets.
+    kept: &'static str,
 }
 
 impl Drop for Run {
@@ -177,6 +183,7 @@ impl Run {
             is_under_repair: true,
             history,
             reads: 0,
+            kept: "true",
         }
     }
 
@@ -213,9 +220,11 @@ impl Run {
     async fn write(&mut self, sql: &str) -> bool {
         let is_done = self.source.batch_execute(sql).await.is_ok();
         if is_done {
-            let published =
-                "SELECT schemaname, tablename, attnames, coalesce(rowfilter, 'true') FROM pg_publication_tables";
-            self.states.push(state(&self.source, published).await.unwrap());
+            let published = format!(
+                "SELECT schemaname, tablename, attnames, concat_ws(' AND ', rowfilter, '{}') FROM pg_publication_tables",
+                self.kept
+            );
+            self.states.push(state(&self.source, &published).await.unwrap());
             self.history.push(sql.to_owned());
         }
         is_done
@@ -308,9 +317,10 @@ impl Run {
         }
     }
 
-    async fn step(&mut self) {
+    /// Runs one of these migrations, and some writes.
+    async fn migrate(&mut self, templates: &[&str]) {
         loop {
-            let template = DDL.choose(&mut self.random).unwrap();
+            let template = templates.choose(&mut self.random).unwrap();
             let sql = self.expand(template);
             if self.write(&sql).await {
                 break;
@@ -320,6 +330,10 @@ impl Run {
             let sql = self.expand("SELECT tools.write('$T', $N, $N + (SELECT n FROM clock)), tools.write('other.$U', $N, $N); UPDATE clock SET n = n + 1");
             self.write(&sql).await;
         }
+    }
+
+    async fn step(&mut self) {
+        self.migrate(DDL).await;
         self.read().await;
         match self.random.random_range(0..12) {
             0 => self.signal("-STOP"),
@@ -339,12 +353,9 @@ async fn check(seed: u64) {
     tally::seed("generated migrations", seed);
     println!("seed {seed}");
     let mut run = Run::start(seed).await;
-    run.write(
-        "SELECT tools.write(name, first, 1) FROM unnest('{a,b,p}'::text[]) AS name, generate_series(1, 16, 5) AS first",
-    )
-    .await;
+    run.write(FIRST_ROWS).await;
     run.catch_up().await;
-    for _ in 0..env::var("MIGRATION_STEPS").map_or(30, |steps| steps.parse().unwrap()) {
+    for _ in 0..steps() {
         run.step().await;
     }
     run.catch_up().await;
@@ -352,6 +363,10 @@ async fn check(seed: u64) {
     let arguments: Vec<_> = run.arguments.iter().map(String::as_str).chain(["verify"]).collect();
     let verified = ratified_servers::program::run(MIRROR, run.dir.path(), &arguments);
     assert!(verified.status.success(), "{}", text(&verified));
+}
+
+fn steps() -> u32 {
+    env::var("MIGRATION_STEPS").map_or(30, |steps| steps.parse().unwrap())
 }
 
 fn uses_18(seed: u64) -> bool {

@@ -186,3 +186,65 @@ fn verify_names_the_differing_tables_and_repairs_them_while_writes_continue() {
     mirror.run("copy u", 0);
     until(|| target.sql("TABLE u") == "1|a");
 }
+
+#[test]
+fn a_verification_that_waits_for_an_open_transaction_does_not_hold_up_the_mirror() {
+    let target = Postgres::start_with(&[("fsync", "off")]);
+    target.sql(TABLE);
+    let mirror = Mirror::new(target.url());
+    let (_job, source) = (mirror.start(), mirror.source.url());
+    until(|| ids(&target) == "{1}");
+    let batch = "BEGIN; CREATE TABLE open (); SELECT pg_sleep(600)";
+    let _batch = Running(Postgres::program("psql").args(["-Xq", "-d", &source, "-c", batch]).spawn().unwrap());
+    let sleeping = "FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    until(|| mirror.source.sql(&format!("SELECT count(*) {sleeping}")) == "1");
+    let verify = || Running(Command::new(MIRROR).args([&source, &target.url(), "p", "verify"]).spawn().unwrap());
+    let (interrupted, mut waiting) = (verify(), verify());
+    until(|| fs::read_to_string(mirror.dir.path().join("log")).unwrap().contains("waits for an open transaction"));
+    drop(interrupted);
+    mirror.source.sql("INSERT INTO t VALUES (2)");
+    until(|| ids(&target) == "{1,2}");
+    mirror.source.sql(&format!("SELECT pg_cancel_backend(pid) {sleeping}; INSERT INTO t VALUES (3)"));
+    assert!(waiting.0.wait().unwrap().success());
+    assert_eq!(mirror.source.sql("SELECT count(*) FROM pg_replication_slots"), "1");
+}
+
+#[test]
+fn after_a_cutover_the_application_can_write_to_the_target() {
+    for is_dumped in [true, false] {
+        let target = Postgres::start_with(&[("fsync", "off")]);
+        let mirror = Mirror::new(target.url());
+        mirror.source.sql(
+            "CREATE SEQUENCE ticket INCREMENT -1; CREATE TABLE users (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, n serial,
+               email varchar(9) UNIQUE CHECK (email NOT IN ('x', 'y')), t int REFERENCES t); CREATE INDEX ON users (lower(email));
+             ALTER PUBLICATION p ADD TABLE users; CREATE TABLE forgotten ()",
+        );
+        target.sql(&if is_dumped { mirror.source.schema() } else { String::new() });
+        mirror.run("--follow-schema --until-caught-up", 0);
+        mirror.source.sql("INSERT INTO users (email) VALUES ('a'), ('b'); SELECT nextval('ticket')");
+        mirror.source.sql("ALTER TABLE users ADD active bool NOT NULL DEFAULT true");
+        let listed =
+            run(MIRROR, mirror.dir.path(), &[&mirror.source.url(), &target.url(), "p", "--follow-schema", "cutover"]);
+        let script = String::from_utf8(listed.stdout.clone()).unwrap();
+        assert_eq!(listed.status.code(), Some(1), "{}", text(&listed));
+        assert!(!is_dumped || script.contains("the target lacks: 2;"), "{script}");
+        target.sql(&script);
+        assert!(mirror.run("cutover", 0).contains("table public.forgotten is not published"));
+        let insert = "INSERT INTO users (email) VALUES ('c') RETURNING id, n, active, nextval('ticket')";
+        assert_eq!(target.sql(insert), "3|3|t|-2");
+        assert!(mirror.run("cutover", 1).contains("public.users differs"));
+    }
+}
+
+#[test]
+fn a_cutover_is_refused_while_the_source_is_written() {
+    let target = Postgres::start_with(&[("fsync", "off")]);
+    target.sql(TABLE);
+    let mirror = Mirror::new(target.url());
+    let _job = mirror.start();
+    until(|| ids(&target) == "{1}");
+    let writes = "DO $$ BEGIN LOOP UPDATE t SET id = id; COMMIT; PERFORM pg_sleep(0.01); END LOOP; END $$";
+    let _writer =
+        Running(Postgres::program("psql").args(["-Xq", "-d", &mirror.source.url(), "-c", writes]).spawn().unwrap());
+    assert!(mirror.run("cutover", 1).contains("was written during the cutover"));
+}

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fmt, iter};
 
 use serde::{Deserialize, Serialize};
 
-use super::{mark::Reading, types::TypeId};
+use super::{attachment::Attachment, mark::Reading, types::TypeId};
 use crate::database::qualified;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +28,12 @@ pub(crate) struct Catalog {
     /// The server rejects updates if the replica identity has an unpublished generated column.
     #[serde(skip_serializing)]
     pub(super) restricts_generated: bool,
+    /// The publication is of all tables or of a schema.
+    #[serde(skip_serializing)]
+    pub(super) takes_new_tables: bool,
+    /// They are no members, whatever the publication says.
+    #[serde(skip_serializing)]
+    pub(crate) control_tables: Vec<u32>,
     /// The largest OID of any enum label.
     #[serde(skip_serializing)]
     pub(super) last_label: u32,
@@ -103,6 +109,10 @@ pub(crate) struct Table {
     pub(crate) columns: Vec<Attribute>,
     /// Constraints and unique indexes, with foreign keys first.
     pub(crate) constraints: Vec<Constraint>,
+    #[serde(skip_serializing)]
+    pub(crate) prerequisites: Vec<Prerequisite>,
+    #[serde(skip_serializing)]
+    pub(super) attachment: Option<Attachment>,
     /// Only the OID is certain, because the job's history lacks this table.
     #[serde(skip)]
     pub(crate) is_unknown: bool,
@@ -258,6 +268,32 @@ pub(crate) struct Constraint {
     pub(crate) name: String,
     /// A digest of the definition, which renaming does not change.
     pub(crate) identity: String,
+    /// A digest of its expression, which a column's new type does not change either.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) outline: Option<String>,
+}
+
+impl Constraint {
+    /// Whether this is the constraint that a table had earlier.
+    pub(crate) fn continues(&self, old: &Self) -> bool {
+        // The history of 0.3.0 has no outlines.
+        let has_same_outline = if old.outline.is_some() { self.outline == old.outline } else { self.name == old.name };
+        self.identity == old.identity || (self.outline.is_some() && has_same_outline)
+    }
+}
+
+/// An extension, a collation or a function that must exist before a table or a column can be created.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+pub(crate) struct Prerequisite {
+    /// Zero stands for the table.
+    pub(crate) column: u16,
+    /// The kind and the name, as in `extension citext`.
+    pub(crate) name: String,
+    pub(crate) schema: String,
+    pub(crate) statement: String,
+    pub(crate) is_function: bool,
+    /// The extension creates the table itself.
+    pub(crate) has_table: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,6 +14,8 @@
     c.relfilenode IN (0, c.oid) AND (m.by_schema IS NULL OR (d.xmin = born.xmin AND d.cmin = born.cmin) IS TRUE)
       AND (NOT c.relispartition OR a.has_original IS TRUE) AS is_created_in_place,
     born.xmin::text::int8 AS first_version, toast.xmin::text::int8 AS toast_version, c.relnatts AS last_number,
+    CASE WHEN i.inhrelid IS NOT NULL THEN json_build_object('version', i.xmin::text::int8, 'command', i.cmin::text::int8,
+      'created_by', CASE WHEN i.xmin = born.xmin THEN born.cmin::text::int8 END) END AS attachment,
     CASE WHEN m.root <> c.oid THEN i.inhparent::int8 ELSE 0 END AS parent,
     ARRAY(SELECT inhparent::int8 FROM pg_inherits WHERE inhrelid = c.oid AND NOT c.relispartition ORDER BY inhseqno) AS inherits,
     CASE WHEN m.root <> c.oid THEN pg_get_expr(c.relpartbound, 0) ELSE '' END AS bound,
@@ -27,17 +29,48 @@
             WHERE prrelid IN (c.oid, m.root) AND (other.pubupdate OR other.pubdelete)
               AND to_jsonb(r) ->> 'prattrs' IS NOT NULL) AS has_column_list,
     coalesce(a.columns, '[]') AS columns,
-    (SELECT coalesce(json_agg(rule ORDER BY NOT is_foreign, name), '[]') FROM (
+    (SELECT coalesce(json_agg(json_build_object('name', name, 'identity', identity, 'outline', CASE WHEN tree IS NOT NULL THEN (
+       -- The operators, function calls, columns and constants of an expression, without its types and casts.
+       SELECT md5(head || string_agg(coalesce(oprname, proname, token[3]), ' ' ORDER BY place))
+       FROM regexp_matches(tree, ':opno ([0-9]+)|:funcid ([0-9]+)[^{]*:funcformat 0|(:varattno [0-9]+|:constvalue [^]}]*|:(?:boolop|useOr|[a-z]+testtype) [a-z0-9]+)', 'g')
+         WITH ORDINALITY AS found (token, place)
+       LEFT JOIN pg_operator ON pg_operator.oid = token[1]::oid LEFT JOIN pg_proc ON pg_proc.oid = token[2]::oid
+     ) END) ORDER BY NOT is_foreign, name), '[]') FROM (
        SELECT conname AS name, contype = 'f' AS is_foreign, md5(concat(contype, conkey, confrelid, conbin, condeferrable,
          CASE WHEN contype = 'f' THEN ARRAY(SELECT typcategory FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid
-                                            WHERE attrelid = c.oid AND attnum = ANY (conkey) ORDER BY attnum) END)) AS identity
+                                            WHERE attrelid = c.oid AND attnum = ANY (conkey) ORDER BY attnum) END)) AS identity,
+         concat(contype, conkey, condeferrable) AS head, conbin::text AS tree
        FROM pg_constraint WHERE conrelid = c.oid AND contype IN ('c', 'f', 'p', 'u', 'x') AND conislocal AND conparentid = 0
        UNION ALL
-       SELECT index.relname, false, md5(concat(indkey, indexprs, indpred))
+       SELECT index.relname, false, md5(concat(indkey, indexprs, indpred)), concat(indkey), nullif(concat(indexprs, indpred), '')
        FROM pg_index JOIN pg_class AS index ON index.oid = indexrelid
        WHERE indrelid = c.oid AND indisunique AND NOT index.relispartition
          AND NOT EXISTS (SELECT FROM pg_constraint WHERE conrelid = c.oid AND conindid = indexrelid AND contype <> 'f')
-     ) AS rule) AS constraints
+     ) AS rule) AS constraints,
+    -- The extensions, collations and functions that the table's columns and partition key use.
+    (SELECT coalesce(json_agg(needed ORDER BY is_function, name, "column"), '[]') FROM (
+       SELECT user_of.number AS "column", dep.deptype = 'e' AS has_table, e.oid IS NULL AND f.oid IS NOT NULL AS is_function,
+         (SELECT nspname FROM pg_namespace WHERE oid = coalesce(extnamespace, collnamespace, pronamespace)) AS schema,
+         coalesce('extension ' || extname, 'collation ' || l.oid::regcollation, 'function ' || f.oid::regprocedure) AS name,
+         CASE WHEN e.oid IS NOT NULL THEN format('CREATE EXTENSION IF NOT EXISTS %I SCHEMA %s CASCADE', extname, extnamespace::regnamespace)
+           WHEN l.oid IS NULL THEN pg_get_functiondef(f.oid)
+           ELSE format('CREATE COLLATION IF NOT EXISTS %s (%s)', l.oid::regcollation, concat_ws(', ',
+             CASE collprovider WHEN 'c' THEN format('lc_collate = %L, lc_ctype = %L', collcollate, collctype)
+               ELSE format('provider = %s, locale = %L', CASE collprovider WHEN 'i' THEN 'icu' ELSE 'builtin' END,
+                 coalesce(to_jsonb(l) ->> 'colllocale', to_jsonb(l) ->> 'colliculocale', collcollate)) END,
+             'rules = ' || quote_literal(to_jsonb(l) ->> 'collicurules'), 'deterministic = ' || collisdeterministic)) END AS statement
+       FROM (SELECT 'pg_class'::regclass::oid, c.oid, NULL::int
+             UNION ALL SELECT 'pg_attrdef'::regclass::oid, pg_attrdef.oid, adnum FROM pg_attrdef
+             JOIN pg_attribute ON attrelid = adrelid AND attnum = adnum WHERE adrelid = c.oid AND attgenerated <> '') AS used (class, id, number)
+       JOIN pg_depend AS dep ON dep.classid = used.class AND dep.objid = used.id
+       CROSS JOIN LATERAL (SELECT coalesce(used.number, dep.objsubid)) AS user_of (number)
+       LEFT JOIN pg_extension AS e ON e.oid = CASE WHEN dep.deptype = 'e' THEN dep.refobjid ELSE (
+         SELECT refobjid FROM pg_depend WHERE classid = dep.refclassid AND objid = dep.refobjid AND deptype = 'e'
+           AND classid NOT IN ('pg_class'::regclass, 'pg_type'::regclass, 'pg_namespace'::regclass)) END
+       LEFT JOIN pg_collation AS l ON dep.refclassid = 'pg_collation'::regclass AND l.oid = dep.refobjid
+       LEFT JOIN pg_proc AS f ON dep.refclassid = 'pg_proc'::regclass AND f.oid = dep.refobjid AND f.oid >= 16384
+       WHERE $2 AND coalesce(e.oid, l.oid, f.oid) IS NOT NULL
+     ) AS needed) AS prerequisites
   FROM members AS m
   CROSS JOIN publication AS p
   JOIN pg_class AS c ON c.oid = m.oid
@@ -100,6 +133,7 @@ SELECT json_build_object(
   'reading', (SELECT reading FROM reading), 'database', current_database(), 'version', concat(oid, ':', version),
   'publishes_all', pubinsert AND pubupdate AND pubdelete AND pubtruncate,
   'needs_identity', pubupdate OR pubdelete, 'publishes_truncate', pubtruncate,
+  'takes_new_tables', takes_new_tables, 'control_tables', ARRAY(SELECT oid::int8 FROM control),
   'restricts_generated', has_generated IS NOT NULL, 'last_label', (SELECT coalesce(max(oid)::int8, 0) FROM pg_enum),
   'tables', (SELECT coalesce(json_agg(tables ORDER BY oid), '[]') FROM tables),
   'types', (SELECT coalesce(json_agg(types ORDER BY oid), '[]') FROM types)

@@ -104,6 +104,16 @@ pub(super) fn warn(server: &Server, catalog: &Catalog) {
     }
 }
 
+/// The requirements for the first snapshot. Later, a new partition that could omit values does not stop the job.
+pub(super) fn check_start(catalog: &Catalog, settings: &Settings) -> Result<(), String> {
+    if catalog.tables.is_empty() && !catalog.takes_new_tables {
+        return Err("the publication has no tables; add them with ALTER PUBLICATION ... ADD TABLE".to_owned());
+    }
+    let mut stored = catalog.tables.iter().filter(|table| !table.is_partitioned && catalog.needs_identity);
+    stored.try_for_each(|table| check_identity(catalog, table, settings.whole_rows))?;
+    check_tables(catalog, settings)
+}
+
 /// The requirements for streaming.
 pub(super) fn check_tables(catalog: &Catalog, settings: &Settings) -> Result<(), String> {
     if settings.feeds_mirror() && !catalog.publishes_all {
@@ -132,7 +142,11 @@ pub(super) fn check_tables(catalog: &Catalog, settings: &Settings) -> Result<(),
             ));
         }
         if catalog.needs_identity {
-            check_identity(catalog, table, settings.whole_rows)?;
+            // A partition does not inherit its replica identity. An update that does omit a value still stops the job.
+            check_identity(catalog, table, settings.whole_rows && table.parent == 0)?;
+            if let Err(advice) = check_identity(catalog, table, settings.whole_rows) {
+                tracing::warn!(advice, "an update of this partition may stop the job");
+            }
         }
     }
     Ok(())
@@ -144,7 +158,7 @@ fn check_identity(catalog: &Catalog, table: &Table, whole_rows: bool) -> Result<
     let (own_key, published_key) = (key(table), key(published));
     let is_compatible = match (table.has_full_identity, published.has_full_identity) {
         (true, is_full) => is_full || !published_key.is_empty(),
-        (false, is_full) => own_key.is_empty() || (!is_full && own_key == published_key),
+        (false, _) => own_key.is_empty() || own_key == published_key,
     };
     if !is_compatible {
         return Err(format!(
@@ -171,13 +185,6 @@ fn check_identity(catalog: &Catalog, table: &Table, whole_rows: bool) -> Result<
         )),
         None => Ok(()),
     }
-}
-
-pub(super) fn check_not_empty(catalog: &Catalog) -> Result<(), String> {
-    if catalog.tables.is_empty() {
-        return Err("the publication has no tables; add them with ALTER PUBLICATION ... ADD TABLE".to_owned());
-    }
-    Ok(())
 }
 
 /// The additional requirements for a snapshot.

@@ -58,10 +58,11 @@ async fn rehearse(settings: &Settings, committed: &CdcPosition) -> Result<(), Ca
     (settings.until_caught_up, settings.is_rehearsal) = (true, true);
     if settings.feeds_mirror() {
         settings.accepted.extend_from_slice(&committed.accepted);
-        let baseline = Baseline { known: Known::decode(&committed.tables)?, ..Baseline::default() };
         let control = Control::open(&settings.publication).await?;
         Slot::usable(Slot::read(&control.session, &settings.slot).await?, &settings.slot)?;
-        return tokens::removed_from_mirror(&settings, &baseline, &control.catalog().await?)
+        let catalog = control.catalog().await?;
+        let known = Known::decode(&committed.tables)?.without_control_tables(&catalog);
+        return tokens::removed_from_mirror(&settings, &Baseline { known, ..Baseline::default() }, &catalog)
             .map_or(Ok(()), |stop| Err(Cause::new(stop)));
     }
     let mut memory = Memory::default();

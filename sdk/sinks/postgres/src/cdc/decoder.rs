@@ -45,6 +45,7 @@ pub(super) enum Event {
 pub(super) struct Definition {
     pub(super) table: Arc<TableSchema>,
     pub(super) layout: Layout,
+    pub(super) is_partitioned: bool,
 }
 
 enum State {
@@ -171,6 +172,9 @@ impl Decoder {
         let mut change = Change::new(definition.table.clone(), operation, self.commit, self.next_index);
         if let Some(old) = old {
             change.before = Some(definition.line(old, None)?.0);
+            change.has_key_only = definition.is_partitioned
+                && definition.table.has_full_identity
+                && change.before().is_some_and(|row| row.looks_like_key());
         }
         if let Some(new) = new {
             let (text, has_unchanged) = definition.line(new, old)?;
@@ -184,7 +188,7 @@ impl Decoder {
 impl Definition {
     /// Encodes a tuple, taking unchanged values from `old` where it has them. Also returns whether any remain unchanged.
     fn line(&self, tuple: &TupleData, old: Option<&TupleData>) -> Result<(Text, bool), Cause> {
-        let Self { table, layout } = self;
+        let Self { table, layout, .. } = self;
         let wrong_width = || malformed(format!("a row of table {table} has {} values", tuple.columns.len()));
         if tuple.columns.len() != layout.width {
             return Err(wrong_width());

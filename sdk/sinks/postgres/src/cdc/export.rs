@@ -35,6 +35,22 @@ impl Inspection {
         &self.control.session
     }
 
+    /// The server process of this connection.
+    pub(crate) async fn pid(&self) -> Result<Option<i32>, Cause> {
+        query_json(self.session(), "SELECT pg_backend_pid()::text", &[]).await
+    }
+
+    /// A condition for the rows that transactions write from now on.
+    pub(crate) async fn written_later(&self) -> Result<String, Cause> {
+        let reading = self.control.reading().await?;
+        let running: Vec<_> = reading.running.iter().map(u32::to_string).collect();
+        Ok(format!(
+            "age(xmin) BETWEEN 0 AND age('{}'::xid) OR xmin = ANY ('{{{}}}'::xid[])",
+            reading.next,
+            running.join(",")
+        ))
+    }
+
     pub(crate) async fn is_job_running(&self) -> Result<bool, Cause> {
         let name = literal(&monitor::application(&self.slot));
         let sessions =

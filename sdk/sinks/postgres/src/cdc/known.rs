@@ -178,6 +178,12 @@ impl Known {
             .map_err(|error| Cause::new(format!("the stored position is damaged: {error}; {}", super::gap::START_OVER)))
     }
 
+    /// Earlier releases captured control tables. Leaving those out is no removal.
+    pub(super) fn without_control_tables(mut self, catalog: &Catalog) -> Self {
+        self.tables.retain(|oid, _| !catalog.control_tables.contains(oid));
+        self
+    }
+
     /// A name that has passed between this table, now called `name`, and another one.
     pub(super) fn reused_name<'a>(&'a self, oid: u32, name: &'a str, catalog: &Catalog) -> Option<&'a str> {
         let own = self.tables.get(&oid)?;

@@ -1,13 +1,21 @@
 -- The start of a query about publication $1. Unlike pg_publication_tables, it takes no table locks and sees one snapshot.
 -- Columns that only newer servers have are read through to_jsonb.
 WITH RECURSIVE publication AS (
-  SELECT p.*, p.xmin AS version, to_jsonb(p) ->> 'pubgencols' = 's' AS has_generated FROM pg_publication AS p WHERE pubname = $1
+  SELECT p.*, p.xmin AS version, to_jsonb(p) ->> 'pubgencols' = 's' AS has_generated,
+    p.puballtables OR EXISTS (SELECT FROM pg_publication_namespace AS n WHERE n.pnpubid = p.oid) AS takes_new_tables
+  FROM pg_publication AS p WHERE pubname = $1
+), control AS (
+  -- See control_tables.rs.
+  SELECT c.oid FROM pg_class AS c JOIN (VALUES $signatures) AS own (prefix, names)
+    ON starts_with(relname, prefix) AND (prefix <> '' OR relnatts = cardinality(names))
+  WHERE relkind = 'r' AND c.oid >= 16384
+    AND cardinality(names) = (SELECT count(*) FROM pg_attribute WHERE attrelid = c.oid AND attname = ANY (names))
 ), listed AS (
   SELECT c.oid, r.oid AS by_name, n.oid AS by_schema, coalesce(n.xmin, r.xmin) AS since
   FROM publication AS p CROSS JOIN pg_class AS c
   LEFT JOIN pg_publication_rel AS r ON r.prpubid = p.oid AND r.prrelid = c.oid
   LEFT JOIN pg_publication_namespace AS n ON n.pnpubid = p.oid AND n.pnnspid = c.relnamespace
-  WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.oid >= 16384
+  WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.oid >= 16384 AND c.oid NOT IN (TABLE control)
     AND (p.puballtables OR r.oid IS NOT NULL OR n.oid IS NOT NULL)
 ), tree AS (
   SELECT oid, oid AS root, 0 AS depth, by_name, by_schema, since FROM listed

@@ -9,7 +9,14 @@ use tokio::{
 };
 use uuid::Uuid;
 
-use super::{catalog::Catalog, migration::Migration, repair::Doubts, snapshot::Snapshot, task::Task};
+use super::{
+    Lsn,
+    catalog::Catalog,
+    migration::Migration,
+    repair::{Doubts, Span},
+    snapshot::Snapshot,
+    task::Task,
+};
 use crate::sink::mirror::{Notes, Request};
 
 const POLL: Duration = Duration::from_secs(1);
@@ -20,7 +27,13 @@ const HOLD: Duration = Duration::from_secs(15);
 pub(super) struct Memory {
     /// A mirror's definitions at the source's position.
     pub(super) history: Option<Arc<Catalog>>,
+    /// The job ended between the commit of a migration's position and the migration, so the history is from before that.
+    pub(super) is_history_behind: bool,
     pub(super) doubts: Doubts,
+    /// The open transaction that a verification waits for, and how many it has waited for.
+    pub(super) postponed: Option<(u32, u32)>,
+    /// The last migration with its end, until it is certain that the target has it.
+    pub(super) unsettled: Option<(Arc<Migration>, Lsn)>,
     inbox: Option<(watch::Receiver<Vec<Request>>, Task<Infallible>)>,
     handled: HashSet<Uuid>,
     hold: Option<Hold>,
@@ -35,9 +48,14 @@ struct Hold {
 
 impl Memory {
     /// Returns to the state of the last commit. Doubts remain, because they may be the reason for the restart.
-    pub(super) async fn restart(&mut self, notes: Option<Notes>) -> Result<(), Cause> {
+    pub(super) async fn restart(&mut self, notes: Option<Notes>, position: Lsn) -> Result<(), Cause> {
         *self = Self { doubts: std::mem::take(&mut self.doubts), ..Self::default() };
         let Some(notes) = notes else { return Ok(()) };
+        if let Some(tables) = notes.missed(position).await? {
+            let reason = "the job ended before it had applied a migration";
+            self.doubts.extend(tables.into_iter().chain([0]).map(|oid| (oid, reason.to_owned())));
+            self.is_history_behind = true;
+        }
         let (history, requests) = notes.load().await?;
         let (sender, receiver) = watch::channel(requests);
         self.history = history.map(Arc::new);
@@ -66,13 +84,29 @@ impl Memory {
     }
 
     /// Notes that a span has been read.
-    pub(super) fn finish(&mut self, migration: Option<&Migration>, exported: Option<Box<Snapshot>>) {
+    pub(super) fn finish(&mut self, span: &Span, exported: Option<Box<Snapshot>>) {
         self.doubts.clear();
-        let Some(migration) = migration else { return };
+        (self.is_history_behind, self.postponed) = (false, None);
+        let Some(migration) = &span.migration else { return };
+        self.unsettled = span.is_announced.then(|| (migration.clone(), span.end()));
         self.history = Some(migration.current.clone());
         self.handled.extend(&migration.requests);
         self.hold =
             exported.map(|snapshot| Hold { snapshot, requests: migration.requests.clone(), committed_at: None });
+    }
+
+    /// Applies a committed migration if none of its records has reached the sink, as behind a filter.
+    pub(super) async fn settle(&mut self, notes: Option<Notes>, committed: Lsn) -> Result<(), Cause> {
+        if let Some((notes, (migration, _))) = notes.zip(self.unsettled.as_ref().filter(|(_, end)| committed >= *end)) {
+            notes.apply_unless_applied(migration).await?;
+            self.unsettled = None;
+        }
+        Ok(())
+    }
+
+    /// Whether later changes could overtake a migration.
+    pub(super) fn awaits_migration(&self) -> bool {
+        self.unsettled.as_ref().is_some_and(|(migration, _)| migration.adopted.get().is_none())
     }
 
     /// Whether the source must deliver nothing for now. `is_committed`: the job has committed all that it has read.

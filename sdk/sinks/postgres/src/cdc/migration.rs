@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use uuid::Uuid;
@@ -15,6 +15,10 @@ use crate::database::identifier;
 /// new columns, and begin with the rows of the tables that are copied.
 #[derive(Default, PartialEq, Eq)]
 pub(crate) struct Migration {
+    /// Names the [record](crate::sink::mirror::Notes::announce) that the target has until the migration is applied.
+    pub(crate) id: Uuid,
+    /// Set once the sink has made it part of its transaction.
+    pub(crate) adopted: OnceLock<()>,
     pub(crate) previous: Arc<Catalog>,
     pub(crate) current: Arc<Catalog>,
     /// The records are the initial snapshot.

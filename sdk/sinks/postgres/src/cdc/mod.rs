@@ -4,10 +4,12 @@
 //! overlap. A job never splits a source transaction across commits. `docs/connectors/postgresql-cdc.md` in the repository
 //! covers setup and operation.
 
+mod attachment;
 mod batch;
 pub(crate) mod catalog;
 mod checks;
 mod commands;
+mod control_tables;
 mod copy_text;
 mod decoder;
 mod envelope;
@@ -36,6 +38,7 @@ mod tokens;
 mod tracker;
 mod typed;
 mod types;
+mod watchdog;
 mod wire;
 
 pub use self::{

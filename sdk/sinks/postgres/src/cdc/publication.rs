@@ -13,6 +13,7 @@ use super::{
     APPLICATION, Column, Lsn, SESSION_SETTINGS, TableSchema,
     catalog::{Catalog, Relation},
     checks::Server,
+    control_tables,
     mark::Reading,
     types::{Encoding, TypeId},
 };
@@ -124,7 +125,7 @@ impl Control {
         session.run(DOING, SESSION_SETTINGS).await.map_err(Failure::into_cause)?;
         let server: Server = query_json(&session, Server::QUERY, &[]).await?.unwrap_or_default();
         server.check().map_err(Cause::new)?;
-        let mut members = include_str!("members.sql").to_owned();
+        let mut members = include_str!("members.sql").replace("$signatures", &control_tables::values());
         if server.version < 15 {
             members = members.replace("pg_publication_namespace", NO_SCHEMAS);
         }

@@ -52,7 +52,7 @@ pub struct TableSchema {
     /// Whether the table has REPLICA IDENTITY FULL.
     pub has_full_identity: bool,
     pub(crate) oid: u32,
-    /// What a mirror must apply first. Every record of the commit has it, so any one that passes a filter is enough.
+    /// What a mirror must apply first. Every record of the commit has it. If none arrives, the source applies it.
     pub(crate) migration: Option<Arc<Migration>>,
 }
 
@@ -168,13 +168,15 @@ pub struct Change {
     pub(super) before: Option<Text>,
     pub(super) after: Option<Text>,
     pub(super) has_unchanged: bool,
+    /// The old row has only its key, because its partition lacks the full replica identity of its table.
+    pub(super) has_key_only: bool,
     pub(super) commit: Commit,
     pub(super) index: u64,
 }
 
 impl Change {
     pub(super) fn new(table: Arc<TableSchema>, operation: Operation, commit: Commit, index: u64) -> Self {
-        Self { table, operation, before: None, after: None, has_unchanged: false, commit, index }
+        Self { table, operation, before: None, after: None, has_unchanged: false, has_key_only: false, commit, index }
     }
 
     /// The changed table.
@@ -190,7 +192,7 @@ impl Change {
     /// The old row of a delete or update. Without REPLICA IDENTITY FULL it holds only the key, and is usually absent
     /// from an update that keeps its key.
     pub fn before(&self) -> Option<Row<'_>> {
-        let is_key_only = !self.table.has_full_identity;
+        let is_key_only = !self.table.has_full_identity || self.has_key_only;
         self.before.as_deref().map(|text| Row { table: &self.table, text, has_unchanged: false, is_key_only })
     }
 
@@ -268,6 +270,12 @@ impl<'a> Row<'a> {
 
     fn sent_columns(&self) -> impl Iterator<Item = (&'a Column, Value<'a>)> + use<'a> {
         let is_key_only = self.is_key_only;
-        self.columns().filter(move |(column, _)| column.is_identity || !is_key_only)
+        self.columns().filter(move |(column, _)| column.is_key || !is_key_only)
+    }
+
+    /// Whether there is a key, and every other value is null.
+    pub(super) fn looks_like_key(&self) -> bool {
+        self.table.columns.iter().any(|column| column.is_key)
+            && self.columns().all(|(column, value)| column.is_key || value == Value::Null)
     }
 }

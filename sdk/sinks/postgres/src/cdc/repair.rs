@@ -1,16 +1,20 @@
 //! Prepares the commit that takes a job past DDL, and that copies the tables whose contents are not proven.
 //!
-//! DDL has no place in the stream, so all transactions from the position to a moment after the DDL form one span. A
-//! job does not checkpoint inside it. Copied rows come first, which releases the source's locks early.
+//! DDL has no place in the stream, so all transactions from the position to a moment after the DDL form one span.
+//!
+//! A mirror commits a span as a whole. Its copied rows come first, and replace their tables' changes. Any other job gets
+//! every change and then the copy. It may checkpoint between the transactions, at positions that still have the earlier
+//! state of the publication, so that a restart finds the same need for a copy.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use ratified_runtime::Cause;
 use tokio::time::{Instant, sleep};
+use uuid::Uuid;
 
 use super::{
     Lsn,
@@ -72,9 +76,13 @@ impl Span {
         self.scopes.get(&oid) == Some(&Scope::Whole)
     }
 
+    pub(super) fn is_for_mirror(&self) -> bool {
+        self.baseline.history.is_some()
+    }
+
     /// Whether the stream is needless, and possibly unreadable because the publication was recreated.
     pub(super) fn skips_stream(&self) -> bool {
-        self.is_exact && self.catalog.published().all(|table| self.is_copied(table.oid))
+        self.is_for_mirror() && self.is_exact && self.catalog.published().all(|table| self.is_copied(table.oid))
     }
 }
 
@@ -84,13 +92,20 @@ pub(super) struct Repair {
     pub(super) start: Lsn,
     pub(super) doubts: Doubts,
     pub(super) requests: Vec<Request>,
+    /// How long to wait for open transactions, if the span can be left for later.
+    pub(super) patience: Option<Duration>,
 }
 
 impl Repair {
     pub(super) async fn prepare(mut self) -> Result<(Span, Option<Box<Snapshot>>), Cause> {
         let mut control = Control::open(&self.settings.publication).await?.for_mirror(self.settings.feeds_mirror());
-        let requested = self.requests.iter().map(|request| (request.table, request.reason.clone()));
-        self.doubts.extend(requested.collect::<Vec<_>>());
+        for request in &mut self.requests {
+            let is_gone = |pid| format!("NOT EXISTS (SELECT FROM pg_stat_activity WHERE pid = {pid})");
+            match request.requester {
+                Some(pid) if control.is_true(&is_gone(pid)).await? => request.withdraw(),
+                _ => drop(self.doubts.insert(request.table, request.reason.clone())),
+            }
+        }
         for _ in 0..SETTLE_ATTEMPTS {
             let catalog = Arc::new(control.catalog().await?);
             let (mut span, _) = self.examine(&control, catalog, None).await?;
@@ -112,7 +127,7 @@ impl Repair {
 
     async fn with_snapshot(&self, control: &mut Control) -> Result<Option<(Span, Option<Box<Snapshot>>)>, Cause> {
         control.require_slots(1).await?;
-        let Some(mut frozen) = Frozen::begin(&self.settings, control).await? else { return Ok(None) };
+        let Some(mut frozen) = Frozen::begin(&self.settings, control, self.patience).await? else { return Ok(None) };
         let (span, findings) = self.examine(control, frozen.catalog.clone(), Some(frozen.reading.clone())).await?;
         if !frozen.lock(&self.settings, control, &span.scopes).await? {
             return Ok(None);
@@ -123,8 +138,9 @@ impl Repair {
         let is_exported = self.requests.iter().any(Request::is_verification);
         let exported = if is_exported { Some(frozen.export().await?) } else { None };
         let span = self.with_migration(control, span, exported).await?;
-        // The copied rows precede the span's transactions, and must sort before them.
-        let place = (Lsn(self.start.0.saturating_sub(1)), FIRST_INDEX);
+        // The copied rows must sort before the transactions that follow them.
+        let next = if span.is_for_mirror() { self.start } else { span.end() };
+        let place = (Lsn(next.0.saturating_sub(1)), FIRST_INDEX);
         let snapshot =
             Snapshot::start(&self.settings, frozen, control, &span.scopes, span.migration.clone(), place).await?;
         Ok(Some((span, Some(snapshot))))
@@ -175,6 +191,8 @@ impl Repair {
             }
         }
         let migration = Migration {
+            id: Uuid::new_v4(),
+            adopted: OnceLock::new(),
             token: tokens::removed_from_mirror(&self.settings, &self.baseline, &span.catalog).map(|stop| stop.token),
             previous,
             current: span.catalog.clone(),
@@ -188,6 +206,9 @@ impl Repair {
         // A program between the source and the mirror gets no record for DDL that does not concern its rows.
         if let Some(notes) = self.settings.mirror.get() {
             span.is_announced = !notes.pass_quietly(&migration).await?;
+            if span.is_announced {
+                notes.announce(&migration, span.end()).await?;
+            }
         }
         span.migration = Some(Arc::new(migration));
         Ok(span)
@@ -203,14 +224,15 @@ pub(super) async fn findings(
     checks::check_tables(review.catalog, settings).map_err(Cause::new)?;
     let mut findings = Vec::new();
     for finding in review.findings(&settings.publication.name) {
-        let is_dismissed = match &finding.proof {
-            Some(proof) => match control.is_true(proof).await {
-                // The role may lack SELECT, or the table may be gone by now.
-                Err(error) if !error.is_temporary() => false,
-                holds => holds?,
-            },
-            None => finding.kind == Kind::Removed && settings.allow_removed_tables,
-        };
+        let mut is_dismissed = finding.kind == Kind::Removed && settings.allow_removed_tables;
+        for proof in &finding.proofs {
+            is_dismissed = is_dismissed
+                || match control.is_true(proof).await {
+                    // The role may lack SELECT, or the table may be gone by now.
+                    Err(error) if !error.is_temporary() => false,
+                    holds => holds?,
+                };
+        }
         findings.extend((!is_dismissed).then_some(finding));
     }
     Ok(findings)

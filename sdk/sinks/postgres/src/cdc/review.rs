@@ -44,13 +44,13 @@ pub(super) struct Finding {
     pub(super) text: String,
     /// No later event has the same digest, so that a token accepts one event only.
     pub(super) event: Digest,
-    /// An SQL condition that proves the change harmless.
-    pub(super) proof: Option<String>,
+    /// SQL conditions, each of which proves the change harmless.
+    pub(super) proofs: Vec<String>,
 }
 
 impl Finding {
     pub(super) fn gap(oid: u32, text: String, event: Digest) -> Self {
-        Self { kind: Kind::Gap, oid, text, event, proof: None }
+        Self { kind: Kind::Gap, oid, text, event, proofs: Vec::new() }
     }
 
     pub(super) fn new_file(table: &Table) -> Self {
@@ -129,8 +129,21 @@ impl Review<'_> {
         let event = digest(&(table.oid, digest(&table.membership)));
         // The stream omits the truncation of a hidden partition.
         let may_be_empty = !table.is_named && (table.is_published() || table.file == table.oid);
-        let proof = may_be_empty.then(|| format!("pg_relation_size({}::oid) = 0", table.oid));
-        Some(Finding { proof, ..Finding::gap(table.oid, format!("table {table} joined the publication"), event) })
+        let is_empty = may_be_empty.then(|| format!("pg_relation_size({}::oid) = 0", table.oid));
+        let proofs = is_empty.into_iter().chain(self.was_attached_empty(table)).collect();
+        Some(Finding { proofs, ..Finding::gap(table.oid, format!("table {table} joined the publication"), event) })
+    }
+
+    /// A mirror copies the partition instead. The role may be able to read it only through the published table.
+    fn was_attached_empty(&self, table: &Table) -> Vec<String> {
+        let is_old_member = |parent: &Table| !self.catalog.ancestry(parent).any(|above| self.has_moved(above));
+        let is_provable = self.baseline.history.is_none()
+            && table.file == table.oid
+            && self.catalog.table(table.parent).is_some_and(is_old_member);
+        let Some(attachment) = table.attachment.as_ref().filter(|_| is_provable) else { return Vec::new() };
+        let containers =
+            [table].into_iter().chain(self.catalog.table(table.published_as).filter(|_| table.is_hidden()));
+        containers.filter_map(|container| attachment.proof(table.oid, &container.own_rows())).collect()
     }
 
     fn moved(&self, table: &Table, old: &KnownTable) -> Option<Finding> {
@@ -186,7 +199,7 @@ impl Review<'_> {
         });
         // A mirror cannot take the rows of a reloaded partition before the old ones are gone.
         let is_gap = self.can_copy && (has_altered_columns || (table.is_hidden() && self.baseline.history.is_some()));
-        Some(Finding { kind: if is_gap { Kind::Gap } else { Kind::NewFile }, proof, ..finding })
+        Some(Finding { kind: if is_gap { Kind::Gap } else { Kind::NewFile }, proofs: Vec::from_iter(proof), ..finding })
     }
 
     fn has_new_shape(&self, oid: u32) -> bool {

@@ -31,6 +31,11 @@ const OLDEST_WRITER: &str = "SELECT to_json(name)::text FROM ( \
        SELECT format('the transaction of process %s (%L) in database %L', pid, application_name, datname), backend_xid \
        FROM pg_stat_activity WHERE backend_xid IS NOT NULL) AS open (name, id) ORDER BY age(id) DESC LIMIT 1";
 
+/// No slot can be created before the transaction with this id has ended.
+#[derive(Debug, thiserror::Error)]
+#[error("transaction {0} of the source is still open")]
+pub(super) struct Postponed(pub(super) u32);
+
 #[derive(Debug, Deserialize)]
 pub(super) struct Slot {
     active_pid: Option<i32>,
@@ -132,14 +137,21 @@ pub(super) async fn create(
     control: &Control,
     name: &str,
     options: &str,
+    patience: Option<Duration>,
 ) -> Result<Lsn, Cause> {
     let (pid, limit) = (connection.pid, control.publication.database.timeout / 2);
     let command = format!("CREATE_REPLICATION_SLOT {} {options}", identifier(name));
     let mut created = pin!(connection.query_without_limit(&command));
     let mut blocked = (None, Instant::now());
     loop {
-        if let Ok(row) = timeout(limit.min(REPORT_INTERVAL), &mut created).await {
+        if let Ok(row) = timeout(patience.unwrap_or(limit.min(REPORT_INTERVAL)), &mut created).await {
             return row?.get(1);
+        }
+        if patience.is_some() && control.is_true(&format!("cardinality(pg_blocking_pids({pid})) > 0")).await? {
+            let oldest = control.reading().await?.oldest;
+            // The server process would outlive its connection for as long as it waits.
+            control.is_true(&format!("pg_terminate_backend({pid})")).await?;
+            return Err(Cause::temporary(Postponed(oldest)));
         }
         if !control.is_true(&format!("EXISTS (SELECT FROM pg_stat_activity WHERE pid = {pid})")).await? {
             return Err(Cause::temporary("the source ended the connection that was creating a replication slot"));
@@ -186,7 +198,7 @@ pub(super) async fn ensure(settings: &Settings, control: &Control, connection: &
     tracing::info!(slot = name, "creating the replication slot; this waits for open transactions");
     let has_failover = control.server.version >= 17 && !control.server.is_standby;
     let options = if has_failover { "(SNAPSHOT 'nothing', FAILOVER true)" } else { "NOEXPORT_SNAPSHOT" };
-    create(connection, control, name, &format!("LOGICAL pgoutput {options}")).await.map(drop)
+    create(connection, control, name, &format!("LOGICAL pgoutput {options}"), None).await.map(drop)
 }
 
 /// Moves a slot whose connection was just closed. A failure only retains WAL until the next call.

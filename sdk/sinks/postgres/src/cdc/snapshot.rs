@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
+    convert::Infallible,
     sync::Arc,
     time::Duration,
 };
@@ -20,6 +21,8 @@ use super::{
     record::{Commit, Text},
     settings::Settings,
     slot,
+    task::Task,
+    watchdog,
     wire::{Connection, Received, malformed},
 };
 use crate::database::identifier;
@@ -32,21 +35,29 @@ pub(super) struct Frozen {
     connection: Connection,
     pub(super) reading: Reading,
     pub(super) catalog: Arc<Catalog>,
+    watchdog: Option<Task<Infallible>>,
 }
 
 impl Frozen {
     /// Returns `None` if DDL came between the snapshot and the reading of the catalog.
-    pub(super) async fn begin(settings: &Settings, control: &Control) -> Result<Option<Self>, Cause> {
+    /// With `patience`, it gives up once an open transaction has blocked it for that long.
+    pub(super) async fn begin(
+        settings: &Settings,
+        control: &Control,
+        patience: Option<Duration>,
+    ) -> Result<Option<Self>, Cause> {
         let (mut connection, name) =
             (slot::connect(settings, control).await?, format!("ratified_snapshot_{}", uuid::Uuid::new_v4().simple()));
         connection.query("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ").await?;
-        let flushed = slot::create(&mut connection, control, &name, "TEMPORARY LOGICAL pgoutput USE_SNAPSHOT").await?;
+        let options = "TEMPORARY LOGICAL pgoutput USE_SNAPSHOT";
+        let flushed = slot::create(&mut connection, control, &name, options, patience).await?;
         connection.query(&format!("DROP_REPLICATION_SLOT {name}")).await?;
         // Functions such as format_type ignore the snapshot, so the definitions must still be the present ones.
         let catalog = Arc::new(control.catalog().await?);
         let json: String = connection.query_one(&control.reading_query()).await?.get(0)?;
         let reading = Reading { flushed, inserted: flushed, ..serde_json::from_str(&json).map_err(malformed)? };
-        Ok((reading.fingerprint == catalog.reading.fingerprint).then_some(Self { connection, reading, catalog }))
+        let is_present = reading.fingerprint == catalog.reading.fingerprint;
+        Ok(is_present.then_some(Self { connection, reading, catalog, watchdog: None }))
     }
 
     /// Locks the tables to copy. Returns `false` if one was altered first: after a rewrite it would read as empty.
@@ -61,6 +72,7 @@ impl Frozen {
             return Ok(true);
         }
         check_copy(settings, control, &self.catalog, &copied).await?;
+        self.watchdog = Some(watchdog::watch(settings.publication.database.clone(), self.connection.pid));
         // Unlike LOCK TABLE, a query needs only column privileges.
         let locks: String = copied.iter().map(|table| format!("SELECT FROM {} LIMIT 0;", table.own_rows())).collect();
         let locked = self.connection.query(&locks).await;
@@ -96,7 +108,8 @@ pub(super) struct Snapshot {
     rows: u64,
     estimated_rows: u64,
     logged_at: Instant,
-    migration: Option<Arc<Migration>>,
+    pub(super) migration: Option<Arc<Migration>>,
+    _watchdog: Option<Task<Infallible>>,
 }
 
 impl Snapshot {
@@ -106,7 +119,7 @@ impl Snapshot {
         let mut connection = slot::connect(&settings, &control).await?;
         let catalog = control.catalog().await?;
         checks::warn(&control.server, &catalog);
-        checks::check_not_empty(&catalog).and(checks::check_tables(&catalog, &settings)).map_err(Cause::new)?;
+        checks::check_start(&catalog, &settings).map_err(Cause::new)?;
         let scope = if settings.follows_gap && !settings.copies_tables { Scope::New } else { Scope::Whole };
         if scope == Scope::Whole {
             check_copy(&settings, &control, &catalog, &catalog.published().collect::<Vec<_>>()).await?;
@@ -114,7 +127,7 @@ impl Snapshot {
         Known::of(&catalog).encode()?;
         slot::ensure(&settings, &control, &mut connection).await?;
         for _ in 0..ATTEMPTS {
-            let Some(mut frozen) = Frozen::begin(&settings, &control).await? else { continue };
+            let Some(mut frozen) = Frozen::begin(&settings, &control, None).await? else { continue };
             let (catalog, lsn) = (frozen.catalog.clone(), frozen.reading.flushed);
             checks::check_tables(&catalog, &settings).map_err(Cause::new)?;
             let scopes: BTreeMap<_, _> = catalog.published().map(|table| (table.oid, scope.clone())).collect();
@@ -134,11 +147,15 @@ impl Snapshot {
                 ..CdcPosition::default()
             };
             let first = Migration {
+                id: uuid::Uuid::new_v4(),
                 current: catalog.clone(),
                 is_first: true,
                 replaced: scopes.clone(),
                 ..Migration::default()
             };
+            if let Some(notes) = settings.mirror.get() {
+                notes.announce(&first, lsn).await?;
+            }
             let migration = settings.feeds_mirror().then(|| Arc::new(first));
             // The first streamed transaction can commit exactly at the consistent point, and must sort after the snapshot.
             let place = (Lsn(lsn.0.saturating_sub(1)), 0);
@@ -160,7 +177,7 @@ impl Snapshot {
         migration: Option<Arc<Migration>>,
         (lsn, index): (Lsn, u64),
     ) -> Result<Box<Self>, Cause> {
-        let Frozen { mut connection, catalog, .. } = frozen;
+        let Frozen { mut connection, catalog, watchdog, .. } = frozen;
         let mut filters = HashMap::<u32, String>::new();
         let filtered: Vec<_> =
             copied(&catalog, scopes).filter(|table| table.has_filter).map(|table| table.oid).collect();
@@ -197,6 +214,7 @@ impl Snapshot {
             estimated_rows: facts.get(1)?,
             logged_at: Instant::now(),
             migration,
+            _watchdog: watchdog,
         });
         snapshot.start_table().await?;
         Ok(snapshot)
@@ -217,9 +235,8 @@ impl Snapshot {
         self.connection.query("COMMIT").await.map(drop)
     }
 
-    /// The migration, if no row has carried it.
-    pub(super) fn unsent_migration(&self) -> Option<&Migration> {
-        self.migration.as_deref().filter(|_| self.rows == 0)
+    pub(super) fn is_empty(&self) -> bool {
+        self.rows == 0
     }
 
     pub(super) fn is_kept_open(&self) -> bool {

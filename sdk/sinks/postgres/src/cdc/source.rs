@@ -127,8 +127,8 @@ impl CdcSource {
         self
     }
 
-    /// Sends a table again, instead of stopping, if its rows may have changed without row events: a truncation, and then
-    /// all rows as [`Operation::Snapshot`](super::Operation::Snapshot). A mirror always does this. Default: `false`.
+    /// Sends a table again, instead of stopping, if its rows may have changed without row events. After its changes come a
+    /// truncation and all rows as [`Operation::Snapshot`](super::Operation::Snapshot). A mirror always does this. Default: `false`.
     #[must_use]
     pub fn copy_tables(mut self, enabled: bool) -> Self {
         self.settings.copies_tables = enabled;
@@ -181,8 +181,9 @@ impl CdcSource {
         let changes = snapshot.read(max_records).await?;
         self.snapshot_rows.send_replace(Some(if snapshot.is_complete() { 0 } else { snapshot.estimated_remainder() }));
         if snapshot.is_complete() {
-            if let Some((notes, migration)) = self.settings.mirror.get().zip(snapshot.unsent_migration()) {
-                notes.start_without_rows(migration).await?;
+            match self.settings.mirror.get().zip(snapshot.migration.clone()) {
+                Some((notes, migration)) if snapshot.is_empty() => notes.start_without_rows(&migration).await?,
+                sent => self.memory.unsettled = sent.map(|(_, migration)| (migration, initial.1.lsn)),
             }
             (self.position, self.memory.history, self.phase) = (initial.1, Some(initial.2), Phase::Disconnected);
         } else {
@@ -256,7 +257,7 @@ impl Source for CdcSource {
         self.position = position.cloned().unwrap_or_default();
         self.settings.follows_gap = self.position.follows_gap;
         self.monitor = Some(Monitor::start(self.settings.clone()));
-        self.memory.restart(self.settings.mirror.get()).await?;
+        self.memory.restart(self.settings.mirror.get(), self.position.lsn).await?;
         let needs_snapshot = self.position.lsn == Lsn::default();
         self.phase = if needs_snapshot && self.settings.claims_slot {
             if self.position.slot != self.settings.slot {
@@ -284,6 +285,7 @@ impl Source for CdcSource {
         if self.at_boundary() && self.memory.is_holding(self.acknowledged >= self.position.lsn).await? {
             return Ok(Read::Idle);
         }
+        Box::pin(self.memory.settle(self.settings.mirror.get(), self.acknowledged)).await?;
         self.advance_slot().await;
         let read = match std::mem::replace(&mut self.phase, Phase::Closed) {
             Phase::Closed => {
@@ -344,6 +346,7 @@ impl Source for CdcSource {
 
     async fn acknowledge(&mut self, position: &CdcPosition) -> Result<(), Cause> {
         self.acknowledged = self.acknowledged.max(position.lsn);
+        Box::pin(self.memory.settle(self.settings.mirror.get(), self.acknowledged)).await?;
         if let Phase::Stream(stream) = &mut self.phase {
             stream.acknowledge(self.acknowledged).await;
         }

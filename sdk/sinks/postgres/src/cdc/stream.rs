@@ -24,18 +24,23 @@ use super::{
     record::Commit,
     repair::{Redo, Repair, Span},
     settings::Settings,
-    slot::{self, Slot},
+    slot::{self, Postponed, Slot},
     snapshot::Snapshot,
     task::Task,
     tracker::Tracker,
     wire::{Connection, Feedback, Reader, Received, has_state},
 };
-use crate::database::identifier;
+use crate::{database::identifier, sink::mirror::Request};
 
 /// A read returns after this time even if messages keep arriving.
 const MAX_READ_TIME: Duration = Duration::from_millis(100);
 /// How often a job that must not confirm positions reconnects to advance its slot.
 const ADVANCE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// How long a mirror pauses for the open transactions that block a verification's snapshot. It grows with each attempt,
+/// so that overlapping transactions do not prevent the verification.
+const PATIENCE: Duration = Duration::from_secs(1);
+const MAX_PATIENCE_STEPS: u32 = 9;
 
 /// The reason why decoding paused.
 enum Need {
@@ -81,7 +86,11 @@ pub(super) struct Stream {
     draining_since: Option<Instant>,
     stage: Stage,
     span: Option<Span>,
+    /// The copy that follows the span's transactions.
+    last_copy: Option<Box<Snapshot>>,
     exported: Option<Box<Snapshot>>,
+    /// The server cannot decode any further. The job stops once it has committed the earlier transactions.
+    gap: Option<Cause>,
 }
 
 fn check_slot_name(position: &CdcPosition, name: &str) -> Result<(), Cause> {
@@ -123,7 +132,7 @@ impl Stream {
             found.enable_failover(name, &control, &mut connection).await?;
         }
         let standby = if control.server.is_standby { Some(slot::connect(&settings, &control).await?) } else { None };
-        let tracker = Tracker::open(control, &settings, &position, memory.history.as_deref()).await?;
+        let tracker = Tracker::open(control, &settings, &position, memory).await?;
         // Replication commands have no escape string syntax.
         let publication = identifier(&settings.publication.name).replace('\'', "''");
         let (slot, start) = (identifier(name), position.last_commit.0);
@@ -161,7 +170,9 @@ impl Stream {
             draining_since: None,
             stage: Stage::Streaming,
             span: None,
+            last_copy: None,
             exported: None,
+            gap: None,
         })
     }
 
@@ -207,14 +218,17 @@ impl Stream {
 
     pub(super) async fn read(&mut self, max_records: usize, memory: &mut Memory) -> Result<Read<Change>, Cause> {
         let changes = match &mut self.stage {
-            Stage::Streaming => {
-                self.fill(max_records, memory).await.map_err(|error| self.explain(error))?;
-                return Ok(self.deliver(max_records));
-            }
+            Stage::Streaming => return self.stream(max_records, memory).await,
             Stage::Preparing(task) => {
-                if let Some((span, snapshot)) = task.result().await? {
-                    self.enter(span)?;
-                    self.stage = snapshot.map_or(Stage::Streaming, Stage::Copying);
+                match task.result().await {
+                    Ok(Some((span, snapshot))) => self.enter(span, snapshot),
+                    Ok(None) => {}
+                    Err(error) => {
+                        let Some(&Postponed(xid)) = error.as_error().downcast_ref() else { return Err(error) };
+                        tracing::info!(xid, "the verification waits for an open transaction; the mirror continues");
+                        memory.postponed = Some((xid, memory.postponed.map_or(1, |(_, count)| count + 1)));
+                        self.stage = Stage::Streaming;
+                    }
                 }
                 Vec::new()
             }
@@ -232,12 +246,27 @@ impl Stream {
         Ok(if changes.is_empty() { Read::Idle } else { Read::Records(changes) })
     }
 
+    async fn stream(&mut self, max_records: usize, memory: &mut Memory) -> Result<Read<Change>, Cause> {
+        if self.gap.is_none()
+            && let Err(error) = self.fill(max_records, memory).await
+        {
+            self.gap = Some(self.as_gap(error)?);
+        }
+        if self.gap.is_none() || self.batch.complete.is_some() {
+            return Ok(self.deliver(max_records));
+        }
+        let is_drained = self.is_drained(false);
+        self.gap.take_if(|_| is_drained).map_or(Ok(Read::Idle), Err)
+    }
+
     async fn fill(&mut self, max_records: usize, memory: &mut Memory) -> Result<(), Cause> {
         let (deadline, had_overlap) = (Instant::now() + MAX_READ_TIME, self.overlap.is_some());
-        let is_requested = !memory.doubts.is_empty() || !memory.requests().is_empty();
+        let is_postponed = memory.postponed.is_some_and(|(xid, _)| !self.tracker.has_passed(xid));
+        let is_due = |request: &Request| !(is_postponed && request.is_verification());
+        let is_requested = !memory.doubts.is_empty() || memory.requests().iter().any(is_due);
         // The end of a span is delivered before anything else can fail.
         while !self.has_ended() && !self.is_spent {
-            let continues = match self.decode_buffered(max_records, is_requested)? {
+            let continues = match self.decode_buffered(max_records, is_requested, memory.awaits_migration())? {
                 Need::Delivery => false,
                 Need::Data => Instant::now() < deadline && self.reader.fill(self.settings.timeout()).await? > 0,
                 // The other steps can stop the job, so complete transactions are delivered first.
@@ -245,6 +274,7 @@ impl Stream {
                 Need::Reading(is_at_horizon) => self.advance(is_at_horizon).await?,
                 Need::Definition(relation) => self.define(&relation).await?,
                 Need::Span => self.prepare(memory),
+                Need::SpanEnd if self.last_copy.is_some() => self.start_last_copy()?,
                 Need::SpanEnd => self.leave(memory).await?,
             };
             if !continues {
@@ -274,29 +304,26 @@ impl Stream {
         if changes.is_empty() { Read::Idle } else { Read::Records(changes) }
     }
 
-    /// Before PostgreSQL 18, the server cannot decode changes from a time without the publication.
-    fn explain(&self, error: Cause) -> Cause {
+    /// Before PostgreSQL 18, the server cannot decode changes from a time without the publication. A mirror can do without
+    /// them. Any other error is passed on.
+    fn as_gap(&self, error: Cause) -> Result<Cause, Cause> {
+        let fact = "the publication was missing for a time";
         if !has_state(&error, &SqlState::UNDEFINED_OBJECT) {
-            return error;
-        } else if self.tracker.can_copy() && !self.settings.is_rehearsal {
-            return Redo::of(
-                self.tracker.catalog().published().map(|table| table.oid),
-                "the publication was missing for a time",
-            );
+            return Err(error);
+        } else if self.settings.feeds_mirror() {
+            return Err(Redo::of(self.tracker.catalog().published().map(|table| table.oid), fact));
         }
-        gap(format!(
-            "{error}. The publication was missing for a time, and the slot cannot pass that. Set copy_tables(true) to \
-             send all tables again"
-        ))
+        Ok(gap(format!("{fact}, and the slot cannot pass that: {error}. Check that this is the job's publication")))
     }
 
-    fn decode_buffered(&mut self, max_records: usize, is_requested: bool) -> Result<Need, Cause> {
+    /// `is_paused`: nothing may be delivered, because it could overtake a migration.
+    fn decode_buffered(&mut self, max_records: usize, is_requested: bool, is_paused: bool) -> Result<Need, Cause> {
         if self.span.as_ref().is_some_and(Span::skips_stream) {
             return Ok(Need::SpanEnd);
         }
         while !self.batch.is_full(max_records) {
             if (self.tracker.needs_span || is_requested) && self.span.is_none() && !self.is_in_transaction {
-                return Ok(Need::Span);
+                return Ok(if is_paused { Need::Delivery } else { Need::Span });
             }
             let data =
                 match self.held.take().map_or_else(|| self.reader.next_data(), |held| Ok(Received::Data(held)))? {
@@ -307,6 +334,9 @@ impl Stream {
             let event = self.decoder.decode(data.clone())?;
             if self.is_overlap(&event)? {
                 continue;
+            } else if is_paused && matches!(event, Event::Begin(_)) {
+                self.held = Some(data);
+                return Ok(Need::Delivery);
             } else if let Event::Partition { root, partition } = event {
                 self.tracker.check_partition(root, partition, self.span.as_ref())?;
                 self.held = Some(data);
@@ -361,27 +391,34 @@ impl Stream {
             Event::Commit(end) => {
                 let commit = self.decoder.commit;
                 (self.is_in_transaction, self.last_commit) = (false, (commit.lsn, Some(commit.unix_micros)));
-                if span.is_none() {
-                    self.mark_boundary(end)?;
+                match span.map(Span::is_for_mirror) {
+                    None => self.mark_boundary(end)?,
+                    Some(false) => self.mark_transaction(end),
+                    Some(true) => {}
                 }
             }
         }
         Ok(None)
     }
 
-    fn mark_boundary(&mut self, lsn: Lsn) -> Result<(), Cause> {
+    /// A boundary that keeps the position's state of the publication.
+    fn mark_transaction(&mut self, lsn: Lsn) {
         (self.position.lsn, self.position.last_commit) = (lsn, self.last_commit);
         self.batch.mark_boundary();
+    }
+
+    fn mark_boundary(&mut self, lsn: Lsn) -> Result<(), Cause> {
+        self.mark_transaction(lsn);
         self.tracker.store(&mut self.position)
     }
 
     /// Whether the job has committed all earlier transactions. A job that stops at a schema change then leaves its target
     /// exactly where the same ALTER TABLE applies. The wait is bounded, because checkpoints may be far apart.
-    fn is_drained(&mut self) -> bool {
+    fn is_drained(&mut self, is_allowed: bool) -> bool {
         let since = *self.draining_since.get_or_insert_with(Instant::now);
         let (lsn, time) = self.position.last_commit;
         let is_committed = self.acknowledged > lsn || (self.acknowledged == lsn && time.is_none());
-        let is_needless = self.settings.is_rehearsal || self.settings.allow_schema_changes;
+        let is_needless = self.settings.is_rehearsal || is_allowed;
         let is_over = is_committed || is_needless || self.is_inside || since.elapsed() >= self.settings.timeout();
         self.draining_since.take_if(|_| is_over).is_some()
     }
@@ -391,7 +428,7 @@ impl Stream {
             return Ok(false);
         } else if self.span.is_some() {
             return self.tracker.extend().await.map(|()| true);
-        } else if is_at_horizon && self.tracker.expects_stop() && !self.is_drained() {
+        } else if is_at_horizon && self.tracker.expects_stop() && !self.is_drained(self.settings.allow_schema_changes) {
             return Ok(false);
         }
         self.tracker.advance(is_at_horizon).await?;
@@ -410,7 +447,7 @@ impl Stream {
     }
 
     async fn define(&mut self, relation: &Relation) -> Result<bool, Cause> {
-        if self.tracker.is_changed(relation) && !self.is_drained() {
+        if self.tracker.is_changed(relation) && !self.is_drained(self.settings.allow_schema_changes) {
             return Ok(false);
         }
         let definition = self.tracker.resolve(relation, self.span.as_ref()).await?;
@@ -420,19 +457,26 @@ impl Stream {
 
     /// The job continues to commit meanwhile, because a snapshot waits for its transaction if they share a cluster.
     fn prepare(&mut self, memory: &Memory) -> bool {
+        let requests = memory.requests();
+        let can_wait =
+            !self.tracker.needs_span && memory.doubts.is_empty() && requests.iter().all(Request::is_verification);
+        let attempts = memory.postponed.map_or(0, |(_, count)| count).min(MAX_PATIENCE_STEPS);
         let repair = Repair {
+            patience: can_wait.then(|| PATIENCE * (attempts + 1)),
             settings: self.settings.clone(),
             baseline: self.tracker.baseline.clone(),
             start: self.position.lsn,
             doubts: memory.doubts.clone(),
-            requests: memory.requests(),
+            requests,
         };
         self.stage = Stage::Preparing(Task::spawn(repair.prepare()));
         false
     }
 
-    fn enter(&mut self, span: Span) -> Result<(), Cause> {
-        self.tracker.enter(&span)?;
+    fn enter(&mut self, span: Span, mut snapshot: Option<Box<Snapshot>>) {
+        self.last_copy = snapshot.take_if(|_| !span.is_for_mirror());
+        self.stage = snapshot.map_or(Stage::Streaming, Stage::Copying);
+        self.tracker.enter(&span);
         self.decoder.forget_definitions();
         if let Some(migration) = span.migration.as_ref().filter(|_| span.is_announced) {
             let is_altered = |table: &&Table| {
@@ -451,7 +495,21 @@ impl Stream {
             }
         }
         self.span = Some(span);
-        Ok(())
+    }
+
+    /// Starts the copy that follows the span's transactions.
+    fn start_last_copy(&mut self) -> Result<bool, Cause> {
+        let mut copied =
+            self.span.iter().flat_map(|span| span.catalog.published().filter(|table| span.is_copied(table.oid)));
+        let is_changed = copied.any(|table| self.tracker.is_changed(&table.relation()));
+        drop(copied);
+        if (!is_changed || self.is_drained(self.settings.allow_schema_changes))
+            && let Some(span) = &self.span
+        {
+            self.tracker.begin_copy(span)?;
+            self.stage = self.last_copy.take().map_or(Stage::Streaming, Stage::Copying);
+        }
+        Ok(false)
     }
 
     async fn leave(&mut self, memory: &mut Memory) -> Result<bool, Cause> {
@@ -466,7 +524,7 @@ impl Stream {
         // The next connection confirms the position, also if the input ends there.
         self.is_spent = span.skips_stream();
         self.tracker.has_caught_up &= !self.is_spent;
-        memory.finish(span.migration.as_deref(), self.exported.take());
+        memory.finish(&span, self.exported.take());
         Ok(false)
     }
 }

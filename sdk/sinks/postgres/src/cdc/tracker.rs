@@ -12,11 +12,12 @@ use tokio::time::Instant;
 use super::{
     CdcPosition, Lsn, TableSchema,
     catalog::{Catalog, Relation, Table},
-    checks,
+    checks, control_tables,
     decoder::Definition,
     known::{Known, KnownTable, UNEXPLAINED, shape},
     layout::Layout,
     mark::{Mark, Reading},
+    memory::Memory,
     publication::Control,
     record::Commit,
     repair::{self, Redo, Span},
@@ -58,16 +59,17 @@ pub(super) struct Tracker {
 }
 
 impl Tracker {
-    /// `history` is what a mirror's target has recorded.
     pub(super) async fn open(
         control: Control,
         settings: &Settings,
         position: &CdcPosition,
-        history: Option<&Catalog>,
+        memory: &Memory,
     ) -> Result<Self, Cause> {
-        let (catalog, known) = (Arc::new(control.catalog().await?), Known::decode(&position.tables)?);
-        let is_mirror = settings.feeds_mirror();
-        let restored = is_mirror.then(|| Arc::new(known.definitions(history, &catalog)));
+        let (catalog, history) = (Arc::new(control.catalog().await?), memory.history.as_deref());
+        let (known, is_mirror) =
+            (Known::decode(&position.tables)?.without_control_tables(&catalog), settings.feeds_mirror());
+        let behind = memory.history.clone().filter(|_| memory.is_history_behind);
+        let restored = behind.or_else(|| is_mirror.then(|| Arc::new(known.definitions(history, &catalog))));
         let latest = Checked { reading: catalog.reading.clone(), catalog, at: Instant::now() };
         let mut tracker = Self {
             control,
@@ -186,13 +188,10 @@ impl Tracker {
     }
 
     /// Adopts the state at the end of a span, before any of its records is delivered.
-    pub(super) fn enter(&mut self, span: &Span) -> Result<(), Cause> {
+    pub(super) fn enter(&mut self, span: &Span) {
         let (catalog, is_mirror) = (&span.catalog, self.baseline.history.is_some());
-        for table in catalog.published().filter(|table| !is_mirror && span.is_copied(table.oid)) {
-            self.check_shape(&table.relation(), catalog)?;
-        }
         self.baseline.known.follow(catalog, &span.suspects);
-        for table in catalog.tables.iter().filter(|table| is_mirror || span.is_copied(table.published_as)) {
+        for table in catalog.tables.iter().filter(|_| is_mirror) {
             let file = if span.suspects.contains(&table.oid) && !span.is_copied(table.published_as) {
                 UNEXPLAINED
             } else {
@@ -205,7 +204,22 @@ impl Tracker {
         self.latest = Checked { reading: span.reading.clone(), catalog: catalog.clone(), at: Instant::now() };
         (self.pending, self.needs_span, self.is_dirty, self.is_settled) = (self.latest.clone(), false, true, false);
         self.control.forget_types();
+    }
+
+    /// Applies the policy for schema changes to the tables whose copy follows the span's transactions.
+    pub(super) fn begin_copy(&mut self, span: &Span) -> Result<(), Cause> {
+        for table in span.catalog.tables.iter().filter(|table| span.is_copied(table.published_as)) {
+            if table.is_published() {
+                self.check_shape(&table.relation(), &span.catalog)?;
+            }
+            self.baseline.known.tables.insert(table.oid, KnownTable::of(table));
+        }
         Ok(())
+    }
+
+    /// Whether a reading has seen the end of this transaction and of all older ones.
+    pub(super) fn has_passed(&self, xid: u32) -> bool {
+        self.latest.reading.oldest.wrapping_sub(xid).cast_signed() > 0
     }
 
     /// Takes a new reading within a span, for a transaction that was not visible yet.
@@ -290,12 +304,14 @@ impl Tracker {
         span: Option<&Span>,
     ) -> Result<Option<Definition>, Cause> {
         let catalog = self.latest.catalog.clone();
-        if span.is_some_and(|span| span.is_copied(relation.oid)) {
+        let is_partitioned = catalog.table(relation.oid).is_some_and(|table| table.is_partitioned);
+        let is_replaced = span.is_some_and(|span| span.is_for_mirror() && span.is_copied(relation.oid));
+        if is_replaced || control_tables::includes(relation) {
             return Ok(None);
         } else if self.baseline.history.is_none() {
             self.check_shape(relation, &catalog)?;
             let table = Arc::new(self.control.describe(relation, &catalog).await?);
-            return Ok(Some(Definition { table, layout: Layout::unchanged(relation.columns.len()) }));
+            return Ok(Some(Definition { table, layout: Layout::unchanged(relation.columns.len()), is_partitioned }));
         }
         let Some(table) = catalog.table(relation.oid).filter(|table| table.is_published()) else { return Ok(None) };
         let start = span.map_or(&self.baseline, |span| &span.baseline);
@@ -309,7 +325,7 @@ impl Tracker {
             })?;
         let migration = span.and_then(|span| span.migration.clone());
         let table = Arc::new(TableSchema { migration, ..self.control.describe(&converted, &catalog).await? });
-        Ok(Some(Definition { table, layout }))
+        Ok(Some(Definition { table, layout, is_partitioned }))
     }
 
     /// Checks that a partition whose rows arrive under `root` is accounted for. One may have come and gone unseen.

@@ -48,7 +48,7 @@ use ratified_runtime::{Capabilities, CheckpointHint, Decider, RecordSize, SinkEr
 
 pub use self::config::PostgresStep;
 #[cfg(feature = "cdc")]
-pub use self::mirror::{Comparison, MirrorSink, MirrorWriter, Verification};
+pub use self::mirror::{Comparison, Cutover, Definition, MirrorSink, MirrorWriter, Verification};
 pub use self::{
     committer::PostgresCommitter,
     config::{

@@ -5,6 +5,7 @@ mod postgres {
     mod commands;
     mod ddl;
     mod failures;
+    mod filters;
     mod migrations;
     mod mirror;
     mod reader;

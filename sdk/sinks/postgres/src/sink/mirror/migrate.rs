@@ -73,7 +73,9 @@ impl Migrator {
         let (schemas, names): (Vec<_>, Vec<_>) = tables.map(|table| table.key()).unzip();
         let types: Vec<_> =
             migration.previous.types.iter().chain(&migration.current.types).map(|kind| &kind.name).collect();
-        let row = session.query_one(doing, include_str!("model.sql"), &[&schemas, &names, &types]).await?;
+        let needed: Vec<_> =
+            migration.current.tables.iter().flat_map(|table| &table.prerequisites).map(|needed| &needed.name).collect();
+        let row = session.query_one(doing, include_str!("model.sql"), &[&schemas, &names, &types, &needed]).await?;
         let json = row.try_get(0).map_err(|error| Failure::new(doing, error))?;
         let model: Model = serde_json::from_str(json).map_err(|error| Failure::permanent(doing, error.to_string()))?;
         let mut changes = reconcile(migration, &model, policy);

@@ -1,5 +1,6 @@
 //! Applies captured changes to the tables of the same names in another database.
 
+mod cutover;
 mod migrate;
 mod model;
 mod net;
@@ -20,6 +21,7 @@ use ratified_runtime::{Capabilities, Cause, CheckpointHint, Decider, SinkError, 
 pub(crate) use self::notes::{Notes, Request};
 pub(super) use self::target::{check_target, keep_losses};
 pub use self::{
+    cutover::{Cutover, Definition},
     verify::{Comparison, Verification},
     writer::MirrorWriter,
 };
@@ -85,7 +87,7 @@ impl MirrorSink {
     #[must_use]
     pub fn follow_schema(mut self, follows: bool) -> Self {
         self.mirrored.policy.follows_schema = follows;
-        self
+        self.linked()
     }
 
     /// Drops the columns, tables and partitions that the source has dropped, and replaces the rows of a target table whose
@@ -93,7 +95,7 @@ impl MirrorSink {
     #[must_use]
     pub fn follow_drops(mut self, follows: bool) -> Self {
         self.mirrored.policy.follows_drops = follows;
-        self
+        self.linked()
     }
 
     /// Adds a column to the target when the source adds one that is nullable and has no default. The role must own the
@@ -101,14 +103,14 @@ impl MirrorSink {
     #[must_use]
     pub fn add_columns(mut self, adds: bool) -> Self {
         self.mirrored.policy.adds_columns = adds;
-        self
+        self.linked()
     }
 
     /// Allows target tables to have columns of these names that the source does not publish. They get their defaults.
     #[must_use]
     pub fn extra_columns(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.mirrored.policy.extra_columns.extend(names.into_iter().map(Into::into));
-        self
+        self.linked()
     }
 
     /// See [`PostgresSinkBuilder::name`](crate::PostgresSinkBuilder::name). Default: `mirror`.
@@ -129,7 +131,7 @@ impl MirrorSink {
         format!("the tables of publication {} in {}", self.mirrored.publication.name(), self.target.address())
     }
 
-    /// An invalid name is reported when the sink opens.
+    /// Gives the source the present settings. An invalid name is reported when the sink opens.
     fn linked(self) -> Self {
         if let Ok(notes) = self.notes() {
             self.link.set(notes);

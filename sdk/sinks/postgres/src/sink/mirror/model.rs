@@ -12,6 +12,7 @@ pub(super) struct Model {
     pub(super) tables: BTreeMap<u64, Stored>,
     pub(super) types: BTreeMap<String, StoredType>,
     pub(super) schemas: BTreeSet<String>,
+    pub(super) prerequisites: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -35,6 +36,9 @@ pub(super) struct Dependent {
     pub(super) kind: DependentKind,
     /// Drops it.
     pub(super) sql: String,
+    /// The name of an index, and the statement that creates it.
+    pub(super) index: Option<String>,
+    pub(super) definition: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -55,6 +59,8 @@ pub(super) struct StoredColumn {
     pub(super) type_name: String,
     pub(super) generated: Option<String>,
     pub(super) is_not_null: bool,
+    pub(super) is_identity: bool,
+    pub(super) default: Option<String>,
 }
 
 /// A constraint or a unique index.

@@ -1,4 +1,5 @@
--- Describes as JSON the tables with schemas $1 and names $2, their relatives, and the types named $3. See `Model`.
+-- Describes as JSON the tables with schemas $1 and names $2, their relatives, the types named $3, and which of the
+-- prerequisites $4 exist. See `Model`.
 WITH RECURSIVE above AS (
   SELECT c.oid FROM unnest($1::text[], $2::text[]) AS named (schema, name)
   JOIN pg_namespace AS s ON nspname = schema::name JOIN pg_class AS c ON relnamespace = s.oid AND relname = named.name::name
@@ -12,6 +13,8 @@ WITH RECURSIVE above AS (
     coalesce(pg_get_expr(relpartbound, 0), '') AS bound,
     (SELECT coalesce(json_agg(json_build_object(
        'name', attname, 'type_name', format_type(atttypid, atttypmod), 'is_not_null', attnotnull AND attidentity = '',
+       'is_identity', attidentity <> '',
+       'default', (SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adrelid = attrelid AND adnum = attnum AND attgenerated = ''),
        'generated', CASE WHEN attgenerated <> '' THEN format('GENERATED ALWAYS AS (%s) %s',
          (SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adrelid = attrelid AND adnum = attnum),
          CASE attgenerated WHEN 's' THEN 'STORED' ELSE 'VIRTUAL' END) END
@@ -29,7 +32,8 @@ WITH RECURSIVE above AS (
      ) AS rule) AS rules,
     -- The objects that keep the table, a column or a constraint from being dropped or retyped.
     (SELECT coalesce(json_agg(dependent), '[]') FROM (
-       SELECT DISTINCT attname AS "column", own.conname AS rule, object.kind, object.sql
+       SELECT DISTINCT attname AS "column", own.conname AS rule, object.kind, object.sql, index.relname AS index,
+         pg_get_indexdef(index.oid) AS definition
        FROM pg_depend AS d
        LEFT JOIN pg_attribute ON d.refclassid = 'pg_class'::regclass AND attrelid = c.oid AND attnum = refobjsubid AND attnum > 0
        LEFT JOIN pg_constraint AS own ON d.refclassid = 'pg_constraint'::regclass AND own.oid = refobjid
@@ -52,6 +56,7 @@ WITH RECURSIVE above AS (
          SELECT 'reference', format('ALTER TABLE IF EXISTS %s DROP CONSTRAINT IF EXISTS %I', conrelid::regclass, f.conname)
          FROM pg_constraint AS f WHERE classid = 'pg_constraint'::regclass AND f.oid = objid AND confrelid = c.oid AND conparentid = 0
        ) AS object (kind, sql)
+       LEFT JOIN pg_class AS index ON object.kind = 'index' AND index.oid = objid
        WHERE (refclassid, refobjid) IN (SELECT 'pg_class'::regclass::oid, c.oid
                                         UNION ALL SELECT 'pg_constraint'::regclass::oid, oid FROM pg_constraint WHERE conrelid = c.oid)
      ) AS dependent) AS dependents
@@ -68,5 +73,9 @@ WITH RECURSIVE above AS (
 SELECT json_build_object(
   'tables', (SELECT coalesce(json_object_agg(oid, tables), '{}') FROM tables),
   'types', (SELECT coalesce(json_object_agg(name, types), '{}') FROM types),
+  'prerequisites', ARRAY(SELECT name FROM (
+    SELECT 'extension ' || extname FROM pg_extension UNION ALL SELECT 'collation ' || oid::regcollation FROM pg_collation
+    UNION ALL SELECT 'function ' || oid::regprocedure FROM pg_proc WHERE oid >= 16384
+  ) AS found (name) WHERE cardinality($4::text[]) > 0 AND name = ANY ($4)),
   'schemas', ARRAY(SELECT nspname FROM pg_namespace WHERE NOT starts_with(nspname, 'pg_'))
 )::text

@@ -1,18 +1,19 @@
-//! A mirror's records in the target's control table `staged`: the source's definitions as of the last commit, and
-//! requests to the job. The column `client` has the kind of record.
+//! A mirror's records in the target's control table `staged`: the source's definitions as of the last commit,
+//! migrations that are on their way, and requests to the job. The column `client` has the kind of record.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-use ratified_runtime::Cause;
+use ratified_runtime::{Cause, SinkError};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Mirrored, connect_aside, migrate::Migrator, reconcile::Need, target_error};
+use super::{Mirrored, connect_aside, migrate::Migrator, reconcile::Need, target_error, writer::act_as_replica};
 use crate::{
-    cdc::{catalog::Catalog, migration::Migration},
+    cdc::{Lsn, catalog::Catalog, migration::Migration},
     database::{Failure, Session},
     sink::{
         config::Settings,
+        connect::{COMMITTER, connect},
         control::{self, or_empty},
         notes::NOT_STAGED,
     },
@@ -22,6 +23,7 @@ use crate::{
 const HISTORY: &str = "history 1";
 const REQUEST: &str = "request 1";
 const ANSWER: &str = "snapshot 1";
+const PENDING: &str = "pending 1";
 const DOING: &str = "access the mirror's records";
 
 /// Asks the job to copy a table, or to export a snapshot for a verification.
@@ -36,15 +38,39 @@ pub(crate) struct Request {
     pub(crate) reason: String,
     #[serde(default)]
     exports: bool,
+    /// The process in the source of the verification that waits for the snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) requester: Option<i32>,
+}
+
+/// A migration that the source has sent and that the target does not have yet.
+#[derive(Serialize, Deserialize)]
+struct Pending {
+    /// The position after it.
+    end: Lsn,
+    /// The OIDs of the tables whose rows it replaces.
+    tables: Vec<u32>,
 }
 
 impl Request {
     fn new(table: u32, reason: &str) -> Self {
-        Self { id: Uuid::new_v4(), is_answered: false, table, reason: reason.to_owned(), exports: false }
+        Self {
+            id: Uuid::new_v4(),
+            is_answered: false,
+            table,
+            reason: reason.to_owned(),
+            exports: false,
+            requester: None,
+        }
     }
 
-    pub(super) fn verification() -> Self {
-        Self { exports: true, ..Self::new(0, "a verification was requested") }
+    pub(super) fn verification(requester: Option<i32>) -> Self {
+        Self { exports: true, requester, ..Self::new(0, "a verification was requested") }
+    }
+
+    /// The next migration only removes the request.
+    pub(crate) fn withdraw(&mut self) {
+        self.exports = false;
     }
 
     pub(crate) fn is_verification(&self) -> bool {
@@ -97,7 +123,7 @@ impl Notes {
         let parse = |(id, json): (Uuid, String)| Some(Request { id, ..serde_json::from_str(&json).ok()? });
         let mut requests: Vec<_> = self.read(session, REQUEST).await?.into_iter().filter_map(parse).collect();
         let answered = self.read(session, ANSWER).await?.into_iter();
-        requests.extend(answered.map(|(id, _)| Request { id, is_answered: true, ..Request::verification() }));
+        requests.extend(answered.map(|(id, _)| Request { id, is_answered: true, ..Request::verification(None) }));
         Ok(requests)
     }
 
@@ -156,20 +182,52 @@ impl Notes {
         or_empty(self.write_history(&session, &migration.current).await).map(|()| true).map_err(Failure::into_cause)
     }
 
+    /// Records, outside the job's transaction, that a migration is on its way. Applying it removes the record, so the source
+    /// can tell whether a commit has done that.
+    pub(crate) async fn announce(&self, migration: &Migration, end: Lsn) -> Result<(), Cause> {
+        let pending = Pending { end, tables: migration.replaced.keys().copied().collect() };
+        let content = serde_json::to_string(&pending).map_err(Cause::new)?;
+        or_empty(self.insert(&self.connect().await?, PENDING, migration.id, &content).await)
+            .map_err(Failure::into_cause)
+    }
+
+    /// If the job has committed a position past a migration that the target lacks, the tables whose rows that replaces.
+    pub(crate) async fn missed(&self, committed: Lsn) -> Result<Option<Vec<u32>>, Cause> {
+        let notes = self.read(&self.connect().await?, PENDING).await.map_err(Failure::into_cause)?;
+        let pending = notes.iter().filter_map(|(_, json)| serde_json::from_str::<Pending>(json).ok());
+        let missed = pending.filter(|pending| pending.end <= committed).map(|pending| pending.tables);
+        Ok(missed.reduce(|all, tables| [all, tables].concat()))
+    }
+
+    /// Applies an announced migration that no commit has applied.
+    pub(crate) async fn apply_unless_applied(&self, migration: &Migration) -> Result<(), Cause> {
+        Box::pin(self.apply_aside(migration, true)).await.map_err(target_error)
+    }
+
     /// Prepares the target for an initial snapshot that has no rows to carry its migration.
     pub(crate) async fn start_without_rows(&self, migration: &Migration) -> Result<(), Cause> {
+        Box::pin(self.apply_aside(migration, false)).await.map_err(target_error)
+    }
+
+    async fn apply_aside(&self, migration: &Migration, is_announced: bool) -> Result<(), SinkError> {
         let Some(mirrored) = &self.settings.mirrored else { return Ok(()) };
-        let applied = async {
-            let session = connect_aside(&self.settings).await?;
-            control::ensure(&session, &self.settings).await?;
-            session.begin("").await?;
+        let mut session = connect(&self.settings, COMMITTER).await?.session;
+        act_as_replica(&mut session).await?;
+        control::ensure(&session, &self.settings).await?;
+        session.allow_slow_calls(&self.settings.database).await?;
+        session.begin("").await?;
+        // The row's lock also keeps a replaced process from applying the migration after its successor.
+        let claim = format!("DELETE FROM {} WHERE sink = $1 AND txn_id = $2", self.table());
+        if !is_announced || session.execute(DOING, &claim, &[&self.key, &migration.id]).await? > 0 {
             Migrator::new(self.settings.clone(), mirrored).apply(&session, migration, &mut false).await?;
-            Ok(session.end(DOING, "COMMIT").await?)
-        };
-        Box::pin(applied).await.map_err(target_error)
+        }
+        Ok(session.end(DOING, "COMMIT").await?)
     }
 
     async fn write_history(&self, session: &Session, catalog: &Catalog) -> Result<(), Failure> {
+        for (id, _) in self.read(session, PENDING).await? {
+            self.remove(session, id).await?;
+        }
         let history = serde_json::to_string(catalog).map_err(|error| Failure::permanent(DOING, error.to_string()))?;
         if self.read(session, HISTORY).await?.pop().is_none_or(|(_, recorded)| recorded != history) {
             self.remove(session, Uuid::nil()).await?;

@@ -128,6 +128,14 @@ impl MirrorSink {
             reasons.insert(table.oid, format!("a copy of table {table} was requested"));
         }
         notes.request_copies(&reasons).await?;
+        self.is_running().await
+    }
+
+    /// Whether a process runs this mirror.
+    ///
+    /// # Errors
+    /// The source is unreachable.
+    pub async fn is_running(&self) -> Result<bool, Cause> {
         Inspection::open(&self.mirrored.publication, &self.mirrored.slot).await?.is_job_running().await
     }
 }
@@ -137,7 +145,8 @@ async fn begin_with_job(notes: &Notes, source: &Inspection, target: &Session) ->
     if !source.is_job_running().await? {
         return Ok(None);
     }
-    let (aside, request) = (connect_aside(&notes.settings).await.map_err(target_error)?, Request::verification());
+    let aside = connect_aside(&notes.settings).await.map_err(target_error)?;
+    let request = Request::verification(source.pid().await?);
     notes.add(&aside, &request).await.map_err(Failure::into_cause)?;
     let begun = async {
         let Some(exported) = await_snapshot(notes, source, &aside, &request).await? else { return Ok(None) };

@@ -17,6 +17,7 @@ use tokio_postgres::error::SqlState;
 use super::{SETTINGS, migrate::Migrator, plan::Plan, source_error, target};
 use crate::{
     cdc::{Change, Operation, TableSchema, migration::Migration},
+    database::Session,
     sink::{
         PostgresHandle, commit, connect::WRITER, control, copy::Line, direct, identity::FilledTables, lines::Lines,
         pool::Pool, record, writer::ends_the_transaction,
@@ -27,6 +28,18 @@ use crate::{
 const WINDOW_BYTES: usize = 8 * 1024 * 1024;
 
 const AS_REPLICA: &str = "SET LOCAL session_replication_role = replica";
+
+/// Keeps triggers and foreign keys from firing, if the role may. Returns the settings of each transaction.
+pub(super) async fn act_as_replica(session: &mut Session) -> Result<String, SinkError> {
+    let prelude = match session.run("set up the session", AS_REPLICA).await {
+        Ok(()) => format!("{SETTINGS}; {AS_REPLICA}"),
+        // Each plan checks whether its table needs the setting.
+        Err(failure) if failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) => SETTINGS.to_owned(),
+        Err(failure) => return Err(failure.into()),
+    };
+    session.extend_prelude(&prelude);
+    Ok(prelude)
+}
 
 /// The writer of a [`MirrorSink`](super::MirrorSink).
 pub struct MirrorWriter {
@@ -55,13 +68,7 @@ impl MirrorWriter {
         if !migrator.settings.is_direct {
             connected.require_prepared(&migrator.settings).await?;
         }
-        let prelude = match connected.session.run("set up the session", AS_REPLICA).await {
-            Ok(()) => format!("{SETTINGS}; {AS_REPLICA}"),
-            // Each plan checks whether its table needs the setting.
-            Err(failure) if failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) => SETTINGS.to_owned(),
-            Err(failure) => return Err(failure.into()),
-        };
-        connected.session.extend_prelude(&prelude);
+        let prelude = act_as_replica(&mut connected.session).await?;
         let session = &connected.session;
         target::check_not_source(session, &migrator.mirrored.publication).await?;
         control::ensure(session, &migrator.settings).await?;
@@ -263,6 +270,7 @@ impl Connection {
             }
             self.used.extend(self.migrator.apply(self.line.session(), migration, &mut self.has_altered_types).await?);
             self.known.migration = Some(migration.clone());
+            migration.adopted.get_or_init(|| ());
         }
         if change.operation() == Operation::Alter {
             return Ok(None);

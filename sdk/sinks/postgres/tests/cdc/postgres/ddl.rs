@@ -1,6 +1,6 @@
 //! Changes of columns, tables and the publication.
 
-use ratified_postgres::cdc::Operation;
+use ratified_postgres::{cdc::Value, control_tables};
 use ratified_servers::Postgres;
 
 use super::reader::*;
@@ -149,21 +149,117 @@ async fn a_joining_schema_a_partition_tree_and_a_renamed_enum_value_stop_the_job
 }
 
 #[tokio::test]
-async fn with_the_option_a_table_is_sent_again_after_a_truncation() {
+async fn with_the_option_a_table_is_sent_again_after_all_its_changes() {
     let server = server(&format!("{PARTITIONS}; CREATE TABLE u AS SELECT 10 AS id"));
     let mut reader = Reader::after_snapshot(&server).await;
+    let outbox = "INSERT INTO t VALUES (1); DELETE FROM t";
     let cases = [
-        ("INSERT INTO u VALUES (11); ALTER PUBLICATION p ADD TABLE u; INSERT INTO u VALUES (12)", vec![10, 11, 12]),
-        ("TRUNCATE t1", vec![]),
-        ("DROP PUBLICATION p; DELETE FROM u WHERE id > 10; CREATE PUBLICATION p FOR TABLE u", vec![10]),
+        ("INSERT INTO u VALUES (11); ALTER PUBLICATION p ADD TABLE u; INSERT INTO u VALUES (12)", "ctrrr"),
+        ("TRUNCATE t1", "t"),
+        (&format!("{outbox}; ALTER TABLE t ALTER v TYPE int USING 0; {outbox}; INSERT INTO t VALUES (1)"), "cdcdctr"),
+        ("DELETE FROM t; ALTER PUBLICATION p OWNER TO pg_monitor", "dttrrr"),
     ];
-    for (sql, ids) in cases {
+    for (sql, expected) in cases {
         server.sql(sql);
         reader.committed.clear();
-        reader.run(source(&server).copy_tables(true).allow_removed_tables(true)).await.unwrap();
-        assert_eq!((reader.committed[0].operation(), reader.ids()), (Operation::Truncate, ids), "{sql}");
+        reader.run(source(&server).copy_tables(true).allow_schema_changes(true)).await.unwrap();
+        assert_eq!(operations(&reader), expected, "{sql}");
         assert!(reader.committed.is_sorted_by(|a, b| (a.commit_lsn(), a.index()) < (b.commit_lsn(), b.index())));
     }
+}
+
+fn operations(reader: &Reader) -> String {
+    let letter = |change| serde_json::to_value(change).unwrap()["op"].as_str().unwrap().to_owned();
+    reader.committed.iter().map(letter).collect()
+}
+
+#[tokio::test]
+async fn a_restart_between_the_changes_and_the_copy_repeats_no_change_and_still_copies() {
+    let server = server(TABLE);
+    let (mut reader, mut running) = (Reader::after_snapshot(&server).await, source(&server).copy_tables(true));
+    server.sql("INSERT INTO t VALUES (1); ALTER TABLE t ALTER id TYPE int USING id + 1");
+    reader.resume(&mut running).await.unwrap();
+    until(async || !reader.step(&mut running).await.unwrap() && !reader.committed.is_empty()).await;
+    drop(running);
+    assert_eq!(operations(&reader), "c");
+    reader.run(source(&server).copy_tables(true)).await.unwrap();
+    assert_eq!((operations(&reader).as_str(), reader.ids()), ("ctr", vec![1, 2]));
+}
+
+#[tokio::test]
+async fn changes_that_cannot_be_decoded_stop_a_log_after_the_earlier_ones() {
+    let server = server(TABLE);
+    let mut reader = Reader::after_snapshot(&server).await;
+    server.sql(
+        "INSERT INTO t VALUES (1); DROP PUBLICATION p; INSERT INTO t VALUES (2); CREATE PUBLICATION p FOR TABLE t",
+    );
+    reader.fails(source(&server).copy_tables(true), "the publication was missing").await;
+    assert_eq!(reader.ids(), [1]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_gives_way_to_a_migration_and_finishes_afterwards() {
+    let server = server(&format!("{TABLE} INSERT INTO t SELECT generate_series(1, 1000)"));
+    let (mut reader, copying) = (Reader::after_snapshot(&server).await, || source(&server).copy_tables(true));
+    server.sql("ALTER TABLE t ALTER id TYPE int USING -id");
+    let mut stalled = copying();
+    reader.resume(&mut stalled).await.unwrap();
+    until(async || !reader.step(&mut stalled).await.unwrap() && !reader.open.is_empty()).await;
+    assert_eq!(server.sql("SELECT count(*) FROM pg_locks WHERE relation = 't'::regclass"), "1");
+    server.sql("SET lock_timeout = '100s'; ALTER TABLE t ALTER id TYPE int USING -id");
+    drop(stalled);
+    reader.committed.clear();
+    reader.run(copying()).await.unwrap();
+    assert_eq!(reader.ids(), Vec::from_iter(1..=1000));
+}
+
+#[tokio::test]
+async fn a_partition_that_was_attached_empty_is_captured_and_one_with_rows_is_not() {
+    let server = server(&format!("{PARTITIONS}; CREATE ROLE app LOGIN REPLICATION; GRANT SELECT ON t TO app"));
+    let (mut reader, app) = (Reader::default(), || source_at(&server.url().replace("tester", "app")));
+    reader.run(app()).await.unwrap();
+    let cases = [
+        ("$create; $attach; $insert", true),
+        ("BEGIN; $create; $attach; COMMIT; $insert", true),
+        ("BEGIN; $create; $attach; $insert; COMMIT", true),
+        ("DO $$ BEGIN $create; $attach; EXCEPTION WHEN division_by_zero THEN NULL; END $$; $insert", true),
+        ("$create; $insert; $attach", false),
+        ("BEGIN; $create; SAVEPOINT s; $insert; RELEASE s; $attach; COMMIT", false),
+        ("$create; BEGIN; SAVEPOINT s; $insert; RELEASE s; $attach; COMMIT", false),
+    ];
+    for ((steps, is_captured), id) in cases.into_iter().zip(2..) {
+        let sql = steps
+            .replace("$create", &format!("CREATE TABLE t{id} (LIKE t)"))
+            .replace("$attach", &format!("ALTER TABLE t ATTACH PARTITION t{id} FOR VALUES IN ({id})"))
+            .replace("$insert", &format!("INSERT INTO t{id} VALUES ({id})"));
+        server.sql(&sql);
+        let source = if is_captured { app() } else { app().accept(token(&reader.fails(app(), "joined").await)) };
+        reader.run(source).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
+    }
+    assert_eq!(reader.ids(), [1, 2, 3, 4, 5]);
+}
+
+#[tokio::test]
+async fn a_new_partition_lacks_the_full_identity_of_its_table_and_its_old_rows_have_only_the_key() {
+    let full = "ALTER TABLE t REPLICA IDENTITY FULL; ALTER TABLE t1 REPLICA IDENTITY FULL";
+    let server = server(&format!("{PARTITIONS}; {full}; UPDATE t SET v = 'a'"));
+    let mut reader = Reader::after_snapshot(&server).await;
+    server.sql("CREATE TABLE t2 PARTITION OF t FOR VALUES IN (2); INSERT INTO t VALUES (2, 'b'); DELETE FROM t");
+    reader.run(source(&server).whole_rows(true)).await.unwrap();
+    let old = Vec::from_iter(reader.committed.iter().filter_map(|change| Some(change.before()?.get("v"))));
+    assert_eq!(old, [Some(Value::Text("a".into())), None]);
+}
+
+#[tokio::test]
+async fn control_tables_are_not_captured_under_any_schema_name() {
+    let server =
+        server(&format!("CREATE TABLE owner (id int); {} CREATE PUBLICATION p FOR ALL TABLES", control_tables("a")));
+    let mut reader = Reader::after_snapshot(&server).await;
+    let write = |schema| format!("INSERT INTO {schema}.owner VALUES ('sink', 'client', 1)");
+    server.sql(&format!("{} {}; {}; DROP SCHEMA b CASCADE", control_tables("b"), write("a"), write("b")));
+    server.sql("INSERT INTO owner VALUES (1)");
+    reader.run(source(&server)).await.unwrap();
+    assert_eq!((reader.committed.len(), reader.ids()), (1, vec![1]));
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! A mirror that follows DDL.
 
+use ratified_postgres::control_tables;
+
 use super::{mirror::Mirror, reader::*};
 
 const PARTITIONS: &str = "CREATE TABLE t (id int PRIMARY KEY, v text) PARTITION BY RANGE (id);
@@ -11,14 +13,14 @@ const FIRST_ROW: &str = "SELECT xmin FROM t WHERE id = 1";
 
 impl Mirror {
     /// A mirror that follows everything, and whose target was empty.
-    async fn following(sql: &str) -> Self {
+    pub(super) async fn following(sql: &str) -> Self {
         let mirror = Self { follows: (true, true), ..Self::new("").await };
         mirror.assert_equal_after(sql).await;
         mirror
     }
 
     /// Expects a stop, and runs the statements from its error.
-    async fn follow_error(&self, sql: &str, expected: &str) {
+    pub(super) async fn follow_error(&self, sql: &str, expected: &str) {
         self.server.sql(sql);
         let error = self.run().await.err().unwrap_or_else(|| panic!("{sql}: no error"));
         assert!(error.contains(expected), "{sql}: {error}");
@@ -257,4 +259,65 @@ async fn objects_of_the_target_do_not_block_a_migration_for_good() {
     mirror.follow_error("DROP VIEW ids; ALTER TABLE r ALTER id TYPE bigint", "DROP VIEW IF EXISTS public.ids").await;
     mirror.assert_equal_after("").await;
     assert_eq!(mirror.target("SELECT count(*) FROM pg_constraint WHERE conname = 'r_t_fkey'"), "1");
+}
+
+#[tokio::test]
+async fn the_first_start_follows_the_schema_of_a_source_without_rows_or_tables() {
+    for tables in ["", "CREATE TABLE u (id int PRIMARY KEY);"] {
+        let mirror = Mirror { follows: (true, false), ..Mirror::new("").await };
+        mirror.server.sql(&format!("{tables} CREATE PUBLICATION p FOR ALL TABLES"));
+        mirror.run().await.unwrap();
+        mirror.assert_equal_after("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)").await;
+    }
+}
+
+#[tokio::test]
+async fn a_migration_is_followed_before_a_row_needs_it() {
+    let full = "ALTER TABLE t REPLICA IDENTITY FULL";
+    let mirror = Mirror::following(&format!("{PARTITIONS}; {full}; {BY_ROOT}")).await;
+    let first = mirror.target(FIRST_ROW);
+    mirror.assert_equal_after("CREATE TABLE t2 PARTITION OF t FOR VALUES FROM (20) TO (30)").await;
+    mirror.assert_equal_after("INSERT INTO t VALUES (21, 'a'), (22, 'b')").await;
+    mirror.assert_equal_after("UPDATE t SET v = 'c' WHERE id = 21; DELETE FROM t WHERE id = 22").await;
+    assert_eq!(mirror.target(FIRST_ROW), first);
+}
+
+#[tokio::test]
+async fn a_new_type_keeps_the_defaults_indexes_and_checks_of_the_target() {
+    let schema = "CREATE TABLE t (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, email varchar(9), gone timestamp DEFAULT now(),
+          cents int CHECK (cents > 0), n int CONSTRAINT small CHECK (n < 5));
+        CREATE UNIQUE INDEX one_email ON t (lower(email)) WHERE gone IS NULL; INSERT INTO t (email) VALUES ('a')";
+    let mirror = Mirror { follows: (true, false), ..Mirror::new(schema).await };
+    mirror.assert_equal_after("CREATE PUBLICATION p FOR ALL TABLES").await;
+    for change in
+        ["gone TYPE timestamptz", "email TYPE varchar(99)", "cents TYPE bigint", "cents TYPE real", "id TYPE int"]
+    {
+        mirror.assert_equal_after(&format!("ALTER TABLE t ALTER {change}")).await;
+        assert_eq!(mirror.connectors().1.cutover(|_, _| ()).await.unwrap().missing, [], "{change}");
+    }
+    let redefined = "ALTER TABLE t DROP CONSTRAINT small, ALTER n TYPE bigint, ADD CONSTRAINT small CHECK (n <= 5)";
+    mirror.assert_equal_after(&format!("{redefined}; UPDATE t SET n = 5")).await;
+}
+
+#[tokio::test]
+async fn collations_and_extensions_are_created_and_a_function_is_left_to_the_operator() {
+    let mirror = Mirror::following(
+        "CREATE SCHEMA s; CREATE COLLATION s.any_case (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+        CREATE EXTENSION pgcrypto; CREATE TABLE t (id int PRIMARY KEY, v text COLLATE s.any_case,
+          hash bytea GENERATED ALWAYS AS (digest(v, 'sha1')) STORED); INSERT INTO t VALUES (1, 'a'); CREATE PUBLICATION p FOR ALL TABLES",
+    )
+    .await;
+    let function = r"CREATE FUNCTION s.mark(text) RETURNS text IMMUTABLE LANGUAGE sql AS $$ SELECT -- it's marked
+        $1 || '\' $$; ALTER TABLE t ADD marked text GENERATED ALWAYS AS (s.mark(v)) STORED";
+    mirror.follow_error(function, "no function s.mark(text)").await;
+    mirror.assert_equal_after("").await;
+}
+
+#[tokio::test]
+async fn the_control_tables_of_other_jobs_are_left_alone() {
+    let mirror = Mirror::following("CREATE TABLE t AS SELECT 1 AS id; CREATE PUBLICATION p FOR ALL TABLES").await;
+    let other = "INSERT INTO ratified.owner VALUES ('other', 'job', 7)";
+    mirror.target(other);
+    mirror.assert_equal_after(&format!("{} {}", control_tables("ratified"), other.replace('7', "1"))).await;
+    assert_eq!(mirror.target("SELECT epoch FROM ratified.owner WHERE sink = 'other'"), "7");
 }

@@ -46,11 +46,15 @@ impl Mirror {
         self.server.sql(&format!("{IN_TARGET}SET quote_all_identifiers = off; {sql}"))
     }
 
-    fn job(&self) -> JobBuilder<CdcSource, MirrorSink> {
+    pub(super) fn connectors(&self) -> (CdcSource, MirrorSink) {
         let source = source(&self.server).until_caught_up(true);
         let target = Database::new(&self.server.url().replace("/postgres?", "/target?")).unwrap();
         let sink = MirrorSink::new(&target.timeout(self.timeout).unwrap(), &source).add_columns(self.add_columns);
-        let sink = sink.follow_schema(self.follows.0).follow_drops(self.follows.1);
+        (source, sink.follow_schema(self.follows.0).follow_drops(self.follows.1))
+    }
+
+    fn job(&self) -> JobBuilder<CdcSource, MirrorSink> {
+        let (source, sink) = self.connectors();
         let job = Job::named("mirror").source(source).sink(sink).coordinator(self.coordinator.base_url());
         job.checkpoint_interval(Duration::from_millis(200)).stop_on_signals(false)
     }

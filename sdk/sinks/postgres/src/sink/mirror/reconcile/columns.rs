@@ -1,5 +1,7 @@
 //! The columns of one table.
 
+use std::collections::BTreeSet;
+
 use super::{Need, Reconciler};
 use crate::{
     cdc::{
@@ -13,7 +15,7 @@ use crate::{
 impl StoredColumn {
     pub(super) fn of(column: &Attribute) -> Self {
         let generated = column.generated.clone().filter(|_| !column.is_published);
-        Self { name: column.name.clone(), type_name: column.type_name.clone(), generated, is_not_null: false }
+        Self { name: column.name.clone(), type_name: column.type_name.clone(), generated, ..Self::default() }
     }
 }
 
@@ -68,12 +70,12 @@ impl Reconciler<'_> {
     /// The changes that need an empty table, or the other columns.
     pub(super) fn finish_columns(&mut self, table: &Table, id: u64) {
         for column in table.columns.iter().filter(|column| is_carried(table, column)) {
-            let (name, kind, stored) =
-                (identifier(&column.name), &column.type_name, self.model.get(id).column(&column.name).cloned());
+            let (name, stored) = (identifier(&column.name), self.model.get(id).column(&column.name).cloned());
             let Some(stored) = stored else {
                 if !column.is_published {
                     let (root, reason) =
                         (self.model.partition_root(id), format!("table {table} has no column {name} in the target"));
+                    self.provide(Need::Optional, table, &[column.number]);
                     self.alter(
                         Need::Optional,
                         root,
@@ -84,14 +86,8 @@ impl Reconciler<'_> {
                 }
                 continue;
             };
-            if column.is_published && stored.type_name != *kind {
-                let owner = self.model.owner(id, &column.name);
-                self.empty(Need::FollowSchema, owner, &type_reason(table, column, &stored));
-                let action = format!(
-                    "ALTER COLUMN {name} DROP IDENTITY IF EXISTS, ALTER COLUMN {name} DROP DEFAULT, \
-                     ALTER COLUMN {name} TYPE {kind} USING {name}::text::{kind}"
-                );
-                self.retype(table, id, column, &action);
+            if column.is_published && stored.type_name != column.type_name {
+                self.convert(table, id, column, &stored);
             }
             let own = self.model.get(id);
             let is_inherited = own
@@ -105,6 +101,35 @@ impl Reconciler<'_> {
                 self.model.edit_column(id, &column.name, |stored| stored.is_not_null = false);
             }
             self.fill(table, id, column);
+        }
+    }
+
+    /// Gives a column a type that may not hold its values. Its default and indexes are kept if they suit that type.
+    fn convert(&mut self, table: &Table, id: u64, column: &Attribute, stored: &StoredColumn) {
+        let (name, kind, reason) = (identifier(&column.name), &column.type_name, type_reason(table, column, stored));
+        let owner = self.model.owner(id, &column.name);
+        self.empty(Need::FollowSchema, owner, &reason);
+        let mut action = format!("ALTER COLUMN {name} TYPE {kind} USING {name}::text::{kind}");
+        if !(stored.is_identity && ["smallint", "integer", "bigint"].contains(&kind.as_str())) {
+            action = format!("ALTER COLUMN {name} DROP IDENTITY IF EXISTS, ALTER COLUMN {name} DROP DEFAULT, {action}");
+        }
+        self.retype(table, id, column, &action);
+        let family = self.model.family(owner);
+        let dependents = family.iter().flat_map(|member| &self.model.get(*member).dependents);
+        let indexes = dependents.filter(|dependent| dependent.column.as_ref() == Some(&column.name));
+        // The definition of a partitioned index leaves out its partitions.
+        let mut statements: BTreeSet<_> =
+            indexes.filter_map(|index| Some(index.definition.as_ref()?.replacen(" ON ONLY ", " ON ", 1))).collect();
+        let set = |default| {
+            format!("ALTER TABLE {} ALTER COLUMN {name} SET DEFAULT {default}", self.model.get(owner).quoted())
+        };
+        statements.extend(stored.default.as_ref().filter(|_| column.has_default).map(set));
+        for sql in statements {
+            let block = format!(
+                "BEGIN EXECUTE {}; EXCEPTION WHEN syntax_error_or_access_rule_violation OR data_exception THEN NULL; END",
+                literal(&sql)
+            );
+            self.push(Need::FollowSchema, format!("DO {}", literal(&block)), reason.clone());
         }
     }
 
@@ -244,6 +269,7 @@ impl Reconciler<'_> {
         let is_built_in = self.current.types_in(column.type_id.0).is_empty();
         let value = initial.map(literal).or((!is_built_in).then(|| "NULL".to_owned()));
         let default = value.map(|value| format!(" DEFAULT {value}")).unwrap_or_default();
+        self.provide(need, table, &[column.number]);
         self.alter(need, root, &format!("ADD COLUMN {}{default}", definition(column)), reason.clone());
         if initial.is_some() {
             self.alter(need, root, &format!("ALTER COLUMN {name} DROP DEFAULT"), reason.clone());

@@ -5,6 +5,7 @@
 
 mod columns;
 mod partitions;
+mod prerequisites;
 mod tables;
 mod types;
 

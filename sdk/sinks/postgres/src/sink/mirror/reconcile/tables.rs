@@ -71,7 +71,7 @@ impl Reconciler<'_> {
             let key: BTreeSet<_> =
                 table.columns.iter().filter(|column| column.is_key()).map(|column| column.name.clone()).collect();
             let rules = || self.model.get(id).rules.iter().filter(|rule| !rule.is_key || rule.columns != key);
-            for old in before.filter(|old| table.constraints.iter().all(|now| now.identity != old.identity)) {
+            for old in before.filter(|old| !table.constraints.iter().any(|now| now.continues(old))) {
                 dropped.extend(rules().find(|rule| rule.name == old.name).map(|rule| (id, rule.clone())));
             }
         }
@@ -86,7 +86,10 @@ impl Reconciler<'_> {
             } else {
                 self.push(Need::Optional, format!("DROP INDEX IF EXISTS {}.{name}", identifier(&table.schema)), reason);
             }
-            self.model.edit(id, |table| table.rules.retain(|other| other.name != rule.name));
+            self.model.edit(id, |table| {
+                table.rules.retain(|other| other.name != rule.name);
+                table.dependents.retain(|dependent| dependent.index.as_ref() != Some(&rule.name));
+            });
             for child in self.model.family(id).into_iter().filter(|child| *child != id && rule.is_key) {
                 self.model.edit(child, |table| {
                     table.rules.retain(|other| !table.is_partition || other.columns != rule.columns)
@@ -226,7 +229,15 @@ impl Reconciler<'_> {
             .filter(|column| parents.iter().all(|parent| self.model.get(*parent).column(&column.name).is_none()));
         let names = list(parents.iter().map(|parent| self.model.get(*parent).quoted()));
         let inherits = if parents.is_empty() { String::new() } else { format!(" INHERITS ({names})") };
-        let sql = format!("CREATE TABLE {} ({}){inherits}{partitioning}", table.quoted(), list(own.map(clause)));
+        let mut sql = format!("CREATE TABLE {} ({}){inherits}{partitioning}", table.quoted(), list(own.map(clause)));
+        self.provide(Need::FollowSchema, table, &Vec::from_iter(columns.iter().map(|column| column.number).chain([0])));
+        let mut rules = Vec::new();
+        // An extension creates its tables itself, with keys and rows.
+        if table.prerequisites.iter().any(|needed| needed.has_table) {
+            let key = columns.iter().filter(|column| column.is_key()).map(|column| column.name.clone());
+            rules.push(Rule { is_key: true, columns: key.collect(), ..Rule::default() });
+            sql = format!("DELETE FROM {}", table.own_rows());
+        }
         self.push(Need::FollowSchema, sql, reason.to_owned());
         let columns = columns
             .into_iter()
@@ -238,6 +249,7 @@ impl Reconciler<'_> {
             parents,
             partition_key,
             columns,
+            rules,
             ..Stored::default()
         })
     }

@@ -35,7 +35,7 @@ impl Reconciler<'_> {
         }
     }
 
-    fn push_separate(&mut self, need: Need, sql: String, reason: String) {
+    pub(super) fn push_separate(&mut self, need: Need, sql: String, reason: String) {
         self.changes.steps.push(Step { is_separate: true, ..Step::new(need, sql, reason) });
     }
 

@@ -1,0 +1,177 @@
+//! Prepares a mirror's target to take over from its source.
+
+use std::collections::HashSet;
+
+use ratified_runtime::Cause;
+use tokio_postgres::{Row, error::SqlState, types::FromSqlOwned};
+
+use super::{Comparison, MirrorSink, Verification, connect_aside, target_error};
+use crate::{
+    cdc::{Inspection, Published, catalog::Catalog},
+    database::{Failure, Session, literal},
+};
+
+/// The schemas that have some of tables `$1`, or no table at all.
+const SCHEMAS: &str = "SELECT nspname::text FROM pg_namespace AS s WHERE nspname !~ '^pg_|^information_schema$' \
+     AND (SELECT bool_or(oid::regclass IN (SELECT to_regclass(name) FROM unnest($1::text[]) AS name)) FROM pg_class \
+          WHERE relnamespace = s.oid AND relkind IN ('r', 'p')) IS NOT FALSE";
+/// The tables other than those with the OIDs `$1`.
+const OTHER_TABLES: &str = "SELECT oid::regclass::text FROM pg_class WHERE relkind IN ('r', 'p') AND relpersistence <> 't' \
+     AND oid >= 16384 AND NOT relispartition AND oid <> ALL ($1::oid[]) \
+     AND oid NOT IN (SELECT objid FROM pg_depend WHERE deptype = 'e') ORDER BY 1";
+/// The name, owning table and column, and direction of each sequence that no table outside `$1` owns.
+const SEQUENCES: &str = "SELECT seqrelid::regclass::text, refobjid::regclass::text, attname::text, seqincrement > 0 \
+     FROM pg_sequence JOIN pg_class AS c ON c.oid = seqrelid AND relpersistence <> 't' AND relname <> 'staged_id' \
+     LEFT JOIN pg_depend ON classid = 'pg_class'::regclass AND objid = seqrelid AND refclassid = classid AND deptype IN ('a', 'i') \
+     LEFT JOIN pg_attribute ON attrelid = refobjid AND attnum = refobjsubid \
+     WHERE refobjid IS NULL OR refobjid = ANY ($1::oid[]) ORDER BY 1";
+/// The sequence of column `$3` of table `$2`, or else the one named `$1`.
+const COUNTERPART: &str = "SELECT coalesce((SELECT pg_get_serial_sequence($2, $3) FROM pg_attribute \
+     WHERE attrelid = to_regclass($2) AND attname = $3::name), (SELECT seqrelid::regclass::text FROM pg_sequence \
+     WHERE seqrelid = to_regclass($1)))";
+
+/// The result of [`MirrorSink::cutover`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Cutover {
+    /// If a table is not equal, nothing else was done.
+    pub verification: Verification,
+    /// The target's sequences that now continue after the source's.
+    pub sequences: Vec<String>,
+    /// What the source has and the target lacks, in the order in which it can be created.
+    pub missing: Vec<Definition>,
+    /// The source's tables outside the publication, whose rows the target does not have.
+    pub unpublished: Vec<String>,
+}
+
+/// A default, constraint, index or other object of the source.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Definition {
+    /// Its kind and name, as in `index public.orders_by_day`.
+    pub name: String,
+    /// The SQL that creates it. A function, view or policy has none; use `pg_dump`.
+    pub statement: Option<String>,
+}
+
+impl Cutover {
+    /// Whether all published tables are equal, and no definition is missing.
+    pub fn is_ready(&self) -> bool {
+        self.missing.is_empty() && self.verification.tables.iter().all(Comparison::is_equal)
+    }
+}
+
+impl MirrorSink {
+    /// Prepares the target for the application, once writes to the source have stopped: waits for a running job to catch
+    /// up, [verifies](Self::verify), advances the target's sequences to the source's, and compares the definitions. It can be
+    /// repeated.
+    ///
+    /// # Errors
+    /// The source is still being written, a role may not use a sequence, or the verification fails.
+    pub async fn cutover(&self, progress: impl FnMut(&Comparison, usize) + Send) -> Result<Cutover, Cause> {
+        let source = Inspection::open(&self.mirrored.publication, &self.mirrored.slot).await?;
+        let is_newer = source.written_later().await?;
+        let verification = Box::pin(self.verify(progress)).await?;
+        let mut cutover = Cutover { verification, sequences: Vec::new(), missing: Vec::new(), unpublished: Vec::new() };
+        if !cutover.is_ready() {
+            return Ok(cutover);
+        }
+        let (published, session) = (source.begin(None).await?, source.session());
+        session.allow_slow_calls(self.mirrored.publication.database()).await.map_err(Failure::into_cause)?;
+        if let Some(table) =
+            find_write(session, &published, &cutover.verification, &is_newer).await.map_err(Failure::into_cause)?
+        {
+            return Err(Cause::new(format!(
+                "table {table} of the source was written during the cutover; stop all writes, and repeat it"
+            )));
+        }
+        let target = connect_aside(&self.settings().map_err(target_error)?).await.map_err(target_error)?;
+        let (catalog, _) = &published;
+        let oids: Vec<_> = catalog.tables.iter().map(|table| table.oid).collect();
+        let known = [&oids[..], &catalog.control_tables].concat();
+        let completed = async {
+            cutover.sequences = advance_sequences(session, &target, &oids).await?;
+            cutover.missing = missing(session, &target, catalog).await?;
+            cutover.unpublished = texts(&session.query("list the source's tables", OTHER_TABLES, &[&known]).await?)?;
+            session.run("end the source's snapshot", "COMMIT").await
+        };
+        Box::pin(completed).await.map_err(Failure::into_cause)?;
+        Ok(cutover)
+    }
+}
+
+fn get<T: FromSqlOwned>(row: &Row, index: usize) -> Result<T, Failure> {
+    row.try_get(index).map_err(|error| Failure::new("prepare the cutover", error))
+}
+
+fn texts(rows: &[Row]) -> Result<Vec<String>, Failure> {
+    rows.iter().map(|row| get(row, 0)).collect()
+}
+
+/// A table that has newer rows, or another number of rows than was verified.
+async fn find_write(
+    source: &Session,
+    (catalog, filters): &Published,
+    verified: &Verification,
+    is_newer: &str,
+) -> Result<Option<String>, Failure> {
+    for table in catalog.published() {
+        let (name, filter) = (table.to_string(), filters.get(&table.oid).map_or("true", String::as_str));
+        tracing::info!(table = ?name, "checking that writes have stopped");
+        let sql = format!("SELECT count(*), bool_or({is_newer}) IS TRUE FROM {} WHERE {filter}", table.own_rows());
+        let row = source.query_one(&format!("read table {table}"), &sql, &[]).await?;
+        let rows = get::<i64>(&row, 0)?.unsigned_abs();
+        if get(&row, 1)? || !verified.tables.iter().any(|compared| compared.table == name && compared.rows == rows) {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
+}
+
+/// Never moves a sequence back, because the target may have handed out later values.
+async fn advance_sequences(source: &Session, target: &Session, tables: &[u32]) -> Result<Vec<String>, Failure> {
+    let mut advanced = Vec::new();
+    for row in source.query("list the source's sequences", SEQUENCES, &[&tables]).await? {
+        let (name, table, column): (String, Option<String>, Option<String>) =
+            (get(&row, 0)?, get(&row, 1)?, get(&row, 2)?);
+        let found = target.query_one("find a sequence", COUNTERPART, &[&name, &table, &column]).await?;
+        let Some(own) = get::<Option<String>>(&found, 0)? else { continue };
+        let read = format!("SELECT last_value, is_called FROM {name}");
+        let state =
+            with_grant(source, &read, "read a sequence of the source", &format!("SELECT ON SEQUENCE {name}")).await?;
+        let (value, is_called): (i64, bool) =
+            state.first().map_or(Ok((0, false)), |row| Ok((get(row, 0)?, get(row, 1)?)))?;
+        let behind = if get(&row, 3)? { "<" } else { ">" };
+        let set = format!(
+            "SELECT setval({}, {value}, {is_called}) FROM {own} \
+             WHERE last_value {behind} {value} OR last_value = {value} AND NOT is_called",
+            literal(&own)
+        );
+        with_grant(target, &set, "set a sequence of the target", &format!("SELECT, UPDATE ON SEQUENCE {own}")).await?;
+        advanced.push(own);
+    }
+    Ok(advanced)
+}
+
+/// Runs a query, and names the privilege that it needs if it is denied.
+async fn with_grant(session: &Session, sql: &str, doing: &str, privilege: &str) -> Result<Vec<Row>, Failure> {
+    let role: String = get(&session.query_one(doing, "SELECT quote_ident(current_user)", &[]).await?, 0)?;
+    session.query(doing, sql, &[]).await.map_err(|failure| match failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) {
+        true => Failure::permanent(doing, format!("permission denied; run GRANT {privilege} TO {role}")),
+        false => failure,
+    })
+}
+
+async fn missing(source: &Session, target: &Session, catalog: &Catalog) -> Result<Vec<Definition>, Failure> {
+    let (doing, sql) = ("compare the definitions", include_str!("definitions.sql"));
+    let tables: Vec<_> = catalog.tables.iter().filter(|table| !table.is_hidden()).map(|table| table.quoted()).collect();
+    let schemas = texts(&source.query(doing, SCHEMAS, &[&tables]).await?)?;
+    let present: HashSet<_> = texts(&target.query(doing, sql, &[&tables, &schemas]).await?)?.into_iter().collect();
+    let mut missing = Vec::new();
+    for row in source.query(doing, sql, &[&tables, &schemas]).await? {
+        if !present.contains(&get::<String>(&row, 0)?) {
+            missing.push(Definition { name: get(&row, 1)?, statement: get(&row, 2)? });
+        }
+    }
+    Ok(missing)
+}

@@ -1,0 +1,52 @@
+//! A filter between the source and a mirror selects rows, and never hides a migration.
+
+use ratified::job::Job;
+use ratified_postgres::cdc::{Change, Value};
+
+use super::mirror::Mirror;
+
+const SHOP: &str = "CREATE TABLE t (id int PRIMARY KEY, tenant text, n int); ALTER TABLE t REPLICA IDENTITY FULL;
+    INSERT INTO t VALUES (1, 'a', 1), (2, 'b', 2); CREATE PUBLICATION p FOR ALL TABLES";
+const EMPTIED: &str = "DELETE FROM t WHERE id = 1; ALTER TABLE t ALTER n TYPE int USING n * 100";
+
+async fn run_filtered(mirror: &Mirror) -> Result<(), String> {
+    let (source, sink) = mirror.connectors();
+    let is_kept = |change: &Change| {
+        change.after().or(change.before()).and_then(|row| row.get("tenant")) == Some(Value::Text("a".into()))
+    };
+    let job = Job::named("mirror").source(source).filter(is_kept).sink(sink);
+    let job = job.coordinator(mirror.coordinator.base_url()).stop_on_signals(false);
+    Box::pin(job.run()).await.map(drop).map_err(|error| error.to_string())
+}
+
+#[tokio::test]
+async fn a_migration_is_applied_although_none_of_its_records_passes() {
+    let mirror = Mirror { follows: (true, true), ..Mirror::new("").await };
+    for sql in [
+        SHOP,
+        "ALTER TABLE t RENAME n TO m",
+        "ALTER TABLE t RENAME m TO n",
+        EMPTIED,
+        "INSERT INTO t VALUES (3, 'a', 3)",
+    ] {
+        mirror.server.sql(sql);
+        run_filtered(&mirror).await.unwrap();
+        let rows = "SELECT to_json(t) FROM t";
+        assert_eq!(mirror.target(rows), mirror.server.sql(&format!("{rows} WHERE tenant = 'a'")), "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn a_migration_that_fails_after_its_position_is_committed_is_made_up_for() {
+    let mut mirror = Mirror { follows: (true, true), ..Mirror::new("").await };
+    mirror.server.sql(SHOP);
+    run_filtered(&mirror).await.unwrap();
+    mirror.follows = (false, false);
+    mirror.server.sql(&format!("{EMPTIED}; ALTER TABLE t RENAME n TO m"));
+    for _ in 0..2 {
+        assert!(run_filtered(&mirror).await.unwrap_err().contains("was renamed"));
+    }
+    mirror.follows = (true, false);
+    run_filtered(&mirror).await.unwrap();
+    assert_eq!(mirror.target("SELECT count(m), count(*) FROM t"), "0|0");
+}
