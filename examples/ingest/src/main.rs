@@ -161,7 +161,11 @@ async fn load<T: Send + 'static>(
     if args.input.path.is_file() {
         return run(args, Job::named(name).source(files).sink(sink)).await;
     }
-    let directory = args.input.directory(files).index_dir(args.output_dir.join("_state/files"));
+    let mut directory = args.input.directory(files);
+    // A job without a disk notes its commits in that directory, which a restore of the output must not take back too.
+    if !args.state_in_destination {
+        directory = directory.index_dir(args.output_dir.join("_state/files"));
+    }
     run(args, Job::named(name).source(directory).sink(sink)).await
 }
 

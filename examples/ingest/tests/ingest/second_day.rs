@@ -136,7 +136,7 @@ fn a_redrive_does_not_guess_what_a_point_means() {
     ingest(&dir, &format!("{TYPED} --decimal-comma")).unwrap();
     put(&dir, "2.csv", "id;v\n2;12.000\n3;7\n");
     ingest(&dir, "in out --parquet").unwrap();
-    assert!(ingest(&dir, "in out --parquet redrive out/_rejected --yes").unwrap_err().contains("may group thousands"));
+    assert!(ingest(&dir, "in out --parquet redrive out/_rejected --yes").unwrap_err().contains("not delivered"));
     assert_eq!(values(&dir, "v"), json!(["5.5", "7.0"]));
 }
 
@@ -149,4 +149,19 @@ fn a_column_in_another_case_stops_the_run_until_it_is_renamed() {
     assert!(ingest(&dir, "in out --parquet").unwrap_err().contains(r#"--rename-column "V=v""#));
     ingest(&dir, "in out --parquet --rename-column V=v").unwrap();
     assert_eq!(values(&dir, "v"), json!(["12345678901234567890.0", "0.5", "1.0"]));
+}
+
+#[test]
+fn a_restore_of_the_output_stops_a_run_whose_input_is_gone() {
+    let (dir, args) = (inbox("1.csv", "id\n1\n"), "in out --state-in-destination");
+    let shell = |script| run(Command::new("sh").current_dir(&dir).args(["-c", script])).unwrap();
+    ingest(&dir, args).unwrap();
+    shell("cp -a out backup");
+    put(&dir, "2.csv", "id\n2\n");
+    ingest(&dir, args).unwrap();
+    shell("rm -r out && mv backup out && mv in/2.csv .");
+    assert!(ingest(&dir, args).unwrap_err().contains("`accept`"));
+    shell("mv 2.csv in");
+    ingest(&dir, &format!("{args} seek --to destination --yes")).unwrap();
+    assert!(ingest(&dir, args).unwrap().contains("1 written"));
 }
