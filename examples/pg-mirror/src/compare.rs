@@ -71,17 +71,16 @@ async fn cutover(sink: &MirrorSink) -> anyhow::Result<ExitCode> {
     }
     comment(&format!("sequences that continue after the source's: {}", done.sequences.len()));
     done.unpublished.iter().for_each(|table| comment(&format!("table {table} is not published, and was not mirrored")));
-    for definition in &done.missing {
+    for definition in done.outdated.iter().chain(&done.missing) {
         match &definition.statement {
             Some(statement) => println!("{statement};"),
             None => comment(&format!("copy {} with pg_dump --schema-only", definition.name)),
         }
     }
     if !done.is_ready() {
-        comment(&format!(
-            "definitions that the target lacks: {}; create them, and repeat `cutover`",
-            done.missing.len()
-        ));
+        let (missing, outdated) = (done.missing.len(), done.outdated.len());
+        comment(&format!("definitions that the target lacks: {missing}; outdated ones: {outdated}"));
+        comment("review this script, run it in the target, and repeat `cutover`");
         return Ok(ExitCode::FAILURE);
     }
     comment("the target is ready; stop the mirror, run it with --retire, and point the application at the target");

@@ -22,6 +22,9 @@ struct Args {
     /// Write a truncation and all rows of a table whose rows may have changed without row events, instead of stopping
     #[arg(long)]
     copy_tables: bool,
+    /// Continue when columns are added, dropped, renamed or change type
+    #[arg(long)]
+    allow_schema_changes: bool,
     /// Continue past the change whose error gave this token
     #[arg(long, value_name = "TOKEN")]
     accept: Vec<String>,
@@ -48,6 +51,7 @@ async fn main() -> anyhow::Result<ExitCode> {
     tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
     let source =
         CdcSource::new(&Database::new(&args.source)?, &args.publication, &args.name)?.copy_tables(args.copy_tables);
+    let source = source.allow_schema_changes(args.allow_schema_changes);
     let source = args.accept.into_iter().fold(source, CdcSource::accept).until_caught_up(args.until_caught_up);
     let job = Job::named(&args.name).source(source).sink(FileSink::json(args.output));
     Ok(job.state_dir(format!("{}.state", args.name)).run_command(command).await)

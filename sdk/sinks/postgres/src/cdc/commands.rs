@@ -46,10 +46,8 @@ async fn accept_change(settings: &Settings, committed: &CdcPosition) -> Result<O
     };
     let mut position = committed.clone();
     position.accepted.push(token.clone());
-    Ok(Some(Relocation::forward(
-        position,
-        format!("passes this change, without sending existing rows again: {change}"),
-    )))
+    let rows = if settings.copies_tables { "" } else { ", without sending existing rows again" };
+    Ok(Some(Relocation::forward(position, format!("passes this change{rows}: {change}"))))
 }
 
 /// Reads up to the present as the job would, and confirms nothing to the slot.

@@ -25,10 +25,13 @@ const SEQUENCES: &str = "SELECT seqrelid::regclass::text, refobjid::regclass::te
      LEFT JOIN pg_depend ON classid = 'pg_class'::regclass AND objid = seqrelid AND refclassid = classid AND deptype IN ('a', 'i') \
      LEFT JOIN pg_attribute ON attrelid = refobjid AND attnum = refobjsubid \
      WHERE refobjid IS NULL OR refobjid = ANY ($1::oid[]) ORDER BY 1";
-/// The sequence of column `$3` of table `$2`, or else the one named `$1`.
-const COUNTERPART: &str = "SELECT coalesce((SELECT pg_get_serial_sequence($2, $3) FROM pg_attribute \
-     WHERE attrelid = to_regclass($2) AND attname = $3::name), (SELECT seqrelid::regclass::text FROM pg_sequence \
-     WHERE seqrelid = to_regclass($1)))";
+/// Whether the target has sequence `$1` or table `$2`. The role need not have access to other sequences.
+const IS_MIRRORED: &str = "SELECT WHERE coalesce(to_regclass($1), to_regclass($2)) IS NOT NULL";
+/// The sequence named `$1` and those that column `$3` of table `$2` owns, if they can have the value `$4`.
+const COUNTERPARTS: &str = "SELECT seqrelid::regclass::text FROM pg_sequence WHERE $4::int8 BETWEEN seqmin AND seqmax \
+     AND (seqrelid = to_regclass($1) OR seqrelid IN ( \
+       SELECT objid FROM pg_depend JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid) \
+       WHERE classid = 'pg_class'::regclass AND refclassid = classid AND attrelid = to_regclass($2) AND attname = $3::name))";
 
 /// The result of [`MirrorSink::cutover`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,26 +41,28 @@ pub struct Cutover {
     pub verification: Verification,
     /// The target's sequences that now continue after the source's.
     pub sequences: Vec<String>,
+    /// What the target must lose first: it affects writes and the source does not have it, or the source has redefined it.
+    pub outdated: Vec<Definition>,
     /// What the source has and the target lacks, in the order in which it can be created.
     pub missing: Vec<Definition>,
     /// The source's tables outside the publication, whose rows the target does not have.
     pub unpublished: Vec<String>,
 }
 
-/// A default, constraint, index or other object of the source.
+/// A default, constraint, index or other object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Definition {
     /// Its kind and name, as in `index public.orders_by_day`.
     pub name: String,
-    /// The SQL that creates it. A function, view or policy has none; use `pg_dump`.
+    /// The SQL that creates it, or drops an outdated one. A function, view or policy has none; use `pg_dump`.
     pub statement: Option<String>,
 }
 
 impl Cutover {
-    /// Whether all published tables are equal, and no definition is missing.
+    /// Whether all published tables are equal, and no definition is missing or outdated.
     pub fn is_ready(&self) -> bool {
-        self.missing.is_empty() && self.verification.tables.iter().all(Comparison::is_equal)
+        self.missing.is_empty() && self.outdated.is_empty() && self.verification.tables.iter().all(Comparison::is_equal)
     }
 }
 
@@ -72,7 +77,8 @@ impl MirrorSink {
         let source = Inspection::open(&self.mirrored.publication, &self.mirrored.slot).await?;
         let is_newer = source.written_later().await?;
         let verification = Box::pin(self.verify(progress)).await?;
-        let mut cutover = Cutover { verification, sequences: Vec::new(), missing: Vec::new(), unpublished: Vec::new() };
+        let (sequences, outdated, missing, unpublished) = Default::default();
+        let mut cutover = Cutover { verification, sequences, outdated, missing, unpublished };
         if !cutover.is_ready() {
             return Ok(cutover);
         }
@@ -91,7 +97,8 @@ impl MirrorSink {
         let known = [&oids[..], &catalog.control_tables].concat();
         let completed = async {
             cutover.sequences = advance_sequences(session, &target, &oids).await?;
-            cutover.missing = missing(session, &target, catalog).await?;
+            let extra = &self.mirrored.policy.extra_columns;
+            (cutover.outdated, cutover.missing) = differences(session, &target, catalog, extra).await?;
             cutover.unpublished = texts(&session.query("list the source's tables", OTHER_TABLES, &[&known]).await?)?;
             session.run("end the source's snapshot", "COMMIT").await
         };
@@ -134,21 +141,26 @@ async fn advance_sequences(source: &Session, target: &Session, tables: &[u32]) -
     for row in source.query("list the source's sequences", SEQUENCES, &[&tables]).await? {
         let (name, table, column): (String, Option<String>, Option<String>) =
             (get(&row, 0)?, get(&row, 1)?, get(&row, 2)?);
-        let found = target.query_one("find a sequence", COUNTERPART, &[&name, &table, &column]).await?;
-        let Some(own) = get::<Option<String>>(&found, 0)? else { continue };
+        if target.query("find a sequence", IS_MIRRORED, &[&name, &table]).await?.is_empty() {
+            continue;
+        }
         let read = format!("SELECT last_value, is_called FROM {name}");
         let state =
             with_grant(source, &read, "read a sequence of the source", &format!("SELECT ON SEQUENCE {name}")).await?;
         let (value, is_called): (i64, bool) =
             state.first().map_or(Ok((0, false)), |row| Ok((get(row, 0)?, get(row, 1)?)))?;
         let behind = if get(&row, 3)? { "<" } else { ">" };
-        let set = format!(
-            "SELECT setval({}, {value}, {is_called}) FROM {own} \
-             WHERE last_value {behind} {value} OR last_value = {value} AND NOT is_called",
-            literal(&own)
-        );
-        with_grant(target, &set, "set a sequence of the target", &format!("SELECT, UPDATE ON SEQUENCE {own}")).await?;
-        advanced.push(own);
+        // A sequence with other bounds is listed among the definitions.
+        for own in texts(&target.query("find a sequence", COUNTERPARTS, &[&name, &table, &column, &value]).await?)? {
+            let set = format!(
+                "SELECT setval({}, {value}, {is_called}) FROM {own} \
+                 WHERE last_value {behind} {value} OR last_value = {value} AND NOT is_called",
+                literal(&own)
+            );
+            with_grant(target, &set, "set a sequence of the target", &format!("SELECT, UPDATE ON SEQUENCE {own}"))
+                .await?;
+            advanced.push(own);
+        }
     }
     Ok(advanced)
 }
@@ -162,16 +174,32 @@ async fn with_grant(session: &Session, sql: &str, doing: &str, privilege: &str) 
     })
 }
 
-async fn missing(source: &Session, target: &Session, catalog: &Catalog) -> Result<Vec<Definition>, Failure> {
+/// The outdated and the missing definitions of the target.
+async fn differences(
+    source: &Session,
+    target: &Session,
+    catalog: &Catalog,
+    extra_columns: &[String],
+) -> Result<(Vec<Definition>, Vec<Definition>), Failure> {
     let (doing, sql) = ("compare the definitions", include_str!("definitions.sql"));
     let tables: Vec<_> = catalog.tables.iter().filter(|table| !table.is_hidden()).map(|table| table.quoted()).collect();
     let schemas = texts(&source.query(doing, SCHEMAS, &[&tables]).await?)?;
-    let present: HashSet<_> = texts(&target.query(doing, sql, &[&tables, &schemas]).await?)?.into_iter().collect();
-    let mut missing = Vec::new();
-    for row in source.query(doing, sql, &[&tables, &schemas]).await? {
-        if !present.contains(&get::<String>(&row, 0)?) {
-            missing.push(Definition { name: get(&row, 1)?, statement: get(&row, 2)? });
+    let wanted = source.query(doing, sql, &[&tables, &schemas, &extra_columns]).await?;
+    let present = target.query(doing, sql, &[&tables, &schemas, &extra_columns]).await?;
+    let (wanted_keys, present_keys): (HashSet<_>, HashSet<_>) =
+        (texts(&wanted)?.into_iter().collect(), texts(&present)?.into_iter().collect());
+    let (mut outdated, mut missing) = (Vec::new(), Vec::new());
+    for row in &wanted {
+        if !present_keys.contains(&get::<String>(row, 0)?) {
+            missing.push(Definition { name: get(row, 1)?, statement: get(row, 2)? });
         }
     }
-    Ok(missing)
+    for row in present.iter().rev() {
+        let own = Definition { name: get(row, 1)?, statement: get(row, 3)? };
+        let is_in_way = get(row, 4)? || missing.iter().any(|wanted| wanted.name == own.name);
+        if own.statement.is_some() && is_in_way && !wanted_keys.contains(&get::<String>(row, 0)?) {
+            outdated.push(own);
+        }
+    }
+    Ok((outdated, missing))
 }
