@@ -167,6 +167,50 @@ async fn a_delivery_of_which_nothing_was_loaded_may_be_corrected_but_not_replace
 }
 
 #[tokio::test]
+async fn a_partly_loaded_delivery_is_continued_when_it_returns_after_an_earlier_one() {
+    let site = Site::new();
+    site.load(1..=3).await.unwrap();
+    deliver(&site, [4, POISON, 6, 7]);
+    site.execute(NEXT).await;
+    site.execute(Command::Skip).await;
+    assert_eq!(site.rows("out"), [1, 2, 3, 4]);
+    deliver(&site, 1..=3);
+    site.execute(Command::Accept).await;
+    deliver(&site, [4, POISON, 6, 7]);
+    let error = site.job().execute(NEXT, CommandOptions::default()).await.unwrap_err();
+    assert!(site.execute(advised(&error).remove(0)).await.to_string().contains("an earlier delivery"));
+    site.job().run().await.unwrap();
+    assert_eq!(site.rows("out"), [1, 2, 3, 4, 6, 7]);
+}
+
+#[tokio::test]
+async fn a_letter_without_its_header_is_not_parsed_with_the_next_file_of_its_name() {
+    for (is_reused, content, redriven) in [(false, "9,2", true), (true, "9,2", false), (true, "note,id\n9,2", true)] {
+        let site = Site::new();
+        let job = || {
+            let source = DirectorySource::new(CsvSource::<Row>::new(site.path("inbox")));
+            let steps = Job::named("inbox").source(source).map(|row| row.id).sink(FileSink::json(site.path("out")));
+            steps.dead_letters(FileSink::json(site.path("rejects"))).state_dir(site.path("state"))
+        };
+        let file = site.path("inbox/a.csv");
+        fs::create_dir(site.path("inbox")).unwrap();
+        fs::write(&file, "note,id\nn,1\ngarbage\n").unwrap();
+        job().run().await.unwrap();
+        if is_reused {
+            fs::remove_file(&file).unwrap();
+            job().run().await.unwrap();
+            fs::write(&file, "id,note\n3,n\n4,n\n").unwrap();
+        }
+        let position = format!("{} line 3", file.display());
+        let letter = serde_json::json!({"position": position, "content": content, "reason": "1 field"});
+        fs::write(site.path("letters"), letter.to_string()).unwrap();
+        let report = job().execute(Command::Redrive(site.path("letters")), CommandOptions::default()).await;
+        assert_eq!(format!("{report:?}").contains("add that header"), !redriven, "{report:?}");
+        assert_eq!(site.rows("out"), if redriven { vec![1, 2] } else { vec![1] });
+    }
+}
+
+#[tokio::test]
 async fn a_reload_is_not_called_exact_after_a_rotation_even_if_the_state_is_lost() {
     let site = Site::new();
     site.load(1..=3).await.unwrap();
@@ -239,10 +283,10 @@ async fn the_unread_rest_of_a_replaced_file_is_given_up_only_by_accept() {
 
 #[tokio::test]
 async fn a_job_without_a_disk_notices_archived_files_after_a_restore_while_it_was_stopped() {
-    for is_archived in [false, true] {
+    for (is_archived, index) in [(false, "index"), (true, "index"), (true, "out/_index")] {
         let site = Site::new();
         let job = || {
-            let source = DirectorySource::new(CsvSource::<Row>::new(site.path("inbox")));
+            let source = DirectorySource::new(CsvSource::<Row>::new(site.path("inbox"))).index_dir(site.path(index));
             let steps = Job::named("inbox").source(source).map(|row| row.id).sink(FileSink::json(site.path("out")));
             steps.state_in_destination().durable_dir(site.path(""))
         };

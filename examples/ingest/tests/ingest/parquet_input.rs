@@ -97,6 +97,15 @@ async fn a_rewritten_file_stops_the_job_unless_it_is_a_new_delivery() {
 }
 
 #[tokio::test]
+async fn the_same_rows_with_an_added_column_are_no_new_delivery() {
+    let dir = generate("pq.write_table(pa.table({'id': [1, 2]}), 'in/a.parquet')");
+    load(&dir, source(&dir)).await.unwrap();
+    let replace = "pq.write_table(pa.table({'id': [1, 2], 'z': [4, 5]}), 'x'); os.replace('x', 'in/a.parquet')";
+    python(&dir, &format!("{IMPORTS}{replace}"));
+    assert!(load(&dir, source(&dir)).await.unwrap_err().contains("starts with the same records"));
+}
+
+#[tokio::test]
 async fn damage_stops_the_job_at_its_file_and_a_restored_file_continues() {
     let dir = generate(
         "pq.write_table(pa.table({'id': range(1000)}), 'whole', write_page_checksum=True, compression='none', use_dictionary=False, row_group_size=100)\n\

@@ -33,9 +33,9 @@ pub struct LineSample {
     /// Whether other files were read under this name before they were replaced or rotated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_earlier_files: bool,
-    /// The checksums of the latest replaced files.
+    /// The length and the checksum of the part that was read of each of the latest replaced files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) earlier_files: Vec<u32>,
+    earlier_reads: Vec<(u64, u32)>,
     /// The last seek has returned to a half-written line, whose dead letter is now outdated.
     #[serde(skip)]
     pub(crate) repeats_letter: bool,
@@ -54,13 +54,24 @@ impl LineSample {
         crc32fast::hash(text.get(..end).unwrap_or_default())
     }
 
-    /// Forgets the lines, to start over. `replaced` is the checksum of their file, if another has taken its place.
-    pub(crate) fn leave(&mut self, replaced: Option<u32>) {
-        self.has_earlier_files |= replaced.is_some();
-        self.earlier_files.extend(replaced);
-        self.earlier_files.drain(..self.earlier_files.len().saturating_sub(MAX_EARLIER_FILES));
+    /// Notes how far the sampled file was read, after another has taken its place.
+    pub(crate) fn note_replaced(&mut self, length: u64, checksum: u32) {
+        if !self.is_unread && length > 0 && !self.lines.is_empty() && !self.is_earlier(length, checksum) {
+            self.earlier_reads.push((length, checksum));
+            self.earlier_reads.drain(..self.earlier_reads.len().saturating_sub(MAX_EARLIER_FILES));
+        }
+    }
+
+    /// Whether this start of a file was read from a file that has since been replaced.
+    pub(crate) fn is_earlier(&self, length: u64, checksum: u32) -> bool {
+        self.earlier_reads.contains(&(length, checksum))
+    }
+
+    /// Forgets the lines, to start over.
+    pub(crate) fn leave(&mut self) {
         self.truncate(0);
-        (self.length, self.is_unread) = (0, false);
+        self.length = 0;
+        self.is_unread = false;
     }
 
     pub(crate) fn note_header(&mut self, checksum: u32) {

@@ -110,6 +110,11 @@ impl OwnFiles {
             || (name.ends_with(".parquet") && self.is_in_output(canonical))
     }
 
+    /// Like [`is_in_output`](Self::is_in_output), for a path that may not exist yet.
+    pub(crate) fn would_be_in_output(&self, path: &Path) -> bool {
+        is_durable(path, &self.output)
+    }
+
     /// Whether this canonical path is in the directory of one of the job's sinks.
     pub fn is_in_output(&self, canonical: &Path) -> bool {
         self.output.iter().any(|output| canonical.starts_with(output))

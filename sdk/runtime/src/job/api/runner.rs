@@ -91,13 +91,20 @@ impl<Src> Runner<Src> {
         self.inner.splits.context.state_dir.as_deref()
     }
 
-    /// Makes a job without a disk note its commits in this directory, for a source that cannot notice missing input.
-    pub(crate) fn note_commits_in(&self, dir: PathBuf) {
-        let splits = &self.inner.splits;
-        if !self.has_coordinator() {
-            let store = splits.settings.config.state_store.clone();
-            splits.witness.get_or_init(|| Arc::new(Witness::new(dir, state::prefix(self.name().as_str()), store)));
+    /// Makes a job without a disk note its commits, for a source that cannot notice missing input. It uses the first of
+    /// these directories that a restore of the output would not take back too.
+    pub(crate) fn note_commits_in(&self, dirs: impl IntoIterator<Item = PathBuf>) {
+        if self.has_coordinator() {
+            return;
         }
+        let splits = &self.inner.splits;
+        let own = splits.own_files();
+        let Some(dir) = dirs.into_iter().reduce(|first, next| if own.is_in_output(&first) { next } else { first })
+        else {
+            return;
+        };
+        let store = splits.settings.config.state_store.clone();
+        splits.witness.get_or_init(|| Arc::new(Witness::new(dir, state::prefix(self.name().as_str()), store)));
     }
 
     /// The handle that stops the whole job.

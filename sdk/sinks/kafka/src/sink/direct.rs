@@ -127,9 +127,11 @@ impl DirectWriter {
         let (mut router, mut routes) =
             (Router::new(layout, plain, &settings.brokers), Vec::with_capacity(records.len()));
         for (number, record) in records.iter().enumerate() {
-            let (target, _, partition) = router.route(record, number).await.map_err(of_the_sink)?;
-            let bytes = record.row_bytes() as u64;
-            (handle.rows, handle.bytes) = (handle.rows + 1, handle.bytes.saturating_add(bytes));
+            let (target, _, partitions) = router.route(record, number).await.map_err(of_the_sink)?;
+            let copies = partitions.len() as u64;
+            let bytes = record.row_bytes() as u64 * copies;
+            handle.rows += copies;
+            handle.bytes = handle.bytes.saturating_add(bytes);
             if handle.bytes > settings.max_transaction_bytes {
                 return Err(too_large(bytes, settings.max_transaction_bytes).at_record(number));
             }
@@ -138,7 +140,7 @@ impl DirectWriter {
                 let why = format!("max.message.bytes of Kafka topic {topic} was raised, which needs a new producer");
                 return Err(SinkError::indeterminate(why));
             }
-            routes.push(Route { target, partition });
+            routes.push(Route { target, partitions });
         }
         Ok(routes)
     }

@@ -28,6 +28,7 @@ const LENGTH_BYTES: usize = 4;
 pub struct KafkaRecord {
     pub(super) topic: Arc<str>,
     pub(super) partition: Option<i32>,
+    pub(super) is_broadcast: bool,
     pub(super) key: Option<Bytes>,
     pub(super) value: Option<Bytes>,
     pub(super) headers: Vec<(String, Option<Bytes>)>,
@@ -53,11 +54,11 @@ impl KafkaRecord {
         headers: Vec<(String, Option<Bytes>)>,
         timestamp_ms: Option<i64>,
     ) -> Self {
-        Self { topic, partition: None, key, value, headers, timestamp_ms }
+        Self { topic, partition: None, is_broadcast: false, key, value, headers, timestamp_ms }
     }
 
     fn empty(topic: impl Into<Arc<str>>) -> Self {
-        Self { topic: topic.into(), partition: None, key: None, value: None, headers: Vec::new(), timestamp_ms: None }
+        Self::of(topic.into(), None, None, Vec::new(), None)
     }
 
     /// Sets the key. Unless a partition is set, the key selects the same partition as in Kafka's Java producer.
@@ -85,6 +86,15 @@ impl KafkaRecord {
     #[must_use]
     pub fn partition(mut self, partition: i32) -> Self {
         self.partition = Some(partition);
+        self.is_broadcast = false;
+        self
+    }
+
+    /// Writes a copy to every partition, for a record that each partition's consumer needs, such as a truncation.
+    #[must_use]
+    pub fn all_partitions(mut self) -> Self {
+        self.partition = None;
+        self.is_broadcast = true;
         self
     }
 
@@ -268,9 +278,7 @@ mod tests {
             prop_assume!(timestamp_ms != Some(i64::MIN));
             let bytes = |bytes: Option<Vec<u8>>| bytes.map(Bytes::from);
             let headers: Vec<_> = headers.into_iter().map(|(name, value)| (name, bytes(value))).collect();
-            let record = KafkaRecord {
-                topic: "t".into(), partition: None, key: bytes(key), value: bytes(value), headers, timestamp_ms,
-            };
+            let record = KafkaRecord::of("t".into(), bytes(key), bytes(value), headers, timestamp_ms);
             let staged = staged(&record);
             let (row, rest) = Row::first(&staged).unwrap().unwrap();
             prop_assert!(rest.is_empty());

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
+    ops::Range,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU32, Ordering},
@@ -38,12 +39,12 @@ impl<'a> Router<'a> {
         Self { layout, plain, brokers, now_ms: now_ms(), targets: BTreeMap::new() }
     }
 
-    /// Checks the batch's record of this number. Returns its topic's index, that topic and its partition.
+    /// Checks the batch's record of this number. Returns its topic's index, that topic and its partitions.
     pub(super) async fn route(
         &mut self,
         record: &KafkaRecord,
         number: usize,
-    ) -> Result<(usize, &Target, i32), SinkError> {
+    ) -> Result<(usize, &Target, Range<i32>), SinkError> {
         let (index, shared) = find_target(self.layout, record)?;
         let target = match self.targets.entry(index) {
             Entry::Occupied(known) => known.into_mut(),
@@ -54,7 +55,9 @@ impl<'a> Router<'a> {
             *target = Box::pin(shared.described(self.brokers)).await?;
             partition = shared.route(target, record, self.now_ms);
         }
-        Ok((index, &**target, partition.map_err(|error| error.at_record(number))?))
+        let partition = partition.map_err(|error| error.at_record(number))?;
+        let partitions = if record.is_broadcast { 0..target.partitions } else { partition..partition + 1 };
+        Ok((index, &**target, partitions))
     }
 }
 

@@ -6,6 +6,7 @@
 use std::{
     collections::BTreeMap,
     mem,
+    ops::Range,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     thread,
     time::{Duration, Instant},
@@ -80,12 +81,12 @@ pub(super) struct Chain {
     partitions: BTreeMap<String, i32>,
 }
 
-/// A record's topic and partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// A record's topic and partitions.
+#[derive(Debug)]
 pub(super) struct Route {
     /// An index into the sink's topics.
     pub(super) target: usize,
-    pub(super) partition: i32,
+    pub(super) partitions: Range<i32>,
 }
 
 /// A Kafka transaction. The brokers learn of it, and start its timeout, with its first record.
@@ -193,8 +194,12 @@ impl Session {
         let settings = self.settings.clone();
         let chain = self.begin()?;
         let mut partitions = BTreeMap::<_, Vec<_>>::new();
-        records.iter().zip(routes).for_each(|(record, route)| partitions.entry(*route).or_default().push(record));
-        for (Route { target, partition }, records) in partitions {
+        for (record, route) in records.iter().zip(routes) {
+            for partition in route.partitions.clone() {
+                partitions.entry((route.target, partition)).or_default().push(record);
+            }
+        }
+        for ((target, partition), records) in partitions {
             let topic = settings.topics.get(target).ok_or(DriverError::MessageProduction(Code::UnknownTopic))?;
             if chain.partitions.get(topic).is_none_or(|count| partition >= *count) {
                 chain.partitions.insert(topic.clone(), chain.producer.partitions(topic)?);

@@ -217,8 +217,9 @@ impl KafkaWriter {
         let max_bytes = self.settings.max_transaction_bytes;
         let mut router = Router::new(&self.layout, &self.plain, &self.settings.brokers);
         for (number, record) in records.iter().enumerate() {
-            let (index, target, partition) = router.route(record, number).await?;
-            let staged = open.push((index, target), record, partition);
+            let (index, target, partitions) = router.route(record, number).await?;
+            let staged: Result<usize, _> =
+                partitions.map(|partition| open.push((index, target), record, partition)).sum();
             let staged = staged.map_err(|error| error.at_record(number))? as u64;
             (self.staged_bytes, self.open_bytes) = (self.staged_bytes.saturating_add(staged), open.handle.bytes);
             if open.handle.bytes > max_bytes {

@@ -55,6 +55,30 @@ async fn keys_headers_timestamps_and_partitions_arrive_as_they_were_given() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_for_all_partitions_keeps_its_place_in_each() {
+    let cluster = Cluster::shared();
+    for is_direct in [false, true] {
+        let topic = cluster.topic(&format!("all-{is_direct}"), 2, &[]);
+        let sink = cluster.sink(&topic).build().unwrap();
+        let record = |value: &'static str| KafkaRecord::new(topic.as_str(), value);
+        let records = vec![record("old").partition(1), record("all").all_partitions(), record("new").partition(0)];
+        if is_direct {
+            let mut writer = sink.direct_writer().await.unwrap().unwrap().writer;
+            let mut handle = writer.begin(&txn(1)).await.unwrap();
+            writer.write(&txn(1), &mut handle, records).await.unwrap();
+            writer.pre_commit(&txn(1), &mut handle).await.unwrap();
+            writer.decide(&txn(1), &handle).await.unwrap();
+        } else {
+            let _ = commit_until_told(&sink, &txn(1), &stage_records(&sink, &txn(1), records).await).await;
+        }
+        assert_eq!(cluster.visible(&topic).len(), 4);
+        let found = cluster.server().consume_committed(&topic);
+        let found = Vec::from_iter(found.iter().map(|record| (record.partition, record.value.as_deref().unwrap())));
+        assert_eq!(found, [(0, "all"), (0, "new"), (1, "old"), (1, "all")]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topic_that_has_grown_gets_its_rows_where_they_were_to_go() {
     let cluster = Cluster::shared();
     let topic = cluster.topic("grown", 1, &[]);

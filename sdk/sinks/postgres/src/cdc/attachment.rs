@@ -16,7 +16,20 @@ pub(super) struct Attachment {
     created_by: Option<u32>,
 }
 
+/// A query for the transaction that wrote the first row of partition `oid`, as JSON.
+pub(super) fn first_writer(oid: u32, rows: &str) -> String {
+    format!(
+        "SELECT xmin::text FROM {rows} WHERE tableoid = {oid}::oid AND ctid < '({SAMPLE_PAGES},0)' ORDER BY ctid LIMIT 1"
+    )
+}
+
 impl Attachment {
+    /// Whether other transactions could write while the statement waited for its lock. Their ids are then newer than
+    /// the statement's, so the [proof](Self::proof) holds only if the stream has the [`first_writer`].
+    pub(super) fn may_have_waited(&self) -> bool {
+        self.created_by.is_none()
+    }
+
     /// A query that is true if no row of partition `oid` is older. `rows` is the partition or a table that contains it.
     pub(super) fn proof(&self, oid: u32, rows: &str) -> Option<String> {
         let Self { version, command, .. } = self;

@@ -44,6 +44,11 @@ pub(crate) struct Catalog {
 }
 
 impl Catalog {
+    /// The relations through which a table's rows can be read. A role may have access only to the published one.
+    pub(super) fn containers<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = String> {
+        [table].into_iter().chain(self.table(table.published_as).filter(|_| table.is_hidden())).map(Table::own_rows)
+    }
+
     pub(crate) fn table(&self, oid: u32) -> Option<&Table> {
         self.tables.get(self.tables.binary_search_by_key(&oid, |table| table.oid).ok()?)
     }
@@ -184,6 +189,11 @@ impl Table {
     /// The table in a FROM clause. Inheritance children are published under their own names.
     pub(crate) fn own_rows(&self) -> String {
         format!("{}{}", if self.is_partitioned { "" } else { "ONLY " }, self.quoted())
+    }
+
+    /// Whether the table was never truncated or rewritten.
+    pub(super) fn has_first_file(&self) -> bool {
+        self.file == self.oid
     }
 
     pub(crate) fn published_columns(&self) -> impl Iterator<Item = &Attribute> {

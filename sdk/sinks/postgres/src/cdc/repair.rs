@@ -223,19 +223,30 @@ pub(super) async fn findings(
 ) -> Result<Vec<Finding>, Cause> {
     checks::check_tables(review.catalog, settings).map_err(Cause::new)?;
     let mut findings = Vec::new();
-    for finding in review.findings(&settings.publication.name) {
-        let mut is_dismissed = finding.kind == Kind::Removed && settings.allow_removed_tables;
-        for proof in &finding.proofs {
-            is_dismissed = is_dismissed
-                || match control.is_true(proof).await {
-                    // The role may lack SELECT, or the table may be gone by now.
-                    Err(error) if !error.is_temporary() => false,
-                    holds => holds?,
-                };
+    for mut finding in review.findings(&settings.publication.name) {
+        if (finding.kind == Kind::Removed && settings.allow_removed_tables)
+            || any_holds(control, &finding.proofs).await?
+        {
+            continue;
         }
-        findings.extend((!is_dismissed).then_some(finding));
+        if any_holds(control, &finding.leads).await? {
+            finding.kind = Kind::NewFile;
+        }
+        findings.push(finding);
     }
     Ok(findings)
+}
+
+async fn any_holds(control: &Control, conditions: &[String]) -> Result<bool, Cause> {
+    for condition in conditions {
+        match control.is_true(condition).await {
+            Ok(true) => return Ok(true),
+            Err(error) if error.is_temporary() => return Err(error),
+            // The role may lack SELECT, or the table may be gone by now.
+            Ok(false) | Err(_) => {}
+        }
+    }
+    Ok(false)
 }
 
 /// Waits until all DDL that a reading has seen is flushed. Returns `None` if more DDL comes first.

@@ -8,6 +8,7 @@ use std::{
 };
 
 use super::{
+    attachment::Attachment,
     catalog::{Attribute, Catalog, Table},
     known::{Digest, EXPLAINED, Known, KnownTable, UNEXPLAINED, digest},
     mark::Mark,
@@ -46,14 +47,23 @@ pub(super) struct Finding {
     pub(super) event: Digest,
     /// SQL conditions, each of which proves the change harmless.
     pub(super) proofs: Vec<String>,
+    /// SQL conditions, each of which leaves the decision to the stream, as for [`Kind::NewFile`].
+    pub(super) leads: Vec<String>,
 }
 
 impl Finding {
     pub(super) fn gap(oid: u32, text: String, event: Digest) -> Self {
-        Self { kind: Kind::Gap, oid, text, event, proofs: Vec::new() }
+        Self { kind: Kind::Gap, oid, text, event, proofs: Vec::new(), leads: Vec::new() }
     }
 
     pub(super) fn new_file(table: &Table) -> Self {
+        if table.has_first_file() {
+            return Self::gap(
+                table.oid,
+                format!("table {table} joined the publication"),
+                digest(&(table.oid, table.file)),
+            );
+        }
         let how = if table.is_published() { "rewritten" } else { "truncated or rewritten as a single partition" };
         Self::gap(table.oid, format!("table {table} was {how}"), digest(&(table.oid, table.file)))
     }
@@ -130,20 +140,24 @@ impl Review<'_> {
         // The stream omits the truncation of a hidden partition.
         let may_be_empty = !table.is_named && (table.is_published() || table.file == table.oid);
         let is_empty = may_be_empty.then(|| format!("pg_relation_size({}::oid) = 0", table.oid));
-        let proofs = is_empty.into_iter().chain(self.was_attached_empty(table)).collect();
-        Some(Finding { proofs, ..Finding::gap(table.oid, format!("table {table} joined the publication"), event) })
+        let mut finding = Finding::gap(table.oid, format!("table {table} joined the publication"), event);
+        finding.proofs.extend(is_empty);
+        if !table.attachment.as_ref().is_some_and(Attachment::may_have_waited) {
+            finding.proofs.extend(self.was_attached_empty(table));
+        } else if !self.can_copy {
+            finding.leads = self.was_attached_empty(table);
+        }
+        Some(finding)
     }
 
-    /// A mirror copies the partition instead. The role may be able to read it only through the published table.
+    /// A mirror copies the partition instead.
     fn was_attached_empty(&self, table: &Table) -> Vec<String> {
         let is_old_member = |parent: &Table| !self.catalog.ancestry(parent).any(|above| self.has_moved(above));
         let is_provable = self.baseline.history.is_none()
-            && table.file == table.oid
+            && table.has_first_file()
             && self.catalog.table(table.parent).is_some_and(is_old_member);
         let Some(attachment) = table.attachment.as_ref().filter(|_| is_provable) else { return Vec::new() };
-        let containers =
-            [table].into_iter().chain(self.catalog.table(table.published_as).filter(|_| table.is_hidden()));
-        containers.filter_map(|container| attachment.proof(table.oid, &container.own_rows())).collect()
+        self.catalog.containers(table).filter_map(|rows| attachment.proof(table.oid, &rows)).collect()
     }
 
     fn moved(&self, table: &Table, old: &KnownTable) -> Option<Finding> {

@@ -381,7 +381,10 @@ impl Stream {
             }
             Event::Begin(_) => self.is_in_transaction = true,
             Event::Undefined(relation) => return Ok(Some(Need::Definition(relation))),
-            Event::Row(change) => self.batch.push(change),
+            Event::Row(change) => {
+                self.tracker.note_row(&change);
+                self.batch.push(change);
+            }
             Event::Truncate(changes) => {
                 for change in changes {
                     self.tracker.note_truncation(change.table.oid, change.commit.xid);

@@ -4,13 +4,18 @@
 //! catalog that sees it. A job other than a mirror gets each row with the columns of its time, so it compares columns
 //! only once the stream has reached the moment of the reading.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use ratified_runtime::Cause;
 use tokio::time::Instant;
 
 use super::{
-    CdcPosition, Lsn, TableSchema,
+    CdcPosition, Change, Lsn, TableSchema,
+    attachment::first_writer,
     catalog::{Catalog, Relation, Table},
     checks, control_tables,
     decoder::Definition,
@@ -18,7 +23,7 @@ use super::{
     layout::Layout,
     mark::{Mark, Reading},
     memory::Memory,
-    publication::Control,
+    publication::{Control, query_json},
     record::Commit,
     repair::{self, Redo, Span},
     review::{Baseline, Finding, Kind, Review},
@@ -50,6 +55,8 @@ pub(super) struct Tracker {
     /// The fingerprint of the catalog whose definitions were compared in full.
     compared: String,
     next_read: Instant,
+    /// For each new partition that the stream has yet to explain, the transaction that wrote its first row.
+    first_writers: BTreeMap<u32, u32>,
     /// The catalog has a change that the stream cannot pass without a [`Span`].
     pub(super) needs_span: bool,
     /// The stream has reached the first reading.
@@ -79,6 +86,7 @@ impl Tracker {
             pending: latest.clone(),
             compared: String::new(),
             next_read: latest.at,
+            first_writers: BTreeMap::new(),
             latest: latest.clone(),
             needs_span: is_mirror && history.is_none(),
             has_caught_up: false,
@@ -152,7 +160,8 @@ impl Tracker {
         self.review(read).await?;
         self.is_settled = is_reached && self.pending.reading.flushed == self.horizon();
         if is_reached && !self.needs_span {
-            if self.needs_comparison() {
+            // A first row may be newer than that reading, and so still ahead in the stream.
+            if self.needs_comparison() && self.first_writers.values().all(|xid| self.pending.reading.sees(*xid)) {
                 self.compare_definitions(&self.pending.catalog.clone())?;
             }
             (self.pending, self.has_caught_up) = (self.latest.clone(), true);
@@ -184,7 +193,43 @@ impl Tracker {
         }
         self.baseline.mark = Some(Mark::of(&read.catalog, &read.reading));
         self.latest = read;
+        self.find_first_writers().await
+    }
+
+    async fn find_first_writers(&mut self) -> Result<(), Cause> {
+        let catalog = self.latest.catalog.clone();
+        for table in catalog.tables.iter().filter(|table| table.has_first_file()) {
+            let is_unexplained = self.baseline.known.tables.get(&table.oid).is_some_and(|old| old.file == UNEXPLAINED);
+            if !is_unexplained || self.first_writers.contains_key(&table.oid) {
+                continue;
+            }
+            for rows in catalog.containers(table) {
+                match query_json(&self.control.session, &first_writer(table.oid, &rows), &[]).await {
+                    Ok(Some(xid)) => drop(self.first_writers.insert(table.oid, xid)),
+                    Ok(None) => self.explain(table.oid),
+                    Err(error) if error.is_temporary() => return Err(error),
+                    Err(_) => continue,
+                }
+                break;
+            }
+        }
         Ok(())
+    }
+
+    /// Accepts a partition's first file.
+    fn explain(&mut self, oid: u32) {
+        self.first_writers.remove(&oid);
+        self.baseline.known.tables.entry(oid).and_modify(|known| known.file = oid);
+        self.is_dirty = true;
+    }
+
+    pub(super) fn note_row(&mut self, change: &Change) {
+        while let Some((&oid, _)) = self.first_writers.iter().find(|(oid, xid)| {
+            change.commit.xid == Some(**xid)
+                && self.latest.catalog.table(**oid).is_some_and(|table| table.published_as == change.table.oid)
+        }) {
+            self.explain(oid);
+        }
     }
 
     /// Adopts the state at the end of a span, before any of its records is delivered.

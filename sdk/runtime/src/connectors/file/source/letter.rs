@@ -18,15 +18,23 @@ use super::{
 };
 use crate::{connector::LineSample, error::Cause, job::DeadLetter};
 
-const OTHER_COLUMNS: &str = "the columns have changed, and this letter does not say which it had; add that header as the \
+const SCAN_RECORDS: usize = 4096;
+const OTHER_COLUMNS: &str = "the columns may have changed, and this letter does not say which it had; add that header as the \
                              first line of its content";
 
 /// The file that a letter names. It is opened only if the format needs a header, and the letter does not have it.
 pub(super) struct LetterFile {
     pub(super) path: PathBuf,
     pub(super) encoding: Option<TextEncoding>,
-    /// Knows whether that header has changed.
-    pub(super) sample: LineSample,
+    pub(super) proof: Proof,
+}
+
+/// Shows that the file's present header is the one that the letter's record had.
+pub(super) enum Proof {
+    /// Knows all headers that were read under this name.
+    Sample(LineSample),
+    /// This line still holds the record.
+    Line(u64),
 }
 
 pub(super) async fn parse<T: Send + 'static>(
@@ -52,7 +60,7 @@ pub(super) async fn parse<T: Send + 'static>(
 
 fn decode<T: Send + 'static>(
     format: &Format<T>,
-    LetterFile { path: origin, encoding, sample }: &LetterFile,
+    LetterFile { path: origin, encoding, proof }: &LetterFile,
     header: Option<StoredHeader>,
     content: &[u8],
 ) -> Result<Vec<FileRecord<T>>, FileSourceError> {
@@ -79,7 +87,14 @@ fn decode<T: Send + 'static>(
         return Err(FileSourceError::Header { path: origin.to_owned(), line: 1, why });
     }
     let present = decoder.input().facts().header_checksum().filter(|_| header.is_none());
-    if present.is_some_and(|checksum| !sample.is_only_header(checksum)) {
+    let is_proven = match (present, proof) {
+        (None, _) => true,
+        (Some(checksum), Proof::Sample(sample)) => sample.is_only_header(checksum),
+        (Some(_), Proof::Line(line)) => {
+            holds_record(format(Input::open(origin, Tail { encoding: *encoding, ..tail })?)?, *line, content)?
+        }
+    };
+    if !is_proven {
         file.write_all(&[content, b"\n"].concat()).map_err(failed(&path))?;
         let with_header = Input::open(&path, tail).and_then(&**format);
         let records = with_header.and_then(|mut decoder| first_records(&mut decoder, FilePosition::default()));
@@ -97,6 +112,30 @@ fn decode<T: Send + 'static>(
     }
     decoder.input().seek(&start)?;
     first_records(&mut decoder, start)
+}
+
+/// Whether this line has an unreadable record, or the letter's with at most one corrected field.
+fn holds_record<T: Send + 'static>(
+    mut decoder: Decoder<T>,
+    line: u64,
+    content: &[u8],
+) -> Result<bool, FileSourceError> {
+    let delimiter = decoder.input().facts().header.as_ref().map_or(b',', |header| header.delimiter);
+    let mut at = decoder.input().position();
+    while at.lines < line {
+        let (records, end) =
+            fill(&mut decoder, at, SCAN_RECORDS, |decoder, max, out| decoder.decode(Demand::rows(max), out))?;
+        if let Some(record) = records.iter().find(|record| record.line() == line) {
+            let [old, new] =
+                [record.content(), content].map(|text| Vec::from_iter(text.split(move |byte| *byte == delimiter)));
+            let changed = old.iter().zip(&new).filter(|(old, new)| old != new).count();
+            return Ok(record.value().is_none() || (old.len() == new.len() && changed <= 1));
+        } else if records.is_empty() {
+            break;
+        }
+        at = end;
+    }
+    Ok(false)
 }
 
 /// Up to two, so that a letter with several records is noticed.

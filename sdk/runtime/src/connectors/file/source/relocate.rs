@@ -70,7 +70,10 @@ impl<T: Send + 'static> Located<T> {
 
     fn start_over(&mut self, at: &FilePosition) -> Relocation<FilePosition> {
         let replaced = self.replaced(at).ok().flatten().map(|compared| compared.replacement);
-        self.sample.leave(replaced.map(|_| at.crc32));
+        if replaced.is_some() {
+            self.leave_file(at);
+        }
+        self.sample.leave();
         let effect = format!("reads {} again from line 1", self.path.display());
         let repeats = !matches!(replaced, Some(Replacement::New | Replacement::Premature));
         Relocation { position: None, effect, repeats }
@@ -90,9 +93,12 @@ impl<T: Send + 'static> Located<T> {
 
     fn past_change(&mut self, at: &FilePosition) -> Moved {
         let Ok(Some(Comparison { replacement, lines, end, is_earlier })) = self.replaced(at) else { return Ok(None) };
+        self.sample.note_replaced(at.offset, at.crc32);
         match replacement {
             _ if is_earlier => {
-                let effect = format!("takes {} as read, because it is an earlier delivery", self.path.display());
+                let path = self.path.display();
+                let effect =
+                    format!("takes the first {lines} lines of {path} as read, because they are an earlier delivery");
                 let loss =
                     if replacement == Replacement::Premature { ", and gives up the rest of the last one" } else { "" };
                 Ok(Some(Relocation::forward(self.move_after(lines)?, effect + loss)))
@@ -119,10 +125,16 @@ impl<T: Send + 'static> Located<T> {
         }
     }
 
+    fn leave_file(&mut self, at: &FilePosition) {
+        self.sample.has_earlier_files = true;
+        self.sample.note_replaced(at.offset, at.crc32);
+    }
+
     fn start_of_new_file(&mut self, at: &FilePosition, loss: &str) -> Result<Relocation<FilePosition>, Cause> {
         let checked = Input::open(&self.path, self.tail).and_then(|mut input| input.check_encoding().map(|()| input));
         let mut input = checked.map_err(FileSourceError::into_cause)?;
-        self.sample.leave(Some(at.crc32));
+        self.leave_file(at);
+        self.sample.leave();
         // The job itself reports a file that it cannot read, such as one with another header.
         let sampled = match Input::open(&self.path, self.tail).and_then(&*self.format) {
             Ok(mut decoder) => sample_file(&mut self.sample, decoder.input(), UNREAD_LINES),

@@ -61,7 +61,7 @@ pub(super) struct Comparison {
     pub(super) lines: u64,
     /// The line at which those records seem to end. `None` if they have another order.
     pub(super) end: Option<u64>,
-    /// It is one of the files that were read under this name before.
+    /// Its first `lines` were read from an earlier file of this name.
     pub(super) is_earlier: bool,
 }
 
@@ -78,14 +78,17 @@ pub(super) fn compare(
     let mut input = Input::open(path, tail)?;
     let mut end = FilePosition::default();
     let mut similar = 0;
+    let mut earlier = None;
     // An unread file needs no reading beyond its sampled lines.
     while found.iter().any(|(_, new)| new.is_none() || !sample.is_unread)
         && let Some(line) = input.take_line(LINE_BYTES)?
     {
+        let reached = input.position();
+        earlier = Some(reached.lines).filter(|_| sample.is_earlier(reached.offset, reached.crc32)).or(earlier);
         if line.text.trim_ascii().is_empty() {
             continue;
         }
-        end = input.position();
+        end = reached;
         similar += usize::from(sample.resembles(end.lines, &line.text));
         let checksum = LineSample::checksum(&line.text);
         for (_, (old, new)) in known.iter().zip(&mut found).filter(|((_, known), _)| *known == checksum) {
@@ -99,12 +102,15 @@ pub(super) fn compare(
         let lines = at.lines.min(end.lines);
         compared = Comparison { replacement: Replacement::Overlapping, lines, end: Some(lines), is_earlier: false };
     }
+    let Some(lines) = earlier else { return Ok(compared) };
     let replacement = match compared.replacement {
-        _ if !sample.earlier_files.contains(&end.crc32) => return Ok(compared),
         Replacement::New => Replacement::Overlapping,
+        Replacement::Premature => Replacement::Premature,
+        // The file that was read last may itself start with an earlier one.
+        _ if lines < end.lines && lines <= compared.lines => return Ok(compared),
         other => other,
     };
-    Ok(Comparison { replacement, lines: end.lines, end: Some(end.lines), is_earlier: true })
+    Ok(Comparison { replacement, lines, end: Some(lines), is_earlier: true })
 }
 
 /// `found` has each sampled line's number in the old file and in the new one.

@@ -62,7 +62,8 @@ impl RowIndex {
         self.offset(self.rows())
     }
 
-    pub(super) fn first_row(&self) -> Option<u32> {
+    /// See [`RowLayout::first_row`].
+    pub(super) fn first_row(&self) -> Option<Vec<u32>> {
         (self.rows() > 0).then(|| (self.layout.first_row)(&self.file))?
     }
 

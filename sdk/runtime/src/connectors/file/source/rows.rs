@@ -22,8 +22,8 @@ use crate::connector::RecordSize;
 pub struct RowLayout {
     /// With `true`, returns `None` instead of an error for a file that is still being written.
     pub summarize: fn(&File, bool) -> io::Result<Option<RowSummary>>,
-    /// A checksum of the values in the first row.
-    pub first_row: fn(&File) -> Option<u32>,
+    /// A checksum of the values in the first row, followed by those that it would have had with fewer columns.
+    pub first_row: fn(&File) -> Option<Vec<u32>>,
 }
 
 /// What a file's metadata says.

@@ -213,7 +213,7 @@ impl<T: Send + 'static> Source for FileSource<T> {
         };
         if let Read::Records(records) = &read {
             if self.sample.is_unread {
-                self.sample.leave(None);
+                self.sample.leave();
             }
             self.sample.has_earlier_files |= self.first_file.lock().is_ok_and(|first| first.is_some());
             sample_records(&mut self.sample, records);
@@ -253,7 +253,8 @@ impl<T: Send + 'static> Source for FileSource<T> {
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {
         let path = self.cursor.path.clone();
-        let file = letter::LetterFile { path, encoding: self.cursor.tail.encoding, sample: self.sample.clone() };
+        let proof = letter::Proof::Sample(self.sample.clone());
+        let file = letter::LetterFile { path, encoding: self.cursor.tail.encoding, proof };
         letter::parse(self.format.clone(), file, letter).await
     }
 
@@ -273,7 +274,7 @@ impl<T: Send + 'static> JobSource for FileSource<T> {
     file_record_methods!();
 
     async fn run(self, job: Runner<Self>) -> Result<(), JobError> {
-        job.note_commits_in(self.path().with_file_name(".ratified"));
+        job.note_commits_in([self.path().with_file_name(".ratified")]);
         job.run(self).await
     }
 }

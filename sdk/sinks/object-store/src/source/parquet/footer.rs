@@ -18,6 +18,8 @@ const MAGIC: &[u8; 4] = b"PAR1";
 const MAX_FOOTER_BYTES: u32 = 256 << 20;
 /// The first row is compared by this many columns.
 const COMPARED_COLUMNS: usize = 16;
+/// A first row is still recognized with this many columns inserted among those.
+const ADDED_COLUMNS: usize = 4;
 
 pub(super) static LAYOUT: RowLayout = RowLayout { summarize, first_row };
 
@@ -66,15 +68,53 @@ fn summarize(mut file: &File, may_be_incomplete: bool) -> io::Result<Option<RowS
     }
 }
 
-fn first_row(file: &File) -> Option<u32> {
+fn first_row(file: &File) -> Option<Vec<u32>> {
     let file = file.try_clone().ok()?;
     let mut reader = decode(|| {
         let builder = ParquetRecordBatchReaderBuilder::try_new(file)?;
-        let roots = 0..builder.schema().fields().len().min(COMPARED_COLUMNS);
+        let roots = 0..builder.schema().fields().len().min(COMPARED_COLUMNS + ADDED_COLUMNS);
         let columns = ProjectionMask::roots(builder.parquet_schema(), roots);
         builder.with_projection(columns).with_batch_size(1).build()
     })
     .ok()?;
     let row = decode(|| reader.next().transpose()).ok()??;
-    Some(crc32fast::hash(json_rows(&row).as_bytes()))
+    let member = |index| {
+        let object = json_rows(&row.project(&[index]).ok()?);
+        Some(object.strip_prefix('{')?.strip_suffix('}')?.to_owned())
+    };
+    let members: Vec<_> = (0..row.num_columns()).map(member).collect::<Option<_>>()?;
+    Some(checksums(&members))
+}
+
+/// The checksum of a JSON object of these members, then those without a run of members and without the last ones.
+fn checksums(members: &[String]) -> Vec<u32> {
+    let mut checksums = Vec::new();
+    let gaps = (1..=ADDED_COLUMNS).flat_map(|length| (0..members.len()).map(move |start| start..start + length));
+    for gap in std::iter::once(0..0).chain(gaps) {
+        let kept = members.iter().enumerate().filter(|(index, _)| !gap.contains(index)).take(COMPARED_COLUMNS);
+        let mut hasher = crc32fast::Hasher::new();
+        let mut prefixes = Vec::new();
+        for (_, member) in kept {
+            hasher.update(if prefixes.is_empty() { b"{" } else { b"," });
+            hasher.update(member.as_bytes());
+            let mut closed = hasher.clone();
+            closed.update(b"}");
+            prefixes.push(closed.finalize());
+        }
+        checksums.extend(prefixes.into_iter().rev());
+    }
+    checksums
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_with_added_columns_has_the_checksum_of_the_row_without_them() {
+        let of = |names: &str| checksums(&Vec::from_iter(names.chars().map(|name| format!("\"{name}\":1"))));
+        assert_eq!(of("ab")[0], crc32fast::hash(br#"{"a":1,"b":1}"#));
+        let widens = |wider| of(wider).contains(&of("abc")[0]);
+        assert_eq!(["abcxyzuvw", "xabc", "axybcz", "abd", "xyz"].map(widens), [true, true, true, false, false]);
+    }
 }

@@ -1,6 +1,10 @@
 //! Changes of columns, tables and the publication.
 
-use ratified_postgres::{cdc::Value, control_tables};
+use ratified_postgres::{
+    cdc::Value,
+    control_tables,
+    tokio_postgres::{NoTls, connect},
+};
 use ratified_servers::Postgres;
 
 use super::reader::*;
@@ -237,6 +241,29 @@ async fn a_partition_that_was_attached_empty_is_captured_and_one_with_rows_is_no
         reader.run(source).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
     }
     assert_eq!(reader.ids(), [1, 2, 3, 4, 5]);
+}
+
+#[tokio::test]
+async fn a_row_that_was_written_while_attach_waited_for_its_lock_stops_the_job() {
+    let server = server(&format!("{PARTITIONS}; CREATE TABLE t2 (LIKE t)"));
+    let mut reader = Reader::after_snapshot(&server).await;
+    let session = async || {
+        let (client, connection) = connect(&server.url(), NoTls).await.unwrap();
+        tokio::spawn(connection);
+        client
+    };
+    let writer = session().await;
+    let admin = session().await;
+    writer.batch_execute("BEGIN; SELECT FROM t2").await.unwrap();
+    let (attached, ()) = tokio::join!(admin.batch_execute("ALTER TABLE t ATTACH PARTITION t2 DEFAULT"), async {
+        until(async || server.sql("SELECT count(*) FROM pg_locks WHERE NOT granted") == "1").await;
+        writer.batch_execute("INSERT INTO t2 VALUES (2); COMMIT").await.unwrap();
+    });
+    attached.unwrap();
+    server.sql("INSERT INTO t VALUES (3)");
+    let error = reader.fails(source(&server), "public.t2 joined").await;
+    reader.run(source(&server).accept(token(&error))).await.unwrap();
+    assert_eq!(reader.ids(), [1, 3]);
 }
 
 #[tokio::test]

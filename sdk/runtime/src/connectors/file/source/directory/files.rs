@@ -125,6 +125,12 @@ impl<T: Send + 'static> Files<T> {
         let mut decoder = self.open(&file.name, file.is_fresh, false)?;
         Ok((decoder.input().length(), first_record(name, decoder.input())))
     }
+
+    /// Whether the file's first record is the one of this tag with more columns.
+    pub(super) fn widens(&self, file: &Found, first: u32) -> bool {
+        let Ok(mut decoder) = self.open(&file.name, file.is_fresh, false) else { return false };
+        decoder.input().narrower_first_lines().into_iter().any(|line| record_tag(&file.name, Some(line)) == first)
+    }
 }
 
 /// A tag that the generations of a log share if they start with the same record, and are all compressed or all not. It is

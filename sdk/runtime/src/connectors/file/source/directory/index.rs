@@ -36,14 +36,15 @@ pub(super) struct Index {
 impl Index {
     pub(super) fn of(settings: &super::Settings, selection: &super::listing::Selection) -> Self {
         Self {
-            dir: Self::directory(settings, selection),
+            dir: settings.index_dir.clone().unwrap_or_else(|| Self::beside(selection)),
             stored: settings.pages.clone(),
             earlier: settings.earlier_pages.clone(),
         }
     }
 
-    pub(super) fn directory(settings: &super::Settings, selection: &super::listing::Selection) -> PathBuf {
-        settings.index_dir.clone().unwrap_or_else(|| selection.root.join(".ratified"))
+    /// The default directory.
+    pub(super) fn beside(selection: &super::listing::Selection) -> PathBuf {
+        selection.root.join(".ratified")
     }
 
     /// Fails if a job without a state directory would lose the index with its host.

@@ -38,7 +38,7 @@ use super::{
     typed::Format,
 };
 use crate::{
-    connector::{LineSample, is_durable},
+    connector::is_durable,
     error::Cause,
     job::{
         DeadLetter, JobError, JobSource, LagProbe, OwnFiles, Read, Relocate, Relocation, Replay, Runner, Source,
@@ -228,7 +228,7 @@ impl<T: Send + 'static> DirectorySource<T> {
     pub fn for_job<Src: Source>(mut self, job: &Runner<Src>) -> Self {
         // A path that is invalid is reported by the first seek.
         if let Ok(selection) = listing::Selection::of(&self.settings) {
-            job.note_commits_in(index::Index::directory(&self.settings, &selection));
+            job.note_commits_in(self.settings.index_dir.clone().into_iter().chain([index::Index::beside(&selection)]));
         }
         self.settings.index_dir = self.settings.index_dir.or_else(|| Some(job.state_dir()?.join("files")));
         self
@@ -380,9 +380,10 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {
-        let file = letter.position.rsplit_once(" line ").map_or(&*letter.position, |(file, _)| file);
+        let (file, line) = letter.position.rsplit_once(" line ").unwrap_or((&letter.position, ""));
         let encoding = self.settings.tail.encoding;
-        let file = letter::LetterFile { path: file.into(), encoding, sample: LineSample::default() };
+        let file =
+            letter::LetterFile { path: file.into(), encoding, proof: letter::Proof::Line(line.parse().unwrap_or(0)) };
         letter::parse(self.format.clone(), file, letter).await
     }
 

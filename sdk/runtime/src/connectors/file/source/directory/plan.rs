@@ -248,6 +248,8 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
         }
         let error = match self.files.outline(file, &file.name) {
             Ok((length, first)) => {
+                let earlier = old.entry.traits.first;
+                let first = if first != earlier && self.files.widens(file, earlier) { earlier } else { first };
                 let content = Content { starts_as_read: self.files.holds(file, &old.entry.end)?, length, first };
                 match rule.judge(&old.entry, file, content) {
                     Verdict::Continue => return Ok(false),

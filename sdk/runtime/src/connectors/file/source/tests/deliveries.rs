@@ -170,8 +170,10 @@ async fn a_new_file_under_an_old_name_is_read_in_full() {
     };
     replace("c\nd\n");
     assert_eq!(run(source(dir.path()), &mut stored).await.unwrap(), "d");
-    replace("c\nD\n");
-    assert!(run(source(dir.path()), &mut stored).await.unwrap_err().contains("starts with the same records"));
+    for content in ["c,added\nd,added\n", "c\nD\n"] {
+        replace(content);
+        assert!(run(source(dir.path()), &mut stored).await.unwrap_err().contains("starts with the same records"));
+    }
     let again = || source(dir.path()).on_rewrite(OnRewrite::ReadAgain);
     assert_eq!(run(again(), &mut stored).await.unwrap(), "cD");
     put(&dir, "input", "c\nD\ne\n");
