@@ -3,11 +3,12 @@
 use super::catalog::Relation;
 
 /// The start of a table's name, and columns that it has. A table whose name is free has no other columns.
-const SIGNATURES: [(&str, &[&str]); 7] = [
+const SIGNATURES: [(&str, &[&str]); 8] = [
     ("marker", &["sink", "client", "txn_id", "checkpoint", "written_at", "seen_at"]),
     ("owner", &["sink", "client", "epoch", "since"]),
     ("staged", &["sink", "client", "txn_id", "id", "parts", "staged_at"]),
     ("staged_", &["ratified_id", "ratified_seq"]),
+    ("deleted_", &["ratified_expires_at"]),
     // The decisions of half messages.
     ("", &["txn_id", "client", "outcome", "written_at", "message"]),
     // The coordinator's store.

@@ -91,6 +91,12 @@ impl Failure {
             {
                 Some(Certainty::Determinate)
             }
+            // A published table without a replica identity stays so until somebody alters it.
+            Why::Server(error)
+                if error.as_db_error().and_then(|said| said.routine()) == Some("CheckCmdReplicaIdentity") =>
+            {
+                None
+            }
             Why::Server(error) => error.code().map_or_else(|| of_driver(error), of_state),
         }
     }

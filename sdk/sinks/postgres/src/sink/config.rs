@@ -93,6 +93,8 @@ pub(super) struct Settings {
     pub(super) keep_markers: u32,
     /// `None` unless the program has set it.
     pub(super) keep_markers_for: Option<Duration>,
+    pub(super) has_deletes: bool,
+    pub(super) keep_deleted_for: Duration,
     pub(super) allows_skipped_rows: Option<bool>,
     pub(super) trusts_column_types: bool,
     pub(super) coerces_values: bool,
@@ -122,6 +124,8 @@ impl Settings {
             max_row_bytes: DEFAULT_MAX_ROW_BYTES,
             keep_markers: DEFAULT_KEEP_MARKERS,
             keep_markers_for: None,
+            has_deletes: false,
+            keep_deleted_for: Duration::from_secs(30 * 24 * 60 * 60),
             allows_skipped_rows: None,
             trusts_column_types: false,
             coerces_values: false,
@@ -266,8 +270,7 @@ impl<R> PostgresSinkBuilder<R> {
     /// Applies an [upsert](Self::upsert) or a delete only if its value in this NOT NULL column is at least the row's. Records
     /// of one key may then arrive in any order. Applies to all of the sink's tables.
     ///
-    /// A deleted row has no version, so an older record inserts it again. If that can happen, mark rows as deleted in a
-    /// column instead.
+    /// The version of a delete is [kept for a time](Self::keep_deleted_for), so an older record does not insert the row again.
     #[must_use]
     pub fn version_column(mut self, column: &str) -> Self {
         self.settings.tables = self.settings.tables.into_iter().map(|table| table.version_column(column)).collect();
@@ -279,6 +282,15 @@ impl<R> PostgresSinkBuilder<R> {
     #[must_use]
     pub fn delete_when(mut self, is_delete: impl Fn(&R) -> bool + Send + Sync + 'static) -> Self {
         self.mapping.is_delete = Some(Arc::new(is_delete));
+        self.settings.has_deletes = true;
+        self
+    }
+
+    /// How long the [version](Self::version_column) of a deleted row is kept, up to a hundred years. An older record that
+    /// arrives later than this inserts the row again. Default: 30 days.
+    #[must_use]
+    pub fn keep_deleted_for(mut self, retention: Duration) -> Self {
+        self.settings.keep_deleted_for = retention.min(MAX_KEEP_MARKERS_FOR);
         self
     }
 

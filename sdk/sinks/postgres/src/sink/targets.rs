@@ -100,7 +100,7 @@ impl Targets {
             let stage = if needs_stage { ensure_stage(session, settings, &found).await? } else { String::new() };
             let behaviour = Behaviour::read(session, table).await.map_err(Failure::into_determinate)?;
             let keyed = if table.is_keyed() {
-                Some(Keyed::plan(session, table, &found.table, &behaviour).await?)
+                Some(Keyed::plan(session, settings, table, &found.table, &behaviour).await?)
             } else {
                 None
             };

@@ -35,12 +35,14 @@ pub(super) struct Parts<'a> {
     pub(super) same_key: &'a str,
     pub(super) filled: &'a [&'a Column],
     pub(super) version: Option<&'a Column>,
+    /// Whether a newer delete supersedes the row `u`.
+    pub(super) is_deleted: &'a str,
 }
 
 impl Parts<'_> {
     /// The query sees the table as it was before the upsert.
     fn upsert_and_list_skipped(&self, table: &Table, key_first: &str) -> String {
-        let Self { name, statement, rows, same_key, filled, version } = self;
+        let Self { name, statement, rows, same_key, filled, version, is_deleted } = self;
         let key = list(table.key.iter().map(|column| format!("t.{}", identifier(column))));
         let sent = list((0..filled.len()).map(|at| format!("c{at} AS v{at}")));
         // Values are compared as text, because some types have no equality operator.
@@ -52,7 +54,7 @@ impl Parts<'_> {
         let is_superseded = version.map(|column| format!(" OR t.{} > u.c{}", column.quoted(), table.key.len()));
         format!(
             "WITH written AS ({statement} RETURNING {key}) SELECT FROM (SELECT {key_first}, {sent} FROM {rows}) u \
-             WHERE NOT EXISTS (SELECT FROM written t WHERE {same_key}) \
+             WHERE NOT EXISTS (SELECT FROM written t WHERE {same_key}) AND NOT {is_deleted} \
              AND NOT EXISTS (SELECT FROM {name} t WHERE {same_key} AND ({is_redundant}{}))",
             is_superseded.unwrap_or_default()
         )
@@ -66,8 +68,7 @@ impl Audit {
             return None;
         }
         let Parts { name, rows, same_key, version, .. } = parts;
-        let positions = table.key_indexes().into_iter().chain(table.version_index());
-        let key_first = list(positions.enumerate().map(|(to, from)| format!("c{from} AS c{to}")));
+        let key_first = super::key_first(table);
         let select = |test: &str, operator: Option<&str>| {
             let versions = version.zip(operator);
             let condition = versions
@@ -85,7 +86,7 @@ impl Audit {
         } else if behaviour.skips_redundant_updates {
             Self::Instead(parts.upsert_and_list_skipped(table, &key_first))
         } else if version.is_some() {
-            Self::Superseded(select("EXISTS", Some(">")))
+            Self::Superseded(format!("{} OR {}", select("EXISTS", Some(">")), parts.is_deleted))
         } else {
             Self::AllWritten
         })

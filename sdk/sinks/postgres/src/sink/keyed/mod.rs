@@ -1,6 +1,7 @@
 //! Upserts, deletes and inserts that ignore existing keys. A statement takes a batch as one array per column.
 
 mod audit;
+mod deleted;
 mod index;
 pub(super) mod locks;
 mod turns;
@@ -13,6 +14,7 @@ use std::{
 use bytes::Bytes;
 use ratified_runtime::SinkError;
 
+use self::deleted::Deleted;
 pub(super) use self::{audit::Audit, index::Index, turns::Contention};
 use super::{
     binary::{Array, Wire},
@@ -74,6 +76,11 @@ pub(super) fn values(indexes: impl IntoIterator<Item = usize>) -> String {
     list(indexes.into_iter().map(|at| format!("c{at}")))
 }
 
+/// Selects the key of a [`batch`] as its first columns, and then any version.
+fn key_first(table: &Table) -> String {
+    list(table.delete_indexes().into_iter().enumerate().map(|(to, from)| format!("c{from} AS c{to}")))
+}
+
 /// How many rows one statement may take, if the result must equal that of one statement per row.
 #[derive(Debug, Clone)]
 enum Batching {
@@ -97,12 +104,15 @@ pub(super) struct Keyed {
     typed: Option<(String, Vec<Wire>)>,
     batching: Batching,
     pub(super) audit: Option<Audit>,
+    /// Precedes the statements of a table with versions and deletes, with the same rows.
+    pub(super) guard: Option<String>,
 }
 
 impl Keyed {
     /// `name` is the table's qualified name.
     pub(super) async fn plan(
         session: &Session,
+        settings: &Settings,
         table: &Table,
         name: &str,
         behaviour: &Behaviour,
@@ -120,21 +130,36 @@ impl Keyed {
         let types = || filled.iter().map(|column| column.cast_type.as_str());
         let rows = batch(types());
         let same_key = index.matches(&key);
+        let deleted = match version.filter(|_| settings.has_deletes && table.version_index().is_some()) {
+            Some(version) => Some(Deleted::ensure(session, settings, name, &key, version).await?),
+            None => None,
+        };
+        let is_deleted = deleted.as_ref().map(|deleted| deleted.supersedes(&same_key));
         let mut keyed = if table.mode == Mode::Delete {
             let is_older = version.map(|column| format!(" AND t.{} <= u.c{}", column.quoted(), key.len()));
             let statement =
                 format!("DELETE FROM {name} t USING {rows} WHERE {same_key}{}", is_older.unwrap_or_default());
-            Self { statement, typed: None, batching: Batching::AllRows, audit: None }
+            Self { statement, typed: None, batching: Batching::AllRows, audit: None, guard: None }
         } else {
             let observes_each_row = indexes.len() > 1 || behaviour.has_triggers || behaviour.has_foreign_keys;
             let can_skip = !observes_each_row && !key.iter().any(|column| column.has_loose_collation);
-            Self::insert(table, name, &filled, &rows, can_skip)
+            let current = is_deleted.as_ref().map_or_else(
+                || rows.clone(),
+                |is_deleted| {
+                    let key_first = key_first(table);
+                    format!("(SELECT * FROM {rows} WHERE (SELECT NOT {is_deleted} FROM (SELECT {key_first}) u)) u")
+                },
+            );
+            Self::insert(table, name, &filled, &current, can_skip)
         };
         let wires: Option<Vec<_>> = filled.iter().map(|column| Wire::of_name(&column.base_type)).collect();
         keyed.typed = wires.map(|wires| (keyed.statement.replacen(&rows, &typed_batch(types(), &wires), 1), wires));
         let statement = &keyed.statement;
-        let parts = audit::Parts { name, statement, rows: &rows, same_key: &same_key, filled: &filled, version };
+        let is_deleted = is_deleted.as_deref().unwrap_or("false");
+        let parts =
+            audit::Parts { name, statement, rows: &rows, same_key: &same_key, filled: &filled, version, is_deleted };
         keyed.audit = Audit::plan(table, behaviour, &parts);
+        keyed.guard = deleted.map(|deleted| deleted.guard(table, &rows));
         if behaviour.refers_to_itself() || indexes.iter().any(|index| !index.is_immediate) {
             keyed.batching = Batching::OneRow;
         }
@@ -147,7 +172,13 @@ impl Keyed {
         let insert =
             |from: &str, action: &str| format!("{} ON CONFLICT ({key}) DO {action}", insert(table, name, from));
         if table.mode == Mode::InsertOrIgnore || others.is_empty() {
-            return Self { statement: insert(rows, "NOTHING"), typed: None, batching: Batching::AllRows, audit: None };
+            return Self {
+                statement: insert(rows, "NOTHING"),
+                typed: None,
+                batching: Batching::AllRows,
+                audit: None,
+                guard: None,
+            };
         }
         let mut update =
             format!("UPDATE SET {}", list(others.iter().map(|other| format!("{0} = excluded.{0}", other.quoted()))));
@@ -172,6 +203,7 @@ impl Keyed {
             typed: None,
             batching: Batching::DistinctKeys { compared, last_wins },
             audit: None,
+            guard: None,
         }
     }
 

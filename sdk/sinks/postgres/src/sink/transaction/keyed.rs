@@ -40,7 +40,9 @@ impl Transaction {
         let (target, keyed, rows) = match runs.as_slice() {
             [] => return Ok(()),
             [(target @ Target { keyed: Some(keyed), .. }, rows)]
-                if rows.len() >= MIN_PIPELINED_BYTES && audit(target, &self.settings).is_none() =>
+                if rows.len() >= MIN_PIPELINED_BYTES
+                    && keyed.guard.is_none()
+                    && audit(target, &self.settings).is_none() =>
             {
                 (*target, keyed, rows)
             }

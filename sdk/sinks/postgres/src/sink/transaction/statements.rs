@@ -32,6 +32,9 @@ impl<'a> Statements<'a> {
     pub(super) fn add(&mut self, target: &'a Target, rows: Bytes, settings: &Settings) -> bool {
         match (&target.keyed, &target.insert) {
             (Some(keyed), _) => {
+                if let Some(guard) = &keyed.guard {
+                    self.push(target, guard, rows.clone(), None);
+                }
                 for (statement, rows) in keyed.statements(rows) {
                     self.push(target, statement, rows, audit(target, settings));
                 }

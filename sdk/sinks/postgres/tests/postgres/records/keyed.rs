@@ -81,14 +81,18 @@ async fn pipelined_statements_keep_their_order_and_their_last_rows() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_column_skips_older_upserts_and_deletes() {
     let (mut random, mut shop) = (StdRng::seed_from_u64(38), Shop::start().await);
+    let mut deleted = [-1; 8];
     let change = |n: u32| {
         let (id, v, is_gone) = (random.random_range(0..8), random.random_range(0..12), random.random_ratio(1, 6));
+        if is_gone {
+            deleted[id] = deleted[id].max(v);
+        }
         let upsert = format!(
             "INSERT INTO t VALUES ({id}, {v}, {n}) ON CONFLICT (id) DO UPDATE SET v = {v}, n = {n} WHERE t.v <= {v};"
         );
         match is_gone {
             true => (json!({"id": id, "v": v, "gone": true}), format!("DELETE FROM t WHERE id = {id} AND v <= {v};")),
-            false => (json!({"id": id, "v": v, "n": n}), upsert),
+            false => (json!({"id": id, "v": v, "n": n}), if deleted[id] > v { String::new() } else { upsert }),
         }
     };
     let (records, script): (Vec<_>, String) = (0..120).map(change).unzip();
@@ -109,6 +113,38 @@ async fn a_version_column_skips_older_upserts_and_deletes() {
         shop.table::<Value>().version_column("v").build().is_err()
             && upserts(&shop).version_column("id").build().is_err()
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_older_upsert_waits_for_the_delete_of_a_missing_row_and_stays_out_until_that_expires() {
+    use ratified::{Epoch, TwoPhaseSink as _, TxnContext, TxnId};
+
+    let mut shop = Shop::start().await;
+    shop.create("CREATE TABLE t (id int PRIMARY KEY, v int NOT NULL)");
+    let write = async |client: &str, record: Value| {
+        let sink = upserts(&shop).version_column("v").build().unwrap();
+        let id = TxnId::from_bytes(*uuid::Uuid::now_v7().as_bytes()).unwrap();
+        let txn = TxnContext::new(client.parse().unwrap(), id, Epoch::FIRST);
+        let mut writer = sink.direct_writer().await.unwrap().unwrap().writer;
+        let mut handle = writer.begin(&txn).await.unwrap();
+        writer.try_write(&txn, &mut handle, &mut vec![record]).await.unwrap().unwrap();
+        writer.pre_commit(&txn, &mut handle).await.unwrap();
+        async move { writer.decide(&txn, &handle).await.unwrap() }
+    };
+    let delete = write("first", json!({"id": 1, "v": 2, "gone": true})).await;
+    tokio::join!(async { write("second", json!({"id": 1, "v": 1})).await.await }, async {
+        while shop.server.sql("SELECT count(*) FROM pg_locks WHERE NOT granted") == "0" {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+        delete.await;
+    });
+    assert_eq!(shop.rows(), "");
+    let keys = shop.server.sql("SELECT oid::regclass FROM pg_class WHERE relname LIKE 'deleted%' AND relkind = 'r'");
+    shop.server.sql(&format!("UPDATE {keys} SET ratified_expires_at = now()"));
+    for id in [2, 1] {
+        write("second", json!({"id": id, "v": 1})).await.await;
+    }
+    assert_eq!(shop.rows(), "(1,1) (2,1)");
 }
 
 /// The function's text has no `RETURN NULL`, so the startup check accepts it.
@@ -132,10 +168,12 @@ async fn a_change_that_a_trigger_skips_is_a_dead_letter_and_a_change_without_eff
         row(5, 1, "spam"),
         row(6, 1, "new"),
         row(7, 1, "gone"),
+        row(8, 2, "gone"),
+        row(8, 1, "late"),
     ];
-    let by_arrival = "(locked,5,3) (new,1,6) (old,5,2) (stale,4,1)";
+    let by_arrival = "(late,1,8) (locked,5,3) (new,1,6) (old,5,2) (stale,4,1)";
     let by_version = "(locked,5,3) (new,1,6) (old,5,1) (old,5,2) (old,5,4)";
-    let ignored = "(locked,5,3) (new,1,6) (old,5,1) (old,5,2)";
+    let ignored = "(late,1,8) (locked,5,3) (new,1,6) (old,5,1) (old,5,2)";
     let mut shop = Shop::start().await;
     let sink = |shop: &Shop| upserts(shop).unknown_fields(ratified::UnknownFields::Ignore);
     for (change, sink, letters, rows) in [
