@@ -36,7 +36,7 @@ select_area() {
       ONLY='not binary(postgres) | package(pg-mirror)'
       KILLS=mirror NEEDS=(postgres18)
       ;;
-    kafka) PACKAGES=(ratified-kafka kafka-relay) KILLS=kafka NEEDS=(servers kafka) ;;
+    kafka) PACKAGES=(ratified-avro ratified-kafka kafka-relay) KILLS=kafka NEEDS=(servers kafka) ;;
     pulsar) PACKAGES=(ratified-pulsar pulsar-relay) KILLS=pulsar NEEDS=(pulsar) ;;
     object-store) PACKAGES=(ratified-object-store) KILLS='objects|s3|columnar' NEEDS=(servers) ;;
     delta) PACKAGES=(ratified-lake ratified-delta) KILLS=delta NEEDS=(servers) ;;

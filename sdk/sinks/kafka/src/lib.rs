@@ -42,8 +42,6 @@
 //!
 //! `docs/connectors/kafka.md` covers topic settings, ACLs and errors.
 
-#[cfg(feature = "avro")]
-mod avro;
 mod connection;
 mod ends;
 mod events;

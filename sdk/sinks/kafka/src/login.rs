@@ -1,5 +1,5 @@
 //! The first answer of a cluster. However often brokers refuse a login, librdkafka tries again, and does not tell the call that waits for an
-//! answer: what it says beside that is listened to here, so that a wrong password is an error at once and not a timeout.
+//! answer: what it says beside that is listened to here, so that a wrong password is an error after 15 seconds and not a timeout.
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError},
@@ -16,6 +16,9 @@ use crate::{
 
 /// How long the first attempt waits. Each later one waits twice as long as the last, for brokers that are slow.
 const FIRST_ATTEMPT: Duration = Duration::from_secs(1);
+
+/// A refusal is final if it outlasts the attempt of this length. A broker that is starting refuses valid logins too.
+const LAST_REFUSED_ATTEMPT: Duration = Duration::from_secs(8);
 
 /// What brokers said when they refused to let a client in.
 #[derive(Debug, Default)]
@@ -66,7 +69,10 @@ pub(crate) fn first_answer<T>(
             Err(error) => error,
         };
         if let Some(reason) = refusal.reason().clone() {
-            return Err(Unanswered::Refused(reason));
+            if attempt >= LAST_REFUSED_ATTEMPT || left <= attempt {
+                return Err(Unanswered::Refused(reason));
+            }
+            tracing::warn!(reason, "Kafka refused the login; retrying");
         }
         if let Some(reason) = brokers.token_failure() {
             return Err(Unanswered::NoToken(reason));
@@ -91,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_login_is_told_after_the_attempt_during_which_it_was_heard() {
+    fn a_refused_login_is_an_error_once_it_has_lasted() {
         let (refusal, asked) = (Refusal::default(), RefCell::new(Vec::new()));
         let answer = first_answer::<()>(&brokers(3600), &refusal, |patience| {
             asked.borrow_mut().push(patience.as_secs());
@@ -104,14 +110,15 @@ mod tests {
         let expected = "Kafka authentication failed: Invalid username or password. Check the sasl.* and ssl.* \
                         properties, or the OAuth token";
         assert_eq!(answer.unwrap_err().to_string(), expected);
-        assert_eq!(*asked.borrow(), [1, 2]);
+        assert_eq!(*asked.borrow(), [1, 2, 4, 8]);
     }
 
     #[test]
     fn an_answer_ends_what_was_refused_before() {
         let refusal = Refusal::default();
         refusal.hear(&DriverError::Global(Code::Authentication), "not yet");
-        assert_eq!(first_answer(&brokers(1), &refusal, |_| Ok(7)).unwrap(), 7);
+        let third_attempt = |timeout: Duration| if timeout.as_secs() < 4 { Err(SILENCE) } else { Ok(7) };
+        assert_eq!(first_answer(&brokers(60), &refusal, third_attempt).unwrap(), 7);
         let silent = first_answer::<()>(&brokers(1), &refusal, |_| Err(SILENCE));
         assert!(silent.unwrap_err().to_string().starts_with("no Kafka broker responded: "));
     }

@@ -3,21 +3,25 @@
 use std::{
     collections::{BTreeSet, HashMap},
     fmt,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use ratified_avro::Schema;
 use ratified_runtime::{BoxError, Cause, Tls, author::http_client, protocol::Escaped};
 use reqwest::{
     Client, StatusCode, Url,
-    header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue},
+    header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::sync::OnceCell;
 
 use super::AVRO;
-use crate::{KafkaError, avro::Schema};
+use crate::KafkaError;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
@@ -32,8 +36,11 @@ type Authorization = Arc<dyn Fn() -> Result<String, BoxError> + Send + Sync>;
 /// A timeout, status 429 or a server error makes a job retry. A rejected credential stops it.
 #[derive(Clone)]
 pub struct SchemaRegistry {
-    url: Url,
+    urls: Arc<[Url]>,
+    /// The URL that has responded last.
+    current: Arc<AtomicUsize>,
     authorization: Option<Authorization>,
+    headers: Vec<(HeaderName, HeaderValue)>,
     tls: Tls,
     pub(super) dead_letter_ids: Arc<BTreeSet<u32>>,
     client: Arc<OnceCell<Client>>,
@@ -42,7 +49,7 @@ pub struct SchemaRegistry {
 
 impl fmt::Debug for SchemaRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SchemaRegistry").field("url", &self.url.as_str()).finish_non_exhaustive()
+        f.debug_struct("SchemaRegistry").field("url", &self.urls()).finish_non_exhaustive()
     }
 }
 
@@ -65,6 +72,16 @@ pub(super) struct Reference {
     pub(super) version: u32,
 }
 
+/// A version of a subject.
+#[derive(Deserialize)]
+pub(super) struct Version {
+    pub(super) id: u32,
+    #[serde(default)]
+    pub(super) version: u32,
+    #[serde(flatten)]
+    pub(super) source: Source,
+}
+
 pub(super) enum Registered {
     Avro(Schema),
     /// A schema of this language, which is not interpreted.
@@ -78,19 +95,34 @@ struct Refusal {
 }
 
 impl SchemaRegistry {
-    /// A registry at a URL such as `https://registry:8081`, or `http://apicurio:8080/apis/ccompat/v6`.
+    /// A registry at a URL such as `https://registry:8081`, or `http://apicurio:8080/apis/ccompat/v6`. Separate the
+    /// URLs of several instances by commas; the next one is used when one is unavailable.
     ///
     /// # Errors
-    /// [`KafkaError::OutOfBounds`] if the URL is invalid or contains credentials.
+    /// [`KafkaError::OutOfBounds`] if a URL is invalid or contains credentials.
     pub fn new(url: &str) -> Result<Self, KafkaError> {
         let is_valid = |url: &Url| {
             matches!(url.scheme(), "http" | "https") && url.username().is_empty() && url.password().is_none()
         };
         let bounds = "an http or https URL without credentials; pass those to basic_auth";
-        let url =
-            Url::parse(url).ok().filter(is_valid).ok_or(KafkaError::OutOfBounds { key: "the registry", bounds })?;
-        let (authorization, tls, dead_letter_ids, client, cache) = Default::default();
-        Ok(Self { url, authorization, tls, dead_letter_ids, client, cache })
+        let urls: Option<_> = url.split(',').map(|url| Url::parse(url.trim()).ok().filter(is_valid)).collect();
+        let urls = urls.ok_or(KafkaError::OutOfBounds { key: "the registry", bounds })?;
+        let (current, authorization, headers, tls, dead_letter_ids, client, cache) = Default::default();
+        Ok(Self { urls, current, authorization, headers, tls, dead_letter_ids, client, cache })
+    }
+
+    /// Adds a header to each request, such as Confluent Cloud's `target-sr-cluster`.
+    ///
+    /// # Errors
+    /// [`KafkaError::OutOfBounds`] if HTTP does not allow the name or the value.
+    pub fn header(mut self, name: &str, value: &str) -> Result<Self, KafkaError> {
+        let invalid =
+            KafkaError::OutOfBounds { key: "a header of the registry", bounds: "a valid HTTP name and value" };
+        let (name, mut value) =
+            HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok()).ok_or(invalid)?;
+        value.set_sensitive(true);
+        self.headers.push((name, value));
+        Ok(self)
     }
 
     /// Authenticates with a user and password, such as an API key and its secret.
@@ -156,7 +188,7 @@ impl SchemaRegistry {
             if seen.len() >= MAX_REFERENCES {
                 return Err(Cause::new(format!("a schema in {self} has over {MAX_REFERENCES} references")));
             } else if seen.insert((subject.clone(), version)) {
-                let found = self.request(&["subjects", &subject, "versions", &version.to_string()], None).await?;
+                let found = self.version(&subject, version).await?;
                 let missing =
                     || Cause::new(format!("{self} lacks version {version} of {subject:?}, which a schema refers to"));
                 open.push(found.ok_or_else(missing)?);
@@ -166,18 +198,63 @@ impl SchemaRegistry {
             .map_err(|why| Cause::new(format!("an Avro schema for {self} is invalid: {}", Escaped(&why))))
     }
 
+    /// The newest version that is not deleted.
+    pub(super) async fn latest(&self, subject: &str) -> Result<Option<Version>, Cause> {
+        self.request(&["subjects", subject, "versions", "latest"], None).await
+    }
+
+    /// Also finds a soft-deleted version, which other schemas and old messages may still use.
+    pub(super) async fn version<T: DeserializeOwned>(&self, subject: &str, version: u32) -> Result<Option<T>, Cause> {
+        self.query(&["subjects", subject, "versions", &version.to_string()], Some("deleted=true"), None).await
+    }
+
     /// A POST if there is a body, and else a GET. `None` if the registry lacks the subject, version or schema.
     pub(super) async fn request<T: DeserializeOwned>(
         &self,
         path: &[&str],
         body: Option<&Source>,
     ) -> Result<Option<T>, Cause> {
-        let (status, bytes) = self.send(path, body).await?;
+        self.query(path, None, body).await
+    }
+
+    /// Tries each URL once.
+    async fn query<T: DeserializeOwned>(
+        &self,
+        path: &[&str],
+        query: Option<&str>,
+        body: Option<&Source>,
+    ) -> Result<Option<T>, Cause> {
+        let mut result = Ok(None);
+        for (index, base) in self.urls.iter().enumerate().cycle().skip(self.current.load(Relaxed)).take(self.urls.len())
+        {
+            let mut url = base.clone();
+            if let Ok(mut segments) = url.path_segments_mut() {
+                segments.pop_if_empty().extend(path);
+            }
+            if let Some(query) = query {
+                url.set_query(Some(&base.query().map_or_else(|| query.to_owned(), |own| format!("{own}&{query}"))));
+            }
+            match self.send(url, body).await.and_then(|(status, bytes)| self.interpret(path, status, bytes)) {
+                Err(error) if error.is_temporary() => result = Err(error),
+                responded => {
+                    self.current.store(index, Relaxed);
+                    result = responded;
+                    break;
+                }
+            }
+        }
+        let invalid = |error| {
+            let request = Escaped(&path.join("/")).to_string();
+            Cause::new(format!("the response of {self} to /{request} is invalid: {error}; check the URL"))
+        };
+        result?.map(|bytes| serde_json::from_slice(&bytes).map_err(invalid)).transpose()
+    }
+
+    /// The body of a successful response.
+    fn interpret(&self, path: &[&str], status: StatusCode, bytes: Vec<u8>) -> Result<Option<Vec<u8>>, Cause> {
         let request = format!("/{}", Escaped(&path.join("/")));
         if status.is_success() {
-            let invalid =
-                |error| Cause::new(format!("the response of {self} to {request} is invalid: {error}; check the URL"));
-            return serde_json::from_slice(&bytes).map(Some).map_err(invalid);
+            return Ok(Some(bytes));
         }
         let Refusal { error_code, message } = serde_json::from_slice(&bytes).unwrap_or_default();
         let said = message.map(|message| format!(" ({:.500})", Escaped(&message).to_string())).unwrap_or_default();
@@ -192,15 +269,13 @@ impl SchemaRegistry {
         })
     }
 
-    async fn send(&self, path: &[&str], body: Option<&Source>) -> Result<(StatusCode, Vec<u8>), Cause> {
-        let (client, mut url) = (self.client.get_or_try_init(async || http_client(&self.tls)).await?, self.url.clone());
-        if let Ok(mut segments) = url.path_segments_mut() {
-            segments.pop_if_empty().extend(path);
-        }
+    async fn send(&self, url: Url, body: Option<&Source>) -> Result<(StatusCode, Vec<u8>), Cause> {
+        let client = self.client.get_or_try_init(async || http_client(&self.tls)).await?;
         let mut request = match body {
             Some(body) => client.post(url).header(CONTENT_TYPE, "application/vnd.schemaregistry.v1+json").json(body),
             None => client.get(url),
         };
+        request = self.headers.iter().fold(request, |request, (name, value)| request.header(name, value));
         if let Some(authorization) = self.authorization.clone() {
             let header = tokio::task::spawn_blocking(move || authorization()).await.map_err(Cause::new)?;
             let header = header.map_err(|error| Cause::temporary(format!("cannot get a token for {self}: {error}")))?;
@@ -220,6 +295,10 @@ impl SchemaRegistry {
         Ok((response.status(), bytes))
     }
 
+    fn urls(&self) -> String {
+        self.urls.iter().map(Url::as_str).collect::<Vec<_>>().join(",")
+    }
+
     fn unreachable(&self, error: reqwest::Error) -> Cause {
         let fact = format!("cannot reach {self}: {}", Cause::new(error.without_url()));
         // rustls has no error type that survives the client's wrappers.
@@ -232,6 +311,6 @@ impl SchemaRegistry {
 
 impl fmt::Display for SchemaRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the Schema Registry at {}", self.url)
+        write!(f, "the Schema Registry at {}", self.urls())
     }
 }

@@ -2,10 +2,11 @@
 
 mod client;
 mod read;
+mod schemas;
 mod write;
 
 pub use self::{client::SchemaRegistry, write::RegistrySchema};
-pub(crate) use self::{read::Schemas, write::Framing};
+pub(crate) use self::{schemas::Schemas, write::Framing};
 
 /// The registry's name for a schema language.
 const AVRO: &str = "AVRO";

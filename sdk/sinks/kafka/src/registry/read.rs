@@ -1,60 +1,35 @@
 //! Sources of framed values.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::sync::Arc;
 
-use ratified_runtime::{Cause, value::from_json};
+use ratified_avro::{Problem, Schema, read_datum, with_length};
+use ratified_runtime::{Cause, protocol::Escaped, value::from_json};
 use serde::de::{DeserializeOwned, value::UnitDeserializer};
 
-use super::{AVRO, JSON, SchemaRegistry, client::Registered};
+use super::{AVRO, JSON, SchemaRegistry, Schemas, client::Registered};
 use crate::{
     KafkaEvent, KafkaGroup, KafkaMessage, KafkaSource, KafkaTyped,
-    avro::{NodeSet, Problem, read_datum},
-    source::typed::Undecoded,
+    source::typed::{Part, Undecoded},
 };
 
-const WAY_OUT: &str = "SchemaRegistry::dead_letter_schema";
-
-/// For each schema id, the nodes that one Rust type has not read yet.
-type Proofs = Mutex<BTreeMap<u32, NodeSet>>;
-
-/// The schemas that a source has met.
-#[derive(Clone, Default)]
-pub(crate) struct Schemas {
-    registry: Option<SchemaRegistry>,
-    known: BTreeMap<u32, Arc<Registered>>,
-}
+pub(super) const WAY_OUT: &str = "SchemaRegistry::dead_letter_schema";
 
 impl Schemas {
-    fn of(registry: &SchemaRegistry) -> Self {
-        Self { registry: Some(registry.clone()), known: BTreeMap::new() }
-    }
-
-    /// These schemas and the one that `message` needs.
-    pub(crate) async fn with(&self, id: u32, message: &KafkaMessage) -> Result<Self, Cause> {
-        let registry = self.registry.as_ref().ok_or_else(|| Cause::new("the source has no registry"))?;
-        let schema = registry.by_id(id).await?.ok_or_else(|| {
-            Cause::new(format!(
-                "{} has schema id {id}, which {registry} does not know; check that this is the producers' registry, or \
-                 make such records dead letters with {WAY_OUT}({id})",
-                message.place()
-            ))
-        })?;
-        let mut schemas = self.clone();
-        schemas.known.insert(id, schema);
-        Ok(schemas)
+    fn reading(mut self, registry: &SchemaRegistry, part: Part, language: &str) -> Self {
+        self.registry = Some(registry.clone());
+        self.parts.extend((language == AVRO).then_some(part));
+        self
     }
 
     #[inline]
     fn decode<T: DeserializeOwned>(
         &self,
         language: &str,
-        framed: Option<&[u8]>,
-        proofs: Option<&Proofs>,
+        message: &KafkaMessage,
+        part: Part,
+        may_defer: bool,
     ) -> Result<T, Undecoded> {
-        let (id, payload) = match framed {
+        let (id, payload) = match if part == Part::Key { message.key.as_deref() } else { message.value.as_deref() } {
             Some([0, a, b, c, d, payload @ ..]) => (u32::from_be_bytes([*a, *b, *c, *d]), payload),
             Some(_) => return Err(Undecoded::Invalid("it does not start with a zero byte and a schema id".to_owned())),
             None => {
@@ -62,28 +37,28 @@ impl Schemas {
                 return T::deserialize(UnitDeserializer::new()).map_err(absent);
             }
         };
-        let decoded = match self.known.get(&id).map(Arc::as_ref) {
+        let decoded = match self.plan(id, &message.topic, part).map(|plan| (plan, &plan.schema)) {
             None if self.registry.as_ref().is_some_and(|registry| registry.dead_letter_ids.contains(&id)) => {
                 Err(Problem::Invalid("it is listed in dead_letter_schema".to_owned()))
             }
-            None => return Err(Undecoded::NeedsSchema(id)),
-            Some(Registered::Avro(schema)) if language == AVRO => match proofs.zip(schema.deciding) {
-                Some((proofs, deciding)) => {
-                    let mut proofs = proofs.lock().unwrap_or_else(PoisonError::into_inner);
-                    let unproven = proofs.entry(id).or_insert(deciding);
-                    if *unproven == 0 {
-                        return Err(Undecoded::Deferred);
+            None => return Err(Undecoded::NeedsSchema(part, id)),
+            Some((plan, _)) if may_defer && plan.is_proven() => return Err(Undecoded::Deferred),
+            Some((plan, Registered::Avro(schema))) if language == AVRO => {
+                // Confluent's serializers write no length for this schema.
+                let datum = schema.is_bytes().then(|| with_length(payload));
+                read_datum(schema, datum.as_deref().unwrap_or(payload)).map(|(value, visited)| {
+                    if may_defer {
+                        plan.prove(visited);
                     }
-                    read_datum(schema, payload).inspect(|(_, visited)| *unproven &= !visited).map(|(value, _)| value)
-                }
-                None => read_datum(schema, payload).map(|(value, _)| value),
-            },
-            Some(Registered::Other(kind)) if kind == language && proofs.is_some() => return Err(Undecoded::Deferred),
-            Some(Registered::Other(kind)) if kind == language => {
+                    value
+                })
+            }
+            Some((_, Registered::Other(kind))) if kind == language && may_defer => return Err(Undecoded::Deferred),
+            Some((_, Registered::Other(kind))) if kind == language => {
                 let text = str::from_utf8(payload).map_err(|error| error.to_string());
                 text.and_then(|text| from_json(text).map_err(|error| error.to_string())).map_err(Problem::Invalid)
             }
-            Some(other) => {
+            Some((_, other)) => {
                 let kind = if let Registered::Other(kind) = other { kind } else { AVRO };
                 Err(Problem::Mismatch(format!("its language is {kind:?}, not {language:?}")))
             }
@@ -112,19 +87,17 @@ fn typed<T: DeserializeOwned + 'static, S>(
     registry: &SchemaRegistry,
     language: &'static str,
 ) -> KafkaTyped<T, S> {
-    let proofs = Proofs::default();
     let decode = move |message: &KafkaMessage, schemas: &Schemas, may_defer: bool| {
-        schemas
-            .decode(language, message.value.as_deref(), may_defer.then_some(&proofs))
-            .map_err(|problem| of_part("value", problem))
+        schemas.decode(language, message, Part::Value, may_defer).map_err(|problem| of_part("value", problem))
     };
-    KafkaTyped::new(source, Schemas::of(registry), Arc::new(decode))
+    KafkaTyped::new(source, Schemas::default().reading(registry, Part::Value, language), Arc::new(decode))
 }
 
 macro_rules! registry_formats {
     ($($source:ty),*) => {$(
         impl $source {
-            /// Deserializes each value from Avro, with the schema that its id names. Fields are matched by name.
+            /// Deserializes each value from Avro, with the schema that its id names. That schema is resolved against
+            /// the topic's [reader schema](KafkaTyped::reader_schema), and fields are matched by name.
             ///
             /// A damaged value is an unreadable record, and so is a tombstone unless `T` is an `Option`. At a schema that is
             /// unknown or cannot fill `T`, the job commits the earlier records and stops.
@@ -141,6 +114,22 @@ macro_rules! registry_formats {
 }
 
 registry_formats!(KafkaSource, KafkaGroup);
+
+impl<T: 'static, S> KafkaTyped<T, S> {
+    /// Resolves every Avro value against this schema, strictly by the specification.
+    ///
+    /// By default, a topic's reader schema is the newest version of its subject at the job's first start. Later versions
+    /// add their new fields to it, and never change the name or the unit of a field that it has.
+    ///
+    /// # Errors
+    /// The text is not an Avro schema.
+    pub fn reader_schema(self, text: &str) -> Result<Self, Cause> {
+        let invalid = |why: String| Cause::new(format!("the reader schema is invalid: {}", Escaped(&why)));
+        let mut schemas = self.decoder.schemas.clone();
+        schemas.reader = Some(Arc::new(Schema::parse([text]).map_err(invalid)?));
+        Ok(Self::new(self.source, schemas, self.decoder.decode.clone()))
+    }
+}
 
 impl<T: 'static, S> KafkaTyped<KafkaEvent<T>, S> {
     /// Deserializes each key from Avro. Use an `Option` if some records have no key. Values then use this registry too.
@@ -163,12 +152,12 @@ impl<T: 'static, S> KafkaTyped<KafkaEvent<T>, S> {
     ) -> KafkaTyped<KafkaEvent<T, K>, S> {
         let event = self.decoder.decode.clone();
         let decode = move |message: &KafkaMessage, schemas: &Schemas, _| {
-            let key =
-                schemas.decode(language, message.key.as_deref(), None).map_err(|problem| of_part("key", problem))?;
+            let key = schemas.decode(language, message, Part::Key, false).map_err(|problem| of_part("key", problem))?;
             let KafkaEvent { value, topic, partition, offset, timestamp_ms, headers, .. } =
                 event(message, schemas, false)?;
             Ok(KafkaEvent { value, key, topic, partition, offset, timestamp_ms, headers })
         };
-        KafkaTyped::new(self.source, Schemas::of(registry), Arc::new(decode))
+        let schemas = self.decoder.schemas.clone().reading(registry, Part::Key, language);
+        KafkaTyped::new(self.source, schemas, Arc::new(decode))
     }
 }

@@ -2,18 +2,16 @@
 
 use std::sync::Arc;
 
+use ratified_avro::{Problem, Schema, to_datum};
 use ratified_runtime::{Cause, SinkError, author::json_line};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OnceCell;
 
 use super::{
     AVRO, JSON, SchemaRegistry,
-    client::{Reference, Source},
+    client::{Reference, Registered, Source, Version},
 };
-use crate::{
-    Brokers, KafkaSink, KafkaSinkBuilder, KafkaTypedSink,
-    avro::{Problem, Schema, to_datum},
-};
+use crate::{Brokers, KafkaSink, KafkaSinkBuilder, KafkaTypedSink, sink::keys::KeyProbe, source::typed::Part};
 
 /// The schema that a sink writes with. It is looked up when the job starts.
 #[derive(Debug, Clone)]
@@ -31,6 +29,9 @@ impl RegistrySchema {
     }
 
     /// The subject's newest version at the time the job starts.
+    ///
+    /// A key's bytes include its schema id, so another version would move it to another partition. Keys therefore keep the
+    /// version that the topic's newest key has.
     pub fn latest() -> Self {
         Self { text: None, subject: None, references: Vec::new(), registers: false }
     }
@@ -61,6 +62,8 @@ pub(crate) struct Framing {
     schema: RegistrySchema,
     subject: String,
     language: &'static str,
+    /// Set for keys.
+    keys: Option<KeyProbe>,
     /// The id, and the schema if it is Avro.
     found: OnceCell<(u32, Option<Schema>)>,
 }
@@ -70,17 +73,10 @@ struct Id {
     id: u32,
 }
 
-#[derive(Deserialize)]
-struct Version {
-    id: u32,
-    #[serde(flatten)]
-    source: Source,
-}
-
 impl Framing {
-    fn new(registry: &SchemaRegistry, schema: RegistrySchema, subject: String, language: &'static str) -> Arc<Self> {
+    fn new(registry: &SchemaRegistry, schema: RegistrySchema, subject: String, language: &'static str) -> Self {
         let (registry, subject) = (registry.clone(), schema.subject.clone().unwrap_or(subject));
-        Arc::new(Self { registry, schema, subject, language, found: OnceCell::new() })
+        Self { registry, schema, subject, language, keys: None, found: OnceCell::new() }
     }
 
     /// Asks the registry, unless it has already responded.
@@ -93,19 +89,65 @@ impl Framing {
 
     async fn find(&self) -> Result<(u32, Option<Schema>), Cause> {
         let Self { registry, subject, language, .. } = self;
-        let Version { id, source } = match &self.schema.text {
+        let Version { id, version, source } = match &self.schema.text {
             Some(text) => self.look_up(text).await?,
-            None => registry.request(&["subjects", subject, "versions", "latest"], None).await?.ok_or_else(|| {
+            None => registry.latest(subject).await?.ok_or_else(|| {
                 Cause::new(format!("{registry} has no subject {subject:?}; register a schema, or correct the subject"))
             })?,
         };
-        match source.schema_type.as_deref().unwrap_or(AVRO) {
+        let newest = match source.schema_type.as_deref().unwrap_or(AVRO) {
             kind if kind != *language => {
-                Err(Cause::new(format!("subject {subject:?} has a schema of language {kind:?}, not {language:?}")))
+                let why = format!("subject {subject:?} has a schema of language {kind:?}, not {language:?}");
+                return Err(Cause::new(why));
             }
-            AVRO => Ok((id, Some(registry.parse(source).await?))),
-            _ => Ok((id, None)),
+            AVRO => (id, Some(registry.parse(source).await?)),
+            _ => (id, None),
+        };
+        match self.keys.as_ref().filter(|_| version > 1) {
+            Some(keys) => self.earlier_key_schema(keys, version, newest).await,
+            None => Ok(newest),
         }
+    }
+
+    /// The version of the topic's keys. If none is known, the oldest that differs from the newest only in comments.
+    async fn earlier_key_schema(
+        &self,
+        keys: &KeyProbe,
+        version: u32,
+        newest: (u32, Option<Schema>),
+    ) -> Result<(u32, Option<Schema>), Cause> {
+        let Self { registry, subject, .. } = self;
+        let used = match keys.newest_key().await?.as_deref() {
+            Some([0, a, b, c, d, ..]) => Some(u32::from_be_bytes([*a, *b, *c, *d])),
+            _ => None,
+        };
+        let mut chosen = newest.clone();
+        for version in (1..version).rev().take_while(|_| used != Some(newest.0)) {
+            let Some(Version { id, .. }) = registry.version(subject, version).await? else { continue };
+            let schema = match registry.by_id(id).await?.as_deref() {
+                Some(Registered::Avro(schema)) if self.language == AVRO => Some(schema.clone()),
+                Some(Registered::Other(kind)) if kind == self.language => None,
+                _ => continue,
+            };
+            if used == Some(id) {
+                tracing::info!(
+                    subject,
+                    "keys keep schema {id}, which the topic's keys have; the newest is {}",
+                    newest.0
+                );
+                return Ok((id, schema));
+            } else if schema.is_some() && schema == newest.1 {
+                chosen = (id, schema);
+            }
+        }
+        if chosen.0 == newest.0 && used != Some(newest.0) {
+            tracing::warn!(
+                subject,
+                "keys use schema {}; any that were written with another move to other partitions",
+                newest.0
+            );
+        }
+        Ok(chosen)
     }
 
     async fn look_up(&self, text: &str) -> Result<Version, Cause> {
@@ -129,27 +171,35 @@ impl Framing {
                  RegistrySchema::register(true)"
             ))
         })?;
-        Ok(Version { id, source })
+        Ok(Version { id, version: 0, source })
     }
 
     fn encode<T: Serialize>(&self, value: &T, out: &mut Vec<u8>) -> Result<bool, SinkError> {
         let (id, schema) = self.found.get().ok_or_else(|| SinkError::unusable("the sink's schema is not loaded"))?;
         out.push(0);
         out.extend(id.to_be_bytes());
+        let start = out.len();
         let Some(schema) = schema else {
-            let start = out.len();
             json_line(value, out).map_err(SinkError::invalid_record)?;
             out.pop();
             return Ok(out.get(start..) != Some(b"null"));
         };
-        to_datum(schema, value, out).map_err(|problem| match problem {
+        let has_value = to_datum(schema, value, out).map_err(|problem| match problem {
             Problem::Invalid(why) => SinkError::invalid_record(format!("schema {id}: {why}")),
             Problem::Mismatch(why) => SinkError::unusable(format!(
-                "schema {id} of {:?} does not fit {}: {why}; change the type or the schema",
+                "schema {id} of {:?} does not fit {}: {why}; change the type, or name another schema with \
+                 RegistrySchema::new",
                 self.subject,
                 std::any::type_name::<T>()
             )),
-        })
+        })?;
+        // Confluent's serializers write no length for this schema.
+        if schema.is_bytes()
+            && let Some(last) = out.iter().skip(start).position(|byte| *byte < 0x80)
+        {
+            out.drain(start..=start + last);
+        }
+        Ok(has_value)
     }
 }
 
@@ -200,7 +250,7 @@ impl<T: Serialize> KafkaTypedSink<T, KafkaSinkBuilder> {
     }
 
     fn framed_value(mut self, registry: &SchemaRegistry, schema: RegistrySchema, language: &'static str) -> Self {
-        let framing = Framing::new(registry, schema, format!("{}-value", self.format.topic), language);
+        let framing = Arc::new(Framing::new(registry, schema, Part::Value.subject(&self.format.topic), language));
         self.format.framings.push(framing.clone());
         self.format.value = Some(Arc::new(move |value, out| framing.encode(value, out)));
         self
@@ -213,7 +263,8 @@ impl<T: Serialize> KafkaTypedSink<T, KafkaSinkBuilder> {
         language: &'static str,
         key: impl Fn(&T) -> K + Send + Sync + 'static,
     ) -> Self {
-        let framing = Framing::new(registry, schema, format!("{}-key", self.format.topic), language);
+        let framing = Framing::new(registry, schema, Part::Key.subject(&self.format.topic), language);
+        let framing = Arc::new(Framing { keys: Some(self.key_probe()), ..framing });
         self.format.framings.push(framing.clone());
         self.format.key = Some(Arc::new(move |value| {
             let mut out = Vec::new();

@@ -181,6 +181,13 @@ pub struct KafkaSinkBuilder {
     prefix: String,
 }
 
+#[cfg(feature = "avro")]
+impl KafkaSinkBuilder {
+    pub(super) fn brokers(&self) -> &Brokers {
+        &self.settings.brokers
+    }
+}
+
 impl fmt::Debug for KafkaSinkBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("KafkaSinkBuilder").field("brokers", &self.settings.brokers).finish_non_exhaustive()

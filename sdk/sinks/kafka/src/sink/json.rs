@@ -23,7 +23,7 @@ type Encoded = (Option<Bytes>, Option<Range<usize>>);
 
 /// Writes values to one topic as JSON. Created by [`KafkaSink::json`], with `S` as the builder until it is built.
 pub struct KafkaJsonSink<T, S = KafkaSink> {
-    sink: S,
+    pub(super) sink: S,
     pub(crate) format: Format<T>,
 }
 
@@ -81,6 +81,7 @@ impl<T> fmt::Debug for KafkaJsonWriter<T> {
 
 impl KafkaSink {
     /// Configures a sink that writes each value to `topic` as JSON. A value with a NaN or an infinity is rejected.
+    /// `None` with a key is a tombstone.
     pub fn json<T: Serialize>(brokers: Brokers, topic: &str) -> KafkaJsonSink<T, KafkaSinkBuilder> {
         KafkaJsonSink { sink: Self::builder(brokers, [topic]), format: Format::new(topic.into()) }
     }
@@ -91,6 +92,14 @@ impl<T> KafkaJsonSink<T, KafkaSinkBuilder> {
     #[must_use]
     pub fn key<K: Into<Bytes>>(mut self, key: impl Fn(&T) -> K + Send + Sync + 'static) -> Self {
         self.format.key = Some(Arc::new(move |value| Ok(Some(key(value).into()))));
+        self
+    }
+
+    /// Like [`key`](Self::key), for records that may have none. A [`KafkaEvent`](crate::KafkaEvent) keeps its key, also
+    /// as a tombstone, with `.optional_key(|event| event.key.clone())`.
+    #[must_use]
+    pub fn optional_key<K: Into<Bytes>>(mut self, key: impl Fn(&T) -> Option<K> + Send + Sync + 'static) -> Self {
+        self.format.key = Some(Arc::new(move |value| Ok(key(value).map(Into::into))));
         self
     }
 
@@ -169,16 +178,16 @@ impl<T: Serialize> KafkaJsonWriter<T> {
     }
 
     fn encode_one(&self, value: &T, out: &mut Vec<u8>) -> Result<Encoded, SinkError> {
+        let key = self.format.key.as_ref().map_or(Ok(None), |key| key(value))?;
         let start = out.len();
         let has_value = match &self.format.value {
             Some(encode) => encode(value, out)?,
             None => {
                 json_line(value, out).map_err(SinkError::invalid_record)?;
                 out.pop();
-                true
+                key.is_none() || out.get(start..) != Some(b"null")
             }
         };
-        let key = self.format.key.as_ref().map_or(Ok(None), |key| key(value))?;
         Ok((key, has_value.then_some(start..out.len())))
     }
 }

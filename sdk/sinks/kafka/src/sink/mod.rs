@@ -10,6 +10,8 @@ mod direct;
 mod expiry;
 mod handle;
 mod json;
+#[cfg(feature = "avro")]
+pub(crate) mod keys;
 mod limits;
 mod link;
 mod marker_log;

@@ -14,6 +14,8 @@ use super::{
 /// What a topic takes if it does not say so: Kafka's default for `max.message.bytes`.
 const DEFAULT_MAX_MESSAGE_BYTES: usize = 1_048_588;
 const CLEANUP: &str = "cleanup.policy";
+const DELETE_RETENTION_MS: &str = "delete.retention.ms";
+const MIN_DELETE_RETENTION_MS: i64 = 3_600_000;
 const RETENTION_MS: &str = "retention.ms";
 const RETENTION_BYTES: &str = "retention.bytes";
 const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
@@ -38,7 +40,7 @@ impl Plan {
             ("segment.bytes", "16777216"),
             ("segment.ms", "3600000"),
             ("min.cleanable.dirty.ratio", "0.1"),
-            ("delete.retention.ms", "3600000"),
+            (DELETE_RETENTION_MS, "3600000"),
         ];
         Self::new(brokers, own.map(|(key, value)| (key, value.to_owned())))
     }
@@ -102,7 +104,12 @@ fn check_partitions(partitions: i32) -> Result<(), String> {
 /// What must be changed.
 pub(super) fn check_markers(partitions: i32, settings: &Settings) -> Result<(), String> {
     check_partitions(partitions)?;
+    let tombstone_ms = setting(settings, DELETE_RETENTION_MS).unwrap_or(MIN_DELETE_RETENTION_MS);
     match settings.get(CLEANUP).map(String::as_str) {
+        Some("compact") if tombstone_ms < MIN_DELETE_RETENTION_MS => Err(format!(
+            "its {DELETE_RETENTION_MS} is {tombstone_ms}; raise it to {MIN_DELETE_RETENTION_MS}, or a starting job may \
+             miss that a marker was removed"
+        )),
         Some("compact") => Ok(()),
         other => Err(format!(
             "its {CLEANUP} is {}, not compact; change it, or commit markers will expire",
@@ -229,6 +236,13 @@ mod tests {
 
     fn settings(settings: &[(&str, &str)]) -> Settings {
         settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+    }
+
+    #[test]
+    fn the_marker_topic_must_keep_its_tombstones_for_an_hour() {
+        let check = |ms| check_markers(PARTITIONS, &settings(&[(CLEANUP, "compact"), (DELETE_RETENTION_MS, ms)]));
+        assert!(check("3599999").unwrap_err().contains("delete.retention.ms is 3599999; raise it"));
+        assert_eq!(check("3600000"), Ok(()));
     }
 
     fn planned(plan: Plan) -> Settings {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ratified_runtime::{Cause, job::DeadLetter};
 use serde::{Deserialize, Serialize};
 
-use super::{KafkaMessage, Settings, cluster::off_thread, probe::Probe};
+use super::{KafkaMessage, Settings, cluster::off_thread, position::ReaderIds, probe::Probe};
 use crate::{events::close, sink::is_topic};
 
 /// Bytes are encoded like a letter's content.
@@ -22,21 +22,29 @@ struct Metadata {
     /// Distinguishes an empty value from a tombstone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     empty: bool,
+    /// The reader schemas that the job had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    schemas: Option<Arc<ReaderIds>>,
 }
 
-pub(super) fn letter(record: &KafkaMessage, reason: String) -> DeadLetter {
+pub(super) fn letter(record: &KafkaMessage, reason: String, schemas: Option<Arc<ReaderIds>>) -> DeadLetter {
     let text = |bytes: &Option<Bytes>| bytes.as_ref().map(|bytes| DeadLetter::new("", bytes, "").content);
     let metadata = Metadata {
         key: text(&record.key),
         headers: record.headers.iter().map(|(name, value)| (name.clone(), text(value))).collect(),
         timestamp_ms: record.timestamp_ms,
         empty: record.value.as_ref().is_some_and(Bytes::is_empty),
+        schemas,
     };
     DeadLetter::new(record.place(), record.value.as_deref().unwrap_or_default(), reason).with_metadata(&metadata)
 }
 
+pub(super) fn schemas(letter: &DeadLetter) -> Option<Arc<ReaderIds>> {
+    serde_json::from_str::<Metadata>(letter.metadata()?).ok()?.schemas
+}
+
 fn with_metadata(record: KafkaMessage, json: &str) -> Result<KafkaMessage, Cause> {
-    let Metadata { key, headers, timestamp_ms, empty } = serde_json::from_str(json)
+    let Metadata { key, headers, timestamp_ms, empty, .. } = serde_json::from_str(json)
         .map_err(|error| Cause::invalid_record(format!("the letter's metadata is invalid: {error}")))?;
     let bytes = |text: Option<String>| {
         let mut encoded = DeadLetter::new("", "", "");

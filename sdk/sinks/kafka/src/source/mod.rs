@@ -528,7 +528,7 @@ impl JobSource for KafkaSource {
     }
 
     fn dead_letter(record: &KafkaMessage, reason: String) -> DeadLetter {
-        letters::letter(record, reason)
+        letters::letter(record, reason, None)
     }
 
     async fn run(self, job: Runner<Self>) -> Result<(), JobError> {

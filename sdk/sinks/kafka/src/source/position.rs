@@ -81,6 +81,17 @@ pub struct KafkaPosition {
     /// Set in a consumer group whose partitions have been committed together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) sharing: Option<Arc<Sharing>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) schemas: Option<Arc<ReaderIds>>,
+}
+
+/// The schema ids that make up the Avro reader schemas of a topic.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReaderIds {
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) key: Vec<u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) value: Vec<u64>,
 }
 
 /// The offsets that a partition has: `low..high`, as far as transactions are finished.

@@ -5,7 +5,7 @@ use std::{fmt, slice, sync::Arc};
 use super::{
     KafkaMessage, KafkaPosition,
     anchor::{Anchor, NO_EPOCH},
-    position::{OTHER_INPUT, Origin},
+    position::{OTHER_INPUT, Origin, ReaderIds},
 };
 
 /// Begins the topic name and the description of a position that has moved.
@@ -58,6 +58,13 @@ impl KafkaPosition {
             stored.join(", "),
             read.join(", ")
         ))
+    }
+
+    /// Replaces each topic's reader schemas.
+    pub(super) fn with_schemas(mut self, of_topic: impl Fn(&str) -> Option<Arc<ReaderIds>>) -> Self {
+        let topics = if self.topics.is_empty() { slice::from_mut(&mut self) } else { &mut self.topics[..] };
+        topics.iter_mut().for_each(|topic| topic.schemas = of_topic(&topic.origin.topic));
+        self
     }
 
     pub(super) fn after(&self, record: &KafkaMessage) -> Option<Self> {

@@ -14,8 +14,9 @@ use ratified_runtime::{
         SourceCapabilities, SourceProgress,
     },
 };
+use serde::{Serialize, Serializer};
 
-use super::{KafkaMessage, KafkaPosition, KafkaSource};
+use super::{KafkaMessage, KafkaPosition, KafkaSource, letters, position::ReaderIds};
 #[cfg(feature = "avro")]
 use crate::registry::Schemas;
 use crate::{
@@ -23,7 +24,7 @@ use crate::{
     group::{Wrap, operate_source},
 };
 
-/// A decoded value with the other parts of its record.
+/// A decoded value with the other parts of its record. It serializes as its value alone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KafkaEvent<T, K = Option<Bytes>> {
@@ -43,11 +44,31 @@ pub struct KafkaEvent<T, K = Option<Bytes>> {
     pub headers: Vec<(String, Option<Bytes>)>,
 }
 
+impl<T: Serialize, K> Serialize for KafkaEvent<T, K> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.value.serialize(serializer)
+    }
+}
+
 impl<T, K> KafkaEvent<T, K> {
+    /// Replaces the value, and keeps the key and the other parts.
+    pub fn map<U>(self, change: impl FnOnce(T) -> U) -> KafkaEvent<U, K> {
+        let Self { value, key, topic, partition, offset, timestamp_ms, headers } = self;
+        KafkaEvent { value: change(value), key, topic, partition, offset, timestamp_ms, headers }
+    }
+
     pub(crate) fn new(value: T, key: K, message: &KafkaMessage) -> Self {
         let KafkaMessage { topic, partition, offset, timestamp_ms, headers, .. } = message.clone();
         Self { value, key, topic, partition, offset, timestamp_ms, headers }
     }
+}
+
+/// The part of a record that has a schema.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(not(feature = "avro"), allow(dead_code, reason = "only registry formats have schemas"))]
+pub(crate) enum Part {
+    Key,
+    Value,
 }
 
 /// Why a record has no value.
@@ -59,7 +80,7 @@ pub(crate) enum Undecoded {
     /// No record with its schema can be read, so the job stops.
     Mismatch(String),
     /// The schema with this id must be fetched first.
-    NeedsSchema(u32),
+    NeedsSchema(Part, u32),
     /// The record cannot stop the job, so the transform's thread decodes it.
     Deferred,
 }
@@ -67,6 +88,21 @@ pub(crate) enum Undecoded {
 #[cfg(not(feature = "avro"))]
 #[derive(Clone, Default)]
 pub(crate) struct Schemas;
+
+#[cfg(not(feature = "avro"))]
+impl Schemas {
+    fn ids(&self, _: &str) -> Option<Arc<ReaderIds>> {
+        None
+    }
+
+    fn is_outdated(&self) -> bool {
+        false
+    }
+
+    async fn refreshed(&self, _: &[Arc<str>], _: impl Fn(&str) -> Option<Arc<ReaderIds>>) -> Self {
+        Self
+    }
+}
 
 /// The last argument allows [`Undecoded::Deferred`].
 pub(crate) type Decode<T> = Arc<dyn Fn(&KafkaMessage, &Schemas, bool) -> Result<T, Undecoded> + Send + Sync>;
@@ -97,8 +133,8 @@ impl<T, S: fmt::Debug> fmt::Debug for KafkaTyped<T, S> {
 pub struct TypedMessage<T> {
     message: KafkaMessage,
     decoder: Arc<Decoder<T>>,
-    /// Unset in a copy or a deferred record, until it is needed.
-    value: OnceLock<Result<T, Undecoded>>,
+    /// Unset in a copy or a deferred record, until it is needed. Boxed to keep those small.
+    value: OnceLock<Box<Result<T, Undecoded>>>,
 }
 
 impl<T> fmt::Debug for TypedMessage<T> {
@@ -130,7 +166,7 @@ impl Undecoded {
     fn into_reason(self) -> String {
         match self {
             Self::Invalid(why) | Self::Mismatch(why) => why,
-            Self::NeedsSchema(_) | Self::Deferred => "the record was not decoded".to_owned(),
+            Self::NeedsSchema(..) | Self::Deferred => "the record was not decoded".to_owned(),
         }
     }
 }
@@ -161,9 +197,9 @@ impl<T> KafkaTyped<T> {
         loop {
             match (self.decoder.decode)(message, &self.decoder.schemas, false) {
                 #[cfg(feature = "avro")]
-                Err(Undecoded::NeedsSchema(id)) => {
-                    let schemas = self.decoder.schemas.with(id, message).await?;
-                    self.decoder = Arc::new(Decoder { decode: self.decoder.decode.clone(), schemas });
+                Err(Undecoded::NeedsSchema(part, id)) => {
+                    let schemas = self.decoder.schemas.with(part, id, message).await?;
+                    self.replace_schemas(schemas);
                 }
                 Err(Undecoded::Mismatch(why)) => {
                     return Err(Cause::new(format!("cannot read {}: {why}", message.place())));
@@ -173,8 +209,17 @@ impl<T> KafkaTyped<T> {
         }
     }
 
+    fn replace_schemas(&mut self, schemas: Schemas) {
+        self.decoder = Arc::new(Decoder { decode: self.decoder.decode.clone(), schemas });
+    }
+
+    async fn refresh_schemas(&mut self, stored: impl Fn(&str) -> Option<Arc<ReaderIds>>) {
+        let schemas = self.decoder.schemas.refreshed(&self.source.settings.topics, stored).await;
+        self.replace_schemas(schemas);
+    }
+
     fn record(&self, message: KafkaMessage, value: Result<T, Undecoded>) -> TypedMessage<T> {
-        let value = if matches!(value, Err(Undecoded::Deferred)) { OnceLock::new() } else { value.into() };
+        let value = if matches!(value, Err(Undecoded::Deferred)) { OnceLock::new() } else { Box::new(value).into() };
         TypedMessage { message, decoder: self.decoder.clone(), value }
     }
 }
@@ -186,7 +231,9 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
 
     async fn seek(&mut self, position: Option<&KafkaPosition>) -> Result<(), Cause> {
         self.blocked = None;
-        self.source.seek(position).await
+        self.source.seek(position).await?;
+        self.refresh_schemas(|topic| position?.topic(topic)?.schemas.clone()).await;
+        Ok(())
     }
 
     async fn check_position(&mut self, position: Option<&KafkaPosition>) -> Result<(), Cause> {
@@ -198,6 +245,9 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
         if let Some((_, error)) = &self.blocked {
             return Err(error.clone());
         }
+        if self.decoder.schemas.is_outdated() {
+            self.refresh_schemas(|_| None).await;
+        }
         let before = self.source.position();
         let messages = match self.source.read(max_records).await? {
             Read::Records(messages) => messages,
@@ -207,7 +257,7 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
         let mut records: Vec<TypedMessage<T>> = Vec::with_capacity(messages.len());
         for message in messages {
             let value = match (self.decoder.decode)(&message, &self.decoder.schemas, true) {
-                Err(Undecoded::NeedsSchema(_) | Undecoded::Mismatch(_)) => self.decode(&message).await,
+                Err(Undecoded::NeedsSchema(..) | Undecoded::Mismatch(_)) => self.decode(&message).await,
                 value => Ok(value),
             };
             match value {
@@ -229,7 +279,8 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
     }
 
     fn position(&self) -> KafkaPosition {
-        self.blocked.as_ref().map_or_else(|| self.source.position(), |(position, _)| position.clone())
+        let position = self.blocked.as_ref().map_or_else(|| self.source.position(), |(position, _)| position.clone());
+        position.with_schemas(|topic| self.decoder.schemas.ids(topic))
     }
 
     fn copy_record(&self, record: &TypedMessage<T>) -> Option<TypedMessage<T>> {
@@ -237,7 +288,7 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
     }
 
     fn advance(&self, position: &KafkaPosition, record: &TypedMessage<T>) -> Option<KafkaPosition> {
-        position.after(&record.message)
+        Some(position.after(&record.message)?.with_schemas(|topic| self.decoder.schemas.ids(topic)))
     }
 
     fn capabilities(&self) -> SourceCapabilities {
@@ -267,7 +318,13 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
         request: &Relocate,
         committed: Option<&KafkaPosition>,
     ) -> Result<Option<Relocation<KafkaPosition>>, Cause> {
-        self.source.relocate(request, committed).await
+        let bare = committed.map(|position| position.clone().with_schemas(|_| None));
+        let moved = self.source.relocate(request, bare.as_ref()).await?;
+        let keep = |position: KafkaPosition| position.with_schemas(|topic| committed?.topic(topic)?.schemas.clone());
+        Ok(moved.map(|mut moved| {
+            moved.position = moved.position.take().map(keep);
+            moved
+        }))
     }
 
     async fn can_replay(&mut self, from: Option<&KafkaPosition>, to: &KafkaPosition) -> Result<Replay, Cause> {
@@ -284,6 +341,9 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<TypedMessage<T>, Cause> {
         let message = self.source.parse_letter(letter).await?;
+        let stored = letters::schemas(letter);
+        let schemas = self.decoder.schemas.refreshed(std::slice::from_ref(&message.topic), |_| stored.clone()).await;
+        self.replace_schemas(schemas);
         match self.decode(&message).await {
             Ok(value) => Ok(self.record(message, value)),
             Err(error) if error.is_temporary() => Err(error),
@@ -303,16 +363,16 @@ macro_rules! typed_values {
         type Value = T;
 
         fn value(mut record: TypedMessage<T>) -> Result<T, DeadLetter> {
-            let value = record.value.take().unwrap_or_else(|| record.decode());
+            let value = record.value.take().map_or_else(|| record.decode(), |value| *value);
             value.map_err(|why| Self::dead_letter(&record, why.into_reason()))
         }
 
         fn value_ref(record: &TypedMessage<T>) -> Option<&T> {
-            record.value.get_or_init(|| record.decode()).as_ref().ok()
+            (**record.value.get_or_init(|| Box::new(record.decode()))).as_ref().ok()
         }
 
         fn dead_letter(record: &TypedMessage<T>, reason: String) -> DeadLetter {
-            KafkaSource::dead_letter(&record.message, reason)
+            letters::letter(&record.message, reason, record.decoder.schemas.ids(&record.message.topic))
         }
     };
 }

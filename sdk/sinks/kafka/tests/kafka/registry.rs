@@ -252,6 +252,48 @@ async fn a_sink_stops_before_it_writes_with_the_wrong_schema(server: &Registry, 
     assert!(site.cluster.visible(&site.output).is_empty());
 }
 
+async fn the_reader_schema_stays_across_restarts(server: &Registry, registry: &SchemaRegistry) {
+    let site = Fixture::new(1).await;
+    let version = |name: &str, unit: &str| {
+        let time = json!({"type": "long", "logicalType": format!("timestamp-{unit}")});
+        let fields = json!([{"name": name, "aliases": ["n"], "type": time}]);
+        register(server, &format!("{}-value", site.input), record("Tick", fields))
+    };
+    let first = version("n", "micros");
+    site.put_bytes(b"k", &[framed(first, b"\x02")]);
+    site.numbers(site.source().until_end().avro(registry)).run().await.unwrap();
+    site.put_bytes(b"k", &[framed(version("renamed", "millis"), b"\x04"), framed(first, b"\x06")]);
+    // The first URL is the closed port of a server that was just stopped.
+    let closed = server.gateway().url();
+    let listed = SchemaRegistry::new(&format!("{closed},{}", server.url())).unwrap().header("x-team", "a").unwrap();
+    site.numbers(site.source().until_end().avro(&listed)).run().await.unwrap();
+    assert_eq!(site.sorted_output(), [1, 3, 2000]);
+}
+
+async fn keys_keep_their_schema_and_bytes_have_no_length(server: &Registry, registry: &SchemaRegistry) {
+    let site = Fixture::new(1).await;
+    let mut schema = record("Key", json!([{"name": "n", "type": "long"}]));
+    let mut ids = Vec::new();
+    for n in 0..2 {
+        schema["doc"] = json!(format!("version {n}"));
+        ids.push(register(server, &format!("{}-key", site.output), schema.clone()));
+        site.put(0, n..n + 1);
+        let bytes = RegistrySchema::new("\"bytes\"").register(true);
+        let sink = KafkaSink::avro(site.cluster.reached(), &site.output, registry, bytes).avro_key(
+            registry,
+            RegistrySchema::latest(),
+            |_: &bytes::Bytes| json!({"n": 7}),
+        );
+        let job = Job::named(&site.job).source(site.source().until_end().json::<u64>());
+        job.map(|n| bytes::Bytes::from(format!("v{n}"))).sink(sink).coordinator(site.url()).run().await.unwrap();
+    }
+    let expected = json!([[{"n": 7}, "b'v0'"], [{"n": 7}, "b'v1'"]]);
+    assert_eq!(site.confluent(server, "consume", &site.output, json!({})), expected);
+    let keys: Vec<_> =
+        site.cluster.visible(&site.output).into_iter().map(|record| record.key.unwrap().into_bytes()).collect();
+    assert!(ids[0] != ids[1] && keys == [framed(ids[0], b"\x0e"), framed(ids[0], b"\x0e")], "{ids:?} {keys:?}");
+}
+
 /// One test, because the registry takes long to start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn framed_records_are_exact_and_a_bad_registry_is_not_a_bad_record() {
@@ -259,6 +301,8 @@ async fn framed_records_are_exact_and_a_bad_registry_is_not_a_bad_record() {
     let gateway = server.gateway();
     let registry = secured(&gateway.url(), &gateway.ca_file()).basic_auth("user", "secret");
     Box::pin(orders_pass_through_two_schema_versions(&server, &registry)).await;
+    Box::pin(the_reader_schema_stays_across_restarts(&server, &registry)).await;
+    Box::pin(keys_keep_their_schema_and_bytes_have_no_length(&server, &registry)).await;
     Box::pin(json_has_the_same_framing(&server, &registry)).await;
     Box::pin(a_sink_stops_before_it_writes_with_the_wrong_schema(&server, &registry)).await;
     Box::pin(a_bad_registry_or_schema_causes_no_dead_letter(&server, &gateway)).await;

@@ -1,50 +1,116 @@
 //! Parses a schema into a table of nodes that refer to each other by index.
 
-use std::{collections::HashMap, fmt};
+use std::{collections::HashMap, fmt, sync::Arc};
 
 use serde_json::{Map, Value};
 
 use super::{Problem, logical::Logical};
 
-/// One bit for each of the first nodes.
-pub(crate) type NodeSet = u128;
+const DEBEZIUM_JSON: &str = "io.debezium.data.Json";
+const DEBEZIUM_DECIMAL: &str = "io.debezium.data.VariableScaleDecimal";
+
+/// One bit for each of the first nodes of a schema.
+pub type NodeSet = u128;
 
 pub(super) fn bit(index: usize) -> Option<NodeSet> {
     NodeSet::checked_shl(1, index.try_into().ok()?)
 }
 
-#[derive(Debug)]
-pub(crate) struct Schema {
-    nodes: Vec<Node>,
+/// A parsed schema. Two are equal if they differ only in comments and formatting.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Schema {
+    pub(super) nodes: Vec<Node>,
     pub(super) root: usize,
     /// A type that has read each of these nodes once fits the whole schema. `None` if no such proof is possible.
-    pub(crate) deciding: Option<NodeSet>,
+    pub deciding: Option<NodeSet>,
+    /// Has the nodes of the defaults in a resolved schema.
+    pub(super) reader: Option<Arc<Self>>,
+    /// The reader's fields that this resolved schema has no value for.
+    pub lacking: Vec<String>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Node {
     Null,
     Boolean,
-    Int(Logical),
-    Long(Logical),
+    Integer(Integer),
     Float,
     Double,
-    String,
+    String(Text),
     /// `bytes`, or `fixed` with its size.
     Bytes(Option<usize>, Logical),
-    Enum(String, Vec<String>),
+    Enum(Name, Symbols),
     Array(usize),
     Map(usize),
     Union(Vec<usize>),
-    Record(String, Vec<Field>),
+    Record(Name, Vec<Field>),
+    /// The reader's schema cannot read this part, for this reason.
+    Unfit(String),
 }
 
-#[derive(Debug)]
+/// An `int` or a `long`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Integer {
+    pub(super) is_long: bool,
+    pub(super) logical: Logical,
+    /// Only a Kafka Connect name states the logical type.
+    pub(super) is_connect: bool,
+    /// The logical type in whose unit a Rust number counts.
+    pub(super) unit: Logical,
+    /// The reader has a `float` or a `double`.
+    pub(super) is_promoted: bool,
+}
+
+/// What a `string` holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Text {
+    Plain,
+    Json,
+    /// The reader has `bytes`.
+    Bytes,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Name {
+    pub(super) full: String,
+    /// Without the namespace, as are the aliases.
+    pub(super) short: String,
+    pub(super) aliases: Vec<String>,
+    /// The record is Debezium's form of a number without a fixed scale.
+    pub(super) is_decimal: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Symbols {
+    pub(super) all: Vec<String>,
+    pub(super) default: Option<String>,
+    /// Those that the reader's schema cannot read.
+    pub(super) unfit: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Field {
     pub(super) name: String,
     pub(super) aliases: Vec<String>,
     pub(super) node: usize,
     pub(super) default: Option<Value>,
+    pub(super) source: Source,
+}
+
+/// Where a field's value comes from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Source {
+    Datum,
+    /// The datum has it, but the reader's schema does not.
+    Removed,
+    /// The encoded default. Its node is in the reader's schema.
+    Default(Vec<u8>),
+}
+
+impl Name {
+    pub(super) fn is(&self, other: &Self) -> bool {
+        self.short == other.short || self.aliases.contains(&other.short) || other.aliases.contains(&self.short)
+    }
 }
 
 impl Node {
@@ -53,25 +119,37 @@ impl Node {
         match self {
             Self::Null => "null",
             Self::Boolean => "boolean",
-            Self::Int(_) => "int",
-            Self::Long(_) => "long",
+            Self::Integer(Integer { is_long: false, .. }) => "int",
+            Self::Integer(_) => "long",
             Self::Float => "float",
             Self::Double => "double",
-            Self::String => "string",
+            Self::String(_) => "string",
             Self::Bytes(None, _) => "bytes",
             Self::Bytes(Some(_), _) => "fixed",
             Self::Array(_) => "array",
             Self::Map(_) => "map",
             Self::Union(_) => "union",
-            Self::Enum(name, _) | Self::Record(name, _) => name,
+            Self::Unfit(_) => "",
+            Self::Enum(name, _) | Self::Record(name, _) => &name.short,
         }
+    }
+
+    /// Its name, and then those that it may have in another version of its schema.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        let (promotions, aliases): (&[&str], &[String]) = match self {
+            Self::Integer(_) => (&["long", "float", "double"], &[]),
+            Self::Float => (&["double"], &[]),
+            Self::Enum(name, _) | Self::Record(name, _) => (&[], &name.aliases),
+            _ => (&[], &[]),
+        };
+        [self.name()].into_iter().chain(promotions.iter().copied()).chain(aliases.iter().map(String::as_str))
     }
 }
 
 impl fmt::Display for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Int(logical) | Self::Long(logical) | Self::Bytes(_, logical) if *logical != Logical::None => {
+            Self::Integer(Integer { logical, .. }) | Self::Bytes(_, logical) if *logical != Logical::None => {
                 logical.fmt(f)
             }
             Self::Bytes(Some(size), _) => write!(f, "fixed({size})"),
@@ -82,22 +160,39 @@ impl fmt::Display for Node {
 
 impl Schema {
     /// Parses the last text. The others define the names that it refers to, each before its first use.
-    pub(crate) fn parse<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
-        let (mut parser, mut root) = (Parser::default(), 0);
+    ///
+    /// # Errors
+    /// Why a text is no Avro schema.
+    pub fn parse<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
+        let mut parser = Parser::default();
+        let mut root = 0;
         for text in texts {
             root = parser.node(&serde_json::from_str(text).map_err(|error| error.to_string())?, "")?;
         }
-        let schema = Self { nodes: parser.nodes, root, deciding: None };
-        Ok(Self { deciding: schema.with_deciding(0, root), ..schema })
+        Ok(Self::of(parser.nodes, root))
+    }
+
+    pub(super) fn of(nodes: Vec<Node>, root: usize) -> Self {
+        let schema = Self { nodes, root, ..Self::default() };
+        Self { deciding: schema.with_deciding(0, root), ..schema }
+    }
+
+    /// Whether the whole schema is `bytes`.
+    pub fn is_bytes(&self) -> bool {
+        matches!(self.nodes.get(self.root), Some(Node::Bytes(None, _)))
     }
 
     /// A node that is used twice may meet two Rust types, and each symbol of an enum may be unknown.
     fn with_deciding(&self, set: NodeSet, index: usize) -> Option<NodeSet> {
         let set = bit(index).filter(|bit| set & bit == 0)? | set;
         match self.nodes.get(index)? {
-            Node::Enum(..) => None,
+            Node::Enum(..) | Node::Unfit(_) => None,
             Node::Array(item) | Node::Map(item) => self.with_deciding(set, *item),
-            Node::Record(_, fields) => fields.iter().try_fold(set, |set, field| self.with_deciding(set, field.node)),
+            Node::Record(name, _) if name.is_decimal => Some(set),
+            Node::Record(_, fields) => {
+                let mut stored = fields.iter().filter(|field| !matches!(field.source, Source::Default(_)));
+                stored.try_fold(set, |set, field| self.with_deciding(set, field.node))
+            }
             Node::Union(branches) => {
                 let mut values = branches.iter().filter(|branch| !matches!(self.nodes.get(**branch), Some(Node::Null)));
                 values.try_fold(set, |set, branch| self.with_deciding(set, *branch))
@@ -166,11 +261,23 @@ impl Parser {
         let node = match name {
             "null" => Node::Null,
             "boolean" => Node::Boolean,
-            "int" => Node::Int(Logical::of(name, attributes)),
-            "long" => Node::Long(Logical::of(name, attributes)),
+            "int" | "long" => {
+                let declared = Logical::of(name, attributes);
+                let connect = Logical::of_connect(text(attributes, "connect.name").unwrap_or_default());
+                let is_connect = declared == Logical::None && connect != Logical::None;
+                let logical = if is_connect { connect } else { declared };
+                Node::Integer(Integer {
+                    is_long: name == "long",
+                    logical,
+                    is_connect,
+                    unit: logical,
+                    is_promoted: false,
+                })
+            }
             "float" => Node::Float,
             "double" => Node::Double,
-            "string" => Node::String,
+            "string" if text(attributes, "connect.name") == Ok(DEBEZIUM_JSON) => Node::String(Text::Json),
+            "string" => Node::String(Text::Plain),
             "bytes" => Node::Bytes(None, Logical::of(name, attributes)),
             _ => {
                 let found = self.names.get(&full_name(name, namespace)).or_else(|| self.names.get(name));
@@ -182,22 +289,25 @@ impl Parser {
 
     fn define(&mut self, kind: &str, object: &Map<String, Value>, enclosing: &str) -> Result<usize, String> {
         let full = full_name(text(object, "name")?, text(object, "namespace").unwrap_or(enclosing));
-        let (namespace, name) = full.rsplit_once('.').unwrap_or(("", &full));
+        let (namespace, short) = full.rsplit_once('.').unwrap_or(("", &full));
+        let unqualified = |alias: String| alias.rsplit('.').next().unwrap_or_default().to_owned();
+        let aliases = texts(object.get("aliases")).into_iter().map(unqualified).collect();
+        let name = Name { full: full.clone(), short: short.to_owned(), aliases, is_decimal: full == DEBEZIUM_DECIMAL };
         // A record may refer to itself.
         let index = self.add(Node::Null);
         self.names.insert(full.clone(), index);
         let node = match kind {
-            "enum" => Node::Enum(name.to_owned(), texts(object.get("symbols"))),
+            "enum" => {
+                let default = text(object, "default").ok().map(str::to_owned);
+                Node::Enum(name, Symbols { all: texts(object.get("symbols")), default, unfit: Vec::new() })
+            }
             "fixed" => {
                 let size = member(object, "size")?.as_u64().and_then(|size| size.try_into().ok());
                 Node::Bytes(Some(size.ok_or("\"size\" is not a number")?), Logical::of(kind, object))
             }
             _ => {
                 let fields = member(object, "fields")?.as_array().ok_or("\"fields\" is not a list")?.iter();
-                Node::Record(
-                    name.to_owned(),
-                    fields.map(|field| self.field(field, namespace)).collect::<Result<_, _>>()?,
-                )
+                Node::Record(name, fields.map(|field| self.field(field, namespace)).collect::<Result<_, _>>()?)
             }
         };
         self.nodes.splice(index..=index, [node]);
@@ -211,6 +321,7 @@ impl Parser {
             aliases: texts(object.get("aliases")),
             node: self.node(member(object, "type")?, namespace)?,
             default: object.get("default").cloned(),
+            source: Source::Datum,
         })
     }
 }

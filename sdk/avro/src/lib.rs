@@ -1,12 +1,18 @@
-//! Avro's binary encoding for serde types.
+//! Avro's binary encoding for serde types, as Ratified's Kafka and Pulsar connectors use it.
 //!
-//! Fields are matched by name, so a type reads every version of a schema that has the fields it needs. Each error says
-//! whether it concerns one record or all records of the schema.
+//! A writer's schema is [resolved](Schema::resolved) against a reader's, and fields are then matched with the Rust type by
+//! name. Each error says whether it concerns one record or all records of the schema.
 
 mod de;
+mod decimal;
 mod encode;
+mod evolve;
 mod input;
+mod json;
 mod logical;
+mod readers;
+mod resolve;
+mod scalars;
 mod schema;
 #[cfg(test)]
 mod tests;
@@ -16,17 +22,19 @@ use std::fmt::Display;
 
 use serde::de::{Expected, Unexpected};
 
-pub(crate) use self::{
+pub use self::{
     de::read_datum,
-    encode::to_datum,
+    encode::{to_datum, with_length},
+    readers::{Adoption, Readers},
     schema::{NodeSet, Schema},
 };
 
 /// Bounds the recursion of schemas and values.
 const MAX_DEPTH: u32 = 100;
 
+/// Why a value cannot be read or written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Problem {
+pub enum Problem {
     /// This value is damaged, or does not fit.
     #[error("{0}")]
     Invalid(String),

@@ -9,6 +9,7 @@ use serde::{
         SerializeTupleVariant,
     },
 };
+use serde_json::{Number, Value};
 
 use super::Problem;
 
@@ -33,6 +34,22 @@ impl Tree {
 
     pub(super) fn unnamed(&self) -> &Self {
         if let Self::Named(_, inner) = self { inner.unnamed() } else { self }
+    }
+
+    pub(super) fn json(&self) -> Result<Value, Problem> {
+        let number = |number: Option<Number>| number.ok_or_else(|| Problem::invalid("JSON cannot hold this number"));
+        let entry = |(name, value): &(Cow<'static, str>, Self)| Ok((name.to_string(), value.json()?));
+        Ok(match self {
+            Self::Null => Value::Null,
+            Self::Boolean(value) => (*value).into(),
+            Self::Integer(value) => number(Number::from_i128(*value))?.into(),
+            Self::Float(value) => number(Number::from_f64(*value))?.into(),
+            Self::Text(text) => text.as_str().into(),
+            Self::Bytes(bytes) => bytes.as_slice().into(),
+            Self::List(items) => items.iter().map(Self::json).collect::<Result<_, _>>()?,
+            Self::Fields(fields) => Value::Object(fields.iter().map(entry).collect::<Result<_, Problem>>()?),
+            Self::Named(_, inner) => inner.json()?,
+        })
     }
 
     /// A scalar's value, or else its kind.

@@ -11,6 +11,16 @@ pub(super) struct Input<'de> {
     items_left: u64,
     /// The nodes of the schema that have had a value.
     pub(super) visited: super::NodeSet,
+    pub(super) fallbacks: Fallbacks,
+}
+
+/// Readings that are tried only if the Rust type rejects the plain one.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Fallbacks {
+    /// An enum's default replaces a symbol that the type lacks.
+    pub(super) default_symbols: bool,
+    /// Flattened structs and tagged enums, which hide their field types, get Kafka Connect's types as they are stored.
+    pub(super) stored_values: bool,
 }
 
 #[cold]
@@ -19,8 +29,8 @@ fn truncated() -> Problem {
 }
 
 impl<'de> Input<'de> {
-    pub(super) fn new(datum: &'de [u8]) -> Self {
-        Self { rest: datum, items_left: EMPTY_ITEMS + datum.len() as u64, visited: 0 }
+    pub(super) fn new(datum: &'de [u8], fallbacks: Fallbacks) -> Self {
+        Self { rest: datum, items_left: EMPTY_ITEMS + datum.len() as u64, visited: 0, fallbacks }
     }
 
     #[inline]

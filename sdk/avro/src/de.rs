@@ -1,23 +1,43 @@
-//! Deserializes a datum with its writer's schema.
+//! Deserializes a datum with its writer's schema, which may be resolved against a reader's.
 
-use std::{any::type_name, fmt::Display};
+use std::any::type_name;
 
-use ratified_runtime::value::{is_decimal, visit_text};
+use ratified_runtime::value::visit_text;
 use serde::de::{
-    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer as _, MapAccess, SeqAccess,
-    VariantAccess, Visitor, value::SeqDeserializer,
+    Deserialize as _, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, IgnoredAny, IntoDeserializer as _,
+    MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
 use super::{
-    MAX_DEPTH, NodeSet, Problem, Schema,
-    input::Input,
+    MAX_DEPTH, NodeSet, Problem, Schema, decimal,
+    input::{Fallbacks, Input},
     logical::Logical,
-    schema::{Field, Node, bit},
+    scalars::{
+        Hint, in_unit, is_buffering, visit_bytes, visit_decimal, visit_double, visit_float, visit_integer, visit_json,
+    },
+    schema::{Field, Node, Source, Symbols, Text, bit},
 };
 
 /// The value, and the nodes of the schema that it has used.
-pub(crate) fn read_datum<T: DeserializeOwned>(schema: &Schema, datum: &[u8]) -> Result<(T, NodeSet), Problem> {
-    let mut input = Input::new(datum);
+///
+/// # Errors
+/// The datum is damaged, or does not fit `T`.
+#[inline]
+pub fn read_datum<T: DeserializeOwned>(schema: &Schema, datum: &[u8]) -> Result<(T, NodeSet), Problem> {
+    read_with(schema, datum, Fallbacks::default()).or_else(|problem| {
+        let retry = |(default_symbols, stored_values)| {
+            read_with(schema, datum, Fallbacks { default_symbols, stored_values }).ok()
+        };
+        [(true, false), (false, true), (true, true)].into_iter().find_map(retry).ok_or(problem)
+    })
+}
+
+fn read_with<T: DeserializeOwned>(
+    schema: &Schema,
+    datum: &[u8],
+    fallbacks: Fallbacks,
+) -> Result<(T, NodeSet), Problem> {
+    let mut input = Input::new(datum, fallbacks);
     let value = T::deserialize(Datum { input: &mut input, schema, node: schema.node(schema.root)?, depth: 0 })?;
     match input.rest.len() {
         0 => Ok((value, input.visited | bit(schema.root).unwrap_or(0))),
@@ -25,31 +45,11 @@ pub(crate) fn read_datum<T: DeserializeOwned>(schema: &Schema, datum: &[u8]) -> 
     }
 }
 
-/// What the Rust type asks for.
-#[derive(Clone, Copy)]
-enum Hint {
-    Any,
-    Ignored,
-    Option,
-    Integer,
-    F32,
-    F64,
-    Text,
-    Bytes,
-    Sequence,
-    Struct(&'static [&'static str]),
-}
-
 struct Datum<'a, 'de> {
     input: &'a mut Input<'de>,
-    schema: &'a Schema,
-    node: &'a Node,
+    schema: &'de Schema,
+    node: &'de Node,
     depth: u32,
-}
-
-#[cold]
-fn rounded(value: impl Display) -> Problem {
-    Problem::invalid(format_args!("{value} would be rounded; use a wider or a decimal type"))
 }
 
 impl<'de> Datum<'_, 'de> {
@@ -62,10 +62,17 @@ impl<'de> Datum<'_, 'de> {
         Ok(Datum { input: self.input, schema: self.schema, node: self.schema.node(index)?, depth: self.depth + 1 })
     }
 
+    /// Whether a type of Kafka Connect is passed as it is stored.
+    #[inline]
+    fn is_stored<V>(&self) -> bool {
+        self.input.fallbacks.stored_values && is_buffering(type_name::<V>())
+    }
+
     #[inline]
     fn visit<V: Visitor<'de>>(mut self, hint: Hint, visitor: V) -> Result<V::Value, Problem> {
         match (self.node, hint) {
             (Node::Union(branches), _) => self.branch(branches, |branch| branch.visit(hint, visitor)),
+            (Node::Unfit(why), _) => Err(Problem::Mismatch(why.clone())),
             (Node::Null, Hint::Option) => visitor.visit_none(),
             (_, Hint::Option) => visitor.visit_some(self),
             (Node::Null, _) => visitor.visit_unit(),
@@ -73,29 +80,48 @@ impl<'de> Datum<'_, 'de> {
                 [byte @ (0 | 1)] => visitor.visit_bool(byte == 1),
                 _ => Err(Problem::invalid("a boolean is neither 0 nor 1")),
             },
-            (Node::Int(logical), _) => visit_integer(self.input.int()?, *logical, hint, visitor),
-            (Node::Long(logical), _) => visit_integer(self.input.long()?, *logical, hint, visitor),
-            (Node::Float, _) => visit_float(f32::from_le_bytes(self.input.fixed()?), visitor),
-            (Node::Double, _) => match (f64::from_le_bytes(self.input.fixed()?), hint) {
-                (value, Hint::F32) if f64::from(value as f32) != value && !value.is_nan() => Err(rounded(value)),
-                (value, _) => visit_float(value, visitor),
-            },
-            (Node::String, Hint::Ignored) => self.input.bytes(None).and_then(|_| visitor.visit_unit()),
-            (Node::String, Hint::Sequence) => visit_bytes(self.input.bytes(None)?, Logical::None, hint, visitor),
-            (Node::String, _) => visit_text(visitor, self.input.text()?),
+            (Node::Integer(integer), _) => {
+                let value = if integer.is_long { self.input.long()? } else { self.input.int()? };
+                if integer.is_connect && self.is_stored::<V>() {
+                    return visitor.visit_i64(in_unit(value, integer)?);
+                }
+                visit_integer(value, integer, hint, visitor)
+            }
+            (Node::Float, _) => visit_float(f32::from_le_bytes(self.input.fixed()?), hint, visitor),
+            (Node::Double, _) => visit_double(f64::from_le_bytes(self.input.fixed()?), hint, visitor),
+            (Node::String(_), Hint::Ignored) => self.input.bytes(None).and_then(|_| visitor.visit_unit()),
+            (Node::String(Text::Json), _) if !self.is_stored::<V>() => visit_json(self.input.text()?, hint, visitor),
+            (Node::String(_), Hint::Sequence) | (Node::String(Text::Bytes), _) => {
+                visit_bytes(self.input.bytes(None)?, Logical::None, hint, visitor)
+            }
+            (Node::String(_), _) => visit_text(visitor, self.input.text()?),
             (Node::Bytes(size, logical), _) => visit_bytes(self.input.bytes(*size)?, *logical, hint, visitor),
-            (Node::Enum(_, symbols), _) => visitor.visit_str(self.input.choose(symbols)?),
+            (Node::Enum(_, symbols), _) => visitor.visit_str(self.symbol(symbols)?),
             (Node::Array(item), _) => {
                 let mut items = Items { datum: self, item: *item, left: Some(0) };
                 let value = visitor.visit_seq(&mut items)?;
                 if items.has_next()? { Err(Problem::invalid("an array has too many items")) } else { Ok(value) }
             }
             (Node::Map(item), _) => visitor.visit_map(Items { datum: self, item: *item, left: Some(0) }),
+            (Node::Record(_, fields), Hint::Struct(wanted)) => {
+                visitor.visit_map(Fields { datum: self, fields, wanted: Wanted::Named(wanted) })
+            }
+            (Node::Record(name, _), _) if name.is_decimal && !self.is_stored::<V>() => {
+                let scale = self.input.int()?;
+                visit_decimal(decimal::format(self.input.bytes(None)?, scale), hint, visitor)
+            }
             (Node::Record(_, fields), _) => {
-                let wanted = if let Hint::Struct(wanted) = hint { wanted } else { &[] };
-                visitor.visit_map(Fields { datum: self, fields, wanted })
+                visitor.visit_map(Fields { datum: self, fields, wanted: Wanted::Unknown(type_name::<V>()) })
             }
         }
+    }
+
+    fn symbol(&mut self, symbols: &'de Symbols) -> Result<&'de str, Problem> {
+        let symbol = self.input.choose(&symbols.all)?;
+        if symbols.unfit.contains(symbol) {
+            return Err(Problem::Mismatch(format!("the reader's schema has no symbol {symbol:?}, and no default")));
+        }
+        Ok(symbol)
     }
 
     /// Reads the value of a union. If one of several types does not fit, other records may have another.
@@ -117,86 +143,24 @@ impl<'de> Datum<'_, 'de> {
     fn variant<V: Visitor<'de>>(mut self, variants: &'static [&'static str], visitor: V) -> Result<V::Value, Problem> {
         let name = match self.node {
             Node::Union(branches) => return self.branch(branches, |branch| branch.variant(variants, visitor)),
-            node => variants.iter().find(|variant| variant.eq_ignore_ascii_case(node.name())),
+            node => node.names().find_map(|name| variants.iter().find(|variant| variant.eq_ignore_ascii_case(name))),
         };
         match (self.node, name) {
             (Node::Enum(_, symbols), _)
-                if name.is_none_or(|name| symbols.iter().any(|symbol| symbol.eq_ignore_ascii_case(name))) =>
+                if name.is_none_or(|name| symbols.all.iter().any(|symbol| symbol.eq_ignore_ascii_case(name))) =>
             {
-                visitor.visit_enum(self.input.choose(symbols)?.as_str().into_deserializer())
+                let symbol = self.symbol(symbols)?;
+                let is_replaced = self.input.fallbacks.default_symbols && !variants.contains(&symbol);
+                let symbol = symbols.default.as_deref().filter(|_| is_replaced).unwrap_or(symbol);
+                visitor.visit_enum(symbol.into_deserializer())
             }
             (_, Some(name)) => visitor.visit_enum(Variant(name, self)),
             // Only a symbol of the schema says something about other records.
-            (Node::String, _) => {
+            (Node::String(_), _) => {
                 visitor.visit_enum(self.input.text()?.into_deserializer()).map_err(|why: Problem| Problem::invalid(why))
             }
             _ => self.visit(Hint::Any, visitor),
         }
-    }
-}
-
-#[inline]
-fn visit_float<'de, V: Visitor<'de>>(value: impl Into<f64> + Display + Copy, visitor: V) -> Result<V::Value, Problem> {
-    if is_decimal::<V>() {
-        return visit_text(visitor, &value.to_string());
-    } else if !value.into().is_finite() && type_name::<V>().contains("serde_json::") {
-        return Err(Problem::invalid(format_args!("a JSON value cannot hold {value}; use a struct with a float")));
-    }
-    visitor.visit_f64(value.into())
-}
-
-#[inline]
-fn visit_integer<'de, V: Visitor<'de>>(
-    value: i64,
-    logical: Logical,
-    hint: Hint,
-    visitor: V,
-) -> Result<V::Value, Problem> {
-    match hint {
-        Hint::Any | Hint::Text if logical != Logical::None => {
-            let text = logical.format_number(value);
-            let text = text.ok_or_else(|| Problem::invalid(format_args!("the time {value} is out of range")))?;
-            visitor.visit_string(text).map_err(|problem| match problem {
-                Problem::Invalid(_) if type_name::<V>().contains("chrono::") => {
-                    Problem::Mismatch(format!("it is a {logical}, which needs another chrono type"))
-                }
-                problem => problem,
-            })
-        }
-        Hint::F32 if value as f32 as i128 != value.into() => Err(rounded(value)),
-        Hint::F64 if value as f64 as i128 != value.into() => Err(rounded(value)),
-        _ => visitor.visit_i64(value),
-    }
-}
-
-fn visit_bytes<'de, V: Visitor<'de>>(
-    bytes: &[u8],
-    logical: Logical,
-    hint: Hint,
-    visitor: V,
-) -> Result<V::Value, Problem> {
-    match (hint, logical) {
-        (Hint::Ignored, _) => return visitor.visit_unit(),
-        (Hint::Sequence, _) | (Hint::Any, Logical::None) => {
-            return SeqDeserializer::new(bytes.iter().copied()).deserialize_any(visitor);
-        }
-        (Hint::Bytes, _) | (_, Logical::None) => return visitor.visit_bytes(bytes),
-        _ => {}
-    }
-    let text =
-        logical.format_bytes(bytes).ok_or_else(|| Problem::invalid("a decimal is empty or has over 38 digits"))?;
-    let digits = if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { &text };
-    let is_exact = |parsed: &dyn ToString| parsed.to_string() == digits;
-    match hint {
-        _ if logical == Logical::Uuid => visitor.visit_string(text),
-        Hint::Integer => visitor.visit_i64(digits.parse().map_err(|_| rounded(&text))?),
-        Hint::F32 => {
-            visitor.visit_f32(digits.parse().ok().filter(|value: &f32| is_exact(value)).ok_or_else(|| rounded(&text))?)
-        }
-        Hint::F64 => {
-            visitor.visit_f64(digits.parse().ok().filter(|value: &f64| is_exact(value)).ok_or_else(|| rounded(&text))?)
-        }
-        _ => visit_text(visitor, &text),
     }
 }
 
@@ -249,11 +213,38 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
     }
 }
 
+/// The fields that the Rust type has.
+#[derive(Clone, Copy)]
+enum Wanted {
+    Named(&'static [&'static str]),
+    /// With the name of the visitor.
+    Unknown(&'static str),
+}
+
+impl Wanted {
+    /// The name under which the type gets this field, if it does.
+    #[inline]
+    fn key(self, field: &Field) -> Option<&str> {
+        match (self, &field.source) {
+            (_, Source::Datum) if field.aliases.is_empty() => Some(&field.name),
+            (Self::Named(wanted), source) => {
+                let mut names = [&field.name].into_iter().chain(&field.aliases).map(String::as_str);
+                names.find(|name| wanted.contains(name)).or((*source == Source::Datum).then_some(&field.name))
+            }
+            // A struct with flattened fields may still have it.
+            (Self::Unknown(visitor), Source::Removed) => {
+                (visitor.contains("__Visitor") || is_buffering(visitor)).then_some(&field.name)
+            }
+            (Self::Unknown(_), _) => Some(&field.name),
+        }
+    }
+}
+
 /// The remaining fields of a record.
 struct Fields<'a, 'de> {
     datum: Datum<'a, 'de>,
-    fields: &'a [Field],
-    wanted: &'static [&'static str],
+    fields: &'de [Field],
+    wanted: Wanted,
 }
 
 impl<'de> MapAccess<'de> for Fields<'_, 'de> {
@@ -261,17 +252,29 @@ impl<'de> MapAccess<'de> for Fields<'_, 'de> {
 
     #[inline]
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Problem> {
-        let Some(Field { name, aliases, .. }) = self.fields.first() else { return Ok(None) };
-        let is_wanted = |name: &&String| self.wanted.contains(&name.as_str());
-        // A field that the writer has renamed lists its old name.
-        let name = aliases.iter().find(is_wanted).filter(|_| !is_wanted(&name)).unwrap_or(name);
-        seed.deserialize(name.as_str().into_deserializer()).map(Some)
+        while let Some((field, rest)) = self.fields.split_first() {
+            if let Some(key) = self.wanted.key(field) {
+                return seed.deserialize(key.into_deserializer()).map(Some);
+            } else if field.source == Source::Removed {
+                IgnoredAny::deserialize(self.datum.child(field.node)?)?;
+            }
+            self.fields = rest;
+        }
+        Ok(None)
     }
 
     #[inline]
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Problem> {
         let field = self.fields.split_off_first().ok_or_else(|| Problem::invalid("a record has no more fields"))?;
-        seed.deserialize(self.datum.child(field.node)?).map_err(|problem| problem.in_field(&field.name))
+        let mut default;
+        let datum = match (&field.source, &self.datum.schema.reader) {
+            (Source::Default(datum), Some(schema)) => {
+                default = Input::new(datum, self.datum.input.fallbacks);
+                Datum { input: &mut default, schema, node: schema.node(field.node)?, depth: self.datum.depth }
+            }
+            _ => self.datum.child(field.node)?,
+        };
+        seed.deserialize(datum).map_err(|problem| problem.in_field(&field.name))
     }
 }
 

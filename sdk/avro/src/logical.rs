@@ -6,12 +6,16 @@ use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, SecondsFormat, Timel
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
+use super::decimal;
+
 const NANOS: i64 = 1_000_000_000;
 const UNITS: [(&str, i64); 3] = [("millis", 1000), ("micros", 1_000_000), ("nanos", NANOS)];
 const SECONDS_PER_DAY: i64 = 86_400;
-/// The digits of an `i128`.
-const MAX_PRECISION: u32 = 38;
 const MAX_SCALE: u64 = 1000;
+/// What Debezium writes for PostgreSQL's infinite timestamps, in any unit.
+const INFINITIES: [(i64, &str); 2] =
+    [(9_223_372_036_825_200_000, "infinity"), (-9_223_372_036_832_400_000, "-infinity")];
+const END_OF_DAY: &str = "24:00:00";
 
 /// Times have their number of units per second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,8 +25,14 @@ pub(super) enum Logical {
     Time(i64),
     Timestamp(i64),
     LocalTimestamp(i64),
-    Decimal { precision: u32, scale: usize },
+    Duration(i64),
+    Decimal {
+        precision: u32,
+        scale: usize,
+    },
     Uuid,
+    /// Bytes that the reader has as a `string`.
+    Text,
 }
 
 impl fmt::Display for Logical {
@@ -35,7 +45,9 @@ impl fmt::Display for Logical {
             Self::Timestamp(count) => write!(f, "timestamp-{} (with a time zone)", unit(count)),
             Self::LocalTimestamp(count) => write!(f, "local-timestamp-{} (without a time zone)", unit(count)),
             Self::Decimal { precision, scale } => write!(f, "decimal({precision},{scale})"),
+            Self::Duration(count) => write!(f, "duration in {}", unit(count)),
             Self::Uuid => f.write_str("uuid"),
+            Self::Text => f.write_str("string"),
         }
     }
 }
@@ -60,6 +72,40 @@ impl Logical {
         }
     }
 
+    /// The type of an integer that Kafka Connect or Debezium has given this name.
+    pub(super) fn of_connect(name: &str) -> Self {
+        if let Some(name) = name.strip_prefix("org.apache.kafka.connect.data.") {
+            return match name {
+                "Date" => Self::Date,
+                "Time" => Self::Time(1000),
+                "Timestamp" => Self::Timestamp(1000),
+                _ => Self::None,
+            };
+        }
+        let name = name.strip_prefix("io.debezium.time.").unwrap_or_default();
+        let with_unit = |(prefix, count)| Some((name.strip_prefix(prefix)?, count));
+        match [("Micro", 1_000_000), ("Nano", NANOS)].into_iter().find_map(with_unit).unwrap_or((name, 1000)) {
+            ("Date", _) => Self::Date,
+            ("Time", count) => Self::Time(count),
+            ("Timestamp", count) => Self::LocalTimestamp(count),
+            ("Duration", count) => Self::Duration(count),
+            _ => Self::None,
+        }
+    }
+
+    /// The units per second of this type and of another, if both count from the same origin.
+    pub(super) fn units_beside(self, other: Self) -> Option<(i64, i64)> {
+        match (self, other) {
+            (Self::Time(own), Self::Time(other))
+            | (Self::Duration(own), Self::Duration(other))
+            | (
+                Self::Timestamp(own) | Self::LocalTimestamp(own),
+                Self::Timestamp(other) | Self::LocalTimestamp(other),
+            ) => Some((own, other)),
+            _ => None,
+        }
+    }
+
     /// `None` if the number is out of range.
     pub(super) fn format_number(self, value: i64) -> Option<String> {
         let instant = |count: i64| {
@@ -68,7 +114,12 @@ impl Logical {
                 (value.rem_euclid(count) * (NANOS / count)).try_into().ok()?,
             )
         };
+        if let Some((_, text)) = INFINITIES.into_iter().find(|(number, _)| *number == value && self.is_local()) {
+            return Some(text.to_owned());
+        }
         Some(match self {
+            Self::Duration(count) => format_duration(value, count),
+            Self::Time(count) if value == count * SECONDS_PER_DAY => END_OF_DAY.to_owned(),
             Self::Date => DateTime::from_timestamp(value.checked_mul(SECONDS_PER_DAY)?, 0)?.date_naive().to_string(),
             Self::Time(count) if (0..count * SECONDS_PER_DAY).contains(&value) => instant(count)?.time().to_string(),
             Self::Timestamp(count) => instant(count)?.to_rfc3339_opts(SecondsFormat::AutoSi, true),
@@ -77,10 +128,19 @@ impl Logical {
         })
     }
 
-    /// `None` if the text is invalid or would be rounded. Like the other sinks, it drops digits beyond microseconds.
+    const fn is_local(self) -> bool {
+        matches!(self, Self::LocalTimestamp(1000 | 1_000_000))
+    }
+
+    /// `None` if the text is invalid. A time is cut to this type's precision.
     pub(super) fn parse_number(self, text: &str) -> Option<i64> {
         let parts = |time: NaiveDateTime| (time.and_utc().timestamp(), time.nanosecond());
+        if let Some((number, _)) = INFINITIES.into_iter().find(|(_, name)| *name == text && self.is_local()) {
+            return Some(number);
+        }
         let (count, (seconds, nanos)) = match self {
+            Self::Duration(count) => return parse_duration(text, count),
+            Self::Time(count) if text == END_OF_DAY => return Some(count * SECONDS_PER_DAY),
             Self::Date => return Some(parts(text.parse::<NaiveDate>().ok()?.into()).0 / SECONDS_PER_DAY),
             Self::Time(count) => {
                 (count, parts(DateTime::UNIX_EPOCH.date_naive().and_time(text.parse::<NaiveTime>().ok()?)))
@@ -90,36 +150,40 @@ impl Logical {
             _ => return None,
         };
         let (nanos, step) = (i64::from(nanos), NANOS / count);
-        (nanos % step < 1000).then_some(())?;
         (i128::from(seconds) * i128::from(count) + i128::from(nanos / step)).try_into().ok()
     }
 
-    /// `None` for a decimal that does not fit in 128 bits.
+    /// `None` for a decimal without bytes, or with too many.
     pub(super) fn format_bytes(self, bytes: &[u8]) -> Option<String> {
         let Self::Decimal { scale, .. } = self else { return Some(Uuid::from_slice(bytes).ok()?.to_string()) };
-        let (first, rest) = bytes.split_first()?;
-        let append = |units: i128, byte: &u8| units.checked_mul(256)?.checked_add((*byte).into());
-        let units = rest.iter().try_fold(first.cast_signed().into(), append)?;
-        let mut text = format!("{:0width$}", units.unsigned_abs(), width = scale + 1);
-        if scale > 0 {
-            text.insert(text.len() - scale, '.');
-        }
-        Some(if units < 0 { format!("-{text}") } else { text })
+        decimal::format(bytes, scale as i64)
     }
 
     /// `None` if the text is invalid, too long or would be rounded. A `fixed` has a `size`.
     pub(super) fn parse_bytes(self, text: &str, size: Option<usize>) -> Option<Vec<u8>> {
         let Self::Decimal { precision, scale } = self else { return Some(Uuid::parse_str(text).ok()?.into()) };
-        let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-        let has_digits =
-            whole.ends_with(|c: char| c.is_ascii_digit()) && fraction.bytes().all(|byte| byte.is_ascii_digit());
-        let fraction = Some(fraction.trim_end_matches('0')).filter(|digits| has_digits && digits.len() <= scale)?;
-        let units: i128 = format!("{whole}{fraction:0<scale$}").parse().ok()?;
-        (units.unsigned_abs() < 10_u128.pow(precision.min(MAX_PRECISION))).then_some(())?;
-        let (magnitude, padding) = if units < 0 { (!units, u8::MAX) } else { (units, 0) };
-        let needed = (i128::BITS - magnitude.leading_zeros()) as usize / 8 + 1;
-        let mut bytes = vec![padding; size.unwrap_or(needed).checked_sub(needed)?];
-        bytes.extend(units.to_be_bytes().get(size_of::<i128>().checked_sub(needed)?..)?);
-        Some(bytes)
+        decimal::parse(text, precision, scale, size)
     }
+}
+
+/// ISO 8601 with a sign on each part, as Java prints it and PostgreSQL parses it.
+fn format_duration(value: i64, per_second: i64) -> String {
+    let sign = if value < 0 { "-" } else { "" };
+    let seconds = (value / per_second).unsigned_abs();
+    let nanos = (value % per_second).abs() * (NANOS / per_second);
+    let fraction = format!(".{nanos:09}");
+    let fraction = fraction.trim_end_matches('0').trim_end_matches('.');
+    format!("PT{sign}{}H{sign}{}M{sign}{}{fraction}S", seconds / 3600, seconds / 60 % 60, seconds % 60)
+}
+
+fn parse_duration(text: &str, per_second: i64) -> Option<i64> {
+    let mut nanos = 0_i128;
+    for part in text.strip_prefix("PT").filter(|parts| !parts.is_empty())?.split_inclusive(['H', 'M', 'S']) {
+        let with_unit = |(letter, seconds)| Some((part.strip_suffix(letter)?, seconds));
+        let (number, seconds) = [('H', 3600), ('M', 60), ('S', 1)].into_iter().find_map(with_unit)?;
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        let amount: i128 = format!("{whole}{fraction:0<9.9}").parse().ok()?;
+        nanos = nanos.checked_add(amount.checked_mul(seconds)?)?;
+    }
+    (nanos / i128::from(NANOS / per_second)).try_into().ok()
 }

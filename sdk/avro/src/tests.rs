@@ -98,20 +98,129 @@ fn a_type_reads_every_schema_that_has_its_fields() {
 fn a_value_that_would_change_is_invalid() {
     let (long, double) = (json!("long"), json!("double"));
     assert!(is_invalid(convert::<i32>(&long, 1_i64 << 31)) && is_invalid(convert::<u64>(&long, -1)));
-    assert!(is_invalid(convert::<f64>(&long, (1_i64 << 53) + 1)) && is_invalid(convert::<f32>(&double, 0.1)));
-    assert!(is_invalid(convert::<f64>(&decimal(None), "12345678901234567.89")));
+    assert!(is_invalid(convert::<f32>(&double, 1e39)) && is_invalid(convert::<f32>(&double, 1e-60)));
     assert!(is_invalid(convert::<i64>(&decimal(None), "1.5")));
     assert_eq!((convert(&decimal(None), 10.5), convert(&double, 0.5)), (Ok(10.5_f64), Ok(0.5_f32)));
     for (kind, value) in [
         (json!("int"), json!(1_i64 << 31)),
-        (json!("float"), json!(0.1)),
+        (json!("float"), json!(1e39)),
+        (json!("float"), json!(16_777_217)),
         (decimal(None), json!("1.005")),
         (decimal(None), json!("")),
         (decimal(Some(1)), json!("1.28")),
-        (json!({"type": "long", "logicalType": "timestamp-millis"}), json!("2024-01-01T00:00:00.0005Z")),
     ] {
         assert!(is_invalid(encode(&kind, &value)), "{kind}");
     }
+}
+
+#[test]
+fn a_time_is_cut_and_a_float_is_the_nearest_one() {
+    let millis = json!({"type": "long", "logicalType": "timestamp-millis"});
+    assert_eq!(convert(&millis, "1969-12-31T23:59:59.998765432Z"), Ok(-2));
+    assert_eq!(convert(&json!("float"), 0.1), Ok(json!(0.1)));
+    assert_eq!(convert(&json!("double"), 0.1), Ok(0.1_f32));
+    assert_eq!(encode(&json!(["float", "double"]), &0.1).unwrap()[0], 2);
+}
+
+fn debezium(kind: &str, name: &str) -> Value {
+    json!({"type": kind, "connect.name": format!("io.debezium.{name}")})
+}
+
+#[test]
+fn the_types_of_debezium_are_read_and_written_as_their_values() {
+    let fields = json!([{"name": "scale", "type": "int"}, {"name": "value", "type": "bytes"}]);
+    let numeric = json!({"type": "record", "name": "io.debezium.data.VariableScaleDecimal", "fields": fields});
+    for (kind, stored, value) in [
+        (debezium("int", "time.Date"), json!(-1), json!("1969-12-31")),
+        (debezium("int", "time.Time"), json!(120_000), json!("00:02:00")),
+        (debezium("long", "time.MicroTime"), json!(86_400_000_000_i64), json!("24:00:00")),
+        (debezium("long", "time.MicroTimestamp"), json!(1), json!("1970-01-01T00:00:00.000001")),
+        (debezium("long", "time.Timestamp"), json!(9_223_372_036_825_200_000_i64), json!("infinity")),
+        (debezium("long", "time.MicroDuration"), json!(-3_690_500_000_i64), json!("PT-1H-1M-30.5S")),
+        (debezium("string", "data.Json"), json!(r#"{"a":[1]}"#), json!({"a": [1]})),
+        (numeric, json!({"scale": 2, "value": [7, 207]}), json!("19.99")),
+    ] {
+        assert_eq!(convert(&kind, &stored).as_ref(), Ok(&value), "{kind}");
+        assert_eq!(encode(&kind, &value), encode(&kind, &stored), "{kind}");
+    }
+    assert_eq!(convert(&debezium("long", "time.MicroDuration"), 1500), Ok(std::time::Duration::from_micros(1500)));
+    assert_eq!(convert(&debezium("string", "data.Json"), "[1]"), Ok("[1]".to_owned()));
+}
+
+#[test]
+fn a_type_that_takes_the_stored_form_of_a_debezium_value_still_gets_it() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    #[serde(untagged)]
+    enum Row {
+        Stored { at: i64, doc: String },
+    }
+    let at = json!({"name": "at", "type": debezium("long", "time.MicroTimestamp")});
+    let row = record(json!([at, {"name": "doc", "type": debezium("string", "data.Json")}]));
+    assert_eq!(convert(&row, json!({"at": 5, "doc": "{}"})), Ok(Row::Stored { at: 5, doc: "{}".to_owned() }));
+}
+
+/// Reads a value of the writer's schema after adopting these versions, which have ascending ids.
+fn evolved<T: DeserializeOwned>(versions: &[&Value], writer: &Value, value: Value) -> Result<T, Problem> {
+    let mut readers = Readers::default();
+    for (id, version) in (1..).zip(versions) {
+        readers.adopt(id, &schema(version));
+    }
+    from_datum(&readers.resolve(&schema(writer)), &encode(writer, &value).unwrap())
+}
+
+#[test]
+fn a_later_version_adds_fields_and_changes_no_name_or_unit() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Row {
+        at: i64,
+        email: String,
+    }
+    let at = |unit: &str| json!({"name": "at", "type": {"type": "long", "logicalType": format!("timestamp-{unit}")}});
+    let old = record(json!([at("millis"), {"name": "mail", "type": "string"}]));
+    let currency = json!({"name": "currency", "type": "string", "default": "EUR"});
+    let new = record(json!([at("micros"), {"name": "email", "aliases": ["mail"], "type": "string"}, currency]));
+    let row = |at| Ok(Row { at, email: "a".to_owned() });
+    let first = || json!({"at": 2, "mail": "a"});
+    assert_eq!(evolved(&[&new], &old, first()), row(2000));
+    assert_eq!(evolved(&[&old, &new], &old, first()), row(2));
+    let value = |currency| Ok(json!({"at": "1970-01-01T00:00:00.002Z", "mail": "a", "currency": currency}));
+    assert_eq!(evolved(&[&old, &new], &old, first()), value("EUR"));
+    assert_eq!(evolved(&[&old, &new], &new, json!({"at": 2000, "email": "a", "currency": "USD"})), value("USD"));
+    assert_eq!(evolved(&[&old], &new, json!({"at": 2999, "email": "a"})), row(2));
+}
+
+#[test]
+fn a_removed_field_reaches_only_a_type_that_has_it() {
+    let id = json!({"name": "id", "type": "long"});
+    let old = record(json!([{"name": "note", "type": "string"}, id]));
+    let new = record(json!([id]));
+    let value = json!({"id": 1, "note": "x"});
+    assert_eq!(evolved(&[&new], &old, value.clone()), Ok(json!({"id": 1})));
+    assert_eq!(evolved(&[&new], &old, value), Ok(Order { id: 1, note: Some("x".to_owned()), count: 0 }));
+    let strict = schema(&new).resolved(&schema(&old).into(), true);
+    assert!(matches!(from_datum::<Value>(&strict, b"\x02"), Err(Problem::Mismatch(why)) if why.contains("no default")));
+    assert_eq!(schema(&new).resolved(&schema(&old).into(), false).lacking, ["note"]);
+}
+
+#[test]
+fn a_symbol_that_the_type_lacks_is_the_default_of_its_enum() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    enum Status {
+        Unknown,
+        Sent,
+    }
+    let mut kind = json!({"type": "enum", "name": "Status", "symbols": ["Unknown", "Sent", "Lost"]});
+    assert!(matches!(convert::<Status>(&kind, "Lost"), Err(Problem::Mismatch(_))));
+    kind["default"] = "Unknown".into();
+    assert_eq!(["Sent", "Lost"].map(|symbol| convert(&kind, symbol)), [Ok(Status::Sent), Ok(Status::Unknown)]);
+}
+
+#[test]
+fn json_fits_if_each_field_of_the_schema_can_be_filled() {
+    let row = schema(&record(json!([{"name": "id", "type": "int"}, {"name": "note", "type": ["null", "string"]}])));
+    let values = [json!({"id": 1, "more": 2}), json!({"note": "x"}), json!({"id": 1.5}), json!({"id": 1, "note": []})];
+    assert_eq!(values.map(|value| row.check_json(&value).is_ok()), [true, false, false, false]);
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

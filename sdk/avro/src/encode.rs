@@ -6,14 +6,18 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::{
-    MAX_DEPTH, Problem, Schema,
+    MAX_DEPTH, Problem, Schema, decimal,
     logical::Logical,
-    schema::{Field, Node},
+    scalars::nearest_float,
+    schema::{Field, Integer, Node, Text},
     tree::Tree,
 };
 
 /// Appends the datum. Returns `false` for `None`, which is a tombstone instead.
-pub(crate) fn to_datum<T: Serialize + ?Sized>(schema: &Schema, value: &T, out: &mut Vec<u8>) -> Result<bool, Problem> {
+///
+/// # Errors
+/// The value does not fit the schema.
+pub fn to_datum<T: Serialize + ?Sized>(schema: &Schema, value: &T, out: &mut Vec<u8>) -> Result<bool, Problem> {
     let tree = Tree::of(value)?;
     if matches!(tree, Tree::Null) {
         return Ok(false);
@@ -22,6 +26,29 @@ pub(crate) fn to_datum<T: Serialize + ?Sized>(schema: &Schema, value: &T, out: &
         // The next map may have other fields.
         Err(Problem::Mismatch(why)) if matches!(tree, Tree::Fields(_)) => Err(Problem::Invalid(why)),
         written => written.map(|()| true),
+    }
+}
+
+/// The datum of these `bytes`.
+pub fn with_length(bytes: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    Encoder { schema: &Schema::default(), out: &mut out, depth: 0 }.bytes(bytes, None);
+    out
+}
+
+/// The datum of a field's default. That of a union belongs to the first type that can hold it.
+pub(super) fn default_datum(schema: &Schema, field: &Field) -> Option<Vec<u8>> {
+    let default = field.default.as_ref()?;
+    let encode = |branch: Option<usize>, node: usize| {
+        let mut out = Vec::new();
+        let mut encoder = Encoder { schema, out: &mut out, depth: 0 };
+        branch.into_iter().for_each(|branch| encoder.count(branch));
+        encoder.default(default, node).and_then(|tree| encoder.write(&tree, node)).ok()?;
+        Some(out)
+    };
+    match schema.node(field.node).ok()? {
+        Node::Union(branches) => branches.iter().enumerate().find_map(|(branch, node)| encode(Some(branch), *node)),
+        _ => encode(None, field.node),
     }
 }
 
@@ -62,6 +89,12 @@ impl Encoder<'_> {
         match (self.schema.node(index)?, tree.unnamed()) {
             (Node::Union(branches), _) => inner.union(tree, branches),
             (Node::Record(_, fields), Tree::Fields(values)) => inner.record(fields, values),
+            (Node::String(Text::Json), value) if !matches!(value, Tree::Null) => {
+                let is_document = |text: &&String| serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
+                let given = if let Tree::Text(text) = value { Some(text).filter(is_document).cloned() } else { None };
+                inner.bytes(given.map_or_else(|| value.json().map(|json| json.to_string()), Ok)?.as_bytes(), None);
+                Ok(())
+            }
             (Node::Array(item), Tree::List(items)) => inner.block(items, |inner, value| inner.write(value, *item)),
             (Node::Map(item), Tree::Fields(entries)) => inner.block(entries, |inner, (key, value)| {
                 inner.bytes(key.as_bytes(), None);
@@ -81,24 +114,30 @@ impl Encoder<'_> {
     }
 
     fn scalar(&mut self, node: &Node, tree: &Tree) -> Result<(), Problem> {
-        let narrow = |value: i64| Some(value).filter(|_| matches!(node, Node::Long(_)) || i32::try_from(value).is_ok());
+        let is_long = matches!(node, Node::Integer(Integer { is_long: true, .. }));
+        let narrow = |value: i64| Some(value).filter(|_| is_long || i32::try_from(value).is_ok());
         let written = match (node, tree) {
             (Node::Null, Tree::Null) => Some(()),
             (_, Tree::Null) => None,
             (Node::Boolean, Tree::Boolean(value)) => self.bytes(&[(*value).into()], Some(1)),
-            (Node::Int(_) | Node::Long(_), Tree::Integer(value)) => {
+            (Node::Integer(_), Tree::Integer(value)) => {
                 i64::try_from(*value).ok().and_then(narrow).map(|value| self.long(value))
             }
-            (Node::Int(logical) | Node::Long(logical), Tree::Text(text)) if *logical != Logical::None => {
+            (Node::Integer(Integer { logical, .. }), Tree::Text(text)) if *logical != Logical::None => {
                 logical.parse_number(text).and_then(narrow).map(|value| self.long(value))
             }
             (Node::Float | Node::Double, Tree::Integer(value)) => {
-                Some(*value as f64).filter(|float| *float as i128 == *value).and_then(|float| self.float(node, float))
+                let float = if matches!(node, Node::Float) { (*value as f32).into() } else { *value as f64 };
+                Some(float).filter(|float| *float as i128 == *value).and_then(|float| self.float(node, float))
             }
             (Node::Float | Node::Double, Tree::Float(value)) => self.float(node, *value),
-            (Node::String, Tree::Text(text)) => self.bytes(text.as_bytes(), None),
+            (Node::String(_), Tree::Text(text)) => self.bytes(text.as_bytes(), None),
             (Node::Enum(_, symbols), Tree::Text(text)) => {
-                symbols.iter().position(|symbol| symbol == text).map(|index| self.count(index))
+                symbols.all.iter().position(|symbol| symbol == text).map(|index| self.count(index))
+            }
+            (Node::Record(name, _), Tree::Text(text)) if name.is_decimal => self.variable_decimal(text),
+            (Node::Record(name, _), Tree::Integer(_) | Tree::Float(_)) if name.is_decimal => {
+                self.variable_decimal(&tree.shown())
             }
             (Node::Bytes(size, logical), _) if !matches!(tree, Tree::Boolean(_) | Tree::Fields(_)) => {
                 as_bytes(tree, *logical, *size).and_then(|bytes| self.bytes(&bytes, *size))
@@ -119,8 +158,14 @@ impl Encoder<'_> {
         if matches!(node, Node::Double) {
             return self.bytes(&value.to_le_bytes(), Some(8));
         }
-        let single = Some(value as f32).filter(|single| f64::from(*single) == value || value.is_nan())?;
-        self.bytes(&single.to_le_bytes(), Some(4))
+        self.bytes(&nearest_float(value)?.to_le_bytes(), Some(4))
+    }
+
+    fn variable_decimal(&mut self, text: &str) -> Option<()> {
+        let scale = decimal::scale_of(text);
+        let bytes = decimal::parse(text, u32::MAX, scale, None)?;
+        self.count(scale);
+        self.bytes(&bytes, None)
     }
 
     fn record(&mut self, fields: &[Field], values: &[(Cow<'static, str>, Tree)]) -> Result<(), Problem> {
@@ -157,7 +202,7 @@ impl Encoder<'_> {
                 branches.iter().copied().find(has_value).map_or(Ok(Tree::Null), |index| self.default(json, index))?
             }
             (Node::Bytes(..), Value::String(text)) => Tree::Bytes(text.chars().map(|c| c as u8).collect()),
-            (Node::Float, Value::Number(number)) => Tree::Float((number.as_f64().unwrap_or_default() as f32).into()),
+            (Node::Float, Value::Number(number)) => Tree::Float(number.as_f64().unwrap_or_default()),
             (Node::Array(item), Value::Array(items)) => {
                 Tree::List(items.iter().map(|value| self.default(value, *item)).collect::<Result<_, _>>()?)
             }
@@ -228,6 +273,7 @@ fn rank(node: &Node, tree: &Tree) -> Option<Rank> {
         (Node::Null, ..) => return None,
         (_, Tree::Named(name, _), _) if name.eq_ignore_ascii_case(node.name()) => Rank::Named,
         (Node::Record(_, fields), _, Tree::Fields(values)) if fields.len() != values.len() => Rank::Converted,
+        (Node::Float, _, Tree::Float(value)) if f64::from(*value as f32) != *value => Rank::Converted,
         (Node::Bytes(_, Logical::None), _, Tree::Text(_))
         | (Node::Float | Node::Double | Node::Bytes(..), _, Tree::Integer(_))
         | (Node::Bytes(..), _, Tree::Float(_)) => Rank::Converted,

@@ -1,0 +1,78 @@
+//! Extends a reader's schema by what a newer version adds. Its own fields keep their names, defaults and units.
+
+use std::collections::HashSet;
+
+use super::{
+    Schema,
+    logical::Logical,
+    resolve::pair,
+    schema::{Integer, Node},
+};
+
+impl Schema {
+    /// `None` if the newer version adds nothing.
+    pub(super) fn extended(&self, newer: &Self) -> Option<Self> {
+        let offset = self.nodes.len();
+        let mut merged = self.clone();
+        merged.nodes.extend(newer.nodes.iter().cloned().map(|node| shifted(node, offset)));
+        let before = merged.nodes.clone();
+        merged.merge(self.root, newer.root + offset, &mut HashSet::new());
+        (merged.nodes != before).then_some(merged)
+    }
+
+    fn merge(&mut self, own: usize, newer: usize, seen: &mut HashSet<(usize, usize)>) {
+        let Some((mut node, added)) = self.nodes.get(own).cloned().zip(self.nodes.get(newer).cloned()) else { return };
+        if own == newer || !seen.insert((own, newer)) {
+            return;
+        }
+        let mut children = Vec::new();
+        match (&mut node, added) {
+            (Node::Union(branches), added) => {
+                for index in if let Node::Union(all) = added { all } else { vec![newer] } {
+                    match self.nodes.get(index).and_then(|node| self.branch_for(node, branches)) {
+                        Some(branch) => children.push((branch, index)),
+                        None => branches.push(index),
+                    }
+                }
+            }
+            (node, Node::Union(branches)) => {
+                children.extend(self.branch_for(node, &branches).map(|branch| (own, branch)))
+            }
+            (Node::Record(_, fields), Node::Record(_, added)) => {
+                for (pair, added) in pair(&added, fields).into_iter().zip(added) {
+                    let Some(field) = pair.and_then(|index| fields.get_mut(index)) else {
+                        fields.push(added);
+                        continue;
+                    };
+                    children.push((field.node, added.node));
+                    if field.name != added.name && !field.aliases.contains(&added.name) {
+                        field.aliases.push(added.name);
+                    }
+                }
+            }
+            (Node::Enum(_, symbols), Node::Enum(_, mut added)) => {
+                added.all.retain(|symbol| !symbols.all.contains(symbol));
+                symbols.all.append(&mut added.all);
+            }
+            (Node::Array(item), Node::Array(added)) | (Node::Map(item), Node::Map(added)) => {
+                children.push((*item, added))
+            }
+            (Node::Integer(integer), Node::Integer(added)) if integer.logical == Logical::None => {
+                *integer = Integer { is_long: integer.is_long, ..added };
+            }
+            _ => {}
+        }
+        self.nodes.splice(own..=own, [node]);
+        children.into_iter().for_each(|(own, newer)| self.merge(own, newer, seen));
+    }
+}
+
+fn shifted(mut node: Node, offset: usize) -> Node {
+    match &mut node {
+        Node::Array(item) | Node::Map(item) => *item += offset,
+        Node::Union(branches) => branches.iter_mut().for_each(|branch| *branch += offset),
+        Node::Record(_, fields) => fields.iter_mut().for_each(|field| field.node += offset),
+        _ => {}
+    }
+    node
+}

@@ -1,0 +1,261 @@
+//! The schemas that a source has met, each resolved against its topic's reader schema.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+
+use ratified_avro::{Adoption, NodeSet, Readers, Schema};
+use ratified_runtime::Cause;
+
+use super::{SchemaRegistry, client::Registered, read::WAY_OUT};
+use crate::{
+    KafkaMessage,
+    source::{position::ReaderIds, typed::Part},
+};
+
+/// How often to look for the first version of a subject, so that all copies of a job start with the same one.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(30);
+
+impl ReaderIds {
+    fn of(&self, part: Part) -> &[u64] {
+        if part == Part::Key { &self.key } else { &self.value }
+    }
+
+    fn set(&mut self, part: Part, ids: &[u64]) {
+        ids.clone_into(if part == Part::Key { &mut self.key } else { &mut self.value });
+    }
+}
+
+impl Part {
+    pub(super) fn subject(self, topic: &str) -> String {
+        format!("{topic}-{}", if self == Self::Key { "key" } else { "value" })
+    }
+}
+
+/// How to read the messages of one schema id in one topic.
+pub(super) struct Plan {
+    topic: Arc<str>,
+    part: Part,
+    pub(super) schema: Registered,
+    /// The nodes that the Rust type has not read yet.
+    unproven: Mutex<Option<NodeSet>>,
+    is_proven: AtomicBool,
+}
+
+impl Plan {
+    /// Whether the Rust type fits every message of this schema.
+    #[inline]
+    pub(super) fn is_proven(&self) -> bool {
+        self.is_proven.load(Relaxed)
+    }
+
+    pub(super) fn prove(&self, visited: NodeSet) {
+        if let Some(unproven) = &mut *self.unproven.lock().unwrap_or_else(PoisonError::into_inner) {
+            *unproven &= !visited;
+            self.is_proven.store(*unproven == 0, Relaxed);
+        }
+    }
+}
+
+/// The reader schema of a topic's keys or values.
+#[derive(Default)]
+struct Subject {
+    /// Its versions, as they are stored.
+    ids: Vec<u64>,
+    readers: Readers,
+    has_latest: bool,
+}
+
+impl Subject {
+    /// Adds the versions of a stored position. If two partitions have started with different ones, the older wins.
+    fn restore(&mut self, stored: &[u64]) {
+        let mut ids = stored.to_vec();
+        if self.ids.first().is_none_or(|own| ids.first().is_some_and(|first| first < own)) {
+            std::mem::swap(&mut self.ids, &mut ids);
+        }
+        ids.retain(|id| !self.ids.contains(id));
+        self.ids.append(&mut ids);
+    }
+
+    fn adopt(&mut self, name: &str, id: u32, schema: &Schema) {
+        match self.readers.adopt(id.into(), schema) {
+            Adoption::Unchanged => return,
+            Adoption::First => tracing::info!(subject = name, id, "chose the reader schema"),
+            Adoption::Extended(first) => tracing::warn!(
+                subject = name,
+                "the reader schema changes: schema {id} adds to schema {first}, whose names and units stay"
+            ),
+        }
+        self.ids = self.readers.ids().to_vec();
+    }
+
+    /// Fetches the stored versions and the newest one.
+    async fn load(&mut self, registry: &SchemaRegistry, name: &str) -> Result<(), Cause> {
+        if self.readers.ids() != self.ids {
+            let mut readers = Readers::default();
+            for id in &self.ids {
+                match registry.by_id(*id as u32).await?.as_deref() {
+                    Some(Registered::Avro(schema)) => drop(readers.adopt(*id, schema)),
+                    _ => tracing::warn!(subject = name, "the reader schema changes: {registry} has lost schema {id}"),
+                }
+            }
+            self.ids = readers.ids().to_vec();
+            self.readers = readers;
+        }
+        if self.has_latest {
+            return Ok(());
+        }
+        let latest = async {
+            let Some(latest) = registry.latest(name).await? else { return Ok::<_, Cause>(None) };
+            Ok(registry.by_id(latest.id).await?.map(|schema| (latest.id, schema)))
+        };
+        match latest.await {
+            Ok(Some((id, schema))) => {
+                if let Registered::Avro(schema) = &*schema {
+                    self.adopt(name, id, schema);
+                }
+                self.has_latest = true;
+            }
+            Ok(None) => {}
+            Err(error) if error.is_temporary() && self.ids.is_empty() => return Err(error),
+            Err(error) => {
+                tracing::warn!(subject = name, %error, "cannot read the newest schema, so only those of messages are used");
+                self.has_latest = true;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// What the sources of all partitions in a process share.
+#[derive(Default)]
+struct Shared {
+    subjects: tokio::sync::Mutex<Subjects>,
+    /// Counts the changes of any subject's versions.
+    changes: AtomicU64,
+}
+
+type Subjects = BTreeMap<(Arc<str>, Part), Subject>;
+
+/// A snapshot. Each method that changes it returns the next one.
+#[derive(Clone, Default)]
+pub(crate) struct Schemas {
+    pub(super) registry: Option<SchemaRegistry>,
+    /// The parts that are Avro.
+    pub(super) parts: Vec<Part>,
+    /// The program's own reader schema for values.
+    pub(super) reader: Option<Arc<Schema>>,
+    shared: Arc<Shared>,
+    changes: u64,
+    next_lookup: Option<Instant>,
+    plans: BTreeMap<u32, Vec<Arc<Plan>>>,
+    ids: BTreeMap<Arc<str>, Arc<ReaderIds>>,
+}
+
+impl Schemas {
+    #[inline]
+    pub(super) fn plan(&self, id: u32, topic: &Arc<str>, part: Part) -> Option<&Plan> {
+        self.plans.get(&id)?.iter().find(|plan| plan.part == part && plan.topic == *topic).map(Arc::as_ref)
+    }
+
+    /// The versions to store in a topic's position.
+    pub(crate) fn ids(&self, topic: &str) -> Option<Arc<ReaderIds>> {
+        self.ids.get(topic).cloned()
+    }
+
+    /// Whether it is time for [`refreshed`](Self::refreshed).
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.changes != self.shared.changes.load(Relaxed) || self.next_lookup.is_some_and(|at| at <= Instant::now())
+    }
+
+    /// Takes over the versions of a stored position, and chooses reader schemas for the topics that have none. If the
+    /// registry is unavailable, a message that needs it reports that.
+    pub(crate) async fn refreshed(&self, topics: &[Arc<str>], stored: impl Fn(&str) -> Option<Arc<ReaderIds>>) -> Self {
+        let mut subjects = self.shared.subjects.lock().await;
+        let mut is_available = true;
+        let mut is_complete = true;
+        for topic in topics {
+            let stored = stored(topic).unwrap_or_default();
+            for part in self.parts.iter().copied().filter(|part| *part == Part::Key || self.reader.is_none()) {
+                let subject = subjects.entry((topic.clone(), part)).or_default();
+                let before = subject.ids.clone();
+                subject.restore(stored.of(part));
+                if let Some(registry) = self.registry.as_ref().filter(|_| is_available && subject.ids.is_empty()) {
+                    is_available = subject.load(registry, &part.subject(topic)).await.is_ok();
+                }
+                is_complete &= subject.has_latest || !subject.ids.is_empty();
+                self.shared.changes.fetch_add((subject.ids != before).into(), Relaxed);
+            }
+        }
+        Self { next_lookup: (!is_complete).then(|| Instant::now() + LOOKUP_INTERVAL), ..self.snapshot(&subjects) }
+    }
+
+    /// These schemas and the one that `message` needs.
+    pub(crate) async fn with(&self, part: Part, id: u32, message: &KafkaMessage) -> Result<Self, Cause> {
+        let registry = self.registry.as_ref().ok_or_else(|| Cause::new("the source has no registry"))?;
+        let written = registry.by_id(id).await?.ok_or_else(|| {
+            Cause::new(format!(
+                "{} has schema id {id}, which {registry} does not know; check that this is the producers' registry, or \
+                 make such records dead letters with {WAY_OUT}({id})",
+                message.place()
+            ))
+        })?;
+        let mut subjects = self.shared.subjects.lock().await;
+        let schema = match (&*written, self.reader.as_ref().filter(|_| part == Part::Value)) {
+            (Registered::Other(kind), _) => Registered::Other(kind.clone()),
+            (Registered::Avro(writer), Some(reader)) => Registered::Avro(writer.resolved(reader, true)),
+            (Registered::Avro(writer), None) => {
+                let name = part.subject(&message.topic);
+                let subject = subjects.entry((message.topic.clone(), part)).or_default();
+                let before = subject.ids.clone();
+                subject.load(registry, &name).await?;
+                subject.adopt(&name, id, writer);
+                self.shared.changes.fetch_add((subject.ids != before).into(), Relaxed);
+                let resolved = subject.readers.resolve(writer);
+                if !resolved.lacking.is_empty() {
+                    let fields = &resolved.lacking;
+                    tracing::warn!(subject = name, ?fields, "schema {id} lacks fields that have no default");
+                }
+                Registered::Avro(resolved)
+            }
+        };
+        let unproven = if let Registered::Avro(schema) = &schema { schema.deciding } else { None };
+        let plan =
+            Plan { topic: message.topic.clone(), part, schema, unproven: unproven.into(), is_proven: false.into() };
+        let mut schemas = self.snapshot(&subjects);
+        schemas.plans.entry(id).or_default().push(Arc::new(plan));
+        Ok(schemas)
+    }
+
+    fn snapshot(&self, subjects: &Subjects) -> Self {
+        let mut schemas = Self { changes: self.shared.changes.load(Relaxed), ..self.clone() };
+        if schemas.changes != self.changes {
+            schemas.plans.clear();
+            for ((topic, part), subject) in subjects.iter().filter(|(_, subject)| !subject.ids.is_empty()) {
+                Arc::make_mut(schemas.ids.entry(topic.clone()).or_default()).set(*part, &subject.ids);
+            }
+        }
+        schemas
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_agree_on_the_oldest_first_version() {
+        let mut subject = Subject::default();
+        for (stored, expected) in
+            [(&[5, 7][..], &[5, 7][..]), (&[], &[5, 7]), (&[7, 9], &[5, 7, 9]), (&[2], &[2, 5, 7, 9])]
+        {
+            subject.restore(stored);
+            assert_eq!(subject.ids, expected);
+        }
+    }
+}
