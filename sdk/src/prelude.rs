@@ -19,7 +19,7 @@ pub use crate::postgres::{Database, PostgresSink, PostgresSource};
 #[cfg(feature = "cdc")]
 pub use crate::postgres::{MirrorSink, cdc::CdcSource};
 #[cfg(feature = "pulsar")]
-pub use crate::pulsar::{Pulsar, PulsarEvent, PulsarMessage, PulsarSink, PulsarSource, PulsarStart};
+pub use crate::pulsar::{Pulsar, PulsarEvent, PulsarMessage, PulsarSchema, PulsarSink, PulsarSource, PulsarStart};
 pub use crate::{
     BoxError, Cause, JobSink, UnknownFields,
     author::Partition,

@@ -12,16 +12,18 @@ use ratified_protocol::ClientName;
 
 use crate::{error::SinkError, job::StateStore};
 
-type StartCheck = Arc<dyn Fn(ClientName) -> BoxFuture<'static, Result<(), SinkError>> + Send + Sync>;
+type ClientCall = Arc<dyn Fn(ClientName) -> BoxFuture<'static, Result<(), SinkError>> + Send + Sync>;
 type Probe = Arc<dyn Fn() -> BoxFuture<'static, Result<bool, SinkError>> + Send + Sync>;
 type SystemId = Arc<dyn Fn() -> BoxFuture<'static, Result<Option<String>, SinkError>> + Send + Sync>;
 
 #[derive(Clone, Default)]
 pub(crate) struct Services {
     pub(crate) state_store: Option<Arc<dyn Fn() -> Arc<dyn StateStore> + Send + Sync>>,
-    pub(crate) start_checks: Vec<StartCheck>,
+    pub(crate) start_checks: Vec<ClientCall>,
     /// The start checks that apply unless the sink commits directly.
-    pub(crate) staging_checks: Vec<StartCheck>,
+    pub(crate) staging_checks: Vec<ClientCall>,
+    /// Called once a client has been reset and closed.
+    pub(crate) after_reset: Vec<ClientCall>,
     pub(super) output_probes: Vec<Probe>,
     /// A member of a composite sink has no output probe.
     lacks_output_probe: bool,
@@ -40,6 +42,7 @@ impl Services {
             state_store: self.state_store.or(other.state_store),
             start_checks: [self.start_checks, other.start_checks].concat(),
             staging_checks: [self.staging_checks, other.staging_checks].concat(),
+            after_reset: [self.after_reset, other.after_reset].concat(),
             output_probes: [self.output_probes, other.output_probes].concat(),
             system_ids: self.system_ids.zip(other.system_ids).map(|(first, second)| [first, second].concat()),
         }

@@ -175,6 +175,11 @@ impl<S: DirectSink> TwoPhaseSink for Direct<S> {
         }
         let spool = self.write_ahead.as_ref().and_then(|ahead| ahead.spool.local_directory());
         capabilities.local_dirs.extend(spool.map(ToOwned::to_owned));
+        let markers = self.markers.clone();
+        capabilities
+            .services
+            .after_reset
+            .push(Arc::new(move |client| Box::pin(markers.clone().remove_if_empty(client))));
         capabilities
     }
 

@@ -128,7 +128,10 @@ impl<S: DirectSink> SinkCommitter for DirectCommitter<S> {
             return Err(self.missing(txn));
         }
         if handle.target.is_some()
-            && is_recreated(handle.target.as_deref(), self.0.sink().target_id().await?.as_deref())
+            && is_recreated(
+                handle.target.as_deref(),
+                self.0.sink().target_id_for(txn.client.as_str()).await?.as_deref(),
+            )
         {
             let (place, id, client) = (self.0.place(), txn.txn_id, &txn.client);
             return Err(SinkError::lost(format!(

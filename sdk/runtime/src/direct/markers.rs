@@ -4,7 +4,7 @@
 use std::{
     collections::HashMap,
     sync::{
-        Mutex, PoisonError,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -60,6 +60,14 @@ impl<S: DirectSink> Markers<S> {
     pub(super) async fn read(&self, client: &ClientName) -> Result<Option<Stored>, SinkError> {
         let Some(text) = self.sink.marker(client.as_str()).await? else { return Ok(None) };
         Ok(Some(Stored { state: State::decode(client.as_str(), &text)?, text }))
+    }
+
+    pub(super) async fn remove_if_empty(self: Arc<Self>, client: ClientName) -> Result<(), SinkError> {
+        let stored = self.read(&client).await?;
+        if stored.is_some_and(|Stored { state, .. }| !state.claim_keys().is_empty() || !state.txns().is_empty()) {
+            return Ok(());
+        }
+        self.sink.remove_marker(client.as_str()).await
     }
 
     /// Reads the marker for a write, and creates it if necessary. The caller holds `writing`.

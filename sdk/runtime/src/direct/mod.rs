@@ -122,6 +122,25 @@ pub trait DirectSink: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Like [`target_id`](Self::target_id), for a sink that keeps that id with the marker of this key. It is called after
+    /// [`marker`](Self::marker). The default calls `target_id`.
+    ///
+    /// # Errors
+    /// [`SinkError::Retry`] is retried.
+    async fn target_id_for(&self, key: &str) -> Result<Option<String>, SinkError> {
+        let _ = key;
+        self.target_id().await
+    }
+
+    /// Removes a marker that the `reset` command has emptied, with whatever retains it. The default does nothing.
+    ///
+    /// # Errors
+    /// The command fails, and can be repeated.
+    async fn remove_marker(&self, key: &str) -> Result<(), SinkError> {
+        let _ = key;
+        Ok(())
+    }
+
     /// The sink's ordering and preferred checkpoint size. [`Direct`] adds the [`destination`](Self::destination), and
     /// [prompt](crate::CheckpointHint::is_prompt) commits unless the hint has an interval.
     fn capabilities(&self) -> Capabilities {

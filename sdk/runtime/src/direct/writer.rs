@@ -76,7 +76,7 @@ impl<S: DirectSink> Direct<S> {
         let (markers, client) = (self.markers.clone(), txn.client.clone());
         let _writing = self.markers.writing.lock().await;
         let mut base = markers.read_or_create(&client).await?;
-        let target = self.sink().target_id().await?;
+        let target = self.sink().target_id_for(client.as_str()).await?;
         // The commit fails unless the marker is still the one that passes these checks.
         if let Some(record) = &txn.record {
             record.check(&base.state.claim_keys())?;
@@ -95,7 +95,7 @@ impl<S: DirectSink> Direct<S> {
     async fn begin_spooling(&self, txn: &TxnContext) -> Result<(Open<S>, DirectHandle), SinkError> {
         let stored = self.markers.read(&txn.client).await?;
         let spooling = self.spool()?.begin(txn);
-        let target = self.sink().target_id().await?;
+        let target = self.sink().target_id_for(txn.client.as_str()).await?;
         let handle =
             self.handle(stored.as_ref().map(|stored| &stored.state), target, Mode::Spooled(spooling.spooled()));
         Ok((Open::Spooling(spooling), handle))

@@ -1,5 +1,11 @@
 //! The admin API, for the settings and statistics that the binary protocol lacks.
 
+use std::sync::{
+    OnceLock,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
+
+use magnetar_proto::pb::ServerError;
 use ratified_runtime::author;
 use reqwest::{Method, StatusCode, header::LOCATION};
 use serde::Deserialize;
@@ -11,6 +17,7 @@ use crate::{
     error::{Error, Result},
     message::EntryId,
     topic::Topic,
+    wire::retrying,
 };
 
 const MAX_REDIRECTS: usize = 8;
@@ -19,6 +26,9 @@ const MAX_REDIRECTS: usize = 8;
 pub(crate) struct Admin {
     pulsar: Pulsar,
     http: OnceCell<reqwest::Client>,
+    /// Whether the job does without an API that it has never reached.
+    is_optional: AtomicBool,
+    is_present: OnceLock<bool>,
 }
 
 #[derive(Debug)]
@@ -26,6 +36,7 @@ pub(crate) enum Response {
     /// Null for an empty body.
     Found(Value),
     Missing,
+    /// The role lacks the permission, the broker lacks the feature, or the job has no access to the API.
     Forbidden,
 }
 
@@ -34,6 +45,8 @@ pub(crate) enum Response {
 pub(crate) struct Expiry {
     pub(crate) ttl_seconds: Option<u64>,
     pub(crate) evicts_backlog: bool,
+    /// The age at which the backlog is evicted, or else blocks producers.
+    pub(crate) max_age_seconds: Option<u64>,
 }
 
 /// A partition's list of ledgers in the metadata store.
@@ -72,26 +85,54 @@ impl Expiry {
             quota.get("policy").is_some_and(|policy| policy == "consumer_backlog_eviction") && is_limited(quota)
         };
         let evicts_backlog = quotas.as_object().is_some_and(|quotas| quotas.values().any(evicts));
-        Self { ttl_seconds: ttl.as_u64().filter(|seconds| *seconds > 0), evicts_backlog }
+        let seconds = |value: Option<&Value>| value?.as_u64().filter(|seconds| *seconds > 0);
+        let max_age_seconds = seconds(quotas.pointer("/message_age/limitTime"));
+        Self { ttl_seconds: seconds(Some(ttl)), evicts_backlog, max_age_seconds }
+    }
+
+    /// How long an unread message is sure to stay.
+    pub(crate) fn lifetime_seconds(&self) -> Option<u64> {
+        self.max_age_seconds.filter(|_| self.evicts_backlog).into_iter().chain(self.ttl_seconds).min()
     }
 }
 
-/// A broker also answers 409 to a concurrent change, and 412 while a topic moves between brokers.
-fn is_temporary(status: StatusCode, body: &str) -> bool {
+/// The requests here are valid, so a precondition fails only while a topic moves between brokers.
+fn is_temporary(method: &Method, status: StatusCode) -> bool {
     match status {
-        StatusCode::REQUEST_TIMEOUT | StatusCode::CONFLICT | StatusCode::TOO_MANY_REQUESTS => true,
-        StatusCode::PRECONDITION_FAILED => ["find ownership", "being unloaded"].iter().any(|text| body.contains(text)),
+        StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => true,
+        StatusCode::CONFLICT | StatusCode::PRECONDITION_FAILED => method == Method::GET,
         _ => status.is_server_error(),
     }
 }
 
 impl Admin {
     pub(crate) fn new(pulsar: Pulsar) -> Self {
-        Self { pulsar, http: OnceCell::new() }
+        Self { pulsar, http: OnceCell::new(), is_optional: AtomicBool::new(false), is_present: OnceLock::new() }
+    }
+
+    /// Lets every request be [forbidden](Response::Forbidden) if the first cannot connect.
+    pub(crate) fn set_optional(&self, is_optional: bool) {
+        self.is_optional.store(is_optional, Relaxed);
+    }
+
+    pub(crate) fn is_absent(&self) -> bool {
+        self.is_present.get() == Some(&false)
+    }
+
+    pub(crate) async fn call(&self, method: Method, path: &str) -> Result<Response> {
+        self.send(method, path, None).await
+    }
+
+    /// Retries until the timeout if a broker responds with a temporary error.
+    pub(crate) async fn send(&self, method: Method, path: &str, body: Option<Value>) -> Result<Response> {
+        if self.is_absent() {
+            return Ok(Response::Forbidden);
+        }
+        retrying(self.pulsar.timeout, || self.attempt(&method, path, body.as_ref())).await
     }
 
     /// Follows redirects to the broker that owns a topic.
-    pub(crate) async fn call(&self, method: Method, path: &str) -> Result<Response> {
+    async fn attempt(&self, method: &Method, path: &str, body: Option<&Value>) -> Result<Response> {
         let (base, permanent) =
             (self.pulsar.admin.as_str().trim_end_matches('/'), |why: &dyn ToString| Error::Permanent(why.to_string()));
         let http = self
@@ -113,7 +154,16 @@ impl Admin {
                 .timeout(self.pulsar.timeout)
                 .header("content-type", "application/json");
             let request = self.pulsar.token()?.into_iter().fold(request, reqwest::RequestBuilder::bearer_auth);
-            let response = request.send().await.map_err(unavailable)?;
+            let request = body.iter().fold(request, |request, body| request.body(body.to_string()));
+            let response = match request.send().await {
+                Ok(response) => response,
+                Err(error) if self.is_optional.load(Relaxed) && !self.is_present.get_or_init(|| false) => {
+                    tracing::warn!("{}; continuing without it", unavailable(error));
+                    return Ok(Response::Forbidden);
+                }
+                Err(error) => return Err(unavailable(error)),
+            };
+            self.is_present.get_or_init(|| true);
             let status = response.status();
             if let Some(target) = response.headers().get(LOCATION).filter(|_| status.is_redirection()) {
                 let target =
@@ -138,8 +188,10 @@ impl Admin {
                     .map(Response::Found)
                     .map_err(|_| Error::Permanent(failed() + "; check the admin URL")),
                 StatusCode::NOT_FOUND => Ok(Response::Missing),
-                StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Ok(Response::Forbidden),
-                _ if is_temporary(status, &String::from_utf8_lossy(&body)) => Err(Error::Unavailable(failed())),
+                StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::METHOD_NOT_ALLOWED => {
+                    Ok(Response::Forbidden)
+                }
+                _ if is_temporary(method, status) => Err(Error::broker(ServerError::ServiceNotReady.into(), &failed())),
                 _ => Err(Error::Permanent(failed() + "; check the admin URL and the topic's name")),
             };
         }
@@ -151,9 +203,9 @@ impl Admin {
         match self.call(Method::GET, &format!("{}/{path}", topic.path())).await? {
             Response::Found(value) => Ok(value),
             Response::Missing => Err(self.missing(topic)),
-            Response::Forbidden => {
-                Err(Error::Permanent(format!("the admin API denies access to {topic}; grant the consume permission")))
-            }
+            Response::Forbidden => Err(Error::Permanent(format!(
+                "cannot read {path} of {topic} from the admin API; check its URL, and grant the consume permission"
+            ))),
         }
     }
 
@@ -179,9 +231,17 @@ impl Admin {
     pub(crate) async fn ledgers(&self, partition: &Topic) -> Result<Option<Ledgers>> {
         match self.call(Method::GET, &format!("{}/internal-info", partition.path())).await? {
             Response::Found(info) => serde_json::from_value(info).map(Some).map_err(Error::protocol),
-            Response::Missing => Err(self.missing(partition)),
-            Response::Forbidden => Ok(None),
+            Response::Missing | Response::Forbidden => Ok(None),
         }
+    }
+
+    /// `stats` or `internalStats`. They are null for a partition that does not exist, and `None` without access.
+    pub(crate) async fn statistics(&self, partition: &Topic, kind: &str) -> Result<Option<Value>> {
+        Ok(match self.call(Method::GET, &format!("{}/{kind}", partition.path())).await? {
+            Response::Found(value) => Some(value),
+            Response::Missing => Some(Value::Null),
+            Response::Forbidden => None,
+        })
     }
 
     /// Whether a partition has a message. `true` without the permission to find out.
@@ -222,16 +282,8 @@ mod tests {
 
     #[test]
     fn only_temporary_failures_are_retried() {
-        for (status, body, is_retried) in [
-            (400, "", false),
-            (405, "", false),
-            (412, "Not allowed to set/get topic policy for a partition", false),
-            (412, "Failed to find ownership for topic", true),
-            (412, "Invalid topic name: owners-unloaded", false),
-            (429, "", true),
-            (503, "", true),
-        ] {
-            assert_eq!(is_temporary(StatusCode::from_u16(status).unwrap(), body), is_retried, "{status} {body}");
-        }
+        let is_retried = |status| is_temporary(&Method::GET, StatusCode::from_u16(status).unwrap());
+        assert_eq!([400, 415, 412, 429, 503].map(is_retried), [false, false, true, true, true]);
+        assert!(!is_temporary(&Method::PUT, StatusCode::CONFLICT));
     }
 }

@@ -18,6 +18,7 @@ pub struct Pulsar {
     pub(crate) tls: Tls,
     pub(crate) timeout: Duration,
     pub(crate) trusts_settings: bool,
+    subscription_prefix: String,
     credential: Option<Credential>,
 }
 
@@ -43,7 +44,16 @@ impl Pulsar {
             ));
         }
         let (tls, timeout) = (Tls::default(), Duration::from_secs(30));
-        Ok(Self { hosts, is_encrypted, admin, tls, timeout, trusts_settings: false, credential: None })
+        Ok(Self {
+            hosts,
+            is_encrypted,
+            admin,
+            tls,
+            timeout,
+            trusts_settings: false,
+            subscription_prefix: String::new(),
+            credential: None,
+        })
     }
 
     /// Authenticates with a token. A token file is read again for each connection, and when a broker asks for a new token.
@@ -64,13 +74,23 @@ impl Pulsar {
         self
     }
 
-    /// Declares what the connectors cannot check. For a source's topic: nobody expires messages by hand or shortens the TTL,
-    /// and there is no TTL if the role may not read policies. For a sink's marker topic: no TTL, backlog eviction or
-    /// subscription expiry applies. Default: `false`. A role that may not read policies is then rejected, and a source stops
-    /// wherever a broker may have deleted messages without a trace.
+    /// Declares that the topics' settings are suitable, so that the sink does not check those of its marker topic, and
+    /// no warning names the checks that the role cannot make. A source then also does without an admin API that it used to
+    /// reach. Default: `false`.
     pub fn trust_settings(mut self, trusts: bool) -> Self {
         self.trusts_settings = trusts;
         self
+    }
+
+    /// Starts the name of each subscription that the connectors choose with this text and a hyphen. Pass the role if the
+    /// namespace has `subscriptionAuthMode=Prefix`. It must never change.
+    pub fn subscription_prefix(mut self, role: &str) -> Self {
+        self.subscription_prefix = format!("{role}-");
+        self
+    }
+
+    pub(crate) fn subscription_name(&self, name: &str) -> String {
+        format!("{}{name}", self.subscription_prefix)
     }
 
     pub(crate) fn token(&self) -> Result<Option<String>> {

@@ -16,14 +16,20 @@ pub(crate) enum Error {
     /// Messages that the job has not read are gone.
     #[error("{0}")]
     Lost(String),
+    /// A consumer has dropped entries that exceeded its buffer, and must be replaced.
+    #[error("{0}")]
+    Overflow(String),
 }
 
 const fn remedy(code: ServerError) -> &'static str {
     match code {
         ServerError::AuthenticationError => "; check the credential",
-        ServerError::AuthorizationError => "; grant the permissions that docs/connectors/pulsar.md lists",
+        ServerError::AuthorizationError => {
+            "; grant the permissions that docs/connectors/pulsar.md lists. If the namespace \
+             requires the role as a prefix of subscriptions, set Pulsar::subscription_prefix"
+        }
         ServerError::IncompatibleSchema => {
-            "; the sink sends no schema, so turn schemaValidationEnforced off for the topic"
+            "; use a schema that is compatible with the topic's, and that its namespace allows the job to add"
         }
         _ => "",
     }
@@ -52,17 +58,21 @@ impl Error {
 
     /// Prefixes the operation, such as "cannot read topic orders".
     pub(crate) fn during(mut self, doing: impl std::fmt::Display) -> Self {
-        let (Self::Unavailable(text) | Self::Broker { message: text, .. } | Self::Permanent(text) | Self::Lost(text)) =
-            &mut self;
+        let (Self::Unavailable(text)
+        | Self::Broker { message: text, .. }
+        | Self::Permanent(text)
+        | Self::Lost(text)
+        | Self::Overflow(text)) = &mut self;
         *text = format!("{doing}: {text}");
         self
     }
 
+    /// The Java client retries the same codes, except `ConsumerBusy`, which a replaced copy of a job causes.
     pub(crate) const fn is_temporary(&self) -> bool {
         use ServerError as E;
 
         match self {
-            Self::Unavailable(_) => true,
+            Self::Unavailable(_) | Self::Overflow(_) => true,
             Self::Broker { code, .. } => !matches!(
                 code,
                 E::AuthenticationError
@@ -70,6 +80,7 @@ impl Error {
                     | E::IncompatibleSchema
                     | E::InvalidTopicName
                     | E::NotAllowedError
+                    | E::SubscriptionNotFound
                     | E::TopicNotFound
                     | E::TopicTerminatedError
                     | E::UnsupportedVersionError
@@ -88,7 +99,7 @@ impl From<Error> for SinkError {
 impl From<Error> for Cause {
     fn from(error: Error) -> Self {
         match error {
-            Error::Lost(_) => Self::lost(error),
+            Error::Lost(_) => Self::lost(error).after_commit(),
             _ if error.is_temporary() => Self::temporary(error),
             _ => Self::new(error),
         }

@@ -27,6 +27,7 @@ mod admin;
 mod cluster;
 mod error;
 mod message;
+mod schema;
 mod sink;
 mod source;
 mod topic;
@@ -35,6 +36,7 @@ mod wire;
 pub use self::{
     cluster::Pulsar,
     message::PulsarMessage,
+    schema::PulsarSchema,
     sink::{Hashing, PulsarSink, PulsarTransaction},
     source::{PulsarEvent, PulsarPosition, PulsarRecord, PulsarSource, PulsarStart},
     wire::batch::Compression,

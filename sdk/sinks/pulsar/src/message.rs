@@ -6,6 +6,8 @@ use bytes::Bytes;
 use magnetar_proto::pb::{self, MessageIdData};
 use serde::{Deserialize, Serialize};
 
+use crate::PulsarSchema;
+
 /// A message with raw content.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -23,6 +25,13 @@ pub struct PulsarMessage {
     pub properties: BTreeMap<String, String>,
     /// Milliseconds since 1970.
     pub event_time: Option<u64>,
+    /// The time before which Shared and Key_Shared subscriptions do not get it, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deliver_at: Option<u64>,
+    /// The schema that the value was written with. A raw sink registers it for its own topic, so remove it if you
+    /// encode the value differently.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schema: Option<PulsarSchema>,
 }
 
 impl PulsarMessage {
@@ -70,6 +79,8 @@ impl PulsarMessage {
             key: metadata.partition_key.filter(|_| metadata.null_partition_key != Some(true)),
             ordering_key: metadata.ordering_key,
             properties: metadata.properties.into_iter().map(|entry| (entry.key, entry.value)).collect(),
+            deliver_at: None,
+            schema: None,
         }
     }
 }

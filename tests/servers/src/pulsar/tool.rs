@@ -93,7 +93,7 @@ impl Pulsar {
         self.call(&json!({"command": "produce", "topic": topic, "batch": batch, "messages": messages}));
     }
 
-    /// The committed messages, each with `partition`, `key`, `value`, `properties` and `event_time`.
+    /// The committed messages, each with `partition`, `key`, `value`, `properties`, `event_time` and `deliver_at`.
     pub fn read(&self, topic: &str) -> Vec<Value> {
         serde_json::from_value(self.call(&json!({"command": "read", "topic": topic}))).unwrap()
     }

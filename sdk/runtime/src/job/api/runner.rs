@@ -99,7 +99,8 @@ impl<Src> Runner<Src> {
         }
         let splits = &self.inner.splits;
         let own = splits.own_files();
-        let Some(dir) = dirs.into_iter().reduce(|first, next| if own.is_in_output(&first) { next } else { first })
+        let Some(dir) =
+            dirs.into_iter().reduce(|first, next| if own.would_be_in_output(&first) { next } else { first })
         else {
             return;
         };

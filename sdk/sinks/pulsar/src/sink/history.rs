@@ -2,6 +2,7 @@
 
 use magnetar_proto::pb::MessageMetadata;
 
+use super::identity::Identity;
 use crate::{
     error::{Error, Result},
     message::{EntryId, key_values},
@@ -11,6 +12,8 @@ use crate::{
 /// The property that names a message's kind. Another format must use other kinds.
 const KIND: &str = "ratified";
 const TXN: &str = "transaction";
+/// The property of a marker that has the output's [`Identity`].
+pub(super) const OUTPUT: &str = "output";
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Kind {
@@ -50,13 +53,14 @@ pub(super) struct History {
     pub(super) read_to: EntryId,
     /// The last committed marker.
     pub(super) value: Option<String>,
+    pub(super) identity: Identity,
     /// The transactions that may still be open, in the order of their intents.
     pub(super) unresolved: Vec<(EntryId, TxnId)>,
 }
 
 impl History {
-    pub(super) const fn after(read_to: EntryId) -> Self {
-        Self { read_to, value: None, unresolved: Vec::new() }
+    pub(super) fn after(read_to: EntryId) -> Self {
+        Self { read_to, value: None, identity: Identity::default(), unresolved: Vec::new() }
     }
 
     pub(super) fn apply(&mut self, entry: &Entry) -> Result<()> {
@@ -71,6 +75,8 @@ impl History {
             Kind::Intent(txn) => self.unresolved.push((entry.id, txn)),
             Kind::Marker(txn) => {
                 self.value = Some(String::from_utf8(entry.payload.to_vec()).map_err(|_| foreign())?);
+                let identity = entry.metadata.properties.iter().find(|property| property.key == OUTPUT);
+                self.identity = identity.and_then(|json| serde_json::from_str(&json.value).ok()).unwrap_or_default();
                 // Its writer has ended every transaction with an earlier intent.
                 let ended = self.unresolved.iter().position(|(_, other)| *other == txn).map_or(0, |index| index + 1);
                 self.unresolved.drain(..ended);

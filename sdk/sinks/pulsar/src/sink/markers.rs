@@ -4,13 +4,18 @@ use std::{sync::Arc, time::Duration};
 
 use ratified_runtime::direct::Marker;
 use reqwest::Method;
+use serde_json::json;
 use tokio::time::{Instant, timeout};
 
-use super::history::{History, Kind};
+use super::{
+    history::{History, Kind, OUTPUT},
+    identity::Identity,
+    output::Output,
+};
 use crate::{
     admin::{Expiry, Response},
     error::{Error, Result},
-    message::EntryId,
+    message::{EntryId, key_values},
     topic::Topic,
     wire::{Client, Consumer, Coordinators, Producer, Receipt, TxnId},
 };
@@ -30,15 +35,21 @@ pub(super) fn topic_of(output: &Topic, namespace: &str, key: &str) -> Topic {
     }
 }
 
-/// Creates the topic without partitions, whatever the broker would create by itself.
-pub(super) async fn create(client: &Client, topic: &Topic) -> Result<()> {
+/// Creates the topic, without partitions if the role may choose. Returns their number.
+pub(super) async fn create(client: &Client, topic: &Topic) -> Result<u32> {
+    // Another process may have been faster, and without that permission the broker may create it on demand.
     let created = client.admin.call(Method::PUT, &topic.path()).await;
-    if matches!(created, Ok(Response::Found(_))) || client.partition_count(topic).await?.is_some() {
-        return Ok(());
+    if let Some(count) = client.partition_count(topic).await? {
+        return Ok(count);
     }
     created?;
-    // Without that permission, a producer creates it if the broker allows.
-    Producer::open(client, topic).await.map(drop).map_err(|error| match error.is_temporary() {
+    let on_demand = async {
+        match client.metadata(topic, true).await? {
+            Some(count @ 1..) => Ok(count),
+            _ => Producer::open(client, topic, None).await.map(|_| 0),
+        }
+    };
+    on_demand.await.map_err(|error: Error| match error.is_temporary() {
         true => error,
         false => {
             Error::Permanent(format!("{error}; create the marker topic with `pulsar-admin topics create {topic}`"))
@@ -46,12 +57,11 @@ pub(super) async fn create(client: &Client, topic: &Topic) -> Result<()> {
     })
 }
 
-/// Rejects the settings under which the broker would delete the marker.
-pub(super) async fn check_settings(client: &Client, topic: &Topic) -> Result<()> {
+/// Rejects the settings under which the broker would delete the marker, or block the topic because it retains that.
+/// Returns whether they are readable.
+pub(super) async fn check_settings(client: &Client, topic: &Topic) -> Result<bool> {
     let why = match client.admin.expiry(topic).await? {
-        None => "cannot read its settings, which needs the role of a tenant admin. Check that it has no message TTL, \
-                 backlog eviction or subscription expiry, and set Pulsar::trust_settings(true)"
-            .to_owned(),
+        None => return Ok(false),
         Some(Expiry { ttl_seconds: Some(seconds), .. }) => {
             format!(
                 "its messageTTL is {seconds} seconds; run `pulsar-admin topicPolicies set-message-ttl --ttl 0 {topic}`, or set marker_namespace"
@@ -61,20 +71,33 @@ pub(super) async fn check_settings(client: &Client, topic: &Topic) -> Result<()>
             "its backlog quota has the policy consumer_backlog_eviction; change the policy, or set marker_namespace"
                 .to_owned()
         }
+        Some(Expiry { max_age_seconds: Some(seconds), .. }) if !lift_age_quota(client, topic).await? => format!(
+            "its backlog quota blocks it once the marker is {seconds} seconds old; remove that quota, or set marker_namespace"
+        ),
         Some(_) => match client.admin.subscription_expiry(&topic.namespace).await? {
             Some(minutes) => format!(
                 "its subscriptionExpirationTime is {minutes} minutes; set it to 0 in the namespace, or set marker_namespace"
             ),
-            None => return Ok(()),
+            None => return Ok(true),
         },
     };
     Err(Error::Permanent(format!("the marker topic {topic} may lose the proof of commits: {why}")))
 }
 
+/// Exempts the marker topic alone. Returns whether the broker has allowed that.
+async fn lift_age_quota(client: &Client, topic: &Topic) -> Result<bool> {
+    let path = format!("{}/backlogQuota?backlogQuotaType=message_age", topic.path());
+    let unlimited = json!({"limitTime": -1, "limitSize": -1, "policy": "producer_request_hold"});
+    match client.admin.send(Method::POST, &path, Some(unlimited)).await {
+        Err(error) if error.is_temporary() => Err(error),
+        response => Ok(matches!(response, Ok(Response::Found(_)))),
+    }
+}
+
 /// An open marker topic. It is dropped after any error or cancelled call.
 pub(super) struct MarkerLog {
     coordinators: Arc<Coordinators>,
-    topic: Topic,
+    pub(super) topic: Topic,
     producer: Producer,
     reader: Consumer,
     holder: Consumer,
@@ -84,10 +107,13 @@ pub(super) struct MarkerLog {
 
 impl MarkerLog {
     pub(super) async fn open(client: &Client, coordinators: Arc<Coordinators>, topic: &Topic) -> Result<Self> {
-        let holder = Consumer::holder(client, topic, SUBSCRIPTION).await?;
+        let subscription = client.pulsar.subscription_name(SUBSCRIPTION);
+        let holder = Consumer::holder(client, topic, &subscription).await?;
         let start = holder.bounds().await?.acknowledged;
-        let (reader, producer) =
-            tokio::try_join!(Consumer::reader(client, topic, start), Producer::open(client, topic))?;
+        let (reader, producer) = tokio::try_join!(
+            Consumer::reader(client, topic, &subscription, start),
+            Producer::open(client, topic, None)
+        )?;
         Ok(Self {
             coordinators,
             topic: topic.clone(),
@@ -101,6 +127,24 @@ impl MarkerLog {
 
     pub(super) fn is_open(&self) -> bool {
         self.producer.is_open() && self.reader.is_open() && self.holder.is_open()
+    }
+
+    /// As of the last [`read`](Self::read).
+    pub(super) fn identity(&self) -> &Identity {
+        &self.history.identity
+    }
+
+    /// Deletes the subscription, and the topic if the role may. Otherwise the broker deletes it when it is inactive.
+    pub(super) async fn remove(self, client: &Client) -> Result<()> {
+        let Self { topic, producer, reader, holder, .. } = self;
+        drop((producer, reader));
+        holder.unsubscribe().await?;
+        let whole = topic.whole();
+        let path = format!("{}{}?force=true", whole.path(), if whole == topic { "" } else { "/partitions" });
+        if let Err(error) = client.admin.call(Method::DELETE, &path).await {
+            tracing::info!(%error, "cannot delete the marker topic, which has no subscription any more");
+        }
+        Ok(())
     }
 
     pub(super) fn announce(&mut self, txn: TxnId) -> Receipt {
@@ -126,10 +170,21 @@ impl MarkerLog {
 
     /// Adds the marker to a transaction. Returns whether that may commit: all earlier ones have ended, and the last marker
     /// among them is the expected one. Any later one aborts this one before it commits.
-    pub(super) async fn compare_and_set(&mut self, txn: TxnId, intent: EntryId, marker: Marker<'_>) -> Result<bool> {
+    pub(super) async fn compare_and_set(
+        &mut self,
+        txn: TxnId,
+        intent: EntryId,
+        marker: Marker<'_>,
+        output: Option<&Output>,
+    ) -> Result<bool> {
         self.read_to(intent, &[txn], intent).await?;
+        let earlier = self.identity();
+        let identity = output.and_then(|output| Some(earlier.after(&output.creation_times()?, output.written())));
+        let identity = serde_json::to_string(identity.as_ref().unwrap_or(earlier)).map_err(Error::protocol)?;
+        let mut metadata = Kind::Marker(txn).metadata();
+        metadata.properties.extend(key_values([(OUTPUT.to_owned(), identity)]));
         let barrier = self.barrier();
-        let stored = self.producer.send(Some(txn), Kind::Marker(txn).metadata(), marker.value.as_bytes());
+        let stored = self.producer.send(Some(txn), metadata, marker.value.as_bytes());
         let (barrier, _) = tokio::try_join!(barrier.wait(), stored.wait())?;
         self.read_to(barrier, &[txn], intent).await?;
         Ok(self.history.value.as_deref() == marker.previous)
@@ -137,7 +192,7 @@ impl MarkerLog {
 
     /// A committed marker holds the whole state, so nothing before its intent is needed.
     pub(super) fn trim_before(&self, intent: EntryId) {
-        self.holder.acknowledge(intent.previous());
+        self.holder.acknowledge(intent.previous(), &[]);
     }
 
     /// Reads up to an entry, and aborts the transactions that were announced before `aborted_before`.

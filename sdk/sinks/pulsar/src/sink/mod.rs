@@ -1,33 +1,39 @@
 //! The sink and its options.
 
+mod batches;
+mod encoding;
 mod history;
+mod identity;
+mod inferred;
 mod markers;
 mod output;
 mod routing;
+mod session;
 mod transactions;
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use magnetar_proto::pb::SingleMessageMetadata;
 use ratified_runtime::{
     Cause,
-    author::json_line,
     direct::{Direct, Spool},
     job::{IntoSink, SinkContext},
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use self::transactions::Session;
+use self::{
+    encoding::{Envelope, Format, Serde},
+    session::Session,
+};
 pub use self::{routing::Hashing, transactions::PulsarTransaction};
 use crate::{
-    Compression, Pulsar, PulsarMessage,
+    Compression, Pulsar, PulsarMessage, PulsarSchema,
     message::key_values,
     topic::{Topic, is_namespace},
 };
 
-type Encode<R> = fn(&R, &mut Vec<u8>) -> Result<SingleMessageMetadata, Cause>;
-type Annotate<R> = Box<dyn Fn(&R, &mut SingleMessageMetadata) + Send + Sync>;
+type Annotate<R> = Box<dyn Fn(&R, &mut Envelope) + Send + Sync>;
 
+#[derive(Clone)]
 struct Settings {
     topic: Topic,
     marker_namespace: String,
@@ -35,7 +41,11 @@ struct Settings {
     hashing: Hashing,
     compression: Compression,
     batch_messages: usize,
-    batches_by_key: bool,
+    /// `None` follows the topic's subscriptions.
+    batches_by_key: Option<bool>,
+    /// `None` for the topic's newest.
+    schema: Option<PulsarSchema>,
+    is_raw: bool,
 }
 
 /// Writes to an existing topic exactly once. Pass it to `Job::named`, or call [`write_ahead`](Self::write_ahead) for an
@@ -44,39 +54,43 @@ struct Settings {
 pub struct PulsarSink<R> {
     settings: Settings,
     session: Arc<Session>,
-    encode: Encode<R>,
+    format: Format<R>,
     annotations: Vec<Annotate<R>>,
 }
 
 impl PulsarSink<PulsarMessage> {
-    /// Writes messages as they are.
+    /// Writes messages as they are, and registers their schemas. A message without one must fit that of the topic.
     ///
     /// # Errors
     /// The topic's name is invalid.
     pub fn raw(pulsar: &Pulsar, topic: &str) -> Result<Self, Cause> {
-        Self::new(pulsar, topic, |message, out| {
-            out.extend_from_slice(message.value.as_deref().unwrap_or_default());
-            Ok(message.metadata())
-        })
+        Self::new(pulsar, topic, Format::Raw(|message| message))
     }
 }
 
 impl<R: Serialize> PulsarSink<R> {
-    /// Writes each record as JSON. A record with a NaN or an infinity is rejected.
+    /// Writes each record by the topic's schema: as Avro, JSON or a string. `None` with a key is a tombstone.
+    ///
+    /// A topic without a schema gets JSON, and a JSON schema that is derived from the first records if they are structs.
+    /// JSON with a NaN or an infinity is rejected.
+    ///
+    /// # Errors
+    /// The topic's name is invalid.
+    pub fn typed(pulsar: &Pulsar, topic: &str) -> Result<Self, Cause> {
+        Self::new(pulsar, topic, Format::Serde(Serde::new(false)))
+    }
+
+    /// Like [`typed`](Self::typed), but a string schema gets the JSON of a string, with its quotes.
     ///
     /// # Errors
     /// The topic's name is invalid.
     pub fn json(pulsar: &Pulsar, topic: &str) -> Result<Self, Cause> {
-        Self::new(pulsar, topic, |record, out| {
-            json_line(record, out)?;
-            out.pop();
-            Ok(SingleMessageMetadata::default())
-        })
+        Self::new(pulsar, topic, Format::Serde(Serde::new(true)))
     }
 }
 
 impl<R> PulsarSink<R> {
-    fn new(pulsar: &Pulsar, topic: &str, encode: Encode<R>) -> Result<Self, Cause> {
+    fn new(pulsar: &Pulsar, topic: &str, format: Format<R>) -> Result<Self, Cause> {
         let topic = Topic::parse(topic)?;
         let settings = Settings {
             marker_namespace: topic.namespace.clone(),
@@ -85,25 +99,42 @@ impl<R> PulsarSink<R> {
             hashing: Hashing::default(),
             compression: Compression::default(),
             batch_messages: 1000,
-            batches_by_key: false,
+            batches_by_key: None,
+            schema: None,
+            is_raw: matches!(format, Format::Raw(_)),
         };
-        Ok(Self { session: Session::new(pulsar, &settings.topic), settings, encode, annotations: Vec::new() })
+        Ok(Self { session: Session::new(pulsar, &settings.topic), settings, format, annotations: Vec::new() })
     }
 
-    fn annotated(mut self, annotate: impl Fn(&R, &mut SingleMessageMetadata) + Send + Sync + 'static) -> Self {
+    fn annotated(mut self, annotate: impl Fn(&R, &mut Envelope) + Send + Sync + 'static) -> Self {
         self.annotations.push(Box::new(annotate));
         self
     }
 
-    fn encode(&self, record: &R, value: &mut Vec<u8>) -> Result<SingleMessageMetadata, Cause> {
-        let mut metadata = (self.encode)(record, value)?;
-        self.annotations.iter().for_each(|annotate| annotate(record, &mut metadata));
-        Ok(metadata)
+    /// Writes with this schema, which the broker adds to the topic if it is new and compatible. Default: the topic's newest.
+    pub fn schema(mut self, schema: PulsarSchema) -> Self {
+        self.settings.schema = Some(schema);
+        self
+    }
+
+    /// Takes each message's keys, properties and times from another message, as in `.metadata(|event| &event.message)`.
+    /// It replaces what earlier options have set.
+    pub fn metadata(self, message: impl Fn(&R) -> &PulsarMessage + Send + Sync + 'static) -> Self {
+        self.annotated(move |record, envelope| {
+            let null_value = envelope.metadata.null_value;
+            *envelope = Envelope::of(message(record));
+            envelope.metadata.null_value = null_value;
+        })
+    }
+
+    /// Delays each message's delivery to Shared and Key_Shared subscriptions until a time, in milliseconds since 1970.
+    pub fn deliver_at(self, millis: impl Fn(&R) -> Option<u64> + Send + Sync + 'static) -> Self {
+        self.annotated(move |record, envelope| envelope.deliver_at = millis(record))
     }
 
     /// Sets each message's key, which chooses its partition. Messages without one are spread over all partitions.
     pub fn key<K: Into<Option<String>>>(self, key: impl Fn(&R) -> K + Send + Sync + 'static) -> Self {
-        self.annotated(move |record, metadata| {
+        self.annotated(move |record, Envelope { metadata, .. }| {
             (metadata.partition_key, metadata.partition_key_b64_encoded) = (key(record).into(), None)
         })
     }
@@ -115,7 +146,7 @@ impl<R> PulsarSink<R> {
         K: Into<String>,
         V: Into<String>,
     {
-        self.annotated(move |record, metadata| {
+        self.annotated(move |record, Envelope { metadata, .. }| {
             metadata
                 .properties
                 .extend(key_values(properties(record).into_iter().map(|(name, value)| (name.into(), value.into()))));
@@ -124,7 +155,7 @@ impl<R> PulsarSink<R> {
 
     /// Sets each message's event time, in milliseconds since 1970.
     pub fn event_time(self, millis: impl Fn(&R) -> u64 + Send + Sync + 'static) -> Self {
-        self.annotated(move |record, metadata| metadata.event_time = Some(millis(record)))
+        self.annotated(move |record, Envelope { metadata, .. }| metadata.event_time = Some(millis(record)))
     }
 
     /// Sets how keys choose partitions. Default: [`Hashing::JavaString`].
@@ -145,10 +176,11 @@ impl<R> PulsarSink<R> {
         self
     }
 
-    /// Ends a batch when the key changes. Key_Shared subscriptions need this, because a broker dispatches a whole batch by
-    /// its first key. Default: `false`.
+    /// Gives each key its own batches, so that a Key_Shared subscription spreads the keys over its consumers. Messages of
+    /// different keys then change their order. Without it, one consumer gets all keys of a partition. Default: on while the
+    /// topic has such a subscription.
     pub fn batch_by_key(mut self, is_enabled: bool) -> Self {
-        self.settings.batches_by_key = is_enabled;
+        self.settings.batches_by_key = Some(is_enabled);
         self
     }
 

@@ -1,44 +1,51 @@
-//! Batches the rows of a transaction by partition, and sends them.
+//! The producers of the output topic.
 
 use std::{collections::VecDeque, sync::Arc};
 
 use futures_util::future::try_join_all;
-use magnetar_proto::pb::{MessageMetadata, SingleMessageMetadata};
-use prost::Message as _;
 use ratified_runtime::SinkError;
+use serde_json::Value;
 use tokio::time::Instant;
 
-use super::Settings;
+use super::{
+    Settings,
+    batches::{Batch, Batches, Limits, entry_bytes},
+    encoding::{Envelope, TopicSchema},
+};
 use crate::{
-    error::Result,
+    PulsarSchema,
+    error::{Error, Result},
     topic::Topic,
-    wire::{Client, Coordinators, Producer, Receipt, TxnId, batch},
+    wire::{Client, Coordinators, Producer, Receipt, TxnId},
 };
 
-/// The Java client's default.
-const MAX_BATCH_BYTES: usize = 128 << 10;
 /// Each for all partitions together.
 const MAX_BUFFERED_BYTES: usize = 8 << 20;
 const MAX_UNCONFIRMED_BYTES: usize = 8 << 20;
-/// The size of an entry's own metadata, apart from its key.
-const ENTRY_OVERHEAD_BYTES: usize = 256;
 
 struct Partition {
     topic: Topic,
     producer: Producer,
+    /// When the broker created it. It cannot be deleted while the producer is open.
+    created: Option<u64>,
     /// Whether the transaction's coordinator knows of this partition.
     is_added: bool,
-    payload: Vec<u8>,
-    /// The entry's metadata, with the key of its first message.
-    metadata: MessageMetadata,
-    count: usize,
+    batches: Batches,
 }
 
-/// The producers of all partitions. They serve one transaction at a time, and are reused after it has committed.
+/// They serve one transaction at a time, and are reused after it has committed.
 pub(super) struct Output {
     partitions: Vec<Partition>,
+    pub(super) schema: Option<Arc<TopicSchema>>,
+    /// The versions of the other schemas that were offered to the broker; `None` if it has rejected one.
+    registered: Vec<(PulsarSchema, Option<u64>)>,
+    /// Whether the sink has tried to derive a schema from its records.
+    pub(super) has_inferred: bool,
+    pub(super) has_key_shared: bool,
     /// Takes messages without a key until its batch is full.
     sticky: usize,
+    /// The partitions that have full batches.
+    ready: Vec<usize>,
     buffered_bytes: usize,
     unconfirmed: VecDeque<(usize, Receipt)>,
     unconfirmed_bytes: usize,
@@ -51,127 +58,182 @@ pub(super) struct Sending<'a> {
     pub(super) settings: &'a Settings,
     pub(super) coordinators: &'a Arc<Coordinators>,
     pub(super) txn: TxnId,
+    pub(super) deadline: Instant,
+}
+
+impl Sending<'_> {
+    /// A broker stores a message even if its transaction has timed out, and may deliver it once it has forgotten that.
+    pub(super) fn check_deadline(&self) -> Result<()> {
+        if Instant::now() < self.deadline {
+            return Ok(());
+        }
+        Err(Error::Unavailable(format!("Pulsar transaction {} is too close to its timeout", self.txn)))
+    }
 }
 
 impl Output {
     pub(super) fn new() -> Self {
-        let (partitions, buffered_bytes, unconfirmed, unconfirmed_bytes) = Default::default();
-        let sticky = uuid::Uuid::new_v4().as_fields().1.into();
-        Self { partitions, sticky, buffered_bytes, unconfirmed, unconfirmed_bytes, listed_at: Instant::now() }
+        Self {
+            partitions: Vec::new(),
+            schema: None,
+            registered: Vec::new(),
+            has_inferred: false,
+            has_key_shared: false,
+            sticky: uuid::Uuid::new_v4().as_fields().1.into(),
+            ready: Vec::new(),
+            buffered_bytes: 0,
+            unconfirmed: VecDeque::new(),
+            unconfirmed_bytes: 0,
+            listed_at: Instant::now(),
+        }
     }
 
     pub(super) fn is_open(&self) -> bool {
         !self.partitions.is_empty() && self.partitions.iter().all(|partition| partition.producer.is_open())
     }
 
-    /// Opens the partitions that have no producer yet.
-    pub(super) async fn discover(&mut self, client: &Client, topic: &Topic) -> Result<()> {
-        let open = |topic: Topic| async move {
-            let (producer, (is_added, payload, metadata, count)) =
-                (Producer::open(client, &topic).await?, Default::default());
-            Result::<_>::Ok(Partition { topic, producer, is_added, payload, metadata, count })
+    /// Opens the partitions that have no producer yet, and looks for a schema and for Key_Shared subscriptions.
+    pub(super) async fn discover(&mut self, client: &Client, settings: &Settings) -> Result<()> {
+        let topic = &settings.topic;
+        let partitions = client.partitions(topic).await?;
+        if self.schema.as_ref().is_none_or(|known| known.schema.is_inferred()) {
+            let found = match &settings.schema {
+                Some(schema) => Some((None, schema.clone())),
+                None => client.schema(topic, None).await?.map(|(version, schema)| (Some(version), schema)),
+            };
+            found.iter().filter(|_| !settings.is_raw).try_for_each(|(_, schema)| schema.require_supported(topic))?;
+            self.schema =
+                found.map(|(version, schema)| TopicSchema::new(version, schema, topic).map(Arc::new)).transpose()?;
+        }
+        let schema = self.schema.as_ref().map(|known| &known.schema);
+        let open = |(index, topic): (usize, Topic)| async move {
+            let producer = Producer::open(client, &topic, schema).await?;
+            let stats = client.admin.statistics(&topic, "stats").await?.unwrap_or_default();
+            let created = stats.get("topicCreationTimeStamp").and_then(Value::as_u64).filter(|time| *time > 0);
+            let partition = Partition { topic, producer, created, is_added: false, batches: Batches::new(index) };
+            Result::<_>::Ok((partition, has_key_shared(&stats)))
         };
-        let added = client.partitions(topic).await?.into_iter().skip(self.partitions.len());
-        self.partitions.extend(try_join_all(added.map(open)).await?);
+        let added = try_join_all(partitions.into_iter().enumerate().skip(self.partitions.len()).map(open)).await?;
+        if let Some(first) = self.partitions.first().filter(|_| !self.has_key_shared) {
+            let stats = client.admin.statistics(&first.topic, "stats").await;
+            self.has_key_shared = stats.is_ok_and(|stats| stats.as_ref().is_some_and(has_key_shared));
+        }
+        self.has_key_shared |= added.iter().any(|(_, has_key_shared)| *has_key_shared);
+        self.partitions.extend(added.into_iter().map(|(partition, _)| partition));
+        if let Some((known, first)) = self.schema.as_mut().and_then(Arc::get_mut).zip(self.partitions.first()) {
+            known.version = known.version.or(first.producer.schema_version);
+        }
         self.listed_at = Instant::now();
         Ok(())
     }
 
-    /// Returns the partition whose batch must be sent before this message fits, or else adds the message.
+    /// When each partition was created, if the admin API says.
+    pub(super) fn creation_times(&self) -> Option<Vec<u64>> {
+        self.partitions.iter().map(|partition| partition.created).collect()
+    }
+
+    /// The partitions that the transaction has written to.
+    pub(super) fn written(&self) -> impl Iterator<Item = usize> {
+        self.partitions.iter().enumerate().filter(|(_, partition)| partition.is_added).map(|(index, _)| index)
+    }
+
+    /// The topic's version of a schema. One that `is_optional` may be rejected.
+    pub(super) async fn register(
+        &mut self,
+        client: &Client,
+        schema: &PulsarSchema,
+        is_optional: bool,
+    ) -> Result<Option<u64>> {
+        if let Some((_, version)) = self.registered.iter().find(|(known, _)| known == schema) {
+            return Ok(*version);
+        }
+        let Some(first) = self.partitions.first() else { return Ok(None) };
+        let version = match client.register(&first.topic, schema).await {
+            Err(error) if is_optional && !error.is_temporary() => {
+                tracing::info!(%error, "writing without that schema");
+                None
+            }
+            registered => registered?,
+        };
+        self.registered.push((schema.clone(), version));
+        Ok(version)
+    }
+
+    /// Adds a message to a batch. Returns whether it is time to [send](Self::send).
     pub(super) fn push(
         &mut self,
         settings: &Settings,
-        metadata: &mut SingleMessageMetadata,
+        envelope: &mut Envelope,
         value: &[u8],
-    ) -> Result<Option<usize>, SinkError> {
-        let count = self.partitions.len();
-        let index = metadata
-            .partition_key
-            .as_ref()
-            .map_or(self.sticky % count.max(1), |key| settings.hashing.partition(key, count));
-        if self.buffered_bytes >= MAX_BUFFERED_BYTES {
-            return Ok(self
-                .partitions
-                .iter()
-                .enumerate()
-                .max_by_key(|(_, partition)| partition.payload.len())
-                .map(|(index, _)| index));
-        }
+        version: Option<u64>,
+    ) -> Result<bool, SinkError> {
+        let count = self.partitions.len().max(1);
+        let key = envelope.metadata.partition_key.as_ref();
+        let index = key.map_or(self.sticky % count, |key| settings.hashing.partition(key, count));
         let partition =
             self.partitions.get_mut(index).ok_or_else(|| SinkError::unusable("the topic has no partitions"))?;
-        let (bytes, limit) =
-            (value.len() + 2 * metadata.encoded_len() + ENTRY_OVERHEAD_BYTES, partition.producer.max_message_bytes());
+        let bytes = entry_bytes(envelope, value);
+        let limit = partition.producer.max_message_bytes();
         if bytes > limit {
             let why = format!(
                 "a message of {bytes} bytes, with its metadata, exceeds the broker's maxMessageSize of {limit}"
             );
             return Err(SinkError::invalid_record(why));
         }
-        let is_other_key = || {
-            settings.batches_by_key
-                && (&partition.metadata.partition_key, &partition.metadata.ordering_key)
-                    != (&metadata.partition_key, &metadata.ordering_key)
-        };
-        let entry_bytes = partition.payload.len() + bytes + partition.metadata.encoded_len();
-        if partition.count > 0
-            && (partition.count >= settings.batch_messages
-                || entry_bytes > MAX_BATCH_BYTES.min(limit)
-                || is_other_key())
-        {
-            return Ok(Some(index));
+        let is_by_key = settings.batches_by_key.unwrap_or(self.has_key_shared);
+        let limits = Limits { messages: settings.batch_messages, entry_bytes: limit, is_by_key };
+        self.buffered_bytes += partition.batches.push(envelope, value, version, limits);
+        if !partition.batches.full.is_empty() {
+            self.ready.push(index);
+            self.sticky += usize::from(index == self.sticky % count);
         }
-        if partition.count == 0 {
-            partition.metadata = MessageMetadata {
-                partition_key: metadata.partition_key.clone(),
-                partition_key_b64_encoded: metadata.partition_key_b64_encoded,
-                ordering_key: metadata.ordering_key.clone(),
-                ..Default::default()
-            };
+        if self.buffered_bytes >= MAX_BUFFERED_BYTES {
+            self.close_batches();
         }
-        let before = partition.payload.len();
-        batch::append(&mut partition.payload, metadata, value);
-        partition.count += 1;
-        self.buffered_bytes += partition.payload.len() - before;
-        Ok(None)
+        Ok(!self.ready.is_empty())
     }
 
-    pub(super) async fn send(
-        &mut self,
-        index: usize,
-        Sending { settings, coordinators, txn }: Sending<'_>,
-    ) -> Result<()> {
-        if self.partitions.get(index).is_some_and(|partition| !partition.is_added) {
-            let new = self.partitions.iter_mut().filter(|partition| partition.count > 0 && !partition.is_added);
-            let add = |partition: &mut Partition| {
-                partition.is_added = true;
-                partition.topic.to_string()
-            };
-            coordinators.add_partitions(txn, new.map(add).collect()).await?;
+    fn close_batches(&mut self) {
+        self.partitions.iter_mut().for_each(|partition| partition.batches.close());
+        self.ready = (0..self.partitions.len()).collect();
+    }
+
+    /// Sends the full batches.
+    pub(super) async fn send(&mut self, sending: Sending<'_>) -> Result<()> {
+        while let Some(index) = self.ready.pop() {
+            if self.partitions.get(index).is_some_and(|partition| !partition.is_added && !partition.batches.is_empty())
+            {
+                self.add_partitions(sending).await?;
+            }
+            while let Some(partition) = self.partitions.get_mut(index)
+                && let Some(batch) = partition.batches.full.pop_front()
+            {
+                sending.check_deadline()?;
+                self.buffered_bytes -= batch.bytes();
+                // The broker stops reading a connection with too many entries in flight, so small ones count for more.
+                let weight = batch.payload.len().max(4096);
+                self.unconfirmed.push_back((weight, send_batch(&mut partition.producer, batch, sending)));
+                self.unconfirmed_bytes += weight;
+                self.confirm(MAX_UNCONFIRMED_BYTES).await?;
+            }
         }
-        self.sticky += usize::from(index == self.sticky % self.partitions.len());
-        let Some(Partition { producer, payload, metadata, count, .. }) = self.partitions.get_mut(index) else {
-            return Ok(());
+        Ok(())
+    }
+
+    async fn add_partitions(&mut self, sending: Sending<'_>) -> Result<()> {
+        sending.check_deadline()?;
+        let new = self.partitions.iter_mut().filter(|partition| !partition.is_added && !partition.batches.is_empty());
+        let add = |partition: &mut Partition| {
+            partition.is_added = true;
+            partition.topic.to_string()
         };
-        let (payload, mut metadata) = (std::mem::take(payload), std::mem::take(metadata));
-        let compressed = settings.compression.apply(&payload);
-        metadata.num_messages_in_batch = Some(std::mem::take(count) as i32);
-        (metadata.uncompressed_size, metadata.compression) =
-            (Some(payload.len() as u32), compressed.as_ref().map(|(kind, _)| (*kind).into()));
-        let receipt =
-            producer.send(Some(txn), metadata, compressed.as_ref().map_or(&payload, |(_, compressed)| compressed));
-        // The broker stops reading a connection with too many entries in flight, so small ones count for more.
-        let weight = payload.len().max(4096);
-        self.unconfirmed.push_back((weight, receipt));
-        (self.buffered_bytes, self.unconfirmed_bytes) =
-            (self.buffered_bytes - payload.len(), self.unconfirmed_bytes + weight);
-        self.confirm(MAX_UNCONFIRMED_BYTES).await
+        sending.coordinators.add_partitions(sending.txn, new.map(add).collect()).await
     }
 
     /// Sends every batch, and waits until all are stored.
     pub(super) async fn flush(&mut self, sending: Sending<'_>) -> Result<()> {
-        while let Some(index) = self.partitions.iter().position(|partition| partition.count > 0) {
-            self.send(index, sending).await?;
-        }
+        self.close_batches();
+        self.send(sending).await?;
         self.confirm(0).await
     }
 
@@ -189,4 +251,21 @@ impl Output {
     pub(super) fn reset(&mut self) {
         self.partitions.iter_mut().for_each(|partition| partition.is_added = false);
     }
+}
+
+fn send_batch(
+    producer: &mut Producer,
+    Batch { mut metadata, payload, count, .. }: Batch,
+    sending: Sending<'_>,
+) -> Receipt {
+    let compressed = sending.settings.compression.apply(&payload);
+    metadata.num_messages_in_batch = Some(count as i32);
+    metadata.uncompressed_size = Some(payload.len() as u32);
+    metadata.compression = compressed.as_ref().map(|(kind, _)| (*kind).into());
+    producer.send(Some(sending.txn), metadata, compressed.as_ref().map_or(&payload, |(_, compressed)| compressed))
+}
+
+fn has_key_shared(stats: &Value) -> bool {
+    let mut subscriptions = stats.get("subscriptions").and_then(Value::as_object).into_iter().flatten();
+    subscriptions.any(|(_, subscription)| subscription.get("type").is_some_and(|kind| kind == "Key_Shared"))
 }

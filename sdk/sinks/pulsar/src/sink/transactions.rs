@@ -1,53 +1,36 @@
 //! The sink's transactions.
 
-use std::{
-    collections::HashMap,
-    fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use magnetar_proto::pb::schema::Type;
 use ratified_runtime::{
-    Capabilities, CheckpointHint, SinkError,
+    Capabilities, CheckpointHint, ErrorScope, SinkError,
     direct::{DirectSink, Marker},
 };
-use tokio::{sync::OnceCell, time::Instant};
+use tokio::time::Instant;
 
 use super::{
     PulsarSink,
-    markers::{self, MarkerLog},
+    encoding::{Envelope, Format, Serde, TopicSchema, value_of},
     output::{Output, Sending},
+    session::{Session, lock},
 };
 use crate::{
-    Pulsar,
+    PulsarMessage,
     error::{Error, Result},
     message::EntryId,
     topic::Topic,
-    wire::{Client, Coordinators, TxnId},
+    wire::{Client, TxnId},
 };
 
-const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval under a backlog. Consumers see nothing of a transaction until it commits.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// A job checkpoints when a transaction has used this part of its timeout. The rest is for the commit.
 const TIMEOUT_DIVISOR: u32 = 3;
 
-type LogSlot = Arc<tokio::sync::Mutex<Option<MarkerLog>>>;
-
-/// The connections of one sink.
-pub(super) struct Session {
-    client: Arc<Client>,
-    coordinators: Arc<Coordinators>,
-    is_checked: OnceCell<()>,
-    logs: Mutex<HashMap<String, LogSlot>>,
-    idle: Mutex<Option<Output>>,
-    open: Mutex<Vec<TxnId>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
+/// Nothing is sent in the last fifth of a transaction's timeout.
+const MARGIN_DIVISOR: u32 = 5;
 
 async fn has_output(client: Arc<Client>, topic: Topic) -> Result<bool, SinkError> {
     for partition in client.partitions(&topic).await? {
@@ -56,20 +39,6 @@ async fn has_output(client: Arc<Client>, topic: Topic) -> Result<bool, SinkError
         }
     }
     Ok(false)
-}
-
-impl Session {
-    pub(super) fn new(pulsar: &Pulsar, output: &Topic) -> Arc<Self> {
-        let (client, (is_checked, logs, idle, open)) = (Client::new(pulsar), Default::default());
-        Arc::new(Self {
-            coordinators: Arc::new(Coordinators::new(client.clone(), output)),
-            client,
-            is_checked,
-            logs,
-            idle,
-            open,
-        })
-    }
 }
 
 /// An open transaction of a [`PulsarSink`]. Dropping it aborts it.
@@ -104,74 +73,66 @@ impl fmt::Debug for PulsarTransaction {
     }
 }
 
-/// A marker log that is returned to its slot only after a complete, successful call.
-struct Lease {
-    slot: tokio::sync::OwnedMutexGuard<Option<MarkerLog>>,
-    log: MarkerLog,
-    topic: Topic,
-}
-
-impl Lease {
-    fn release<T>(mut self, result: Result<T>) -> Result<T> {
-        *self.slot = result.is_ok().then_some(self.log);
-        result.map_err(|error| error.during(format!("cannot use the marker topic {}", self.topic)))
-    }
-}
-
 impl<R> PulsarSink<R> {
-    /// `None` if the marker topic does not exist and is not to be created.
-    async fn lease(&self, key: &str, creates: bool) -> Result<Option<Lease>> {
-        let Session { client, coordinators, is_checked, logs, .. } = &*self.session;
-        let check = async || client.partitions(&self.settings.topic).await.and(coordinators.own().await).map(drop);
-        is_checked.get_or_try_init(check).await?;
-        let topic = markers::topic_of(&self.settings.topic, &self.settings.marker_namespace, key);
-        let slot = lock(logs).entry(key.to_owned()).or_default().clone();
-        let mut slot = slot.lock_owned().await;
-        if let Some(log) = slot.take().filter(MarkerLog::is_open) {
-            return Ok(Some(Lease { slot, log, topic }));
-        }
-        match client.partition_count(&topic).await? {
-            None if creates => markers::create(client, &topic).await?,
-            None => return Ok(None),
-            Some(0) => {}
-            Some(_) => {
-                return Err(Error::Permanent(format!(
-                    "the marker topic {topic} has partitions; delete it, or create it without"
-                )));
-            }
-        }
-        if !client.pulsar.trusts_settings {
-            markers::check_settings(client, &topic).await?;
-        }
-        Ok(Some(Lease { slot, log: MarkerLog::open(client, coordinators.clone(), &topic).await?, topic }))
-    }
-
-    async fn existing_lease(&self, key: &str, creates: bool) -> Result<Lease> {
-        self.lease(key, creates)
-            .await?
-            .ok_or_else(|| Error::Unavailable(format!("the marker topic of {key} was deleted")))
-    }
-
-    async fn output(&self) -> Result<Output> {
-        let mut output = lock(&self.session.idle).take().filter(Output::is_open).unwrap_or_else(Output::new);
-        if !output.is_open() || output.listed_at.elapsed() >= DISCOVERY_INTERVAL {
-            output.discover(&self.session.client, &self.settings.topic).await?;
-        }
-        Ok(output)
-    }
-
     fn sending(&self, transaction: &PulsarTransaction) -> Sending<'_> {
-        Sending { settings: &self.settings, coordinators: &self.session.coordinators, txn: transaction.registration.id }
+        let timeout = self.settings.transaction_timeout;
+        Sending {
+            settings: &self.settings,
+            coordinators: &self.session.coordinators,
+            txn: transaction.registration.id,
+            deadline: transaction.begun_at + timeout - timeout / MARGIN_DIVISOR,
+        }
     }
 
-    fn explain(&self, begun_at: Instant, error: Error) -> SinkError {
-        let timeout = self.settings.transaction_timeout;
-        if begun_at.elapsed() < timeout || !error.is_temporary() {
+    /// A broker reports a transaction that has timed out with errors that are otherwise permanent.
+    fn explain(&self, sending: Sending<'_>, error: Error) -> SinkError {
+        if sending.check_deadline().is_ok() {
             return error.into();
         }
         SinkError::indeterminate(format!(
-            "{error}. It was open for over {timeout:?}; raise transaction_timeout, or checkpoint more often"
+            "{error}. Its timeout is {:?}; raise transaction_timeout, or checkpoint more often",
+            self.settings.transaction_timeout
         ))
+    }
+
+    /// The schema of these records. A topic without one gets that of their struct, if the broker allows.
+    async fn schema_for(
+        &self,
+        output: &mut Output,
+        serde: &Serde<R>,
+        records: &[R],
+    ) -> Result<Option<Arc<TopicSchema>>> {
+        let topic = &self.settings.topic;
+        if output.schema.is_none()
+            && !std::mem::replace(&mut output.has_inferred, true)
+            && let Some(schema) = serde.infer(records, topic)
+            && let Some(version) = output.register(&self.session.client, &schema, true).await?
+        {
+            output.schema = Some(Arc::new(TopicSchema::new(Some(version), schema, topic)?));
+        }
+        // Nobody has asked for an inferred schema, so other records go without it.
+        let fits = |schema: &Arc<TopicSchema>| records.first().is_some_and(|first| serde.fits(first, schema));
+        Ok(output.schema.clone().filter(|schema| !schema.schema.is_inferred() || fits(schema)))
+    }
+
+    /// The output's version of a raw message's schema. One without a schema must fit the topic's.
+    async fn version_for(&self, output: &mut Output, message: &PulsarMessage) -> Result<Option<u64>, SinkError> {
+        if let Some(schema) = &message.schema {
+            let is_text = matches!(schema.kind(), Type::Json | Type::String);
+            if let Some(version) = output.register(&self.session.client, schema, is_text).await? {
+                return Ok(Some(version));
+            }
+        }
+        let Some((known, value)) = output.schema.as_ref().zip(message.value.as_ref()) else { return Ok(None) };
+        match known.check(value) {
+            Err(_) if known.schema.is_inferred() || value.is_empty() => Ok(None),
+            checked => checked.map(|()| known.version),
+        }
+    }
+
+    fn envelope(&self, record: &R, mut envelope: Envelope) -> Envelope {
+        self.annotations.iter().for_each(|annotate| annotate(record, &mut envelope));
+        envelope
     }
 }
 
@@ -186,11 +147,13 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
 
     fn capabilities(&self) -> Capabilities {
         let hint = CheckpointHint::default().interval(CHECKPOINT_INTERVAL).prompt(true);
-        let (client, topic) = (self.session.client.clone(), self.settings.topic.clone());
-        // Opening the producers checks the permission to write.
+        let session = self.session.clone();
+        let settings = self.settings.clone();
+        // Opening the producers checks the permission to write, and the schema.
         let check = move |_| {
-            let (client, topic) = (client.clone(), topic.clone());
-            async move { Ok(Output::new().discover(&client, &topic).await?) }
+            let session = session.clone();
+            let settings = settings.clone();
+            async move { Ok(session.output(&settings).await.map(|output| session.keep(&settings, output))?) }
         };
         let session = self.session.clone();
         let topic = self.settings.topic.clone();
@@ -207,7 +170,7 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
 
     async fn begin(&self, key: &str) -> Result<PulsarTransaction, SinkError> {
         let (mut lease, session, begun_at) =
-            (self.existing_lease(key, true).await?, self.session.clone(), Instant::now());
+            (self.session.existing_lease(&self.settings, key, true).await?, self.session.clone(), Instant::now());
         let id = session.coordinators.begin(self.settings.transaction_timeout).await?;
         lock(&session.open).push(id);
         let registration = Registration { session, id, is_committed: false };
@@ -217,62 +180,97 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
     }
 
     async fn write(&self, transaction: &mut PulsarTransaction, records: &[R]) -> Result<(), SinkError> {
-        let (sending, begun_at, mut value) = (self.sending(transaction), transaction.begun_at, Vec::new());
+        let sending = self.sending(transaction);
         let output = match &mut transaction.output {
             Some(output) => output,
-            none => none.insert(self.output().await?),
+            none => none.insert(self.session.output(&self.settings).await?),
         };
+        let schema = match &self.format {
+            Format::Serde(serde) => self.schema_for(output, serde, records).await?,
+            Format::Raw(_) => None,
+        };
+        let mut encoded = Vec::new();
         for (index, record) in records.iter().enumerate() {
-            value.clear();
-            let mut metadata =
-                self.encode(record, &mut value).map_err(|cause| SinkError::invalid_record(cause).at_record(index))?;
-            while let Some(full) =
-                output.push(&self.settings, &mut metadata, &value).map_err(|error| error.at_record(index))?
-            {
-                output.send(full, sending).await.map_err(|error| self.explain(begun_at, error))?;
+            let at_record =
+                |error: SinkError| if error.scope() == ErrorScope::Record { error.at_record(index) } else { error };
+            let (mut envelope, value, version) = match &self.format {
+                Format::Raw(message) => {
+                    let message = message(record);
+                    let version = self.version_for(output, message).await.map_err(at_record)?;
+                    (self.envelope(record, Envelope::of(message)), value_of(message), version)
+                }
+                Format::Serde(serde) => {
+                    encoded.clear();
+                    let has_value = serde.encode(record, schema.as_deref(), &mut encoded).map_err(at_record)?;
+                    let mut envelope = self.envelope(record, Envelope::default());
+                    // Without a key, JSON keeps its `null`.
+                    let is_tombstone = !has_value && (encoded.is_empty() || envelope.metadata.partition_key.is_some());
+                    envelope.metadata.null_value = is_tombstone.then_some(true);
+                    let value = if is_tombstone { &[] } else { &encoded[..] };
+                    (envelope, value, schema.as_ref().and_then(|schema| schema.version))
+                }
+            };
+            if output.push(&self.settings, &mut envelope, value, version).map_err(at_record)? {
+                output.send(sending).await.map_err(|error| self.explain(sending, error))?;
             }
         }
         Ok(())
     }
 
     async fn flush(&self, transaction: &mut PulsarTransaction) -> Result<(), SinkError> {
-        let (sending, begun_at) = (self.sending(transaction), transaction.begun_at);
+        let sending = self.sending(transaction);
         let Some(output) = &mut transaction.output else { return Ok(()) };
-        output.flush(sending).await.map_err(|error| self.explain(begun_at, error))
+        output.flush(sending).await.map_err(|error| self.explain(sending, error))
     }
 
     async fn commit(&self, mut transaction: PulsarTransaction, marker: Marker<'_>) -> Result<(), SinkError> {
         self.flush(&mut transaction).await?;
-        let PulsarTransaction { mut registration, intent, output, begun_at } = transaction;
-        let mut lease = self.existing_lease(marker.key, false).await?;
-        let is_allowed = match lease.log.compare_and_set(registration.id, intent, marker).await {
+        let sending = self.sending(&transaction);
+        let PulsarTransaction { mut registration, intent, output, .. } = transaction;
+        let mut lease = self.session.existing_lease(&self.settings, marker.key, false).await?;
+        sending.check_deadline().map_err(|error| self.explain(sending, error))?;
+        let is_allowed = match lease.log.compare_and_set(registration.id, intent, marker, output.as_ref()).await {
             Ok(is_allowed) => is_allowed,
-            failed => return lease.release(failed).map(drop).map_err(|error| self.explain(begun_at, error)),
+            failed => return lease.release(failed).map(drop).map_err(|error| self.explain(sending, error)),
         };
         if !is_allowed {
             // Its marker blocks the topic's readers until then.
             let aborted = self.session.coordinators.abort(registration.id).await;
             return Err(lease.release(aborted).map_or_else(Into::into, |()| marker.conflict()));
         }
-        self.session.coordinators.commit(registration.id).await.map_err(|error| self.explain(begun_at, error))?;
+        self.session.coordinators.commit(registration.id).await.map_err(|error| self.explain(sending, error))?;
         registration.is_committed = true;
         lease.log.trim_before(intent);
-        if let Some(mut output) = output {
-            output.reset();
-            *lock(&self.session.idle) = Some(output);
-        }
+        output.into_iter().for_each(|output| self.session.keep(&self.settings, output));
         Ok(lease.release(Ok(()))?)
     }
 
     async fn marker(&self, key: &str) -> Result<Option<String>, SinkError> {
-        let Some(mut lease) = self.lease(key, false).await? else { return Ok(None) };
+        let Some(mut lease) = self.session.lease(&self.settings, key, false).await? else { return Ok(None) };
         let own = lock(&self.session.open).clone();
         let value = lease.log.read(&own).await;
+        if value.is_ok() {
+            lock(&self.session.identities).insert(key.to_owned(), lease.log.identity().clone());
+        }
         Ok(lease.release(value)?)
     }
 
+    async fn target_id_for(&self, key: &str) -> Result<Option<String>, SinkError> {
+        let output = self.session.output(&self.settings).await?;
+        let present = output.creation_times();
+        self.session.keep(&self.settings, output);
+        let identity = lock(&self.session.identities).get(key).cloned().unwrap_or_default();
+        Ok(present.map(|present| identity.generation(&present).to_string()))
+    }
+
+    async fn remove_marker(&self, key: &str) -> Result<(), SinkError> {
+        let Some(lease) = self.session.lease(&self.settings, key, false).await? else { return Ok(()) };
+        lock(&self.session.identities).remove(key);
+        Ok(lease.log.remove(&self.session.client).await?)
+    }
+
     async fn evict(&self, key: &str) -> Result<(), SinkError> {
-        let Some(mut lease) = self.lease(key, false).await? else { return Ok(()) };
+        let Some(mut lease) = self.session.lease(&self.settings, key, false).await? else { return Ok(()) };
         let evicted = lease.log.evict().await;
         Ok(lease.release(evicted)?)
     }

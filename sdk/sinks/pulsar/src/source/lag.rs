@@ -33,7 +33,9 @@ pub(super) struct Lag {
 impl LagProbe<PulsarPosition> for Lag {
     /// A broker counts entries, not messages, so there is no lag in records.
     async fn lag(&self, committed: Option<&PulsarPosition>) -> Result<SourceProgress, Cause> {
-        let Some(committed) = committed else { return Ok(SourceProgress::default()) };
+        let Some(committed) = committed.filter(|_| !self.client.admin.is_absent()) else {
+            return Ok(SourceProgress::default());
+        };
         let (admin, mut caught_up_at, mut bytes, mut millis) =
             (&self.client.admin, self.caught_up_at.lock().await, 0, 0);
         for (index, (topic, cursor)) in

@@ -1,27 +1,36 @@
 //! The source and its options.
 
+mod chunks;
 mod lag;
 mod moves;
 mod partition;
+mod place;
 mod position;
 mod reading;
 mod record;
+mod schemas;
 
 use std::{fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use futures_util::future::try_join_all;
+use ratified_avro::Problem;
 use ratified_runtime::{
     Cause,
     job::{
         DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities,
-        SourceProgress, parse_json_line,
+        SourceProgress,
     },
 };
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
 
-use self::{lag::Lag, partition::Place, reading::Reading, record::Received};
+use self::{
+    lag::Lag,
+    place::Place,
+    reading::Reading,
+    record::Received,
+    schemas::{Schemas, json, typed},
+};
 pub use self::{
     moves::PulsarStart,
     position::PulsarPosition,
@@ -32,14 +41,12 @@ use crate::{
     error::{Error, Result},
     message::EntryId,
     topic::Topic,
-    wire::{Client, Consumer},
+    wire::Client,
 };
 
 /// Their position must fit in a commit.
 const MAX_PARTITIONS: usize = 512;
 const MAX_READ_BYTES: u64 = 1 << 20;
-/// A broker that restarts, or a topic that moves, interrupts a reader for less than this.
-const SHORT_OUTAGE: Duration = Duration::from_secs(60);
 const IDLE_WAIT: Duration = Duration::from_millis(100);
 
 /// Reads the committed messages of all partitions of a topic, in order within each.
@@ -51,36 +58,47 @@ pub struct PulsarSource<T> {
     start: PulsarStart,
     is_bounded: bool,
     discovery_interval: Duration,
-    decode: fn(&Received) -> Result<T, String>,
+    decode: Decode<T>,
+    schemas: Schemas,
     reading: Reading,
     /// Where a bounded source ends.
     ends: Option<Vec<EntryId>>,
-    has_ttl: bool,
+    /// How long the topic's settings keep an unread message, if they are readable and limit that.
+    lifetime_seconds: Option<u64>,
+    has_warned: bool,
     /// Set under `Job::named`, whose commands can take a subscription over.
     guards_subscription: bool,
     /// The last `seek` chose or changed the position.
     has_moved: bool,
     bytes_read: u64,
-    /// When all partitions were last known to be open, and their cursors then.
-    last_contact: Option<(Instant, Vec<position::Cursor>)>,
+    /// The error of the next read, after the records that preceded it were returned.
+    failure: Option<Error>,
+    /// The place of a message that `skip` passes.
+    passed: Option<String>,
 }
 
-fn json<T: DeserializeOwned>(received: &Received) -> Result<T, String> {
-    let text = received.message.value.as_deref().map_or(Ok("null"), str::from_utf8);
-    parse_json_line(text.map_err(|_| "the message is not UTF-8, so it is not JSON")?)
-}
+type Decode<T> = fn(&Received) -> Result<T, Problem>;
 
 impl PulsarSource<PulsarMessage> {
-    /// Reads messages as they are.
+    /// Reads messages as they are, each with its schema.
     ///
     /// # Errors
     /// The topic's name is invalid.
     pub fn raw(pulsar: &Pulsar, topic: &str) -> Result<Self, Cause> {
-        Self::new(pulsar, topic, |received| Ok(received.message.clone()))
+        let source = Self::new(pulsar, topic, |received| Ok(received.message.clone()))?;
+        Ok(Self { schemas: Schemas::new(false), ..source })
     }
 }
 
 impl<T: DeserializeOwned> PulsarSource<PulsarEvent<T>> {
+    /// Like [`typed`](Self::typed), with each message's key, properties and times.
+    ///
+    /// # Errors
+    /// The topic's name is invalid.
+    pub fn typed_with_metadata(pulsar: &Pulsar, topic: &str) -> Result<Self, Cause> {
+        Self::new(pulsar, topic, |received| typed(received).map(|value| received.event(value)))
+    }
+
     /// Like [`json`](Self::json), with each message's key, properties and times.
     ///
     /// # Errors
@@ -91,7 +109,21 @@ impl<T: DeserializeOwned> PulsarSource<PulsarEvent<T>> {
 }
 
 impl<T> PulsarSource<T> {
-    /// Reads each message as JSON, and a tombstone as `null`. A message that is not a `T` is an unreadable record.
+    /// Reads each message by its schema: Avro, JSON or a string. Without a schema it is JSON, and a tombstone is `None`.
+    ///
+    /// A message that is not a `T` is an unreadable record. At a schema of another type, or at an Avro schema that cannot
+    /// fill `T`, the job commits the earlier messages and stops.
+    ///
+    /// # Errors
+    /// The topic's name is invalid.
+    pub fn typed(pulsar: &Pulsar, topic: &str) -> Result<Self, Cause>
+    where
+        T: DeserializeOwned,
+    {
+        Self::new(pulsar, topic, typed)
+    }
+
+    /// Like [`typed`](Self::typed), but also parses the text of a string schema as JSON.
     ///
     /// # Errors
     /// The topic's name is invalid.
@@ -102,26 +134,38 @@ impl<T> PulsarSource<T> {
         Self::new(pulsar, topic, json)
     }
 
-    fn new(pulsar: &Pulsar, topic: &str, decode: fn(&Received) -> Result<T, String>) -> Result<Self, Cause> {
-        let (subscription, start, is_bounded, ends, has_ttl, has_moved, bytes_read) = Default::default();
-        let (client, topic, reading) = (Client::new(pulsar), Topic::parse(topic)?, Reading::new(Vec::new()));
-        let discovery_interval = Duration::from_secs(10);
+    fn new(pulsar: &Pulsar, topic: &str, decode: Decode<T>) -> Result<Self, Cause> {
         Ok(Self {
-            client,
-            topic,
-            subscription,
-            start,
-            is_bounded,
-            discovery_interval,
+            client: Client::new(pulsar),
+            topic: Topic::parse(topic)?,
+            subscription: None,
+            start: PulsarStart::default(),
+            is_bounded: false,
+            discovery_interval: Duration::from_secs(10),
             decode,
-            reading,
-            ends,
-            has_ttl,
+            schemas: Schemas::new(true),
+            reading: Reading::new(Vec::new()),
+            ends: None,
+            lifetime_seconds: None,
+            has_warned: false,
             guards_subscription: false,
-            has_moved,
-            bytes_read,
-            last_contact: None,
+            has_moved: false,
+            bytes_read: 0,
+            failure: None,
+            passed: None,
         })
+    }
+
+    /// Resolves every Avro message against this schema, strictly by the specification.
+    ///
+    /// By default, the reader schema is the topic's newest at the job's first start. Later versions add their new fields to
+    /// it, and never change the name or the unit of a field that it has.
+    ///
+    /// # Errors
+    /// The text is not an Avro schema.
+    pub fn reader_schema(mut self, text: &str) -> Result<Self, Cause> {
+        self.schemas.reader = Some(Arc::new(crate::schema::parse(text)?));
+        Ok(self)
     }
 
     /// Names the subscription that retains unread messages. Nothing else may use it, and it must never change. Default:
@@ -171,21 +215,21 @@ impl<T> PulsarSource<T> {
             client: self.client.clone(),
             topic: Arc::new(topic),
             subscription: subscription.clone(),
-            was_just_idle: false,
+            lifetime_seconds: self.lifetime_seconds,
             is_first_start: false,
         };
         Ok(partitions.into_iter().map(place).collect())
     }
 
     /// The partitions, if the job may read them from this position.
-    async fn places_for(&self, position: Option<&PulsarPosition>) -> Result<Vec<Place>, Cause> {
+    async fn places_for(&mut self, position: Option<&PulsarPosition>) -> Result<Vec<Place>, Cause> {
         if let Some(PulsarPosition { topic, .. }) = position.filter(|position| !self.is_own(position)) {
             return Err(Cause::new(format!(
                 "the job has read {topic}, not {}; correct the name, or use `seek --to start`",
                 self.topic
             )));
         }
-        let mut places = self.places().await?;
+        let mut places = self.places_at(position).await?;
         if position.is_none() && self.is_claimed(&places).await? {
             return Err(self.foreign_subscription());
         }
@@ -210,39 +254,86 @@ impl<T> PulsarSource<T> {
         )
     }
 
-    /// Expiry leaves no trace in a partition that the job has not read, so the setting must be known.
-    async fn has_ttl(&self, Place { client, topic, .. }: &Place) -> Result<bool> {
-        match client.admin.expiry(topic).await? {
-            Some(expiry) => Ok(expiry.ttl_seconds.is_some()),
-            None if client.pulsar.trusts_settings => Ok(false),
-            None => Err(Error::Permanent(format!(
-                "cannot read the messageTTL of {}, so expired messages could go unnoticed; make the role an admin of \
-                 the tenant, or check that the topic has no TTL and set Pulsar::trust_settings(true)",
-                self.topic
-            ))),
+    /// The partitions, with the settings that have applied to them since this position.
+    async fn places_at(&mut self, position: Option<&PulsarPosition>) -> Result<Vec<Place>> {
+        let mut places = self.places().await?;
+        let Client { admin, pulsar, .. } = &*self.client;
+        admin.set_optional(pulsar.trusts_settings || position.is_none_or(|position| position.lacks_admin));
+        let expiry = admin.expiry(&self.topic).await?;
+        if expiry.is_none() && !pulsar.trusts_settings && !std::mem::replace(&mut self.has_warned, true) {
+            let also = ", nor a cleared backlog, a recreated topic or another job on its subscription";
+            tracing::warn!(
+                "cannot read the settings of {}, so the job may not notice messages that expire while it is stopped{}; \
+                 make the role an admin of the tenant, or check the topic and set Pulsar::trust_settings(true)",
+                self.topic,
+                if admin.is_absent() { also } else { "" }
+            );
         }
+        self.lifetime_seconds = expiry.and_then(|expiry| expiry.lifetime_seconds());
+        let shortest =
+            self.lifetime_seconds.into_iter().chain(position.and_then(|position| position.lifetime_seconds)).min();
+        places.iter_mut().for_each(|place| place.lifetime_seconds = shortest);
+        Ok(places)
     }
 
     fn position_of(&self, partitions: Vec<position::Cursor>) -> PulsarPosition {
-        PulsarPosition { topic: self.topic.to_string(), partitions, ..PulsarPosition::default() }
+        PulsarPosition {
+            topic: self.topic.to_string(),
+            partitions,
+            schemas: self.schemas.ids().to_vec(),
+            lifetime_seconds: self.lifetime_seconds,
+            lacks_admin: self.client.admin.is_absent(),
+            ..PulsarPosition::default()
+        }
     }
 
     fn record(&self, received: Received) -> PulsarRecord<T> {
-        PulsarRecord { value: received.damage.clone().map_or_else(|| (self.decode)(&received), Err), received }
+        PulsarRecord { value: decoded(self.decode, &received).map_err(|problem| problem.to_string()), received }
+    }
+
+    fn is_discovery_due(&self) -> bool {
+        let interval = self.lifetime_seconds.map_or(Duration::MAX, Reading::note_interval).min(self.discovery_interval);
+        !self.reading.has_pending() && self.reading.listed_at.elapsed() >= interval
     }
 
     async fn discover(&mut self) -> Result<()> {
-        self.reading.check()?;
+        // Reading needs no admin API, so its outage keeps the last settings.
+        if let Ok(Some(expiry)) = self.client.admin.expiry(&self.topic).await {
+            self.lifetime_seconds = expiry.lifetime_seconds();
+        }
         let places = self.places().await?;
         self.reading.open(places).await?;
-        self.reading.note_idle_partitions(self.has_ttl).await?;
-        self.note_contact();
-        Ok(())
+        self.reading.check_idle(self.lifetime_seconds).await
     }
 
-    fn note_contact(&mut self) {
-        self.last_contact = Some((Instant::now(), self.reading.cursors.clone()));
+    /// Adds records until there are enough. The inner error names a message that stops the job.
+    async fn fill(&mut self, records: &mut Vec<PulsarRecord<T>>, max_records: usize) -> Result<Result<(), Cause>> {
+        let limit = self.bytes_read + MAX_READ_BYTES;
+        while records.len() < max_records && self.bytes_read < limit {
+            let wait = if records.is_empty() { IDLE_WAIT } else { Duration::ZERO };
+            let Some(received) = self.reading.peek(wait).await? else { break };
+            let value = match self.schemas.attach(&self.client, &self.topic, received).await {
+                Err(error) if error.is_temporary() => return Err(error),
+                Err(error) => Err(Problem::Mismatch(error.to_string())),
+                Ok(()) => decoded(self.decode, received),
+            };
+            if let Err(Problem::Mismatch(why)) = &value
+                && self.passed != Some(received.place())
+            {
+                let name = std::any::type_name::<T>();
+                let why = format!("cannot read {} as {name}: {why}. Change the type", received.place());
+                return Ok(Err(Cause::new(why.clone()).at_input(received.dead_letter(why)).after_commit()));
+            }
+            self.bytes_read += received.value().len() as u64;
+            let value = value.map_err(|problem| problem.to_string());
+            records.extend(self.reading.take().map(|received| PulsarRecord { value, received }));
+        }
+        Ok(Ok(()))
     }
+}
+
+fn decoded<T>(decode: Decode<T>, received: &Received) -> Result<T, Problem> {
+    received.damage.clone().map_or_else(|| decode(received), |why| Err(Problem::Invalid(why)))
 }
 
 impl<T> fmt::Debug for PulsarSource<T> {
@@ -257,23 +348,15 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
     type Position = PulsarPosition;
 
     async fn seek(&mut self, position: Option<&PulsarPosition>) -> Result<(), Cause> {
-        let mut places = self.places_for(position).await?;
-        if let Some((position, (_, seen))) =
-            position.zip(self.last_contact.as_ref().filter(|(at, _)| at.elapsed() < SHORT_OUTAGE))
-        {
-            for (place, (cursor, seen)) in places.iter_mut().zip(position.partitions.iter().zip(seen)) {
-                place.was_just_idle = cursor.stayed_idle(*seen);
-            }
+        // This closes the consumers, which would keep the subscription busy.
+        self.reading = Reading::new(position.map(|position| position.partitions.clone()).unwrap_or_default());
+        self.failure = None;
+        let places = self.places_for(position).await?;
+        self.schemas.open(&self.client, &self.topic, position.map_or(&[], |position| &position.schemas)).await?;
+        if position.is_none() {
+            self.reading.cursors = self.start.cursors(&places).await?;
         }
-        if let Some(first) = places.first() {
-            self.has_ttl = self.has_ttl(first).await?;
-        }
-        self.reading = Reading::new(match position {
-            Some(position) => position.partitions.clone(),
-            None => self.start.cursors(&places).await?,
-        });
         self.reading.open(places).await?;
-        self.note_contact();
         self.has_moved = position.is_none_or(|position| position.partitions != self.reading.cursors);
         if self.is_bounded && self.ends.is_none() {
             self.ends = Some(self.reading.ends().await?);
@@ -283,15 +366,17 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
 
     async fn check_position(&mut self, position: Option<&PulsarPosition>) -> Result<(), Cause> {
         let places = self.places_for(position).await?;
-        if let Some(first) = places.first() {
-            self.has_ttl(first).await?;
-        }
+        self.schemas.open(&self.client, &self.topic, position.map_or(&[], |position| &position.schemas)).await?;
         let cursors = position.iter().flat_map(|position| &position.partitions);
-        let checks: Vec<_> = places.iter().zip(cursors).map(|(place, cursor)| place.verify(*cursor)).collect();
+        let checks: Vec<_> =
+            places.iter().zip(cursors).map(|(place, cursor)| place.verify(cursor.retained(), None)).collect();
         Ok(try_join_all(checks).await.map(drop)?)
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<PulsarRecord<T>>, Cause> {
+        if let Some(error) = &self.failure {
+            return Err(error.clone().into());
+        }
         if self
             .ends
             .as_ref()
@@ -299,17 +384,14 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         {
             return Ok(Read::End);
         }
-        if self.reading.listed_at.elapsed() >= self.discovery_interval {
+        if self.is_discovery_due() {
             self.discover().await?;
         }
-        let (mut records, limit) = (Vec::new(), self.bytes_read + MAX_READ_BYTES);
-        while records.len() < max_records && self.bytes_read < limit {
-            let Some(received) = self.reading.next(if records.is_empty() { IDLE_WAIT } else { Duration::ZERO }).await?
-            else {
-                break;
-            };
-            self.bytes_read += received.value().len() as u64;
-            records.push(self.record(received));
+        let mut records = Vec::new();
+        match self.fill(&mut records, max_records).await {
+            Err(error) if records.is_empty() => return Err(error.into()),
+            Ok(Err(cause)) if records.is_empty() => return Err(cause),
+            filled => self.failure = filled.err(),
         }
         Ok(if records.is_empty() { Read::Idle } else { Read::Records(records) })
     }
@@ -349,7 +431,7 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
     }
 
     async fn acknowledge(&mut self, position: &PulsarPosition) -> Result<(), Cause> {
-        self.reading.acknowledge(&position.partitions);
+        self.reading.acknowledge(&position.partitions).await;
         Ok(())
     }
 
@@ -363,7 +445,10 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         request: &Relocate,
         committed: Option<&PulsarPosition>,
     ) -> Result<Option<Relocation<PulsarPosition>>, Cause> {
-        let (places, empty) = (self.places().await?, self.position_of(Vec::new()));
+        let places = self.places_at(committed).await?;
+        let own = committed.filter(|position| self.is_own(position) && *request != Relocate::Start);
+        let schemas = own.map(|position| position.schemas.clone()).unwrap_or_default();
+        let empty = PulsarPosition { schemas, ..self.position_of(Vec::new()) };
         if !committed.is_some_and(|position| self.is_own(position)) && self.is_claimed(&places).await? {
             if *request != Relocate::PastLoss {
                 return Err(Cause::new(format!("{}; take it over with `accept` first", self.foreign_subscription())));
@@ -375,18 +460,29 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<PulsarRecord<T>, Cause> {
-        Ok(self.record(Received::of_letter(letter, &self.topic)?))
+        let (mut received, readers) = Received::of_letter(letter, &self.topic)?;
+        if !self.schemas.is_open || !self.schemas.ids().starts_with(&readers) {
+            self.schemas.open(&self.client, &self.topic, &readers).await?;
+        }
+        match self.schemas.attach(&self.client, &self.topic, &mut received).await {
+            Err(error) if error.is_temporary() => Err(error.into()),
+            attached => attached.map(|()| self.record(received)).map_err(Cause::invalid_record),
+        }
+    }
+
+    fn pass_unreadable(&mut self, letter: &DeadLetter) {
+        self.passed = Some(letter.position.clone());
     }
 
     async fn release(&mut self, committed: Option<&PulsarPosition>) -> Result<(), Cause> {
         if self.client.partition_count(&self.topic).await?.is_some() {
-            let places = self.places().await?;
+            let places = self.places_at(committed).await?;
             if !committed.is_some_and(|position| self.is_own(position)) && self.is_claimed(&places).await? {
                 tracing::warn!("{}, so it was not removed", self.foreign_subscription());
                 return Ok(());
             }
-            for Place { client, topic, subscription, .. } in places {
-                Consumer::holder(&client, &topic, &subscription).await?.unsubscribe().await?;
+            for place in places {
+                place.subscribe().await?.unsubscribe().await?;
             }
         }
         Ok(())
@@ -412,7 +508,7 @@ impl<T: Send + 'static> JobSource for PulsarSource<T> {
 
     async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
         self.guards_subscription = true;
-        job.run(if self.subscription.is_some() { self } else { self.subscription(&format!("ratified-{}", job.name())) })
-            .await
+        let name = self.client.pulsar.subscription_name(&format!("ratified-{}", job.name()));
+        job.run(if self.subscription.is_some() { self } else { self.subscription(&name) }).await
     }
 }

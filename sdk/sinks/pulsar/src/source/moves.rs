@@ -7,13 +7,12 @@ use ratified_runtime::job::{Relocate, Relocation};
 use serde_json::Value;
 
 use super::{
-    partition::{Place, parse_id},
+    place::{Place, parse_id},
     position::{Cursor, PulsarPosition},
 };
 use crate::{
     error::{Error, Result},
     message::{EntryId, unix_millis},
-    wire::Consumer,
 };
 
 /// Where a new job starts. Partitions that are added later are read from their beginning.
@@ -34,12 +33,14 @@ impl PulsarStart {
         try_join_all(places.iter().map(async |place| self.after(place).await.map(Cursor::new))).await
     }
 
-    async fn after(self, Place { client, topic, .. }: &Place) -> Result<EntryId> {
+    async fn after(self, place: &Place) -> Result<EntryId> {
         match self {
             Self::Earliest => Ok(EntryId::EARLIEST),
-            Self::Latest => Ok(Consumer::reader(client, topic, EntryId::LATEST).await?.bounds().await?.acknowledged),
+            Self::Latest => Ok(place.reader(EntryId::LATEST).await?.bounds().await?.acknowledged),
             Self::Time(time) => {
-                let first = client.admin.get(topic, &format!("messageid/{}", unix_millis(time))).await?;
+                // This creates a partition that the broker has deleted while it was idle.
+                let _reader = place.reader(EntryId::LATEST).await?;
+                let first = place.client.admin.get(&place.topic, &format!("messageid/{}", unix_millis(time))).await?;
                 let part = |name| first.get(name).and_then(Value::as_i64).ok_or_else(|| Error::protocol(&first));
                 Ok(EntryId(part("ledgerId")?, part("entryId")?.max(0)).previous())
             }
@@ -108,12 +109,16 @@ async fn past_loss(
 ) -> Result<Option<Relocation<PulsarPosition>>> {
     let (mut partitions, mut lost) = (Vec::new(), Vec::new());
     for (index, (place, cursor)) in places.iter().zip(old).enumerate() {
-        partitions.push(match place.verify(*cursor).await {
+        partitions.push(match place.verify(cursor.retained(), None).await {
             Err(Error::Lost(_)) => {
                 lost.push(index);
                 // Another cluster may have lower ids.
                 let is_other = PulsarStart::Latest.after(place).await? < cursor.entry;
-                Cursor::new(if is_other { EntryId::EARLIEST } else { cursor.entry })
+                match place.acknowledged().await?.filter(|_| cursor.compacted_to.is_some()) {
+                    _ if is_other => Cursor::new(EntryId::EARLIEST),
+                    Some(end) => Cursor { compacted_to: Some(end), ..*cursor },
+                    None => Cursor::new(cursor.entry),
+                }
             }
             verified => verified.map(|_| *cursor)?,
         });

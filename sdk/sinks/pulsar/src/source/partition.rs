@@ -1,162 +1,216 @@
-//! Opens one partition at a cursor, after proving that nothing unread is gone.
-//!
-//! A reader that is asked for a deleted entry silently starts at a later one. So it starts at the last entry that was
-//! read, and that entry must arrive.
+//! Reads one partition through the job's subscription, and notices when somebody else moves that past unread messages.
 
-use std::{
-    sync::Arc,
-    task::{Context, Poll},
-    time::SystemTime,
-};
+use std::time::{Duration, SystemTime};
 
-use reqwest::Method;
-use serde_json::Value;
 use tokio::time::timeout;
 
-use super::position::{Cursor, Evidence, State};
+use super::{
+    chunks::Chunks,
+    place::{EXPIRED, Place, SEAL, UNCLAIMED},
+    position::{Cursor, State},
+};
 use crate::{
-    admin::Response,
-    error::{Error, Result},
+    error::Result,
     message::{EntryId, unix_millis},
-    topic::Topic,
-    wire::{Client, Consumer, Entry, SEAL, UNCLAIMED},
+    wire::{Bounds, Consumer, Entry},
 };
 
-/// A partition, and the job's subscription to it.
-#[derive(Clone)]
-pub(super) struct Place {
-    pub(super) client: Arc<Client>,
-    pub(super) topic: Arc<Topic>,
-    pub(super) subscription: String,
-    /// Whether this process saw the partition idle so recently that only its settings can have deleted a message.
-    pub(super) was_just_idle: bool,
-    /// Whether the job has committed no position yet.
-    pub(super) is_first_start: bool,
-}
+/// After this much silence, the compacted ledger has probably ended.
+const COMPACTED_WAIT: Duration = Duration::from_millis(300);
 
 pub(super) struct Partition {
     pub(super) place: Place,
-    pub(super) reader: Consumer,
-    pub(super) holder: Consumer,
-    /// The cursor's entry, if a part of it is unread.
-    unfinished: Option<Entry>,
-    pub(super) acknowledged: EntryId,
-}
-
-/// Parses `ledger:entry`.
-pub(super) fn parse_id(text: &str) -> Option<EntryId> {
-    let (ledger, entry) = text.split_once(':')?;
-    Some(EntryId(ledger.parse().ok()?, entry.parse().ok()?))
+    pub(super) consumer: Consumer,
+    pub(super) chunks: Chunks,
+    compacted: Option<Consumer>,
+    /// The job has acknowledged its commits up to here.
+    acknowledged: EntryId,
+    /// No unread message precedes the entry after this one.
+    cleared_to: EntryId,
+    /// The number of queued entries that arrived before the subscription was last found in place.
+    proved: usize,
+    has_transactions: bool,
+    /// The value of the property [`EXPIRED`].
+    expired: u64,
 }
 
 impl Place {
-    /// A reader after the cursor, and the cursor's entry if it was read and still exists. This changes nothing.
-    ///
-    /// # Errors
-    /// [`Error::Lost`] if unread messages may be gone.
-    pub(super) async fn verify(&self, cursor: Cursor) -> Result<(Consumer, Option<Entry>)> {
-        // A start position uses the entry before it as its anchor, if that exists.
-        let seeks_anchor = cursor.is_anchored() || (cursor.state == State::New && cursor.entry.is_entry());
-        let after = if seeks_anchor { cursor.entry.previous() } else { cursor.entry };
-        let mut reader = Consumer::reader(&self.client, &self.topic, after).await?;
-        let last = reader.bounds().await?.last;
-        if seeks_anchor && last.is_entry() && last >= cursor.entry {
-            let silent = |_| Error::Unavailable(format!("{} did not deliver entry {}", self.topic, cursor.entry));
-            let first = timeout(self.client.pulsar.timeout, reader.next()).await.map_err(silent)??;
-            if first.id == cursor.entry {
-                return Ok((reader, Some(first)));
-            }
-            reader = Consumer::reader(&self.client, &self.topic, cursor.entry).await?;
+    /// Opens the partition at a cursor, which is `is_committed` unless the job has read beyond its last commit.
+    pub(super) async fn open(self, cursor: &mut Cursor, is_committed: bool) -> Result<Partition> {
+        let now = unix_millis(SystemTime::now());
+        let mut standing = self.verify(cursor.retained(), None).await?;
+        let mut consumer = self.subscribe().await?;
+        let mut bounds = consumer.bounds().await?;
+        if Some(bounds.acknowledged) > standing.acknowledged {
+            standing = self.verify(cursor.retained(), Some(bounds.acknowledged)).await?;
         }
-        if cursor.state == State::New {
-            return Ok((reader, None));
-        }
-        match cursor.loss(&self.evidence(!last.is_entry()).await?) {
-            None => Ok((reader, None)),
-            Some(why) => {
-                Err(Error::Lost(format!("unread messages of {} after {} may be gone: {why}", self.topic, cursor.entry)))
-            }
-        }
-    }
-
-    /// Whether some job has committed a position that relies on the subscription.
-    pub(super) async fn is_claimed(&self) -> Result<bool> {
-        // A partition has no statistics before its first use.
-        let path = format!("{}/internalStats", self.topic.path());
-        let Response::Found(internal) = self.client.admin.call(Method::GET, &path).await? else { return Ok(false) };
-        let has = |key| internal.pointer(&format!("/cursors/{}/properties/{key}", self.subscription)).is_some();
-        Ok(has(SEAL) && !has(UNCLAIMED))
-    }
-
-    async fn evidence(&self, is_empty: bool) -> Result<Evidence> {
-        let (admin, topic) = (&self.client.admin, &self.topic);
-        let (internal, stats, expiry) =
-            tokio::try_join!(admin.get(topic, "internalStats"), admin.get(topic, "stats"), admin.expiry(topic))?;
-        let cursor = internal.pointer(&format!("/cursors/{}/markDeletePosition", self.subscription));
-        let expired =
-            stats.pointer(&format!("/subscriptions/{}/totalMsgExpired", self.subscription)).and_then(Value::as_u64);
-        let acknowledged = cursor.and_then(Value::as_str).and_then(parse_id);
-        Ok(Evidence {
-            acknowledged,
-            is_sealed: internal.pointer(&format!("/cursors/{}/properties/{SEAL}", self.subscription)).is_some(),
-            expiry,
-            has_expired: expired > Some(0),
-            is_empty,
-            revision: admin.ledgers(topic).await?.map(|ledgers| ledgers.version),
-            trusts_settings: self.was_just_idle || self.client.pulsar.trusts_settings,
-            now: unix_millis(SystemTime::now()),
-        })
-    }
-
-    /// Opens the partition, and makes the subscription retain it from the cursor on.
-    pub(super) async fn open(self, cursor: &mut Cursor) -> Result<Partition> {
-        let (reader, anchor) = self.verify(*cursor).await?;
-        let hold = || Consumer::holder(&self.client, &self.topic, &self.subscription);
-        let (now, mut holder) = (unix_millis(SystemTime::now()), hold().await?);
-        let mut bounds = holder.bounds().await?;
-        let first = match cursor.state {
-            // A command has moved the position back, or expiry has moved the subscription forward.
-            _ if anchor.is_some() => (bounds.acknowledged >= cursor.entry).then_some(cursor.entry),
-            State::New if cursor.entry == EntryId::EARLIEST => Some(cursor.entry),
-            State::New => (bounds.acknowledged != cursor.entry).then_some(cursor.entry.next()),
-            _ => None,
+        let is_new = cursor.state == State::New;
+        let is_at_start = is_new && cursor.entry == EntryId::EARLIEST;
+        let first = match () {
+            () if is_at_start => Some(cursor.entry),
+            () if is_new => (bounds.acknowledged != cursor.entry).then_some(cursor.entry.next()),
+            // The subscription has passed messages that still exist.
+            () => standing.next.filter(|next| *next <= bounds.acknowledged),
         };
         if let Some(first) = first {
-            holder.seek(first).await?;
-            holder = hold().await?;
-            bounds = holder.bounds().await?;
+            consumer.seek(first).await?;
+            consumer = self.subscribe().await?;
+            bounds = consumer.bounds().await?;
         }
-        holder.acknowledge_with(bounds.acknowledged, if self.is_first_start { &[SEAL, UNCLAIMED] } else { &[SEAL] });
-        let needs_revision = anchor.is_none() || cursor.revision.is_some();
-        let ledgers = if needs_revision { self.client.admin.ledgers(&self.topic).await? } else { None };
-        // A broker handles requests in order, so it has the acknowledgement before this position is committed.
-        let last = holder.bounds().await?.last;
-        if anchor.is_none() {
-            *cursor = Cursor { entry: cursor.entry.max(bounds.acknowledged), state: State::Held, ..*cursor };
-            cursor.time = if cursor.time == 0 && cursor.has_reached(last) { now } else { cursor.time };
-        } else if let Some(anchor) = anchor.as_ref().filter(|_| cursor.state == State::New) {
-            *cursor = Cursor { state: State::Read, time: anchor.metadata.publish_time, ..*cursor };
+        let Bounds { acknowledged, last } = bounds;
+        if is_at_start && self.first_compacted(EntryId::EARLIEST, acknowledged).await?.is_some() {
+            *cursor = Cursor { state: State::Held, time: now, compacted_to: Some(acknowledged), ..*cursor };
+        } else if is_new {
+            *cursor = Cursor { entry: cursor.entry.max(acknowledged), state: State::Held, ..*cursor };
+            cursor.time = if cursor.has_reached(last) { now } else { cursor.time };
         }
-        cursor.revision =
-            ledgers.filter(|_| cursor.has_reached(last)).and_then(|ledgers| ledgers.version_after(cursor.entry));
-        let unfinished = anchor.filter(|_| cursor.state != State::Read);
-        let place = Self { was_just_idle: false, ..self };
-        Ok(Partition { place, reader, holder, unfinished, acknowledged: bounds.acknowledged })
+        consumer.after = cursor.retained().read_through();
+        let mut partition = Partition {
+            expired: self.expired().await?,
+            place: self,
+            consumer,
+            chunks: Chunks::default(),
+            compacted: None,
+            acknowledged: EntryId::EARLIEST,
+            cleared_to: acknowledged,
+            proved: 0,
+            has_transactions: false,
+        };
+        if is_committed || is_new {
+            partition.seal(acknowledged);
+            // A broker handles requests in order, so it has the seal before this position is committed.
+            partition.consumer.bounds().await?;
+        }
+        if is_new {
+            partition.note_revision(cursor).await?;
+        }
+        Ok(partition)
+    }
+
+    /// The first entry of the compacted ledger after `after` and up to `end`, with its reader.
+    async fn first_compacted(&self, after: EntryId, end: EntryId) -> Result<Option<(Consumer, Entry)>> {
+        let mut reader = Consumer::compacted(&self.client, &self.topic, &self.subscription, after).await?;
+        let first = reader.next_after(after).await?.filter(|entry| entry.id <= end);
+        Ok(first.map(|entry| (reader, entry)))
     }
 }
 
 impl Partition {
-    pub(super) fn poll_entry(&mut self, context: &mut Context<'_>) -> Poll<Result<Entry>> {
-        let polled =
-            self.unfinished.take().map_or_else(|| self.reader.poll_entry(context), |entry| Poll::Ready(Ok(entry)));
-        polled.map_err(|error| error.during(format!("cannot read {}", self.place.topic)))
+    fn seal(&self, through: EntryId) {
+        let mut properties = vec![(SEAL, 1)];
+        properties.extend(self.place.is_first_start.then_some((UNCLAIMED, 1)));
+        properties.extend((self.expired > 0).then_some((EXPIRED, self.expired)));
+        self.consumer.acknowledge(through, &properties);
     }
 
-    /// Whether the reader may have been moved past unread messages. Ids also have gaps between ledgers and for
-    /// transactions, but then the subscription is still behind the cursor. An idle reader had no backlog to lose.
-    pub(super) async fn may_have_skipped(&self, cursor: Cursor, received: EntryId) -> Result<bool> {
-        Ok(cursor.revision.is_none()
-            && received > cursor.entry.next()
-            && self.holder.bounds().await?.acknowledged > cursor.entry)
+    /// Acknowledges everything before a committed cursor.
+    pub(super) async fn acknowledge(&mut self, cursor: Cursor) {
+        let through = cursor.retained().read_through();
+        let is_unclaimed = std::mem::take(&mut self.place.is_first_start);
+        if cursor.state == State::New || (through <= self.acknowledged && !is_unclaimed) {
+            return;
+        }
+        self.acknowledged = self.acknowledged.max(through);
+        self.seal(self.acknowledged);
+        // The broker now moves the subscription past the markers that follow. Seeing that here spares the next entry's check.
+        if self.has_transactions
+            && let Ok(bounds) = self.consumer.bounds().await
+            && bounds.last == through
+        {
+            self.cleared_to = self.cleared_to.max(bounds.acknowledged);
+        }
+    }
+
+    /// The next entry of the compacted ledger. Only a new reader confirms its end, since one can be moved like any other.
+    pub(super) async fn next_compacted(&mut self, cursor: Cursor, end: EntryId) -> Result<Option<Entry>> {
+        let mut after = Cursor { compacted_to: None, ..cursor }.retained().read_through();
+        if let Some(reader) = &mut self.compacted {
+            let entry = timeout(COMPACTED_WAIT, reader.next()).await.ok().transpose()?;
+            if entry.as_ref().is_some_and(|entry| entry.id <= end) {
+                return Ok(entry);
+            }
+            after = cursor.read_through();
+        }
+        let entry;
+        (self.compacted, entry) = self.place.first_compacted(after, end).await?.unzip();
+        Ok(entry)
+    }
+
+    /// Whether messages before this entry were skipped, and can still be read. Ids also have gaps between ledgers and for
+    /// transactions.
+    pub(super) async fn has_skipped(&mut self, cursor: Cursor, received: &Entry) -> Result<bool> {
+        self.has_transactions |= received.metadata.txnid_least_bits.is_some();
+        let is_proved = self.proved > 0;
+        self.proved = self.proved.saturating_sub(1);
+        let cleared_to = self.cleared_to.max(cursor.read_through());
+        if is_proved || received.id <= cleared_to.next() {
+            return Ok(false);
+        }
+        let queued = self.consumer.queued();
+        let acknowledged = self.consumer.bounds().await?.acknowledged;
+        if acknowledged <= cleared_to {
+            self.proved = queued;
+        }
+        Ok(self.passed_message(cursor, acknowledged).await?.is_some_and(|next| next < received.id))
+    }
+
+    /// The first unread message, if the subscription has passed it.
+    async fn passed_message(&mut self, cursor: Cursor, acknowledged: EntryId) -> Result<Option<EntryId>> {
+        if acknowledged <= self.cleared_to.max(cursor.read_through()) {
+            return Ok(None);
+        }
+        let standing = self.place.verify(Cursor { chunks_from: None, ..cursor }, Some(acknowledged)).await?;
+        let passed = standing.next.filter(|next| *next <= acknowledged);
+        if passed.is_none() {
+            self.cleared_to = acknowledged;
+        }
+        Ok(passed)
+    }
+
+    /// Checks a partition that delivers nothing, and moves its cursor along with the broker's ledgers. With `notes_time`,
+    /// it also notes that nothing is unread now. Returns whether messages were skipped, and can still be read.
+    pub(super) async fn check_idle(&mut self, cursor: &mut Cursor, notes_time: bool) -> Result<bool> {
+        if cursor.compacted_to.is_some() || self.consumer.queued() > 0 {
+            return Ok(false);
+        }
+        let now = unix_millis(SystemTime::now());
+        let Bounds { acknowledged, last } = self.consumer.bounds().await?;
+        if self.passed_message(*cursor, acknowledged).await?.is_some() {
+            return Ok(true);
+        } else if !cursor.has_reached(last) {
+            return Ok(false);
+        }
+        self.chunks.expire(now);
+        cursor.chunks_from = self.chunks.oldest();
+        if cursor.chunks_from.is_some() {
+            return Ok(false);
+        }
+        let is_committed = self.acknowledged >= cursor.entry;
+        if acknowledged.0 > cursor.entry.0 {
+            *cursor = Cursor { entry: acknowledged, state: State::Held, ..*cursor };
+        }
+        if notes_time {
+            cursor.time = now;
+            self.note_revision(cursor).await?;
+        }
+        // Clearing an empty backlog has lost nothing.
+        if is_committed {
+            self.seal(acknowledged);
+        }
+        Ok(false)
+    }
+
+    /// Lets a later start prove that nothing has expired, however long the job was stopped.
+    async fn note_revision(&mut self, cursor: &mut Cursor) -> Result<()> {
+        if self.place.lifetime_seconds.is_none() {
+            return Ok(());
+        }
+        let (expired, ledgers) =
+            tokio::try_join!(self.place.expired(), self.place.client.admin.ledgers(&self.place.topic))?;
+        if cursor.has_reached(self.consumer.bounds().await?.last) {
+            cursor.revision = ledgers.and_then(|ledgers| ledgers.version_after(cursor.entry));
+            self.expired = expired;
+        }
+        Ok(())
     }
 }

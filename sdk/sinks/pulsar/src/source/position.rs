@@ -5,7 +5,7 @@ use std::fmt;
 use ratified_runtime::author::Version;
 use serde::{Deserialize, Serialize};
 
-use crate::{admin::Expiry, message::EntryId};
+use crate::message::EntryId;
 
 /// The position of a [`PulsarSource`](crate::PulsarSource) in every partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,6 +13,15 @@ pub struct PulsarPosition {
     pub(super) version: Version<1>,
     pub(super) topic: String,
     pub(super) partitions: Vec<Cursor>,
+    /// The versions that make up the Avro reader schema.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) schemas: Vec<u64>,
+    /// How long the topic's settings kept an unread message at this time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) lifetime_seconds: Option<u64>,
+    /// The job has never reached the admin API.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) lacks_admin: bool,
 }
 
 /// The position in one partition.
@@ -26,6 +35,12 @@ pub(super) struct Cursor {
     /// The revision of the partition's ledger list at a moment when nothing was unread.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) revision: Option<u64>,
+    /// The first chunk of the oldest message that is still incomplete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) chunks_from: Option<EntryId>,
+    /// The partition has lost its entries up to this one, and the compacted ledger is read in their place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) compacted_to: Option<EntryId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +48,7 @@ pub(super) struct Cursor {
 pub(super) enum State {
     /// The subscription has yet to be moved to the entry.
     New,
-    /// The subscription is at the entry, and no message has been read.
+    /// The subscription is at the entry, which is not a message that was read.
     Held,
     /// This many messages of the entry have been read, and it has more.
     Inside(u32),
@@ -41,73 +56,73 @@ pub(super) enum State {
     Read,
 }
 
-/// What a broker knows about a partition whose cursor has no message to prove its continuity.
-#[derive(Debug)]
+/// What a broker knows about a partition that no longer has the ledger of a cursor.
+#[derive(Debug, Clone, Copy)]
 pub(super) struct Evidence {
     /// The position of the job's subscription, unless that is gone.
     pub(super) acknowledged: Option<EntryId>,
-    /// Whether nobody has cleared, skipped, reset or evicted its backlog since the job last acknowledged.
+    /// The oldest message after the cursor that still exists.
+    pub(super) next: Option<EntryId>,
+    /// Whether nobody has cleared, skipped, reset or evicted the backlog since the job last acknowledged.
     pub(super) is_sealed: bool,
-    /// `None` without the permission to read it.
-    pub(super) expiry: Option<Expiry>,
-    /// Whether the subscription's messages have expired since the broker loaded the partition.
+    /// Whether the broker has counted expired messages since then. It forgets them when it unloads the partition.
     pub(super) has_expired: bool,
-    pub(super) is_empty: bool,
+    pub(super) lifetime_seconds: Option<u64>,
     /// The revision of the ledger list. `None` without the permission to read it.
     pub(super) revision: Option<u64>,
-    /// Whether the current settings are the only cause of expiry that must be considered.
-    pub(super) trusts_settings: bool,
     pub(super) now: u64,
 }
 
 impl Cursor {
     pub(super) const fn new(after: EntryId) -> Self {
-        Self { entry: after, state: State::New, time: 0, revision: None }
+        Self { entry: after, state: State::New, time: 0, revision: None, chunks_from: None, compacted_to: None }
     }
 
-    /// Whether its entry was read, and so must still exist.
+    /// Whether its entry is a message that was read.
     pub(super) const fn is_anchored(self) -> bool {
         matches!(self.state, State::Inside(_) | State::Read)
     }
 
+    /// The last entry that needs no more reading.
+    pub(super) const fn read_through(self) -> EntryId {
+        if matches!(self.state, State::Inside(_)) { self.entry.previous() } else { self.entry }
+    }
+
+    /// The position from which the subscription must retain the partition.
+    pub(super) fn retained(self) -> Self {
+        let at = |entry, state| Self { state, time: self.time, ..Self::new(entry) };
+        match (self.compacted_to, self.chunks_from) {
+            (Some(end), _) => at(end, State::Held),
+            (None, Some(first)) => at(first, State::Inside(0)),
+            (None, None) => self,
+        }
+    }
+
     /// Whether nothing is unread in a partition with this last entry.
     pub(super) fn has_reached(self, last: EntryId) -> bool {
-        !matches!(self.state, State::Inside(_)) && (!last.is_entry() || self.entry >= last)
+        self.compacted_to.is_none()
+            && !matches!(self.state, State::Inside(_))
+            && (!last.is_entry() || self.entry >= last)
     }
 
-    /// Why unread messages may be gone, for a cursor that is held or whose entry no longer exists.
+    /// Why unread messages may be gone. A broker also moves a subscription by itself, past transaction markers and to each
+    /// new ledger, so its position alone proves nothing.
     pub(super) fn loss(self, found: &Evidence) -> Option<&'static str> {
-        let Some(acknowledged) = found.acknowledged else {
-            return Some("the topic was recreated, or the job's subscription was deleted");
+        let Some(acknowledged) = found.acknowledged.filter(|acknowledged| *acknowledged >= self.read_through()) else {
+            return Some("the topic was recreated or restored, or the job's subscription was deleted");
         };
-        let ttl = found.expiry.as_ref().and_then(|expiry| expiry.ttl_seconds);
-        let is_too_old = ttl.map(|seconds| found.now.saturating_sub(self.time) >= seconds.saturating_mul(1000));
-        let may_have_evicted = found.expiry.as_ref().is_some_and(|expiry| expiry.evicts_backlog) && !found.is_empty;
-        // A broker moves a subscription to entry -1 of a new ledger whether or not it has dropped anything.
-        let has_skipped = acknowledged > self.entry && (acknowledged.is_entry() || !found.is_sealed);
-        // Deleting a newer message takes two revisions: one replaces its ledger, and one removes it.
-        let is_proved =
-            self.revision.zip(found.revision).is_some_and(|(then, now)| matches!(now.checked_sub(then), Some(0 | 1)));
-        let settings_keep = match self.state {
-            State::New => return None,
-            State::Held if acknowledged <= self.entry => return None,
-            State::Held => !may_have_evicted && !is_too_old.unwrap_or(found.has_expired),
-            // Only its own expiry explains a missing entry.
-            State::Read => !may_have_evicted && is_too_old == Some(false),
-            State::Inside(_) => false,
-        };
-        if has_skipped || !(is_proved || settings_keep) {
+        let has_skipped = matches!(self.state, State::Inside(_)) || found.next.is_some_and(|next| next <= acknowledged);
+        if has_skipped || found.has_expired || !found.is_sealed {
             return Some("messages have expired, were evicted or were skipped");
         }
-        (!is_proved && !found.trusts_settings).then_some(
-            "the partition was idle, and the broker has since replaced its ledgers, which would hide expired messages \
-             (Pulsar::trust_settings(true) declares that nobody expires messages or shortens the TTL)",
+        let age = found.now.saturating_sub(self.time);
+        // Deleting a newer message takes two revisions: one replaces its ledger, and one removes it.
+        let is_unchanged =
+            self.revision.zip(found.revision).is_some_and(|(then, now)| matches!(now.checked_sub(then), Some(0 | 1)));
+        (found.lifetime_seconds.is_some_and(|seconds| age >= seconds.saturating_mul(1000)) && !is_unchanged).then_some(
+            "the job was behind or stopped for longer than the topic's TTL or age quota, and the broker has deleted \
+             the ledgers of that time",
         )
-    }
-
-    /// Whether `seen`, a later cursor of this partition, was idle without having read anything more.
-    pub(super) fn stayed_idle(self, seen: Self) -> bool {
-        seen.revision.is_some() && seen.state == self.state && (self.state == State::Held || seen.entry == self.entry)
     }
 }
 
@@ -138,46 +153,32 @@ mod tests {
     }
 
     #[test]
-    fn a_moved_subscription_is_a_loss_unless_nothing_unread_can_have_expired() {
-        let (at, rolled, skipped) = (Some(EntryId(5, 3)), Some(EntryId(9, -1)), Some(EntryId(5, 4)));
-        for (state, acknowledged, ttl_seconds, evicts_backlog, is_lost) in [
-            (State::Held, None, None, false, true),
-            (State::Held, at, Some(1), true, false),
-            (State::Held, rolled, None, false, false),
-            (State::Held, rolled, Some(61), false, false),
-            (State::Held, rolled, Some(60), false, true),
-            (State::Held, rolled, None, true, true),
-            (State::Held, skipped, None, false, true),
-            (State::Read, rolled, None, false, true),
-            (State::Read, rolled, Some(61), false, false),
-            (State::Read, rolled, Some(60), false, true),
-            (State::Read, skipped, Some(61), false, true),
-            (State::Inside(1), rolled, Some(61), false, true),
+    fn a_moved_subscription_is_a_loss_unless_nothing_unread_can_be_gone() {
+        let cursor = Cursor { state: State::Read, time: 1000, revision: Some(7), ..Cursor::new(EntryId(5, 3)) };
+        let idle = Evidence {
+            acknowledged: Some(EntryId(9, 0)),
+            next: Some(EntryId(9, 1)),
+            is_sealed: true,
+            has_expired: false,
+            lifetime_seconds: None,
+            revision: None,
+            now: 61_000,
+        };
+        let expirable = Evidence { lifetime_seconds: Some(60), ..idle };
+        for (found, is_lost) in [
+            (idle, false),
+            (Evidence { acknowledged: None, ..idle }, true),
+            (Evidence { acknowledged: Some(EntryId(2, 0)), ..idle }, true),
+            (Evidence { next: Some(EntryId(9, 0)), ..idle }, true),
+            (Evidence { is_sealed: false, ..idle }, true),
+            (Evidence { has_expired: true, ..idle }, true),
+            (Evidence { lifetime_seconds: Some(61), ..idle }, false),
+            (expirable, true),
+            (Evidence { revision: Some(8), ..expirable }, false),
+            (Evidence { revision: Some(9), ..expirable }, true),
         ] {
-            let expiry = Some(Expiry { ttl_seconds, evicts_backlog });
-            let mut found = Evidence {
-                acknowledged,
-                is_sealed: true,
-                expiry,
-                has_expired: false,
-                is_empty: false,
-                revision: None,
-                trusts_settings: true,
-                now: 61_000,
-            };
-            let cursor =
-                Cursor { entry: EntryId(5, 3), state, time: 1000, revision: (state != State::Inside(1)).then_some(7) };
-            assert_eq!(cursor.loss(&found).is_some(), is_lost, "{state:?} {found:?}");
-            assert_eq!(
-                cursor.loss(&Evidence { is_sealed: false, expiry: None, ..found }).is_some(),
-                acknowledged != at
-            );
-            found.trusts_settings = false;
-            for (revision, is_proved) in [(6, false), (9, false), (8, true), (7, true)] {
-                found.revision = Some(revision);
-                let is_safe = acknowledged == at || (is_proved && acknowledged == rolled && cursor.revision.is_some());
-                assert_eq!(cursor.loss(&found).is_none(), is_safe, "{state:?} {found:?}");
-            }
+            assert_eq!(cursor.loss(&found).is_some(), is_lost, "{found:?}");
         }
+        assert!(Cursor { state: State::Inside(1), ..cursor }.loss(&idle).is_some());
     }
 }

@@ -1,30 +1,26 @@
 //! Reads all partitions of a topic in turns.
 
-use std::{
-    collections::VecDeque,
-    future::poll_fn,
-    task::Poll,
-    time::{Duration, SystemTime},
-};
+use std::{collections::VecDeque, future::poll_fn, task::Poll, time::Duration};
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use tokio::time::{Instant, timeout};
 
 use super::{
-    partition::{Partition, Place},
+    partition::Partition,
+    place::Place,
     position::{Cursor, State},
     record::Received,
 };
 use crate::{
     error::{Error, Result},
-    message::{EntryId, unix_millis},
+    message::EntryId,
     wire::Entry,
 };
 
 /// The buffers of all partitions together.
 const BUFFER_BYTES: usize = 16 << 20;
 /// A note that changes the position costs a commit.
-const NOTE_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_NOTE_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Reading {
     partitions: Vec<Partition>,
@@ -33,6 +29,8 @@ pub(super) struct Reading {
     /// The rest of the last entry.
     pending: VecDeque<Received>,
     turn: usize,
+    /// Whether a cursor may still be in a compacted ledger.
+    has_compacted: bool,
     pub(super) listed_at: Instant,
     noted_at: Option<Instant>,
 }
@@ -44,6 +42,7 @@ impl Reading {
             cursors,
             pending: VecDeque::new(),
             turn: 0,
+            has_compacted: false,
             listed_at: Instant::now(),
             noted_at: None,
         }
@@ -57,71 +56,109 @@ impl Reading {
         }
         self.cursors.resize(places.len(), Cursor::new(EntryId::EARLIEST));
         let added = places.into_iter().zip(&mut self.cursors).skip(self.partitions.len());
-        let opening: Vec<_> = added.map(|(place, cursor)| place.open(cursor)).collect();
+        let opening: Vec<_> = added.map(|(place, cursor)| place.open(cursor, true)).collect();
         self.partitions.extend(try_join_all(opening).await?);
-        let share = BUFFER_BYTES / self.partitions.len().max(1);
-        self.partitions.iter_mut().for_each(|partition| partition.reader.buffer_bytes = share);
+        self.share_buffer();
+        self.has_compacted = true;
         self.listed_at = Instant::now();
+        Ok(())
+    }
+
+    fn share_buffer(&mut self) {
+        let share = BUFFER_BYTES / self.partitions.len().max(1);
+        self.partitions.iter_mut().for_each(|partition| partition.consumer.limit_buffer(share));
+    }
+
+    /// Subscribes again, so that the broker repeats the entries after the cursor.
+    async fn reopen(&mut self, index: usize) -> Result<()> {
+        if let Some((partition, cursor)) = self.partitions.get_mut(index).zip(self.cursors.get_mut(index)) {
+            partition.consumer.close();
+            *partition = Box::pin(partition.place.clone().open(cursor, false)).await?;
+        }
+        self.share_buffer();
         Ok(())
     }
 
     /// The last entry of each partition.
     pub(super) async fn ends(&self) -> Result<Vec<EntryId>> {
-        let bounds = try_join_all(self.partitions.iter().map(|partition| partition.reader.bounds())).await?;
+        let bounds = try_join_all(self.partitions.iter().map(|partition| partition.consumer.bounds())).await?;
         Ok(bounds.into_iter().map(|bounds| bounds.last).collect())
     }
 
-    /// Notes which partitions have nothing unread, so that a later start can tell whether anything can have expired.
-    pub(super) async fn note_idle_partitions(&mut self, has_ttl: bool) -> Result<()> {
-        if self.noted_at.is_some_and(|at| at.elapsed() < NOTE_INTERVAL) {
-            return Ok(());
+    /// How often the time must be noted in a topic whose unread messages stay this long.
+    pub(super) fn note_interval(lifetime_seconds: u64) -> Duration {
+        (Duration::from_secs(lifetime_seconds) / 4).clamp(Duration::from_secs(1), MAX_NOTE_INTERVAL)
+    }
+
+    /// Checks the partitions that deliver nothing. No message may be pending.
+    pub(super) async fn check_idle(&mut self, lifetime_seconds: Option<u64>) -> Result<()> {
+        let is_due = |seconds| self.noted_at.is_none_or(|at| at.elapsed() >= Self::note_interval(seconds));
+        let notes_time = lifetime_seconds.is_some_and(is_due);
+        if notes_time {
+            self.noted_at = Some(Instant::now());
         }
-        let now = unix_millis(SystemTime::now());
-        let exposed =
-            self.partitions.iter().zip(&mut self.cursors).filter(|(_, cursor)| has_ttl || !cursor.is_anchored());
-        let notes = exposed.map(async |(partition, cursor)| {
-            let ledgers = partition.place.client.admin.ledgers(&partition.place.topic).await?;
-            if cursor.has_reached(partition.reader.bounds().await?.last) {
-                let revision = ledgers.and_then(|ledgers| ledgers.version_after(cursor.entry));
-                *cursor = Cursor { time: if has_ttl { now } else { cursor.time }, revision, ..*cursor };
+        let mut checks = Vec::new();
+        for (partition, cursor) in self.partitions.iter_mut().zip(&mut self.cursors) {
+            partition.place.lifetime_seconds = lifetime_seconds;
+            checks.push(partition.check_idle(cursor, notes_time));
+        }
+        for (index, has_skipped) in try_join_all(checks).await?.into_iter().enumerate() {
+            if has_skipped {
+                self.reopen(index).await?;
             }
-            Ok::<_, Error>(())
-        });
-        try_join_all(notes.collect::<Vec<_>>()).await?;
-        self.noted_at = Some(Instant::now());
+        }
         Ok(())
     }
 
-    /// Fails if a subscription is no longer held.
-    pub(super) fn check(&self) -> Result<()> {
-        let closed = self.partitions.iter().find(|partition| !partition.holder.is_open());
-        closed.map_or(Ok(()), |closed| {
-            Err(Error::Unavailable(format!("the broker closed the subscription to {}", closed.place.topic)))
-        })
+    pub(super) fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
     }
 
-    /// The next message, if one arrives in time.
-    pub(super) async fn next(&mut self, wait: Duration) -> Result<Option<Received>> {
+    /// The next message, if one arrives in time. It stays the next until it is [taken](Self::take).
+    pub(super) async fn peek(&mut self, wait: Duration) -> Result<Option<&mut Received>> {
         while self.pending.is_empty() {
-            let Ok((index, entry)) = timeout(wait, self.next_entry()).await else { return Ok(None) };
-            self.accept(index, entry?).await?;
+            if self.has_compacted {
+                self.read_compacted().await?;
+                continue;
+            }
+            match timeout(wait, self.next_entry()).await {
+                Err(_) => break,
+                Ok((index, Err(Error::Overflow(_)))) => self.reopen(index).await?,
+                Ok((index, entry)) => self.accept(index, entry?).await?,
+            }
         }
-        let received = self.pending.pop_front();
-        if let Some((received, cursor)) =
-            received.as_ref().and_then(|received| Some((received, self.cursors.get_mut(received.partition)?)))
-        {
-            *cursor = received.cursor;
+        Ok(self.pending.front_mut())
+    }
+
+    pub(super) fn take(&mut self) -> Option<Received> {
+        let received = self.pending.pop_front()?;
+        *self.cursors.get_mut(received.partition)? = received.cursor;
+        Some(received)
+    }
+
+    /// Reads one entry of the first partition that is still in its compacted ledger.
+    async fn read_compacted(&mut self) -> Result<()> {
+        let mut all = self.partitions.iter_mut().zip(&mut self.cursors).enumerate();
+        let found = all.find_map(|(index, (partition, cursor))| Some((index, cursor.compacted_to?, partition, cursor)));
+        let Some((index, end, partition, cursor)) = found else {
+            self.has_compacted = false;
+            return Ok(());
+        };
+        match partition.next_compacted(*cursor, end).await? {
+            Some(entry) => self.unpack(index, entry),
+            None => *cursor = cursor.retained(),
         }
-        Ok(received)
+        Ok(())
     }
 
     async fn next_entry(&mut self) -> (usize, Result<Entry>) {
         poll_fn(|context| {
             for _ in 0..self.partitions.len() {
                 self.turn = (self.turn + 1) % self.partitions.len();
-                if let Some(Poll::Ready(entry)) =
-                    self.partitions.get_mut(self.turn).map(|partition| partition.poll_entry(context))
+                if let Some(Partition { consumer, place, .. }) = self.partitions.get_mut(self.turn)
+                    && let Poll::Ready(entry) = consumer.poll_entry(context)
                 {
+                    let entry = entry.map_err(|error| error.during(format!("cannot read {}", place.topic)));
                     return Poll::Ready((self.turn, entry));
                 }
             }
@@ -131,33 +168,40 @@ impl Reading {
     }
 
     async fn accept(&mut self, index: usize, entry: Entry) -> Result<()> {
-        let Some((partition, cursor)) = self.partitions.get_mut(index).zip(self.cursors.get_mut(index)) else {
+        let Some((partition, cursor)) = self.partitions.get_mut(index).zip(self.cursors.get(index)) else {
             return Ok(());
         };
-        if partition.may_have_skipped(*cursor, entry.id).await? {
-            *partition = partition.place.clone().open(cursor).await?;
-            return Ok(());
+        if partition.has_skipped(*cursor, &entry).await? {
+            return self.reopen(index).await;
         }
-        let read = match cursor.state {
-            State::Inside(read) if entry.id == cursor.entry => read as usize,
-            // The subscription's start can lie after the reader's.
-            _ if entry.id <= cursor.entry => return Ok(()),
-            _ => 0,
-        };
-        self.pending.extend(Received::all(entry, &partition.place.topic, index).skip(read));
+        self.unpack(index, entry);
         Ok(())
     }
 
-    /// Keeps the entry of each cursor, as the proof for the next start.
-    pub(super) fn acknowledge(&mut self, cursors: &[Cursor]) {
-        for (partition, cursor) in self.partitions.iter_mut().zip(cursors) {
-            let is_unclaimed = std::mem::take(&mut partition.place.is_first_start);
-            if cursor.is_anchored() && cursor.entry.previous() > partition.acknowledged {
-                partition.acknowledged = cursor.entry.previous();
-            } else if !is_unclaimed {
-                continue;
-            }
-            partition.holder.acknowledge(partition.acknowledged);
+    /// Queues the unread messages of an entry. Entries before the cursor are delivered again for their chunks.
+    fn unpack(&mut self, index: usize, entry: Entry) {
+        let Some((partition, cursor)) = self.partitions.get_mut(index).zip(self.cursors.get_mut(index)) else { return };
+        let id = entry.id;
+        // A compacted message says nothing about the age of the unread ones.
+        let time = if cursor.compacted_to.is_some() { cursor.time } else { entry.metadata.publish_time };
+        let whole = partition.chunks.add(entry);
+        let read = match cursor.state {
+            State::Inside(read) if id == cursor.entry => read,
+            _ if id <= cursor.entry => return,
+            _ => 0,
+        };
+        let chunks_from = partition.chunks.oldest();
+        let end = Cursor { entry: id, state: State::Read, time, revision: None, chunks_from, ..*cursor };
+        if let Some(whole) = whole {
+            self.pending.extend(Received::all(whole, &partition.place.topic, index, read, end));
         }
+        if self.pending.is_empty() {
+            *cursor = end;
+        }
+    }
+
+    pub(super) async fn acknowledge(&mut self, cursors: &[Cursor]) {
+        let all = self.partitions.iter_mut().zip(cursors).map(|(partition, cursor)| partition.acknowledge(*cursor));
+        join_all(all.collect::<Vec<_>>()).await;
     }
 }

@@ -8,7 +8,7 @@ use magnetar_proto::pb::{CompressionType, MessageMetadata, SingleMessageMetadata
 use super::frame::{put_sized, take_sized};
 use crate::PulsarMessage;
 
-const MAX_UNCOMPRESSED_BYTES: u32 = 256 << 20;
+pub(crate) const MAX_UNCOMPRESSED_BYTES: u32 = 256 << 20;
 
 /// How a sink compresses each batch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -71,26 +71,21 @@ pub(crate) fn append(batch: &mut Vec<u8>, metadata: &mut SingleMessageMetadata, 
     batch.extend_from_slice(value);
 }
 
-/// The messages of an entry. The error is the reason why they are unreadable.
-pub(crate) fn messages(metadata: &MessageMetadata, payload: Bytes) -> Result<Vec<PulsarMessage>, String> {
+/// The messages of an entry, with `None` for each that compaction has removed. The error is the reason why they are
+/// unreadable.
+pub(crate) fn messages(metadata: &MessageMetadata, payload: Bytes) -> Result<Vec<Option<PulsarMessage>>, String> {
     if !metadata.encryption_keys.is_empty() {
         return Err("it is encrypted end to end, which this source does not support".to_owned());
     }
-    if metadata.num_chunks_from_msg() > 1 {
-        let (number, count) = (metadata.chunk_id().saturating_add(1), metadata.num_chunks_from_msg());
-        return Err(format!(
-            "it is chunk {number} of {count} of message {}, and this source does not join chunks",
-            metadata.uuid()
-        ));
-    }
     let mut payload = decompress(metadata, payload).map_err(|error| format!("it cannot be decompressed: {error}"))?;
     let Some(count) = metadata.num_messages_in_batch else {
-        return Ok(vec![PulsarMessage::from_wire(single(metadata), payload)]);
+        return Ok(vec![Some(PulsarMessage::from_wire(single(metadata), payload))]);
     };
     let next = |_| {
         let single: SingleMessageMetadata = take_sized(&mut payload)?;
         let size = usize::try_from(single.payload_size).ok().filter(|size| *size <= payload.len());
-        Ok(PulsarMessage::from_wire(single, payload.split_to(size.ok_or("a message exceeds its batch")?)))
+        let value = payload.split_to(size.ok_or("a message exceeds its batch")?);
+        Ok((!single.compacted_out()).then(|| PulsarMessage::from_wire(single, value)))
     };
     (0..count.max(1)).map(next).collect()
 }
@@ -132,7 +127,7 @@ mod tests {
             for length in 0..=payload.len() {
                 let found = messages(&metadata, payload[..length].to_vec().into());
                 assert!(
-                    found == Ok(vec![sent.clone(); 3]) || (found.is_err() && length < payload.len()),
+                    found == Ok(vec![Some(sent.clone()); 3]) || (found.is_err() && length < payload.len()),
                     "{kind:?} {length}"
                 );
             }

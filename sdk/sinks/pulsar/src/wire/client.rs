@@ -1,9 +1,12 @@
 //! Finds the broker of a topic, and keeps one connection per broker.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use magnetar_proto::pb::{self, ServerError, command_lookup_topic_response::LookupType};
-use tokio::sync::Mutex;
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep},
+};
 
 use super::{command, connection::Connection};
 use crate::{
@@ -18,6 +21,30 @@ const MAX_REDIRECTS: usize = 20;
 
 /// The host to connect to, and the broker behind it if that host is a proxy.
 type Route = (String, Option<String>);
+
+/// Repeats an operation for up to `timeout` while brokers respond with temporary errors, as they do when a topic moves.
+/// A busy subscription needs more than waiting.
+pub(crate) async fn retrying<T, F>(timeout: Duration, attempt: impl Fn() -> F) -> Result<T>
+where
+    F: Future<Output = Result<T>>,
+{
+    let deadline = Instant::now() + timeout;
+    let mut pause = Duration::from_millis(50);
+    loop {
+        match attempt().await {
+            Err(error @ Error::Broker { .. })
+                if error.is_temporary()
+                    && !error.is(ServerError::ConsumerBusy)
+                    && Instant::now() + pause < deadline =>
+            {
+                tracing::debug!(%error, "retrying a request to Pulsar");
+            }
+            result => return result,
+        }
+        sleep(pause).await;
+        pause = (pause * 2).min(Duration::from_secs(1));
+    }
+}
 
 pub(crate) struct Client {
     pub(crate) pulsar: Pulsar,
@@ -42,7 +69,7 @@ impl Client {
     }
 
     /// A host of the service URL, preferably one that is connected.
-    async fn service(&self) -> Result<(&str, Arc<Connection>)> {
+    pub(super) async fn service(&self) -> Result<(&str, Arc<Connection>)> {
         let mut hosts: Vec<_> = self.pulsar.hosts.iter().collect();
         let known = self.connections.lock().await;
         hosts.sort_by_key(|host| !known.get(&((*host).clone(), None)).is_some_and(|connection| connection.is_open()));
@@ -88,12 +115,17 @@ impl Client {
 
     /// 0 for a topic without partitions, and `None` if it does not exist. This never creates it.
     pub(crate) async fn partition_count(&self, topic: &Topic) -> Result<Option<u32>> {
+        retrying(self.pulsar.timeout, || self.metadata(topic, false)).await
+    }
+
+    /// With `creates`, a broker that creates partitioned topics on demand does so now.
+    pub(crate) async fn metadata(&self, topic: &Topic, creates: bool) -> Result<Option<u32>> {
         let (_, connection) = self.service().await?;
         let request_id = connection.new_id();
         let request = pb::CommandPartitionedTopicMetadata {
             topic: topic.to_string(),
             request_id,
-            metadata_auto_creation_enabled: Some(false),
+            metadata_auto_creation_enabled: Some(creates),
             ..Default::default()
         };
         let response = connection.request(request_id, &command!(PartitionedMetadata, partition_metadata: request));

@@ -1,7 +1,7 @@
-//! Reads one partition, or holds a subscription to it.
+//! Reads one partition, or only holds a subscription to it.
 
 use std::{
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::SeqCst},
     task::{Context, Poll, ready},
 };
 
@@ -11,9 +11,14 @@ use magnetar_proto::pb::{
     command_ack::AckType,
     command_subscribe::{InitialPosition, SubType},
 };
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::timeout};
 
-use super::{Client, command, connection::Connection, frame};
+use super::{
+    Client, command,
+    connection::Connection,
+    frame, retrying,
+    routes::{Buffer, Inbox},
+};
 use crate::{
     error::{Error, Result},
     message::EntryId,
@@ -21,11 +26,8 @@ use crate::{
 };
 
 const MAX_WINDOW: usize = 2000;
-/// The property that every acknowledgement sets on its subscription. A broker keeps it when it moves the subscription
-/// past empty ledgers or expired messages, and erases it when the backlog is cleared, skipped, reset or evicted.
-pub(crate) const SEAL: &str = "ratified";
-/// Set beside the seal until a job has committed a position that relies on the subscription.
-pub(crate) const UNCLAIMED: &str = "ratified-unclaimed";
+/// A smaller limit would make ordinary batches overflow.
+const MIN_LIMIT_BYTES: usize = 512 << 10;
 
 pub(crate) struct Entry {
     pub(crate) id: EntryId,
@@ -47,24 +49,46 @@ pub(crate) struct Bounds {
 pub(crate) struct Consumer {
     connection: Arc<Connection>,
     id: u64,
-    /// A broker also sends this entry, in case a part of its batch is unread.
-    after: EntryId,
+    /// Entries up to this one are dropped. A broker also sends a reader's start, in case a part of its batch is unread.
+    pub(crate) after: EntryId,
     entries: mpsc::UnboundedReceiver<(EntryId, Bytes)>,
     /// The messages that were requested and not yet taken. A batch can make this negative.
     permits: i64,
     /// A broker sends up to one entry per permit, however large its batches are.
     window: usize,
-    pub(crate) buffer_bytes: usize,
+    buffer_bytes: usize,
+    buffer: Arc<Buffer>,
 }
 
 impl Consumer {
-    /// Reads the committed entries after this one, without a durable subscription.
-    pub(crate) async fn reader(client: &Client, topic: &Topic, after: EntryId) -> Result<Self> {
-        let subscribe = pb::CommandSubscribe {
-            subscription: format!("ratified-reader-{}", uuid::Uuid::new_v4().simple()),
+    /// Reads the committed entries after `after`, without a durable subscription. Its name starts with `owner`, the name of
+    /// one that the role may use.
+    pub(crate) async fn reader(client: &Client, topic: &Topic, owner: &str, after: EntryId) -> Result<Self> {
+        Self::subscribe(client, topic, Self::reading(owner, after)).await
+    }
+
+    /// Like [`reader`](Self::reader), with only the newest message of each key as far as the topic is compacted.
+    pub(crate) async fn compacted(client: &Client, topic: &Topic, owner: &str, after: EntryId) -> Result<Self> {
+        let subscribe = pb::CommandSubscribe { read_compacted: Some(true), ..Self::reading(owner, after) };
+        Self::subscribe(client, topic, subscribe).await
+    }
+
+    fn reading(owner: &str, after: EntryId) -> pb::CommandSubscribe {
+        pb::CommandSubscribe {
+            subscription: format!("{owner}-reader-{}", uuid::Uuid::new_v4().simple()),
             sub_type: SubType::Exclusive.into(),
             durable: Some(false),
             start_message_id: Some(after.into()),
+            ..Default::default()
+        }
+    }
+
+    /// Becomes the only consumer of a durable subscription. A new one starts at the oldest entry.
+    pub(crate) async fn exclusive(client: &Client, topic: &Topic, subscription: &str) -> Result<Self> {
+        let subscribe = pb::CommandSubscribe {
+            subscription: subscription.to_owned(),
+            sub_type: SubType::Exclusive.into(),
+            initial_position: Some(InitialPosition::Earliest.into()),
             ..Default::default()
         };
         Self::subscribe(client, topic, subscribe).await
@@ -83,20 +107,39 @@ impl Consumer {
     }
 
     async fn subscribe(client: &Client, topic: &Topic, subscribe: pb::CommandSubscribe) -> Result<Self> {
-        let subscribed = async {
-            let (connection, (sender, entries)) = (client.broker_of(topic).await?, mpsc::unbounded_channel());
+        let attempt = || async {
+            let connection = client.broker_of(topic).await?;
+            let (sender, entries) = mpsc::unbounded_channel();
             let (id, request_id) = (connection.new_id(), connection.new_id());
-            connection.routes().consumers.insert(id, sender);
-            let (topic, force_topic_creation) = (topic.to_string(), Some(false));
+            let buffer = Arc::<Buffer>::default();
+            connection.routes().consumers.insert(id, Inbox { entries: sender, buffer: buffer.clone() });
             let after = subscribe.start_message_id.as_ref().map_or(EntryId::EARLIEST, EntryId::from);
-            let subscribe =
-                pb::CommandSubscribe { topic, consumer_id: id, request_id, force_topic_creation, ..subscribe };
-            let consumer = Self { connection, id, after, entries, permits: 0, window: 2, buffer_bytes: 1 << 20 };
+            let subscribe = pb::CommandSubscribe {
+                topic: topic.to_string(),
+                consumer_id: id,
+                request_id,
+                // A broker deletes the idle partitions of a topic, and creates them again on demand.
+                force_topic_creation: Some(topic.whole() != *topic),
+                ..subscribe.clone()
+            };
+            let consumer =
+                Self { connection, id, after, entries, permits: 0, window: 2, buffer_bytes: 1 << 20, buffer };
             let response = consumer.connection.request(request_id, &command!(Subscribe, subscribe: subscribe));
             response.await?;
             Ok(consumer)
         };
-        subscribed.await.map_err(|error: Error| error.during(format!("cannot read {topic}")))
+        retrying(client.pulsar.timeout, attempt).await.map_err(|error| error.during(format!("cannot read {topic}")))
+    }
+
+    /// Aims for a buffer of this size. At twice as much, the consumer [overflows](Error::Overflow).
+    pub(crate) fn limit_buffer(&mut self, bytes: usize) {
+        self.buffer_bytes = bytes;
+        self.buffer.max_bytes.store((2 * bytes).max(MIN_LIMIT_BYTES), SeqCst);
+    }
+
+    /// The number of entries that have arrived and were not taken.
+    pub(crate) fn queued(&self) -> usize {
+        self.entries.len()
     }
 
     pub(crate) fn is_open(&self) -> bool {
@@ -106,13 +149,21 @@ impl Consumer {
     /// Takes the next entry, and requests more as the buffer drains.
     pub(crate) fn poll_entry(&mut self, context: &mut Context<'_>) -> Poll<Result<Entry>> {
         loop {
+            let has_overflowed = self.buffer.has_overflowed.load(SeqCst);
+            if has_overflowed && self.entries.is_empty() && self.is_open() {
+                return Poll::Ready(Err(Error::Overflow("the consumer's buffer has overflowed".to_owned())));
+            }
             // All entries of a dispatch that exceeded its permits are taken before the next is requested.
-            if self.permits <= self.window as i64 / 2 && (self.permits > 0 || self.entries.is_empty()) {
+            if !has_overflowed
+                && self.permits <= self.window as i64 / 2
+                && (self.permits > 0 || self.entries.is_empty())
+            {
                 let message_permits = (self.window as i64 - self.permits) as u32;
                 self.connection.send(&command!(Flow, flow: pb::CommandFlow { consumer_id: self.id, message_permits }));
                 self.permits = self.window as i64;
             }
             let (id, bytes) = ready!(self.entries.poll_recv(context)).ok_or_else(|| self.connection.failure())?;
+            self.buffer.bytes.fetch_sub(bytes.len(), SeqCst);
             self.window = (self.buffer_bytes / bytes.len().max(1)).clamp(1, (2 * self.window).min(MAX_WINDOW));
             let (metadata, payload, damage) = frame::decode_entry(bytes);
             self.permits -= i64::from(metadata.num_messages_in_batch().max(1));
@@ -126,6 +177,16 @@ impl Consumer {
         std::future::poll_fn(|context| self.poll_entry(context)).await
     }
 
+    /// The next entry after `taken`, or `None` if the partition has no more.
+    pub(crate) async fn next_after(&mut self, taken: EntryId) -> Result<Option<Entry>> {
+        let last = self.bounds().await?.last;
+        if !last.is_entry() || last <= taken {
+            return Ok(None);
+        }
+        let silent = |_| Error::Unavailable(format!("the broker did not deliver the entry after {taken}"));
+        timeout(self.connection.timeout, self.next()).await.map_err(silent)?.map(Some)
+    }
+
     pub(crate) async fn bounds(&self) -> Result<Bounds> {
         let request_id = self.connection.new_id();
         let request = pb::CommandGetLastMessageId { consumer_id: self.id, request_id };
@@ -136,18 +197,15 @@ impl Consumer {
         Ok(Bounds { acknowledged: (&acknowledged).into(), last: (&response.last_message_id).into() })
     }
 
-    /// Lets the broker delete everything up to this entry, and sets the [`SEAL`]. The entry may be -1 of a ledger.
-    pub(crate) fn acknowledge(&self, id: EntryId) {
-        self.acknowledge_with(id, &[SEAL]);
-    }
-
-    /// Replaces the subscription's properties.
-    pub(crate) fn acknowledge_with(&self, id: EntryId, properties: &[&str]) {
+    /// Lets the broker delete everything up to this entry, which may be -1 of a ledger, and replaces the subscription's
+    /// properties. A broker ignores both if the subscription is already further.
+    pub(crate) fn acknowledge(&self, id: EntryId, properties: &[(&str, u64)]) {
+        let property = |(key, value): &(&str, u64)| pb::KeyLongValue { key: (*key).to_owned(), value: *value };
         let ack = pb::CommandAck {
             consumer_id: self.id,
             ack_type: AckType::Cumulative.into(),
             message_id: vec![id.into()],
-            properties: properties.iter().map(|key| pb::KeyLongValue { key: (*key).to_owned(), value: 1 }).collect(),
+            properties: properties.iter().map(property).collect(),
             ..Default::default()
         };
         self.connection.send(&command!(Ack, ack: ack));
@@ -172,10 +230,9 @@ impl Consumer {
         let response = self.connection.request(request_id, &command!(Unsubscribe, unsubscribe: request));
         response.await.map(drop)
     }
-}
 
-impl Drop for Consumer {
-    fn drop(&mut self) {
+    /// Frees the subscription for another consumer.
+    pub(crate) fn close(&self) {
         self.connection.routes().consumers.remove(&self.id);
         let close = pb::CommandCloseConsumer {
             consumer_id: self.id,
@@ -183,5 +240,11 @@ impl Drop for Consumer {
             ..Default::default()
         };
         self.connection.send(&command!(CloseConsumer, close_consumer: close));
+    }
+}
+
+impl Drop for Consumer {
+    fn drop(&mut self) {
+        self.close();
     }
 }

@@ -10,11 +10,12 @@ mod consumer;
 mod frame;
 mod producer;
 mod routes;
+mod schemas;
 mod transactions;
 
 pub(crate) use self::{
-    client::Client,
-    consumer::{Consumer, Entry, SEAL, UNCLAIMED},
+    client::{Client, retrying},
+    consumer::{Bounds, Consumer, Entry},
     producer::{Producer, Receipt},
     transactions::{Coordinators, TxnId},
 };

@@ -5,10 +5,12 @@ use std::{collections::VecDeque, sync::Arc, time::SystemTime};
 use magnetar_proto::pb::{self, MessageMetadata};
 use tokio::sync::oneshot;
 
-use super::{Client, TxnId, command, connection::Connection, frame};
+use super::{Client, TxnId, command, connection::Connection, frame, retrying};
 use crate::{
+    PulsarSchema,
     error::Result,
     message::{EntryId, unix_millis},
+    schema::version_of,
     topic::Topic,
 };
 
@@ -19,6 +21,8 @@ pub(crate) struct Producer {
     id: u64,
     name: String,
     next_sequence: u64,
+    /// Of the schema that it was opened with.
+    pub(crate) schema_version: Option<u64>,
 }
 
 /// The broker's confirmation that an entry is stored.
@@ -31,8 +35,8 @@ impl Receipt {
 }
 
 impl Producer {
-    pub(crate) async fn open(client: &Client, topic: &Topic) -> Result<Self> {
-        let opened = async {
+    pub(crate) async fn open(client: &Client, topic: &Topic, schema: Option<&PulsarSchema>) -> Result<Self> {
+        let attempt = || async {
             let connection = client.broker_of(topic).await?;
             let (id, request_id, name) =
                 (connection.new_id(), connection.new_id(), format!("ratified-{}", uuid::Uuid::new_v4().simple()));
@@ -43,14 +47,16 @@ impl Producer {
                 request_id,
                 producer_name: Some(name.clone()),
                 txn_enabled: Some(true),
+                schema: schema.map(PulsarSchema::to_wire),
                 ..Default::default()
             };
-            let producer = Self { connection, id, name, next_sequence: 0 };
+            let mut producer = Self { connection, id, name, next_sequence: 0, schema_version: None };
             let response = producer.connection.request(request_id, &command!(Producer, producer: request));
-            response.await?;
+            let response = response.await?.producer_success.unwrap_or_default();
+            producer.schema_version = version_of(response.schema_version.as_ref());
             Ok(producer)
         };
-        opened.await.map_err(|error: crate::error::Error| error.during(format!("cannot write to {topic}")))
+        retrying(client.pulsar.timeout, attempt).await.map_err(|error| error.during(format!("cannot write to {topic}")))
     }
 
     pub(crate) fn is_open(&self) -> bool {

@@ -1,6 +1,12 @@
 //! Routes each received frame to its pending request, producer or consumer.
 
-use std::collections::{HashMap, VecDeque};
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+    },
+};
 
 use bytes::Bytes;
 use magnetar_proto::pb::BaseCommand;
@@ -13,6 +19,32 @@ use crate::{
 
 type Reply<T> = oneshot::Sender<Result<T>>;
 
+/// Bounds the entries that a consumer has yet to take. A broker counts permits in messages, whatever their size.
+#[derive(Default)]
+pub(super) struct Buffer {
+    pub(super) bytes: AtomicUsize,
+    /// 0 for no limit.
+    pub(super) max_bytes: AtomicUsize,
+    /// An entry did not fit, so all later ones are dropped too.
+    pub(super) has_overflowed: AtomicBool,
+}
+
+impl Buffer {
+    fn admit(&self, bytes: usize) -> bool {
+        if (1..=self.bytes.load(SeqCst)).contains(&self.max_bytes.load(SeqCst)) {
+            self.has_overflowed.store(true, SeqCst);
+        }
+        let is_admitted = !self.has_overflowed.load(SeqCst);
+        self.bytes.fetch_add(if is_admitted { bytes } else { 0 }, SeqCst);
+        is_admitted
+    }
+}
+
+pub(super) struct Inbox {
+    pub(super) entries: mpsc::UnboundedSender<(EntryId, Bytes)>,
+    pub(super) buffer: Arc<Buffer>,
+}
+
 #[derive(Default)]
 pub(super) struct Routes {
     /// Set once the connection has failed.
@@ -20,7 +52,7 @@ pub(super) struct Routes {
     pub(super) requests: HashMap<u64, Reply<Box<BaseCommand>>>,
     /// The unconfirmed sequence ids of each producer, in order.
     pub(super) producers: HashMap<u64, VecDeque<(u64, Reply<EntryId>)>>,
-    pub(super) consumers: HashMap<u64, mpsc::UnboundedSender<(EntryId, Bytes)>>,
+    pub(super) consumers: HashMap<u64, Inbox>,
 }
 
 impl Routes {
@@ -35,7 +67,8 @@ impl Routes {
             let _ = self
                 .consumers
                 .get(&message.consumer_id)
-                .map(|entries| entries.send(((&message.message_id).into(), payload)));
+                .filter(|inbox| inbox.buffer.admit(payload.len()))
+                .map(|inbox| inbox.entries.send(((&message.message_id).into(), payload)));
         } else if let Some(receipt) = &command.send_receipt {
             let id = receipt.message_id.as_ref().map_or(EntryId::EARLIEST, EntryId::from);
             self.confirm(receipt.producer_id, receipt.sequence_id, id);
@@ -87,6 +120,8 @@ fn request_id(command: &BaseCommand) -> Option<u64> {
         partition_metadata_response,
         lookup_topic_response,
         get_last_message_id_response,
+        get_schema_response,
+        get_or_create_schema_response,
         tc_client_connect_response,
         new_txn_response,
         add_partition_to_txn_response,

@@ -166,6 +166,20 @@ async fn a_transaction_is_full_before_its_timeout() {
     assert!(sink.is_full(&open));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn no_row_is_sent_near_the_timeout() {
+    let broker = Broker::shared();
+    let topic = broker.create_topic(0);
+    let sink = PulsarSink::json(&connect(&broker), &topic).unwrap();
+    let mut open = sink.begin("job").await.unwrap();
+    sink.write(&mut open, &[1]).await.unwrap();
+    let sink = sink.transaction_timeout(Duration::from_secs(1));
+    tokio::time::sleep(Duration::from_millis(800)).await;
+    let error = sink.flush(&mut open).await.unwrap_err().to_string();
+    assert!(error.contains("transaction_timeout"), "{error}");
+    assert_eq!(broker.topic_admin("GET", &topic, "/stats", "")["msgInCounter"], 0);
+}
+
 struct Contract(Broker);
 
 #[async_trait]

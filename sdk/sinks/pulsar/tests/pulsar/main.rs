@@ -4,7 +4,9 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
 mod failures;
+mod operations;
 mod proxy;
+mod schemas;
 mod security;
 mod sink;
 mod source;

@@ -19,15 +19,12 @@ async fn the_documented_permissions_suffice_and_a_token_is_renewed_in_place() {
     [&from, &to].iter().for_each(|topic| broker.create_named_topic(topic, 2));
     let role = namespace.replace('/', "-");
     std::fs::write(&file, broker.token(&role, 600)).unwrap();
-    let job = |source_trusts, sink_trusts| {
+    let job = || {
         let pulsar = secured(&broker, Credential::token_file(&file));
-        let sink = PulsarSink::json(&pulsar.clone().trust_settings(sink_trusts), &to).unwrap();
-        Job::named("relay")
-            .source(PulsarSource::<u64>::json(&pulsar.trust_settings(source_trusts), &from).unwrap())
-            .sink(sink)
-            .state_dir(dir.path().join("state"))
+        let job = Job::named("relay").source(PulsarSource::<u64>::json(&pulsar, &from).unwrap());
+        job.sink(PulsarSink::json(&pulsar, &to).unwrap()).state_dir(dir.path().join("state"))
     };
-    let error = job(false, false).run().await.unwrap_err().to_string();
+    let error = job().run().await.unwrap_err().to_string();
     assert!(error.contains("AuthorizationError"), "{error}");
     broker.admin("POST", &format!("v2/namespaces/{namespace}/permissions/{role}"), r#"["produce", "consume"]"#);
     broker.topic_admin(
@@ -36,14 +33,10 @@ async fn the_documented_permissions_suffice_and_a_token_is_renewed_in_place() {
         &format!("/permissions/{role}"),
         r#"["produce"]"#,
     );
-    for (source_trusts, expected) in [(true, "marker topic"), (false, "messageTTL of")] {
-        let error = job(source_trusts, !source_trusts).run().await.unwrap_err().to_string();
-        assert!(error.contains(expected) && error.contains("trust_settings"), "{error}");
-    }
 
     let short = broker.token(&role, 10);
     std::fs::write(&file, &short).unwrap();
-    let job = job(true, true);
+    let job = job();
     let (stop, running) = (job.stop_handle(), tokio::spawn(job.run()));
     let relay = |number: u64| {
         broker.produce(&from, 1, [number]);

@@ -1,6 +1,7 @@
 //! What the sink writes, and what it rejects.
 
 use ratified::{
+    job::{Command, CommandOptions},
     prelude::*,
     pulsar::{Compression, Hashing},
 };
@@ -157,4 +158,46 @@ async fn a_job_without_a_disk_or_markers_does_not_append_to_a_topic_with_message
     let error = job("without-markers").run().await.unwrap_err().to_string();
     assert!(error.contains("has no state"), "{error}");
     assert_eq!((job("first").run().await.unwrap().records_in, numbers(&broker, &topic)), (0, vec![1, 2]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_key_reaches_one_consumer_of_a_key_shared_subscription() {
+    let broker = Broker::shared();
+    for by_key in [None, Some(false)] {
+        let (topic, dir) = (broker.create_topic(0), tempdir().unwrap());
+        broker.call(&json!({"command": "share", "topic": topic, "consumers": 3}));
+        let sink = PulsarSink::json(&connect(&broker), &topic).unwrap().key(|n: &u64| (n % 23).to_string());
+        let sink = by_key.into_iter().fold(sink.batch_messages(100), PulsarSink::batch_by_key);
+        write((0..2300).collect(), sink, dir.path()).run().await.unwrap();
+        let received = broker.call(&json!({"command": "shared_keys", "topic": topic, "count": 2300}));
+        let pairs: std::collections::BTreeSet<(String, u8)> = serde_json::from_value(received).unwrap();
+        assert_eq!(pairs.len(), 23, "{pairs:?}");
+        assert!(broker.topic_admin("GET", &topic, "/internalStats", "")["numberOfEntries"].as_u64() < Some(230));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recreated_output_stops_the_job_and_reset_removes_the_marker_topic() {
+    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
+    let namespace = broker.create_namespace();
+    let topic = format!("{namespace}/out");
+    let create = || {
+        broker.create_named_topic(&topic, 2);
+        broker.topic_admin("PUT", &topic, "/subscription/keep", "");
+    };
+    let job =
+        |count: u64| write((0..count).collect(), PulsarSink::json(&connect(&broker), &topic).unwrap(), dir.path());
+    create();
+    job(3).run().await.unwrap();
+    broker.delete_topic(&topic);
+    create();
+    let error = job(5).run().await.unwrap_err().to_string();
+    assert!(error.contains("accept") && broker.count(&topic) == 0, "{error}");
+    job(5).execute(Command::Accept, CommandOptions::default()).await.unwrap();
+    job(5).run().await.unwrap();
+    job(6).run().await.unwrap();
+    assert_eq!(numbers(&broker, &topic), [3, 4, 5]);
+    job(6).execute(Command::Reset, CommandOptions::default().force(true)).await.unwrap();
+    let topics = broker.admin("GET", &format!("v2/persistent/{namespace}"), "").to_string();
+    assert!(!topics.contains("ratified-markers"), "{topics}");
 }

@@ -25,7 +25,7 @@ pub(crate) fn copy(
     job.dead_letters(FileSink::json(dir.path().join("rejects"))).state_dir(dir.path().join("state"))
 }
 
-fn copied(dir: &TempDir) -> Vec<u64> {
+pub(crate) fn copied(dir: &TempDir) -> Vec<u64> {
     let mut numbers: Vec<_> = lines(&dir.path().join("out")).iter().map(|line| line.as_u64().unwrap()).collect();
     numbers.sort_unstable();
     numbers
@@ -50,14 +50,14 @@ async fn take(source: &mut PulsarSource<u64>, count: usize) -> Result<Vec<(u64, 
 }
 
 /// A topic that only a job's subscription retains.
-fn bare_topic(broker: &Broker, partitions: u32) -> String {
+pub(crate) fn bare_topic(broker: &Broker, partitions: u32) -> String {
     let topic = broker.create_topic(partitions);
     broker.topic_admin("DELETE", &topic, "/subscription/keep", "");
     topic
 }
 
 /// Closes the current ledger, and deletes those that no subscription needs.
-fn trim(broker: &Broker, topic: &str) {
+pub(crate) fn trim(broker: &Broker, topic: &str) {
     broker.topic_admin("PUT", topic, "/unload", "");
     broker.topic_admin("GET", topic, "/stats", "");
     broker.topic_admin("POST", topic, "/trim", "");
@@ -130,11 +130,7 @@ async fn before_the_first_message_a_cleared_backlog_stops_the_job_and_a_new_ledg
         }
         broker.produce(&topic, 1, 50..53);
         broker.topic_admin("POST", &topic, "/subscription/ratified-copy/skip_all", "");
-        wait_for("the subscription to leave the deleted ledger", || {
-            trim(&broker, &topic);
-            let stats = broker.topic_admin("GET", &topic, "/internalStats", "");
-            stats["cursors"]["ratified-copy"]["markDeletePosition"].as_str().unwrap().ends_with(":-1").then_some(())
-        });
+        delete_acknowledged(&broker, &topic);
         let error = job().run().await.unwrap_err().to_string();
         assert!(error.contains("may be gone"), "{error}");
         job().execute(Command::Accept, CommandOptions::default()).await.unwrap();
@@ -146,8 +142,8 @@ async fn before_the_first_message_a_cleared_backlog_stops_the_job_and_a_new_ledg
     }
 }
 
-/// Expires all messages, and waits until the broker has deleted them and forgotten the expiry.
-fn expire(broker: &Broker, topic: &str) {
+/// Expires all messages now, since a broker applies a TTL only every five minutes.
+pub(crate) fn expire(broker: &Broker, topic: &str) {
     wait_for("the messages to expire", || {
         let stats = broker.topic_admin("GET", topic, "/internalStats", "");
         let cursor = &stats["cursors"]["ratified-copy"]["markDeletePosition"];
@@ -159,6 +155,10 @@ fn expire(broker: &Broker, topic: &str) {
         assert!(expired.as_ref().err().is_none_or(|error| error.starts_with("409")), "{expired:?}");
         None
     });
+}
+
+/// Waits until the broker has deleted the acknowledged messages, and has forgotten their expiry.
+fn delete_acknowledged(broker: &Broker, topic: &str) {
     wait_for("the subscription to leave the deleted ledger", || {
         trim(broker, topic);
         let stats = broker.topic_admin("GET", topic, "/internalStats", "");
@@ -169,15 +169,17 @@ fn expire(broker: &Broker, topic: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_that_expire_without_a_trace_stop_the_job() {
     let broker = Broker::shared();
-    for (read, ttl_seconds) in [(0, 0), (2, 0), (0, 3600), (2, 3600)] {
+    for read in [0, 2] {
         let (topic, dir) = (bare_topic(&broker, 0), tempdir().unwrap());
-        broker.topic_admin("POST", &topic, &format!("/messageTTL?messageTTL={ttl_seconds}"), "");
+        broker.topic_admin("POST", &topic, "/messageTTL?messageTTL=1", "");
         let job = || copy(&broker, &topic, &dir, PulsarStart::Earliest);
         job().run().await.unwrap();
         broker.produce(&topic, 1, 0..read);
         job().run().await.unwrap();
         broker.produce(&topic, 1, 50..53);
+        tokio::time::sleep(Duration::from_secs(1)).await;
         expire(&broker, &topic);
+        delete_acknowledged(&broker, &topic);
         broker.produce(&topic, 1, read..5);
         let error = job().run().await.unwrap_err().to_string();
         assert!(error.contains("may be gone") && error.contains("accept"), "{error}");
@@ -188,7 +190,7 @@ async fn messages_that_expire_without_a_trace_stop_the_job() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_empty_partition_may_move_once_while_its_reader_is_down_and_often_while_it_runs() {
+async fn an_empty_partition_may_move_once_under_a_short_ttl_and_often_without_one() {
     let broker = Broker::shared();
     let topic = bare_topic(&broker, 0);
     broker.topic_admin("POST", &topic, "/messageTTL?messageTTL=1", "");
@@ -200,15 +202,72 @@ async fn an_empty_partition_may_move_once_while_its_reader_is_down_and_often_whi
     let (start, mut source) = (source.position(), reader(&broker, &topic));
     source.seek(Some(&start)).await.expect("one move cannot hide expiry");
     broker.topic_admin("POST", &topic, "/messageTTL?messageTTL=0", "");
-    (0..2).for_each(|_| trim(&broker, &topic));
+    source.seek(Some(&source.position())).await.unwrap();
+    let start = source.position();
+    drop(source);
+    (0..3).for_each(|_| trim(&broker, &topic));
     broker.produce(&topic, 1, [7]);
-    let error = reader(&broker, &topic).seek(Some(&source.position())).await.unwrap_err().to_string();
-    assert!(error.contains("trust_settings"), "{error}");
-    let trusting = PulsarSource::json(&connect(&broker).trust_settings(true), &topic).unwrap().subscription("reader");
-    for mut source in [source, trusting] {
-        source.seek(Some(&start)).await.unwrap();
-        assert_eq!(take(&mut source, 1).await.unwrap()[0].0, 7);
-    }
+    let mut source = reader(&broker, &topic);
+    source.seek(Some(&start)).await.unwrap();
+    assert_eq!(take(&mut source, 1).await.unwrap()[0].0, 7);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_caught_up_job_has_no_backlog_and_a_cleared_one_is_read_while_it_exists() {
+    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
+    let topic = broker.create_topic(0);
+    let job = || copy(&broker, &topic, &dir, PulsarStart::Earliest);
+    let backlog =
+        || broker.topic_admin("GET", &topic, "/stats", "")["subscriptions"]["ratified-copy"]["msgBacklog"].take();
+    broker.produce(&topic, 7, 0..20);
+    job().run().await.unwrap();
+    wait_for("an empty backlog", || (backlog() == 0).then_some(()));
+    broker.produce(&topic, 7, 20..40);
+    broker.topic_admin("POST", &topic, "/subscription/ratified-copy/skip_all", "");
+    job().run().await.unwrap();
+    assert_eq!(copied(&dir), Vec::from_iter(0..40));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_job_reads_the_keys_that_only_the_compacted_ledger_has() {
+    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
+    let topic = bare_topic(&broker, 0);
+    let produce = |numbers: std::ops::Range<u64>| {
+        let messages: Value = numbers.map(|n| json!({"key": (n % 10).to_string(), "value": n.to_string()})).collect();
+        broker.call(&json!({"command": "produce", "topic": topic, "batch": 4, "messages": messages}));
+    };
+    produce(0..30);
+    broker.topic_admin("PUT", &topic, "/compaction", "");
+    wait_for("compaction", || {
+        (broker.topic_admin("GET", &topic, "/compaction", "")["status"] == "SUCCESS").then_some(())
+    });
+    wait_for("the old ledger to be deleted", || {
+        trim(&broker, &topic);
+        (broker.topic_admin("GET", &topic, "/internalStats", "")["numberOfEntries"] == 0).then_some(())
+    });
+    produce(30..33);
+    let mut source = reader(&broker, &topic).until_end();
+    source.seek(None).await.unwrap();
+    let all = take(&mut source, 13).await.unwrap();
+    source.seek(Some(&all[2].1)).await.unwrap();
+    assert!(take(&mut source, 10).await.unwrap().iter().map(|(value, _)| *value).eq(23..33));
+    copy(&broker, &topic, &dir, PulsarStart::Earliest).run().await.unwrap();
+    assert_eq!(copied(&dir), Vec::from_iter(20..33));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_messages_after_small_ones_arrive_once_and_in_order() {
+    let broker = Broker::shared();
+    let topic = broker.create_topic(0);
+    broker.produce(&topic, 1, 0..300);
+    broker.produce(&topic, 1, (300..340).map(|n| format!("{n}{}", " ".repeat(1 << 20))));
+    let mut source = reader(&broker, &topic);
+    source.seek(None).await.unwrap();
+    let mut taken = take(&mut source, 299).await.unwrap();
+    // Lets the broker send more than the source may queue. A longer wait changes nothing.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    taken.extend(take(&mut source, 41).await.unwrap());
+    assert!(taken.iter().map(|(value, _)| *value).eq(0..340));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -334,15 +393,14 @@ async fn unreadable_messages_are_dead_letters_and_skip_and_redrive_work() {
     let mut letters = lines(&path("rejects"));
     assert_eq!(
         letters.iter().map(|letter| letter["content"].as_str().unwrap().trim()).collect::<Vec<_>>(),
-        ["two", "13", "4", ""]
+        ["two", "13"]
     );
-    assert!(letters[2]["reason"].to_string().contains("chunk 1 of 2"));
     letters[0]["content"] = "2".into();
     std::fs::write(path("fixed"), format!("{}\n", letters[0])).unwrap();
     job().execute(Command::Redrive(path("fixed")), CommandOptions::default()).await.unwrap();
     let mut written = lines(&path("out"));
     written.sort_by_key(|line| line[0].as_u64());
-    assert_eq!(written, [json!([1, null]), json!([2, "k"]), json!([3, null])]);
+    assert_eq!(written, [json!([1, null]), json!([2, "k"]), json!([3, null]), json!([4, null])]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,7 +9,10 @@ use super::{
     shared::{Gaps, has_diverged, write_back},
 };
 use crate::{
-    connector::{Replay, erased::Position},
+    connector::{
+        Replay,
+        erased::{DynSink as _, Position},
+    },
     job::{
         JobError, Relocate, Relocation,
         api::{
@@ -168,6 +171,9 @@ impl Operator {
             }
         }
         result.and(sink.close().await)?;
+        for call in self.splits.sinks.capabilities().services.after_reset.into_iter().filter(|_| is_reset) {
+            call(part.client.clone()).await.map_err(|error| RuntimeError::Sink { call: "reset", error })?;
+        }
         Ok(())
     }
 

@@ -1,0 +1,137 @@
+//! Turns a record into a message of the topic's schema.
+
+use bytes::Bytes;
+use magnetar_proto::pb::{SingleMessageMetadata, schema::Type};
+use ratified_avro::{Problem, Schema, read_datum, to_datum};
+use ratified_runtime::{Cause, SinkError, author::json_line};
+use serde::{Serialize, de::IgnoredAny};
+use serde_json::Value;
+
+use super::inferred::describe;
+use crate::{PulsarMessage, PulsarSchema, error::Error, topic::Topic};
+
+/// Everything of a message but its value.
+#[derive(Default)]
+pub(super) struct Envelope {
+    pub(super) metadata: SingleMessageMetadata,
+    pub(super) deliver_at: Option<u64>,
+}
+
+impl Envelope {
+    pub(super) fn of(message: &PulsarMessage) -> Self {
+        Self { metadata: message.metadata(), deliver_at: message.deliver_at }
+    }
+
+    /// What a Key_Shared subscription dispatches by.
+    pub(super) fn sticky_key(&self) -> Option<&[u8]> {
+        self.metadata.ordering_key.as_deref().or(self.metadata.partition_key.as_ref().map(String::as_bytes))
+    }
+}
+
+/// The schema that a sink writes with.
+pub(super) struct TopicSchema {
+    pub(super) version: Option<u64>,
+    pub(super) schema: PulsarSchema,
+    /// `None` for a string, and for a JSON schema in the format of Pulsar 2.0.
+    parsed: Option<Schema>,
+}
+
+impl TopicSchema {
+    pub(super) fn new(version: Option<u64>, schema: PulsarSchema, topic: &Topic) -> Result<Self, Error> {
+        let invalid = |cause| Error::Permanent(format!("cannot use the schema of {topic}: {cause}"));
+        let parsed = match schema.kind() {
+            Type::Avro => Some(schema.parsed().map_err(invalid)?),
+            kind => schema.parsed().ok().filter(|_| kind == Type::Json),
+        };
+        Ok(Self { version, schema, parsed })
+    }
+
+    /// Whether consumers of this schema can decode the bytes.
+    pub(super) fn check(&self, value: &[u8]) -> Result<(), SinkError> {
+        let checked = match (self.schema.kind(), &self.parsed) {
+            (Type::Avro, Some(schema)) => read_datum::<IgnoredAny>(schema, value).map(drop),
+            (Type::Json, Some(schema)) => match serde_json::from_slice(value) {
+                Ok(Value::Null) => Ok(()),
+                Ok(json) => schema.check_json(&json),
+                Err(error) => Err(Problem::Invalid(error.to_string())),
+            },
+            (Type::String, _) => str::from_utf8(value).map(drop).map_err(|error| Problem::Invalid(error.to_string())),
+            _ => Ok(()),
+        };
+        checked.map_err(|why| {
+            SinkError::invalid_record(format!("it does not fit the topic's {} schema: {why}", self.schema))
+        })
+    }
+}
+
+/// The functions that need `R: Serialize`.
+pub(super) struct Serde<R> {
+    json: fn(&R, &mut Vec<u8>) -> Result<(), Cause>,
+    avro: fn(&Schema, &R, &mut Vec<u8>) -> Result<bool, Problem>,
+    describe: fn(&R) -> Option<Value>,
+    /// A topic with a string schema gets JSON texts, not strings.
+    keeps_json: bool,
+}
+
+pub(super) enum Format<R> {
+    Raw(fn(&R) -> &PulsarMessage),
+    Serde(Serde<R>),
+}
+
+impl<R: Serialize> Serde<R> {
+    pub(super) fn new(keeps_json: bool) -> Self {
+        Self {
+            json: |record, out| json_line(record, out).map(|()| out.truncate(out.len().saturating_sub(1))),
+            avro: to_datum,
+            describe,
+            keeps_json,
+        }
+    }
+}
+
+impl<R> Serde<R> {
+    /// Appends the value. Returns `false` for `None`.
+    pub(super) fn encode(
+        &self,
+        record: &R,
+        schema: Option<&TopicSchema>,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, SinkError> {
+        let kind = schema.map(|schema| schema.schema.kind());
+        if let Some(schema) = schema.and_then(|schema| schema.parsed.as_ref()).filter(|_| kind == Some(Type::Avro)) {
+            return (self.avro)(schema, record, out).map_err(|problem| match problem {
+                Problem::Invalid(why) => SinkError::invalid_record(format!("the topic's Avro schema: {why}")),
+                Problem::Mismatch(why) => SinkError::unusable(format!(
+                    "the topic's Avro schema does not fit {}: {why}; change the type, or set PulsarSink::schema",
+                    std::any::type_name::<R>()
+                )),
+            });
+        }
+        (self.json)(record, out).map_err(SinkError::invalid_record)?;
+        if out == b"null" {
+            return Ok(false);
+        } else if kind == Some(Type::String) && !self.keeps_json && out.starts_with(b"\"") {
+            *out = serde_json::from_slice::<String>(out).map_err(SinkError::invalid_record)?.into();
+        }
+        schema.filter(|schema| !schema.schema.is_inferred()).map_or(Ok(()), |schema| schema.check(out))?;
+        Ok(true)
+    }
+
+    /// The JSON schema of these records, if they are structs of one shape.
+    pub(super) fn infer(&self, records: &[R], topic: &Topic) -> Option<PulsarSchema> {
+        let schema = PulsarSchema::inferred(&records.iter().find_map(self.describe)?.to_string());
+        let candidate = TopicSchema::new(None, schema, topic).ok().filter(|schema| schema.parsed.is_some())?;
+        records.iter().all(|record| self.fits(record, &candidate)).then_some(candidate.schema)
+    }
+
+    /// A record that is not JSON is rejected later.
+    pub(super) fn fits(&self, record: &R, schema: &TopicSchema) -> bool {
+        let mut json = Vec::new();
+        (self.json)(record, &mut json).is_err() || schema.check(&json).is_ok()
+    }
+}
+
+/// The bytes of a raw message.
+pub(super) fn value_of(message: &PulsarMessage) -> &[u8] {
+    message.value.as_ref().map_or(&[], Bytes::as_ref)
+}

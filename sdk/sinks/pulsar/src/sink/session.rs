@@ -1,0 +1,147 @@
+//! The connections of one sink.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, Mutex, MutexGuard, Once, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use tokio::sync::OnceCell;
+
+use super::{
+    Settings,
+    identity::Identity,
+    markers::{self, MarkerLog},
+    output::Output,
+};
+use crate::{
+    Pulsar,
+    error::{Error, Result},
+    topic::Topic,
+    wire::{Client, Coordinators, TxnId},
+};
+
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
+
+type LogSlot = Arc<tokio::sync::Mutex<Option<MarkerLog>>>;
+
+pub(super) struct Session {
+    pub(super) client: Arc<Client>,
+    pub(super) coordinators: Arc<Coordinators>,
+    is_checked: OnceCell<()>,
+    logs: Mutex<HashMap<String, LogSlot>>,
+    /// That of each key's marker when it was last read.
+    pub(super) identities: Mutex<HashMap<String, Identity>>,
+    idle: Mutex<Option<Output>>,
+    /// A topic that was unloaded reports no subscription types until its consumers return.
+    has_key_shared: AtomicBool,
+    keeper: Once,
+    warning: Once,
+    pub(super) open: Mutex<Vec<TxnId>>,
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A marker log that is returned to its slot only after a complete, successful call.
+pub(super) struct Lease {
+    slot: tokio::sync::OwnedMutexGuard<Option<MarkerLog>>,
+    pub(super) log: MarkerLog,
+    pub(super) topic: Topic,
+}
+
+impl Lease {
+    pub(super) fn release<T>(mut self, result: Result<T>) -> Result<T> {
+        *self.slot = result.is_ok().then_some(self.log);
+        result.map_err(|error| error.during(format!("cannot use the marker topic {}", self.topic)))
+    }
+}
+
+impl Session {
+    pub(super) fn new(pulsar: &Pulsar, output: &Topic) -> Arc<Self> {
+        let client = Client::new(pulsar);
+        client.admin.set_optional(true);
+        Arc::new(Self {
+            coordinators: Arc::new(Coordinators::new(client.clone(), output)),
+            client,
+            is_checked: OnceCell::new(),
+            logs: Mutex::default(),
+            identities: Mutex::default(),
+            idle: Mutex::default(),
+            has_key_shared: AtomicBool::new(false),
+            keeper: Once::new(),
+            warning: Once::new(),
+            open: Mutex::default(),
+        })
+    }
+
+    /// `None` if the marker topic does not exist and is not to be created.
+    pub(super) async fn lease(&self, settings: &Settings, key: &str, creates: bool) -> Result<Option<Lease>> {
+        let Self { client, coordinators, .. } = self;
+        let check = async || client.partitions(&settings.topic).await.and(coordinators.own().await).map(drop);
+        self.is_checked.get_or_try_init(check).await?;
+        let slot = lock(&self.logs).entry(key.to_owned()).or_default().clone();
+        let mut slot = slot.lock_owned().await;
+        if let Some(log) = slot.take().filter(MarkerLog::is_open) {
+            return Ok(Some(Lease { slot, topic: log.topic.clone(), log }));
+        }
+        let whole = markers::topic_of(&settings.topic, &settings.marker_namespace, key);
+        let count = match client.partition_count(&whole).await? {
+            Some(count) => count,
+            None if creates => markers::create(client, &whole).await?,
+            None => return Ok(None),
+        };
+        if !client.pulsar.trusts_settings && !markers::check_settings(client, &whole).await? {
+            self.warning.call_once(|| {
+                tracing::warn!(
+                    "cannot check that the marker topic {whole} has no message TTL, backlog quota or subscription expiry, \
+                     which would stop the job; make the role an admin of the tenant, or check that yourself and set \
+                     Pulsar::trust_settings(true)"
+                );
+            });
+        }
+        // A broker that creates topics on demand may give them partitions.
+        let topic = whole.partitions(count.min(1)).pop().unwrap_or(whole);
+        Ok(Some(Lease { slot, log: MarkerLog::open(client, coordinators.clone(), &topic).await?, topic }))
+    }
+
+    pub(super) async fn existing_lease(&self, settings: &Settings, key: &str, creates: bool) -> Result<Lease> {
+        let lease = self.lease(settings, key, creates).await?;
+        lease.ok_or_else(|| Error::Unavailable(format!("the marker topic of {key} was deleted")))
+    }
+
+    /// Takes the idle producers, or opens others.
+    pub(super) async fn output(&self, settings: &Settings) -> Result<Output> {
+        let mut output = lock(&self.idle).take().filter(Output::is_open).unwrap_or_else(Output::new);
+        if !output.is_open() || output.listed_at.elapsed() >= DISCOVERY_INTERVAL {
+            output.discover(&self.client, settings).await?;
+        }
+        output.has_key_shared |= self.has_key_shared.fetch_or(output.has_key_shared, Relaxed);
+        Ok(output)
+    }
+
+    /// Keeps producers for the next transaction.
+    pub(super) fn keep(self: &Arc<Self>, settings: &Settings, mut output: Output) {
+        output.reset();
+        *lock(&self.idle) = Some(output);
+        self.keeper.call_once(|| drop(tokio::spawn(keep_open(Arc::downgrade(self), settings.clone()))));
+    }
+}
+
+/// Reopens the idle producers after their topic has moved. By default, a broker deletes a topic that has neither producers
+/// nor subscriptions for a minute.
+async fn keep_open(session: Weak<Session>, settings: Settings) {
+    loop {
+        tokio::time::sleep(DISCOVERY_INTERVAL).await;
+        let Some(session) = session.upgrade() else { return };
+        let is_closed = || lock(&session.idle).as_ref().is_some_and(|output| !output.is_open());
+        let mut output = Output::new();
+        if is_closed() && output.discover(&session.client, &settings).await.is_ok() && is_closed() {
+            *lock(&session.idle) = Some(output);
+        }
+    }
+}
