@@ -31,7 +31,7 @@ fn every_value_equals_that_of_fastavro() {
             let writer = &schemas[*version];
             readers.adopt(*version as u64, writer);
             for resolved in [writer.resolved(newest, true), readers.resolve(writer)] {
-                let value = read_datum::<Value>(&resolved, datum);
+                let value = read_datum::<Value>(&resolved, datum).map(|(value, _)| value);
                 assert_eq!(value.as_ref(), Ok(expected), "seed {seed}, version {version} of {versions:#?}");
             }
         }

@@ -50,7 +50,8 @@ impl World<'_> {
             "unload" => drop(self.broker.topic_admin("PUT", &self.topic, "/unload", "")),
             "trim" => trim(self.broker, &self.topic),
             "long TTL" => {
-                self.admin(&format!("/messageTTL?messageTTL={}", 3600 * self.random.random_range(0_u32..2)), "")
+                let seconds = if self.random.random_bool(0.5) { 3600 } else { 0 };
+                self.admin(&format!("/messageTTL?messageTTL={seconds}"), "");
             }
             "age quota" => {
                 let quota = r#"{"limitTime": 3600, "limitSize": -1, "policy": "consumer_backlog_eviction"}"#;
