@@ -270,6 +270,11 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
     }
 
     async fn evict(&self, key: &str) -> Result<(), SinkError> {
+        // A job calls this when it starts. Its producers keep the broker from deleting the output before the first row, whose
+        // write also reports any error.
+        if let Ok(output) = self.session.output(&self.settings).await {
+            self.session.keep(&self.settings, output);
+        }
         let Some(mut lease) = self.session.lease(&self.settings, key, false).await? else { return Ok(()) };
         let evicted = lease.log.evict().await;
         Ok(lease.release(evicted)?)
