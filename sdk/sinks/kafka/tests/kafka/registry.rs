@@ -289,8 +289,13 @@ async fn keys_keep_their_schema_and_bytes_have_no_length(server: &Registry, regi
     }
     let expected = json!([[{"n": 7}, "b'v0'"], [{"n": 7}, "b'v1'"]]);
     assert_eq!(site.confluent(server, "consume", &site.output, json!({})), expected);
-    let keys: Vec<_> =
-        site.cluster.visible(&site.output).into_iter().map(|record| record.key.unwrap().into_bytes()).collect();
+    let keys: Vec<_> = site
+        .cluster
+        .server()
+        .consume_committed(&site.output)
+        .into_iter()
+        .map(|record| record.key.unwrap().into_bytes())
+        .collect();
     assert!(ids[0] != ids[1] && keys == [framed(ids[0], b"\x0e"), framed(ids[0], b"\x0e")], "{ids:?} {keys:?}");
 }
 
