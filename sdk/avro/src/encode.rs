@@ -10,7 +10,7 @@ use super::{
     logical::Logical,
     scalars::nearest_float,
     schema::{Field, Integer, Node, Text},
-    tree::Tree,
+    tree::{JSON_STRING, Tree},
 };
 
 /// Appends the datum. Returns `false` for `None`, which is a tombstone instead.
@@ -89,8 +89,12 @@ impl Encoder<'_> {
         match (self.schema.node(index)?, tree.unnamed()) {
             (Node::Union(branches), _) => inner.union(tree, branches),
             (Node::Record(_, fields), Tree::Fields(values)) => inner.record(fields, values),
-            (Node::String(Text::Json), value) if !matches!(value, Tree::Null) => {
-                let is_document = |text: &&String| serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
+            (Node::String(Text::Json), value) => {
+                let is_content = matches!(tree, Tree::Named(JSON_STRING, _));
+                let is_document = |text: &&String| {
+                    (!is_content || text.starts_with(['{', '[']))
+                        && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
+                };
                 let given = if let Tree::Text(text) = value { Some(text).filter(is_document).cloned() } else { None };
                 inner.bytes(given.map_or_else(|| value.json().map(|json| json.to_string()), Ok)?.as_bytes(), None);
                 Ok(())

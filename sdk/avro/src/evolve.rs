@@ -1,12 +1,12 @@
 //! Extends a reader's schema by what a newer version adds. Its own fields keep their names, defaults and units.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, mem::discriminant};
 
 use super::{
     Schema,
     logical::Logical,
     resolve::pair,
-    schema::{Integer, Node},
+    schema::{Field, Integer, Node},
 };
 
 impl Schema {
@@ -20,6 +20,28 @@ impl Schema {
         (merged.nodes != before).then_some(merged)
     }
 
+    /// Gives the times of another type the units that an earlier type has in fields of the same names. One Rust type may
+    /// read both.
+    pub(super) fn take_units(&mut self, own: usize, earlier: &Self, other: usize) {
+        let mut seen = HashSet::new();
+        let mut pending = vec![(own, other)];
+        while let Some((own, other)) = pending.pop() {
+            match self.nodes.get_mut(own).zip(earlier.nodes.get(other)).filter(|_| seen.insert((own, other))) {
+                Some((Node::Union(branches), _)) => pending.extend(branches.iter().map(|branch| (*branch, other))),
+                Some((_, Node::Union(branches))) => pending.extend(branches.iter().map(|branch| (own, *branch))),
+                Some((Node::Array(a), Node::Array(b)) | (Node::Map(a), Node::Map(b))) => pending.push((*a, *b)),
+                Some((Node::Record(_, fields), Node::Record(_, known))) => {
+                    let nodes = |(field, pair): (&Field, Option<usize>)| Some((field.node, known.get(pair?)?.node));
+                    pending.extend(fields.iter().zip(pair(fields, known)).filter_map(nodes));
+                }
+                Some((Node::Integer(own), Node::Integer(other))) if own.logical.units_beside(other.unit).is_some() => {
+                    own.unit = other.unit;
+                }
+                _ => {}
+            }
+        }
+    }
+
     fn merge(&mut self, own: usize, newer: usize, seen: &mut HashSet<(usize, usize)>) {
         let Some((mut node, added)) = self.nodes.get(own).cloned().zip(self.nodes.get(newer).cloned()) else { return };
         if own == newer || !seen.insert((own, newer)) {
@@ -29,10 +51,15 @@ impl Schema {
         match (&mut node, added) {
             (Node::Union(branches), added) => {
                 for index in if let Node::Union(all) = added { all } else { vec![newer] } {
-                    match self.nodes.get(index).and_then(|node| self.branch_for(node, branches)) {
-                        Some(branch) => children.push((branch, index)),
-                        None => branches.push(index),
+                    let branch = self.nodes.get(index).and_then(|node| self.branch_for(node, branches));
+                    let kind = |index: usize| self.nodes.get(index).map(discriminant);
+                    if let Some(branch) = branch.filter(|branch| kind(*branch) == kind(index)) {
+                        children.push((branch, index));
+                        continue;
                     }
+                    let earlier = self.clone();
+                    self.take_units(index, &earlier, own);
+                    branches.push(index);
                 }
             }
             (node, Node::Union(branches)) => {

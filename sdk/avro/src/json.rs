@@ -34,14 +34,12 @@ impl Schema {
                 return members.values().try_for_each(|one| self.check_node(*item, one));
             }
             (Node::Integer(integer), _) if integer.logical == Logical::None => {
-                let number = value.as_i64().or_else(|| value.as_str()?.parse().ok());
-                number.is_some_and(|number| integer.is_long || i32::try_from(number).is_ok())
+                value.as_i64().is_some_and(|number| integer.is_long || i32::try_from(number).is_ok())
             }
-            (Node::Float | Node::Double, Value::String(text)) => text.parse::<f64>().is_ok(),
             (Node::Enum(_, symbols), Value::String(text)) => symbols.all.contains(text),
             (Node::Integer(_) | Node::Bytes(..), _)
-            | (Node::Boolean | Node::String(_), Value::Bool(_))
-            | (Node::Float | Node::Double | Node::String(_), Value::Number(_))
+            | (Node::Boolean, Value::Bool(_))
+            | (Node::Float | Node::Double, Value::Number(_))
             | (Node::String(_), Value::String(_)) => true,
             _ => false,
         };

@@ -41,17 +41,25 @@ impl Readers {
         &self.ids
     }
 
-    /// Takes a version into account. A larger id counts as newer.
-    pub fn adopt(&mut self, id: u64, version: &Schema) -> Adoption {
+    /// Whether an id is larger than that of the first version, and so probably newer. A registry reuses the id of a schema
+    /// that another subject already has.
+    pub fn is_after_first(&self, id: u64) -> bool {
+        self.ids.first().is_none_or(|first| id > *first)
+    }
+
+    /// Takes a version into account. One that is older than the reader's schema adds nothing to it.
+    pub fn adopt(&mut self, id: u64, version: &Schema, is_newer: bool) -> Adoption {
         if self.ids.contains(&id) {
             return Adoption::Unchanged;
         }
         let Some((first, reader)) = self.schemas.iter_mut().find(|(_, reader)| are_versions(reader, version)) else {
-            self.schemas.push((id, Arc::new(version.clone())));
+            let mut reader = version.clone();
+            self.schemas.iter().rev().for_each(|(_, earlier)| reader.take_units(version.root, earlier, earlier.root));
+            self.schemas.push((id, Arc::new(reader)));
             self.ids.push(id);
             return Adoption::First;
         };
-        let Some(extended) = (id > *first).then(|| reader.extended(version)).flatten() else {
+        let Some(extended) = is_newer.then(|| reader.extended(version)).flatten() else {
             return Adoption::Unchanged;
         };
         *reader = Arc::new(extended);

@@ -49,7 +49,7 @@ fn is_promotion(writer: &Node, reader: &Node) -> bool {
         (writer, reader),
         (Node::Integer(_), Node::Integer(Integer { is_long: true, .. }) | Node::Float | Node::Double)
             | (Node::Float, Node::Double)
-            | (Node::String(_), Node::Bytes(None, _))
+            | (Node::String(_), Node::Bytes(None, Logical::None))
             | (Node::Bytes(None, _), Node::String(_))
     )
 }
@@ -59,7 +59,8 @@ pub(super) fn pair(writer: &[Field], reader: &[Field]) -> Vec<Option<usize>> {
     let mut pairs: Vec<_> = writer.iter().map(|own| reader.iter().position(|field| field.name == own.name)).collect();
     for (at, own) in writer.iter().enumerate() {
         let is_renamed = |(index, field): (usize, &Field)| {
-            (field.aliases.contains(&own.name) || own.aliases.contains(&field.name)) && !pairs.contains(&Some(index))
+            let is_known = |name: &String| field.name == *name || field.aliases.contains(name);
+            own.aliases.iter().chain([&own.name]).any(is_known) && !pairs.contains(&Some(index))
         };
         let renamed = reader.iter().enumerate().position(is_renamed);
         pairs.get_mut(at).into_iter().for_each(|pair| *pair = pair.or(renamed));
@@ -116,12 +117,12 @@ impl Resolver<'_> {
             (Node::Map(item), Some(Node::Map(wanted))) => Node::Map(self.resolve(*item, Some(*wanted))),
             (Node::Integer(own), Some(Node::Integer(wanted))) if wanted.logical != Logical::None => {
                 let annotated = if own.logical == Logical::None { wanted } else { own };
-                Node::Integer(Integer { is_long: own.is_long, unit: wanted.logical, ..*annotated })
+                Node::Integer(Integer { is_long: own.is_long, unit: wanted.unit, ..*annotated })
             }
             (Node::Integer(own), Some(Node::Float | Node::Double)) => {
                 Node::Integer(Integer { is_promoted: true, ..*own })
             }
-            (Node::String(_), Some(Node::Bytes(None, _))) => Node::String(Text::Bytes),
+            (Node::String(_), Some(Node::Bytes(None, Logical::None))) => Node::String(Text::Bytes),
             (Node::Bytes(None, Logical::None), Some(Node::String(_))) => Node::Bytes(None, Logical::Text),
             (Node::Array(item), _) => Node::Array(self.resolve(*item, None)),
             (Node::Map(item), _) => Node::Map(self.resolve(*item, None)),

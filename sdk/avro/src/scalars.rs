@@ -61,7 +61,9 @@ pub(super) fn visit_integer<'de, V: Visitor<'de>>(
     visitor: V,
 ) -> Result<V::Value, Problem> {
     match (hint, integer.logical) {
-        (Hint::Any, _) if integer.is_promoted && !is_decimal::<V>() => visitor.visit_f64(value as f64),
+        (Hint::Any, _) if integer.is_promoted && !is_decimal::<V>() && value.unsigned_abs() <= 1 << 53 => {
+            visitor.visit_f64(value as f64)
+        }
         (_, Logical::None) | (Hint::Ignored, _) => visitor.visit_i64(value),
         (Hint::Any | Hint::Text, logical) => {
             let text = logical.format_number(value);

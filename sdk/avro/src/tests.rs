@@ -163,7 +163,7 @@ fn a_type_that_takes_the_stored_form_of_a_debezium_value_still_gets_it() {
 fn evolved<T: DeserializeOwned>(versions: &[&Value], writer: &Value, value: Value) -> Result<T, Problem> {
     let mut readers = Readers::default();
     for (id, version) in (1..).zip(versions) {
-        readers.adopt(id, &schema(version));
+        readers.adopt(id, &schema(version), true);
     }
     from_datum(&readers.resolve(&schema(writer)), &encode(writer, &value).unwrap())
 }
@@ -188,6 +188,45 @@ fn a_later_version_adds_fields_and_changes_no_name_or_unit() {
     assert_eq!(evolved(&[&old, &new], &old, first()), value("EUR"));
     assert_eq!(evolved(&[&old, &new], &new, json!({"at": 2000, "email": "a", "currency": "USD"})), value("USD"));
     assert_eq!(evolved(&[&old], &new, json!({"at": 2999, "email": "a"})), row(2));
+}
+
+#[test]
+fn a_later_version_changes_no_value() {
+    let one = |name: &str, kind: Value, alias: &str| record(json!([{"name": name, "type": kind, "aliases": [alias]}]));
+    let [t, x, y] = [("t", "s"), ("x", "t"), ("y", "x")].map(|(name, alias)| one(name, json!("long"), alias));
+    assert_eq!(evolved(&[&t, &x, &y], &y, json!({"y": 3})), Ok(json!({"t": 3})));
+    for (old, new, value) in [
+        (json!(["null", "double"]), json!(["null", "double", "long"]), json!(9_007_199_254_740_993_i64)),
+        (json!("double"), json!("long"), json!(9_007_199_254_740_993_i64)),
+        (decimal(None), json!("string"), json!("0.49")),
+        (json!(["null", "string"]), json!(["null", "string", "bytes"]), json!([97, 255])),
+    ] {
+        let [old, new] = [old, new].map(|kind| one("v", kind, "w"));
+        assert_eq!(evolved(&[&old, &new], &new, json!({"v": value})), Ok(json!({"v": value})), "{new}");
+    }
+}
+
+#[test]
+fn a_record_with_another_name_gets_the_units_of_the_first() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct Row {
+        at: i64,
+    }
+    let [old, new] = [("a.Value", "millis"), ("b.Other", "micros")].map(|(name, unit)| {
+        let at = json!({"name": "at", "type": {"type": "long", "logicalType": format!("timestamp-{unit}")}});
+        json!({"type": "record", "name": name, "fields": [at]})
+    });
+    assert_eq!(evolved(&[&old, &new], &new, json!({"at": 2000})), Ok(Row { at: 2 }));
+    let [old, new] = [old, new].map(|kind| json!(["null", kind]));
+    assert_eq!(evolved(&[&old, &new], &new, json!({"at": 2000})), Ok(Row { at: 2 }));
+}
+
+#[test]
+fn a_json_document_is_relayed_unchanged() {
+    let row = record(json!([{"name": "doc", "type": debezium("string", "data.Json")}]));
+    for document in [json!("1"), json!("true"), json!(null), json!({"a": "[]"})] {
+        assert_eq!(convert(&row, json!({"doc": document})), Ok(json!({"doc": document})));
+    }
 }
 
 #[test]
@@ -219,7 +258,7 @@ fn a_symbol_that_the_type_lacks_is_the_default_of_its_enum() {
 #[test]
 fn json_fits_if_each_field_of_the_schema_can_be_filled() {
     let row = schema(&record(json!([{"name": "id", "type": "int"}, {"name": "note", "type": ["null", "string"]}])));
-    let values = [json!({"id": 1, "more": 2}), json!({"note": "x"}), json!({"id": 1.5}), json!({"id": 1, "note": []})];
+    let values = [json!({"id": 1, "more": 2}), json!({"note": "x"}), json!({"id": "1"}), json!({"id": 1, "note": 2})];
     assert_eq!(values.map(|value| row.check_json(&value).is_ok()), [true, false, false, false]);
 }
 

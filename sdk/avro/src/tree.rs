@@ -1,6 +1,6 @@
 //! A serialized value as a tree, so that it can be matched with a schema's order of fields and its unions.
 
-use std::borrow::Cow;
+use std::{any::type_name, borrow::Cow};
 
 use serde::{
     Serialize, Serializer,
@@ -12,6 +12,9 @@ use serde::{
 use serde_json::{Number, Value};
 
 use super::Problem;
+
+/// The name of a string in a `serde_json::Value`. No Avro type has it.
+pub(super) const JSON_STRING: &str = "$json";
 
 #[derive(Debug)]
 pub(super) enum Tree {
@@ -29,7 +32,10 @@ pub(super) enum Tree {
 
 impl Tree {
     pub(super) fn of<T: Serialize + ?Sized>(value: &T) -> Result<Self, Problem> {
-        value.serialize(Builder)
+        Ok(match value.serialize(Builder)? {
+            text @ Self::Text(_) if type_name::<T>().contains("serde_json::") => Self::Named(JSON_STRING, text.into()),
+            tree => tree,
+        })
     }
 
     pub(super) fn unnamed(&self) -> &Self {

@@ -26,10 +26,10 @@ fn every_value_equals_that_of_fastavro() {
         let schemas: Vec<_> = versions.iter().map(|text| Arc::new(Schema::parse([text.as_str()]).unwrap())).collect();
         let newest = schemas.last().unwrap();
         let mut readers = Readers::default();
-        readers.adopt(schemas.len() as u64 - 1, newest);
+        readers.adopt(schemas.len() as u64 - 1, newest, true);
         for (version, datum, expected) in records {
             let writer = &schemas[*version];
-            readers.adopt(*version as u64, writer);
+            readers.adopt(*version as u64, writer, false);
             for resolved in [writer.resolved(newest, true), readers.resolve(writer)] {
                 let value = read_datum::<Value>(&resolved, datum).map(|(value, _)| value);
                 assert_eq!(value.as_ref(), Ok(expected), "seed {seed}, version {version} of {versions:#?}");

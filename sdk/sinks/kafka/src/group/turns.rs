@@ -12,7 +12,7 @@ use ratified_runtime::{
 use super::{parse_client, plan::client_name};
 use crate::{
     KafkaPosition,
-    source::{offsets::Partition, sharing::next_turn},
+    source::{offsets::Partition, position::ReaderIds, sharing::next_turn},
 };
 
 /// The requests to the coordinator that are in flight.
@@ -45,6 +45,13 @@ impl Clients {
 
     pub(super) async fn read(&self, partition: Partition) -> Result<Stored, JobError> {
         self.positions.read(&self.client(&partition)?).await
+    }
+
+    /// The reader schemas of a topic's first partition, which an added one takes over.
+    pub(super) async fn first_schemas(&self, topic: &Arc<str>) -> Result<Option<Arc<ReaderIds>>, JobError> {
+        let Some(own) = self.read((topic.clone(), 0)).await?.position else { return Ok(None) };
+        let Some(lead) = own.lead().filter(|_| own.schemas.is_none()) else { return Ok(own.schemas_of(topic)) };
+        Ok(self.read(lead.clone()).await?.position.and_then(|lead| lead.schemas_of(topic)))
     }
 
     async fn replace(&self, seen: Stored, position: KafkaPosition) -> Result<Stored, JobError> {

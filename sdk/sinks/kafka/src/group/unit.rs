@@ -22,7 +22,7 @@ use super::{
 use crate::{
     KafkaPosition, KafkaSource,
     events::until_closed,
-    source::{Settings, offsets::Partition},
+    source::{Settings, offsets::Partition, position::ReaderIds},
 };
 
 /// Long enough for a stale copy to learn that it has lost its partitions.
@@ -115,8 +115,8 @@ impl<S: Source> Instance<S> {
 
     /// Runs a partition under its own client, until it is stopped or must make room for another.
     async fn run_alone(&self, partition: &Partition, stop: &StopHandle) -> Result<(), JobError> {
-        let source =
-            KafkaSource::partition(&self.settings, partition.0.clone(), partition.1, self.start_of(partition)?);
+        let start = self.start_of(partition)?;
+        let mut source = KafkaSource::partition(&self.settings, partition.0.clone(), partition.1, start.clone());
         let (probe, is_caught_up) = (source.lag_probe(), source.is_caught_up.clone());
         let slot = tokio::select! {
             () = stop.stopped() => return Ok(()),
@@ -124,6 +124,12 @@ impl<S: Source> Instance<S> {
         };
         let free = async || self.clients().free(partition.clone(), self.clients().read(partition.clone()).await?).await;
         let Some(stored) = self.retrying(stop, free).await? else { return Ok(()) };
+        source.first_schemas = start.and_then(|start| start.schemas);
+        if stored.position.is_none() && partition.1 > 0 {
+            let first = async || self.clients().first_schemas(&partition.0).await;
+            let Some(schemas) = self.retrying(stop, first).await? else { return Ok(()) };
+            source.first_schemas = schemas.or(source.first_schemas);
+        }
         let slice = StopHandle::default();
         let mut running = std::pin::pin!(self.job.run_split((self.wrap)(source), self.split(&stored, slice.clone())));
         tokio::select! {
@@ -178,6 +184,15 @@ impl<S: Source> Instance<S> {
             starts.insert(partition.clone(), stored.position.clone().or(self.start_of(partition)?));
         }
         let offsets = crate::source::join(settings, &starts).await.map_err(JobError::Source)?;
+        let mut schemas = BTreeMap::new();
+        for topic in &settings.topics {
+            let mut found = ReaderIds::oldest(starts.values().flatten().filter_map(|start| start.schemas_of(topic)));
+            if found.is_none() && !all.contains_key(&(topic.clone(), 0)) {
+                found = clients.first_schemas(topic).await?;
+            }
+            schemas.insert(&**topic, found);
+        }
+        let offsets = offsets.with_schemas(|topic| schemas.get(topic)?.clone());
         let writers = all.iter().skip(1).filter(|(_, stored)| stored.last_write.is_some());
         let writers: Vec<_> = writers.map(|(partition, _)| partition.clone()).collect();
         let stored = clients.begin_turn(all, offsets).await?;

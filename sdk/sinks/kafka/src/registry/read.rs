@@ -66,9 +66,10 @@ impl Schemas {
         decoded.map_err(|problem| match problem {
             Problem::Invalid(why) => Undecoded::Invalid(format!("schema {id}: {why}")),
             Problem::Mismatch(why) => Undecoded::Mismatch(format!(
-                "schema {id} does not fit {}: {why}. Change the type. If the job needs no record of that schema, add its \
+                "schema {id} does not fit {}: {why}. Change the type{}. If the job needs no record of that schema, add its \
                  id to {WAY_OUT}",
-                std::any::type_name::<T>()
+                std::any::type_name::<T>(),
+                if self.reader.is_some() { " or the reader_schema" } else { "" }
             )),
         })
     }

@@ -82,8 +82,8 @@ impl Subject {
         self.ids.append(&mut ids);
     }
 
-    fn adopt(&mut self, name: &str, id: u32, schema: &Schema) {
-        match self.readers.adopt(id.into(), schema) {
+    fn adopt(&mut self, name: &str, id: u32, schema: &Schema, is_latest: bool) {
+        match self.readers.adopt(id.into(), schema, is_latest || self.readers.is_after_first(id.into())) {
             Adoption::Unchanged => return,
             Adoption::First => tracing::info!(subject = name, id, "chose the reader schema"),
             Adoption::Extended(first) => tracing::warn!(
@@ -100,7 +100,7 @@ impl Subject {
             let mut readers = Readers::default();
             for id in &self.ids {
                 match registry.by_id(*id as u32).await?.as_deref() {
-                    Some(Registered::Avro(schema)) => drop(readers.adopt(*id, schema)),
+                    Some(Registered::Avro(schema)) => drop(readers.adopt(*id, schema, true)),
                     _ => tracing::warn!(subject = name, "the reader schema changes: {registry} has lost schema {id}"),
                 }
             }
@@ -117,7 +117,7 @@ impl Subject {
         match latest.await {
             Ok(Some((id, schema))) => {
                 if let Registered::Avro(schema) = &*schema {
-                    self.adopt(name, id, schema);
+                    self.adopt(name, id, schema, true);
                 }
                 self.has_latest = true;
             }
@@ -213,8 +213,10 @@ impl Schemas {
                 let name = part.subject(&message.topic);
                 let subject = subjects.entry((message.topic.clone(), part)).or_default();
                 let before = subject.ids.clone();
+                // Only the subject can tell whether a smaller id is a newer version.
+                subject.has_latest &= subject.ids.contains(&id.into()) || subject.readers.is_after_first(id.into());
                 subject.load(registry, &name).await?;
-                subject.adopt(&name, id, writer);
+                subject.adopt(&name, id, writer, false);
                 self.shared.changes.fetch_add((subject.ids != before).into(), Relaxed);
                 let resolved = subject.readers.resolve(writer);
                 if !resolved.lacking.is_empty() {

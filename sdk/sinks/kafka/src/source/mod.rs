@@ -130,6 +130,8 @@ pub struct KafkaSource {
     originals: Originals,
     /// That of the position which a group's source has resumed from.
     sharing: Option<Arc<Sharing>>,
+    /// The reader schemas of a group's partition that has no position yet.
+    pub(crate) first_schemas: Option<Arc<position::ReaderIds>>,
     /// Whether the last read found nothing, and nothing remains.
     pub(crate) is_caught_up: Arc<AtomicBool>,
 }
@@ -254,6 +256,7 @@ impl KafkaSource {
             handover: Handover::default(),
             originals: Originals::default(),
             sharing: None,
+            first_schemas: None,
             is_caught_up: Arc::default(),
         }
     }

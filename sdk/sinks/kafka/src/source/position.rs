@@ -94,6 +94,14 @@ pub(crate) struct ReaderIds {
     pub(crate) value: Vec<u64>,
 }
 
+impl ReaderIds {
+    /// Of those of a topic's partitions, the ones that began first and have advanced furthest.
+    pub(crate) fn oldest(all: impl Iterator<Item = Arc<Self>>) -> Option<Arc<Self>> {
+        let first = |ids: &[u64]| ids.first().copied().unwrap_or(u64::MAX);
+        all.min_by_key(|ids| (first(&ids.value), first(&ids.key), std::cmp::Reverse(ids.value.len() + ids.key.len())))
+    }
+}
+
 /// The offsets that a partition has: `low..high`, as far as transactions are finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ends {
@@ -222,6 +230,7 @@ impl KafkaPosition {
             origin: Origin { split: Split::only(partition), ..self.origin.clone() },
             partitions: [(partition, self.offset(partition).unwrap_or(0))].into(),
             anchors: self.anchors.get(&partition).map(|anchor| (partition, *anchor)).into_iter().collect(),
+            schemas: self.schemas.clone(),
             ..Self::default()
         }
     }
@@ -234,6 +243,7 @@ impl KafkaPosition {
         }
         other.offsets().for_each(|(partition, next)| self.restart(partition, next));
         self.anchors.extend(&other.anchors);
+        self.schemas = self.schemas.take().or_else(|| other.schemas.clone());
     }
 
     /// Identifies this position in `accept_loss_at`.

@@ -232,7 +232,9 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
     async fn seek(&mut self, position: Option<&KafkaPosition>) -> Result<(), Cause> {
         self.blocked = None;
         self.source.seek(position).await?;
-        self.refresh_schemas(|topic| position?.topic(topic)?.schemas.clone()).await;
+        let first = self.source.first_schemas.clone();
+        self.refresh_schemas(|topic| position.map_or_else(|| first.clone(), |position| position.schemas_of(topic)))
+            .await;
         Ok(())
     }
 
@@ -320,7 +322,7 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
     ) -> Result<Option<Relocation<KafkaPosition>>, Cause> {
         let bare = committed.map(|position| position.clone().with_schemas(|_| None));
         let moved = self.source.relocate(request, bare.as_ref()).await?;
-        let keep = |position: KafkaPosition| position.with_schemas(|topic| committed?.topic(topic)?.schemas.clone());
+        let keep = |position: KafkaPosition| position.with_schemas(|topic| committed?.schemas_of(topic));
         Ok(moved.map(|mut moved| {
             moved.position = moved.position.take().map(keep);
             moved

@@ -270,6 +270,23 @@ async fn the_reader_schema_stays_across_restarts(server: &Registry, registry: &S
     assert_eq!(site.sorted_output(), [1, 3, 2000]);
 }
 
+async fn a_group_keeps_its_reader_schema(server: &Registry, registry: &SchemaRegistry) {
+    let site = Fixture::new(2).await;
+    let schema = |unit: &str| {
+        let time = json!({"type": "long", "logicalType": format!("timestamp-{unit}")});
+        record("Shared", json!([{"name": "n", "type": time}]))
+    };
+    for (unit, zigzag) in [("micros", 2), ("millis", 4)] {
+        let id = register(server, &format!("{}-value", site.input), schema(unit));
+        site.put_bytes(b"k", &[framed(id, &[zigzag])]);
+        let count = site.sorted_output().len();
+        let running = Running::start(site.numbers(site.group().avro(registry)).checkpoint_records(1));
+        running.until("the record", || site.sorted_output().len() > count).await;
+        running.stop().await;
+    }
+    assert_eq!(site.sorted_output(), [1, 2000]);
+}
+
 async fn keys_keep_their_schema_and_bytes_have_no_length(server: &Registry, registry: &SchemaRegistry) {
     let site = Fixture::new(1).await;
     let mut schema = record("Key", json!([{"name": "n", "type": "long"}]));
@@ -307,6 +324,7 @@ async fn framed_records_are_exact_and_a_bad_registry_is_not_a_bad_record() {
     let registry = secured(&gateway.url(), &gateway.ca_file()).basic_auth("user", "secret");
     Box::pin(orders_pass_through_two_schema_versions(&server, &registry)).await;
     Box::pin(the_reader_schema_stays_across_restarts(&server, &registry)).await;
+    Box::pin(a_group_keeps_its_reader_schema(&server, &registry)).await;
     Box::pin(keys_keep_their_schema_and_bytes_have_no_length(&server, &registry)).await;
     Box::pin(json_has_the_same_framing(&server, &registry)).await;
     Box::pin(a_sink_stops_before_it_writes_with_the_wrong_schema(&server, &registry)).await;

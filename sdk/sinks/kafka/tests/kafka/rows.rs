@@ -71,7 +71,7 @@ async fn a_record_for_all_partitions_keeps_its_place_in_each() {
         } else {
             let _ = commit_until_told(&sink, &txn(1), &stage_records(&sink, &txn(1), records).await).await;
         }
-        assert_eq!(cluster.visible(&topic).len(), 4);
+        assert_eq!(cluster.visible(&topic), ["all", "new"]);
         let found = cluster.server().consume_committed(&topic);
         let found = Vec::from_iter(found.iter().map(|record| (record.partition, record.value.as_deref().unwrap())));
         assert_eq!(found, [(0, "all"), (0, "new"), (1, "old"), (1, "all")]);

@@ -10,6 +10,9 @@ use serde_json::Value;
 use super::inferred::describe;
 use crate::{PulsarMessage, PulsarSchema, error::Error, topic::Topic};
 
+/// A record reveals only the fields that have values, so the fullest of this many is used.
+const DESCRIBED_RECORDS: usize = 100;
+
 /// Everything of a message but its value.
 #[derive(Default)]
 pub(super) struct Envelope {
@@ -119,7 +122,8 @@ impl<R> Serde<R> {
 
     /// The JSON schema of these records, if they are structs of one shape.
     pub(super) fn infer(&self, records: &[R], topic: &Topic) -> Option<PulsarSchema> {
-        let schema = PulsarSchema::inferred(&records.iter().find_map(self.describe)?.to_string());
+        let described = records.iter().filter_map(self.describe).take(DESCRIBED_RECORDS).map(|one| one.to_string());
+        let schema = PulsarSchema::inferred(&described.max_by_key(String::len)?);
         let candidate = TopicSchema::new(None, schema, topic).ok().filter(|schema| schema.parsed.is_some())?;
         records.iter().all(|record| self.fits(record, &candidate)).then_some(candidate.schema)
     }

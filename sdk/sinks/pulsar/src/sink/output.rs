@@ -41,6 +41,8 @@ pub(super) struct Output {
     registered: Vec<(PulsarSchema, Option<u64>)>,
     /// Whether the sink has tried to derive a schema from its records.
     pub(super) has_inferred: bool,
+    /// Whether the broker has accepted a producer without the topic's schema.
+    accepts_any: bool,
     pub(super) has_key_shared: bool,
     /// Takes messages without a key until its batch is full.
     sticky: usize,
@@ -78,6 +80,7 @@ impl Output {
             schema: None,
             registered: Vec::new(),
             has_inferred: false,
+            accepts_any: false,
             has_key_shared: false,
             sticky: uuid::Uuid::new_v4().as_fields().1.into(),
             ready: Vec::new(),
@@ -157,6 +160,23 @@ impl Output {
         };
         self.registered.push((schema.clone(), version));
         Ok(version)
+    }
+
+    /// Nobody has asked for an inferred schema, so records that do not fit go without it, unless the namespace enforces it.
+    pub(super) async fn do_without_schema(&mut self, client: &Client) -> Result<()> {
+        let Some(first) = self.partitions.first().filter(|_| self.schema.is_some() && !self.accepts_any) else {
+            return Ok(());
+        };
+        let unfit =
+            format!("the records do not fit the JSON schema that a sink has derived for {}", first.topic.whole());
+        let remedy = "correct them, set PulsarSink::schema, or delete the topic's schema";
+        match Producer::open(client, &first.topic, None).await {
+            Err(error) if error.is_temporary() => return Err(error),
+            Err(error) => return Err(Error::Permanent(format!("{unfit}; {remedy}. The broker enforces it: {error}"))),
+            Ok(_) => tracing::warn!("{unfit}, so they have no schema and typed consumers may fail; {remedy}"),
+        }
+        self.accepts_any = true;
+        Ok(())
     }
 
     /// Adds a message to a batch. Returns whether it is time to [send](Self::send).

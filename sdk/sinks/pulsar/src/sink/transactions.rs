@@ -103,16 +103,19 @@ impl<R> PulsarSink<R> {
         records: &[R],
     ) -> Result<Option<Arc<TopicSchema>>> {
         let topic = &self.settings.topic;
-        if output.schema.is_none()
-            && !std::mem::replace(&mut output.has_inferred, true)
-            && let Some(schema) = serde.infer(records, topic)
+        let fits = |schema: &TopicSchema| records.first().is_none_or(|first| serde.fits(first, schema));
+        match &output.schema {
+            Some(known) if !known.schema.is_inferred() || fits(known) => return Ok(Some(known.clone())),
+            None if std::mem::replace(&mut output.has_inferred, true) => return Ok(None),
+            _ => {}
+        }
+        if let Some(schema) = serde.infer(records, topic)
             && let Some(version) = output.register(&self.session.client, &schema, true).await?
         {
             output.schema = Some(Arc::new(TopicSchema::new(Some(version), schema, topic)?));
+            return Ok(output.schema.clone());
         }
-        // Nobody has asked for an inferred schema, so other records go without it.
-        let fits = |schema: &Arc<TopicSchema>| records.first().is_some_and(|first| serde.fits(first, schema));
-        Ok(output.schema.clone().filter(|schema| !schema.schema.is_inferred() || fits(schema)))
+        output.do_without_schema(&self.session.client).await.map(|()| None)
     }
 
     /// The output's version of a raw message's schema. One without a schema must fit the topic's.
@@ -125,7 +128,10 @@ impl<R> PulsarSink<R> {
         }
         let Some((known, value)) = output.schema.as_ref().zip(message.value.as_ref()) else { return Ok(None) };
         match known.check(value) {
-            Err(_) if known.schema.is_inferred() || value.is_empty() => Ok(None),
+            Err(_) if value.is_empty() => Ok(None),
+            Err(_) if known.schema.is_inferred() => {
+                Ok(output.do_without_schema(&self.session.client).await.map(|()| None)?)
+            }
             checked => checked.map(|()| known.version),
         }
     }

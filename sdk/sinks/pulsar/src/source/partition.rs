@@ -58,8 +58,8 @@ impl Place {
             bounds = consumer.bounds().await?;
         }
         let Bounds { acknowledged, last } = bounds;
-        if is_at_start && self.first_compacted(EntryId::EARLIEST, acknowledged).await?.is_some() {
-            *cursor = Cursor { state: State::Held, time: now, compacted_to: Some(acknowledged), ..*cursor };
+        if is_at_start && let Some(end) = self.compacted_end(acknowledged).await? {
+            *cursor = Cursor { state: State::Held, time: now, compacted_to: Some(end), ..*cursor };
         } else if is_new {
             *cursor = Cursor { entry: cursor.entry.max(acknowledged), state: State::Held, ..*cursor };
             cursor.time = if cursor.has_reached(last) { now } else { cursor.time };
@@ -85,6 +85,20 @@ impl Place {
             partition.note_revision(cursor).await?;
         }
         Ok(partition)
+    }
+
+    /// The end of the entries that only the compacted ledger still has, if there are any. `start` is the oldest position of
+    /// a subscription, which precedes them while the partition has no entry.
+    async fn compacted_end(&self, start: EntryId) -> Result<Option<EntryId>> {
+        let mut compacted =
+            Consumer::compacted(&self.client, &self.topic, &self.subscription, EntryId::EARLIEST).await?;
+        let Some(first) = compacted.next_after(EntryId::EARLIEST).await? else { return Ok(None) };
+        if first.id <= start {
+            return Ok(Some(start));
+        }
+        let last = compacted.bounds().await?.last;
+        let original = self.reader(EntryId::EARLIEST).await?.next_after(EntryId::EARLIEST).await?;
+        Ok(Some(original.map_or(last, |original| original.id.previous())).filter(|end| first.id <= *end))
     }
 
     /// The first entry of the compacted ledger after `after` and up to `end`, with its reader.

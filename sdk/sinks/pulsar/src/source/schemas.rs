@@ -57,7 +57,7 @@ impl Schemas {
         }
         for version in stored.iter().filter(|_| self.reader.is_none()).copied().collect::<Vec<_>>() {
             match self.fetch(client, topic, version).await?.and_then(|schema| schema.parsed().ok()) {
-                Some(schema) => drop(self.readers.adopt(version, &schema)),
+                Some(schema) => drop(self.readers.adopt(version, &schema, true)),
                 None => tracing::warn!(%topic, "the reader schema changes: the broker has lost version {version}"),
             }
         }
@@ -100,7 +100,7 @@ impl Schemas {
         if let Some(reader) = &self.reader {
             return writer.resolved(reader, true);
         }
-        if let Adoption::Extended(first) = self.readers.adopt(version, writer) {
+        if let Adoption::Extended(first) = self.readers.adopt(version, writer, self.readers.is_after_first(version)) {
             tracing::warn!(%topic, "the reader schema changes: version {version} adds to version {first}, whose names and units stay");
             self.written.clear();
         }

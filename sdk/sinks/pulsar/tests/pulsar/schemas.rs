@@ -141,3 +141,18 @@ async fn the_sink_follows_the_schema_of_its_topic_and_other_types_are_refused_by
         assert!(error.contains("Int32"), "{error}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_derived_schema_rejects_other_records_only_where_it_is_enforced() {
+    let broker = Broker::shared();
+    let [strict] = enforced(&broker);
+    for (topic, count) in [(strict, 1), (broker.create_topic(0), 2)] {
+        let (dir, pulsar) = (tempdir().unwrap(), connect(&broker));
+        write(vec![order(1)], PulsarSink::json(&pulsar, &topic).unwrap(), dir.path()).run().await.unwrap();
+        assert_eq!(decoded(&broker, &topic), json!([[null, order(1), 0]]));
+        let changed = vec![json!(order(1)), json!({"id": "x"})];
+        let result = write(changed, PulsarSink::json(&pulsar, &topic).unwrap(), dir.path()).run().await;
+        assert_eq!(result.is_err_and(|error| error.to_string().contains("PulsarSink::schema")), count == 1);
+        assert_eq!(broker.count(&topic), count);
+    }
+}

@@ -245,13 +245,15 @@ async fn a_new_job_reads_the_keys_that_only_the_compacted_ledger_has() {
         trim(&broker, &topic);
         (broker.topic_admin("GET", &topic, "/internalStats", "")["numberOfEntries"] == 0).then_some(())
     });
+    let job = || copy(&broker, &topic, &dir, PulsarStart::Earliest);
+    assert_eq!(job().run().await.unwrap().records_in, 10);
     produce(30..33);
     let mut source = reader(&broker, &topic).until_end();
     source.seek(None).await.unwrap();
     let all = take(&mut source, 13).await.unwrap();
     source.seek(Some(&all[2].1)).await.unwrap();
     assert!(take(&mut source, 10).await.unwrap().iter().map(|(value, _)| *value).eq(23..33));
-    copy(&broker, &topic, &dir, PulsarStart::Earliest).run().await.unwrap();
+    job().run().await.unwrap();
     assert_eq!(copied(&dir), Vec::from_iter(20..33));
 }
 

@@ -1,6 +1,6 @@
 //! Remembers the version of each deleted key for a time, so that an older upsert does not bring its row back.
 //!
-//! Each table with versions and deletes has a control table with its key and version columns. Before a statement changes
+//! Each table with versions has a control table with its key and version columns. Before a statement changes
 //! rows, another one locks their keys there. So two writers of a key see each other even if it has no row.
 
 use std::time::Duration;
@@ -22,6 +22,10 @@ use crate::{
 
 const EXPIRY: &str = "ratified_expires_at";
 const HASH_CHARS: usize = 16;
+/// The table's OID with the numbers of some columns, their names in that order, and the role.
+const NUMBERS: &str = "SELECT $1::text::regclass::oid || ' ' || string_agg(attnum::text, ' ' ORDER BY attnum), \
+    array_agg(attname::text ORDER BY attnum), quote_ident(current_user) \
+    FROM pg_attribute WHERE attrelid = $1::text::regclass AND attname::text = ANY ($2::text[])";
 /// The lifetime of a row that only holds the lock of a key.
 const LOCK_ROW_SECONDS: u64 = 60;
 
@@ -30,32 +34,51 @@ pub(super) struct Deleted<'a> {
     name: String,
     key: &'a [&'a Column],
     version: &'a Column,
+    has_deletes: bool,
     retention: Duration,
 }
 
+/// Gives the control table's first columns these names and types.
+fn follow(name: &str, columns: &[&Column]) -> String {
+    let wanted = (1..)
+        .zip(columns)
+        .map(|(number, column)| format!("({number}, {}, {})", literal(&column.name), literal(&column.base_type)));
+    format!(
+        "DECLARE c record; BEGIN FOR c IN SELECT attname, atttypid, name, type FROM pg_attribute \
+         JOIN (VALUES {}) w (number, name, type) ON attnum = number WHERE attrelid = {1}::regclass LOOP \
+         IF c.attname <> c.name THEN EXECUTE format('ALTER TABLE %s RENAME %I TO %I', {1}, c.attname, c.name); END IF; \
+         IF c.atttypid <> c.type::regtype THEN \
+         EXECUTE format('ALTER TABLE %s ALTER %I TYPE %s USING %2$I::%3$s', {1}, c.name, c.type); END IF; END LOOP; END",
+        list(wanted),
+        literal(name)
+    )
+}
+
 impl<'a> Deleted<'a> {
-    /// Finds or creates the control table of `target`. A recreated target, or one with other types, gets a new one.
+    /// Finds or creates the control table of `target`, and follows changes of its columns. A recreated target gets a new one.
+    ///
+    /// A sink without deletes needs the table for those of other writers, but also runs if its role may not create it.
     pub(super) async fn ensure(
         session: &Session,
         settings: &Settings,
-        target: &str,
+        (table, target): (&Table, &str),
         key: &'a [&'a Column],
         version: &'a Column,
-    ) -> Result<Self, SinkError> {
+    ) -> Result<Option<Self>, SinkError> {
         let doing = format!("create the table of the deleted keys of {target}");
         let read = |error| Failure::new(&doing, error);
-        let row = session
-            .query_one(&doing, "SELECT $1::text::regclass::oid::text, quote_ident(current_user)", &[&target])
-            .await;
-        let row = row.map_err(Failure::into_determinate)?;
-        let oid: String = row.try_get(0).map_err(read)?;
-        let role: String = row.try_get(1).map_err(read)?;
-        let columns = || key.iter().chain([&version]);
-        let hashed = hash(&[&oid, &list(columns().map(|column| format!("{} {}", column.quoted(), column.base_type)))]);
+        let mut columns: Vec<_> = key.iter().copied().chain([version]).collect();
+        let names: Vec<_> = columns.iter().map(|column| column.name.as_str()).collect();
+        let row = session.query_one(&doing, NUMBERS, &[&target, &names]).await.map_err(Failure::into_determinate)?;
+        let identity: String = row.try_get(0).map_err(read)?;
+        let ordered: Vec<String> = row.try_get(1).map_err(read)?;
+        let role: String = row.try_get(2).map_err(read)?;
+        columns.sort_by_key(|column| ordered.iter().position(|name| *name == column.name));
+        let hashed = hash(&[&identity]);
         let bare = format!("deleted_{}", hashed.get(..HASH_CHARS).unwrap_or(&hashed));
         let name = settings.own(&bare);
         // Base types, since a domain may forbid the NULL version of a lock.
-        let typed = list(columns().map(|column| format!("{0}::{1} AS {0}", column.quoted(), column.base_type)));
+        let typed = list(columns.iter().map(|column| format!("{0}::{1} AS {0}", column.quoted(), column.base_type)));
         let create = format!(
             "BEGIN IF to_regclass({0}) IS NULL THEN PERFORM pg_advisory_xact_lock({DDL_LOCK}); \
              CREATE TABLE {name} AS SELECT {typed}, now() AS {EXPIRY} FROM {target} WITH NO DATA; \
@@ -66,17 +89,24 @@ impl<'a> Deleted<'a> {
             literal(&format!("keys that ratified has deleted from {target}")),
             control::hand_over(&settings.schema, &[&bare])
         );
+        let has_deletes = settings.has_deletes || table.mode == Mode::Delete;
         control::ensure(session, settings).await?;
-        session.run(&doing, &format!("DO {}", literal(&create))).await.map_err(|failure| {
-            if !failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) {
-                return failure.into_determinate();
+        match session.run(&doing, &format!("DO {}", literal(&create))).await {
+            Err(failure) if !failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) => return Err(failure.into_determinate()),
+            Err(failure) if has_deletes => {
+                let schema = identifier(&settings.schema);
+                let grant = format!("GRANT CREATE ON SCHEMA {schema} TO {role};");
+                return Err(SinkError::rejected(format!("{failure}. Run this as an administrator: {grant}")));
             }
-            let schema = identifier(&settings.schema);
-            SinkError::rejected(format!(
-                "{failure}. Run this as an administrator: GRANT CREATE ON SCHEMA {schema} TO {role};"
-            ))
-        })?;
-        Ok(Self { name, key, version, retention: settings.keep_deleted_for })
+            Err(failure) => {
+                tracing::warn!("{failure}. If another writer deletes from this table, restart this job after that one");
+                return Ok(None);
+            }
+            Ok(()) => {}
+        }
+        let follow = format!("DO {}", literal(&follow(&name, &columns)));
+        session.run(&doing, &follow).await.map_err(Failure::into_determinate)?;
+        Ok(Some(Self { name, key, version, has_deletes, retention: settings.keep_deleted_for }))
     }
 
     /// Locks the keys of a [batch](super::batch), notes its deletes, and removes expired keys.
@@ -92,11 +122,14 @@ impl<'a> Deleted<'a> {
             }
             None => ("NULL".to_owned(), LOCK_ROW_SECONDS, String::new(), "false".to_owned()),
         };
+        // While no writer deletes, the table stays empty and no key needs a lock.
+        let is_needed = if self.has_deletes { String::new() } else { format!(" AND EXISTS (SELECT FROM {name})") };
         format!(
             "WITH expired AS (DELETE FROM {name} WHERE ctid = ANY (ARRAY(SELECT ctid FROM {name} WHERE {EXPIRY} < now() \
              ORDER BY {EXPIRY} LIMIT 2 * (SELECT count(*) FROM {rows}) FOR UPDATE SKIP LOCKED))) \
-             INSERT INTO {name} AS d SELECT DISTINCT ON ({sent}) {sent}, {value}::{}, now() + {seconds} * interval '1 second' \
-             FROM {rows} WHERE ({sent}) IS NOT NULL ORDER BY {sent}{order} \
+             INSERT INTO {name} AS d ({key}, {version}, {EXPIRY}) \
+             SELECT DISTINCT ON ({sent}) {sent}, {value}::{}, now() + {seconds} * interval '1 second' \
+             FROM {rows} WHERE ({sent}) IS NOT NULL{is_needed} ORDER BY {sent}{order} \
              ON CONFLICT ({key}) DO UPDATE SET {version} = excluded.{version}, {EXPIRY} = excluded.{EXPIRY} WHERE {condition}",
             self.version.base_type
         )

@@ -104,7 +104,7 @@ pub(super) struct Keyed {
     typed: Option<(String, Vec<Wire>)>,
     batching: Batching,
     pub(super) audit: Option<Audit>,
-    /// Precedes the statements of a table with versions and deletes, with the same rows.
+    /// Precedes the statements of a table with versions, with the same rows.
     pub(super) guard: Option<String>,
 }
 
@@ -130,8 +130,8 @@ impl Keyed {
         let types = || filled.iter().map(|column| column.cast_type.as_str());
         let rows = batch(types());
         let same_key = index.matches(&key);
-        let deleted = match version.filter(|_| settings.has_deletes && table.version_index().is_some()) {
-            Some(version) => Some(Deleted::ensure(session, settings, name, &key, version).await?),
+        let deleted = match version.filter(|_| table.version_index().is_some()) {
+            Some(version) => Deleted::ensure(session, settings, (table, name), &key, version).await?,
             None => None,
         };
         let is_deleted = deleted.as_ref().map(|deleted| deleted.supersedes(&same_key));

@@ -116,6 +116,18 @@ async fn a_version_column_skips_older_upserts_and_deletes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deleted_row_stays_deleted_after_a_migration_and_for_a_writer_without_deletes() {
+    let mut shop = Shop::start().await;
+    shop.create("CREATE TABLE t (a int, b int, v int NOT NULL, PRIMARY KEY (a, b))");
+    let first = shop.table().upsert(["a", "b"]).version_column("v").delete_when(|_: &Value| true);
+    assert_eq!(shop.load(first, &[json!({"a": 1, "b": 2, "v": 5})], 9).await, Ok(0));
+    shop.server.sql("ALTER TABLE t ALTER a TYPE bigint, ALTER v TYPE bigint; ALTER TABLE t RENAME b TO c");
+    let late = [json!({"a": 1, "c": 2, "v": 3}), json!({"a": 1_i64 << 40, "c": 1, "v": 3})];
+    assert_eq!(shop.load(shop.table().upsert(["c", "a"]).version_column("v"), &late, 9).await, Ok(0));
+    assert_eq!(shop.rows(), "(1099511627776,1,3)");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_older_upsert_waits_for_the_delete_of_a_missing_row_and_stays_out_until_that_expires() {
     use ratified::{Epoch, TwoPhaseSink as _, TxnContext, TxnId};
 
@@ -129,20 +141,20 @@ async fn an_older_upsert_waits_for_the_delete_of_a_missing_row_and_stays_out_unt
         let mut handle = writer.begin(&txn).await.unwrap();
         writer.try_write(&txn, &mut handle, &mut vec![record]).await.unwrap().unwrap();
         writer.pre_commit(&txn, &mut handle).await.unwrap();
-        async move { writer.decide(&txn, &handle).await.unwrap() }
+        Some(async move { writer.decide(&txn, &handle).await.unwrap() })
     };
     let delete = write("first", json!({"id": 1, "v": 2, "gone": true})).await;
-    tokio::join!(async { write("second", json!({"id": 1, "v": 1})).await.await }, async {
+    tokio::join!(async { write("second", json!({"id": 1, "v": 1})).await.unwrap().await }, async {
         while shop.server.sql("SELECT count(*) FROM pg_locks WHERE NOT granted") == "0" {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
-        delete.await;
+        delete.unwrap().await;
     });
     assert_eq!(shop.rows(), "");
     let keys = shop.server.sql("SELECT oid::regclass FROM pg_class WHERE relname LIKE 'deleted%' AND relkind = 'r'");
     shop.server.sql(&format!("UPDATE {keys} SET ratified_expires_at = now()"));
     for id in [2, 1] {
-        write("second", json!({"id": id, "v": 1})).await.await;
+        write("second", json!({"id": id, "v": 1})).await.unwrap().await;
     }
     assert_eq!(shop.rows(), "(1,1) (2,1)");
 }

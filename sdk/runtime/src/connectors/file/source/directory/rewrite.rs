@@ -56,8 +56,8 @@ impl OnRewrite {
             _ if content.starts_as_read => Verdict::Continue,
             _ if file.is_fresh && content.length < old.end.offset && may_start_alike => Verdict::Wait,
             _ if is_in_place || self == Self::Resume => Verdict::Overwritten,
-            // An editor writes the new version beside the old one.
-            _ if !has_inode && content.first != 0 && content.first == old.traits.first => Verdict::Ambiguous,
+            // An editor writes the new version beside the old one. A second edit may get the first inode back.
+            _ if content.first != 0 && content.first == old.traits.first => Verdict::Ambiguous,
             _ => Verdict::New,
         }
     }
@@ -86,6 +86,7 @@ mod tests {
             ("the same content", 2, 1, true, 10, 7, [Continue, New, Continue]),
             ("removed, and recreated with the same start", 2, 1, true, 20, 7, [Ambiguous, New, Continue]),
             ("edited", 2, 2, false, 20, 7, [Ambiguous, New, Overwritten]),
+            ("edited twice", 2, 1, false, 20, 7, [Ambiguous, New, Overwritten]),
             ("overwritten", 1, 1, false, 20, 8, [Overwritten, New, Overwritten]),
             ("an upload that has just started", 1, 1, false, 0, 0, [Wait, New, Wait]),
         ] {
