@@ -1,4 +1,5 @@
-//! Seeded mixes of routine broker work and kills. The job stops if and only if unread input is gone.
+//! Seeded mixes of routine broker work and kills. The job stops if and only if unread input is gone, or a discarded backlog
+//! has left no proof that it is not.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -105,13 +106,23 @@ impl World<'_> {
         self.produce();
     }
 
+    /// Whether the backlog was discarded, and the ledger of the job's position is gone. Later ones may then be gone too.
+    fn lacks_proof(&self, error: &str) -> bool {
+        let since_check = self.history.rsplit(|step| *step == "check").next().unwrap();
+        let stats = self.broker.topic_admin("GET", &self.topic, "/internalStats", "");
+        let is_own = |ledger: &Value| error.contains(&format!("after {}:", ledger["ledgerId"]));
+        matches!(since_check, ["clear" | "expire", ..]) && !stats["ledgers"].as_array().unwrap().iter().any(is_own)
+    }
+
     async fn check(&mut self) {
         let job = || copy(self.broker, &self.topic, &self.dir, PulsarStart::Earliest);
         if let Err(error) = job().run().await {
             let known: BTreeSet<_> =
                 [copied(&self.dir), numbers(self.broker, &self.topic)].concat().into_iter().collect();
             let gone: Vec<_> = (0..self.produced).filter(|n| !known.contains(n) && !self.lost.contains(n)).collect();
-            assert!(!gone.is_empty() && error.to_string().contains("may be gone"), "{error} after {:?}", self.history);
+            let error = error.to_string();
+            assert!(error.contains("may be gone"), "{error} after {:?}", self.history);
+            assert!(!gone.is_empty() || self.lacks_proof(&error), "{error} after {:?}", self.history);
             job().execute(Command::Accept, CommandOptions::default()).await.unwrap();
             job().run().await.unwrap();
             self.lost.extend(gone);
