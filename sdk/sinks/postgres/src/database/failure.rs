@@ -91,7 +91,7 @@ impl Failure {
             {
                 Some(Certainty::Determinate)
             }
-            // A published table without a replica identity stays so until somebody alters it.
+            // A missing replica identity needs an ALTER TABLE, so a retry cannot succeed.
             Why::Server(error)
                 if error.as_db_error().and_then(|said| said.routine()) == Some("CheckCmdReplicaIdentity") =>
             {

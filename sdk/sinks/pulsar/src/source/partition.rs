@@ -1,4 +1,4 @@
-//! Reads one partition through the job's subscription, and notices when somebody else moves that past unread messages.
+//! Reads one partition through the job's subscription, and detects a reset or expiry that skips unread messages.
 
 use std::time::{Duration, SystemTime};
 
