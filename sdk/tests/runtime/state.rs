@@ -317,6 +317,27 @@ async fn large_state_is_limited_verified_and_cleaned_up() {
     assert_eq!((world.sink.visible().concat().as_str(), files().len()), ("123456", 1));
 }
 
+#[tokio::test]
+async fn a_state_that_only_the_store_holds_is_restored_for_a_partial_commit() {
+    let world = World::start().await;
+    let large = || {
+        let step = Step::stateful(State::version(1), |(ballast, counts): &mut (Vec<String>, Counts), number, emit| {
+            ballast.resize(50, "x".repeat(100_000));
+            count(counts, number, emit)
+        });
+        job(&world, 30, step)
+            .checkpoint_records(10)
+            .batch_records(5)
+            .state_store(StateDirectory::new(world.dir.path().join("state")))
+    };
+    world.sink.reject("pre_commit", "17:3");
+    assert!(matches!(large().run().await, Err(JobError::Rejected(_))));
+    assert_eq!(world.sink.visible(), expected(17));
+    large().on_rejected(|_, _, _| Ok(())).run().await.unwrap();
+    let accepted: Vec<_> = expected(30).into_iter().filter(|output| output != "17:3").collect();
+    assert_eq!(world.sink.visible(), accepted);
+}
+
 fn supervised(kind: Kind) -> Pipeline<CustomSource<Numbers>, u64, true> {
     Job::named("counts").source(CustomSource::new(Numbers {
         outage_at: Some(25),

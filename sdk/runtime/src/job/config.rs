@@ -12,6 +12,9 @@ const MIB: u64 = 1 << 20;
 /// The sink idles during each checkpoint, but a large one takes long to repeat after a rejection. So automatic
 /// checkpoints grow by this factor once as many in a row had no rejection.
 const GROWTH: u32 = 5;
+/// Every checkpoint stores the whole state. Its input is at least this many times as large, so that the work stays
+/// proportional to the input.
+const INPUT_PER_STATE: u64 = 8;
 const MIN_PAUSE: Duration = Duration::from_micros(100);
 const PROMPT_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_millis(50);
@@ -28,6 +31,8 @@ pub(super) struct JobConfig {
     /// Neither the sink nor the user chose a size. Checkpoints then start under twice the replay buffer, so that
     /// rejections at most double the number of commits.
     pub(super) sizes_checkpoints: bool,
+    /// The program has set no size, so checkpoints may grow with the state.
+    pub(super) follows_state: bool,
     pub(super) batch_records: usize,
     /// `None`: see [`Self::pause_after`].
     pub(super) idle_pause: Option<Duration>,
@@ -57,6 +62,7 @@ impl JobConfig {
             is_prompt: false,
             letter_interval: Duration::ZERO,
             sizes_checkpoints: false,
+            follows_state: false,
             batch_records: 512,
             idle_pause: None,
             reads_ahead: false,
@@ -80,6 +86,7 @@ impl JobConfig {
             checkpoint_interval: hint.interval.unwrap_or(basic.checkpoint_interval),
             is_prompt: hint.is_prompt,
             sizes_checkpoints: hint.bytes.is_none(),
+            follows_state: true,
             batch_records: 2048,
             reads_ahead: true,
             replay_buffer_bytes: hint.bytes.unwrap_or(0).clamp(20 * MIB, 64 * MIB) as usize,
@@ -94,10 +101,12 @@ impl JobConfig {
 
     pub(super) fn set_checkpoint_records(&mut self, count: u64) {
         (self.checkpoint_records, self.sizes_checkpoints) = (count.max(1), false);
+        self.follows_state = false;
     }
 
     pub(super) fn set_checkpoint_bytes(&mut self, bytes: u64) {
         (self.checkpoint_bytes, self.sizes_checkpoints) = (bytes.max(1), false);
+        self.follows_state = false;
     }
 
     pub(super) fn set_checkpoint_interval(&mut self, interval: Duration) {
@@ -115,6 +124,11 @@ impl JobConfig {
     pub(super) fn pause_after(&self, idle: Duration) -> Duration {
         let shortest = if self.is_prompt { PROMPT_PAUSE } else { self.checkpoint_interval / 10 };
         self.idle_pause.unwrap_or_else(|| shortest.max(idle / 10).clamp(MIN_PAUSE, MAX_PAUSE))
+    }
+
+    /// Whether a checkpoint is too small for its snapshot, whatever the default sizes say.
+    pub(super) fn is_small_for_state(&self, bytes: u64, state_bytes: u64) -> bool {
+        self.follows_state && state_bytes >= MIB && bytes / INPUT_PER_STATE < state_bytes
     }
 
     /// Whether a checkpoint is large enough. `replay_bytes` is 0 for a job without dead letters.
@@ -138,6 +152,18 @@ mod tests {
         config.set_checkpoint_interval(Duration::from_millis(1));
         assert_eq!(pauses(&config), [0, 20, 50]);
         assert_eq!(pauses(&JobConfig::basic()), [50; 3]);
+    }
+
+    #[test]
+    fn checkpoints_grow_with_a_large_state_unless_the_program_sets_their_size() {
+        let small = |config: &JobConfig| {
+            [(0, MIB - 1), (799 * MIB, 100 * MIB), (800 * MIB, 100 * MIB)]
+                .map(|(bytes, state)| config.is_small_for_state(bytes, state))
+        };
+        let mut config = JobConfig::for_sink(CheckpointHint::default().bytes(128 * MIB));
+        assert_eq!(small(&config), [false, true, false]);
+        config.set_checkpoint_records(1000);
+        assert_eq!(small(&config), [false; 3]);
     }
 
     #[test]

@@ -1,8 +1,10 @@
 //! The jobs that `compare-loads` measures: `load RECORDS SHAPE FILE [append|upsert DATABASE_URL]`.
 //!
-//! RECORDS is `strings`, `shared` or `batches`. Without a database, Parquet files go to `out` in the working directory.
+//! RECORDS is `strings`, `shared`, `batches` or `distinct`. Without a database, Parquet files go to `out` in the working directory.
 
 mod shapes;
+
+use std::collections::HashSet;
 
 use anyhow::{Result, bail};
 use ratified::{
@@ -13,7 +15,7 @@ use ratified::{
     prelude::*,
 };
 
-use self::shapes::{Payment, Purchase, Shape, Wide};
+use self::shapes::{Event, Payment, Purchase, Shape, Wide};
 
 #[tokio::main]
 async fn main() -> Result<()> {
@@ -21,6 +23,10 @@ async fn main() -> Result<()> {
     let args: Vec<_> = args.iter().map(String::as_str).collect();
     match args[..] {
         ["strings", "payments", file] => structs::<Payment<String>>(file).await,
+        ["strings", "events", file] => {
+            to_parquet(JsonLinesSource::<Event>::new(file).into(), Parquet::from_type()?).await
+        }
+        ["distinct", "events", file] => distinct(file).await,
         ["shared", "payments", file] => structs::<Payment<SharedText>>(file).await,
         ["shared", "grocery", file] => structs::<Purchase<SharedText>>(file).await,
         ["shared", "wide", file] => structs::<Wide<SharedText>>(file).await,
@@ -56,6 +62,20 @@ fn keyed<R>(sink: PostgresSinkBuilder<R>, mode: &str) -> PostgresSinkBuilder<R> 
 
 async fn structs<T: Shape>(file: &str) -> Result<()> {
     to_parquet(CsvSource::<T>::new(file).into(), Parquet::from_type_with(&T::declared())?).await
+}
+
+/// Keeps the first event of each UUID.
+async fn distinct(file: &str) -> Result<()> {
+    let state = State::<HashSet<String>>::version(1).max_bytes(1 << 30);
+    let job = Job::named("load").source(JsonLinesSource::<Event>::new(file)).stateful(state, |seen, event, emit| {
+        if seen.insert(event.uuid.clone()) {
+            emit.push(event);
+        }
+        Ok(())
+    });
+    let job = job.sink(ObjectStoreSink::local(".", "out".parse()?, Parquet::from_type()?));
+    println!("{}", job.dead_letters(FileSink::json("rejects")).state_dir("state").run().await?);
+    Ok(())
 }
 
 async fn to_parquet<R: Send + 'static>(source: FileSource<R>, format: Parquet<R>) -> Result<()> {

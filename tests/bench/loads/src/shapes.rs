@@ -77,3 +77,23 @@ impl<S: Text> Shape for Wide<S> {
         vec![("day", DataType::Date32)]
     }
 }
+
+/// A line of the JSON file.
+#[derive(Deserialize, Serialize)]
+pub(crate) struct Event {
+    id: i64,
+    pub(crate) uuid: String,
+    at_ms: i64,
+    kind: String,
+    url: String,
+    user: User,
+    tags: Vec<String>,
+    amount: Option<f64>,
+}
+
+#[derive(Deserialize, Serialize)]
+struct User {
+    id: i64,
+    country: String,
+    device: String,
+}

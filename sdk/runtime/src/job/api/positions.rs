@@ -182,9 +182,9 @@ impl JobStore {
         Box::pin(async move {
             if !state.is_empty() {
                 let store = self.splits.settings.config.state_store.clone();
-                let state =
+                let mut state =
                     CommittedState::load(client.to_string(), store, Some(state)).await.map_err(JobError::State)?;
-                state.restore(self.splits.transformation().step.states()).map_err(JobError::State)?;
+                state.restore(self.splits.transformation().step.states()).await.map_err(JobError::State)?;
             }
             Ok(reposition(&self.builder, client, expected, checkpoint).await?)
         })

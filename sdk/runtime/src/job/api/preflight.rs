@@ -77,7 +77,8 @@ impl Splits {
         let stored = Checkpoint::of_commit(found.position.as_deref())?;
         let position = stored.as_ref().map(|stored| source.position_decoder()(stored.position)).transpose()?;
         let state = CommittedState::load(self.name.to_string(), store, stored.map(|stored| stored.state));
-        state.await.and_then(|state| state.restore(self.transformation().step.states())).map_err(JobError::State)?;
+        let mut state = state.await.map_err(JobError::State)?;
+        state.restore(self.transformation().step.states()).await.map_err(JobError::State)?;
         source.restore_sample(found.lineage.notes.sample.as_ref());
         source.check_position(position.as_ref()).await.map_err(JobError::Source)
     }

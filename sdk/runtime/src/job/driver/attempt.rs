@@ -71,7 +71,7 @@ impl<'d> Attempt<'d> {
             CommittedState::load(client.to_string(), config.state_store.clone(), stored.map(|stored| stored.state));
         let (mut state, mut transform) = (state.await.map_err(JobError::State)?, transformation.lock().await);
         state.spares = config.spare_snapshots;
-        state.restore(transform.step.states()).map_err(JobError::State)?;
+        state.restore(transform.step.states()).await.map_err(JobError::State)?;
         let traits = transform.traits();
         // A command leaves the timers to the job's next run.
         let timers = if config.allowance.is_some() { Vec::new() } else { transform.step.timers() };

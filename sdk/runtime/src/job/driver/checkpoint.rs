@@ -86,7 +86,7 @@ impl Checkpoints for Checkpointer<'_> {
         let states = transformation.step.states();
         let restored = match &self.rehearsed_state {
             Some(snapshot) => state::restore(states, snapshot).map_err(Cause::new),
-            None => self.state.restore(states),
+            None => self.state.restore(states).await,
         };
         restored.map_err(JobError::State)
     }
@@ -153,8 +153,10 @@ impl<'d> Checkpointer<'d> {
 
     /// Aborts the open checkpoint after an error.
     pub(super) async fn abandon(mut self, error: JobError) -> JobError {
-        let blames_rows = matches!(error, JobError::Rejected(_) | JobError::TooManyRejected { .. });
-        let displaced = if blames_rows { self.runtime.displacement().await } else { None };
+        // A successor's rows conflict with these, and its cleanup removes this job's snapshot.
+        let may_be_displaced =
+            matches!(error, JobError::Rejected(_) | JobError::TooManyRejected { .. } | JobError::State(_));
+        let displaced = if may_be_displaced { self.runtime.displacement().await } else { None };
         let error = match displaced.map_or(error, JobError::Runtime) {
             JobError::Runtime(error) => self.runtime.fail(error).await.into(),
             JobError::Rejected(rejection) => {

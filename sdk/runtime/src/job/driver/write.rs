@@ -109,10 +109,14 @@ impl Attempt<'_> {
         let (open, sink) = (self.checkpoints.open, self.checkpoints.sink());
         // The estimate stands in for a sink that reports no bytes.
         let bytes = Some(sink.staged_bytes()).filter(|bytes| *bytes > 0).unwrap_or(self.rejects.output_bytes());
-        sink.is_full()
-            || self.rejects.is_checkpoint_due(open.rows_in)
+        let is_full = sink.is_full();
+        let is_large = self.rejects.is_large(open.rows_in) || bytes >= self.config.checkpoint_bytes;
+        let is_small_for_state =
+            self.config.is_small_for_state(open.bytes_in.max(bytes), self.checkpoints.state.bytes());
+        is_full
+            || self.rejects.must_commit(open.rows_in)
+            || (is_large && !is_small_for_state)
             || open.records_in >= self.max_inputs
-            || bytes >= self.config.checkpoint_bytes
             || self.is_time_up()
             || self.is_tick_due()
     }

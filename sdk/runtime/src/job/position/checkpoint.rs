@@ -64,7 +64,7 @@ impl<'a> Checkpoint<'a> {
     }
 }
 
-pub(in crate::job) fn put_counted(bytes: &mut Vec<u8>, part: &[u8]) {
+fn put_counted(bytes: &mut Vec<u8>, part: &[u8]) {
     bytes.extend(u32::try_from(part.len()).unwrap_or(u32::MAX).to_le_bytes());
     bytes.extend(part);
 }

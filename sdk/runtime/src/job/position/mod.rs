@@ -10,6 +10,7 @@
 
 mod checkpoint;
 mod contents;
+mod pieces;
 mod read;
 mod tag;
 mod write;
@@ -23,8 +24,9 @@ use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
 pub(super) use self::{
-    checkpoint::{Checkpoint, put_counted, take_counted},
+    checkpoint::{Checkpoint, take_counted},
     contents::{digest, find_loss},
+    pieces::Appended,
 };
 use crate::beginning::beginning;
 

@@ -1,5 +1,7 @@
 //! Writes a value as the bytes of a stored position.
 
+use std::ops::Range;
+
 use serde::{
     Serialize,
     ser::{
@@ -12,22 +14,30 @@ use super::tag::{self, CodecError};
 
 type Written = Result<(), CodecError>;
 
-/// Appends a value.
-pub(super) fn append(out: &mut Vec<u8>, value: &impl Serialize) -> Written {
-    value.serialize(Writer { out })
+/// The size at which a run of elements ends.
+const RUN_BYTES: usize = if cfg!(test) { 64 } else { 256 << 10 };
+
+/// Appends a value. Returns its large lists, sets and maps as ascending runs of whole elements.
+pub(super) fn append(out: &mut Vec<u8>, value: &impl Serialize) -> Result<Vec<Range<usize>>, CodecError> {
+    let mut runs = Vec::new();
+    value.serialize(Writer { out, runs: &mut runs })?;
+    Ok(runs)
 }
 
 struct Writer<'a> {
     out: &'a mut Vec<u8>,
+    runs: &'a mut Vec<Range<usize>>,
 }
 
 impl Writer<'_> {
+    #[inline]
     fn tagged(self, tag: u8, bytes: &[u8]) -> Written {
         self.out.push(tag);
         self.out.extend_from_slice(bytes);
         Ok(())
     }
 
+    #[inline]
     fn number(&mut self, tag: u8, mut number: u64) {
         self.out.push(tag);
         while number > 0x7f {
@@ -37,6 +47,7 @@ impl Writer<'_> {
         self.out.push(number.to_le_bytes()[0]);
     }
 
+    #[inline]
     fn counted(mut self, tag: u8, bytes: &[u8]) -> Written {
         self.number(tag, bytes.len() as u64);
         self.out.extend_from_slice(bytes);
@@ -52,7 +63,14 @@ impl<'a> Writer<'a> {
             append(self.out, &variant)?;
         }
         self.out.push(tag);
-        Ok(Elements { out: self.out, ends: if variant.is_some() { &[tag::END, tag::END] } else { &[tag::END] } })
+        let ends: &[u8] = if variant.is_some() { &[tag::END, tag::END] } else { &[tag::END] };
+        Ok(Elements { out: self.out, runs: self.runs, ends, run_start: None, has_runs: false })
+    }
+
+    /// Begins a sequence or map whose length is not part of its type.
+    fn begin_collection(self, tag: u8) -> Result<Elements<'a>, CodecError> {
+        let elements = self.begin(None, tag)?;
+        Ok(Elements { run_start: Some(elements.out.len()), ..elements })
     }
 }
 
@@ -126,6 +144,7 @@ impl<'a> Serializer for Writer<'a> {
         Ok(())
     }
 
+    #[inline]
     fn serialize_str(self, value: &str) -> Written {
         self.counted(tag::TEXT, value.as_bytes())
     }
@@ -173,7 +192,7 @@ impl<'a> Serializer for Writer<'a> {
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Elements<'a>, CodecError> {
-        self.begin(None, tag::SEQUENCE)
+        self.begin_collection(tag::SEQUENCE)
     }
 
     fn serialize_tuple(self, _: usize) -> Result<Elements<'a>, CodecError> {
@@ -195,7 +214,7 @@ impl<'a> Serializer for Writer<'a> {
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<Elements<'a>, CodecError> {
-        self.begin(None, tag::MAP)
+        self.begin_collection(tag::MAP)
     }
 
     fn serialize_struct(self, _: &'static str, _: usize) -> Result<Elements<'a>, CodecError> {
@@ -216,15 +235,40 @@ impl<'a> Serializer for Writer<'a> {
 /// The elements of a sequence, or the keys and values of a map.
 struct Elements<'a> {
     out: &'a mut Vec<u8>,
+    runs: &'a mut Vec<Range<usize>>,
     ends: &'static [u8],
+    /// `None` for a struct or a tuple.
+    run_start: Option<usize>,
+    has_runs: bool,
 }
 
 impl Elements<'_> {
     fn add<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
-        value.serialize(Writer { out: self.out })
+        value.serialize(Writer { out: self.out, runs: self.runs })
     }
 
-    fn finish(self) -> Written {
+    /// Adds an element, or the value of an entry.
+    fn add_last<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
+        self.add(value)?;
+        self.end_run(RUN_BYTES);
+        Ok(())
+    }
+
+    /// A run replaces those inside its elements.
+    #[inline]
+    fn end_run(&mut self, min_bytes: usize) {
+        let end = self.out.len();
+        let Some(start) = self.run_start.filter(|start| end - start >= min_bytes) else { return };
+        self.runs.truncate(self.runs.partition_point(|run| run.start < start));
+        self.runs.push(start..end);
+        self.run_start = Some(end);
+        self.has_runs = true;
+    }
+
+    fn finish(mut self) -> Written {
+        if self.has_runs {
+            self.end_run(1);
+        }
         self.out.extend_from_slice(self.ends);
         Ok(())
     }
@@ -237,7 +281,7 @@ macro_rules! sequence {
             type Error = CodecError;
 
             fn $add<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
-                self.add(value)
+                self.add_last(value)
             }
 
             fn end(self) -> Written {
@@ -282,7 +326,7 @@ impl SerializeMap for Elements<'_> {
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
-        self.add(value)
+        self.add_last(value)
     }
 
     fn end(self) -> Written {

@@ -248,8 +248,11 @@ impl<'d> Rejects<'d> {
         })
     }
 
-    pub(super) fn is_checkpoint_due(&self, rows: u64) -> bool {
-        self.is_large(rows) || self.is_error_urgent()
+    /// Whether the checkpoint cannot grow any further.
+    pub(super) fn must_commit(&self, rows: u64) -> bool {
+        self.is_error_urgent()
+            || self.splitting.is_checkpoint_due(rows)
+            || (self.is_buffer_exceeded() && self.needs_outputs())
     }
 
     /// Whether the checkpoint has reached a limit of its size.

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeSet, VecDeque},
+    hash::{DefaultHasher, Hasher as _},
     sync::Arc,
     time::SystemTime,
 };
@@ -17,10 +18,15 @@ use crate::error::Cause;
 const MAX_INLINE_BYTES: usize = 16 << 10;
 /// States whose limits add up to this never need a store. The rest is for their headers.
 pub(in crate::job) const MAX_INLINE_LIMIT: usize = 16_000;
+/// A larger snapshot is not kept in memory. A job that returns to its commit reads it from the store.
+const MAX_KEPT_BYTES: usize = 4 << 20;
 
 /// A snapshot that a commit can carry or refer to.
 pub(in crate::job) struct Saved {
+    /// Empty if only the store has it.
     snapshot: Vec<u8>,
+    /// Shows whether the next snapshot is the same.
+    hash: u64,
     reference: Option<Reference>,
     clock: Option<Clock>,
 }
@@ -31,6 +37,19 @@ impl Saved {
         encoded.extend(self.reference.map_or_else(|| self.snapshot.clone(), Reference::encode));
         encoded
     }
+
+    fn has(&self, snapshot: &[u8], hash: u64) -> bool {
+        match self.reference {
+            Some(reference) => self.hash == hash && reference.matches(snapshot),
+            None => self.snapshot == snapshot,
+        }
+    }
+}
+
+fn hash_of(snapshot: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(snapshot);
+    hasher.finish()
 }
 
 struct Tracked {
@@ -78,7 +97,7 @@ impl CommittedState {
                 Some(reference) => state.fetch(reference).await?,
                 None => stored.to_vec(),
             };
-            state.last = Some(Saved { snapshot, reference, clock });
+            state.last = Some(Saved { hash: hash_of(&snapshot), snapshot, reference, clock });
         }
         state.kept = state.needed();
         Ok(state)
@@ -106,12 +125,17 @@ impl CommittedState {
     }
 
     /// Returns the states to the last commit.
-    pub(in crate::job) fn restore(&self, states: Vec<&mut dyn Checkpointed>) -> Result<(), Cause> {
-        let Some(last) = &self.last else {
+    pub(in crate::job) async fn restore(&mut self, states: Vec<&mut dyn Checkpointed>) -> Result<(), Cause> {
+        let Some(last) = &mut self.last else {
             states.into_iter().for_each(|state| state.reset());
             return Ok(());
         };
-        format::restore(states, &last.snapshot).map_err(Cause::new)
+        let snapshot = match last.reference {
+            Some(reference) if last.snapshot.is_empty() => self.fetch(reference).await?,
+            _ if last.snapshot.len() > MAX_KEPT_BYTES => std::mem::take(&mut last.snapshot),
+            _ => last.snapshot.clone(),
+        };
+        format::restore(states, &snapshot).map_err(Cause::new)
     }
 
     /// Takes a snapshot for the next commit, and stores it durably if it is large.
@@ -121,16 +145,18 @@ impl CommittedState {
         next: Sequence,
     ) -> Result<Saved, Cause> {
         let snapshot = format::snapshot(states).await.map_err(Cause::new)?;
+        let hash = hash_of(&snapshot);
+        let kept = if snapshot.len() <= MAX_KEPT_BYTES { snapshot.clone() } else { Vec::new() };
         let reference = match &self.last {
-            Some(last) if last.snapshot == snapshot => last.reference,
+            Some(last) if last.has(&snapshot, hash) => last.reference,
             _ if snapshot.len() <= MAX_INLINE_BYTES => None,
             _ => {
                 let reference = Reference::new(next, &snapshot);
-                self.store()?.put(&reference.name(&self.client), snapshot.clone()).await?;
+                self.store()?.put(&reference.name(&self.client), snapshot).await?;
                 Some(reference)
             }
         };
-        Ok(Saved { snapshot, reference, clock: self.clock })
+        Ok(Saved { snapshot: kept, hash, reference, clock: self.clock })
     }
 
     /// Keeps the snapshot of the destination's last commit, which an earlier run made.
@@ -200,6 +226,6 @@ impl CommittedState {
     }
 
     pub(in crate::job) fn bytes(&self) -> u64 {
-        self.last.as_ref().map_or(0, |last| last.snapshot.len() as u64)
+        self.last.as_ref().map_or(0, |last| last.reference.map_or(last.snapshot.len() as u64, Reference::length))
     }
 }

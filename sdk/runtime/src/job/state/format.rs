@@ -11,7 +11,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::Checkpointed;
-use crate::job::position::{digest, put_counted, take_counted};
+use crate::job::position::{digest, take_counted};
 
 const SNAPSHOT: u8 = 1;
 const REFERENCE: u8 = 2;
@@ -24,11 +24,24 @@ pub(super) type Sequence = (u64, u64);
 pub(in crate::job) async fn snapshot(states: Vec<&mut dyn Checkpointed>) -> Result<Vec<u8>, String> {
     let mut bytes = vec![SNAPSHOT];
     for state in states {
-        let (version, value) = state.save().await?;
-        bytes.extend(version.to_le_bytes());
-        put_counted(&mut bytes, &value);
+        bytes = state.save(bytes).await?;
     }
     Ok(bytes)
+}
+
+/// Appends one state to a snapshot. `encode` appends its value, and returns the size of that.
+pub(super) fn append(
+    snapshot: &mut Vec<u8>,
+    version: u32,
+    encode: impl FnOnce(&mut Vec<u8>) -> Result<usize, String>,
+) -> Result<usize, String> {
+    snapshot.extend(version.to_le_bytes());
+    let length_at = snapshot.len();
+    snapshot.extend([0; 4]);
+    let size = encode(snapshot)?;
+    let length = u32::try_from(size).map_err(|error| error.to_string())?;
+    snapshot.splice(length_at..length_at + 4, length.to_le_bytes());
+    Ok(size)
 }
 
 /// Restores the states from a snapshot, which is empty for a commit without state.
@@ -117,6 +130,10 @@ pub(super) struct Reference {
 impl Reference {
     pub(super) fn new(sequence: Sequence, snapshot: &[u8]) -> Self {
         Self { sequence, length: snapshot.len() as u64, checksum: crc32fast::hash(snapshot) }
+    }
+
+    pub(super) fn length(self) -> u64 {
+        self.length
     }
 
     pub(super) fn matches(self, snapshot: &[u8]) -> bool {

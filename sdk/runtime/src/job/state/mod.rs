@@ -21,10 +21,14 @@ pub(super) use self::{
     committed::{CommittedState, MAX_INLINE_LIMIT},
     format::{Clock, is_same, is_snapshot, prefix, restore, snapshot},
 };
-use super::position::{decode_part, decode_value, encode_value, find_loss};
+use super::position::{Appended, decode_part, decode_value, encode_value, find_loss};
 
 const DEFAULT_MAX_BYTES: usize = 64 << 20;
 const LARGEST_MAX_BYTES: usize = 1 << 30;
+/// A job warns when its state first reaches each of these percentages of the limit.
+const WARNED_PERCENTS: [u64; 3] = [50, 75, 90];
+/// Freeing a state that was this large takes long enough to delay the end of a job.
+const SLOW_DROP_BYTES: usize = 4 << 20;
 
 type Migration<St> = Arc<dyn Fn(&[u8]) -> Result<St, String> + Send + Sync>;
 
@@ -60,8 +64,8 @@ impl<St> State<St> {
         Self { version, max_bytes: DEFAULT_MAX_BYTES, may_be_missing: false, migrations: BTreeMap::new() }
     }
 
-    /// Limits the encoded size. A larger state stops the job before the checkpoint commits. Default: 64 MiB; maximum:
-    /// 1 GiB.
+    /// Limits the encoded size. A larger state stops the job before the checkpoint commits, and the job warns from half
+    /// of it on. Default: 64 MiB; maximum: 1 GiB.
     #[must_use]
     pub fn max_bytes(mut self, bytes: usize) -> Self {
         self.max_bytes = bytes.min(LARGEST_MAX_BYTES);
@@ -92,41 +96,71 @@ impl<St> State<St> {
 /// A state without its type.
 #[async_trait]
 pub(super) trait Checkpointed: Send {
-    /// Returns the version and the encoded value.
-    async fn save(&mut self) -> Result<(u32, Vec<u8>), String>;
+    /// Appends its part to a snapshot.
+    async fn save(&mut self, snapshot: Vec<u8>) -> Result<Vec<u8>, String>;
     fn restore(&mut self, version: u32, bytes: &[u8]) -> Result<(), String>;
     fn reset(&mut self);
     fn may_be_missing(&self) -> bool;
     fn max_bytes(&self) -> usize;
 }
 
-pub(super) struct StateCell<St> {
+pub(super) struct StateCell<St: Default + Send + 'static> {
     pub(super) value: St,
     options: State<St>,
     /// Whether a stored state was found to fit the type. Later ones were written by this program.
     is_verified: bool,
+    /// The largest encoded size so far.
+    peak_bytes: usize,
 }
 
-impl<St: Default> StateCell<St> {
+impl<St: Default + Send + 'static> StateCell<St> {
     pub(super) fn new(options: State<St>) -> Self {
-        Self { value: St::default(), options, is_verified: false }
+        Self { value: St::default(), options, is_verified: false, peak_bytes: 0 }
+    }
+
+    fn note_size(&mut self, bytes: usize) {
+        let limit = self.options.max_bytes;
+        if warning_level(bytes, limit) > warning_level(self.peak_bytes, limit) {
+            tracing::warn!(
+                bytes,
+                limit,
+                "the state is approaching the size at which the job stops; remove old entries in the transform, or \
+                 raise State::max_bytes"
+            );
+        }
+        self.peak_bytes = self.peak_bytes.max(bytes);
     }
 }
 
-fn encode<St: Serialize + DeserializeOwned>(value: &St, limit: usize) -> Result<Vec<u8>, String> {
-    let bytes = encode_value(value)
+impl<St: Default + Send + 'static> Drop for StateCell<St> {
+    fn drop(&mut self) {
+        if self.peak_bytes >= SLOW_DROP_BYTES {
+            let value = std::mem::take(&mut self.value);
+            // Without a thread, the value is dropped here.
+            let _ = std::thread::Builder::new().name("ratified-drop".to_owned()).spawn(move || drop(value));
+        }
+    }
+}
+
+fn warning_level(bytes: usize, limit: usize) -> usize {
+    WARNED_PERCENTS.partition_point(|percent| percent * limit as u64 <= 100 * bytes as u64)
+}
+
+/// Appends the value, and returns its size.
+fn encode<St: Serialize + DeserializeOwned>(value: &St, limit: usize, out: &mut Vec<u8>) -> Result<usize, String> {
+    let appended = Appended::to(out, value)
         .map_err(|why| format!("the state cannot be serialized: {why}; fix its Serialize implementation"))?;
-    let size = bytes.len();
+    let size = appended.bytes().len();
     if size > limit {
         return Err(format!(
             "the state has {size} bytes, over its limit of {limit}; remove old entries in the transform, or raise \
              State::max_bytes"
         ));
     }
-    decode_value::<St>(&bytes).map_err(|why| {
+    appended.check::<St>().map_err(|why| {
         format!("the state would not deserialize after a restart: {why}; fix its serde implementations")
     })?;
-    Ok(bytes)
+    Ok(size)
 }
 
 /// Serde ignores unknown fields and rounds numbers, so this checks that the value kept all stored data.
@@ -143,15 +177,23 @@ fn decode_whole<St: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<St, St
 impl<St: Serialize + DeserializeOwned + Default + Send + 'static> Checkpointed for StateCell<St> {
     /// Encodes on the blocking pool, because a large state would delay the keep-alives of the open transaction. If this is
     /// cancelled, the value is lost until the next `restore`.
-    async fn save(&mut self) -> Result<(u32, Vec<u8>), String> {
-        let (value, limit) = (std::mem::take(&mut self.value), self.options.max_bytes);
-        let encoded = tokio::task::spawn_blocking(move || (encode(&value, limit), value)).await;
-        let (bytes, value) = encoded.map_err(|error| format!("the state cannot be serialized: {error}"))?;
+    async fn save(&mut self, mut snapshot: Vec<u8>) -> Result<Vec<u8>, String> {
+        let value = std::mem::take(&mut self.value);
+        let State { version, max_bytes, .. } = self.options;
+        let encoded = tokio::task::spawn_blocking(move || {
+            let size = format::append(&mut snapshot, version, |out| encode(&value, max_bytes, out));
+            (size, snapshot, value)
+        });
+        let (size, snapshot, value) =
+            encoded.await.map_err(|error| format!("the state cannot be serialized: {error}"))?;
         self.value = value;
-        Ok((self.options.version, bytes?))
+        self.note_size(size?);
+        Ok(snapshot)
     }
 
     fn restore(&mut self, version: u32, bytes: &[u8]) -> Result<(), String> {
+        // Frees the old value before the stored one takes its memory.
+        self.reset();
         let current = self.options.version;
         let decoded = match self.options.migrations.get(&version) {
             _ if version == current && self.is_verified => decode_value(bytes),
@@ -184,5 +226,15 @@ impl<St: Serialize + DeserializeOwned + Default + Send + 'static> Checkpointed f
 
     fn max_bytes(&self) -> usize {
         self.options.max_bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_start_at_half_of_the_limit() {
+        assert_eq!([499, 500, 749, 750, 900, 1000].map(|bytes| warning_level(bytes, 1000)), [0, 1, 1, 2, 3, 3]);
     }
 }

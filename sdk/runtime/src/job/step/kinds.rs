@@ -94,7 +94,7 @@ impl<I: Send + 'static, O: Send, F: Fn(I) -> Result<O, (I, Cause)> + Send> Apply
     }
 }
 
-pub(super) struct Stateful<St, F> {
+pub(super) struct Stateful<St: Default + Send + 'static, F> {
     pub(super) cell: StateCell<St>,
     pub(super) transform: F,
 }
@@ -116,7 +116,7 @@ where
     }
 }
 
-pub(super) struct Timed<St, F, T> {
+pub(super) struct Timed<St: Default + Send + 'static, F, T> {
     pub(super) step: Stateful<St, F>,
     pub(super) period: Period,
     pub(super) on_timer: T,

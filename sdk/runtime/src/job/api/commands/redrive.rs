@@ -67,9 +67,9 @@ impl Operator {
         };
         let memory = Memory::of(own.checkpoint()?.as_ref())?;
         let stored = own.checkpoint()?.map(|stored| stored.state.to_vec());
-        let (state, mut delivered) =
+        let (mut state, mut delivered) =
             (self.load_state(&own, stored.as_deref()).await?, StateCell::new(State::version(1).allow_missing()));
-        state.restore(vec![&mut delivered]).map_err(JobError::State)?;
+        state.restore(vec![&mut delivered]).await.map_err(JobError::State)?;
         let owned = path.to_owned();
         let read = tokio::task::spawn_blocking(move || read_letters(&owned)).await.map_err(io::Error::other).flatten();
         let letters = read.map_err(|error| JobError::Command(format!("cannot read {}: {error}", path.display())))?;

@@ -1,4 +1,4 @@
-//! CSV to JSON Lines against DuckDB, and to Parquet against Polars.
+//! Loads into files, against DuckDB and Polars.
 
 use std::{
     fs,
@@ -17,9 +17,15 @@ import duckdb, os, sys
 duckdb.execute("COPY (FROM read_csv(?, all_varchar = true)) TO 'out/all.jsonl' (FORMAT json)", [sys.argv[1]])
 os.fsync(os.open("out/all.jsonl", os.O_RDONLY))
 "#;
+const DUCKDB_PARQUET: &str = r#"
+import duckdb, os, sys
+duckdb.execute("COPY (FROM read_json(?)) TO 'out/all.parquet'", [sys.argv[1]])
+os.fsync(os.open("out/all.parquet", os.O_RDONLY))
+"#;
 const POLARS: &str = r#"
 import os, polars, sys
-polars.scan_csv(sys.argv[1]).sink_parquet("out/all.parquet")
+scan = polars.scan_csv if sys.argv[1].endswith(".csv") else polars.scan_ndjson
+scan(sys.argv[1]).sink_parquet("out/all.parquet")
 os.fsync(os.open("out/all.parquet", os.O_RDONLY))
 "#;
 const TOTALS: &str = r#"
@@ -50,6 +56,10 @@ impl Files {
 
     pub(crate) fn duckdb(&self, input: &Input) -> Result<Sample> {
         self.run(Command::new(&self.python).args(["-c", DUCKDB]).arg(&input.path), input, "jsonl")
+    }
+
+    pub(crate) fn duckdb_parquet(&self, input: &Input) -> Result<Sample> {
+        self.run(Command::new(&self.python).args(["-c", DUCKDB_PARQUET]).arg(&input.path), input, "parquet")
     }
 
     pub(crate) fn parquet(&self, records: &str, input: &Input) -> Result<Sample> {

@@ -1,4 +1,4 @@
-//! The three input files, and the tables that take them.
+//! The input files, and the tables that take them.
 
 use std::{
     fs::{self, File},
@@ -18,6 +18,8 @@ pub(crate) enum Shape {
     Grocery,
     /// 50 columns, about 290 bytes a row.
     Wide,
+    /// JSON Lines with a UUID, a URL, a child object and a list, about 255 bytes a row.
+    Events,
 }
 
 /// What is wrong with one payment in a thousand.
@@ -36,7 +38,7 @@ pub(crate) struct Input {
 }
 
 impl Shape {
-    pub(crate) const ALL: [Self; 3] = [Self::Payments, Self::Grocery, Self::Wide];
+    pub(crate) const CSV: [Self; 3] = [Self::Payments, Self::Grocery, Self::Wide];
 
     pub(crate) fn name(self) -> String {
         format!("{self:?}").to_lowercase()
@@ -60,6 +62,7 @@ impl Shape {
                  PRIMARY KEY (basket_id, product_id)"
                     .to_owned()
             }
+            Self::Events => "id bigint PRIMARY KEY".to_owned(),
             Self::Wide => (0..12).fold("id bigint PRIMARY KEY, day date".to_owned(), |columns, n| {
                 format!("{columns}, n{n} integer, r{n} double precision, t{n} text, f{n} boolean")
             }),
@@ -71,7 +74,8 @@ impl Input {
     /// The wide file has a third of the rows.
     pub(crate) fn write(shape: Shape, rows: u64, flaw: Option<Flaw>) -> Result<Self> {
         eprintln!("writing the {} file", shape.name());
-        let path = tempfile::Builder::new().suffix(".csv").tempfile()?.into_temp_path();
+        let suffix = if shape == Shape::Events { ".jsonl" } else { ".csv" };
+        let path = tempfile::Builder::new().suffix(suffix).tempfile()?.into_temp_path();
         let mut file = BufWriter::new(File::create(&path)?);
         let is_bad = |id: &u64| flaw.is_some() && id % 1000 == 500;
         let (keys, rejected): (Box<dyn Iterator<Item = u64>>, _) = match shape {
@@ -79,6 +83,10 @@ impl Input {
                 writeln!(file, "id,placed_at,basket,customer,address,note,amount,quantity,is_paid")?;
                 (1..=rows).try_for_each(|id| payment(&mut file, id, flaw.filter(|_| is_bad(&id))))?;
                 (Box::new((1..=rows).filter(|id| !is_bad(id))), (1..=rows).filter(is_bad).count() as u64)
+            }
+            Shape::Events => {
+                (1..=rows).try_for_each(|id| event(&mut file, id))?;
+                (Box::new(1..=rows), 0)
             }
             Shape::Grocery => (Box::new(grocery(&mut file)?.into_iter()), 0),
             Shape::Wide => {
@@ -119,6 +127,31 @@ fn payment(file: &mut impl Write, id: u64, flaw: Option<Flaw>) -> io::Result<()>
     write!(file, "{:08x}-0000-4000-8000-{:012x},customer-{},", basket >> 24, random >> 8, basket % 9973)?;
     write!(file, "\"{} Main Street, Springfield\",{note},", basket % 997)?;
     writeln!(file, "{sign}{}.{:02},{},{}", cents / 100, cents % 100, random % 9 + 1, !random.is_multiple_of(3))
+}
+
+fn event(file: &mut impl Write, id: u64) -> io::Result<()> {
+    let random = scramble(id);
+    let other = scramble(id << 32);
+    let pick = |shift: u32, choices: &[&'static str]| {
+        choices.get((other >> shift) as usize % choices.len()).copied().unwrap_or_default()
+    };
+    let kind = pick(4, &["page_view", "click", "add_to_cart", "purchase"]);
+    let country = pick(12, &["US", "DE", "BR", "IN", "JP"]);
+    let device = pick(20, &["desktop", "mobile", "tablet"]);
+    let tags: Vec<_> = (0..other % 4).map(|index| format!(r#""tag-{}""#, (random >> (8 * index)) % 50)).collect();
+    let cents = random % 50_000;
+    let amount = if other.is_multiple_of(3) { format!("{}.{:02}", cents / 100, cents % 100) } else { "null".into() };
+    write!(
+        file,
+        r#"{{"id":{id},"uuid":"{:08x}-{:04x}-4000-8000-{:012x}","#,
+        random >> 24,
+        random & 0xffff,
+        other >> 8
+    )?;
+    write!(file, r#""at_ms":{},"kind":"{kind}","#, 1_709_251_200_000 + id * 17)?;
+    write!(file, r#""url":"https://shop.example.com/products/{}?ref=campaign-{}","#, random % 100_000, other % 97)?;
+    write!(file, r#""user":{{"id":{},"country":"{country}","device":"{device}"}},"#, random % 1_000_003)?;
+    writeln!(file, r#""tags":[{}],"amount":{amount}}}"#, tags.join(","))
 }
 
 fn wide(file: &mut impl Write, id: u64) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! Loads of CSV files, against the tools that people use when they do not need exactly once.
+//! Loads of CSV and JSON Lines files, against the tools that people use when they do not need exactly once.
 //!
 //! Speeds are recorded in `docs/images/loads.json` and drawn in `loads.svg` beside it.
 
@@ -18,6 +18,7 @@ use self::{
 
 const DUCKDB: &str = "CSV to JSON Lines, against DuckDB's COPY";
 const POLARS: &str = "CSV to Parquet, against Polars' sink_parquet";
+const EVENTS: &str = "Nested JSON to Parquet, against the faster of DuckDB and Polars";
 const APPEND: &str = r"CSV to PostgreSQL, append, against psql's \copy";
 const DIRTY: &str = r"CSV to PostgreSQL, rejected rows, against \copy of the clean file";
 const UPSERT: &str = r"CSV to PostgreSQL, upsert, against \copy and INSERT ... ON CONFLICT";
@@ -30,7 +31,8 @@ struct Bench {
 }
 
 fn main() -> Result<()> {
-    let options = Options::with_parts(&["ingest", "parquet", "append", "upsert", "rejects", "memory"]);
+    let options =
+        Options::with_parts(&["ingest", "parquet", "events", "state", "append", "upsert", "rejects", "memory"]);
     let (job, rows) = (release_bin("ratified-loads", "load", &[])?, options.rows.unwrap_or(3_000_000).max(1000));
     let mut bench = Bench {
         files: Files::new(&job)?,
@@ -39,7 +41,7 @@ fn main() -> Result<()> {
         report: Report::default(),
     };
     for shape in
-        Shape::ALL.into_iter().filter(|_| ["ingest", "parquet", "append"].iter().any(|part| options.runs(part)))
+        Shape::CSV.into_iter().filter(|_| ["ingest", "parquet", "append"].iter().any(|part| options.runs(part)))
     {
         let input = Input::write(shape, rows, None)?;
         if options.runs("ingest") {
@@ -51,6 +53,12 @@ fn main() -> Result<()> {
         if options.runs("append") {
             bench.write_table(APPEND, &input, 1.15)?;
         }
+    }
+    if options.runs("events") {
+        bench.events(&Input::write(Shape::Events, rows, None)?)?;
+    }
+    if options.runs("state") {
+        bench.state(rows / 3 * 5)?;
     }
     if options.runs("upsert") {
         bench.write_table(UPSERT, &Input::write(Shape::Payments, rows / 3, None)?, 1.0)?;
@@ -105,6 +113,39 @@ impl Bench {
         };
         self.record(POLARS, &format!("{name}, structs with SharedText"), [&shared, &polars], 0.8)?;
         self.record(POLARS, &format!("{name}, Arrow batches"), [&batches, &polars], 1.0)
+    }
+
+    fn events(&mut self, input: &Input) -> Result<()> {
+        let files = &self.files;
+        let [ours, duckdb, polars] = interleave(
+            self.rounds,
+            [
+                ("String", &mut || files.parquet("strings", input)),
+                ("DuckDB", &mut || files.duckdb_parquet(input)),
+                ("Polars", &mut || files.polars(input)),
+            ],
+        )?;
+        let faster = if duckdb.seconds < polars.seconds { duckdb } else { polars };
+        self.record(EVENTS, "events, structs with String", [&ours, &faster], 1.0)
+    }
+
+    fn state(&mut self, rows: u64) -> Result<()> {
+        let large = Input::write(Shape::Events, rows, None)?;
+        let small = Input::write(Shape::Events, rows / 10, None)?;
+        let files = &self.files;
+        let [stateful, stateless, tenth] = interleave(
+            self.rounds,
+            [
+                ("with state", &mut || files.parquet("distinct", &large)),
+                ("without state", &mut || files.parquet("strings", &large)),
+                ("a tenth of the events", &mut || files.parquet("distinct", &small)),
+            ],
+        )?;
+        self.report.ratio("deduplication, against the job without state", Ratio::of_speeds(&stateful, &stateless), 0.5);
+        self.report.at_most("peak MiB with state", stateful.peak_mib, 800.0);
+        let Ratio { median, lowest, highest } = Ratio::of_speeds(&tenth, &stateful);
+        self.report.at_most(&format!("time for ten times the events, from {lowest:.1} to {highest:.1}"), median, 13.0);
+        Ok(())
     }
 
     fn write_table(&mut self, baseline: &str, input: &Input, target: f64) -> Result<()> {
