@@ -26,7 +26,7 @@ const FRUGAL: &str = "-Xmx512m -XX:MaxDirectMemorySize=384m -XX:+UseSerialGC -XX
 const OPENED: &str = "java.base/java.io java.base/java.nio java.base/java.util.zip java.base/sun.net \
      java.base/jdk.internal.misc java.base/jdk.internal.platform java.management/sun.management \
      jdk.management/com.sun.management.internal";
-/// Apart from transactions, these only fit the broker to one machine.
+/// Apart from transactions and a prompt check of quotas, these only fit the broker to one machine.
 const SETTINGS: &str = "clusterName=standalone
 bindAddress=127.0.0.1
 advertisedAddress=127.0.0.1
@@ -39,6 +39,7 @@ managedLedgerDefaultAckQuorum=1
 diskUsageThreshold=0.99
 diskUsageWarnThreshold=0.99
 transactionCoordinatorEnabled=true
+backlogQuotaCheckIntervalInSeconds=2
 ";
 const ALONE: &str = "loadManagerClassName=org.apache.pulsar.broker.loadbalance.NoopLoadManager";
 /// 32 bytes in Base64.

@@ -39,7 +39,10 @@ pub struct JobBuilder<J: JobSource, S: TwoPhaseSink> {
 impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     pub(super) fn new(name: &str, source: J, steps: Steps<J, S::Record>, sink: impl IntoSink<Sink = S>) -> Self {
         let steps = Box::new(move || DynStep::new(steps()));
-        let sink = Box::new(|context: &SinkContext| sink.into_sink(context).map(JobSinks::new));
+        let sink = Box::new(|context: &SinkContext| {
+            let context = SinkContext { has_large_records: J::HAS_LARGE_RECORDS, ..context.clone() };
+            sink.into_sink(&context).map(JobSinks::new)
+        });
         Self { job: DynJob::new(name, erase_job_source(source), steps, sink), types: PhantomData }
     }
 

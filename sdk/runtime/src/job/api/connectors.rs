@@ -20,12 +20,14 @@ pub struct SinkContext {
     pub job: ClientName,
     /// Whether the sink receives dead letters. It then needs a [location](crate::Capabilities::places) apart from the output's.
     pub is_dead_letters: bool,
+    /// See [`JobSource::HAS_LARGE_RECORDS`].
+    pub has_large_records: bool,
 }
 
 impl SinkContext {
     /// Creates a context.
     pub fn new(job: ClientName, is_dead_letters: bool) -> Self {
-        Self { job, is_dead_letters }
+        Self { job, is_dead_letters, has_large_records: false }
     }
 }
 
@@ -69,6 +71,9 @@ pub trait JobSource: Send + Sized + 'static {
     type Source: Source;
     /// The value that transforms receive.
     type Value: Send + 'static;
+
+    /// Whether records of many megabytes are ordinary input. A sink then raises its default limit on their size.
+    const HAS_LARGE_RECORDS: bool = false;
 
     /// Takes a record's value.
     ///

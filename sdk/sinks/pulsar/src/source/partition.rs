@@ -63,6 +63,9 @@ impl Place {
         } else if is_new {
             *cursor = Cursor { entry: cursor.entry.max(acknowledged), state: State::Held, ..*cursor };
             cursor.time = if cursor.has_reached(last) { now } else { cursor.time };
+        } else if first.is_none() && acknowledged.0 > cursor.entry.0 && cursor.retained() == *cursor {
+            // Nothing unread precedes the subscription. A position in its ledger keeps that provable.
+            *cursor = Cursor { entry: acknowledged, state: State::Held, ..*cursor };
         }
         consumer.after = cursor.retained().read_through();
         let mut partition = Partition {

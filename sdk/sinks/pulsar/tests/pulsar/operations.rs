@@ -24,6 +24,7 @@ struct World<'a> {
     dir: TempDir,
     random: StdRng,
     produced: u64,
+    discards: usize,
     /// The messages that `accept` has given up.
     lost: BTreeSet<u64>,
     history: Vec<&'static str>,
@@ -85,17 +86,34 @@ impl World<'_> {
         self.history.push("kill");
     }
 
+    /// The broker evicts all entries but the last.
+    fn exceed_the_quota(&mut self) {
+        self.produce();
+        let acknowledged = || {
+            let stats = self.broker.topic_admin("GET", &self.topic, "/internalStats", "");
+            stats["cursors"]["ratified-copy"]["markDeletePosition"].clone()
+        };
+        let before = acknowledged();
+        let path = "/backlogQuota?backlogQuotaType=destination_storage";
+        self.admin(path, r#"{"limitTime": -1, "limitSize": 1, "policy": "consumer_backlog_eviction"}"#);
+        wait_for("the eviction", || (acknowledged() != before).then_some(()));
+        self.broker.topic_admin("DELETE", &self.topic, path, "");
+    }
+
     /// Passes over unread messages, which the broker may or may not delete before the job returns.
     async fn discard_the_backlog(&mut self) {
         self.produce();
-        if self.random.random_bool(0.5) {
-            self.history.push("clear");
-            self.admin("/subscription/ratified-copy/skip_all", "");
-        } else {
-            self.history.push("expire");
-            self.admin("/messageTTL?messageTTL=1", "");
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            expire(self.broker, &self.topic);
+        let way = ["clear", "expire", "evict"][self.discards % 3];
+        self.discards += 1;
+        self.history.push(way);
+        match way {
+            "clear" => self.admin("/subscription/ratified-copy/skip_all", ""),
+            "expire" => {
+                self.admin("/messageTTL?messageTTL=1", "");
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                expire(self.broker, &self.topic);
+            }
+            _ => self.exceed_the_quota(),
         }
         if self.random.random_bool(0.5) {
             self.history.push("trim");
@@ -111,7 +129,8 @@ impl World<'_> {
         let since_check = self.history.rsplit(|step| *step == "check").next().unwrap();
         let stats = self.broker.topic_admin("GET", &self.topic, "/internalStats", "");
         let is_own = |ledger: &Value| error.contains(&format!("after {}:", ledger["ledgerId"]));
-        matches!(since_check, ["clear" | "expire", ..]) && !stats["ledgers"].as_array().unwrap().iter().any(is_own)
+        matches!(since_check, ["clear" | "expire" | "evict", ..])
+            && !stats["ledgers"].as_array().unwrap().iter().any(is_own)
     }
 
     async fn check(&mut self) {
@@ -136,11 +155,21 @@ impl World<'_> {
 async fn mix(broker: &mut Broker, has_two_brokers: bool, seed: u64, rounds: u32) {
     println!("seed {seed}");
     let (topic, dir, random) = (bare_topic(broker, 0), tempdir().unwrap(), StdRng::seed_from_u64(seed));
-    let mut world =
-        World { broker, has_two_brokers, topic, dir, random, produced: 0, lost: BTreeSet::new(), history: Vec::new() };
+    let mut world = World {
+        broker,
+        has_two_brokers,
+        topic,
+        dir,
+        random,
+        produced: 0,
+        discards: 0,
+        lost: BTreeSet::new(),
+        history: Vec::new(),
+    };
     world.check().await;
-    for _ in 0..rounds {
-        match world.random.random_range(0_u8..3) {
+    for round in 0..rounds {
+        // Every third round discards, so that each way occurs.
+        match if round % 3 == 2 { 2 } else { world.random.random_range(0_u8..2) } {
             0 => (0..4).for_each(|_| world.routine()),
             1 => world.kill_a_running_job().await,
             _ => world.discard_the_backlog().await,
@@ -158,6 +187,6 @@ async fn a_job_stops_if_and_only_if_unread_input_is_gone() {
 async fn slow_a_job_stops_if_and_only_if_unread_input_is_gone_on_two_brokers() {
     let mut brokers = Broker::cluster();
     for seed in std::env::var("PULSAR_SEED").map_or(2..4, |seed| seed.parse().map(|seed| seed..seed + 1).unwrap()) {
-        mix(&mut brokers, true, seed, 8).await;
+        mix(&mut brokers, true, seed, 9).await;
     }
 }

@@ -273,6 +273,19 @@ async fn large_messages_after_small_ones_arrive_once_and_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_chunked_message_fits_a_file_sink_with_default_settings() {
+    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
+    let topic = broker.create_topic(0);
+    let text = json!("x".repeat(2 << 20));
+    let messages = json!([{"value": text.to_string()}]);
+    broker.call(&json!({"command": "produce", "topic": topic, "chunk_bytes": 500_000, "messages": messages}));
+    let source = PulsarSource::<String>::json(&connect(&broker), &topic).unwrap().until_end();
+    let job = Job::named("copy").source(source).sink(FileSink::json(dir.path().join("out")));
+    job.state_dir(dir.path().join("state")).run().await.unwrap();
+    assert!(lines(&dir.path().join("out")) == [text]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_recreated_topic_stops_the_job_whether_or_not_it_has_read_anything() {
     let broker = Broker::shared();
     for (read, partitions) in [(0, 2), (4, 2), (4, 1)] {

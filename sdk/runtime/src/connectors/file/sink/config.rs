@@ -239,7 +239,8 @@ impl<R: Send + 'static> IntoSink for FileSinkBuilder<R> {
 
     fn into_sink(mut self, context: &SinkContext) -> Result<FileSink<R>, Cause> {
         // A dead letter holds a record that may have been rejected for its size.
-        if context.is_dead_letters && self.max_record_bytes == DEFAULT_MAX_RECORD_BYTES {
+        let is_large = context.is_dead_letters || context.has_large_records;
+        if is_large && self.max_record_bytes == DEFAULT_MAX_RECORD_BYTES {
             self.max_record_bytes = MAX_RECORD_BYTES;
         }
         self.build().map_err(Cause::new)

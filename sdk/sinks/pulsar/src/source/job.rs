@@ -1,0 +1,191 @@
+//! The source as a job runs it.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures_util::future::try_join_all;
+use ratified_runtime::{
+    Cause,
+    job::{
+        DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities,
+        SourceProgress,
+    },
+};
+
+use super::{
+    PulsarPosition, PulsarRecord, PulsarSource, lag::Lag, moves, position, reading::Reading, record::Received,
+};
+use crate::message::EntryId;
+
+#[async_trait]
+impl<T: Send + 'static> Source for PulsarSource<T> {
+    type Record = PulsarRecord<T>;
+    type Position = PulsarPosition;
+
+    async fn seek(&mut self, position: Option<&PulsarPosition>) -> Result<(), Cause> {
+        // This closes the consumers, which would keep the subscription busy.
+        self.reading = Reading::new(position.map(|position| position.partitions.clone()).unwrap_or_default());
+        self.failure = None;
+        let places = self.places_for(position).await?;
+        self.schemas.open(&self.client, &self.topic, position.map_or(&[], |position| &position.schemas)).await?;
+        if position.is_none() {
+            self.reading.cursors = self.start.cursors(&places).await?;
+        }
+        self.reading.open(places).await?;
+        self.has_moved = position.is_none_or(|position| position.partitions != self.reading.cursors);
+        if self.is_bounded && self.ends.is_none() {
+            self.ends = Some(self.reading.ends().await?);
+        }
+        Ok(())
+    }
+
+    async fn check_position(&mut self, position: Option<&PulsarPosition>) -> Result<(), Cause> {
+        let places = self.places_for(position).await?;
+        self.schemas.open(&self.client, &self.topic, position.map_or(&[], |position| &position.schemas)).await?;
+        let cursors = position.iter().flat_map(|position| &position.partitions);
+        let checks: Vec<_> =
+            places.iter().zip(cursors).map(|(place, cursor)| place.verify(cursor.retained(), None)).collect();
+        Ok(try_join_all(checks).await.map(drop)?)
+    }
+
+    async fn read(&mut self, max_records: usize) -> Result<Read<PulsarRecord<T>>, Cause> {
+        if let Some(error) = &self.failure {
+            return Err(error.clone().into());
+        }
+        if self
+            .ends
+            .as_ref()
+            .is_some_and(|ends| self.reading.cursors.iter().zip(ends).all(|(cursor, end)| cursor.has_reached(*end)))
+        {
+            return Ok(Read::End);
+        }
+        if self.is_discovery_due() {
+            self.discover().await?;
+        }
+        let mut records = Vec::new();
+        match self.fill(&mut records, max_records).await {
+            Err(error) if records.is_empty() => return Err(error.into()),
+            Ok(Err(cause)) if records.is_empty() => return Err(cause),
+            filled => self.failure = filled.err(),
+        }
+        Ok(if records.is_empty() { Read::Idle } else { Read::Records(records) })
+    }
+
+    fn position(&self) -> PulsarPosition {
+        self.position_of(self.reading.cursors.clone())
+    }
+
+    fn capabilities(&self) -> SourceCapabilities {
+        SourceCapabilities::default().bounded(self.is_bounded).commits_start(self.has_moved)
+    }
+
+    ratified_runtime::deprecated_flags!(source);
+
+    /// A second read would interleave the partitions differently.
+    fn copy_record(&self, record: &PulsarRecord<T>) -> Option<PulsarRecord<T>> {
+        Some(self.record(record.received.clone()))
+    }
+
+    fn advance(
+        &self,
+        position: &PulsarPosition,
+        PulsarRecord { received, .. }: &PulsarRecord<T>,
+    ) -> Option<PulsarPosition> {
+        let mut partitions = position.partitions.clone();
+        partitions.resize(partitions.len().max(received.partition + 1), position::Cursor::new(EntryId::EARLIEST));
+        *partitions.get_mut(received.partition)? = received.cursor;
+        Some(self.position_of(partitions))
+    }
+
+    fn progress(&self) -> SourceProgress {
+        SourceProgress::default().bytes_read(self.bytes_read)
+    }
+
+    fn describe(&self, position: &PulsarPosition) -> String {
+        position.to_string()
+    }
+
+    async fn acknowledge(&mut self, position: &PulsarPosition) -> Result<(), Cause> {
+        self.reading.acknowledge(&position.partitions).await;
+        Ok(())
+    }
+
+    fn lag_probe(&self) -> Option<Arc<dyn LagProbe<PulsarPosition>>> {
+        let (client, topic, subscription) = (self.client.clone(), self.topic.clone(), self.subscription.clone()?);
+        Some(Arc::new(Lag { client, topic, subscription, caught_up_at: Default::default() }))
+    }
+
+    async fn relocate(
+        &mut self,
+        request: &Relocate,
+        committed: Option<&PulsarPosition>,
+    ) -> Result<Option<Relocation<PulsarPosition>>, Cause> {
+        let places = self.places_at(committed).await?;
+        let own = committed.filter(|position| self.is_own(position) && *request != Relocate::Start);
+        let schemas = own.map(|position| position.schemas.clone()).unwrap_or_default();
+        let empty = PulsarPosition { schemas, ..self.position_of(Vec::new()) };
+        if !committed.is_some_and(|position| self.is_own(position)) && self.is_claimed(&places).await? {
+            if *request != Relocate::PastLoss {
+                return Err(Cause::new(format!("{}; take it over with `accept` first", self.foreign_subscription())));
+            }
+            let effect = "takes over the subscription; another job that uses it loses its unread messages";
+            return Ok(Some(Relocation::forward(self.position_of(self.start.cursors(&places).await?), effect)));
+        }
+        Ok(moves::relocate(&places, empty, request, committed).await?)
+    }
+
+    async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<PulsarRecord<T>, Cause> {
+        let (mut received, readers) = Received::of_letter(letter, &self.topic)?;
+        if !self.schemas.is_open || !self.schemas.ids().starts_with(&readers) {
+            self.schemas.open(&self.client, &self.topic, &readers).await?;
+        }
+        match self.schemas.attach(&self.client, &self.topic, &mut received).await {
+            Err(error) if error.is_temporary() => Err(error.into()),
+            attached => attached.map(|()| self.record(received)).map_err(Cause::invalid_record),
+        }
+    }
+
+    fn pass_unreadable(&mut self, letter: &DeadLetter) {
+        self.passed = Some(letter.position.clone());
+    }
+
+    async fn release(&mut self, committed: Option<&PulsarPosition>) -> Result<(), Cause> {
+        if self.client.partition_count(&self.topic).await?.is_some() {
+            let places = self.places_at(committed).await?;
+            if !committed.is_some_and(|position| self.is_own(position)) && self.is_claimed(&places).await? {
+                tracing::warn!("{}, so it was not removed", self.foreign_subscription());
+                return Ok(());
+            }
+            for place in places {
+                place.subscribe().await?.unsubscribe().await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl<T: Send + 'static> JobSource for PulsarSource<T> {
+    type Source = Self;
+    type Value = T;
+
+    const HAS_LARGE_RECORDS: bool = true;
+
+    fn value(record: PulsarRecord<T>) -> Result<T, DeadLetter> {
+        record.value.map_err(|reason| record.received.dead_letter(reason))
+    }
+
+    fn value_ref(record: &PulsarRecord<T>) -> Option<&T> {
+        record.value()
+    }
+
+    fn dead_letter(record: &PulsarRecord<T>, reason: String) -> DeadLetter {
+        record.received.dead_letter(reason)
+    }
+
+    async fn run(mut self, job: Runner<Self>) -> Result<(), JobError> {
+        self.guards_subscription = true;
+        let name = self.client.pulsar.subscription_name(&format!("ratified-{}", job.name()));
+        job.run(if self.subscription.is_some() { self } else { self.subscription(&name) }).await
+    }
+}
