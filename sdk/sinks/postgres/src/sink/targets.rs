@@ -120,6 +120,17 @@ impl Targets {
         self.tables.get(index).ok_or_else(|| self.missing(index))
     }
 
+    /// The tables of deleted keys that the targets do without until another writer creates them.
+    pub(super) fn awaited(&self) -> Vec<&str> {
+        self.tables.iter().filter_map(|target| target.keyed.as_ref()?.awaited.as_deref()).collect()
+    }
+
+    /// Whether one of them exists by now.
+    pub(super) async fn misses_deletes(&self, session: &Session, settings: &Settings) -> Result<bool, Failure> {
+        let awaited = self.awaited();
+        Ok(!awaited.is_empty() && keyed::deleted::any_exists(session, settings, &awaited).await?)
+    }
+
     pub(super) fn can_screen(&self) -> bool {
         // A target without columns stands for a table whose records have not been seen yet.
         let mut written = self.tables.iter().filter(|target| !target.filled.is_empty() || target.keyed.is_some());

@@ -90,7 +90,8 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
         records: &mut Vec<R>,
     ) -> Result<(), SinkError> {
         let open = self.current.take_open(txn)?;
-        if open.is_none() && txn.is_single_batch && self.writes_small && self.write_small(txn, handle, records).await? {
+        let is_small = txn.is_single_batch && self.writes_small && self.targets.awaited().is_empty();
+        if open.is_none() && is_small && self.write_small(txn, handle, records).await? {
             return Ok(());
         }
         let mut open = self.started(open, txn, handle).await?;
@@ -243,13 +244,16 @@ impl<R: Send + 'static> PostgresWriter<R> {
         handle: &mut PostgresHandle,
     ) -> Result<Box<Transaction>, SinkError> {
         let line = self.lines.take(txn).await?;
+        let misses_deletes = self.targets.misses_deletes(line.session(), &self.settings).await;
+        let mut is_outdated = misses_deletes.map_err(Failure::into_determinate)?;
         if self.settings.depends_on_types() || self.settings.maps_by_name() || txn.record.is_some() {
             let fingerprint = Fingerprint::read(line.session(), &self.settings).await;
-            if fingerprint.map_err(Failure::into_determinate)? != self.targets.fingerprint {
-                (self.encoder, self.targets) =
-                    Encoder::open(line.session(), &self.settings, self.encoder.mapping.clone()).await?;
-                self.writes_small = true;
-            }
+            is_outdated |= fingerprint.map_err(Failure::into_determinate)? != self.targets.fingerprint;
+        }
+        if is_outdated {
+            (self.encoder, self.targets) =
+                Encoder::open(line.session(), &self.settings, self.encoder.mapping.clone()).await?;
+            self.writes_small = true;
         }
         if self.settings.is_keyed()
             || (txn.commit_order == CommitOrder::Sequential && self.capabilities().reads_earlier_commits)

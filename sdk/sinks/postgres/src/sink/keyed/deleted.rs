@@ -54,17 +54,28 @@ fn follow(name: &str, columns: &[&Column]) -> String {
     )
 }
 
+/// Whether the control schema has a table of one of these bare names.
+pub(in crate::sink) async fn any_exists(
+    session: &Session,
+    settings: &Settings,
+    names: &[&str],
+) -> Result<bool, Failure> {
+    let query = "SELECT FROM pg_tables WHERE schemaname::text = $1 AND tablename::text = ANY ($2::text[]) LIMIT 1";
+    Ok(session.query_opt("look for deleted keys", query, &[&settings.schema, &names]).await?.is_some())
+}
+
 impl<'a> Deleted<'a> {
     /// Finds or creates the control table of `target`, and follows changes of its columns. A recreated target gets a new one.
     ///
-    /// A sink without deletes needs the table for those of other writers, but also runs if its role may not create it.
+    /// A sink without deletes needs the table only for those of other writers. If its role may not create the table, the
+    /// inner error is the bare name to watch for.
     pub(super) async fn ensure(
         session: &Session,
         settings: &Settings,
         (table, target): (&Table, &str),
         key: &'a [&'a Column],
         version: &'a Column,
-    ) -> Result<Option<Self>, SinkError> {
+    ) -> Result<Result<Self, String>, SinkError> {
         let doing = format!("create the table of the deleted keys of {target}");
         let read = |error| Failure::new(&doing, error);
         let mut columns: Vec<_> = key.iter().copied().chain([version]).collect();
@@ -79,34 +90,35 @@ impl<'a> Deleted<'a> {
         let name = settings.own(&bare);
         // Base types, since a domain may forbid the NULL version of a lock.
         let typed = list(columns.iter().map(|column| format!("{0}::{1} AS {0}", column.quoted(), column.base_type)));
+        let has_deletes = settings.has_deletes || table.mode == Mode::Delete;
+        // An error would end the transaction in which a target is added.
+        let ignored = if has_deletes { "duplicate_table" } else { "duplicate_table OR insufficient_privilege" };
         let create = format!(
             "BEGIN IF to_regclass({0}) IS NULL THEN PERFORM pg_advisory_xact_lock({DDL_LOCK}); \
              CREATE TABLE {name} AS SELECT {typed}, now() AS {EXPIRY} FROM {target} WITH NO DATA; \
              ALTER TABLE {name} ADD PRIMARY KEY ({1}); CREATE INDEX ON {name} ({EXPIRY}); COMMENT ON TABLE {name} IS {2}; \
-             {3}; END IF; EXCEPTION WHEN duplicate_table THEN NULL; END",
+             {3}; END IF; EXCEPTION WHEN {ignored} THEN NULL; END",
             literal(&name),
             list(key.iter().map(|column| column.quoted())),
             literal(&format!("keys that ratified has deleted from {target}")),
             control::hand_over(&settings.schema, &[&bare])
         );
-        let has_deletes = settings.has_deletes || table.mode == Mode::Delete;
         control::ensure(session, settings).await?;
         match session.run(&doing, &format!("DO {}", literal(&create))).await {
             Err(failure) if !failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) => return Err(failure.into_determinate()),
-            Err(failure) if has_deletes => {
+            Err(failure) => {
                 let schema = identifier(&settings.schema);
                 let grant = format!("GRANT CREATE ON SCHEMA {schema} TO {role};");
                 return Err(SinkError::rejected(format!("{failure}. Run this as an administrator: {grant}")));
             }
-            Err(failure) => {
-                tracing::warn!("{failure}. If another writer deletes from this table, restart this job after that one");
-                return Ok(None);
-            }
             Ok(()) => {}
+        }
+        if !any_exists(session, settings, &[&bare]).await.map_err(Failure::into_determinate)? {
+            return Ok(Err(bare));
         }
         let follow = format!("DO {}", literal(&follow(&name, &columns)));
         session.run(&doing, &follow).await.map_err(Failure::into_determinate)?;
-        Ok(Some(Self { name, key, version, has_deletes, retention: settings.keep_deleted_for }))
+        Ok(Ok(Self { name, key, version, has_deletes, retention: settings.keep_deleted_for }))
     }
 
     /// Locks the keys of a [batch](super::batch), notes its deletes, and removes expired keys.

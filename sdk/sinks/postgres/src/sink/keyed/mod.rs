@@ -1,7 +1,7 @@
 //! Upserts, deletes and inserts that ignore existing keys. A statement takes a batch as one array per column.
 
 mod audit;
-mod deleted;
+pub(super) mod deleted;
 mod index;
 pub(super) mod locks;
 mod turns;
@@ -106,6 +106,8 @@ pub(super) struct Keyed {
     pub(super) audit: Option<Audit>,
     /// Precedes the statements of a table with versions, with the same rows.
     pub(super) guard: Option<String>,
+    /// The table of deleted keys, if it does not exist and this role may not create it.
+    pub(super) awaited: Option<String>,
 }
 
 impl Keyed {
@@ -130,16 +132,20 @@ impl Keyed {
         let types = || filled.iter().map(|column| column.cast_type.as_str());
         let rows = batch(types());
         let same_key = index.matches(&key);
-        let deleted = match version.filter(|_| table.version_index().is_some()) {
-            Some(version) => Deleted::ensure(session, settings, (table, name), &key, version).await?,
+        let has_versions = table.version_index().is_some();
+        // Records may add their targets inside a transaction, whose rollback would drop a table that it has created.
+        let deleted = match version.filter(|_| has_versions || table.columns.is_empty()) {
+            Some(version) => Some(Deleted::ensure(session, settings, (table, name), &key, version).await?),
             None => None,
         };
+        let awaited = deleted.as_ref().and_then(|deleted| deleted.as_ref().err().cloned());
+        let deleted = deleted.and_then(Result::ok).filter(|_| has_versions);
         let is_deleted = deleted.as_ref().map(|deleted| deleted.supersedes(&same_key));
         let mut keyed = if table.mode == Mode::Delete {
             let is_older = version.map(|column| format!(" AND t.{} <= u.c{}", column.quoted(), key.len()));
             let statement =
                 format!("DELETE FROM {name} t USING {rows} WHERE {same_key}{}", is_older.unwrap_or_default());
-            Self { statement, typed: None, batching: Batching::AllRows, audit: None, guard: None }
+            Self { statement, typed: None, batching: Batching::AllRows, audit: None, guard: None, awaited: None }
         } else {
             let observes_each_row = indexes.len() > 1 || behaviour.has_triggers || behaviour.has_foreign_keys;
             let can_skip = !observes_each_row && !key.iter().any(|column| column.has_loose_collation);
@@ -160,6 +166,7 @@ impl Keyed {
             audit::Parts { name, statement, rows: &rows, same_key: &same_key, filled: &filled, version, is_deleted };
         keyed.audit = Audit::plan(table, behaviour, &parts);
         keyed.guard = deleted.map(|deleted| deleted.guard(table, &rows));
+        keyed.awaited = awaited;
         if behaviour.refers_to_itself() || indexes.iter().any(|index| !index.is_immediate) {
             keyed.batching = Batching::OneRow;
         }
@@ -178,6 +185,7 @@ impl Keyed {
                 batching: Batching::AllRows,
                 audit: None,
                 guard: None,
+                awaited: None,
             };
         }
         let mut update =
@@ -204,6 +212,7 @@ impl Keyed {
             batching: Batching::DistinctKeys { compared, last_wins },
             audit: None,
             guard: None,
+            awaited: None,
         }
     }
 

@@ -215,6 +215,10 @@ impl Transaction {
         self.drain().await?;
         self.line.close_statements();
         self.check_types().await?;
+        if self.targets.misses_deletes(self.line.session(), &self.settings).await? {
+            let why = "another writer has begun to delete rows by version; restart the job to compare with its deletes";
+            return Err(SinkError::indeterminate(why).into());
+        }
         if let Some(id) = self.stage_id {
             return self.commit_staged(txn, id).await;
         }

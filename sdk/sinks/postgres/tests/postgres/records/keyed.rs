@@ -159,6 +159,47 @@ async fn an_older_upsert_waits_for_the_delete_of_a_missing_row_and_stays_out_unt
     assert_eq!(shop.rows(), "(1,1) (2,1)");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bad_row_in_the_first_checkpoint_of_a_versioned_table_is_a_dead_letter() {
+    let mut shop = Shop::start().await;
+    shop.create("CREATE TABLE t (id int PRIMARY KEY, v int NOT NULL CHECK (v > 0))");
+    let records = [json!({"id": 1, "v": 0}), json!({"id": 2, "v": 1})];
+    assert_eq!(shop.load(shop.table().upsert(["id"]).version_column("v"), &records, 9).await, Ok(1));
+    assert_eq!(shop.rows(), "(2,1)");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_writer_that_may_not_create_tables_notices_the_first_delete_of_another() {
+    use ratified::{Epoch, TwoPhaseSink as _, TxnContext, TxnId};
+
+    let mut shop = Shop::start().await;
+    shop.create(&format!(
+        "CREATE TABLE t (id int PRIMARY KEY, v int NOT NULL); CREATE ROLE job LOGIN; {} \
+         GRANT USAGE ON SCHEMA public, ratified TO job; GRANT ALL ON ALL TABLES IN SCHEMA public, ratified TO job; \
+         GRANT ALL ON ALL SEQUENCES IN SCHEMA ratified TO job; ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO job",
+        ratified_postgres::control_tables("ratified")
+    ));
+    let database = Database::new(&shop.server.url().replace("tester@", "job@")).unwrap();
+    let sink = PostgresSink::<Value>::table(&database, "public.t").upsert(["id"]).version_column("v").build().unwrap();
+    let mut writer = sink.direct_writer().await.unwrap().unwrap().writer;
+    for is_first in [true, false] {
+        let id = TxnId::from_bytes(*uuid::Uuid::now_v7().as_bytes()).unwrap();
+        let txn = TxnContext::new("plain".parse().unwrap(), id, Epoch::FIRST);
+        let mut handle = writer.begin(&txn).await.unwrap();
+        let mut records = vec![json!({"id": 1, "v": 1}), json!({"id": 2, "v": 1})];
+        writer.write_borrowed(&txn, &mut handle, &mut records).await.unwrap();
+        if is_first {
+            let delete = [json!({"id": 1, "v": 2, "gone": true})];
+            assert_eq!(shop.load(upserts(&shop).version_column("v"), &delete, 9).await, Ok(0));
+            assert_fails(writer.pre_commit(&txn, &mut handle).await, "has begun to delete");
+        } else {
+            writer.pre_commit(&txn, &mut handle).await.unwrap();
+            writer.decide(&txn, &handle).await.unwrap();
+        }
+    }
+    assert_eq!(shop.rows(), "(2,1)");
+}
+
 /// The function's text has no `RETURN NULL`, so the startup check accepts it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_that_a_trigger_skips_is_a_dead_letter_and_a_change_without_effect_is_not() {
