@@ -30,7 +30,9 @@ def rust_facts(source: Path, *, each_item_once: bool) -> Iterator[str]:
     yield from (f"feature {feature}" for feature in features)
     # tests/docs enables the features of the facade; see all_features in scripts/test.
     enabled = ",".join(name for name in features if not name.endswith(NATIVE_FEATURES) and not name.startswith("ratified/"))
-    environment = {**os.environ, "RUSTDOC": str(HERE / "rustdoc"), "RUSTDOCFLAGS": "-Zunstable-options --output-format=json"}
+    # The same pass lints the documentation.
+    flags = "-Zunstable-options --output-format=json -Dwarnings"
+    environment = {**os.environ, "RUSTDOC": str(HERE / "rustdoc"), "RUSTDOCFLAGS": flags}
     command = ["cargo", "doc", "--quiet", "--workspace", "--lib", "--no-deps", "--features", enabled]
     subprocess.run(command, cwd=source, env=environment, check=True)
     libraries = [target["name"] for package in packages for target in package["targets"] if "lib" in target["kind"]]

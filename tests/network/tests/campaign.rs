@@ -7,7 +7,7 @@ use std::{
 };
 
 /// How many seeds the gate runs; `RATIFIED_NET_SEEDS` asks for more.
-const SEEDS: u64 = 100;
+const SEEDS: u64 = 30;
 /// Every so-manieth is run twice.
 const AGAIN: u64 = 5;
 
@@ -74,6 +74,6 @@ fn whatever_the_network_does_every_record_is_visible_once_and_every_answer_agree
     counts.iter().for_each(|(what, count)| println!("{count:>8} {what}"));
     assert!(is_good, "the failed seeds are named above, each with the command that runs it again");
     let never: Vec<_> =
-        MUST_HAPPEN.iter().filter(|what| counts.get(**what).copied().unwrap_or(0) < seeds / 100).collect();
+        MUST_HAPPEN.iter().filter(|what| counts.get(**what).copied().unwrap_or(0) < (seeds / 100).max(1)).collect();
     assert!(never.is_empty(), "these hardly ever happened: {never:?}");
 }

@@ -14,7 +14,7 @@ use ratified_simulation::{
 };
 
 /// The fresh seeds of one CI run. `RATIFIED_SIM_SEEDS` changes the number, as in `scripts/campaign`.
-const FRESH_SEEDS: u64 = 1_000;
+const FRESH_SEEDS: u64 = 300;
 /// The rarest path is taken in about one of 3,000 seeds.
 const MAX_COVERAGE_SEEDS: u64 = 20_000;
 

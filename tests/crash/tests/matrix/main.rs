@@ -1,6 +1,6 @@
 //! The kill matrix: connector x API x kill point, and changes around the job. Each connector's module has its independent reader and its tests.
 //!
-//! A test whose name starts with `slow_` runs only in `scripts/campaign`. CI runs all others, including [`main_points`].
+//! A test whose name starts with `slow_` runs only in `scripts/campaign`. CI always runs [`main_points`].
 //!
 //! `TEST_SEED` and `TEST_KILLS` set the schedule of the random kills. `TEST_STRIDE=1` makes every change at every step,
 //! and kills the commands, with all connectors.
