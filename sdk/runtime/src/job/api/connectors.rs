@@ -72,7 +72,7 @@ pub trait JobSource: Send + Sized + 'static {
     /// The value that transforms receive.
     type Value: Send + 'static;
 
-    /// Whether records of many megabytes are ordinary input. A sink then raises its default limit on their size.
+    /// Whether records of many megabytes are ordinary input. A `FileSink` then raises its default size limit.
     const HAS_LARGE_RECORDS: bool = false;
 
     /// Takes a record's value.

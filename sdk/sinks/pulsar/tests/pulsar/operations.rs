@@ -110,6 +110,7 @@ impl World<'_> {
             "clear" => self.admin("/subscription/ratified-copy/skip_all", ""),
             "expire" => {
                 self.admin("/messageTTL?messageTTL=1", "");
+                // The messages must be older than the TTL. A longer wait changes nothing.
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 expire(self.broker, &self.topic);
             }
