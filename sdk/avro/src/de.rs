@@ -71,7 +71,12 @@ impl<'de> Datum<'_, 'de> {
     #[inline]
     fn visit<V: Visitor<'de>>(mut self, hint: Hint, visitor: V) -> Result<V::Value, Problem> {
         match (self.node, hint) {
-            (Node::Union(branches), _) => self.branch(branches, |branch| branch.visit(hint, visitor)),
+            (Node::Union(branches), _) => self.branch(branches, |mut branch| {
+                if matches!((branch.node, hint), (Node::String(Text::Json), Hint::Any)) {
+                    branch.reject_second_null(branches)?;
+                }
+                branch.visit(hint, visitor)
+            }),
             (Node::Unfit(why), _) => Err(Problem::Mismatch(why.clone())),
             (Node::Null, Hint::Option) => visitor.visit_none(),
             (_, Hint::Option) => visitor.visit_some(self),
@@ -114,6 +119,20 @@ impl<'de> Datum<'_, 'de> {
                 visitor.visit_map(Fields { datum: self, fields, wanted: Wanted::Unknown(type_name::<V>()) })
             }
         }
+    }
+
+    /// Rejects the JSON document `null` in a nullable field, for a type that has only one null.
+    fn reject_second_null(&mut self, branches: &[usize]) -> Result<(), Problem> {
+        let start = self.input.rest;
+        let is_null = self.input.bytes(None)?.trim_ascii() == b"null";
+        self.input.rest = start;
+        if is_null && branches.iter().any(|index| matches!(self.schema.node(*index), Ok(Node::Null))) {
+            return Err(Problem::invalid(
+                "the JSON document null would become a missing value; use a struct whose field is an Option<Value> or \
+                 an Option<String>",
+            ));
+        }
+        Ok(())
     }
 
     fn symbol(&mut self, symbols: &'de Symbols) -> Result<&'de str, Problem> {

@@ -7,10 +7,11 @@ use serde_json::Value;
 
 use super::{
     MAX_DEPTH, Problem, Schema, decimal,
+    documents::{is_document_text, is_json},
     logical::Logical,
     scalars::nearest_float,
     schema::{Field, Integer, Node, Text},
-    tree::{JSON_STRING, Tree},
+    tree::{JSON_NULL, JSON_STRING, Tree},
 };
 
 /// Appends the datum. Returns `false` for `None`, which is a tombstone instead.
@@ -19,7 +20,7 @@ use super::{
 /// The value does not fit the schema.
 pub fn to_datum<T: Serialize + ?Sized>(schema: &Schema, value: &T, out: &mut Vec<u8>) -> Result<bool, Problem> {
     let tree = Tree::of(value)?;
-    if matches!(tree, Tree::Null) {
+    if matches!(tree, Tree::Null | Tree::Named(JSON_NULL, _)) {
         return Ok(false);
     }
     match (Encoder { schema, out, depth: 0 }).write(&tree, schema.root) {
@@ -91,12 +92,12 @@ impl Encoder<'_> {
             (Node::Record(_, fields), Tree::Fields(values)) => inner.record(fields, values),
             (Node::String(Text::Json), value) => {
                 let is_content = matches!(tree, Tree::Named(JSON_STRING, _));
-                let is_document = |text: &&String| {
-                    (!is_content || text.starts_with(['{', '[']))
-                        && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
+                let text = match value {
+                    Tree::Text(text) if is_content && is_document_text(text)? => text.clone(),
+                    Tree::Text(text) if !is_content && is_json(text) => text.clone(),
+                    value => value.json()?.to_string(),
                 };
-                let given = if let Tree::Text(text) = value { Some(text).filter(is_document).cloned() } else { None };
-                inner.bytes(given.map_or_else(|| value.json().map(|json| json.to_string()), Ok)?.as_bytes(), None);
+                inner.bytes(text.as_bytes(), None);
                 Ok(())
             }
             (Node::Array(item), Tree::List(items)) => inner.block(items, |inner, value| inner.write(value, *item)),
@@ -227,6 +228,9 @@ impl Encoder<'_> {
 
     /// Takes the type with the value's name, or else the only one that fits. Numbers take the first that holds them.
     fn union(&mut self, tree: &Tree, branches: &[usize]) -> Result<(), Problem> {
+        let is_document = |index: &usize| matches!(self.schema.node(*index), Ok(Node::String(Text::Json)));
+        let is_plain_null = matches!(tree, Tree::Named(JSON_NULL, _)) && !branches.iter().any(is_document);
+        let tree = if is_plain_null { tree.unnamed() } else { tree };
         let mut ranked = Vec::with_capacity(branches.len());
         for (number, index) in branches.iter().enumerate() {
             ranked.extend(rank(self.schema.node(*index)?, tree).map(|rank| (rank, number, *index)));

@@ -5,6 +5,7 @@
 
 mod de;
 mod decimal;
+mod documents;
 mod encode;
 mod evolve;
 mod input;

@@ -230,6 +230,29 @@ fn a_json_document_is_relayed_unchanged() {
 }
 
 #[test]
+fn a_json_document_that_a_value_would_change_is_rejected() {
+    #[derive(Serialize, Deserialize)]
+    struct Row<T> {
+        doc: Option<T>,
+    }
+    fn relay<T: Serialize + DeserializeOwned>(row: &Value, text: Option<&str>) -> Result<bool, Problem> {
+        let datum = encode(row, &Row { doc: text }).unwrap();
+        Ok(encode(row, &from_datum::<T>(&schema(row), &datum)?)? == datum)
+    }
+    let row = record(json!([{"name": "doc", "type": ["null", debezium("string", "data.Json")]}]));
+    let quoted = Some(r#""{\"quoted\":1}""#);
+    for text in [None, Some("null"), quoted] {
+        assert_eq!(relay::<Row<String>>(&row, text), Ok(true), "{text:?}");
+    }
+    assert_eq!([None, Some("null")].map(|text| relay::<Row<Value>>(&row, text)), [Ok(true), Ok(true)]);
+    assert_eq!(relay::<Value>(&row, None), Ok(true));
+    assert!(is_invalid(relay::<Value>(&row, Some("null"))) && is_invalid(relay::<Value>(&row, quoted)));
+
+    let number = record(json!([{"name": "doc", "type": ["null", "long"]}]));
+    assert_eq!(encode(&number, &Row { doc: Some(Value::Null) }), Ok(vec![0]));
+}
+
+#[test]
 fn a_removed_field_reaches_only_a_type_that_has_it() {
     let id = json!({"name": "id", "type": "long"});
     let old = record(json!([{"name": "note", "type": "string"}, id]));

@@ -15,6 +15,8 @@ use super::Problem;
 
 /// The name of a string in a `serde_json::Value`. No Avro type has it.
 pub(super) const JSON_STRING: &str = "$json";
+/// The name of `Some(Value::Null)`, which is the JSON document `null` where the schema has one.
+pub(super) const JSON_NULL: &str = "$null";
 
 #[derive(Debug)]
 pub(super) enum Tree {
@@ -122,7 +124,12 @@ impl Serializer for Builder {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<Tree, Problem> {
-        value.serialize(self)
+        Ok(match value.serialize(self)? {
+            Tree::Null if type_name::<T>().trim_start_matches('&').starts_with("serde_json::") => {
+                Tree::Named(JSON_NULL, Tree::Null.into())
+            }
+            tree => tree,
+        })
     }
 
     fn serialize_unit(self) -> Result<Tree, Problem> {

@@ -1,0 +1,55 @@
+//! Tells the text of a JSON document from a document that is a string.
+//!
+//! In a `serde_json::Value`, a string that holds an object or an array is written as that text. A document that is such a
+//! string is read as the same `Value`, so a relay would change it. The reader notes these strings, and the writer rejects them.
+
+use std::{
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use serde::de::IgnoredAny;
+
+use super::Problem;
+
+const WORDS: usize = 1024;
+
+/// One bit for each string that was read. Strings may share a bit, which can only cause a needless rejection.
+static READ: [AtomicU64; WORDS] = [const { AtomicU64::new(0) }; WORDS];
+
+fn bit_of(text: &str) -> Option<(&'static AtomicU64, u64)> {
+    let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(text);
+    Some((READ.get((hash / 64) as usize % WORDS)?, 1 << (hash % 64)))
+}
+
+pub(super) fn is_json(text: &str) -> bool {
+    serde_json::from_str::<IgnoredAny>(text).is_ok()
+}
+
+fn is_container(text: &str) -> bool {
+    text.starts_with(['{', '[']) && is_json(text)
+}
+
+/// Call this for a document that is passed on as a value, and not as its text.
+pub(super) fn note_read(document: &str) {
+    if document.trim_ascii_start().starts_with('"')
+        && let Ok(content) = serde_json::from_str::<String>(document)
+        && is_container(&content)
+        && let Some((word, bit)) = bit_of(&content)
+    {
+        word.fetch_or(bit, Relaxed);
+    }
+}
+
+/// Whether a string in a `serde_json::Value` is the text of a document.
+pub(super) fn is_document_text(text: &str) -> Result<bool, Problem> {
+    if !is_container(text) {
+        return Ok(false);
+    }
+    match bit_of(text) {
+        Some((word, bit)) if word.load(Relaxed) & bit != 0 => Err(Problem::invalid(
+            "a serde_json::Value cannot tell a JSON string that holds JSON text from that text; use a String field",
+        )),
+        _ => Ok(true),
+    }
+}
