@@ -1,5 +1,7 @@
 //! Turns a record into a message of the topic's schema.
 
+use std::sync::{Mutex, PoisonError};
+
 use bytes::Bytes;
 use magnetar_proto::pb::{SingleMessageMetadata, schema::Type};
 use ratified_avro::{Problem, Schema, read_datum, to_datum};
@@ -7,7 +9,7 @@ use ratified_runtime::{Cause, SinkError, author::json_line};
 use serde::{Serialize, de::IgnoredAny};
 use serde_json::Value;
 
-use super::inferred::describe;
+use super::{inferred::describe, shapes::Shapes};
 use crate::{PulsarMessage, PulsarSchema, error::Error, topic::Topic};
 
 /// A record reveals only the fields that have values, so the fullest of this many is used.
@@ -37,6 +39,7 @@ pub(super) struct TopicSchema {
     pub(super) schema: PulsarSchema,
     /// `None` for a string, and for a JSON schema in the format of Pulsar 2.0.
     parsed: Option<Schema>,
+    shapes: Mutex<Shapes>,
 }
 
 impl TopicSchema {
@@ -46,7 +49,13 @@ impl TopicSchema {
             Type::Avro => Some(schema.parsed().map_err(invalid)?),
             kind => schema.parsed().ok().filter(|_| kind == Type::Json),
         };
-        Ok(Self { version, schema, parsed })
+        Ok(Self { version, schema, parsed, shapes: Mutex::default() })
+    }
+
+    /// Whether this is a derived schema that cannot describe the JSON of a record, such as another variant of an enum.
+    pub(super) fn is_too_narrow(&self, json: &[u8]) -> bool {
+        let shapes = || self.shapes.lock().unwrap_or_else(PoisonError::into_inner);
+        self.schema.is_inferred() && !shapes().fits(json, || self.check(json).is_ok())
     }
 
     /// Whether consumers of this schema can decode the bytes.

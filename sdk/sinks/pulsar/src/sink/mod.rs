@@ -9,6 +9,7 @@ mod markers;
 mod output;
 mod routing;
 mod session;
+mod shapes;
 mod transactions;
 
 use std::{fmt, sync::Arc, time::Duration};

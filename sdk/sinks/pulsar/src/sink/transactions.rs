@@ -213,7 +213,11 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
                     let is_tombstone = !has_value && (encoded.is_empty() || envelope.metadata.partition_key.is_some());
                     envelope.metadata.null_value = is_tombstone.then_some(true);
                     let value = if is_tombstone { &[] } else { &encoded[..] };
-                    (envelope, value, schema.as_ref().and_then(|schema| schema.version))
+                    let is_unfit = has_value && schema.as_ref().is_some_and(|schema| schema.is_too_narrow(value));
+                    if is_unfit {
+                        output.do_without_schema(&self.session.client).await?;
+                    }
+                    (envelope, value, schema.as_ref().and_then(|schema| schema.version).filter(|_| !is_unfit))
                 }
             };
             if output.push(&self.settings, &mut envelope, value, version).map_err(at_record)? {

@@ -156,3 +156,26 @@ async fn a_derived_schema_rejects_other_records_only_where_it_is_enforced() {
         assert_eq!(broker.count(&topic), count);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_later_record_of_a_batch_is_not_written_under_a_derived_schema_that_it_does_not_fit() {
+    #[derive(Debug, Clone, Serialize)]
+    enum Status {
+        New,
+        Moved(u8),
+    }
+    #[derive(Debug, Clone, Serialize)]
+    struct Parcel {
+        status: Status,
+    }
+    let broker = Broker::shared();
+    let [topic] = enforced(&broker);
+    let dir = tempdir().unwrap();
+    let pulsar = connect(&broker);
+    let mut parcels = vec![Parcel { status: Status::New }];
+    write(parcels.clone(), PulsarSink::json(&pulsar, &topic).unwrap(), dir.path()).run().await.unwrap();
+    parcels.extend([Status::New, Status::New, Status::New, Status::Moved(1)].map(|status| Parcel { status }));
+    let result = write(parcels, PulsarSink::json(&pulsar, &topic).unwrap(), dir.path()).run().await;
+    assert!(result.unwrap_err().to_string().contains("PulsarSink::schema"));
+    assert_eq!(broker.count(&topic), 1);
+}
