@@ -128,7 +128,7 @@ impl Targets {
     /// Whether one of them exists by now.
     pub(super) async fn misses_deletes(&self, session: &Session, settings: &Settings) -> Result<bool, Failure> {
         let awaited = self.awaited();
-        Ok(!awaited.is_empty() && keyed::deleted::any_exists(session, settings, &awaited).await?)
+        Ok(!awaited.is_empty() && keyed::deleted::any_exists_at_commit(session, settings, &awaited).await?)
     }
 
     pub(super) fn can_screen(&self) -> bool {

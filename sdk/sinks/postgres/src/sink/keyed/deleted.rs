@@ -2,6 +2,9 @@
 //!
 //! Each table with versions has a control table with its key and version columns. Before a statement changes
 //! rows, another one locks their keys there. So two writers of a key see each other even if it has no row.
+//!
+//! A writer without deletes skips those locks until an empty view announces a writer with deletes. That writer creates the
+//! view before its first transaction, once all transactions that have skipped locks have ended.
 
 use std::time::Duration;
 
@@ -34,7 +37,8 @@ pub(super) struct Deleted<'a> {
     name: String,
     key: &'a [&'a Column],
     version: &'a Column,
-    has_deletes: bool,
+    /// The SQL condition under which keys are locked.
+    needs_locks: String,
     retention: Duration,
 }
 
@@ -54,12 +58,52 @@ fn follow(name: &str, columns: &[&Column]) -> String {
     )
 }
 
-/// Whether the control schema has a table of one of these bare names.
-pub(in crate::sink) async fn any_exists(
+fn view_exists(settings: &Settings, view: &str) -> String {
+    let schema = literal(&settings.schema);
+    format!("EXISTS (SELECT FROM pg_catalog.pg_views WHERE schemaname = {schema} AND viewname = {})", literal(view))
+}
+
+/// Creates the view. Its lock on the control table waits for every transaction that has run a [guard](Deleted::guard).
+fn announce(settings: &Settings, name: &str, view: &str) -> String {
+    format!(
+        "BEGIN IF NOT {} THEN LOCK TABLE {name} IN SHARE MODE; PERFORM pg_advisory_xact_lock({DDL_LOCK}); \
+         CREATE VIEW {} AS SELECT; {}; END IF; EXCEPTION WHEN duplicate_table OR unique_violation THEN NULL; END",
+        view_exists(settings, view),
+        settings.own(view),
+        control::hand_over(&settings.schema, &[view])
+    )
+}
+
+async fn run_creation(
+    session: &Session,
+    settings: &Settings,
+    doing: &str,
+    role: &str,
+    block: &str,
+) -> Result<(), SinkError> {
+    session.run(doing, &format!("DO {}", literal(block))).await.map_err(|failure| {
+        if !failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) {
+            return failure.into_determinate();
+        }
+        let grant = format!("GRANT CREATE ON SCHEMA {} TO {role};", identifier(&settings.schema));
+        SinkError::rejected(format!("{failure}. Run this as an administrator: {grant}"))
+    })
+}
+
+/// Like [`any_exists`]. If the answer is no, it stays so until the open transaction has committed.
+pub(in crate::sink) async fn any_exists_at_commit(
     session: &Session,
     settings: &Settings,
     names: &[&str],
 ) -> Result<bool, Failure> {
+    let quoted: Vec<_> = names.iter().map(|name| settings.own(name)).collect();
+    let lock = "SELECT pg_advisory_xact_lock_shared(hashtext(name), 0) FROM unnest($1::text[]) name";
+    session.execute("look for deleted keys", lock, &[&quoted]).await?;
+    any_exists(session, settings, names).await
+}
+
+/// Whether the control schema has a table of one of these bare names.
+async fn any_exists(session: &Session, settings: &Settings, names: &[&str]) -> Result<bool, Failure> {
     let query = "SELECT FROM pg_tables WHERE schemaname::text = $1 AND tablename::text = ANY ($2::text[]) LIMIT 1";
     Ok(session.query_opt("look for deleted keys", query, &[&settings.schema, &names]).await?.is_some())
 }
@@ -96,6 +140,7 @@ impl<'a> Deleted<'a> {
         let create = format!(
             "BEGIN IF to_regclass({0}) IS NULL THEN PERFORM pg_advisory_xact_lock({DDL_LOCK}); \
              CREATE TABLE {name} AS SELECT {typed}, now() AS {EXPIRY} FROM {target} WITH NO DATA; \
+             PERFORM pg_advisory_xact_lock(hashtext({0}), 0); \
              ALTER TABLE {name} ADD PRIMARY KEY ({1}); CREATE INDEX ON {name} ({EXPIRY}); COMMENT ON TABLE {name} IS {2}; \
              {3}; END IF; EXCEPTION WHEN {ignored} THEN NULL; END",
             literal(&name),
@@ -104,26 +149,23 @@ impl<'a> Deleted<'a> {
             control::hand_over(&settings.schema, &[&bare])
         );
         control::ensure(session, settings).await?;
-        match session.run(&doing, &format!("DO {}", literal(&create))).await {
-            Err(failure) if !failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) => return Err(failure.into_determinate()),
-            Err(failure) => {
-                let schema = identifier(&settings.schema);
-                let grant = format!("GRANT CREATE ON SCHEMA {schema} TO {role};");
-                return Err(SinkError::rejected(format!("{failure}. Run this as an administrator: {grant}")));
-            }
-            Ok(()) => {}
-        }
+        run_creation(session, settings, &doing, &role, &create).await?;
         if !any_exists(session, settings, &[&bare]).await.map_err(Failure::into_determinate)? {
             return Ok(Err(bare));
         }
         let follow = format!("DO {}", literal(&follow(&name, &columns)));
         session.run(&doing, &follow).await.map_err(Failure::into_determinate)?;
-        Ok(Ok(Self { name, key, version, has_deletes, retention: settings.keep_deleted_for }))
+        let view = bare.replacen("deleted_", "deleting_", 1);
+        if has_deletes {
+            run_creation(session, settings, &doing, &role, &announce(settings, &name, &view)).await?;
+        }
+        let needs_locks = if has_deletes { "true".to_owned() } else { view_exists(settings, &view) };
+        Ok(Ok(Self { name, key, version, needs_locks, retention: settings.keep_deleted_for }))
     }
 
     /// Locks the keys of a [batch](super::batch), notes its deletes, and removes expired keys.
     pub(super) fn guard(&self, table: &Table, rows: &str) -> String {
-        let Self { name, .. } = self;
+        let Self { name, needs_locks, .. } = self;
         let version = self.version.quoted();
         let key = list(self.key.iter().map(|column| column.quoted()));
         let sent = values(table.key_indexes());
@@ -134,14 +176,12 @@ impl<'a> Deleted<'a> {
             }
             None => ("NULL".to_owned(), LOCK_ROW_SECONDS, String::new(), "false".to_owned()),
         };
-        // While no writer deletes, the table stays empty and no key needs a lock.
-        let is_needed = if self.has_deletes { String::new() } else { format!(" AND EXISTS (SELECT FROM {name})") };
         format!(
             "WITH expired AS (DELETE FROM {name} WHERE ctid = ANY (ARRAY(SELECT ctid FROM {name} WHERE {EXPIRY} < now() \
              ORDER BY {EXPIRY} LIMIT 2 * (SELECT count(*) FROM {rows}) FOR UPDATE SKIP LOCKED))) \
              INSERT INTO {name} AS d ({key}, {version}, {EXPIRY}) \
              SELECT DISTINCT ON ({sent}) {sent}, {value}::{}, now() + {seconds} * interval '1 second' \
-             FROM {rows} WHERE ({sent}) IS NOT NULL{is_needed} ORDER BY {sent}{order} \
+             FROM {rows} WHERE ({sent}) IS NOT NULL AND {needs_locks} ORDER BY {sent}{order} \
              ON CONFLICT ({key}) DO UPDATE SET {version} = excluded.{version}, {EXPIRY} = excluded.{EXPIRY} WHERE {condition}",
             self.version.base_type
         )

@@ -160,6 +160,40 @@ async fn an_older_upsert_waits_for_the_delete_of_a_missing_row_and_stays_out_unt
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_delete_of_a_table_waits_for_an_uncommitted_older_upsert() {
+    use ratified::{Epoch, TwoPhaseSink as _, TxnContext, TxnId};
+
+    let mut shop = Shop::start().await;
+    shop.create("CREATE TABLE t (id int PRIMARY KEY, v int NOT NULL)");
+    let plain = shop.table::<Value>().upsert(["id"]).version_column("v").build().unwrap();
+    let deleting = upserts(&shop).version_column("v").build().unwrap();
+    let write = async |sink: &PostgresSink<Value>, client: &str, record: Value| {
+        let id = TxnId::from_bytes(*uuid::Uuid::now_v7().as_bytes()).unwrap();
+        let txn = TxnContext::new(client.parse().unwrap(), id, Epoch::FIRST);
+        let mut writer = sink.direct_writer().await.unwrap().unwrap().writer;
+        let mut handle = writer.begin(&txn).await.unwrap();
+        writer.write(&txn, &mut handle, vec![record]).await.unwrap();
+        writer.pre_commit(&txn, &mut handle).await.unwrap();
+        Some(async move { writer.decide(&txn, &handle).await.unwrap() })
+    };
+    let upsert = write(&plain, "plain", json!({"id": 1, "v": 1})).await;
+    let is_deleted = std::sync::atomic::AtomicBool::new(false);
+    let delete = async {
+        write(&deleting, "deleting", json!({"id": 1, "v": 2, "gone": true})).await.unwrap().await;
+        is_deleted.store(true, std::sync::atomic::Ordering::Relaxed);
+    };
+    tokio::join!(delete, async {
+        while !is_deleted.load(std::sync::atomic::Ordering::Relaxed)
+            && shop.server.sql("SELECT count(*) FROM pg_locks WHERE NOT granted") == "0"
+        {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+        upsert.unwrap().await;
+    });
+    assert_eq!(shop.rows(), "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bad_row_in_the_first_checkpoint_of_a_versioned_table_is_a_dead_letter() {
     let mut shop = Shop::start().await;
     shop.create("CREATE TABLE t (id int PRIMARY KEY, v int NOT NULL CHECK (v > 0))");
