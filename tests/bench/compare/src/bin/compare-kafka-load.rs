@@ -60,7 +60,7 @@ fn main() -> Result<()> {
     let (rows, rounds, mut report) = (options.rows.unwrap_or(5_000_000), options.rounds, Report::default());
     ensure!(Kafka::install(), "cannot install Kafka; it needs Java and Maven");
     let bench = Bench {
-        program: release_bin("ratified-bench", "kafka_load", &["kafka"])?,
+        program: release_bin("ratified-loads", "kafka_load", &["kafka"])?,
         kafka: Kafka::start_for_figures(1, &SETTINGS),
         // Checkpoints and vacuum would slow down whichever contender they happen to meet.
         server: Postgres::start_with(&[("max_wal_size", "8GB"), ("autovacuum", "off")]),
