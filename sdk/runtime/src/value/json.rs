@@ -11,11 +11,11 @@ use serde_json::{Error, value::RawValue};
 use super::{
     LongNumbers, is_decimal,
     number::{Digits, is_float},
-    parse_float, visit_text, with_long_numbers,
+    parse_float,
+    scan::{LONG_RUN, any_long_word},
+    visit_text, with_long_numbers,
 };
 
-/// Every number that an `f64` would change has this many digits in a row, or an exponent of two digits.
-const LONG_RUN: usize = 16;
 /// The limit of `serde_json`.
 const MAX_DEPTH: u8 = 128;
 
@@ -27,34 +27,11 @@ const MAX_DEPTH: u8 = 128;
 /// `serde_json::Value`.
 #[inline]
 pub fn from_json<'de, T: Deserialize<'de>>(text: &'de str) -> Result<T, Error> {
-    if !has_long_number(text) {
+    if !any_long_word(text, needs_care) {
         return serde_json::from_str(text);
     }
     serde_json::from_str::<IgnoredAny>(text)?;
     with_long_numbers(|numbers| T::deserialize(Json::new(text, numbers)))
-}
-
-/// Whether the text may have a number that needs care. Numbers inside strings count too.
-fn has_long_number(text: &str) -> bool {
-    let (bytes, is_digit) = (text.as_bytes(), |byte: &u8| byte.is_ascii_digit() || *byte == b'.');
-    let is_in_run = |at: &usize| bytes.get(*at).is_some_and(is_digit);
-    let is_exponent = |at: &usize| {
-        let (before, after) = bytes.split_at(*at);
-        before.last().is_some_and(u8::is_ascii_digit)
-            && matches!(after, [_, b'-' | b'+', b'0'..=b'9', b'0'..=b'9', ..] | [_, b'0'..=b'9', b'0'..=b'9', ..])
-    };
-    let (samples, exponents) = ((0..bytes.len()).step_by(LONG_RUN), memchr::memchr2_iter(b'e', b'E', bytes));
-    let mut checked = 0..0;
-    samples.filter(is_in_run).chain(exponents.filter(is_exponent)).any(|at| {
-        if checked.contains(&at) {
-            return false;
-        }
-        let is_in_word = |byte: &&u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'+' | b'-');
-        let (before, after) = bytes.split_at(at);
-        checked =
-            at - before.iter().rev().take_while(is_in_word).count()..at + after.iter().take_while(is_in_word).count();
-        text.get(checked.clone()).is_some_and(needs_care)
-    })
 }
 
 fn needs_care(word: &str) -> bool {

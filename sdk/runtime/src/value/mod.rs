@@ -7,6 +7,7 @@ mod attempts;
 mod json;
 mod number;
 mod plain;
+mod scan;
 mod shape;
 mod shared_text;
 #[cfg(test)]
