@@ -69,6 +69,8 @@ pub use self::{
     version::{Version, VersionUpTo},
 };
 
+#[doc(hidden)]
+pub use crate::connector::{BlockEncoder, BlockFormat, BlockRead, EncodedBlock};
 pub use crate::connector::{Wrapped, WrappedCommitter, WrappedWriter, Wrapper};
 
 pub(crate) use self::{

@@ -1,5 +1,6 @@
 //! The contract between the runtime and a connector.
 
+mod blocks;
 mod capabilities;
 mod claims;
 mod commit_record;
@@ -17,6 +18,7 @@ mod unknown_fields;
 mod wrapper;
 
 pub use self::{
+    blocks::{BlockEncoder, BlockFormat, BlockRead, EncodedBlock},
     capabilities::{Capabilities, SourceCapabilities, WriterCapabilities},
     claims::{ClaimStore, Claims},
     commit_record::{CommitRecord, RecordChange},

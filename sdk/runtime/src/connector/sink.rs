@@ -13,7 +13,9 @@ use async_trait::async_trait;
 use ratified_protocol::{CheckpointId, ClientName, Epoch, Outcome, TxnId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{Capabilities, CheckpointHint, Claims, CommitRecord, RecordSize, WriterCapabilities};
+use super::{
+    BlockFormat, Capabilities, CheckpointHint, Claims, CommitRecord, EncodedBlock, RecordSize, WriterCapabilities,
+};
 use crate::error::SinkError;
 
 /// The maximum number of ids that [`SinkCommitter::list_visible`] returns.
@@ -260,6 +262,12 @@ pub trait TwoPhaseSink: Send + Sync + 'static {
         None
     }
 
+    /// The format of the blocks that `write_blocks` takes. A wrapper that intercepts records must not forward this.
+    #[doc(hidden)]
+    fn block_format(&self) -> Option<BlockFormat<Self::Record>> {
+        None
+    }
+
     /// See [`Capabilities::places`].
     #[deprecated(since = "0.3.0", note = "use `capabilities`")]
     fn places(&self) -> Vec<Place> {
@@ -370,6 +378,31 @@ pub trait SinkWriter: Send + 'static {
         records: &mut Vec<Self::Record>,
     ) -> Result<Result<(), SinkError>, SinkError> {
         self.write_borrowed(txn, handle, records).await.map(Ok)
+    }
+
+    /// Like `try_write`, but may stage the batch without some records that the destination has rejected. It lists them in
+    /// `rejected` in ascending order, each with the error that `try_write` would give for it after the records before it.
+    /// After any error, `rejected` is empty.
+    #[doc(hidden)]
+    async fn try_write_except(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut Self::Handle,
+        records: &mut Vec<Self::Record>,
+        _rejected: &mut Vec<(usize, SinkError)>,
+    ) -> Result<Result<(), SinkError>, SinkError> {
+        self.try_write(txn, handle, records).await
+    }
+
+    /// Stages records that were encoded in the sink's `block_format`.
+    #[doc(hidden)]
+    async fn write_blocks(
+        &mut self,
+        _txn: &TxnContext,
+        _handle: &mut Self::Handle,
+        _blocks: &[EncodedBlock],
+    ) -> Result<(), SinkError> {
+        Err(SinkError::unusable("the sink has a block format, but its writer does not implement write_blocks"))
     }
 
     /// Removes the batch that the preceding [`try_write`](Self::try_write) staged, because another member of a

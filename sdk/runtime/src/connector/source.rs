@@ -5,7 +5,10 @@ use std::{fmt, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{LagProbe, LineSample, OwnFiles, RecordSize, Relocate, Relocation, Replay, SourceCapabilities};
+use super::{
+    BlockFormat, BlockRead, LagProbe, LineSample, OwnFiles, RecordSize, Relocate, Relocation, Replay,
+    SourceCapabilities,
+};
 use crate::{error::Cause, job::DeadLetter};
 
 /// The result of [`Source::read`].
@@ -178,6 +181,16 @@ pub trait Source: Send + 'static {
     /// # Errors
     /// A [temporary](Cause::temporary) error for an outage. Any other error stops the job.
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause>;
+
+    /// Like `read`, but may encode the records in this format. The default does not.
+    #[doc(hidden)]
+    async fn read_blocks(
+        &mut self,
+        max_records: usize,
+        _format: &BlockFormat<Self::Record>,
+    ) -> Result<BlockRead<Self::Record>, Cause> {
+        self.read(max_records).await.map(BlockRead::Plain)
+    }
 
     /// The position after the last record read. It may also advance while the source is idle.
     fn position(&self) -> Self::Position;

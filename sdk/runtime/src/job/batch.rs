@@ -61,6 +61,8 @@ pub(super) struct ReadInfo {
     pub(super) letters: Vec<DeadLetter>,
     pub(super) runs: Vec<PartitionRun>,
     pub(super) end: Mark,
+    /// The records have already been transformed and encoded.
+    pub(super) is_encoded: bool,
     /// The source is exhausted.
     pub(super) is_last: bool,
 }

@@ -126,6 +126,11 @@ impl JobConfig {
         self.idle_pause.unwrap_or_else(|| shortest.max(idle / 10).clamp(MIN_PAUSE, MAX_PAUSE))
     }
 
+    /// Whether the program has left the size of checkpoints to the job.
+    pub(super) fn has_default_sizes(&self) -> bool {
+        self.follows_state
+    }
+
     /// Whether a checkpoint is too small for its snapshot, whatever the default sizes say.
     pub(super) fn is_small_for_state(&self, bytes: u64, state_bytes: u64) -> bool {
         self.follows_state && state_bytes >= MIB && bytes / INPUT_PER_STATE < state_bytes

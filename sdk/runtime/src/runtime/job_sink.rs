@@ -22,7 +22,7 @@ use super::{
 use crate::{
     connector::{
         Slot, TxnContext,
-        erased::{Batch, DynSink, Handle},
+        erased::{Batch, DynSink, Handle, Rejected},
     },
     retry::Limit,
 };
@@ -292,9 +292,10 @@ impl DynJobSink {
         &mut self,
         records: &mut Batch,
         checked: &mut usize,
+        rejected: Option<&mut Rejected>,
     ) -> Result<Result<(), RuntimeError>, RuntimeError> {
         self.check()?;
-        self.intervals.try_stage(records, checked).await
+        self.intervals.try_stage(records, checked, rejected).await
     }
 
     pub(crate) async fn seal(&mut self) -> Result<(), RuntimeError> {

@@ -17,12 +17,15 @@ use parquet::{
 
 use super::{
     arrow::{
-        annotated, cast::cast_to_file, conform, data_bytes, dictionaries::Dictionaries, dictionaries_fit,
+        annotated, blocks, cast::cast_to_file, conform, data_bytes, dictionaries::Dictionaries, dictionaries_fit,
         parallel::FileWriter, schema_of, schema_with, to_record_batch,
     },
     format::{Encoder, Format, misconfigured, scoped},
 };
-use ratified_runtime::{Cause, CheckpointHint, ErrorScope, RecordSize, SinkError};
+use ratified_runtime::{
+    Cause, CheckpointHint, ErrorScope, RecordSize, SinkError,
+    author::{BlockFormat, EncodedBlock},
+};
 use serde::{Serialize, de::DeserializeOwned};
 
 /// The default number of records per Arrow batch.
@@ -66,6 +69,8 @@ pub struct Parquet<R> {
     omitted: Vec<String>,
     schema: Schemas,
     to_batch: ToBatch<R>,
+    /// Set if `to_batch` is the built-in conversion.
+    block_format: Option<BlockFormat<R>>,
     properties: WriterProperties,
     /// `None` with the user's own properties.
     dictionaries: Option<Dictionaries>,
@@ -105,7 +110,9 @@ impl<R: Serialize> Parquet<R> {
 
     /// Writes each field to the column of the same name, by the rules of [`to_record_batch`].
     pub fn with_schema(schema: SchemaRef) -> Self {
-        Self::new(schema.clone(), move |records| to_record_batch(&schema, records))
+        let format = Self::new(schema.clone(), move |records| to_record_batch(&schema, records));
+        let Schemas { declared, stored } = format.schema.clone();
+        Self { block_format: Some(blocks::format(declared, stored)), ..format }
     }
 }
 
@@ -140,6 +147,7 @@ impl<R> Parquet<R> {
             omitted: Vec::new(),
             schema: Schemas { stored: Arc::new(annotated::schema(&schema)), declared: schema },
             to_batch: Arc::new(to_batch),
+            block_format: None,
             properties: properties.set_writer_version(WriterVersion::PARQUET_1_0).build(),
             dictionaries: has_dictionaries.then(Dictionaries::default),
             batch_rows: DEFAULT_BATCH_ROWS,
@@ -231,6 +239,10 @@ impl<R: Send + 'static> Format<R> for Parquet<R> {
 
     fn borrowed_rows(&self) -> usize {
         if self.as_batch.is_some() { 1 } else { self.batch_rows }
+    }
+
+    fn block_format(&self) -> Option<BlockFormat<R>> {
+        self.block_format.clone()
     }
 
     fn checkpoint_hint(&self) -> CheckpointHint {
@@ -370,6 +382,14 @@ impl<R: Send> Encoder<R> for ParquetEncoder<R> {
     fn write_borrowed(&mut self, records: &[R], out: &mut Vec<u8>) -> Result<(), Cause> {
         self.gather()?;
         self.push(convert(&self.to_batch, self.as_batch, &self.schema, records)?)?;
+        self.take_output(out);
+        Ok(())
+    }
+
+    fn write_block(&mut self, block: &EncodedBlock, out: &mut Vec<u8>) -> Result<(), Cause> {
+        let batch = block.content::<RecordBatch>().ok_or_else(|| misconfigured("a block has another format"))?;
+        self.gather()?;
+        self.push(batch.clone())?;
         self.take_output(out);
         Ok(())
     }

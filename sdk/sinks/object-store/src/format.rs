@@ -4,7 +4,10 @@ use std::marker::PhantomData;
 
 use serde::Serialize;
 
-use ratified_runtime::{Cause, CheckpointHint, ErrorScope, RecordSize, SinkError, author::json_line};
+use ratified_runtime::{
+    Cause, CheckpointHint, ErrorScope, RecordSize, SinkError,
+    author::{BlockFormat, EncodedBlock, json_line},
+};
 
 /// The default size limit of a [`JsonLines`] record: 1 MiB.
 pub const DEFAULT_MAX_RECORD_BYTES: usize = 1024 * 1024;
@@ -29,6 +32,12 @@ pub trait Format<R>: Send + Sync + 'static {
     /// record without running its transform again. The default, 0, means that the encoders must own their records.
     fn borrowed_rows(&self) -> usize {
         0
+    }
+
+    /// The format of the blocks that the encoders' `write_block` takes.
+    #[doc(hidden)]
+    fn block_format(&self) -> Option<BlockFormat<R>> {
+        None
     }
 
     /// The checkpoint limits that give files of a useful size. Default: no preference.
@@ -67,6 +76,12 @@ pub trait Encoder<R>: Send {
     fn write_borrowed(&mut self, records: &[R], out: &mut Vec<u8>) -> Result<(), Cause> {
         let _ = (records, out);
         Err(misconfigured("the format sets borrowed_rows, but its encoder does not implement write_borrowed"))
+    }
+
+    /// Like `write`, for records in the format's `block_format`.
+    #[doc(hidden)]
+    fn write_block(&mut self, _block: &EncodedBlock, _out: &mut Vec<u8>) -> Result<(), Cause> {
+        Err(misconfigured("the format has a block format, but its encoder does not implement write_block"))
     }
 
     /// An estimate of the bytes not yet appended to `out`, used for file and buffer limits. Default: 0.

@@ -65,7 +65,7 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 
 use self::{backend::Backend, config::Settings};
-use ratified_runtime::{Capabilities, RecordSize, SinkError, TwoPhaseSink};
+use ratified_runtime::{Capabilities, RecordSize, SinkError, TwoPhaseSink, author::BlockFormat};
 
 /// The version of the `object_store` crate that this sink uses.
 pub use ::object_store as store;
@@ -141,6 +141,13 @@ impl<R: Send + 'static> TwoPhaseSink for ObjectStoreSink<R> {
 
     fn record_size(&self, record: &R) -> Option<RecordSize> {
         self.settings.format.record_size(record)
+    }
+
+    /// A block goes to one file, so records must not choose their folder.
+    #[doc(hidden)]
+    fn block_format(&self) -> Option<BlockFormat<R>> {
+        let route = &self.settings.route;
+        self.settings.format.block_format().filter(|_| route.fixed().is_some() && route.split.is_none())
     }
 
     async fn writer(&self) -> Result<ObjectWriter<R>, SinkError> {

@@ -10,7 +10,7 @@ use super::{
 };
 use ratified_runtime::{
     Cause, ErrorScope, SinkError, SinkWriter, TxnContext,
-    author::{Current, Stage},
+    author::{Current, EncodedBlock, Stage},
 };
 
 type Encode<R, B> = fn(&mut dyn Encoder<R>, B, &mut Vec<u8>) -> Result<(), Cause>;
@@ -71,6 +71,18 @@ impl<R: Send + 'static> SinkWriter for ObjectWriter<R> {
         let mut grouped = Grouped::new(records, &self.settings.route);
         let chunks = grouped.as_mut().map(|grouped| grouped.chunks(rows)).map_err(|error| error.clone());
         self.stage(txn, chunks, |encoder, chunk, out| encoder.write_borrowed(chunk, out)).await
+    }
+
+    #[doc(hidden)]
+    async fn write_blocks(
+        &mut self,
+        txn: &TxnContext,
+        _: &mut ObjectHandle,
+        blocks: &[EncodedBlock],
+    ) -> Result<(), SinkError> {
+        let folder = self.settings.route.fixed().ok_or_else(|| SinkError::unusable("a block cannot be routed"));
+        let routed = folder.map(|folder| blocks.iter().map(|block| (0, folder.clone(), block)).collect());
+        self.stage(txn, routed, |encoder, block, out| encoder.write_block(block, out)).await
     }
 
     fn check_record(&mut self, record: &R) -> Result<(), SinkError> {

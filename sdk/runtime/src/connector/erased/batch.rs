@@ -3,6 +3,7 @@
 use std::{any::Any, mem};
 
 use super::{Slots, matched, typed};
+use crate::connector::EncodedBlock;
 
 /// A `Vec` of one record type. The default is empty, and takes the type of its first records.
 #[derive(Default)]
@@ -55,7 +56,53 @@ impl<R: Send + 'static> Records for Vec<R> {
     }
 }
 
+/// Records that only their sink can read, so they stay together.
+struct Encoded(Vec<EncodedBlock>);
+
+impl Records for Encoded {
+    fn len(&self) -> usize {
+        self.0.iter().map(EncodedBlock::records).sum()
+    }
+
+    fn record_bytes(&self) -> usize {
+        0
+    }
+
+    fn get(&self, _: usize) -> Option<&dyn Any> {
+        matched(None)
+    }
+
+    fn truncate(&mut self, _: usize) {
+        matched(None)
+    }
+
+    fn split_off(&mut self, _: usize) -> Batch {
+        matched(None)
+    }
+
+    fn append(&mut self, _: &mut Batch) {
+        matched(None)
+    }
+
+    fn shrink(&mut self) {}
+
+    fn new_slots(&self) -> Slots {
+        matched(None)
+    }
+}
+
 impl Batch {
+    /// A batch that can only be counted and staged.
+    pub(crate) fn of_blocks(mut blocks: Vec<EncodedBlock>) -> Self {
+        blocks.retain(|block| block.records() > 0);
+        if blocks.is_empty() { Self::default() } else { Self(Some(Box::new(Encoded(blocks)))) }
+    }
+
+    pub(crate) fn blocks(&self) -> Option<&[EncodedBlock]> {
+        let records: &dyn Any = self.0.as_deref()?;
+        records.downcast_ref::<Encoded>().map(|encoded| encoded.0.as_slice())
+    }
+
     pub(crate) fn new<R: Send + 'static>(records: Vec<R>) -> Self {
         Self(Some(Box::new(records)))
     }

@@ -14,17 +14,20 @@ mod size;
 mod slots;
 mod source;
 
-use std::any::Any;
+use std::{any::Any, sync::Arc};
 
 pub(crate) use self::{
     batch::Batch,
     handle::{AnyHandle, Handle},
     position::{Position, PositionDecoder},
-    sink::{DynCommitter, DynSink, DynWriter, erase_sink},
+    sink::{DynCommitter, DynSink, DynWriter, Rejected, erase_sink},
     size::BatchSize,
     slots::{Portion, Slots},
     source::{DynRead, DynSource, erase_source},
 };
+
+/// A [`BlockFormat`](super::BlockFormat) of a source's records.
+pub(crate) type AnyBlockFormat = Arc<dyn Any + Send + Sync>;
 
 /// Adapts a typed value to the matching trait of this module.
 struct Erased<T>(T);

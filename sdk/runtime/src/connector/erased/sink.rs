@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use ratified_protocol::{ClientName, Epoch, Outcome, TxnId};
 use serde::de::DeserializeOwned;
 
-use super::{AnyHandle, Batch, BatchSize, Erased, Handle, typed};
+use super::{AnyBlockFormat, AnyHandle, Batch, BatchSize, Erased, Handle, typed};
 use crate::{
     connector::{
         Capabilities, Claims, Committed, Decider, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext,
@@ -15,11 +15,16 @@ use crate::{
     error::SinkError,
 };
 
+/// The records that a batch was staged without, by index. See `SinkWriter::try_write_except`.
+pub(crate) type Rejected = Vec<(usize, SinkError)>;
+
 /// See [`TwoPhaseSink`].
 #[async_trait]
 pub(crate) trait DynSink: Send + Sync {
     fn capabilities(&self) -> Capabilities;
     fn measure(&self, records: &Batch) -> BatchSize;
+    /// Takes the records of the job's source, and includes the job's transform.
+    fn block_format(&self) -> Option<AnyBlockFormat>;
     async fn writer(&self) -> Result<Box<dyn DynWriter>, SinkError>;
     async fn direct_writer(&self) -> Result<Option<Decider<Box<dyn DynWriter>>>, SinkError>;
     async fn committer(&self) -> Result<Arc<dyn DynCommitter>, SinkError>;
@@ -43,6 +48,7 @@ pub(crate) trait DynWriter: Send {
         txn: &TxnContext,
         handle: &mut Handle,
         records: &mut Batch,
+        rejected: Option<&mut Rejected>,
     ) -> Result<Result<(), SinkError>, SinkError>;
     async fn undo_write(&mut self, txn: &TxnContext, handle: &mut Handle) -> Result<(), SinkError>;
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut Handle) -> Result<(), SinkError>;
@@ -85,6 +91,10 @@ impl<S: TwoPhaseSink> DynSink for Erased<Arc<S>> {
         BatchSize::of(records.as_slice(), |record| self.0.record_size(record))
     }
 
+    fn block_format(&self) -> Option<AnyBlockFormat> {
+        None
+    }
+
     async fn writer(&self) -> Result<Box<dyn DynWriter>, SinkError> {
         self.0.writer().await.map(erase_writer)
     }
@@ -118,6 +128,10 @@ impl<W: SinkWriter<Handle: AnyHandle>> DynWriter for Erased<W> {
         handle: &mut Handle,
         records: &mut Batch,
     ) -> Result<(), SinkError> {
+        if let Some(blocks) = records.blocks() {
+            let blocks = blocks.to_vec();
+            return self.0.write_blocks(txn, handle.typed_mut(), &blocks).await;
+        }
         self.0.write_borrowed(txn, handle.typed_mut(), records.as_vec()).await
     }
 
@@ -130,8 +144,12 @@ impl<W: SinkWriter<Handle: AnyHandle>> DynWriter for Erased<W> {
         txn: &TxnContext,
         handle: &mut Handle,
         records: &mut Batch,
+        rejected: Option<&mut Rejected>,
     ) -> Result<Result<(), SinkError>, SinkError> {
-        self.0.try_write(txn, handle.typed_mut(), records.as_vec()).await
+        match rejected {
+            Some(rejected) => self.0.try_write_except(txn, handle.typed_mut(), records.as_vec(), rejected).await,
+            None => self.0.try_write(txn, handle.typed_mut(), records.as_vec()).await,
+        }
     }
 
     async fn undo_write(&mut self, txn: &TxnContext, handle: &mut Handle) -> Result<(), SinkError> {

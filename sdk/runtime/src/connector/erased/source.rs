@@ -4,11 +4,11 @@ use std::{ops::Range, sync::Arc};
 
 use async_trait::async_trait;
 
-use super::{Batch, BatchSize, Erased, Position, PositionDecoder};
+use super::{AnyBlockFormat, Batch, BatchSize, Erased, Position, PositionDecoder, typed};
 use crate::{
     connector::{
-        LagProbe, LineSample, OwnFiles, PartitionRun, Read, Relocate, Relocation, Replay, Source, SourceCapabilities,
-        SourceProgress,
+        BlockRead, LagProbe, LineSample, OwnFiles, PartitionRun, Read, Relocate, Relocation, Replay, Source,
+        SourceCapabilities, SourceProgress,
     },
     error::Cause,
     job::DeadLetter,
@@ -21,6 +21,16 @@ pub(crate) enum DynRead {
     End,
 }
 
+impl<R: Send + 'static> From<Read<R>> for DynRead {
+    fn from(read: Read<R>) -> Self {
+        match read {
+            Read::Records(records) => Self::Records(Batch::new(records)),
+            Read::Idle => Self::Idle,
+            Read::End => Self::End,
+        }
+    }
+}
+
 /// See [`Source`].
 #[async_trait]
 pub(crate) trait DynSource: Send {
@@ -29,6 +39,12 @@ pub(crate) trait DynSource: Send {
     async fn seek(&mut self, position: Option<&Position>) -> Result<(), Cause>;
     async fn check_position(&mut self, position: Option<&Position>) -> Result<(), Cause>;
     async fn read(&mut self, max_records: usize) -> Result<DynRead, Cause>;
+    /// If the records are encoded, also returns the number of inputs that they stand for.
+    async fn read_blocks(
+        &mut self,
+        max_records: usize,
+        format: &AnyBlockFormat,
+    ) -> Result<(DynRead, Option<usize>), Cause>;
     fn position(&self) -> Position;
     fn at_boundary(&self) -> bool;
     /// Copies these records, up to the first that the source cannot copy.
@@ -88,10 +104,17 @@ impl<Src: Source> DynSource for Erased<Src> {
     }
 
     async fn read(&mut self, max_records: usize) -> Result<DynRead, Cause> {
-        Ok(match self.0.read(max_records).await? {
-            Read::Records(records) => DynRead::Records(Batch::new(records)),
-            Read::Idle => DynRead::Idle,
-            Read::End => DynRead::End,
+        self.0.read(max_records).await.map(DynRead::from)
+    }
+
+    async fn read_blocks(
+        &mut self,
+        max_records: usize,
+        format: &AnyBlockFormat,
+    ) -> Result<(DynRead, Option<usize>), Cause> {
+        Ok(match self.0.read_blocks(max_records, typed(&**format)).await? {
+            BlockRead::Encoded { inputs, blocks } => (DynRead::Records(Batch::of_blocks(blocks)), Some(inputs)),
+            BlockRead::Plain(read) => (read.into(), None),
         })
     }
 

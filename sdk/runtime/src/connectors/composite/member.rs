@@ -157,7 +157,7 @@ impl<R> MemberWriter<R> {
             return Ok(Ok(()));
         }
         self.flushed = None;
-        let tried = self.writer.try_write(txn, self.handle_type.resolve_mut(handle)?, &mut records).await;
+        let tried = self.writer.try_write(txn, self.handle_type.resolve_mut(handle)?, &mut records, None).await;
         Ok(tried.map_err(|error| self.locate(error))?.map_err(|error| self.locate(error)))
     }
 

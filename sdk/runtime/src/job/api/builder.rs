@@ -11,7 +11,8 @@ use ratified_protocol::TxnId;
 
 use super::{
     commands::{Command, CommandOptions, CommandReport},
-    connectors::{IntoSink, JobSource, SinkContext},
+    connectors::{IntoSink, JobSource, RecordOf, SinkContext},
+    inline::Inline,
     launch::{EmbeddedLauncher, Service, connect},
     named::{DynJob, erase_job_source},
     outcome::{RunError, Summary},
@@ -37,11 +38,19 @@ pub struct JobBuilder<J: JobSource, S: TwoPhaseSink> {
 }
 
 impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
-    pub(super) fn new(name: &str, source: J, steps: Steps<J, S::Record>, sink: impl IntoSink<Sink = S>) -> Self {
+    pub(super) fn new(
+        name: &str,
+        source: J,
+        steps: Steps<J, S::Record>,
+        inline: Option<Inline<RecordOf<J>, S::Record>>,
+        sink: impl IntoSink<Sink = S>,
+    ) -> Self {
         let steps = Box::new(move || DynStep::new(steps()));
         let sink = Box::new(|context: &SinkContext| {
             let context = SinkContext { has_large_records: J::HAS_LARGE_RECORDS, ..context.clone() };
-            sink.into_sink(&context).map(JobSinks::new)
+            let sink = sink.into_sink(&context)?;
+            let block_format = inline.zip(sink.block_format()).map(|(inline, format)| inline.into_format(format));
+            Ok(JobSinks::new(sink, block_format))
         });
         Self { job: DynJob::new(name, erase_job_source(source), steps, sink), types: PhantomData }
     }

@@ -7,6 +7,7 @@ mod commands;
 mod connectors;
 mod diagnosis;
 mod diskless;
+mod inline;
 mod job;
 mod launch;
 mod named;

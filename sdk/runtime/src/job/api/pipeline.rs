@@ -8,6 +8,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{
     builder::JobBuilder,
     connectors::{IntoSink, JobSource, RecordOf},
+    inline::Inline,
 };
 use crate::{
     connector::TwoPhaseSink,
@@ -27,7 +28,8 @@ impl NamedJob {
     /// Sets the source.
     pub fn source<J: JobSource>(self, source: J) -> Pipeline<J, J::Value, true> {
         let steps = Box::new(|| Step::pure(|record| J::value(record).map_err(Box::new)));
-        Pipeline { name: self.0, source, steps, error: PhantomData }
+        let inline = Some(Inline::new(|record| J::value(record).ok()));
+        Pipeline { name: self.0, source, steps, inline, is_pure: true, error: PhantomData }
     }
 }
 
@@ -46,6 +48,10 @@ pub struct Pipeline<J: JobSource, V, const IS_SOURCE: bool = false, E = BoxError
     name: String,
     source: J,
     steps: Steps<J, V>,
+    /// The same transforms, unless one is asynchronous or has state.
+    inline: Option<Inline<RecordOf<J>, V>>,
+    /// Whether `inline` may run in place of `steps`.
+    is_pure: bool,
     error: PhantomData<fn() -> E>,
 }
 
@@ -58,6 +64,8 @@ impl<J: JobSource, E: Into<BoxError> + 'static> Pipeline<J, J::Value, true, E> {
         parse: impl Fn(&J::Value) -> Result<U, E> + Send + Sync + 'static,
     ) -> Pipeline<J, U, false, E> {
         let parse = Arc::new(parse);
+        let shared = parse.clone();
+        let inline = Some(Inline::new(move |record: RecordOf<J>| shared(J::value_ref(&record)?).ok()));
         let step = move |record: RecordOf<J>| match J::value_ref(&record).map(|value| parse(value).map_err(Cause::new))
         {
             Some(Ok(value)) => Ok(Ok(value)),
@@ -72,14 +80,28 @@ impl<J: JobSource, E: Into<BoxError> + 'static> Pipeline<J, J::Value, true, E> {
             }
         };
         let steps = Box::new(move || Step::borrowing(step.clone()));
-        Pipeline { name: self.name, source: self.source, steps, error: PhantomData }
+        Pipeline { name: self.name, source: self.source, steps, inline, is_pure: false, error: PhantomData }
     }
 }
 
 impl<J: JobSource, V: Send + 'static, const IS_SOURCE: bool, E: Into<BoxError> + 'static> Pipeline<J, V, IS_SOURCE, E> {
     /// Sets the error type of the transforms that follow, such as `.errors::<anyhow::Error>()`. Default: [`BoxError`].
     pub fn errors<F: Into<BoxError> + 'static>(self) -> Pipeline<J, V, IS_SOURCE, F> {
-        Pipeline { name: self.name, source: self.source, steps: self.steps, error: PhantomData }
+        let Self { name, source, steps, inline, is_pure, .. } = self;
+        Pipeline { name, source, steps, inline, is_pure, error: PhantomData }
+    }
+
+    /// Declares that the transforms so far depend only on their input and have no side effects. The job may then call
+    /// them on several threads, in any order, and more than once for an input. The order of the output does not change.
+    ///
+    /// This speeds up a job from CSV or JSON Lines files to Parquet, if no transform follows. It has no effect after a
+    /// transform that is asynchronous or has state.
+    pub fn pure(self) -> Self {
+        if self.inline.is_none() {
+            return self;
+        }
+        let steps = self.steps;
+        Self { steps: Box::new(move || steps().repeatable()), is_pure: true, ..self }
     }
 
     /// Replaces each value.
@@ -110,8 +132,10 @@ impl<J: JobSource, V: Send + 'static, const IS_SOURCE: bool, E: Into<BoxError> +
     where
         I: IntoIterator<Item: Send + 'static>,
     {
-        let step = each(move |value| Ok::<_, BoxError>(map(value)));
-        self.then(move || Step::new(step.clone()).infallible())
+        let map = Arc::new(move |value| Ok::<_, BoxError>(map(value)));
+        let inline = self.inline.as_ref().map(|first| first.then(map.clone()));
+        let step = each(map);
+        Pipeline { inline, ..self.then(move || Step::new(step.clone()).infallible()) }
     }
 
     /// Like [`flat_map`](Self::flat_map), with `?` for any error.
@@ -122,8 +146,10 @@ impl<J: JobSource, V: Send + 'static, const IS_SOURCE: bool, E: Into<BoxError> +
     where
         I: IntoIterator<Item: Send + 'static>,
     {
+        let map = Arc::new(map);
+        let inline = self.inline.as_ref().map(|first| first.then(map.clone()));
         let step = each(map);
-        self.then(move || Step::retried(step.clone()))
+        Pipeline { inline, ..self.then(move || Step::retried(step.clone())) }
     }
 
     /// Replaces each value asynchronously, with up to `concurrency` calls in flight. The order is preserved. A call that
@@ -183,24 +209,23 @@ impl<J: JobSource, V: Send + 'static, const IS_SOURCE: bool, E: Into<BoxError> +
     where
         K: IntoSink<Sink: TwoPhaseSink<Record = V>>,
     {
-        JobBuilder::new(&self.name, self.source, self.steps, sink)
+        JobBuilder::new(&self.name, self.source, self.steps, self.inline.filter(|_| self.is_pure), sink)
     }
 
     fn then<U: Send + 'static>(
         self,
         next: impl Fn() -> Step<Item<V>, Item<U>> + Send + Sync + 'static,
     ) -> Pipeline<J, U, false, E> {
-        let Self { name, source, steps, error } = self;
-        Pipeline { name, source, steps: Box::new(move || steps().then(next())), error }
+        let Self { name, source, steps, error, .. } = self;
+        Pipeline { name, source, steps: Box::new(move || steps().then(next())), inline: None, is_pure: false, error }
     }
 }
 
 /// Applies `map` to values, and lets dead letters pass.
 #[allow(clippy::type_complexity, reason = "a closure type cannot have an alias")]
 fn each<V, I: IntoIterator, E: Into<BoxError>>(
-    map: impl Fn(V) -> Result<I, E> + Send + Sync + 'static,
+    map: Arc<impl Fn(V) -> Result<I, E> + Send + Sync + 'static>,
 ) -> impl Fn(Item<V>, &mut Vec<Item<I::Item>>) -> Result<(), BoxError> + Clone + Send + Sync + 'static {
-    let map = Arc::new(map);
     move |item, emit| {
         match item {
             Ok(value) => emit.extend(map(value).map_err(Into::into)?.into_iter().map(Ok)),

@@ -232,7 +232,10 @@ impl<'d> Attempt<'d> {
             Some(feed) => Ok(feed),
             closed => {
                 let history = self.checkpoints.history.clone();
-                Ok(closed.insert(Feed::start(&self.rejects, history, self.config, self.stop.clone())?))
+                // Encoded blocks can be neither collected nor cut to another size.
+                let format =
+                    self.checkpoints.sink().sink().block_format().filter(|_| self.config.reads_ahead && !self.collects);
+                Ok(closed.insert(Feed::start(&self.rejects, history, self.config, format, self.stop.clone())?))
             }
         }
     }

@@ -8,17 +8,21 @@ use std::{mem, sync::Arc, time::Duration};
 use tokio::{sync::OwnedMutexGuard, time::Instant};
 
 use super::{
+    blocks::BlockReads,
     history::History,
     pace::Pace,
     read::Reader,
     worker::{Producer, Stage, Worker},
 };
-use crate::job::{
-    JobError, StopHandle,
-    batch::{ReadInfo, Shared},
-    config::JobConfig,
-    rejects::{Inputs, Rejects, Transformation},
-    step::EmittedBatch,
+use crate::{
+    connector::erased::AnyBlockFormat,
+    job::{
+        JobError, StopHandle,
+        batch::{ReadInfo, Shared},
+        config::JobConfig,
+        rejects::{Inputs, Rejects, Transformation},
+        step::EmittedBatch,
+    },
 };
 
 /// How long a stopping job keeps transforming batches that were read ahead. The next run reads the rest again.
@@ -60,7 +64,11 @@ impl Producer for Transformer {
             self.inputs.prepare_letters(&mut read, &records);
         }
         self.inputs.push(&mut read, true);
-        let emitted = self.transformation.lock().await.apply(records, &mut self.inputs, 0).await?;
+        let emitted = if read.is_encoded {
+            EmittedBatch { records, ..EmittedBatch::default() }
+        } else {
+            self.transformation.lock().await.apply(records, &mut self.inputs, 0).await?
+        };
         self.pace.transformed(read.count, started.elapsed());
         self.inputs.give_back(&mut read);
         self.inputs.restart(read.end.position.clone(), read.count as u64).await.map_err(JobError::Source)?;
@@ -85,14 +93,17 @@ impl Feed {
         rejects: &Rejects<'_>,
         history: Shared<History>,
         config: &JobConfig,
+        block_format: Option<AnyBlockFormat>,
         stop: StopHandle,
     ) -> Result<Self, JobError> {
         let (step, inputs, gate) = (rejects.traits.step, rejects.inputs.fork(), Shared::default());
         let pace = Arc::new(Pace::new(config, step.concurrency, rejects.is_batched()));
         pace.set_needs_copies(rejects.needs_copies());
+        pace.set_takes_blocks(rejects.takes_blocks());
         let mut reader = Reader::new(inputs.source.clone(), config.clone(), pace.clone(), stop.clone());
         reader.base = inputs.ordinal(0);
         reader.counts_partitions = rejects.traits.has_handler;
+        reader.blocks = block_format.map(BlockReads::new);
         let (reader, reading) = Stage::start("ratified-read", reader, config.reads_ahead)?;
         let transformer = Transformer {
             reader,

@@ -3,6 +3,7 @@
 //! A [`Driver`] holds what outlives a failure. Each [`Attempt`] starts from the last commit.
 
 mod attempt;
+mod blocks;
 mod cadence;
 mod checkpoint;
 mod feed;

@@ -32,6 +32,8 @@ pub(super) struct Pace {
     is_rejecting: AtomicBool,
     /// Whether the transform or the replay buffer needs copies of the inputs.
     needs_copies: AtomicBool,
+    /// Whether the writer takes encoded blocks. Only a new reader sees this change to `false`.
+    takes_blocks: AtomicBool,
 }
 
 impl Pace {
@@ -51,6 +53,7 @@ impl Pace {
             by_time,
             is_rejecting: false.into(),
             needs_copies: true.into(),
+            takes_blocks: false.into(),
         }
     }
 
@@ -64,6 +67,14 @@ impl Pace {
 
     pub(super) fn set_needs_copies(&self, is_needed: bool) {
         self.needs_copies.store(is_needed, Relaxed);
+    }
+
+    pub(super) fn takes_blocks(&self) -> bool {
+        self.takes_blocks.load(Relaxed)
+    }
+
+    pub(super) fn set_takes_blocks(&self, takes_blocks: bool) {
+        self.takes_blocks.store(takes_blocks, Relaxed);
     }
 
     /// The size of the read that follows `read` records. Reads double at first, because no size is known yet.

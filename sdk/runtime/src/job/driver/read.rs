@@ -4,7 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
-use super::{pace::Pace, worker::Producer};
+use super::{
+    blocks::{BATCHES_PER_READ, BlockReads},
+    pace::Pace,
+    worker::Producer,
+};
 use crate::{
     connector::erased::{Batch, BatchSize, DynRead},
     error::Cause,
@@ -38,6 +42,8 @@ pub(super) struct Reader {
     /// The inputs of the attempt before this reader's first.
     pub(super) base: u64,
     pub(super) counts_partitions: bool,
+    /// Set if the sink has a block format.
+    pub(super) blocks: Option<BlockReads>,
     has_ended: bool,
     /// Set while reads find nothing.
     idle: Option<Idle>,
@@ -55,6 +61,7 @@ impl Reader {
             records_read: 0,
             base: 0,
             counts_partitions: false,
+            blocks: None,
             has_ended: false,
             idle: None,
             deferred: None,
@@ -66,6 +73,18 @@ impl Reader {
         self.config.allowance.as_ref().map_or(usize::MAX, |allowance| allowance.max_read(ordinal))
     }
 
+    /// Reads stay as they are if their bytes or a checkpoint's size limit them.
+    fn block_records(&self, requested: usize) -> usize {
+        let is_unlimited = self.config.has_default_sizes() && self.config.checkpoint_records == u64::MAX;
+        let batches = if is_unlimited && requested == self.config.batch_records { BATCHES_PER_READ } else { 1 };
+        requested.saturating_mul(batches)
+    }
+
+    fn idle_at(&self, read_at: Instant) -> Idle {
+        let since = self.idle.map_or(read_at, |idle| idle.since);
+        Idle { since, next_read: read_at + self.config.pause_after(read_at - since).min(LONGEST_PAUSE) }
+    }
+
     async fn read(&mut self) -> Result<Inputs, JobError> {
         if let Some(idle) = self.idle.filter(|idle| idle.next_read >= Instant::now()) {
             let _ = tokio::time::timeout_at(idle.next_read, self.stop.stopped()).await;
@@ -75,35 +94,62 @@ impl Reader {
         let bytes_before = source.progress().bytes_read.unwrap_or(0);
         // A source that fails more often than checkpoints are due would otherwise never get anywhere.
         let keep_progress = |cause: Cause| if cause.is_temporary() { cause.after_commit() } else { cause };
-        let read = source.read(requested).await.map_err(keep_progress);
-        let (records, is_idle, is_last) = match read.map_err(JobError::Source)? {
+        let blocks = self.blocks.as_mut().filter(|_| self.pace.takes_blocks());
+        let format = blocks.and_then(|blocks| blocks.next_format(requested));
+        let read = match &format {
+            Some(format) => source.read_blocks(self.block_records(requested), format).await,
+            None => source.read(requested).await.map(|read| (read, None)),
+        };
+        let (read, encoded) = read.map_err(keep_progress).map_err(JobError::Source)?;
+        let (records, is_idle, is_last) = match read {
             DynRead::Records(records) => (records, false, false),
             DynRead::Idle => (Batch::default(), true, false),
             DynRead::End => (Batch::default(), false, true),
         };
-        let count = records.len();
+        let count = encoded.unwrap_or(records.len());
+        let is_encoded = encoded.is_some();
         let mut end = Mark { is_idle, ..Mark::of(&mut **source, self.config.describes_positions) };
         end.is_boundary |= self.config.allowance.as_ref().is_some_and(|allowance| allowance.ignores_boundaries());
-        let runs = if self.counts_partitions { source.partition_runs(&records) } else { Vec::new() };
-        let BatchSize { rows, bytes: memory, multi_row: batches } = source.measure(&records);
+        let runs = if self.counts_partitions && !is_encoded { source.partition_runs(&records) } else { Vec::new() };
+        let BatchSize { rows, bytes: memory, multi_row: batches } = if is_encoded {
+            BatchSize { rows: count as u64, ..BatchSize::default() }
+        } else {
+            source.measure(&records)
+        };
         let memory = memory.unwrap_or(0);
-        let copies = if self.pace.needs_copies() { source.copy_records(&records, 0..count) } else { Batch::default() };
+        let copies = if self.pace.needs_copies() && !is_encoded {
+            source.copy_records(&records, 0..count)
+        } else {
+            Batch::default()
+        };
         drop(source);
         let counted =
             end.progress.bytes_read.and_then(|after| usize::try_from(after.saturating_sub(bytes_before)).ok());
         let bytes = counted.unwrap_or(memory);
+        if let Some(blocks) = self.blocks.as_mut().filter(|_| format.is_some()) {
+            blocks.encoded(if is_encoded { bytes } else { 0 });
+        }
         self.pace.read(count, bytes.max(memory) + records.shallow_bytes());
         (self.records_read, self.has_ended) = (self.records_read.saturating_add(count), is_last);
         let read_at = Instant::now();
-        self.idle = is_idle.then(|| {
-            let since = self.idle.map_or(read_at, |idle| idle.since);
-            Idle { since, next_read: read_at + self.config.pause_after(read_at - since).min(LONGEST_PAUSE) }
-        });
+        self.idle = is_idle.then(|| self.idle_at(read_at));
         let letters = Vec::new();
-        Ok((
-            ReadInfo { read_at, requested, count, rows, bytes, memory, batches, copies, letters, runs, end, is_last },
-            records,
-        ))
+        let info = ReadInfo {
+            read_at,
+            requested,
+            count,
+            rows,
+            bytes,
+            memory,
+            batches,
+            copies,
+            letters,
+            runs,
+            end,
+            is_encoded,
+            is_last,
+        };
+        Ok((info, records))
     }
 }
 

@@ -167,7 +167,10 @@ impl Attempt<'_> {
             self.commit(open, recent).await?;
             self.rejects.committed_clean(open, recent);
             let needs_copies = self.rejects.needs_copies();
-            self.feed()?.pace.set_needs_copies(needs_copies);
+            let takes_blocks = self.rejects.takes_blocks();
+            let pace = &self.feed()?.pace;
+            pace.set_needs_copies(needs_copies);
+            pace.set_takes_blocks(takes_blocks);
         }
         self.cadence.committed(Instant::now(), written_at.elapsed(), has_letters);
         metrics::checkpoint(started.elapsed());

@@ -177,6 +177,13 @@ impl<'d> Rejects<'d> {
         self.is_buffering() || self.traits.step.is_fallible || self.config.allowance.is_some()
     }
 
+    /// Whether records may be encoded as they are read. They are then gone, so a rejection must lead to a rewind.
+    pub(super) fn takes_blocks(&self) -> bool {
+        self.buffer.retention == Retention::Rewind
+            && self.splitting == Splitting::Unsupported
+            && self.config.allowance.is_none()
+    }
+
     /// Whether `skip` runs on a source that cannot repeat its input. A search then depends on the kept outputs.
     pub(super) fn skips_without_replay(&self) -> bool {
         self.source.is_read_once && self.config.allowance.is_some()
@@ -523,6 +530,10 @@ impl<'d> Rejects<'d> {
 
 /// Counts the outputs that are not dead letters. Also returns their memory, if the sink reports it.
 pub(super) fn measure(sink: &dyn DynSink, find_letters: FindLetters, records: &Batch) -> (Totals, Option<usize>) {
+    if records.blocks().is_some() {
+        let count = records.len() as u64;
+        return (Totals { records_out: count, rows_out: count, ..Totals::default() }, None);
+    }
     let size = sink.measure(records);
     // A dead letter has no size, so it was counted as one row.
     let letters = find_letters(records).len() as u64;

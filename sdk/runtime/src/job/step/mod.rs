@@ -212,6 +212,12 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
         Self { inner: Box::new(Borrowing { map, backoff: Default::default() }), properties }
     }
 
+    /// Declares that the step has no side effects, and the same result each time.
+    pub(super) fn repeatable(mut self) -> Self {
+        self.properties.is_repeatable = true;
+        self
+    }
+
     /// Declares that the step returns no errors.
     pub(super) fn infallible(mut self) -> Self {
         self.properties.is_fallible = false;

@@ -1,7 +1,12 @@
 //! Staging for a caller that keeps its records, and can abort a transaction and stage them again.
 
 use super::{Intervals, failed_send};
-use crate::{connector::erased::Batch, error::SinkError, retry::Retrier, runtime::error::RuntimeError};
+use crate::{
+    connector::erased::{Batch, Rejected},
+    error::SinkError,
+    retry::Retrier,
+    runtime::error::RuntimeError,
+};
 
 pub(super) const WRITE: &str = "sink.write";
 
@@ -51,10 +56,12 @@ impl Intervals {
     }
 
     /// Checks the records from `checked` on, advancing it, then tries to stage all. An inner error has staged nothing.
+    /// With `rejected`, the sink may leave out records and list them there.
     pub(crate) async fn try_stage(
         &mut self,
         records: &mut Batch,
         checked: &mut usize,
+        mut rejected: Option<&mut Rejected>,
     ) -> Result<Result<(), RuntimeError>, RuntimeError> {
         self.ensure_open().await?;
         let count = records.len() as u64;
@@ -68,7 +75,7 @@ impl Intervals {
         let mut retrier = self.step_retrier(WRITE);
         let tried = loop {
             let (writer, open) = self.writing()?;
-            match writer.try_write(&open.txn, &mut open.handle, records).await {
+            match writer.try_write(&open.txn, &mut open.handle, records, rejected.as_deref_mut()).await {
                 Ok(tried) => break tried,
                 Err(error) => self.prepare_rewrite(&mut retrier, records.len() as u64 == count, error).await?,
             }
@@ -77,6 +84,7 @@ impl Intervals {
         if let Err(error) = tried {
             return Ok(Err(RuntimeError::Sink { call: WRITE, error }));
         }
+        let count = count.saturating_sub(rejected.map_or(0, |rejected| rejected.len() as u64));
         self.records += count;
         self.count_written(count);
         Ok(Ok(()))

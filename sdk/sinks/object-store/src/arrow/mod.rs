@@ -1,6 +1,7 @@
 //! Conversion of serde records to Arrow, and the versions of the Arrow and Parquet crates that this sink uses.
 
 pub(crate) mod annotated;
+pub(crate) mod blocks;
 pub(crate) mod cast;
 mod checked;
 mod derive;
@@ -79,21 +80,46 @@ fn convert<T: Serialize>(
     records: &[T],
     policy: Option<UnknownFields>,
 ) -> Result<RecordBatch, Cause> {
-    let unsupported = |error| misconfigured(format!("cannot convert records to this schema: {}", describe(&error)));
-    let mut builder = ArrayBuilder::from_arrow(schema.fields()).map_err(unsupported)?;
-    builder.reserve(records.len());
-    let (root, conversion) = (Field::new_struct("", schema.fields().clone(), false), Conversion::new(schema, policy));
-    for record in records {
-        builder.push(Column::root(&root, &conversion).check(record)).map_err(|error| {
-            if conversion.is_mismatch.get() {
+    let mut builder = BatchBuilder::new(schema, records.len(), policy)?;
+    records.iter().try_for_each(|record| builder.push(record))?;
+    builder.finish()
+}
+
+/// Converts records one at a time. It is unusable after an error.
+pub(crate) struct BatchBuilder {
+    schema: SchemaRef,
+    root: Field,
+    conversion: Conversion,
+    arrays: ArrayBuilder,
+}
+
+impl BatchBuilder {
+    pub(crate) fn new(schema: &SchemaRef, capacity: usize, policy: Option<UnknownFields>) -> Result<Self, Cause> {
+        let mut arrays = ArrayBuilder::from_arrow(schema.fields()).map_err(unsupported)?;
+        arrays.reserve(capacity);
+        let root = Field::new_struct("", schema.fields().clone(), false);
+        Ok(Self { schema: schema.clone(), root, conversion: Conversion::new(schema, policy), arrays })
+    }
+
+    #[inline]
+    pub(crate) fn push<T: Serialize>(&mut self, record: &T) -> Result<(), Cause> {
+        self.arrays.push(Column::root(&self.root, &self.conversion).check(record)).map_err(|error| {
+            if self.conversion.is_mismatch.get() {
                 misconfigured(describe(&error))
             } else {
                 invalid_record(describe(&error))
             }
-        })?;
+        })
     }
-    let batch = conform(builder.into_record_batch().map_err(unsupported)?, schema)?;
-    RecordBatch::try_new(schema.clone(), batch.columns().to_vec()).map_err(misconfigured)
+
+    pub(crate) fn finish(self) -> Result<RecordBatch, Cause> {
+        let batch = conform(self.arrays.into_record_batch().map_err(unsupported)?, &self.schema)?;
+        RecordBatch::try_new(self.schema, batch.columns().to_vec()).map_err(misconfigured)
+    }
+}
+
+fn unsupported(error: serde_arrow::Error) -> Cause {
+    misconfigured(format!("cannot convert records to this schema: {}", describe(&error)))
 }
 
 /// The message, with the path and type of the field.

@@ -11,5 +11,6 @@
 mod support;
 
 mod basics;
+mod blocks;
 mod parquet;
 mod s3;

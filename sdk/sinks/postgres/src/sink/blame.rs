@@ -19,6 +19,8 @@ pub(super) struct Fault {
     pub(super) column: Option<String>,
     /// The row would fail in the same way in any batch.
     pub(super) is_repeatable: bool,
+    /// The unique index that has the row's key already.
+    pub(super) violated_key: Option<String>,
 }
 
 impl From<SinkError> for Fault {
@@ -29,6 +31,7 @@ impl From<SinkError> for Fault {
             row: None,
             column: None,
             is_repeatable: false,
+            violated_key: None,
         }
     }
 }
@@ -41,7 +44,7 @@ impl From<Failure> for Fault {
 
 impl Fault {
     pub(super) fn doubtful(error: SinkError, table: usize) -> Self {
-        Self { error, doubted_tables: vec![table], row: None, column: None, is_repeatable: false }
+        Self { error, doubted_tables: vec![table], row: None, column: None, is_repeatable: false, violated_key: None }
     }
 
     pub(super) fn at_record(self, index: usize) -> Self {
@@ -63,6 +66,7 @@ impl Fault {
             row,
             column: None,
             is_repeatable: false,
+            violated_key: None,
         }
     }
 
@@ -81,7 +85,8 @@ impl Fault {
                 message.replace(&format!("COPY {name}, line {line}"), &format!("table {}", target.table))
             });
         let is_of_the_values = column.is_some() || error.code().code() == "23514";
-        let mut fault = Self::of(failure, [target]);
+        let violated_key = error.constraint().filter(|_| error.code().code() == "23505").map(str::to_owned);
+        let mut fault = Self { violated_key, ..Self::of(failure, [target]) };
         fault.is_repeatable = is_of_the_values && fault.doubted_tables.is_empty() && !target.behaviour.has_triggers;
         Self { error: SinkError::rejected(message).with_scope(fault.error.scope()), column: column.cloned(), ..fault }
     }

@@ -103,6 +103,8 @@ pub(super) struct Settings {
     pub(super) excused_rows: Arc<Mutex<BTreeMap<(String, String), u64>>>,
     pub(super) fallback_warning: Arc<Once>,
     pub(super) has_screen_failed: Arc<AtomicBool>,
+    /// The table and the unique index of the last duplicate key.
+    pub(super) violated_key: Arc<Mutex<Option<(String, String)>>>,
     pub(super) skip_warning: Arc<Once>,
     pub(super) contention: Arc<super::keyed::Contention>,
     watch: Option<Watch>,
@@ -133,6 +135,7 @@ impl Settings {
             excused_rows: Arc::default(),
             fallback_warning: Arc::new(Once::new()),
             has_screen_failed: Arc::default(),
+            violated_key: Arc::default(),
             skip_warning: Arc::new(Once::new()),
             contention: Arc::default(),
             watch: None,

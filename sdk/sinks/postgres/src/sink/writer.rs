@@ -118,6 +118,20 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
         Ok(self.put_back(Stage::Open(Some(open)), tried)?.map(|bytes| self.staged_bytes += bytes as u64))
     }
 
+    #[doc(hidden)]
+    async fn try_write_except(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut PostgresHandle,
+        records: &mut Vec<R>,
+        rejected: &mut Vec<(usize, SinkError)>,
+    ) -> Result<Result<(), SinkError>, SinkError> {
+        let open = self.current.take_open(txn)?;
+        let mut open = self.started(open, txn, handle).await?;
+        let tried = open.try_write_except(&mut self.encoder, records, rejected).await;
+        Ok(self.put_back(Stage::Open(Some(open)), tried)?.map(|bytes| self.staged_bytes += bytes as u64))
+    }
+
     fn is_full(&self) -> bool {
         self.is_full || self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }

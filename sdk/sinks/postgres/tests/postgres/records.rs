@@ -5,6 +5,7 @@ mod commit_record;
 mod constraints;
 mod continuity;
 mod direct;
+mod duplicates;
 mod invariant;
 mod keyed;
 mod operations;

@@ -3,7 +3,7 @@
 //! A block may start inside a quoted field. The line that opens that field is then not ordinary, so the block before it
 //! ends early and all later blocks are discarded.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use super::{
     FileRecord, FileSourceError,
@@ -13,7 +13,11 @@ use super::{
     run::{Accepted, LineSpan},
     typed::Demand,
 };
-use crate::{author::cpu, connector::RecordSize, value::SharedText};
+use crate::{
+    author::cpu,
+    connector::{BlockFormat, RecordSize},
+    value::SharedText,
+};
 
 /// The input of one batch. Its cells and its columns fit in a core's cache.
 pub(super) const BLOCK_BYTES: usize = 256 * 1024;
@@ -56,9 +60,16 @@ impl<'a> Block<'a> {
             .map(|span| self.text.get(span.start - self.offset..span.end - self.offset).unwrap_or_default())
     }
 
-    /// One record per line, until `parse` declines a line.
+    /// One record per line, until `parse` declines a line. With a format, one encoded record stands for all of them.
     #[inline]
-    pub(super) fn rows<'b, T>(&'b self, mut parse: impl FnMut(&'b str) -> Option<T>) -> Converted<T> {
+    pub(super) fn rows<'b, T>(
+        &'b self,
+        format: Option<&BlockFormat<FileRecord<T>>>,
+        mut parse: impl FnMut(&'b str) -> Option<T>,
+    ) -> Converted<T> {
+        if let Some(format) = format {
+            return self.encode(format, parse).unwrap_or_default();
+        }
         let (origin, mut records) = (self.origin(None), Vec::with_capacity(self.len()));
         SharedText::sharing(&self.text, || {
             let record = |(index, line)| Some(self.record(parse(line)?, origin.clone(), index, 1));
@@ -66,6 +77,24 @@ impl<'a> Block<'a> {
         });
         let lines = records.len();
         (records, lines)
+    }
+
+    /// `None` declines the whole block.
+    #[inline]
+    fn encode<'b, T>(
+        &'b self,
+        format: &BlockFormat<FileRecord<T>>,
+        parse: impl FnMut(&'b str) -> Option<T>,
+    ) -> Option<Converted<T>> {
+        let mut encoder = format(self.len())?;
+        let origin = self.origin(None);
+        let lines = SharedText::sharing(&self.text, || {
+            let push = |index, value| encoder.push(self.record(value, origin.clone(), index, 1)).then_some(index + 1);
+            self.lines().map_while(parse).try_fold(0, push)
+        });
+        let lines = lines.filter(|lines| *lines > 0)?;
+        let origin = self.origin(Some(RecordSize::new(lines as u64, 0)));
+        Some((vec![origin.encoded(encoder.finish()?, self.first_line, self.span(0, lines))], lines))
     }
 
     /// A record that holds the lines from `first` on.
@@ -79,9 +108,13 @@ impl<'a> Block<'a> {
 
     #[inline]
     fn record<T>(&self, value: T, origin: Origin, first: usize, lines: usize) -> FileRecord<T> {
+        origin.record(value, self.first_line + first as u64, self.span(first, lines))
+    }
+
+    #[inline]
+    fn span(&self, first: usize, lines: usize) -> Range<usize> {
         let ends = self.spans.get(first).zip(self.spans.get(first + lines - 1));
-        let span = ends.map_or(0..0, |(first, last)| first.start - self.offset..last.end - self.offset);
-        origin.record(value, self.first_line + first as u64, span)
+        ends.map_or(0..0, |(first, last)| first.start - self.offset..last.end - self.offset)
     }
 }
 
@@ -104,7 +137,7 @@ impl Blocks {
     pub(super) fn read<T: Send>(
         &mut self,
         input: &mut Input,
-        demand: Demand,
+        demand: Demand<'_, T>,
         max_line_bytes: usize,
         convert: impl Fn(&Block<'_>) -> Converted<T> + Sync,
         out: &mut Vec<FileRecord<T>>,
@@ -112,7 +145,9 @@ impl Blocks {
         if self.declined.take() == Some(input.position().offset) {
             return Ok(false);
         }
-        let max_blocks = demand.records.clamp(1, cpu::threads());
+        // A second block for each thread evens out their work.
+        let blocks_per_thread = if demand.format.is_some() { 2 } else { 1 };
+        let max_blocks = demand.records.clamp(1, blocks_per_thread * cpu::threads());
         let max_lines = if demand.is_batched { self.max_lines } else { self.max_lines.min(demand.records) };
         let max_bytes = max_blocks * BLOCK_BYTES;
         if max_lines >= MIN_PREFETCHED_ROWS {

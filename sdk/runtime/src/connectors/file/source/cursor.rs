@@ -105,10 +105,17 @@ impl<R: Reader> Cursor<R> {
         max_records: usize,
         step: impl Fn(&mut R, usize, &mut Vec<T>) -> Result<(), FileSourceError> + Send + 'static,
     ) -> Result<Read<T>, Cause> {
+        self.read_with(move |reader, start| fill(reader, start, max_records, step)).await
+    }
+
+    /// Like `read`, with a function that calls [`fill`] itself.
+    pub(super) async fn read_with<T: Send + 'static>(
+        &mut self,
+        read: impl FnOnce(&mut R, FilePosition) -> Result<(Vec<T>, FilePosition), FileSourceError> + Send + 'static,
+    ) -> Result<Read<T>, Cause> {
         let interrupted = || Cause::new(FileSourceError::Interrupted { path: self.path.clone() });
         let (mut reader, start) = (self.reader.take().ok_or_else(interrupted)?, self.position);
-        let ((records, position), reader) =
-            self.thread.run(move || Ok((fill(&mut reader, start, max_records, step)?, reader))).await?;
+        let ((records, position), reader) = self.thread.run(move || Ok((read(&mut reader, start)?, reader))).await?;
         self.position = position;
         let input = self.reader.insert(reader).input();
         self.length = input.length();

@@ -25,7 +25,11 @@ impl<F: BatchFormat> Reader for JsonBatches<F> {
 }
 
 impl<F: BatchFormat> Decode<F::Batch> for JsonBatches<F> {
-    fn decode(&mut self, demand: Demand, out: &mut Vec<FileRecord<F::Batch>>) -> Result<(), FileSourceError> {
+    fn decode(
+        &mut self,
+        demand: Demand<'_, F::Batch>,
+        out: &mut Vec<FileRecord<F::Batch>>,
+    ) -> Result<(), FileSourceError> {
         let format = &*self.format;
         let convert = |block: &Block<'_>| {
             let lines: Vec<_> = block.lines().take_while(|line| !line.trim_ascii().is_empty()).collect();

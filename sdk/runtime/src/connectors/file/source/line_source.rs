@@ -194,7 +194,7 @@ impl TextLines {
 
     pub(super) fn read_blocks<T: Send>(
         &mut self,
-        demand: Demand,
+        demand: Demand<'_, T>,
         convert: impl Fn(&Block<'_>) -> Converted<T> + Sync,
         out: &mut Vec<FileRecord<T>>,
     ) -> Result<bool, FileSourceError> {
@@ -225,13 +225,14 @@ impl<T: 'static> Reader for ParsedLines<T> {
 }
 
 impl<T: 'static> Decode<T> for ParsedLines<T> {
-    fn decode(&mut self, demand: Demand, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError>
+    fn decode(&mut self, demand: Demand<'_, T>, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError>
     where
         T: Send,
     {
         let parse = self.parse;
-        let convert =
-            |block: &Block<'_>| block.rows(|line| (!line.trim_ascii().is_empty()).then(|| parse(line).ok())?);
+        let convert = |block: &Block<'_>| {
+            block.rows(demand.format, |line| (!line.trim_ascii().is_empty()).then(|| parse(line).ok())?)
+        };
         if !self.lines.read_blocks(demand, convert, out)? {
             out.extend(self.lines.next_record(parse)?);
         }

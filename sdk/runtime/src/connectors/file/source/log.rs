@@ -141,7 +141,7 @@ impl<T: Send + 'static> LogReader<T> {
     }
 
     /// Reads from this generation, wherever it has moved.
-    fn decode_here(&mut self, demand: Demand, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError> {
+    fn decode_here(&mut self, demand: Demand<'_, T>, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError> {
         let at = self.file.input().position();
         if self.first_line.is_none() {
             self.first_line = self.file.input().first_line();
@@ -220,7 +220,7 @@ impl<T: Send + 'static> Reader for LogReader<T> {
 }
 
 impl<T: Send + 'static> Decode<T> for LogReader<T> {
-    fn decode(&mut self, demand: Demand, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError> {
+    fn decode(&mut self, demand: Demand<'_, T>, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError> {
         let before = out.len();
         self.decode_here(demand, out)?;
         if out.len() > before {

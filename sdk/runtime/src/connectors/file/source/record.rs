@@ -3,7 +3,10 @@
 use std::{fmt, ops::Range, path::Path, sync::Arc};
 
 use super::{MAX_BAD_BYTES, facts::FileFacts, input::Input};
-use crate::{connector::RecordSize, job::DeadLetter};
+use crate::{
+    connector::{BlockRead, EncodedBlock, Read, RecordSize},
+    job::DeadLetter,
+};
 
 /// A record of a [`FileSource`](super::FileSource) or [`DirectorySource`](super::DirectorySource).
 #[derive(Clone)]
@@ -24,11 +27,18 @@ struct Shared {
     content: Arc<[u8]>,
     /// Set for a batch, which has an origin of its own.
     size: Option<RecordSize>,
+    /// Set for lines that have been encoded. Their record has no value, and never leaves the source.
+    encoded: Option<EncodedBlock>,
 }
 
 impl Origin {
     pub(super) fn of_text(file: Arc<FileFacts>, text: Arc<str>, size: Option<RecordSize>) -> Self {
-        Self(Arc::new(Shared { file, content: text.into(), size }))
+        Self(Arc::new(Shared { file, content: text.into(), size, encoded: None }))
+    }
+
+    pub(super) fn encoded<T>(mut self, block: EncodedBlock, line: u64, span: Range<usize>) -> FileRecord<T> {
+        Arc::make_mut(&mut self.0).encoded = Some(block);
+        FileRecord { value: Err(Box::default()), line, origin: self, span }
     }
 
     #[inline]
@@ -39,7 +49,12 @@ impl Origin {
 
 impl<T> FileRecord<T> {
     pub(super) fn single(value: Result<T, String>, input: &Input, line: u64, content: &[u8]) -> Self {
-        let origin = Origin(Arc::new(Shared { file: input.facts().clone(), content: content.into(), size: None }));
+        let origin = Origin(Arc::new(Shared {
+            file: input.facts().clone(),
+            content: content.into(),
+            size: None,
+            encoded: None,
+        }));
         Self { value: value.map_err(Into::into), line, origin, span: 0..content.len() }
     }
 
@@ -59,6 +74,19 @@ impl<T> FileRecord<T> {
         Arc::make_mut(&mut self.origin.0).size =
             self.value.as_ref().ok().map(|value| RecordSize::new(1, memory(value)));
         self
+    }
+
+    /// Takes the result of a read in which all records are encoded, or none is.
+    pub(super) fn into_read(read: Read<Self>) -> BlockRead<Self> {
+        match read {
+            Read::Records(records) if records.first().is_some_and(|first| first.origin.0.encoded.is_some()) => {
+                BlockRead::Encoded {
+                    inputs: records.iter().map(|record| record.rows() as usize).sum(),
+                    blocks: records.iter().filter_map(|record| record.origin.0.encoded.clone()).collect(),
+                }
+            }
+            plain => BlockRead::Plain(plain),
+        }
     }
 
     pub(super) fn size(&self) -> Option<RecordSize> {

@@ -80,7 +80,11 @@ impl<F: RowFile> Reader for RowDecoder<F> {
 }
 
 impl<F: RowFile> Decode<F::Batch> for RowDecoder<F> {
-    fn decode(&mut self, demand: Demand, out: &mut Vec<FileRecord<F::Batch>>) -> Result<(), FileSourceError> {
+    fn decode(
+        &mut self,
+        demand: Demand<'_, F::Batch>,
+        out: &mut Vec<FileRecord<F::Batch>>,
+    ) -> Result<(), FileSourceError> {
         let unread = self.input.unread_rows();
         let Some(file) = self.file.as_mut().filter(|_| unread > 0) else { return Ok(()) };
         let row = self.input.position().lines;

@@ -97,7 +97,7 @@ fn scan_file<T: Send + 'static>(
     let mut bytes = 0;
     loop {
         // One step at a time, so that an error does not discard the records before it.
-        let demand = Demand { records: usize::from(u16::MAX), is_batched: true };
+        let demand = Demand { records: usize::from(u16::MAX), is_batched: true, format: None };
         let (records, end) = fill(&mut decoder, at, 1, |decoder, _, out| decoder.decode(demand, out))?;
         bytes += end.offset.saturating_sub(at.offset);
         at = end;

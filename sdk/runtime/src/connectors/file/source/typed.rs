@@ -23,7 +23,7 @@ use super::{
     thread::FileThread,
 };
 use crate::{
-    connector::Replacement,
+    connector::{BlockFormat, BlockRead, Replacement},
     error::Cause,
     job::{
         DeadLetter, JobError, JobSource, LineSample, Read, Relocate, Relocation, Replay, Runner, Source,
@@ -35,22 +35,47 @@ use crate::{
 pub(super) const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// What one call of a decoder may return.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Demand {
+pub(super) struct Demand<'a, T> {
     pub(super) records: usize,
     /// Whether a record may hold several rows.
     pub(super) is_batched: bool,
+    /// If set, the call may return only [encoded](FileRecord::into_read) records instead.
+    pub(super) format: Option<&'a BlockFormat<FileRecord<T>>>,
 }
 
-impl Demand {
+impl<T> Clone for Demand<'_, T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T> Copy for Demand<'_, T> {}
+
+impl<T> Demand<'_, T> {
     pub(super) const fn rows(records: usize) -> Self {
-        Self { records, is_batched: false }
+        Self { records, is_batched: false, format: None }
+    }
+}
+
+impl<T: Send + 'static> Demand<'_, T> {
+    /// Reads a batch like [`fill`]. With a format it makes one call, so that all records are encoded or none is.
+    pub(super) fn fill(
+        self,
+        decoder: &mut Decoder<T>,
+        start: FilePosition,
+    ) -> Result<(Vec<FileRecord<T>>, FilePosition), FileSourceError> {
+        match self.format {
+            Some(_) => fill(decoder, start, 1, |decoder, _, out| decoder.decode(self, out)),
+            None => fill(decoder, start, self.records, |decoder, records, out| {
+                decoder.decode(Self { records, ..self }, out)
+            }),
+        }
     }
 }
 
 pub(super) trait Decode<T>: Reader {
     /// Appends at least one record and stops directly after the last. Appends none at the end of the file.
-    fn decode(&mut self, demand: Demand, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError>
+    fn decode(&mut self, demand: Demand<'_, T>, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError>
     where
         T: Send;
 
@@ -149,6 +174,34 @@ impl<T: Send + 'static> FileSource<T> {
         }
     }
 
+    async fn read_as(
+        &mut self,
+        max_records: usize,
+        format: Option<BlockFormat<FileRecord<T>>>,
+    ) -> Result<Read<FileRecord<T>>, Cause> {
+        let is_batched = self.batching.is_batched();
+        let fill = move |decoder: &mut Decoder<T>, start| {
+            Demand { records: max_records, is_batched, format: format.as_ref() }.fill(decoder, start)
+        };
+        let Cursor { ref path, tail, position, .. } = self.cursor;
+        self.survey.run(|| Start::File(path.clone(), tail, position)).await?;
+        let read = self.cursor.read_with(fill).await;
+        self.survey.check()?;
+        let read = match read {
+            Err(error) => return Err(self.examine(error, self.cursor.position).await),
+            Ok(read) => read,
+        };
+        if let Read::Records(records) = &read {
+            if self.sample.is_unread {
+                self.sample.leave();
+            }
+            self.sample.has_earlier_files |= self.first_file.lock().is_ok_and(|first| first.is_some());
+            sample_records(&mut self.sample, records);
+            self.sample.length = self.cursor.text_length();
+        }
+        Ok(read)
+    }
+
     /// Adds the facts that an error's remedy depends on.
     async fn examine(&mut self, error: Cause, at: FilePosition) -> Cause {
         match error.as_error().downcast_ref() {
@@ -200,26 +253,15 @@ impl<T: Send + 'static> Source for FileSource<T> {
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
-        let is_batched = self.batching.is_batched();
-        let step =
-            move |decoder: &mut Decoder<T>, records, out: &mut _| decoder.decode(Demand { records, is_batched }, out);
-        let Cursor { ref path, tail, position, .. } = self.cursor;
-        self.survey.run(|| Start::File(path.clone(), tail, position)).await?;
-        let read = self.cursor.read(max_records, step).await;
-        self.survey.check()?;
-        let read = match read {
-            Err(error) => return Err(self.examine(error, self.cursor.position).await),
-            Ok(read) => read,
-        };
-        if let Read::Records(records) = &read {
-            if self.sample.is_unread {
-                self.sample.leave();
-            }
-            self.sample.has_earlier_files |= self.first_file.lock().is_ok_and(|first| first.is_some());
-            sample_records(&mut self.sample, records);
-            self.sample.length = self.cursor.text_length();
-        }
-        Ok(read)
+        self.read_as(max_records, None).await
+    }
+
+    async fn read_blocks(
+        &mut self,
+        max_records: usize,
+        format: &BlockFormat<FileRecord<T>>,
+    ) -> Result<BlockRead<FileRecord<T>>, Cause> {
+        self.read_as(max_records, Some(format.clone())).await.map(FileRecord::into_read)
     }
 
     async fn relocate(

@@ -1,6 +1,6 @@
 //! One attempt to stage a range of inputs in a new transaction.
 
-use std::ops::Range;
+use std::{collections::VecDeque, ops::Range};
 
 use super::{Failure, Interrupt, Search, stride::Stride};
 use crate::{
@@ -16,11 +16,18 @@ use crate::{
 /// Rejections are slow, so a large checkpoint is checked against the budget before its end.
 const LETTERS_PER_BUDGET_CHECK: usize = 10_000;
 
-/// A chunk of inputs that was not staged, although the transaction is intact.
-struct Declined {
-    error: RuntimeError,
-    /// The offset in the chunk of the input that the sink named.
-    suspect: Option<usize>,
+/// A sink that leaves out rejected records gets chunks of this many batches, so that it can encode while it waits.
+const BATCHES_PER_SIFTED_CHUNK: usize = 8;
+
+/// The result of a chunk of inputs that has left the transaction intact.
+enum Tried {
+    /// It is staged, except for these rejected inputs.
+    Staged(Vec<(usize, RuntimeError)>),
+    Declined {
+        error: RuntimeError,
+        /// The offset in the chunk of the input that the sink named.
+        suspect: Option<usize>,
+    },
 }
 
 impl<C: Checkpoints> Search<'_, '_, C> {
@@ -54,40 +61,61 @@ impl<C: Checkpoints> Search<'_, '_, C> {
     }
 
     /// Stages each input or its dead letter. Returns the inputs that were postponed for a missing reference.
-    async fn stage_in_order(&mut self, mut queue: &[usize], may_postpone: bool) -> Result<Vec<usize>, Interrupt> {
-        let (mut stride, mut postponed) = (Stride::new(), Vec::new());
+    async fn stage_in_order(&mut self, queue: &[usize], may_postpone: bool) -> Result<Vec<usize>, Interrupt> {
+        let mut queue = VecDeque::from(queue.to_vec());
+        let mut stride = Stride::new();
+        let mut postponed = Vec::new();
+        let mut batches = 1;
         while !queue.is_empty() {
             self.report_progress();
-            let (chunk, rest) = queue.split_at(self.chunk_len(queue, stride.limit()));
-            let Some(Declined { error, suspect }) = self.try_chunk(chunk).await? else {
-                stride.accepted(chunk.len());
-                queue = rest;
-                continue;
+            let chunk = self.next_chunk(&queue, stride.limit(), batches);
+            let (error, suspect) = match self.try_chunk(&chunk).await? {
+                Tried::Declined { error, suspect } => (error, suspect),
+                Tried::Staged(rejected) => {
+                    stride.accepted(chunk.len());
+                    queue.drain(..chunk.len());
+                    // Their dead letters are staged next.
+                    rejected.iter().rev().for_each(|(input, _)| queue.push_front(*input));
+                    for (input, error) in rejected {
+                        self.reject(input, error).await?;
+                        batches = BATCHES_PER_SIFTED_CHUNK;
+                    }
+                    continue;
+                }
             };
             stride.rejected(chunk.len(), suspect);
-            let &[input] = chunk else { continue };
+            let &[input] = chunk.as_slice() else { continue };
             if may_postpone && error.staging_scope() == Some(ErrorScope::Reference) {
-                postponed.push(input);
-                queue = rest;
-            } else if !self.rejects.traits.has_handler {
-                return Err(Interrupt::Unhandled(input, error));
-            } else if self.rejected.insert(input, error.clone()).is_some() {
-                return Err(JobError::Rejected(self.rejection(input, error).await?.1).into());
-            } else if self.rejected.len().is_multiple_of(LETTERS_PER_BUDGET_CHECK) {
-                self.check_budget(self.reached, Load::Established)?;
+                postponed.extend(queue.pop_front());
+            } else {
+                self.reject(input, error).await?;
             }
         }
         Ok(postponed)
     }
 
-    /// As many inputs as fill one batch of the sink, and at least one.
-    fn chunk_len(&mut self, queue: &[usize], limit: usize) -> usize {
-        let (mut records, batch_records) = (0, self.checkpoints.sink().batch_records());
+    /// Makes a dead letter stand for the input from now on.
+    async fn reject(&mut self, input: usize, error: RuntimeError) -> Result<(), Interrupt> {
+        if !self.rejects.traits.has_handler {
+            return Err(Interrupt::Unhandled(input, error));
+        } else if self.rejected.insert(input, error.clone()).is_some() {
+            return Err(JobError::Rejected(self.rejection(input, error).await?.1).into());
+        } else if self.rejected.len().is_multiple_of(LETTERS_PER_BUDGET_CHECK) {
+            self.check_budget(self.reached, Load::Established)?;
+        }
+        Ok(())
+    }
+
+    /// As many inputs as fill this many batches of the sink, and at least one.
+    fn next_chunk(&mut self, queue: &VecDeque<usize>, limit: usize, batches: usize) -> Vec<usize> {
+        let max_records = self.checkpoints.sink().batch_records().saturating_mul(batches);
+        let mut records = 0;
         let fits = |input: &&usize| {
             records += self.groups.get(**input).map_or(0, |group| group.count);
-            records <= batch_records
+            records <= max_records
         };
-        queue.iter().take(limit).take_while(fits).count().max(1)
+        let count = queue.iter().take(limit).take_while(fits).count().max(1);
+        queue.iter().take(count).copied().collect()
     }
 
     /// The outputs that stand for an input in this pass.
@@ -98,7 +126,7 @@ impl<C: Checkpoints> Search<'_, '_, C> {
         if is_rejected { self.letters.get_mut(&input) } else { self.groups.get_mut(input) }
     }
 
-    async fn try_chunk(&mut self, chunk: &[usize]) -> Result<Option<Declined>, Interrupt> {
+    async fn try_chunk(&mut self, chunk: &[usize]) -> Result<Tried, Interrupt> {
         self.produce_outputs(chunk).await?;
         self.reached = chunk.iter().fold(self.reached, |reached, input| reached.max(input + 1));
         let mut portions = Vec::with_capacity(chunk.len());
@@ -114,16 +142,20 @@ impl<C: Checkpoints> Search<'_, '_, C> {
             ends.push(sent);
         }
         if sent == 0 {
-            return Ok(None);
+            return Ok(Tried::Staged(Vec::new()));
         }
+        // The sink can leave out a record only if that is all of an input, and its replacement goes to another sink.
+        let may_sift = self.rejects.traits.has_handler && self.rejects.inputs.has_letters() && sent == portions.len();
+        let mut sifted = Vec::new();
         let mut records = self.slots.take(portions.iter().filter_map(|portion| portion.slot));
         let find_letters = self.rejects.traits.find_letters;
-        let (written, _) = measure(self.checkpoints.sink().sink(), find_letters, &records);
+        let (mut written, _) = measure(self.checkpoints.sink().sink(), find_letters, &records);
         if let Some((_, letter)) = find_letters(&records).last() {
             self.rejects.last_rejected.clone_from(&letter.position);
         }
         self.piece.sent = self.piece.sent.map(|sent| sent + chunk.len());
-        let staged = self.checkpoints.sink().try_stage(&mut records, &mut checked).await;
+        let staged =
+            self.checkpoints.sink().try_stage(&mut records, &mut checked, may_sift.then_some(&mut sifted)).await;
         let is_kept = records.len() == sent;
         if is_kept {
             self.slots.put(portions, vec![records]);
@@ -135,11 +167,17 @@ impl<C: Checkpoints> Search<'_, '_, C> {
         }
         match staged {
             Ok(Ok(())) => {
+                written.records_out -= sifted.len() as u64;
+                written.rows_out -= sifted.len() as u64;
                 self.written = self.written + written;
-                Ok(None)
+                let of_input = |(index, error)| {
+                    let input = chunk.get(ends.partition_point(|end| *end <= index))?;
+                    Some((*input, RuntimeError::Sink { call: "sink.write", error }))
+                };
+                Ok(Tried::Staged(sifted.into_iter().filter_map(of_input).collect()))
             }
             Ok(Err(error)) if matches!(error.staging_scope(), Some(ErrorScope::Record | ErrorScope::Reference)) => {
-                Ok(Some(Declined { suspect: named_offset(&error, &ends), error }))
+                Ok(Tried::Declined { suspect: named_offset(&error, &ends), error })
             }
             Ok(Err(error)) | Err(error) => {
                 let suspect = named_offset(&error, &ends).and_then(|offset| chunk.get(offset).copied());

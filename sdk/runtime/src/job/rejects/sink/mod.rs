@@ -21,7 +21,7 @@ use super::{
 use crate::{
     connector::{
         Capabilities, CheckpointHint, Decider, SinkWriter, TwoPhaseSink,
-        erased::{Batch, BatchSize, DynCommitter, DynSink, DynWriter, erase_sink},
+        erased::{AnyBlockFormat, Batch, BatchSize, DynCommitter, DynSink, DynWriter, erase_sink},
     },
     connectors::composite::{Composite, CompositeWriter},
     error::{Cause, ErrorScope, SinkError},
@@ -33,16 +33,17 @@ pub(in crate::job) struct JobSinks {
     pub(in crate::job) items: ItemType,
     measure: Box<dyn Fn(&Batch) -> BatchSize + Send + Sync>,
     letters: Option<Composite<DeadLetter>>,
+    block_format: Option<AnyBlockFormat>,
 }
 
 impl JobSinks {
-    pub(in crate::job) fn new<S: TwoPhaseSink>(output: S) -> Self {
+    pub(in crate::job) fn new<S: TwoPhaseSink>(output: S, block_format: Option<AnyBlockFormat>) -> Self {
         let sink = Arc::new(output);
         let output = erase_sink(sink.clone());
         let measure = move |items: &Batch| {
             BatchSize::of(items.as_slice(), |item: &Item<S::Record>| sink.record_size(item.as_ref().ok()?))
         };
-        Self { output, items: ItemType::of::<S::Record>(), measure: Box::new(measure), letters: None }
+        Self { output, items: ItemType::of::<S::Record>(), measure: Box::new(measure), letters: None, block_format }
     }
 
     pub(in crate::job) fn with_letters(self, letters: Composite<DeadLetter>) -> Result<Self, Cause> {
@@ -96,6 +97,10 @@ impl DynSink for JobSinks {
 
     fn measure(&self, records: &Batch) -> BatchSize {
         (self.measure)(records)
+    }
+
+    fn block_format(&self) -> Option<AnyBlockFormat> {
+        self.block_format.clone()
     }
 
     async fn writer(&self) -> Result<Box<dyn DynWriter>, SinkError> {

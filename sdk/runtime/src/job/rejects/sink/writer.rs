@@ -10,7 +10,7 @@ use super::handle::JobHandle;
 use crate::{
     connector::{
         SinkWriter, TxnContext, WriterCapabilities,
-        erased::{Batch, DynWriter, Handle},
+        erased::{Batch, DynWriter, Handle, Rejected},
     },
     connectors::composite::CompositeWriter,
     error::{ErrorScope, SinkError},
@@ -67,6 +67,11 @@ fn locate(batch: &Parts, error: SinkError) -> SinkError {
     error.at_record(batch.indexes.iter().fold(index, |index, letter| index.saturating_add((*letter <= index).into())))
 }
 
+enum Call<'a> {
+    Write,
+    Try(Option<&'a mut Rejected>),
+}
+
 pub(super) struct Writer {
     output: Box<dyn DynWriter>,
     letters: Option<CompositeWriter<DeadLetter>>,
@@ -91,11 +96,11 @@ impl Writer {
         txn: &TxnContext,
         handle: &mut Handle,
         items: &mut Batch,
-        is_trial: bool,
+        call: Call<'_>,
     ) -> Result<Result<(), SinkError>, SinkError> {
         let count = items.len();
         (self.items.split)(items, &mut self.batch);
-        let staged = self.stage(txn, handle.typed_mut(), is_trial).await;
+        let staged = self.stage(txn, handle.typed_mut(), call).await;
         if self.batch.outputs.len() + self.batch.letters.len() == count {
             (self.items.join)(&mut self.batch, items);
         }
@@ -107,7 +112,7 @@ impl Writer {
         &mut self,
         txn: &TxnContext,
         handle: &mut JobHandle,
-        is_trial: bool,
+        call: Call<'_>,
     ) -> Result<Result<(), SinkError>, SinkError> {
         let batch = &mut self.batch;
         let first_letter = batch.indexes.first().copied();
@@ -116,8 +121,15 @@ impl Writer {
         }
         let written = if batch.outputs.is_empty() && first_letter.is_some() {
             Ok(Ok(()))
-        } else if is_trial {
-            self.output.try_write(txn, &mut handle.output, &mut batch.outputs).await
+        } else if let Call::Try(rejected) = call {
+            // The letters of rejected records are staged later, so none in this batch may follow an output.
+            let letters = batch.indexes.len();
+            let are_letters_first = batch.indexes.last().is_none_or(|last| last + 1 == letters);
+            let mut rejected = rejected.filter(|_| are_letters_first);
+            let tried =
+                self.output.try_write(txn, &mut handle.output, &mut batch.outputs, rejected.as_deref_mut()).await;
+            rejected.into_iter().flatten().for_each(|(index, _)| *index += letters);
+            tried
         } else {
             self.output.write_borrowed(txn, &mut handle.output, &mut batch.outputs).await.map(Ok)
         };
@@ -154,7 +166,10 @@ impl DynWriter for Writer {
         handle: &mut Handle,
         records: &mut Batch,
     ) -> Result<(), SinkError> {
-        self.stage_items(txn, handle, records, false).await?
+        if records.blocks().is_some() {
+            return self.output.write_borrowed(txn, &mut handle.typed_mut::<JobHandle>().output, records).await;
+        }
+        self.stage_items(txn, handle, records, Call::Write).await?
     }
 
     fn check_record(&mut self, record: &dyn Any) -> Result<(), SinkError> {
@@ -170,8 +185,9 @@ impl DynWriter for Writer {
         txn: &TxnContext,
         handle: &mut Handle,
         records: &mut Batch,
+        rejected: Option<&mut Rejected>,
     ) -> Result<Result<(), SinkError>, SinkError> {
-        self.stage_items(txn, handle, records, true).await
+        self.stage_items(txn, handle, records, Call::Try(rejected)).await
     }
 
     async fn undo_write(&mut self, _: &TxnContext, _: &mut Handle) -> Result<(), SinkError> {

@@ -64,6 +64,15 @@ impl Index {
         })
     }
 
+    /// Whether it has this name, identifies rows, and covers only columns among these.
+    pub(in crate::sink) fn is_plain(&self, name: &str, columns: &[String]) -> bool {
+        self.name == name && self.defect.is_none() && self.columns.iter().all(|column| columns.contains(column))
+    }
+
+    pub(in crate::sink) fn has_column(&self, name: &String) -> bool {
+        self.columns.contains(name)
+    }
+
     /// The condition that the key of table `t` equals the first columns of the [batch](super::batch) `u`.
     pub(in crate::sink) fn matches(&self, key: &[&Column]) -> String {
         let equals = |(at, column): (usize, &&Column)| {

@@ -1,5 +1,6 @@
 //! An open database transaction: rows are buffered and sent by COPY or keyed statements, with no savepoint.
 
+mod conflicts;
 mod copying;
 mod keyed;
 mod small;
@@ -15,7 +16,7 @@ use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 
 pub(super) use self::small::{Attempt, Checked};
-use self::{copying::Copying, trial::Trial};
+use self::{conflicts::Sifting, copying::Copying, trial::Trial};
 use super::{
     binary::Wire,
     blame::Fault,
@@ -68,6 +69,7 @@ pub(super) struct Transaction {
     /// Rows sent so far.
     pub(super) rows: u64,
     trial: Option<Trial>,
+    sifting: Sifting,
     pub(super) filled: FilledTables,
     /// The marker of a direct commit follows the last row.
     is_marked: bool,
@@ -97,6 +99,7 @@ impl Transaction {
             moves: Runs::default(),
             rows: 0,
             trial: None,
+            sifting: Sifting::default(),
             filled,
             is_marked: false,
         }

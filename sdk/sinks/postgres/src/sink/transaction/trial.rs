@@ -6,7 +6,10 @@
 //! Short COPY statements cost the server about twice as much per row as a long one. So if no row can depend on another,
 //! batches are only screened: a WHERE clause drops the valid rows, and they are sent in one COPY at the end.
 
-use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed};
+use std::{
+    collections::BTreeMap,
+    sync::{PoisonError, atomic::Ordering::Relaxed},
+};
 
 use bytes::Bytes;
 use ratified_runtime::{ErrorScope, SinkError};
@@ -85,13 +88,7 @@ impl Transaction {
         {
             return Ok(Err(error.clone().at_record(0)));
         }
-        self.is_marked = false;
-        self.drain().await?;
-        if let Some(statements) =
-            self.trial.as_mut().map_or(Some("SAVEPOINT trial; SAVEPOINT batch"), Trial::next_batch)
-        {
-            self.line.queue(statements.to_owned());
-        }
+        self.begin_batch().await?;
         let tried = self.insert_batch(encoder, records).await;
         self.buffers.take();
         if tried.is_err() {
@@ -113,6 +110,34 @@ impl Transaction {
         }
     }
 
+    /// Ends the last batch, and queues the savepoint of another. That one is rolled back unless it is accepted.
+    pub(super) async fn begin_batch(&mut self) -> Result<(), Fault> {
+        self.is_marked = false;
+        self.drain().await?;
+        if let Some(statements) =
+            self.trial.as_mut().map_or(Some("SAVEPOINT trial; SAVEPOINT batch"), Trial::next_batch)
+        {
+            self.line.queue(statements.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Accepts a batch that has stored this many rows in one target.
+    pub(super) fn accept_batch(&mut self, table: usize, count: usize) {
+        let trial = self.trial.get_or_insert_default();
+        trial.is_screening = Some(false);
+        trial.last = Some((count > 0).then(|| Run { table, count, bytes: Bytes::new() }).into_iter().collect());
+    }
+
+    pub(super) fn note_accepted(&mut self, target: &Target, rows: &[u8]) {
+        self.trial.get_or_insert_default().suspects.accepted(target, rows);
+        self.filled.add(&target.table);
+    }
+
+    pub(super) fn is_screening(&self) -> bool {
+        self.trial.as_ref().is_some_and(|trial| trial.is_screening == Some(true))
+    }
+
     pub(in crate::sink) fn undo_write(&mut self) {
         if let Some(trial) = &mut self.trial {
             trial.last = None;
@@ -120,7 +145,7 @@ impl Transaction {
     }
 
     /// Buffers the records, and returns the target and the record of each row.
-    async fn buffer_batch<R: 'static>(
+    pub(super) async fn buffer_batch<R: 'static>(
         &mut self,
         encoder: &mut Encoder<R>,
         records: &mut [R],
@@ -172,6 +197,10 @@ impl Transaction {
                 None => self.try_run(target, bytes.clone(), rows.count).await,
             };
             if let Err(fault) = tried {
+                if let Some(index) = &fault.violated_key {
+                    let mut last = self.settings.violated_key.lock().unwrap_or_else(PoisonError::into_inner);
+                    *last = Some((target.table.clone(), index.clone()));
+                }
                 let earlier: usize = runs.iter().filter(|run| run.table == table).map(|run| run.count).sum();
                 let mut of_table = tables.iter().filter(|(other, _)| *other == table);
                 let row = fault.row.and_then(|row| text::lines(&bytes).nth(row));
@@ -183,8 +212,7 @@ impl Transaction {
                     None => fault,
                 });
             }
-            self.trial.get_or_insert_default().suspects.accepted(target, &bytes);
-            self.filled.add(&target.table);
+            self.note_accepted(target, &bytes);
             runs.push(Run {
                 table,
                 count: rows.count,
@@ -213,7 +241,7 @@ impl Transaction {
         Err(fault)
     }
 
-    async fn try_run(&mut self, target: &Target, bytes: Bytes, count: usize) -> Result<(), Fault> {
+    pub(super) async fn try_run(&mut self, target: &Target, bytes: Bytes, count: usize) -> Result<(), Fault> {
         let settings = self.settings.clone();
         let classify = |failure, target: &Target| Fault::of_row(failure, target, &settings);
         if target.keyed.is_none() {

@@ -94,7 +94,11 @@ impl<F: BatchFormat> Decode<F::Batch> for BatchReader<F> {
         self.rows.lacks_header()
     }
 
-    fn decode(&mut self, demand: Demand, out: &mut Vec<FileRecord<F::Batch>>) -> Result<(), FileSourceError> {
+    fn decode(
+        &mut self,
+        demand: Demand<'_, F::Batch>,
+        out: &mut Vec<FileRecord<F::Batch>>,
+    ) -> Result<(), FileSourceError> {
         let (format, decimal_comma) = (&*self.format, self.rows.decimal_comma());
         let has_ambiguous_points = self.rows.has_ambiguous_points();
         let is_read = self.rows.read_blocks(demand, out, |plain, block: &Block<'_>| {

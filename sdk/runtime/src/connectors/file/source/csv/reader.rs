@@ -84,13 +84,13 @@ impl<T: DeserializeOwned> Decode<T> for RowReader {
         Self::lacks_header(self)
     }
 
-    fn decode(&mut self, demand: Demand, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError>
+    fn decode(&mut self, demand: Demand<'_, T>, out: &mut Vec<FileRecord<T>>) -> Result<(), FileSourceError>
     where
         T: Send,
     {
         let is_read = self.read_blocks(demand, out, |plain, block| {
             let mut cells = Vec::with_capacity(plain.columns().len());
-            block.rows(|line| plain.parse(line, &mut cells))
+            block.rows(demand.format, |line| plain.parse(line, &mut cells))
         })?;
         if !is_read {
             let decimal_comma = self.decimal_comma();
@@ -122,7 +122,7 @@ impl RowReader {
     /// Appends the records of the next plain rows. Returns `false` if the next row needs [`Self::next_record`].
     pub(super) fn read_blocks<T: Send>(
         &mut self,
-        demand: Demand,
+        demand: Demand<'_, T>,
         out: &mut Vec<FileRecord<T>>,
         convert: impl Fn(PlainRows<'_>, &Block<'_>) -> Converted<T> + Sync,
     ) -> Result<bool, FileSourceError> {

@@ -39,6 +39,7 @@ use super::{
 };
 use crate::{
     connector::is_durable,
+    connector::{BlockFormat, BlockRead},
     error::Cause,
     job::{
         DeadLetter, JobError, JobSource, LagProbe, OwnFiles, Read, Relocate, Relocation, Replay, Runner, Source,
@@ -262,6 +263,27 @@ pub(super) fn scan<T: Send + 'static>(
     }
 }
 
+impl<T: Send + 'static> DirectorySource<T> {
+    async fn read_as(
+        &mut self,
+        max_records: usize,
+        format: Option<BlockFormat<FileRecord<T>>>,
+    ) -> Result<Read<FileRecord<T>>, Cause> {
+        let interrupted = || Cause::new(FileSourceError::Interrupted { path: self.settings.path.clone() });
+        let mut reader = self.reader.take().ok_or_else(interrupted)?;
+        reader.is_batched = self.batching.is_batched();
+        reader.block_format = format;
+        self.survey.run(|| Start::Directory(Box::new(self.settings.clone()), self.position.clone())).await?;
+        let read = self.thread.run(move || Ok((reader.read(max_records)?, reader))).await;
+        self.survey.check()?;
+        let (read, mut reader) = read.map_err(with_skip)?;
+        reader.block_format = None;
+        self.settings.save_pages().await?;
+        self.position = self.reader.insert(reader).position.clone();
+        Ok(read)
+    }
+}
+
 impl<T> fmt::Debug for DirectorySource<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DirectorySource").field("settings", &self.settings).finish_non_exhaustive()
@@ -297,16 +319,15 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
-        let interrupted = || Cause::new(FileSourceError::Interrupted { path: self.settings.path.clone() });
-        let mut reader = self.reader.take().ok_or_else(interrupted)?;
-        reader.is_batched = self.batching.is_batched();
-        self.survey.run(|| Start::Directory(Box::new(self.settings.clone()), self.position.clone())).await?;
-        let read = self.thread.run(move || Ok((reader.read(max_records)?, reader))).await;
-        self.survey.check()?;
-        let (read, reader) = read.map_err(with_skip)?;
-        self.settings.save_pages().await?;
-        self.position = self.reader.insert(reader).position.clone();
-        Ok(read)
+        self.read_as(max_records, None).await
+    }
+
+    async fn read_blocks(
+        &mut self,
+        max_records: usize,
+        format: &BlockFormat<FileRecord<T>>,
+    ) -> Result<BlockRead<FileRecord<T>>, Cause> {
+        self.read_as(max_records, Some(format.clone())).await.map(FileRecord::into_read)
     }
 
     fn position(&self) -> DirectoryPosition {

@@ -17,10 +17,9 @@ use super::{
     rewrite::OnRewrite,
 };
 use crate::{
-    connector::{Read, SourceProgress},
+    connector::{BlockFormat, Read, SourceProgress},
     connectors::file::source::{
         FileRecord, FileSourceError,
-        cursor::fill,
         typed::{Decoder, Demand, Format},
     },
 };
@@ -50,6 +49,8 @@ pub(super) struct DirectoryReader<T> {
     queued_bytes: u64,
     bytes_read: u64,
     pub(super) is_batched: bool,
+    /// Set during a read that may encode its records.
+    pub(super) block_format: Option<BlockFormat<FileRecord<T>>>,
 }
 
 impl<T: Send + 'static> DirectoryReader<T> {
@@ -101,6 +102,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
             queued_bytes,
             bytes_read,
             is_batched: false,
+            block_format: None,
         })
     }
 
@@ -336,11 +338,9 @@ impl<T: Send + 'static> DirectoryReader<T> {
             let has_returned_more = visit.reached != current.at;
             return self.check_gone(current, has_returned_more).map(|()| Vec::new());
         };
-        let is_batched = self.is_batched;
+        let demand = Demand { records: max, is_batched: self.is_batched, format: self.block_format.as_ref() };
         let decoded = decoder.input().decoded_bytes;
-        let (records, end) = fill(&mut decoder, current.at, max, |decoder, max, out| {
-            decoder.decode(Demand { records: max, is_batched }, out)
-        })?;
+        let (records, end) = demand.fill(&mut decoder, current.at)?;
         self.bytes_read += end.offset.saturating_sub(current.at.offset) + (decoder.input().decoded_bytes - decoded);
         (*current, self.decoder) = (Current { at: end, ..visit.start.clone() }, Some(decoder));
         if end.offset >= visit.reached.offset {

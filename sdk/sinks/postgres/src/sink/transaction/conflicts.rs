@@ -1,0 +1,266 @@
+//! Stages a batch with duplicate keys in one pass, instead of failing and repeating a COPY for each of them.
+//!
+//! One query for each piece of the batch finds the keys that exist. The other rows are copied while the next piece is
+//! encoded. Each suspect is then inserted alone, and counts as rejected only if the server reports that key as violated.
+//! After any other outcome the batch is rolled back, and takes the ordinary [trial](super::trial).
+
+use std::{
+    collections::HashSet,
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+    sync::{Arc, PoisonError},
+};
+
+use bytes::Bytes;
+use ratified_runtime::{ErrorScope, SinkError};
+use tokio_postgres::types::{ToSql, Type};
+
+use super::{Transaction, copying::MIN_BINARY_ROWS};
+use crate::{
+    database::{Failure, Session},
+    sink::{
+        binary::{Array, Wire},
+        blame::Fault,
+        columns::Column,
+        encode::Encoder,
+        keyed::{self, Index},
+        table::Table,
+        targets::Target,
+        text,
+    },
+};
+
+/// The records that are encoded while the server copies the previous ones.
+const PIECE_RECORDS: usize = 1024;
+/// The rows that are converted and sent at once, so that the server starts early.
+const SENT_ROWS: usize = 256;
+
+/// Whether a transaction looks for duplicates in advance.
+#[derive(Default)]
+pub(super) enum Sifting {
+    #[default]
+    Unplanned,
+    Planned(Arc<Probe>),
+    Off,
+}
+
+/// The query for the rows of a target whose key exists.
+pub(super) struct Probe {
+    table: usize,
+    index: String,
+    /// Whether each filled column is part of the key.
+    is_key: Vec<bool>,
+    query: String,
+}
+
+impl Probe {
+    /// `None` unless the index is a plain one on columns that records fill.
+    async fn plan(session: &Session, table: &Table, target: &Target, name: String) -> Result<Option<Self>, SinkError> {
+        let indexes = Index::read_all(session, table).await?;
+        let columns = Column::read_all(session, table).await?;
+        let Some(index) = indexes.iter().find(|index| index.is_plain(&name, &target.filled)) else { return Ok(None) };
+        let is_key: Vec<_> = target.filled.iter().map(|name| index.has_column(name)).collect();
+        let names = target.filled.iter().filter(|name| index.has_column(name));
+        let key: Vec<_> = names.filter_map(|name| columns.iter().find(|column| column.name == *name)).collect();
+        let from = &target.table;
+        // A subquery for each row always uses the index. A join would depend on statistics, which a load outdates.
+        let mut exists = format!("(SELECT true FROM {from} t WHERE {} LIMIT 1)", index.matches(&key));
+        if let [column] = key.as_slice()
+            && Wire::of_name(&column.base_type).is_some_and(|wire| wire != Wire::Text)
+        {
+            let name = column.quoted();
+            let highest = format!("SELECT {name} FROM {from} WHERE {name} IS NOT NULL ORDER BY {name} DESC LIMIT 1");
+            exists = format!("CASE WHEN c0 > ({highest}) THEN false ELSE {exists} END");
+        }
+        let rows = keyed::batch(key.iter().map(|column| column.cast_type.as_str()));
+        Ok(Some(Self {
+            table: target.index,
+            index: name,
+            is_key,
+            query: format!("SELECT n FROM {rows} WHERE {exists}"),
+        }))
+    }
+
+    /// For each row, whether an earlier one of these has the same text in its key.
+    fn repeats(&self, rows: &[u8]) -> Vec<bool> {
+        let width = self.is_key.iter().rposition(|is_key| *is_key).map_or(0, |last| last + 1);
+        let mut seen = HashSet::with_capacity(PIECE_RECORDS);
+        let is_repeat = |row| {
+            let mut hasher = DefaultHasher::new();
+            for (cell, _) in text::cells(row).take(width).zip(&self.is_key).filter(|(_, is_key)| **is_key) {
+                if cell == text::NULL {
+                    return false;
+                }
+                cell.hash(&mut hasher);
+            }
+            !seen.insert(hasher.finish())
+        };
+        text::lines(rows).map(is_repeat).collect()
+    }
+
+    fn keys(&self, rows: &[u8]) -> Option<Vec<Array>> {
+        Array::of_rows(rows, self.is_key.iter().map(|is_key| is_key.then_some(Wire::Text)))
+    }
+
+    /// Marks the rows whose keys the table has.
+    async fn run(&self, session: &Session, keys: Vec<Array>, is_suspect: &mut [bool]) -> Result<(), Failure> {
+        let doing = "look for existing keys";
+        let values: Vec<(&(dyn ToSql + Sync), Type)> = keys.iter().map(|key| (key as _, Type::TEXT_ARRAY)).collect();
+        for row in session.query_typed(doing, &self.query, &values).await? {
+            let number: i64 = row.try_get(0).map_err(|error| Failure::new(doing, error))?;
+            is_suspect.get_mut(number as usize - 1).into_iter().for_each(|is_suspect| *is_suspect = true);
+        }
+        Ok(())
+    }
+}
+
+/// The progress of one batch.
+#[derive(Default)]
+struct Sifted {
+    /// The size of the rows that were sent.
+    bytes: usize,
+    /// The other rows, each with the index of its record.
+    suspects: Vec<(usize, Bytes)>,
+    rejected: Vec<(usize, SinkError)>,
+}
+
+impl Transaction {
+    /// Like [`try_write`](Self::try_write), but may leave out records with duplicate keys and list them.
+    pub(in crate::sink) async fn try_write_except<R: 'static>(
+        &mut self,
+        encoder: &mut Encoder<R>,
+        records: &mut [R],
+        rejected: &mut Vec<(usize, SinkError)>,
+    ) -> Result<Result<usize, SinkError>, Fault> {
+        let Some((table, index)) = self.violated_key(encoder, records) else {
+            return self.try_write(encoder, records).await;
+        };
+        self.drain().await?;
+        if self.trial.is_none() && !self.wires.contains_key(&table) {
+            self.find_wires(self.targets.clone().get(table)?).await?;
+        }
+        // Types cannot be looked up under a savepoint.
+        self.wires.entry(table).or_default();
+        self.begin_batch().await?;
+        self.trial.get_or_insert_default();
+        let rows = self.rows;
+        let sifted = self.sift(encoder, records, table, index).await;
+        self.rows = rows;
+        self.buffers.take();
+        self.buffered_bytes = 0;
+        match sifted {
+            Ok(Some(sifted)) => {
+                self.accept_batch(table, records.len() - sifted.rejected.len());
+                *rejected = sifted.rejected;
+                Ok(Ok(sifted.bytes))
+            }
+            Err(fault) if !matches!(fault.error, SinkError::Rejected(_)) => Err(fault),
+            _ => {
+                self.sifting = Sifting::Off;
+                self.copying = None;
+                // The trial meets the same error again, and a broken connection too.
+                let _ = self.line.finish().await;
+                self.try_write(encoder, records).await
+            }
+        }
+    }
+
+    /// The target of these records and its unique index that was violated last, if the order of rows has no other effect.
+    fn violated_key<R: 'static>(&self, encoder: &mut Encoder<R>, records: &mut [R]) -> Option<(usize, String)> {
+        if records.len() < MIN_BINARY_ROWS || self.stage_id.is_some() || matches!(self.sifting, Sifting::Off) {
+            return None;
+        }
+        let (table, index) = self.settings.violated_key.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let first = records.first_mut().filter(|first| encoder.rows(first) == 1)?;
+        let target = self.targets.tables.get(encoder.encode(first, 0).ok()?)?;
+        let behaviour = &target.behaviour;
+        let is_plain = !(behaviour.has_triggers || behaviour.has_deferrable || behaviour.has_row_security);
+        let is_stored_at_once = target.keyed.is_none() && !self.is_screening();
+        (target.table == table && is_plain && is_stored_at_once).then_some((target.index, index))
+    }
+
+    /// `None` leaves the batch to the trial.
+    async fn sift<R: 'static>(
+        &mut self,
+        encoder: &mut Encoder<R>,
+        records: &mut [R],
+        table: usize,
+        index: String,
+    ) -> Result<Option<Sifted>, Fault> {
+        let targets = self.targets.clone();
+        let target = targets.get(table)?;
+        self.line.run_queued().await?;
+        if let (Sifting::Unplanned, Some(declared)) = (&self.sifting, encoder.tables.get(table)) {
+            let probe = Probe::plan(self.line.session(), declared, target, index).await?;
+            self.sifting = probe.map_or(Sifting::Off, |probe| Sifting::Planned(probe.into()));
+        }
+        let probe = match &self.sifting {
+            Sifting::Planned(probe) if probe.table == table => probe.clone(),
+            _ => return Ok(None),
+        };
+        let mut sifted = Sifted::default();
+        for (number, piece) in records.chunks_mut(PIECE_RECORDS).enumerate() {
+            let placed = self.buffer_batch(encoder, piece).await?;
+            let is_uniform = placed.into_iter().eq((0..piece.len()).map(|record| (table, record)));
+            let Some((_, rows)) = self.buffers.take().pop().filter(|_| is_uniform) else { return Ok(None) };
+            let Some(keys) = probe.keys(&rows.bytes) else { return Ok(None) };
+            let mut is_suspect = probe.repeats(&rows.bytes);
+            self.finish_copy().await?;
+            probe.run(self.line.session(), keys, &mut is_suspect).await?;
+            self.send_others(target, rows.bytes.into(), &is_suspect, number * PIECE_RECORDS, &mut sifted).await?;
+        }
+        self.finish_copy().await?;
+        Ok(self.confirm(&probe, target, &mut sifted).await?.then_some(sifted))
+    }
+
+    /// Sends the rows that are no suspects. The first row is of this record.
+    async fn send_others(
+        &mut self,
+        target: &Target,
+        rows: Bytes,
+        is_suspect: &[bool],
+        first: usize,
+        sifted: &mut Sifted,
+    ) -> Result<(), Fault> {
+        let mut unsent = 0..0;
+        let mut count = 0;
+        for (row, (line, is_own_suspect)) in text::lines(&rows).zip(is_suspect).enumerate() {
+            let next = unsent.end + line.len() + 1;
+            if *is_own_suspect {
+                // A slice would keep the whole piece in memory.
+                sifted.suspects.push((first + row, Bytes::copy_from_slice(&rows.slice(unsent.end..next))));
+            } else {
+                unsent.end = next;
+                count += 1;
+            }
+            if *is_own_suspect || count == SENT_ROWS || row + 1 == is_suspect.len() {
+                let run = rows.slice(std::mem::replace(&mut unsent, next..next));
+                if count > 0 {
+                    sifted.bytes += run.len();
+                    self.note_accepted(target, &run);
+                    self.send(target.index, run, std::mem::take(&mut count)).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the server rejects every suspect because of the probed key.
+    async fn confirm(&mut self, probe: &Probe, target: &Target, sifted: &mut Sifted) -> Result<bool, Fault> {
+        if sifted.suspects.is_empty() {
+            return Ok(true);
+        }
+        self.line.queue("SAVEPOINT suspect".to_owned());
+        for (record, row) in std::mem::take(&mut sifted.suspects) {
+            let Err(fault) = self.try_run(target, row, 1).await else { return Ok(false) };
+            let is_of_the_row = fault.error.scope() == ErrorScope::Record && fault.doubted_tables.is_empty();
+            if !is_of_the_row || fault.violated_key.as_ref() != Some(&probe.index) {
+                return Err(fault);
+            }
+            sifted.rejected.push((record, fault.error));
+            self.line.queue("ROLLBACK TO suspect".to_owned());
+        }
+        self.line.queue("RELEASE suspect".to_owned());
+        self.line.run_queued().await?;
+        Ok(true)
+    }
+}
