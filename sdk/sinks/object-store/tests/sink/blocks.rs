@@ -50,7 +50,7 @@ type Row = (i64, String, i128);
 struct Output {
     rows: Vec<Row>,
     /// The position, content and reason of each dead letter.
-    letters: Vec<[Value; 3]>,
+    letters: Vec<[String; 3]>,
     counts: [u64; 3],
 }
 
@@ -133,7 +133,9 @@ async fn run(source: impl JobSource<Value = Sale>, is_pure: bool) -> (Output, us
     for path in files(&dir.path().join("rejects"), "jsonl") {
         for line in fs::read_to_string(path).unwrap().lines() {
             let letter: Value = serde_json::from_str(line).unwrap();
-            output.letters.push(["position", "content", "reason"].map(|name| letter[name].clone()));
+            // The end of a reason names its commit.
+            let part = |name| letter[name].as_str().unwrap().split(" | letter: ").next().unwrap().to_owned();
+            output.letters.push(["position", "content", "reason"].map(part));
         }
     }
     (output, inline.load(Relaxed))

@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 use super::*;
 
 const RECORDS: i64 = 5000;
+/// The end of a reason names its commit.
+const LETTERS: &str = "SELECT position, content, split_part(reason, ' | letter: ', 1) FROM letters ORDER BY n";
 const PROBES: &str = "SELECT coalesce(sum(calls), 0) FROM pg_stat_statements WHERE query LIKE 'SELECT n FROM%'";
 
 /// A wrapper takes the plain path.
@@ -53,11 +55,7 @@ async fn a_probe_for_duplicates_gives_the_rows_and_dead_letters_of_the_plain_pat
             };
             assert_eq!(shop.server.sql(PROBES) == "0", is_plain, "{constraints}");
             let rows = shop.server.sql("SELECT count(*), md5(string_agg((id, code, v)::text, '' ORDER BY n)) FROM t");
-            results.push((
-                letters.unwrap(),
-                rows,
-                shop.server.sql("SELECT position, content, reason FROM letters ORDER BY n"),
-            ));
+            results.push((letters.unwrap(), rows, shop.server.sql(LETTERS)));
         }
         assert!(results[0].0 > 20, "{constraints}");
         assert_eq!(results[0], results[1], "{constraints}");
