@@ -38,8 +38,7 @@ use super::{
     typed::Format,
 };
 use crate::{
-    connector::is_durable,
-    connector::{BlockFormat, BlockRead},
+    connector::{BlockFormat, BlockRead, is_durable},
     error::Cause,
     job::{
         DeadLetter, JobError, JobSource, LagProbe, OwnFiles, Read, Relocate, Relocation, Replay, Runner, Source,
