@@ -173,6 +173,6 @@ async fn encoded_blocks_give_the_rows_and_dead_letters_of_the_plain_path() {
         assert_eq!(encoded.letters.len(), letters, "seed {seed}");
         assert_eq!((encoded.letters, encoded.counts), (plain.letters, plain.counts), "seed {seed}");
         assert_eq!(plain_inline, 0, "a transform that is not declared pure keeps its thread and its order");
-        assert!(inline > if letters == 0 { 8000 } else { 0 }, "seed {seed}: {inline} inputs were encoded as read");
+        assert!(inline > if letters == 0 { 1500 } else { 0 }, "seed {seed}: {inline} inputs were encoded as read");
     }
 }

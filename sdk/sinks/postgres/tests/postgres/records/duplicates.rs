@@ -7,9 +7,10 @@ use serde_json::{Value, json};
 use super::*;
 
 const RECORDS: i64 = 5000;
-/// The end of a reason names its commit.
-const LETTERS: &str = "SELECT position, content, split_part(reason, ' | letter: ', 1) FROM letters ORDER BY n";
-const PROBES: &str = "SELECT coalesce(sum(calls), 0) FROM pg_stat_statements WHERE query LIKE 'SELECT n FROM%'";
+/// The end of a reason names its commit, and a failing row shows a value of the sequence.
+const LETTERS: &str =
+    "SELECT position, content, regexp_replace(reason, '( . letter: |Failing row).*', '') FROM letters ORDER BY n";
+const PROBES: &str = "SELECT coalesce(sum(calls), 0) FROM stats.pg_stat_statements WHERE query LIKE 'SELECT n FROM%'";
 
 /// A wrapper takes the plain path.
 struct Plain;
@@ -39,14 +40,14 @@ async fn a_probe_for_duplicates_gives_the_rows_and_dead_letters_of_the_plain_pat
         ("UNIQUE (code), UNIQUE (id)", true),
     ];
     let mut shop = Shop::start_with(&[("fsync", "off"), ("shared_preload_libraries", "pg_stat_statements")]).await;
-    shop.server.sql("CREATE EXTENSION pg_stat_statements SCHEMA pg_catalog");
+    shop.server.sql("CREATE SCHEMA stats; CREATE EXTENSION pg_stat_statements SCHEMA stats");
     for (seed, (constraints, has_other_faults)) in (1..).zip(cases) {
         let records = records(seed, has_other_faults);
         let mut results = Vec::new();
         for is_plain in [true, false] {
             shop.create(&format!(
                 "CREATE TABLE t (n serial, id int, code text, v int, {constraints}); \
-                 INSERT INTO t (id, v) SELECT generate_series(0, {RECORDS}, 400), 0; SELECT pg_stat_statements_reset()"
+                 INSERT INTO t (id, v) SELECT generate_series(0, {RECORDS}, 400), 0; SELECT stats.pg_stat_statements_reset()"
             ));
             let sink = shop.table::<Value>().build().unwrap();
             let letters = match is_plain {
