@@ -175,8 +175,9 @@ mod tests {
             traits.lines().filter_map(|line| line.trim_start().trim_start_matches("async ").strip_prefix("fn "));
         let methods: Vec<_> = methods.map(|signature| signature.split('(').next().unwrap()).collect();
         assert!(methods.contains(&"settle"));
-        // `capabilities` is checked by field.
-        for method in methods.into_iter().filter(|method| *method != "capabilities") {
+        // `capabilities` is checked by field. The others are shortcuts past the records, which a wrapper must not forward.
+        let exempt = ["capabilities", "block_format", "write_blocks", "try_write_except"];
+        for method in methods.into_iter().filter(|method| !exempt.contains(method)) {
             assert!(findings.contains(&(method, true)), "{method} is not checked");
         }
     }
