@@ -9,7 +9,7 @@ use serde::de::{
 };
 
 use super::{
-    MAX_DEPTH, NodeSet, Problem, Schema, decimal,
+    MAX_DEPTH, NodeSet, Problem, Schema, decimal, documents,
     input::{Fallbacks, Input},
     logical::Logical,
     scalars::{
@@ -95,7 +95,13 @@ impl<'de> Datum<'_, 'de> {
             (Node::Float, _) => visit_float(f32::from_le_bytes(self.input.fixed()?), hint, visitor),
             (Node::Double, _) => visit_double(f64::from_le_bytes(self.input.fixed()?), hint, visitor),
             (Node::String(_), Hint::Ignored) => self.input.bytes(None).and_then(|_| visitor.visit_unit()),
-            (Node::String(Text::Json), _) if !self.is_stored::<V>() => visit_json(self.input.text()?, hint, visitor),
+            (Node::String(Text::Json), _) => {
+                let text = self.input.text()?;
+                if matches!(hint, Hint::Any) {
+                    documents::check_read(text)?;
+                }
+                if self.is_stored::<V>() { visit_text(visitor, text) } else { visit_json(text, hint, visitor) }
+            }
             (Node::String(_), Hint::Sequence) | (Node::String(Text::Bytes), _) => {
                 visit_bytes(self.input.bytes(None)?, Logical::None, hint, visitor)
             }

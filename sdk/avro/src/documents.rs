@@ -1,21 +1,37 @@
 //! Tells the text of a JSON document from a document that is a string.
 //!
 //! In a `serde_json::Value`, a string that holds an object or an array is written as that text. A document that is such a
-//! string is read as the same `Value`, so a relay would change it. The reader notes these strings, and the writer rejects them.
+//! string is read as the same `Value`, so a relay would change it. Once a sink of this process can write documents, the
+//! reader rejects these, which keeps them out of state and of other places that outlive the process. Until then it notes them,
+//! and the writer rejects them.
 
 use std::{
     hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
 };
 
 use serde::de::IgnoredAny;
 
-use super::Problem;
+use super::{
+    Problem, Schema,
+    schema::{Node, Text},
+};
 
 const WORDS: usize = 1024;
+const AMBIGUOUS: &str = "a serde_json::Value cannot tell a JSON string that holds JSON text from that text; use a String \
+                         field, outside any flattened struct or untagged enum";
+
+static HAS_WRITER: AtomicBool = AtomicBool::new(false);
 
 /// One bit for each string that was read. Strings may share a bit, which can only cause a needless rejection.
 static READ: [AtomicU64; WORDS] = [const { AtomicU64::new(0) }; WORDS];
+
+impl Schema {
+    /// Tells the readers of this process that a sink writes with this schema. Call it when the sink opens.
+    pub fn announce_writer(&self) {
+        HAS_WRITER.fetch_or(self.nodes.contains(&Node::String(Text::Json)), Relaxed);
+    }
+}
 
 fn bit_of(text: &str) -> Option<(&'static AtomicU64, u64)> {
     let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(text);
@@ -31,14 +47,18 @@ fn is_container(text: &str) -> bool {
 }
 
 /// Call this for a document that is passed on as a value, and not as its text.
-pub(super) fn note_read(document: &str) {
+pub(super) fn check_read(document: &str) -> Result<(), Problem> {
     if document.trim_ascii_start().starts_with('"')
         && let Ok(content) = serde_json::from_str::<String>(document)
         && is_container(&content)
         && let Some((word, bit)) = bit_of(&content)
     {
+        if HAS_WRITER.load(Relaxed) {
+            return Err(Problem::invalid(AMBIGUOUS));
+        }
         word.fetch_or(bit, Relaxed);
     }
+    Ok(())
 }
 
 /// Whether a string in a `serde_json::Value` is the text of a document.
@@ -47,9 +67,7 @@ pub(super) fn is_document_text(text: &str) -> Result<bool, Problem> {
         return Ok(false);
     }
     match bit_of(text) {
-        Some((word, bit)) if word.load(Relaxed) & bit != 0 => Err(Problem::invalid(
-            "a serde_json::Value cannot tell a JSON string that holds JSON text from that text; use a String field",
-        )),
+        Some((word, bit)) if word.load(Relaxed) & bit != 0 => Err(Problem::invalid(AMBIGUOUS)),
         _ => Ok(true),
     }
 }

@@ -5,7 +5,7 @@ use std::any::type_name;
 use ratified_runtime::value::{Json, LongNumbers, is_decimal, parse_float, visit_text};
 use serde::de::{Deserializer as _, IgnoredAny, Visitor, value::SeqDeserializer};
 
-use super::{Problem, documents, logical::Logical, schema::Integer};
+use super::{Problem, logical::Logical, schema::Integer};
 
 /// What the Rust type asks for.
 #[derive(Clone, Copy)]
@@ -140,7 +140,6 @@ pub(super) fn visit_json<'de, V: Visitor<'de>>(text: &'de str, hint: Hint, visit
     }
     let invalid = |error| Problem::invalid(format_args!("its JSON does not fit: {error}; read it as a String"));
     serde_json::from_str::<IgnoredAny>(text).map_err(invalid)?;
-    documents::note_read(text);
     let numbers = LongNumbers::default();
     let json = Json::new(text, &numbers);
     let visited = match hint {

@@ -84,7 +84,9 @@ impl Framing {
         let failed = |cause: Cause| {
             if cause.is_temporary() { SinkError::determinate(cause) } else { SinkError::unusable(cause) }
         };
-        self.found.get_or_try_init(|| self.find()).await.map(drop).map_err(failed)
+        let (_, schema) = self.found.get_or_try_init(|| self.find()).await.map_err(failed)?;
+        schema.iter().for_each(Schema::announce_writer);
+        Ok(())
     }
 
     async fn find(&self) -> Result<(u32, Option<Schema>), Cause> {

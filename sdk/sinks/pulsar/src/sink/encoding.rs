@@ -46,7 +46,7 @@ impl TopicSchema {
     pub(super) fn new(version: Option<u64>, schema: PulsarSchema, topic: &Topic) -> Result<Self, Error> {
         let invalid = |cause| Error::Permanent(format!("cannot use the schema of {topic}: {cause}"));
         let parsed = match schema.kind() {
-            Type::Avro => Some(schema.parsed().map_err(invalid)?),
+            Type::Avro => Some(schema.parsed().inspect(Schema::announce_writer).map_err(invalid)?),
             kind => schema.parsed().ok().filter(|_| kind == Type::Json),
         };
         Ok(Self { version, schema, parsed, shapes: Mutex::default() })
