@@ -267,6 +267,7 @@ impl<'d> Rejects<'d> {
         // A checkpoint that keeps its outputs would need more memory to grow.
         let clean = if self.buffer.retention == Retention::Rewind { self.buffer.clean_checkpoints } else { 0 };
         self.config.is_reached(rows, if self.can_divert() { self.replay_bytes() } else { 0 }, clean)
+            || self.buffer.retention.is_ample(self.replay_bytes(), self.config)
             || self.splitting.is_checkpoint_due(rows)
             || (self.is_buffer_exceeded() && self.needs_outputs())
     }
