@@ -3,7 +3,7 @@
 use std::{path::PathBuf, process::Command, time::Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use ratified_compare::{Options, Report, Sample, interleave, java_classpath, measure, output, release_bin};
+use ratified_compare::{Options, Ratio, Report, Sample, interleave, java_classpath, measure, output, release_bin};
 use ratified_servers::{Postgres, postgres::SUPERUSER};
 use tempfile::TempDir;
 
@@ -16,13 +16,13 @@ fn main() -> Result<()> {
     let transactions = options.rows.unwrap_or(1_000_000).div_ceil(CHANGES_PER_TRANSACTION);
     let rows = options.rows.unwrap_or(5_000_000);
     if options.runs("backlog") {
-        report.at_least("backlog, speed relative to a subscription", backlog(transactions, options.rounds)?, 1.5);
+        report.ratio("backlog, speed relative to a subscription", backlog(transactions, options.rounds)?, 1.5);
     }
     if options.runs("files") {
-        report.at_least("decoding to files, speed relative to Debezium", files(transactions, options.rounds)?, 3.0);
+        report.ratio("decoding to files, speed relative to Debezium", files(transactions, options.rounds)?, 3.0);
     }
     if options.runs("snapshot") {
-        report.at_least("snapshot, speed relative to COPY piped to COPY", snapshot(rows, options.rounds)?, 1.0);
+        report.ratio("snapshot, speed relative to COPY piped to COPY", snapshot(rows, options.rounds)?, 1.0);
     }
     if options.runs("memory") {
         let (small, large) = memory(rows)?;
@@ -119,15 +119,15 @@ fn compare(
     labels: [&str; 2],
     ours: impl Fn(&str) -> Result<Sample>,
     peer: impl Fn(&str) -> Result<Sample>,
-) -> Result<f64> {
+) -> Result<Ratio> {
     let (mut our_names, mut peer_names) = (names("ours", rounds), names("peer", rounds));
     let mut ours = || ours(&our_names.next().context("too many rounds")?);
     let mut peer = || peer(&peer_names.next().context("too many rounds")?);
     let [ours, peer] = interleave(rounds, [(labels[0], &mut ours), (labels[1], &mut peer)])?;
-    Ok(peer.seconds / ours.seconds)
+    Ok(Ratio::of_speeds(&ours, &peer))
 }
 
-fn backlog(transactions: u64, rounds: u32) -> Result<f64> {
+fn backlog(transactions: u64, rounds: u32) -> Result<Ratio> {
     let bench = Bench::new(transactions * CHANGES_PER_TRANSACTION)?;
     for (ours, peer) in names("ours", rounds).zip(names("peer", rounds)) {
         bench.create(&ours);
@@ -154,7 +154,7 @@ fn backlog(transactions: u64, rounds: u32) -> Result<f64> {
     })
 }
 
-fn files(transactions: u64, rounds: u32) -> Result<f64> {
+fn files(transactions: u64, rounds: u32) -> Result<Ratio> {
     let (program, classpath) = (release_bin("pg-mirror", "pg-changes", &[])?, java_classpath("debezium")?);
     let (bench, changes) = (Bench::new(ROWS_PER_SCALE)?, transactions * CHANGES_PER_TRANSACTION);
     let write = |name: &str| bench.catch_up(Command::new(&program), name, name);
@@ -172,7 +172,7 @@ fn files(transactions: u64, rounds: u32) -> Result<f64> {
     })
 }
 
-fn snapshot(rows: u64, rounds: u32) -> Result<f64> {
+fn snapshot(rows: u64, rounds: u32) -> Result<Ratio> {
     let bench = Bench::new(rows)?;
     let checked = |name: &str, copy: &dyn Fn() -> Result<Sample>| {
         bench.create(name);

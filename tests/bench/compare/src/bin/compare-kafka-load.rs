@@ -3,7 +3,7 @@
 use std::{cell::Cell, path::PathBuf, process::Command};
 
 use anyhow::{Result, ensure};
-use ratified_compare::{Coordinator, Options, Report, Sample, interleave, java_classpath, measure, release_bin};
+use ratified_compare::{Coordinator, Options, Ratio, Report, Sample, interleave, java_classpath, measure, release_bin};
 use ratified_servers::{Kafka, Postgres, postgres::SUPERUSER, registry::Registry};
 
 /// Kafka's default thread counts, which the test brokers lower.
@@ -75,7 +75,7 @@ fn main() -> Result<()> {
             rounds,
             [("4 partitions", &mut || bench.ours(few)), ("256 partitions", &mut || bench.ours(many))],
         )?;
-        report.at_least("256 partitions against 4", few.seconds / many.seconds, 0.8);
+        report.ratio("256 partitions against 4", Ratio::of_speeds(&many, &few), 0.8);
         report.at_most("peak MiB at 256 partitions", many.peak_mib, 256.0);
     }
     if options.runs("avro") {
@@ -86,7 +86,7 @@ fn main() -> Result<()> {
             rounds,
             [("JSON", &mut || bench.run("read", few, None)), ("Avro", &mut || bench.run("read", avro, Some(&url)))],
         )?;
-        report.at_least("Avro against JSON", json.seconds / avro.seconds, 1.0);
+        report.ratio("Avro against JSON", Ratio::of_speeds(&avro, &json), 1.0);
     }
     if options.runs("flink") {
         let classpath = java_classpath("flink-jdbc")?;

@@ -3,7 +3,7 @@
 use std::{cell::Cell, process::Command};
 
 use anyhow::{Result, ensure};
-use ratified_compare::{Coordinator, Options, Report, Sample, interleave, measure, output, release_bin};
+use ratified_compare::{Coordinator, Options, Ratio, Report, Sample, interleave, measure, output, release_bin};
 use ratified_servers::Kafka;
 
 /// Kafka's default thread counts, which the test brokers lower, and prompt deletion of each round's topic.
@@ -41,7 +41,7 @@ fn main() -> Result<()> {
                 options.rounds,
                 [(part, &mut || run("ratified", rows, args)), ("librdkafka", &mut || run("librdkafka", rows, &[]))],
             )?;
-            report.at_least(&format!("{part} against librdkafka"), theirs.seconds / ours.seconds, target);
+            report.ratio(&format!("{part} against librdkafka"), Ratio::of_speeds(&ours, &theirs), target);
             for (rows, sample) in [(rows, ours), (rows / 10, run("ratified", rows / 10, args)?)] {
                 report.at_most(&format!("{part}, peak MiB at {rows} rows"), sample.peak_mib, 64.0);
             }
