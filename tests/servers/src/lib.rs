@@ -32,6 +32,7 @@ pub mod registry;
 mod s3;
 pub mod seaweedfs;
 mod shared;
+mod shared_memory;
 pub mod table_tool;
 pub mod tally;
 

@@ -15,8 +15,9 @@ use std::{
 use tempfile::TempDir;
 
 use crate::{
-    process::{User, children_of, free_port, is_alive, kill_family, lasting_port, wait_for},
+    process::{User, children_of, free_port, is_alive, kill_family, lasting_port, pause, wait_for},
     program::target,
+    shared_memory::Segment,
 };
 
 /// How often another port is tried when somebody else has taken the one that was chosen.
@@ -140,11 +141,14 @@ impl Postgres {
     /// When it does not run.
     pub fn kill(&mut self) {
         let mut child = self.child.take().expect("the server runs");
+        pause(child.id());
         let children = children_of(child.id());
+        let segments = Segment::mapped_by(children.iter().copied().chain([child.id()]));
         kill_family(child.id());
         child.wait().unwrap();
         // Shared memory is free for the next start only when nobody uses it any longer.
         wait_for("the server's processes to end", || children.iter().all(|id| !is_alive(*id)).then_some(()));
+        segments.iter().for_each(Segment::remove);
     }
 
     /// Starts it on the data it has, and waits until it takes connections.
