@@ -2,8 +2,8 @@
 //!
 //! In a `serde_json::Value`, a string that holds an object or an array is written as that text. A document that is such a
 //! string is read as the same `Value`, so a relay would change it. Once a sink of this process can write documents, the
-//! reader rejects these, which keeps them out of state and of other places that outlive the process. Until then it notes them,
-//! and the writer rejects them.
+//! reader rejects these. Until then it notes them, and the writer rejects them. State can keep such a `Value` for a later
+//! process, so a source stores in its position that one was read.
 
 use std::{
     hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
@@ -22,6 +22,7 @@ const AMBIGUOUS: &str = "a serde_json::Value cannot tell a JSON string that hold
                          field, outside any flattened struct or untagged enum";
 
 static HAS_WRITER: AtomicBool = AtomicBool::new(false);
+static HAS_READ: AtomicBool = AtomicBool::new(false);
 
 /// One bit for each string that was read. Strings may share a bit, which can only cause a needless rejection.
 static READ: [AtomicU64; WORDS] = [const { AtomicU64::new(0) }; WORDS];
@@ -29,8 +30,37 @@ static READ: [AtomicU64; WORDS] = [const { AtomicU64::new(0) }; WORDS];
 impl Schema {
     /// Tells the readers of this process that a sink writes with this schema. Call it when the sink opens.
     pub fn announce_writer(&self) {
-        HAS_WRITER.fetch_or(self.nodes.contains(&Node::String(Text::Json)), Relaxed);
+        HAS_WRITER.fetch_or(self.has_documents(), Relaxed);
     }
+
+    /// Whether it has a field of Debezium's `Json` type.
+    pub fn has_documents(&self) -> bool {
+        self.nodes.contains(&Node::String(Text::Json))
+    }
+}
+
+/// Whether a `serde_json::Value` in this process may hold a document that is a string with JSON text. A source stores
+/// this in its position.
+pub fn has_quoted_documents() -> bool {
+    HAS_READ.load(Relaxed)
+}
+
+/// Restores [`has_quoted_documents`] from a position. The strings are unknown, so the writer rejects all that could be one.
+pub fn restore_quoted_documents(stored: bool) {
+    if stored {
+        READ.iter().for_each(|word| word.store(u64::MAX, Relaxed));
+        HAS_READ.store(true, Relaxed);
+    }
+}
+
+/// Whether decoding this datum could change [`has_quoted_documents`]. If so, decode it before a position passes it.
+pub fn may_add_quoted_document(datum: &[u8]) -> bool {
+    !HAS_WRITER.load(Relaxed) && !has_quoted_documents() && may_be_quoted(datum)
+}
+
+/// The first character of the string is a bracket, or an escape that may stand for one.
+fn may_be_quoted(datum: &[u8]) -> bool {
+    datum.windows(2).any(|pair| matches!(pair, [b'"', b'{' | b'[' | b'\\']))
 }
 
 fn bit_of(text: &str) -> Option<(&'static AtomicU64, u64)> {
@@ -57,6 +87,7 @@ pub(super) fn check_read(document: &str) -> Result<(), Problem> {
             return Err(Problem::invalid(AMBIGUOUS));
         }
         word.fetch_or(bit, Relaxed);
+        HAS_READ.store(true, Relaxed);
     }
     Ok(())
 }
@@ -69,5 +100,19 @@ pub(super) fn is_document_text(text: &str) -> Result<bool, Problem> {
     match bit_of(text) {
         Some((word, bit)) if word.load(Relaxed) & bit != 0 => Err(Problem::invalid(AMBIGUOUS)),
         _ => Ok(true),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_spelling_of_a_quoted_document_is_found_without_decoding() {
+        for document in [r#""{}""#, r#" "[1]""#, r#""\u007b}""#] {
+            assert!(is_container(&serde_json::from_str::<String>(document).unwrap()));
+            assert!(may_be_quoted(document.as_bytes()), "{document}");
+        }
+        assert!(!may_be_quoted(br#"{"a":{"b":["c"]}}"#));
     }
 }

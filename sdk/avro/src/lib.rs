@@ -25,6 +25,7 @@ use serde::de::{Expected, Unexpected};
 
 pub use self::{
     de::read_datum,
+    documents::{has_quoted_documents, may_add_quoted_document, restore_quoted_documents},
     encode::{to_datum, with_length},
     readers::{Adoption, Readers},
     schema::{NodeSet, Schema},

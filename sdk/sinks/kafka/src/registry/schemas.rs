@@ -9,7 +9,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified_avro::{Adoption, NodeSet, Readers, Schema};
+use ratified_avro::{
+    Adoption, NodeSet, Readers, Schema, has_quoted_documents, may_add_quoted_document, restore_quoted_documents,
+};
 use ratified_runtime::Cause;
 
 use super::{SchemaRegistry, client::Registered, read::WAY_OUT};
@@ -45,13 +47,14 @@ pub(super) struct Plan {
     /// The nodes that the Rust type has not read yet.
     unproven: Mutex<Option<NodeSet>>,
     is_proven: AtomicBool,
+    has_documents: bool,
 }
 
 impl Plan {
-    /// Whether the Rust type fits every message of this schema.
+    /// Whether the Rust type fits every message of this schema, and decoding this one cannot change the position.
     #[inline]
-    pub(super) fn is_proven(&self) -> bool {
-        self.is_proven.load(Relaxed)
+    pub(super) fn can_defer(&self, datum: &[u8]) -> bool {
+        self.is_proven.load(Relaxed) && !(self.has_documents && may_add_quoted_document(datum))
     }
 
     pub(super) fn prove(&self, visited: NodeSet) {
@@ -163,9 +166,18 @@ impl Schemas {
         self.plans.get(&id)?.iter().find(|plan| plan.part == part && plan.topic == *topic).map(Arc::as_ref)
     }
 
-    /// The versions to store in a topic's position.
+    /// The versions of a topic's reader schemas.
     pub(crate) fn ids(&self, topic: &str) -> Option<Arc<ReaderIds>> {
         self.ids.get(topic).cloned()
+    }
+
+    /// What to store in a topic's position.
+    pub(crate) fn for_position(&self, topic: &str) -> Option<Arc<ReaderIds>> {
+        let mut ids = self.ids(topic);
+        if has_quoted_documents() && !self.parts.is_empty() {
+            Arc::make_mut(ids.get_or_insert_default()).quoted_documents = true;
+        }
+        ids
     }
 
     /// Whether it is time for [`refreshed`](Self::refreshed).
@@ -181,6 +193,7 @@ impl Schemas {
         let mut is_complete = true;
         for topic in topics {
             let stored = stored(topic).unwrap_or_default();
+            restore_quoted_documents(stored.quoted_documents);
             for part in self.parts.iter().copied().filter(|part| *part == Part::Key || self.reader.is_none()) {
                 let subject = subjects.entry((topic.clone(), part)).or_default();
                 let before = subject.ids.clone();
@@ -227,8 +240,9 @@ impl Schemas {
             }
         };
         let unproven = if let Registered::Avro(schema) = &schema { schema.deciding } else { None };
-        let plan =
-            Plan { topic: message.topic.clone(), part, schema, unproven: unproven.into(), is_proven: false.into() };
+        let has_documents = matches!(&schema, Registered::Avro(schema) if schema.has_documents());
+        let topic = message.topic.clone();
+        let plan = Plan { topic, part, schema, unproven: unproven.into(), is_proven: false.into(), has_documents };
         let mut schemas = self.snapshot(&subjects);
         schemas.plans.entry(id).or_default().push(Arc::new(plan));
         Ok(schemas)

@@ -92,6 +92,9 @@ pub(crate) struct ReaderIds {
     pub(crate) key: Vec<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) value: Vec<u64>,
+    /// The job's state may hold a JSON document that is a string with JSON text.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) quoted_documents: bool,
 }
 
 impl ReaderIds {

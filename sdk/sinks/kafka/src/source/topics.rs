@@ -60,11 +60,11 @@ impl KafkaPosition {
         ))
     }
 
-    /// Replaces each topic's reader schemas.
     pub(crate) fn schemas_of(&self, topic: &str) -> Option<Arc<ReaderIds>> {
         self.topic(topic)?.schemas.clone()
     }
 
+    /// Replaces each topic's reader schemas.
     pub(crate) fn with_schemas(mut self, of_topic: impl Fn(&str) -> Option<Arc<ReaderIds>>) -> Self {
         let topics = if self.topics.is_empty() { slice::from_mut(&mut self) } else { &mut self.topics[..] };
         topics.iter_mut().for_each(|topic| topic.schemas = of_topic(&topic.origin.topic));

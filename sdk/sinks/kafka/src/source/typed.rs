@@ -95,6 +95,10 @@ impl Schemas {
         None
     }
 
+    fn for_position(&self, _: &str) -> Option<Arc<ReaderIds>> {
+        None
+    }
+
     fn is_outdated(&self) -> bool {
         false
     }
@@ -282,7 +286,7 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
 
     fn position(&self) -> KafkaPosition {
         let position = self.blocked.as_ref().map_or_else(|| self.source.position(), |(position, _)| position.clone());
-        position.with_schemas(|topic| self.decoder.schemas.ids(topic))
+        position.with_schemas(|topic| self.decoder.schemas.for_position(topic))
     }
 
     fn copy_record(&self, record: &TypedMessage<T>) -> Option<TypedMessage<T>> {
@@ -290,7 +294,7 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
     }
 
     fn advance(&self, position: &KafkaPosition, record: &TypedMessage<T>) -> Option<KafkaPosition> {
-        Some(position.after(&record.message)?.with_schemas(|topic| self.decoder.schemas.ids(topic)))
+        Some(position.after(&record.message)?.with_schemas(|topic| self.decoder.schemas.for_position(topic)))
     }
 
     fn capabilities(&self) -> SourceCapabilities {

@@ -8,6 +8,7 @@ mod continuity;
 mod contract;
 mod damage;
 mod direct;
+mod documents;
 mod exit;
 mod faults;
 mod group;

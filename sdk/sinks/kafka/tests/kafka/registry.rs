@@ -5,7 +5,7 @@ use std::{fs, path::Path, time::Duration};
 use chrono::{DateTime, Utc};
 use ratified::{
     Tls,
-    job::{Command, CommandOptions, DeadLetter, Job, JobSource},
+    job::{Command, DeadLetter, Job, JobSource},
     sinks::file::FileSink,
 };
 use ratified_kafka::{KafkaEvent, KafkaSink, RegistrySchema, SchemaRegistry};
@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 
 use crate::{
     commands::{Numbers, Running, apply, stop_of},
+    documents,
     group::Fixture,
     site::PATIENCE,
 };
@@ -79,7 +80,7 @@ impl Fixture {
         producer.flush(PATIENCE).unwrap();
     }
 
-    fn confluent(&self, server: &Registry, action: &str, topic: &str, mut request: Value) -> Value {
+    pub(crate) fn confluent(&self, server: &Registry, action: &str, topic: &str, mut request: Value) -> Value {
         (request["brokers"], request["topic"]) = (json!(self.cluster.brokers), json!(topic));
         server.confluent(action, &request)
     }
@@ -316,44 +317,6 @@ async fn keys_keep_their_schema_and_bytes_have_no_length(server: &Registry, regi
     assert!(ids[0] != ids[1] && keys == [framed(ids[0], b"\x0e"), framed(ids[0], b"\x0e")], "{ids:?} {keys:?}");
 }
 
-/// A `Value` with the second document would be written as the first. It must not reach a transform, whose state would
-/// carry it into another process.
-async fn a_document_that_a_value_would_change_is_rejected_by_the_source(server: &Registry, registry: &SchemaRegistry) {
-    #[derive(Deserialize, Serialize)]
-    struct Row<T> {
-        doc: T,
-    }
-    #[derive(Deserialize, Serialize)]
-    struct Flattened {
-        #[serde(flatten)]
-        row: Row<Value>,
-    }
-    let (site, rejects) = (Fixture::new(1).await, tempfile::tempdir().unwrap());
-    let kind = json!({"type": "string", "connect.name": "io.debezium.data.Json"});
-    let schema = record("Document", json!([{"name": "doc", "type": kind}]));
-    let [object, quoted] = [r#"{"a":1}"#, r#""{\"a\":1}""#].map(|text| json!({"doc": text}));
-    let records = json!([{"value": object}, {"value": quoted}]);
-    site.confluent(server, "produce", &site.input, json!({"value": {"schema": schema}, "records": records}));
-    let (brokers, written) = (site.cluster.reached(), RegistrySchema::new(schema.to_string()).register(true));
-
-    let job = Job::named(&site.job).source(site.source().until_end().avro::<Flattened>(registry)).map(|read| {
-        assert_eq!(read.row.doc, json!({"a": 1}));
-        read.row
-    });
-    let job = job.sink(KafkaSink::avro(brokers.clone(), &site.output, registry, written.clone()));
-    job.dead_letters(FileSink::json(rejects.path())).coordinator(site.url()).run().await.unwrap();
-    let letters = letters(rejects.path());
-    assert!(letters.len() == 1 && letters[0].reason.contains("use a String field"), "{letters:?}");
-
-    let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&file, serde_json::to_string(&letters[0]).unwrap()).unwrap();
-    let job = Job::named(&site.job).source(site.source().until_end().avro::<Row<String>>(registry));
-    let job = job.sink(KafkaSink::avro(brokers, &site.output, registry, written));
-    let job = job.dead_letters(FileSink::json(rejects.path())).coordinator(site.url());
-    job.execute(Command::Redrive(file.path().to_owned()), CommandOptions::default()).await.unwrap();
-    assert_eq!(site.confluent(server, "consume", &site.output, json!({})), json!([[null, object], [null, quoted]]));
-}
-
 /// One test, because the registry takes long to start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn framed_records_are_exact_and_a_bad_registry_is_not_a_bad_record() {
@@ -364,7 +327,8 @@ async fn framed_records_are_exact_and_a_bad_registry_is_not_a_bad_record() {
     Box::pin(the_reader_schema_stays_across_restarts(&server, &registry)).await;
     Box::pin(a_group_keeps_its_reader_schema(&server, &registry)).await;
     Box::pin(keys_keep_their_schema_and_bytes_have_no_length(&server, &registry)).await;
-    Box::pin(a_document_that_a_value_would_change_is_rejected_by_the_source(&server, &registry)).await;
+    Box::pin(documents::a_quoted_one_is_rejected_by_the_source(&server, &registry)).await;
+    Box::pin(documents::a_quoted_one_from_an_earlier_process_is_rejected_by_the_sink(&server, &registry)).await;
     Box::pin(json_has_the_same_framing(&server, &registry)).await;
     Box::pin(a_sink_stops_before_it_writes_with_the_wrong_schema(&server, &registry)).await;
     Box::pin(a_bad_registry_or_schema_causes_no_dead_letter(&server, &gateway)).await;
