@@ -30,6 +30,8 @@ pub(super) struct Fields {
     pub(super) may_vary: bool,
     /// The current key of a map.
     name: Vec<u8>,
+    /// That key is data, and not the name of a struct's field, which serde passes as a `str`.
+    is_untyped: bool,
     pub(super) unknown_fields: UnknownFields,
     /// Fields that are missing from the rows so far, which therefore must not be committed.
     pub(super) new_fields: NewFields,
@@ -45,7 +47,7 @@ impl Fields {
         std::mem::swap(&mut self.order, &mut self.previous);
         self.order.clear();
         self.row.clear();
-        (self.is_delete, self.may_vary) = (is_delete, false);
+        (self.is_delete, self.may_vary, self.is_untyped) = (is_delete, false, false);
     }
 
     #[inline]
@@ -60,7 +62,11 @@ impl Fields {
             self.row.push(b'\t');
         }
         self.order.push(index);
-        let written = Cell::new(&mut self.row, column.kind, column.delimiter).checking(column.coercion).write(value);
+        let is_nullable = !column.is_not_null || column.delimiter.is_some();
+        let has_one_null =
+            self.is_untyped && column.kind == Kind::Json && is_nullable && is_type::<T, serde_json::Value>();
+        let cell = Cell::new(&mut self.row, column.kind, column.delimiter).checking(column.coercion);
+        let written = cell.with_one_null(has_one_null).write(value);
         written.map_err(|problem| in_field(problem, column, is_type::<T, serde_json::Value>()))
     }
 
@@ -181,6 +187,7 @@ impl SerializeMap for &mut Fields {
     fn serialize_key<T: Serialize + ?Sized>(&mut self, name: &T) -> Result<(), Problem> {
         let end = self.row.len();
         Cell::new(&mut self.row, Kind::Text, None).write(name)?;
+        self.is_untyped = std::any::type_name::<T>() != "str";
         self.name.clear();
         text::unescape(self.row.drain(end..).as_slice(), &mut self.name);
         Ok(())

@@ -71,18 +71,26 @@ pub(super) struct Cell<'a> {
     delimiter: Option<u8>,
     is_element: bool,
     coercion: Coercion,
+    /// JSON's null is NULL, even for a JSON column.
+    has_one_null: bool,
 }
 
 impl<'a> Cell<'a> {
     #[inline]
     pub(super) fn new(out: &'a mut Vec<u8>, kind: Kind, delimiter: Option<u8>) -> Self {
-        Self { out, kind, delimiter, is_element: false, coercion: Coercion::None }
+        Self { out, kind, delimiter, is_element: false, coercion: Coercion::None, has_one_null: false }
     }
 
     /// Rejects the values that this coercion would change.
     #[inline]
     pub(super) fn checking(self, coercion: Coercion) -> Self {
         Self { coercion, ..self }
+    }
+
+    /// For a member of an untyped record, which has no other way to be NULL.
+    #[inline]
+    pub(super) fn with_one_null(self, has_one_null: bool) -> Self {
+        Self { has_one_null, ..self }
     }
 
     #[inline]
@@ -278,7 +286,7 @@ impl<'a> Serializer for &'a mut Cell<'_> {
     }
 
     fn serialize_unit(self) -> Result<(), Problem> {
-        if self.kind() == Kind::Json { self.text(b"null") } else { self.serialize_none() }
+        if self.kind() == Kind::Json && !self.has_one_null { self.text(b"null") } else { self.serialize_none() }
     }
 
     fn serialize_unit_struct(self, _: &str) -> Result<(), Problem> {
@@ -301,6 +309,7 @@ impl<'a> Serializer for &'a mut Cell<'_> {
         Ok(Array {
             element: Cell {
                 is_element: true,
+                has_one_null: self.has_one_null,
                 ..Cell::new(self.out, self.kind, self.delimiter).checking(self.coercion)
             },
             separator: None,

@@ -142,6 +142,24 @@ async fn a_mismatch_is_an_error_of_the_sink_that_names_the_field() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn null_in_an_untyped_record_is_null_wherever_a_json_column_allows_it() {
+    #[derive(Clone, Debug, Serialize)]
+    struct Mixed {
+        typed: Value,
+        #[serde(flatten)]
+        rest: Value,
+    }
+    let mut shop = Shop::start().await;
+    shop.create("CREATE TABLE t (typed jsonb, doc jsonb, plain json, required jsonb NOT NULL, list jsonb[] NOT NULL)");
+    let rest = json!({"doc": null, "plain": null, "required": null, "list": [null, [null]]});
+    assert_eq!(shop.load(shop.table(), &[Mixed { typed: Value::Null, rest }], 1).await, Ok(0));
+    assert_eq!(
+        shop.server.sql("SELECT typed, doc IS NULL, plain IS NULL, required, list[1] IS NULL, list[2] FROM t"),
+        "null|t|t|null|t|[null]"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_table_that_takes_no_record_stops_the_job_instead_of_making_dead_letters() {
     let mut shop = Shop::start().await;
     let records = [json!({"id": 1, "v": "x", "w": null})];
