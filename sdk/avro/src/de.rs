@@ -9,8 +9,8 @@ use serde::de::{
 };
 
 use super::{
-    MAX_DEPTH, NodeSet, Problem, Schema, decimal, documents,
-    input::{Fallbacks, Input},
+    MAX_DEPTH, NodeSet, Problem, RAW_VALUE, Schema, decimal, documents,
+    input::{Documents, Fallbacks, Input},
     logical::Logical,
     scalars::{
         Hint, in_unit, is_buffering, visit_bytes, visit_decimal, visit_double, visit_float, visit_integer, visit_json,
@@ -18,29 +18,21 @@ use super::{
     schema::{Field, Node, Source, Symbols, Text, bit},
 };
 
-/// The value, and the nodes of the schema that it has used.
-///
-/// # Errors
-/// The datum is damaged, or does not fit `T`.
-#[inline]
-pub fn read_datum<T: DeserializeOwned>(schema: &Schema, datum: &[u8]) -> Result<(T, NodeSet), Problem> {
-    read_with(schema, datum, Fallbacks::default()).or_else(|problem| {
-        let retry = |(default_symbols, stored_values)| {
-            read_with(schema, datum, Fallbacks { default_symbols, stored_values }).ok()
-        };
-        [(true, false), (false, true), (true, true)].into_iter().find_map(retry).ok_or(problem)
-    })
+pub(super) struct Reading<T> {
+    pub(super) value: T,
+    pub(super) visited: NodeSet,
+    pub(super) doubtful: Documents,
 }
 
-fn read_with<T: DeserializeOwned>(
+pub(super) fn read_with<T: DeserializeOwned>(
     schema: &Schema,
     datum: &[u8],
     fallbacks: Fallbacks,
-) -> Result<(T, NodeSet), Problem> {
+) -> Result<Reading<T>, Problem> {
     let mut input = Input::new(datum, fallbacks);
     let value = T::deserialize(Datum { input: &mut input, schema, node: schema.node(schema.root)?, depth: 0 })?;
     match input.rest.len() {
-        0 => Ok((value, input.visited | bit(schema.root).unwrap_or(0))),
+        0 => Ok(Reading { value, visited: input.visited | bit(schema.root).unwrap_or(0), doubtful: input.doubtful }),
         count => Err(Problem::invalid(format_args!("{count} bytes follow the Avro datum"))),
     }
 }
@@ -81,6 +73,9 @@ impl<'de> Datum<'_, 'de> {
             (Node::Null, Hint::Option) => visitor.visit_none(),
             (_, Hint::Option) => visitor.visit_some(self),
             (Node::Null, _) => visitor.visit_unit(),
+            (node, Hint::Raw) if !matches!(node, Node::String(Text::Json)) => {
+                Err(Problem::Mismatch(format!("a RawValue reads only Debezium's Json, not {}", node.name())))
+            }
             (Node::Boolean, _) => match self.input.fixed()? {
                 [byte @ (0 | 1)] => visitor.visit_bool(byte == 1),
                 _ => Err(Problem::invalid("a boolean is neither 0 nor 1")),
@@ -95,13 +90,7 @@ impl<'de> Datum<'_, 'de> {
             (Node::Float, _) => visit_float(f32::from_le_bytes(self.input.fixed()?), hint, visitor),
             (Node::Double, _) => visit_double(f64::from_le_bytes(self.input.fixed()?), hint, visitor),
             (Node::String(_), Hint::Ignored) => self.input.bytes(None).and_then(|_| visitor.visit_unit()),
-            (Node::String(Text::Json), _) => {
-                let text = self.input.text()?;
-                if matches!(hint, Hint::Any) {
-                    documents::check_read(text)?;
-                }
-                if self.is_stored::<V>() { visit_text(visitor, text) } else { visit_json(text, hint, visitor) }
-            }
+            (Node::String(Text::Json), _) => self.document(hint, visitor),
             (Node::String(_), Hint::Sequence) | (Node::String(Text::Bytes), _) => {
                 visit_bytes(self.input.bytes(None)?, Logical::None, hint, visitor)
             }
@@ -125,6 +114,28 @@ impl<'de> Datum<'_, 'de> {
                 visitor.visit_map(Fields { datum: self, fields, wanted: Wanted::Unknown(type_name::<V>()) })
             }
         }
+    }
+
+    fn document<V: Visitor<'de>>(self, hint: Hint, visitor: V) -> Result<V::Value, Problem> {
+        let text = self.input.text()?;
+        if is_buffering(type_name::<V>()) {
+            let all = self.schema.nodes.iter().filter(|node| matches!(node, Node::String(Text::Json)));
+            let field: Documents = 1 << all.take_while(|node| !std::ptr::eq(*node, self.node)).take(127).count();
+            // Defaults have the reader's schema, whose fields count from the other end.
+            let field = if self.schema.reader.is_some() { field } else { field.reverse_bits() };
+            if self.input.fallbacks.probe & field != 0 {
+                return visit_json("{}", hint, visitor);
+            } else if self.input.fallbacks.texts & field != 0 {
+                self.input.doubtful |= field;
+                return visit_text(visitor, text);
+            } else if text.trim_ascii_start().starts_with(['"', 'n']) {
+                self.input.doubtful |= field;
+            }
+        }
+        if matches!(hint, Hint::Any) {
+            documents::check_read(text)?;
+        }
+        visit_json(text, hint, visitor)
     }
 
     /// Rejects the JSON document `null` in a nullable field, for a type that has only one null.
@@ -214,8 +225,8 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
         Sequence: deserialize_seq(), deserialize_tuple(usize), deserialize_tuple_struct(&'static str, usize);
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Problem> {
-        visitor.visit_newtype_struct(self)
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Problem> {
+        if name == RAW_VALUE { self.visit(Hint::Raw, visitor) } else { visitor.visit_newtype_struct(self) }
     }
 
     #[inline]
@@ -291,15 +302,17 @@ impl<'de> MapAccess<'de> for Fields<'_, 'de> {
     #[inline]
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Problem> {
         let field = self.fields.split_off_first().ok_or_else(|| Problem::invalid("a record has no more fields"))?;
-        let mut default;
-        let datum = match (&field.source, &self.datum.schema.reader) {
+        let value = match (&field.source, &self.datum.schema.reader) {
             (Source::Default(datum), Some(schema)) => {
-                default = Input::new(datum, self.datum.input.fallbacks);
-                Datum { input: &mut default, schema, node: schema.node(field.node)?, depth: self.datum.depth }
+                let (mut input, depth) = (Input::new(datum, self.datum.input.fallbacks), self.datum.depth);
+                let value =
+                    seed.deserialize(Datum { input: &mut input, schema, node: schema.node(field.node)?, depth });
+                self.datum.input.doubtful |= input.doubtful;
+                value
             }
-            _ => self.datum.child(field.node)?,
+            _ => seed.deserialize(self.datum.child(field.node)?),
         };
-        seed.deserialize(datum).map_err(|problem| problem.in_field(&field.name))
+        value.map_err(|problem| problem.in_field(&field.name))
     }
 }
 

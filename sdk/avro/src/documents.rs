@@ -2,14 +2,15 @@
 //!
 //! In a `serde_json::Value`, a string that holds an object or an array is written as that text. A document that is such a
 //! string is read as the same `Value`, so a relay would change it. Once a sink of this process can write documents, the
-//! reader rejects these. Until then it notes them, and the writer rejects them. State can keep such a `Value` for a later
-//! process, so a source stores in its position that one was read.
+//! reader rejects these. Until then it notes them, and the writer rejects them. If an earlier run has read one, the writer
+//! rejects every string that could be one.
 
 use std::{
     hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
     sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
 };
 
+use ratified_runtime::value::quoted;
 use serde::de::IgnoredAny;
 
 use super::{
@@ -18,11 +19,14 @@ use super::{
 };
 
 const WORDS: usize = 1024;
-const AMBIGUOUS: &str = "a serde_json::Value cannot tell a JSON string that holds JSON text from that text; use a String \
-                         field, outside any flattened struct or untagged enum";
+const AMBIGUOUS: &str =
+    "a serde_json::Value cannot tell a JSON string that holds JSON text from that text; use a String field";
+/// This stops the job. The value may come from state, where no dead letter could recover it.
+pub(super) const ALREADY_READ: &str = "a serde_json::Value is a string that holds JSON text, and the job has read a document \
+                                       of that form; pass the document's text to the sink in a String field, from \
+                                       Value::to_string";
 
 static HAS_WRITER: AtomicBool = AtomicBool::new(false);
-static HAS_READ: AtomicBool = AtomicBool::new(false);
 
 /// One bit for each string that was read. Strings may share a bit, which can only cause a needless rejection.
 static READ: [AtomicU64; WORDS] = [const { AtomicU64::new(0) }; WORDS];
@@ -39,23 +43,9 @@ impl Schema {
     }
 }
 
-/// Whether a `serde_json::Value` in this process may hold a document that is a string with JSON text. A source stores
-/// this in its position.
-pub fn has_quoted_documents() -> bool {
-    HAS_READ.load(Relaxed)
-}
-
-/// Restores [`has_quoted_documents`] from a position. The strings are unknown, so the writer rejects all that could be one.
-pub fn restore_quoted_documents(stored: bool) {
-    if stored {
-        READ.iter().for_each(|word| word.store(u64::MAX, Relaxed));
-        HAS_READ.store(true, Relaxed);
-    }
-}
-
-/// Whether decoding this datum could change [`has_quoted_documents`]. If so, decode it before a position passes it.
+/// Whether decoding this datum could change the [mark](quoted::mark). If so, decode it before a position passes it.
 pub fn may_add_quoted_document(datum: &[u8]) -> bool {
-    !HAS_WRITER.load(Relaxed) && !has_quoted_documents() && may_be_quoted(datum)
+    !HAS_WRITER.load(Relaxed) && !quoted::mark() && may_be_quoted(datum)
 }
 
 /// The first character of the string is a bracket, or an escape that may stand for one.
@@ -87,7 +77,7 @@ pub(super) fn check_read(document: &str) -> Result<(), Problem> {
             return Err(Problem::invalid(AMBIGUOUS));
         }
         word.fetch_or(bit, Relaxed);
-        HAS_READ.store(true, Relaxed);
+        quoted::note();
     }
     Ok(())
 }
@@ -97,10 +87,8 @@ pub(super) fn is_document_text(text: &str) -> Result<bool, Problem> {
     if !is_container(text) {
         return Ok(false);
     }
-    match bit_of(text) {
-        Some((word, bit)) if word.load(Relaxed) & bit != 0 => Err(Problem::invalid(AMBIGUOUS)),
-        _ => Ok(true),
-    }
+    let is_noted = bit_of(text).is_some_and(|(word, bit)| word.load(Relaxed) & bit != 0);
+    if is_noted || quoted::is_restored() { Err(Problem::Mismatch(ALREADY_READ.to_owned())) } else { Ok(true) }
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{
     MAX_DEPTH, Problem, Schema, decimal,
-    documents::{is_document_text, is_json},
+    documents::{ALREADY_READ, is_document_text, is_json},
     logical::Logical,
     scalars::nearest_float,
     schema::{Field, Integer, Node, Text},
@@ -25,7 +25,9 @@ pub fn to_datum<T: Serialize + ?Sized>(schema: &Schema, value: &T, out: &mut Vec
     }
     match (Encoder { schema, out, depth: 0 }).write(&tree, schema.root) {
         // The next map may have other fields.
-        Err(Problem::Mismatch(why)) if matches!(tree, Tree::Fields(_)) => Err(Problem::Invalid(why)),
+        Err(Problem::Mismatch(why)) if matches!(tree, Tree::Fields(_)) && !why.ends_with(ALREADY_READ) => {
+            Err(Problem::Invalid(why))
+        }
         written => written.map(|()| true),
     }
 }
@@ -88,6 +90,9 @@ impl Encoder<'_> {
         }
         let mut inner = Encoder { schema: self.schema, out: self.out, depth: self.depth + 1 };
         match (self.schema.node(index)?, tree.unnamed()) {
+            (_, Tree::Text(_)) if tree.raw().is_some() && !inner.takes_document(index) => {
+                inner.write(&Tree::of(&tree.json()?)?, index)
+            }
             (Node::Union(branches), _) => inner.union(tree, branches),
             (Node::Record(_, fields), Tree::Fields(values)) => inner.record(fields, values),
             (Node::String(Text::Json), value) => {
@@ -106,6 +111,14 @@ impl Encoder<'_> {
                 inner.write(value, *item)
             }),
             (node, tree) => inner.scalar(node, tree),
+        }
+    }
+
+    fn takes_document(&self, index: usize) -> bool {
+        let is_document = |index: &usize| matches!(self.schema.node(*index), Ok(Node::String(Text::Json)));
+        match self.schema.node(index) {
+            Ok(Node::Union(branches)) => branches.iter().any(is_document),
+            _ => is_document(&index),
         }
     }
 
@@ -228,7 +241,7 @@ impl Encoder<'_> {
 
     /// Takes the type with the value's name, or else the only one that fits. Numbers take the first that holds them.
     fn union(&mut self, tree: &Tree, branches: &[usize]) -> Result<(), Problem> {
-        let is_document = |index: &usize| matches!(self.schema.node(*index), Ok(Node::String(Text::Json)));
+        let is_document = |index: &usize| self.takes_document(*index);
         let is_plain_null = matches!(tree, Tree::Named(JSON_NULL, _)) && !branches.iter().any(is_document);
         let tree = if is_plain_null { tree.unnamed() } else { tree };
         let mut ranked = Vec::with_capacity(branches.len());

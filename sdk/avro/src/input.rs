@@ -12,15 +12,24 @@ pub(super) struct Input<'de> {
     /// The nodes of the schema that have had a value.
     pub(super) visited: super::NodeSet,
     pub(super) fallbacks: Fallbacks,
+    /// The fields with a hidden Rust type that got a string or null. An `Option<String>` and a `Value` both accept those.
+    pub(super) doubtful: Documents,
 }
+
+/// One bit for each `Json` field of the schema. All after the 127th share the last.
+pub(super) type Documents = u128;
 
 /// Readings that are tried only if the Rust type rejects the plain one.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Fallbacks {
     /// An enum's default replaces a symbol that the type lacks.
     pub(super) default_symbols: bool,
-    /// Flattened structs and tagged enums, which hide their field types, get Kafka Connect's types as they are stored.
+    /// Flattened structs and tagged enums, which hide their field types, get Kafka Connect's numbers as they are stored.
     pub(super) stored_values: bool,
+    /// The hidden fields that get the text of their document.
+    pub(super) texts: Documents,
+    /// The hidden fields that get an empty object, to test their type.
+    pub(super) probe: Documents,
 }
 
 #[cold]
@@ -30,7 +39,7 @@ fn truncated() -> Problem {
 
 impl<'de> Input<'de> {
     pub(super) fn new(datum: &'de [u8], fallbacks: Fallbacks) -> Self {
-        Self { rest: datum, items_left: EMPTY_ITEMS + datum.len() as u64, visited: 0, fallbacks }
+        Self { rest: datum, items_left: EMPTY_ITEMS + datum.len() as u64, visited: 0, fallbacks, doubtful: 0 }
     }
 
     #[inline]

@@ -3,6 +3,7 @@
 //! A writer's schema is [resolved](Schema::resolved) against a reader's, and fields are then matched with the Rust type by
 //! name. Each error says whether it concerns one record or all records of the schema.
 
+mod attempts;
 mod de;
 mod decimal;
 mod documents;
@@ -24,8 +25,8 @@ use std::fmt::Display;
 use serde::de::{Expected, Unexpected};
 
 pub use self::{
-    de::read_datum,
-    documents::{has_quoted_documents, may_add_quoted_document, restore_quoted_documents},
+    attempts::read_datum,
+    documents::may_add_quoted_document,
     encode::{to_datum, with_length},
     readers::{Adoption, Readers},
     schema::{NodeSet, Schema},
@@ -33,6 +34,9 @@ pub use self::{
 
 /// Bounds the recursion of schemas and values.
 const MAX_DEPTH: u32 = 100;
+
+/// The name by which serde knows `serde_json::value::RawValue`.
+const RAW_VALUE: &str = "$serde_json::private::RawValue";
 
 /// Why a value cannot be read or written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -5,7 +5,7 @@ use std::any::type_name;
 use ratified_runtime::value::{Json, LongNumbers, is_decimal, parse_float, visit_text};
 use serde::de::{Deserializer as _, IgnoredAny, Visitor, value::SeqDeserializer};
 
-use super::{Problem, logical::Logical, schema::Integer};
+use super::{Problem, RAW_VALUE, logical::Logical, schema::Integer};
 
 /// What the Rust type asks for.
 #[derive(Clone, Copy)]
@@ -19,6 +19,8 @@ pub(super) enum Hint {
     Text,
     Bytes,
     Sequence,
+    /// A `Box<RawValue>`.
+    Raw,
     Struct(&'static [&'static str]),
 }
 
@@ -145,6 +147,7 @@ pub(super) fn visit_json<'de, V: Visitor<'de>>(text: &'de str, hint: Hint, visit
     let visited = match hint {
         Hint::Struct(fields) => json.deserialize_struct("", fields, visitor),
         Hint::Sequence => json.deserialize_seq(visitor),
+        Hint::Raw => json.deserialize_newtype_struct(RAW_VALUE, visitor),
         Hint::F32 | Hint::F64 => json.deserialize_f64(visitor),
         _ => json.deserialize_any(visitor),
     };

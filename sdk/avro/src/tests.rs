@@ -246,10 +246,57 @@ fn a_json_document_that_a_value_would_change_is_rejected() {
     }
     assert_eq!([None, Some("null")].map(|text| relay::<Row<Value>>(&row, text)), [Ok(true), Ok(true)]);
     assert_eq!(relay::<Value>(&row, None), Ok(true));
-    assert!(is_invalid(relay::<Value>(&row, Some("null"))) && is_invalid(relay::<Value>(&row, quoted)));
+    assert!(is_invalid(relay::<Value>(&row, Some("null"))));
+    assert_eq!(relay::<Value>(&row, quoted), Err(Problem::Mismatch(documents::ALREADY_READ.into()).in_field("doc")));
 
     let number = record(json!([{"name": "doc", "type": ["null", "long"]}]));
     assert_eq!(encode(&number, &Row { doc: Some(Value::Null) }), Ok(vec![0]));
+}
+
+#[test]
+fn each_flattened_field_gets_its_document_in_the_form_of_its_type() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Inner {
+        text: String,
+        value: Value,
+    }
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct Row<T> {
+        #[serde(flatten)]
+        inner: T,
+    }
+    let field = |name| json!({"name": name, "type": debezium("string", "data.Json")});
+    let row = record(json!([field("text"), field("value")]));
+    let documents = [r#""123""#, r#" "\"x\"""#, "123", "null", r#"{"a":1}"#, "[]"];
+    for (text, value) in documents.into_iter().flat_map(|text| documents.map(|value| (text, value))) {
+        let inner = || Inner { text: text.to_owned(), value: serde_json::from_str(value).unwrap() };
+        assert_eq!(convert(&row, inner()), Ok(Row { inner: inner() }));
+    }
+
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct Parsed {
+        text: Option<String>,
+        value: chrono::NaiveDate,
+    }
+    for text in [json!("a"), json!(null)] {
+        let inner = Parsed { text: Some(text.to_string()), value: chrono::NaiveDate::default() };
+        assert_eq!(convert(&row, json!({"text": text, "value": "1970-01-01"})), Ok(Row { inner }));
+    }
+}
+
+#[test]
+fn a_raw_value_is_the_text_of_a_document() {
+    use serde_json::value::RawValue;
+    let raw = |text: &str| RawValue::from_string(text.to_owned()).unwrap();
+    let kind = json!(["null", debezium("string", "data.Json")]);
+    for text in [r#"{"b":0.1234567890123456789, "a":1.10}"#, "null", r#""[1]""#] {
+        assert_eq!(encode(&kind, &Some(raw(text))), encode(&kind, &text));
+        assert_eq!(convert::<Option<Box<RawValue>>>(&kind, text).unwrap().unwrap().get(), text);
+    }
+    assert_eq!(convert(&kind, [raw("{}")]), Ok("[{}]".to_owned()));
+    let map = json!({"type": "map", "values": "string"});
+    assert_eq!(convert(&map, raw(r#"{"a":"b"}"#)), Ok(json!({"a": "b"})));
+    assert!(matches!(convert::<Box<RawValue>>(&json!("string"), "1"), Err(Problem::Mismatch(_))));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::{any::type_name, borrow::Cow};
 
+use ratified_runtime::value::from_json;
 use serde::{
     Serialize, Serializer,
     ser::{
@@ -11,7 +12,7 @@ use serde::{
 };
 use serde_json::{Number, Value};
 
-use super::Problem;
+use super::{Problem, RAW_VALUE};
 
 /// The name of a string in a `serde_json::Value`. No Avro type has it.
 pub(super) const JSON_STRING: &str = "$json";
@@ -44,7 +45,19 @@ impl Tree {
         if let Self::Named(_, inner) = self { inner.unnamed() } else { self }
     }
 
+    /// The text of a `RawValue`.
+    pub(super) fn raw(&self) -> Option<&str> {
+        let Self::Named(name, inner) = self else { return None };
+        match &**inner {
+            Self::Text(text) if *name == RAW_VALUE => Some(text),
+            inner => inner.raw(),
+        }
+    }
+
     pub(super) fn json(&self) -> Result<Value, Problem> {
+        if let Some(text) = self.raw() {
+            return from_json(text).map_err(Problem::invalid);
+        }
         let number = |number: Option<Number>| number.ok_or_else(|| Problem::invalid("JSON cannot hold this number"));
         let entry = |(name, value): &(Cow<'static, str>, Self)| Ok((name.to_string(), value.json()?));
         Ok(match self {
@@ -239,8 +252,9 @@ macro_rules! structs {
                 Tree::of(value).map(|value| self.fields.push((name.into(), value)))
             }
 
-            fn end(self) -> Result<Tree, Problem> {
-                named(self.name, Tree::Fields(self.fields))
+            fn end(mut self) -> Result<Tree, Problem> {
+                let raw = self.fields.pop_if(|(name, _)| name == RAW_VALUE);
+                named(self.name, raw.map_or(Tree::Fields(self.fields), |(_, text)| text))
             }
         }
     )*};

@@ -7,6 +7,8 @@ mod attempts;
 mod json;
 mod number;
 mod plain;
+#[doc(hidden)]
+pub mod quoted;
 mod scan;
 mod shape;
 mod shared_text;

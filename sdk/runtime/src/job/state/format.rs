@@ -4,6 +4,7 @@
 //! in a commit  a snapshot or a reference; a job with timers puts its clock first
 //! clock        format u8 = 3  hasEnded u8  lastTick u64 (Unix milliseconds)
 //! snapshot     format u8 = 1, then for each stateful step: version u32  length u32  value (as in positions)
+//!              The format is 4 instead if the state may hold a quoted JSON document.
 //! reference    format u8 = 2  epoch u64  checkpoint u64  length u64  crc32 u32
 //! object       a snapshot, named {prefix}.{epoch}.{checkpoint}.{crc32 as 8 hex digits}.state
 //! ```
@@ -11,18 +12,22 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::Checkpointed;
-use crate::job::position::{digest, take_counted};
+use crate::{
+    job::position::{digest, take_counted},
+    value::quoted,
+};
 
 const SNAPSHOT: u8 = 1;
 const REFERENCE: u8 = 2;
 const CLOCK: u8 = 3;
+const MARKED_SNAPSHOT: u8 = 4;
 const TRUNCATED: &str = "the stored state is truncated; restore the coordinator's store from a backup";
 
 /// An epoch and a checkpoint number. They order all snapshots of a client.
 pub(super) type Sequence = (u64, u64);
 
 pub(in crate::job) async fn snapshot(states: Vec<&mut dyn Checkpointed>) -> Result<Vec<u8>, String> {
-    let mut bytes = vec![SNAPSHOT];
+    let mut bytes = vec![if quoted::mark() { MARKED_SNAPSHOT } else { SNAPSHOT }];
     for state in states {
         bytes = state.save(bytes).await?;
     }
@@ -48,7 +53,10 @@ pub(super) fn append(
 pub(in crate::job) fn restore(states: Vec<&mut dyn Checkpointed>, snapshot: &[u8]) -> Result<(), String> {
     let mut rest = match snapshot {
         [] => snapshot,
-        [SNAPSHOT, rest @ ..] => rest,
+        [format @ (SNAPSHOT | MARKED_SNAPSHOT), rest @ ..] => {
+            quoted::restore(*format == MARKED_SNAPSHOT);
+            rest
+        }
         [format, ..] => return Err(format!("state format {format} was written by a newer release; upgrade the job")),
     };
     for state in states {

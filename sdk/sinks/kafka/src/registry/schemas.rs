@@ -9,10 +9,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified_avro::{
-    Adoption, NodeSet, Readers, Schema, has_quoted_documents, may_add_quoted_document, restore_quoted_documents,
-};
-use ratified_runtime::Cause;
+use ratified_avro::{Adoption, NodeSet, Readers, Schema, may_add_quoted_document};
+use ratified_runtime::{Cause, value::quoted};
 
 use super::{SchemaRegistry, client::Registered, read::WAY_OUT};
 use crate::{
@@ -174,7 +172,7 @@ impl Schemas {
     /// What to store in a topic's position.
     pub(crate) fn for_position(&self, topic: &str) -> Option<Arc<ReaderIds>> {
         let mut ids = self.ids(topic);
-        if has_quoted_documents() && !self.parts.is_empty() {
+        if quoted::mark() && !self.parts.is_empty() {
             Arc::make_mut(ids.get_or_insert_default()).quoted_documents = true;
         }
         ids
@@ -193,7 +191,7 @@ impl Schemas {
         let mut is_complete = true;
         for topic in topics {
             let stored = stored(topic).unwrap_or_default();
-            restore_quoted_documents(stored.quoted_documents);
+            quoted::restore(stored.quoted_documents);
             for part in self.parts.iter().copied().filter(|part| *part == Part::Key || self.reader.is_none()) {
                 let subject = subjects.entry((topic.clone(), part)).or_default();
                 let before = subject.ids.clone();

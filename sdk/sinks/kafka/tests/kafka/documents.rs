@@ -88,10 +88,7 @@ async fn engine() {
     fs::write(checkpoint, json!([position, state]).to_string()).unwrap();
 }
 
-pub(crate) async fn a_quoted_one_from_an_earlier_process_is_rejected_by_the_sink(
-    server: &Registry,
-    registry: &SchemaRegistry,
-) {
+pub(crate) async fn a_quoted_one_from_an_earlier_process_stops_the_sink(server: &Registry, registry: &SchemaRegistry) {
     let (site, dir) = (Fixture::new(1).await, tempfile::tempdir().unwrap());
     // After the first records, the source defers decoding.
     let written = produce(server, &site, &[OBJECT, OBJECT, OBJECT, QUOTED]);
@@ -105,9 +102,6 @@ pub(crate) async fn a_quoted_one_from_an_earlier_process_is_rejected_by_the_sink
     site.source().avro::<Value>(registry).seek(Some(&position)).await.unwrap();
     let job = Job::named(&site.job).source(MemorySource::new(state));
     let job = job.sink(KafkaSink::avro(site.cluster.reached(), &site.output, registry, written));
-    job.dead_letters(FileSink::json(&rejects)).coordinator(site.url()).run().await.unwrap();
-    let expected = vec![json!([null, {"doc": OBJECT}]); 3];
-    assert_eq!(site.confluent(server, "consume", &site.output, json!({})), json!(expected));
-    let letters = letters(&rejects);
-    assert!(letters.len() == 1 && letters[0].reason.contains("use a String field"), "{letters:?}");
+    let error = job.dead_letters(FileSink::json(&rejects)).coordinator(site.url()).run().await.unwrap_err();
+    assert!(error.to_string().contains("Value::to_string") && letters(&rejects).is_empty(), "{error}");
 }

@@ -10,6 +10,7 @@ use ratified_runtime::{
         DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities,
         SourceProgress,
     },
+    value::quoted,
 };
 
 use super::{
@@ -26,7 +27,7 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         // This closes the consumers, which would keep the subscription busy.
         self.reading = Reading::new(position.map(|position| position.partitions.clone()).unwrap_or_default());
         self.failure = None;
-        ratified_avro::restore_quoted_documents(position.is_some_and(|position| position.quoted_documents));
+        quoted::restore(position.is_some_and(|position| position.quoted_documents));
         let places = self.places_for(position).await?;
         self.schemas.open(&self.client, &self.topic, position.map_or(&[], |position| &position.schemas)).await?;
         if position.is_none() {

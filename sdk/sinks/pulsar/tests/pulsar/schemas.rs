@@ -1,8 +1,8 @@
 //! Topics that enforce a schema, written and read by Apache's client.
 
-use std::{env, path::Path, process::Command};
+use std::path::Path;
 
-use ratified::{job::State, prelude::*, pulsar::PulsarSchema};
+use ratified::{prelude::*, pulsar::PulsarSchema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tempfile::tempdir;
@@ -38,7 +38,7 @@ fn schema(kind: &str, version: u8) -> Value {
 }
 
 /// Topics in a namespace that rejects producers without a schema.
-fn enforced<const N: usize>(broker: &Broker) -> [String; N] {
+pub(crate) fn enforced<const N: usize>(broker: &Broker) -> [String; N] {
     let namespace = broker.create_namespace();
     broker.admin("POST", &format!("v2/namespaces/{namespace}/schemaValidationEnforced"), "true");
     broker.admin("PUT", &format!("v2/namespaces/{namespace}/schemaCompatibilityStrategy"), r#""BACKWARD""#);
@@ -50,12 +50,12 @@ fn enforced<const N: usize>(broker: &Broker) -> [String; N] {
     })
 }
 
-fn produce(broker: &Broker, topic: &str, schema: Value, messages: Value) {
+pub(crate) fn produce(broker: &Broker, topic: &str, schema: Value, messages: Value) {
     broker.call(&json!({"command": "produce", "topic": topic, "schema": schema, "messages": messages}));
 }
 
 /// Each message's key, decoded value and delivery time.
-fn decoded(broker: &Broker, topic: &str) -> Value {
+pub(crate) fn decoded(broker: &Broker, topic: &str) -> Value {
     let messages = broker.call(&json!({"command": "read", "topic": topic, "decode": true}));
     let parse = |value: &Value| value.as_str().map(|text| serde_json::from_str(text).unwrap_or_else(|_| json!(text)));
     messages
@@ -178,57 +178,4 @@ async fn a_later_record_of_a_batch_is_not_written_under_a_derived_schema_that_it
     let result = write(parcels, PulsarSink::json(&pulsar, &topic).unwrap(), dir.path()).run().await;
     assert!(result.unwrap_err().to_string().contains("PulsarSink::schema"));
     assert_eq!(broker.count(&topic), 1);
-}
-
-/// The first version of a program: it keeps its input in state, and has no sink with a `Json` field.
-async fn keep_documents(setup: &str) {
-    let [url, admin_url, topic, dir]: [String; 4] = serde_json::from_str(setup).unwrap();
-    let source = PulsarSource::<Value>::typed(&Pulsar::new(&url, &admin_url).unwrap(), &topic).unwrap().until_end();
-    let job = Job::named("documents").source(source);
-    let job = job.stateful(State::version(1), |kept: &mut Vec<Value>, row, _: &mut Vec<Value>| {
-        kept.push(row);
-        Ok(())
-    });
-    let dir = Path::new(&dir);
-    job.sink(FileSink::json(dir.join("out"))).state_dir(dir.join("state")).run().await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_quoted_document_is_rejected_from_old_state_and_from_the_topic() {
-    const SETUP: &str = "TEST_KEEP_DOCUMENTS";
-    if let Ok(setup) = env::var(SETUP) {
-        return keep_documents(&setup).await;
-    }
-    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
-    let ([from, to], pulsar) = (enforced(&broker), connect(&broker));
-    let field = json!({"name": "doc", "type": {"type": "string", "connect.name": "io.debezium.data.Json"}});
-    let definition = json!({"type": "record", "name": "Row", "fields": [field]});
-    let put = |documents: &[&str]| {
-        let messages = documents.iter().map(|text| json!({"value": json!({"doc": text}).to_string()}));
-        produce(&broker, &from, json!({"type": "AVRO", "definition": definition}), messages.collect());
-    };
-    put(&[r#"{"a":1}"#, r#""{\"b\":2}""#]);
-    let setup = json!([broker.url(), broker.admin_url(), from, dir.path()]).to_string();
-    let name = "schemas::a_quoted_document_is_rejected_from_old_state_and_from_the_topic";
-    assert!(
-        Command::new(env::current_exe().unwrap()).args([name, "--exact"]).env(SETUP, setup).status().unwrap().success()
-    );
-
-    put(&[r#""[3]""#, "4", "5"]);
-    let source = PulsarSource::<Value>::typed(&pulsar, &from).unwrap().until_end();
-    let job = Job::named("documents").source(source).stateful(State::version(1), |kept: &mut Vec<Value>, _, emit| {
-        emit.extend(kept.pop());
-        Ok(())
-    });
-    let schema = PulsarSchema::avro(&definition.to_string()).unwrap();
-    let job = job.sink(PulsarSink::<Value>::typed(&pulsar, &to).unwrap().schema(schema));
-    job.dead_letters(FileSink::json(dir.path().join("rejects")))
-        .state_dir(dir.path().join("state"))
-        .run()
-        .await
-        .unwrap();
-    assert_eq!(decoded(&broker, &to), json!([[null, {"doc": r#"{"a":1}"#}, 0]]));
-    let letters = lines(&dir.path().join("rejects"));
-    assert_eq!(letters.len(), 2);
-    assert!(letters.iter().all(|letter| letter["reason"].to_string().contains("use a String field")), "{letters:?}");
 }
