@@ -7,11 +7,11 @@ use serde_json::Value;
 
 use super::{
     MAX_DEPTH, Problem, Schema, decimal,
-    documents::{ALREADY_READ, is_document_text, is_json},
+    documents::{ALREADY_READ, is_document_text},
     logical::Logical,
     scalars::nearest_float,
     schema::{Field, Integer, Node, Text},
-    tree::{JSON_NULL, JSON_STRING, Tree},
+    tree::{JSON_NULL, Tree},
 };
 
 /// Appends the datum. Returns `false` for `None`, which is a tombstone instead.
@@ -96,10 +96,8 @@ impl Encoder<'_> {
             (Node::Union(branches), _) => inner.union(tree, branches),
             (Node::Record(_, fields), Tree::Fields(values)) => inner.record(fields, values),
             (Node::String(Text::Json), value) => {
-                let is_content = matches!(tree, Tree::Named(JSON_STRING, _));
                 let text = match value {
-                    Tree::Text(text) if is_content && is_document_text(text)? => text.clone(),
-                    Tree::Text(text) if !is_content && is_json(text) => text.clone(),
+                    Tree::Text(text) if is_document_text(tree.innermost_name(), text)? => text.clone(),
                     value => value.json()?.to_string(),
                 };
                 inner.bytes(text.as_bytes(), None);

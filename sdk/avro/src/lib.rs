@@ -26,7 +26,6 @@ use serde::de::{Expected, Unexpected};
 
 pub use self::{
     attempts::read_datum,
-    documents::may_add_quoted_document,
     encode::{to_datum, with_length},
     readers::{Adoption, Readers},
     schema::{NodeSet, Schema},

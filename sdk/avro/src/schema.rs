@@ -182,11 +182,12 @@ impl Schema {
         matches!(self.nodes.get(self.root), Some(Node::Bytes(None, _)))
     }
 
-    /// A node that is used twice may meet two Rust types, and each symbol of an enum may be unknown.
+    /// A node that is used twice may meet two Rust types, and each symbol of an enum may be unknown. A document must be
+    /// read before a position passes it, because the position has the mark for quoted ones.
     fn with_deciding(&self, set: NodeSet, index: usize) -> Option<NodeSet> {
         let set = bit(index).filter(|bit| set & bit == 0)? | set;
         match self.nodes.get(index)? {
-            Node::Enum(..) | Node::Unfit(_) => None,
+            Node::Enum(..) | Node::Unfit(_) | Node::String(Text::Json) => None,
             Node::Array(item) | Node::Map(item) => self.with_deciding(set, *item),
             Node::Record(name, _) if name.is_decimal => Some(set),
             Node::Record(_, fields) => {

@@ -254,6 +254,31 @@ fn a_json_document_that_a_value_would_change_is_rejected() {
 }
 
 #[test]
+fn a_wrapper_around_a_document_never_changes_it() {
+    #[derive(Serialize, Deserialize)]
+    struct Newtype<T>(T);
+    #[derive(Serialize, Deserialize)]
+    struct Document(Value);
+    #[derive(Serialize, Deserialize)]
+    struct Text(Box<str>);
+    #[derive(Serialize, Deserialize)]
+    #[serde(transparent)]
+    struct Hidden(Value);
+    fn relay<T: Serialize + DeserializeOwned>(text: &str) -> Result<bool, Problem> {
+        let kind = json!(["null", debezium("string", "data.Json")]);
+        Ok(encode(&kind, &convert::<Option<T>>(&kind, text)?)? == encode(&kind, &text)?)
+    }
+    for text in [r#""7531""#, r#""word""#, "7531", r#"{"a":1}"#] {
+        let results = [relay::<Document>(text), relay::<Text>(text), relay::<Newtype<Newtype<String>>>(text)];
+        assert_eq!(results, [Ok(true), Ok(true), Ok(true)], "{text}");
+    }
+    assert_eq!(relay::<Hidden>(r#""word""#), Ok(true));
+    assert_eq!(relay::<Hidden>(r#""8642""#), Err(Problem::Mismatch(documents::ALREADY_READ.into())));
+    let kind = json!({"type": "array", "items": ["null", debezium("string", "data.Json")]});
+    assert_eq!(convert(&kind, [Some(Document(Value::Null)), None]), Ok([Some("null".to_owned()), None].to_vec()));
+}
+
+#[test]
 fn each_flattened_field_gets_its_document_in_the_form_of_its_type() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Inner {

@@ -16,6 +16,10 @@ use super::{Problem, RAW_VALUE};
 
 /// The name of a string in a `serde_json::Value`. No Avro type has it.
 pub(super) const JSON_STRING: &str = "$json";
+/// The name of a string from a type that may hide a `Value`, such as an untagged enum.
+pub(super) const OTHER_STRING: &str = "$other";
+/// The name of a Rust string in a newtype, whose own type says nothing about it.
+const PLAIN_STRING: &str = "$plain";
 /// The name of `Some(Value::Null)`, which is the JSON document `null` where the schema has one.
 pub(super) const JSON_NULL: &str = "$null";
 
@@ -37,6 +41,7 @@ impl Tree {
     pub(super) fn of<T: Serialize + ?Sized>(value: &T) -> Result<Self, Problem> {
         Ok(match value.serialize(Builder)? {
             text @ Self::Text(_) if type_name::<T>().contains("serde_json::") => Self::Named(JSON_STRING, text.into()),
+            text @ Self::Text(_) if !is_string(type_name::<T>()) => Self::Named(OTHER_STRING, text.into()),
             tree => tree,
         })
     }
@@ -45,13 +50,14 @@ impl Tree {
         if let Self::Named(_, inner) = self { inner.unnamed() } else { self }
     }
 
+    pub(super) fn innermost_name(&self) -> Option<&'static str> {
+        if let Self::Named(name, inner) = self { inner.innermost_name().or(Some(name)) } else { None }
+    }
+
     /// The text of a `RawValue`.
     pub(super) fn raw(&self) -> Option<&str> {
-        let Self::Named(name, inner) = self else { return None };
-        match &**inner {
-            Self::Text(text) if *name == RAW_VALUE => Some(text),
-            inner => inner.raw(),
-        }
+        let Self::Text(text) = self.unnamed() else { return None };
+        (self.innermost_name() == Some(RAW_VALUE)).then_some(text)
     }
 
     pub(super) fn json(&self) -> Result<Value, Problem> {
@@ -98,6 +104,14 @@ impl Tree {
     }
 }
 
+/// Whether a type is a Rust string, or an `Option` or a pointer with one.
+fn is_string(name: &str) -> bool {
+    let name = name.trim_end_matches('>');
+    name.ends_with("alloc::string::String")
+        || name.ends_with("::SharedText")
+        || name.rsplit(['&', '<', ' ']).next() == Some("str")
+}
+
 struct Builder;
 
 macro_rules! scalars {
@@ -138,9 +152,7 @@ impl Serializer for Builder {
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<Tree, Problem> {
         Ok(match value.serialize(self)? {
-            Tree::Null if type_name::<T>().trim_start_matches('&').starts_with("serde_json::") => {
-                Tree::Named(JSON_NULL, Tree::Null.into())
-            }
+            Tree::Null if !type_name::<T>().contains("Option<") => Tree::Named(JSON_NULL, Tree::Null.into()),
             tree => tree,
         })
     }
@@ -158,7 +170,10 @@ impl Serializer for Builder {
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<Tree, Problem> {
-        value.serialize(self)
+        Ok(match Tree::of(value)? {
+            text @ Tree::Text(_) => Tree::Named(PLAIN_STRING, text.into()),
+            tree => tree,
+        })
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(

@@ -42,7 +42,7 @@ impl Schemas {
                 Err(Problem::Invalid("it is listed in dead_letter_schema".to_owned()))
             }
             None => return Err(Undecoded::NeedsSchema(part, id)),
-            Some((plan, _)) if may_defer && plan.can_defer(payload) => return Err(Undecoded::Deferred),
+            Some((plan, _)) if may_defer && plan.is_proven() => return Err(Undecoded::Deferred),
             Some((plan, Registered::Avro(schema))) if language == AVRO => {
                 // Confluent's serializers write no length for this schema.
                 let datum = schema.is_bytes().then(|| with_length(payload));

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified_avro::{Adoption, NodeSet, Readers, Schema, may_add_quoted_document};
+use ratified_avro::{Adoption, NodeSet, Readers, Schema};
 use ratified_runtime::{Cause, value::quoted};
 
 use super::{SchemaRegistry, client::Registered, read::WAY_OUT};
@@ -45,14 +45,13 @@ pub(super) struct Plan {
     /// The nodes that the Rust type has not read yet.
     unproven: Mutex<Option<NodeSet>>,
     is_proven: AtomicBool,
-    has_documents: bool,
 }
 
 impl Plan {
-    /// Whether the Rust type fits every message of this schema, and decoding this one cannot change the position.
+    /// Whether the Rust type fits every message of this schema.
     #[inline]
-    pub(super) fn can_defer(&self, datum: &[u8]) -> bool {
-        self.is_proven.load(Relaxed) && !(self.has_documents && may_add_quoted_document(datum))
+    pub(super) fn is_proven(&self) -> bool {
+        self.is_proven.load(Relaxed)
     }
 
     pub(super) fn prove(&self, visited: NodeSet) {
@@ -238,9 +237,8 @@ impl Schemas {
             }
         };
         let unproven = if let Registered::Avro(schema) = &schema { schema.deciding } else { None };
-        let has_documents = matches!(&schema, Registered::Avro(schema) if schema.has_documents());
-        let topic = message.topic.clone();
-        let plan = Plan { topic, part, schema, unproven: unproven.into(), is_proven: false.into(), has_documents };
+        let plan =
+            Plan { topic: message.topic.clone(), part, schema, unproven: unproven.into(), is_proven: false.into() };
         let mut schemas = self.snapshot(&subjects);
         schemas.plans.entry(id).or_default().push(Arc::new(plan));
         Ok(schemas)

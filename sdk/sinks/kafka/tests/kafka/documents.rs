@@ -90,7 +90,7 @@ async fn engine() {
 
 pub(crate) async fn a_quoted_one_from_an_earlier_process_stops_the_sink(server: &Registry, registry: &SchemaRegistry) {
     let (site, dir) = (Fixture::new(1).await, tempfile::tempdir().unwrap());
-    // After the first records, the source defers decoding.
+    // With other schemas, the source defers decoding after the first records.
     let written = produce(server, &site, &[OBJECT, OBJECT, OBJECT, QUOTED]);
     let (checkpoint, rejects) = (dir.path().join("checkpoint"), dir.path().join("rejects"));
     let setup = json!([site.cluster.brokers, site.input, server.url(), checkpoint]).to_string();
