@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::{
-    MAX_DEPTH, Problem, Schema, decimal,
+    MAX_DEPTH, Problem, RAW_VALUE, Schema, decimal,
     documents::{ALREADY_READ, is_document_text},
     logical::Logical,
     scalars::nearest_float,
@@ -97,7 +97,9 @@ impl Encoder<'_> {
             (Node::Record(_, fields), Tree::Fields(values)) => inner.record(fields, values),
             (Node::String(Text::Json), value) => {
                 let text = match value {
-                    Tree::Text(text) if is_document_text(tree.innermost_name(), text)? => text.clone(),
+                    Tree::Text(text) if tree.raw().is_some() || is_document_text(tree.innermost_name(), text)? => {
+                        text.clone()
+                    }
                     value => value.json()?.to_string(),
                 };
                 inner.bytes(text.as_bytes(), None);
@@ -218,6 +220,7 @@ impl Encoder<'_> {
                 branches.iter().copied().find(has_value).map_or(Ok(Tree::Null), |index| self.default(json, index))?
             }
             (Node::Bytes(..), Value::String(text)) => Tree::Bytes(text.chars().map(|c| c as u8).collect()),
+            (Node::String(Text::Json), Value::String(text)) => Tree::Named(RAW_VALUE, Tree::Text(text.clone()).into()),
             (Node::Float, Value::Number(number)) => Tree::Float(number.as_f64().unwrap_or_default()),
             (Node::Array(item), Value::Array(items)) => {
                 Tree::List(items.iter().map(|value| self.default(value, *item)).collect::<Result<_, _>>()?)

@@ -254,6 +254,22 @@ fn a_json_document_that_a_value_would_change_is_rejected() {
 }
 
 #[test]
+fn the_default_of_a_document_is_its_text() {
+    #[derive(Deserialize)]
+    struct Row {
+        doc: String,
+    }
+    let (json, old) = (debezium("string", "data.Json"), record(json!([])));
+    for kind in [json.clone(), json!([json, "null"])] {
+        for text in [r#""5""#, "5", "null", "{}", ""] {
+            let new = record(json!([{"name": "doc", "type": kind, "default": text}]));
+            assert_eq!(evolved::<Row>(&[&new], &old, json!({})).unwrap().doc, text);
+            assert_eq!(convert::<Row>(&new, json!({})).unwrap().doc, text);
+        }
+    }
+}
+
+#[test]
 fn a_wrapper_around_a_document_never_changes_it() {
     #[derive(Serialize, Deserialize)]
     struct Newtype<T>(T);
