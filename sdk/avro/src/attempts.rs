@@ -1,14 +1,21 @@
 //! Finds the reading of a datum that its Rust type needs.
 //!
-//! serde hides the field types of flattened structs and of tagged or untagged enums. They show only in what the type accepts.
+//! serde hides the field types of flattened structs and of tagged or untagged enums. They show only in what the type accepts,
+//! and in the errors that an untagged enum or a flattened `Option` discards.
 
 use serde::de::DeserializeOwned;
 
 use super::{
     NodeSet, Problem, Schema,
     de::{Reading, read_with},
-    input::{Documents, Fallbacks},
+    input::{Documents, Fallbacks, Form},
 };
+
+const UNDECIDED: &str = "the variants of an untagged enum have different types for a Json field; use one type";
+/// The form of one field can change the variant, and so the forms that the other fields need.
+const MAX_ROUNDS: usize = 4;
+
+type Read<'a, T> = &'a dyn Fn(Fallbacks) -> Result<Reading<T>, Problem>;
 
 /// The value, and the nodes of the schema that it has used.
 ///
@@ -16,34 +23,97 @@ use super::{
 /// The datum is damaged, or does not fit `T`.
 #[inline]
 pub fn read_datum<T: DeserializeOwned>(schema: &Schema, datum: &[u8]) -> Result<(T, NodeSet), Problem> {
-    match read_with(schema, datum, Fallbacks::default()) {
-        Ok(Reading { value, visited, doubtful: 0 }) => Ok((value, visited)),
-        plain => search(plain, |fallbacks| read_with(schema, datum, fallbacks)).map(|read| (read.value, read.visited)),
-    }
+    let reading = match read_with(schema, datum, Fallbacks::default()) {
+        Ok(plain) if plain.found.doubtful == 0 && !may_fit_earlier_variant(&plain) => plain,
+        plain => search(plain, &|fallbacks| read_with(schema, datum, fallbacks))?,
+    };
+    reading.found.ambiguous.note();
+    Ok((reading.value, reading.visited))
+}
+
+fn may_fit_earlier_variant<T>(reading: &Reading<T>) -> bool {
+    reading.found.has_other_form && reading.errors.of_types > 0
 }
 
 #[cold]
-fn search<T>(
-    plain: Result<Reading<T>, Problem>,
-    read: impl Fn(Fallbacks) -> Result<Reading<T>, Problem>,
-) -> Result<Reading<T>, Problem> {
+fn search<T>(plain: Result<Reading<T>, Problem>, read: Read<'_, T>) -> Result<Reading<T>, Problem> {
+    let trial = Fallbacks { is_trial: true, ..Fallbacks::default() };
     let retry = |choice: u8| {
         let texts = if choice & 2 == 0 { 0 } else { Documents::MAX };
-        let fallbacks = Fallbacks { default_symbols: choice & 1 != 0, texts, stored_values: choice & 4 != 0, probe: 0 };
+        let fallbacks = Fallbacks { default_symbols: choice & 1 != 0, texts, stored_values: choice & 4 != 0, ..trial };
         Some((fallbacks, read(fallbacks).ok()?))
     };
-    let (fallbacks, reading) = plain
-        .map(|reading| (Fallbacks::default(), reading))
-        .or_else(|problem| (1..8).find_map(retry).ok_or(problem))?;
+    let (base, reading) =
+        plain.map(|reading| (trial, reading)).or_else(|problem| (0..8).find_map(retry).ok_or(problem))?;
+    let (mut settled, mut reading) = settle_documents(base, reading, read)?;
+    let stored = Fallbacks { stored_values: true, ..base };
+    if may_fit_earlier_variant(&reading)
+        && let Ok(other) = read(stored).and_then(|other| settle_documents(stored, other, read))
+        && other.1.errors.of_types == 0
+        && other.1.errors.all < reading.errors.all
+    {
+        (settled, reading) = other;
+    }
+    if reading.found.ambiguous.is_empty() { Ok(reading) } else { read(Fallbacks { is_trial: false, ..settled }) }
+}
 
-    // Only a Rust string takes a document's text and rejects an object in its place.
-    let mut texts = fallbacks.texts;
-    for field in (0..Documents::BITS).map(|bit| 1 << bit).filter(|field| reading.doubtful & field != 0) {
-        if read(Fallbacks { probe: field, ..fallbacks }).is_ok() {
-            texts &= !field;
-        } else if texts & field == 0 && read(Fallbacks { texts: fallbacks.texts | field, ..fallbacks }).is_ok() {
-            texts |= field;
+fn each(fields: Documents) -> impl Iterator<Item = Documents> {
+    (0..Documents::BITS).map(|bit| 1 << bit).filter(move |field| fields & field != 0)
+}
+
+/// Gives each hidden `Json` field the form that its type needs. `reading` is the result of `base`.
+fn settle_documents<T>(
+    mut base: Fallbacks,
+    mut reading: Reading<T>,
+    read: Read<'_, T>,
+) -> Result<(Fallbacks, Reading<T>), Problem> {
+    let all_texts = base.with(Documents::MAX, Form::Text);
+    if may_fit_earlier_variant(&reading)
+        && let Ok(other) = read(all_texts)
+    {
+        let strings = each(other.found.doubtful).filter(|field| meets_only_strings(*field, all_texts, read));
+        let promoted = strings.fold(base, |base, field| base.with(field, Form::Text));
+        if let Ok(other) = read(promoted) {
+            (base, reading) = (promoted, other);
         }
     }
-    if texts == fallbacks.texts { Ok(reading) } else { read(Fallbacks { texts, ..fallbacks }) }
+    let fields = reading.found.doubtful;
+    for _ in 0..MAX_ROUNDS {
+        let before = base;
+        for field in each(fields) {
+            let changed = base.with(field, form_of(field, base, &reading, read)?);
+            if changed != base {
+                (base, reading) = (changed, read(changed)?);
+            }
+        }
+        if base == before {
+            return Ok((base, reading));
+        }
+    }
+    Err(Problem::invalid(UNDECIDED))
+}
+
+fn meets_only_strings<T>(field: Documents, base: Fallbacks, read: Read<'_, T>) -> bool {
+    read(base.with(field, Form::Bytes)).is_ok_and(|reading| reading.errors.of_bytes == 0)
+}
+
+/// A string and a `Value` both accept a document's text, and both accept the content of a string. Each accepts one form
+/// that the other rejects.
+fn form_of<T>(field: Documents, base: Fallbacks, current: &Reading<T>, read: Read<'_, T>) -> Result<Form, Problem> {
+    let errors = |form| match base.with(field, form) {
+        fallbacks if fallbacks == base => Some(current.errors),
+        fallbacks => read(fallbacks).ok().map(|reading| reading.errors),
+    };
+    let Some(wrapped) = errors(Form::Wrapped) else {
+        return Ok(if errors(Form::Text).is_some() { Form::Text } else { Form::Document });
+    };
+    if wrapped.of_options == 0 {
+        return Ok(Form::Wrapped);
+    }
+    // One variant has another type than `Value`, and a later one has a `Value` or lacks the field.
+    match errors(Form::Bytes) {
+        Some(bytes) if bytes.of_bytes == 0 => Ok(Form::Text),
+        None if wrapped.all == current.errors.all => Ok(Form::Wrapped),
+        _ => Err(Problem::invalid(UNDECIDED)),
+    }
 }

@@ -2,18 +2,20 @@
 
 use std::any::type_name;
 
-use ratified_runtime::value::visit_text;
+use ratified_runtime::value::{ambiguous::Ambiguous, visit_text};
 use serde::de::{
     Deserialize as _, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, IgnoredAny, IntoDeserializer as _,
     MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
 use super::{
-    MAX_DEPTH, NodeSet, Problem, RAW_VALUE, Schema, decimal, documents,
-    input::{Documents, Fallbacks, Input},
+    MAX_DEPTH, NodeSet, Problem, RAW_VALUE, Schema, decimal,
+    errors::{self, Errors},
+    input::{Documents, Fallbacks, Form, Found, Input},
     logical::Logical,
     scalars::{
-        Hint, in_unit, is_buffering, visit_bytes, visit_decimal, visit_double, visit_float, visit_integer, visit_json,
+        Hint, Wrapped, in_unit, is_buffering, visit_bytes, visit_decimal, visit_double, visit_float, visit_integer,
+        visit_json,
     },
     schema::{Field, Node, Source, Symbols, Text, bit},
 };
@@ -21,7 +23,8 @@ use super::{
 pub(super) struct Reading<T> {
     pub(super) value: T,
     pub(super) visited: NodeSet,
-    pub(super) doubtful: Documents,
+    pub(super) found: Found,
+    pub(super) errors: Errors,
 }
 
 pub(super) fn read_with<T: DeserializeOwned>(
@@ -30,9 +33,11 @@ pub(super) fn read_with<T: DeserializeOwned>(
     fallbacks: Fallbacks,
 ) -> Result<Reading<T>, Problem> {
     let mut input = Input::new(datum, fallbacks);
-    let value = T::deserialize(Datum { input: &mut input, schema, node: schema.node(schema.root)?, depth: 0 })?;
+    let node = schema.node(schema.root)?;
+    let (value, errors) = errors::counting(|| T::deserialize(Datum::new(&mut input, schema, node, 0)));
+    let (value, visited) = (value?, input.visited | bit(schema.root).unwrap_or(0));
     match input.rest.len() {
-        0 => Ok(Reading { value, visited: input.visited | bit(schema.root).unwrap_or(0), doubtful: input.doubtful }),
+        0 => Ok(Reading { value, visited, found: input.found, errors }),
         count => Err(Problem::invalid(format_args!("{count} bytes follow the Avro datum"))),
     }
 }
@@ -42,36 +47,45 @@ struct Datum<'a, 'de> {
     schema: &'de Schema,
     node: &'de Node,
     depth: u32,
+    /// The Rust type is the content of an `Option`.
+    is_in_option: bool,
 }
 
-impl<'de> Datum<'_, 'de> {
+impl<'a, 'de> Datum<'a, 'de> {
+    #[inline]
+    fn new(input: &'a mut Input<'de>, schema: &'de Schema, node: &'de Node, depth: u32) -> Self {
+        Self { input, schema, node, depth, is_in_option: false }
+    }
+
     #[inline]
     fn child(&mut self, index: usize) -> Result<Datum<'_, 'de>, Problem> {
         if self.depth >= MAX_DEPTH {
             return Err(Problem::invalid(format_args!("the value is nested over {MAX_DEPTH} levels deep")));
         }
         self.input.visited |= bit(index).unwrap_or(0);
-        Ok(Datum { input: self.input, schema: self.schema, node: self.schema.node(index)?, depth: self.depth + 1 })
+        Ok(Datum::new(self.input, self.schema, self.schema.node(index)?, self.depth + 1))
     }
 
     /// Whether a type of Kafka Connect is passed as it is stored.
     #[inline]
-    fn is_stored<V>(&self) -> bool {
-        self.input.fallbacks.stored_values && is_buffering(type_name::<V>())
+    fn is_stored<V>(&mut self) -> bool {
+        let is_hidden = is_buffering(type_name::<V>());
+        self.input.found.has_other_form |= is_hidden;
+        is_hidden && self.input.fallbacks.stored_values
     }
 
     #[inline]
     fn visit<V: Visitor<'de>>(mut self, hint: Hint, visitor: V) -> Result<V::Value, Problem> {
         match (self.node, hint) {
-            (Node::Union(branches), _) => self.branch(branches, |mut branch| {
-                if matches!((branch.node, hint), (Node::String(Text::Json), Hint::Any)) {
-                    branch.reject_second_null(branches)?;
+            (Node::Union(branches), _) => self.branch(branches, |branch| {
+                if matches!((branch.node, hint), (Node::Null, Hint::Any)) && branch.schema.has_document(branches) {
+                    branch.input.found.ambiguous |= Ambiguous::MISSING;
                 }
                 branch.visit(hint, visitor)
             }),
             (Node::Unfit(why), _) => Err(Problem::Mismatch(why.clone())),
             (Node::Null, Hint::Option) => visitor.visit_none(),
-            (_, Hint::Option) => visitor.visit_some(self),
+            (_, Hint::Option) => visitor.visit_some(Self { is_in_option: true, ..self }),
             (Node::Null, _) => visitor.visit_unit(),
             (node, Hint::Raw) if !matches!(node, Node::String(Text::Json)) => {
                 Err(Problem::Mismatch(format!("a RawValue reads only Debezium's Json, not {}", node.name())))
@@ -116,40 +130,39 @@ impl<'de> Datum<'_, 'de> {
         }
     }
 
-    fn document<V: Visitor<'de>>(self, hint: Hint, visitor: V) -> Result<V::Value, Problem> {
+    fn document<V: Visitor<'de>>(mut self, hint: Hint, visitor: V) -> Result<V::Value, Problem> {
         let text = self.input.text()?;
-        if is_buffering(type_name::<V>()) {
-            let all = self.schema.nodes.iter().filter(|node| matches!(node, Node::String(Text::Json)));
-            let field: Documents = 1 << all.take_while(|node| !std::ptr::eq(*node, self.node)).take(127).count();
-            // Defaults have the reader's schema, whose fields count from the other end.
-            let field = if self.schema.reader.is_some() { field } else { field.reverse_bits() };
-            if self.input.fallbacks.probe & field != 0 {
-                return visit_json("{}", hint, visitor);
-            } else if self.input.fallbacks.texts & field != 0 {
-                self.input.doubtful |= field;
-                return visit_text(visitor, text);
-            } else if text.trim_ascii_start().starts_with(['"', 'n']) {
-                self.input.doubtful |= field;
+        let form = if is_buffering(type_name::<V>()) { self.hidden_form(text) } else { Form::Document };
+        match (form, hint) {
+            (Form::Text, _) => return visit_text(visitor, text),
+            (Form::Bytes, _) => return visitor.visit_bytes(text.as_bytes()),
+            (_, Hint::Any) => {
+                let kind = Ambiguous::of(text, self.is_in_option);
+                if !self.input.fallbacks.is_trial {
+                    kind.check_read().map_err(Problem::Invalid)?;
+                }
+                self.input.found.ambiguous |= kind;
             }
+            _ => {}
         }
-        if matches!(hint, Hint::Any) {
-            documents::check_read(text)?;
+        if form == Form::Wrapped {
+            Wrapped { text, levels: 2 }.deserialize_any(visitor)
+        } else {
+            visit_json(text, hint, visitor)
         }
-        visit_json(text, hint, visitor)
     }
 
-    /// Rejects the JSON document `null` in a nullable field, for a type that has only one null.
-    fn reject_second_null(&mut self, branches: &[usize]) -> Result<(), Problem> {
-        let start = self.input.rest;
-        let is_null = self.input.bytes(None)?.trim_ascii() == b"null";
-        self.input.rest = start;
-        if is_null && branches.iter().any(|index| matches!(self.schema.node(*index), Ok(Node::Null))) {
-            return Err(Problem::invalid(
-                "the JSON document null would become a missing value; use a struct whose field is an Option<Value> or \
-                 an Option<String>",
-            ));
+    fn hidden_form(&mut self, text: &str) -> Form {
+        let all = self.schema.nodes.iter().filter(|node| matches!(node, Node::String(Text::Json)));
+        let field: Documents = 1 << all.take_while(|node| !std::ptr::eq(*node, self.node)).take(127).count();
+        // Defaults have the reader's schema, whose fields count from the other end.
+        let field = if self.schema.reader.is_some() { field } else { field.reverse_bits() };
+        let form = self.input.fallbacks.form(field);
+        self.input.found.has_other_form = true;
+        if form != Form::Document || text.trim_ascii_start().starts_with(['"', 'n']) {
+            self.input.found.doubtful |= field;
         }
-        Ok(())
+        form
     }
 
     fn symbol(&mut self, symbols: &'de Symbols) -> Result<&'de str, Problem> {
@@ -304,10 +317,12 @@ impl<'de> MapAccess<'de> for Fields<'_, 'de> {
         let field = self.fields.split_off_first().ok_or_else(|| Problem::invalid("a record has no more fields"))?;
         let value = match (&field.source, &self.datum.schema.reader) {
             (Source::Default(datum), Some(schema)) => {
-                let (mut input, depth) = (Input::new(datum, self.datum.input.fallbacks), self.datum.depth);
-                let value =
-                    seed.deserialize(Datum { input: &mut input, schema, node: schema.node(field.node)?, depth });
-                self.datum.input.doubtful |= input.doubtful;
+                let outer = &mut *self.datum.input;
+                let mut input = Input::new(datum, outer.fallbacks);
+                input.found = outer.found;
+                let node = schema.node(field.node)?;
+                let value = seed.deserialize(Datum::new(&mut input, schema, node, self.datum.depth));
+                outer.found = input.found;
                 value
             }
             _ => seed.deserialize(self.datum.child(field.node)?),

@@ -2,17 +2,19 @@
 
 use std::borrow::Cow;
 
+use ratified_runtime::value::ambiguous::{Ambiguous, is_json};
 use serde::Serialize;
 use serde_json::Value;
 
 use super::{
     MAX_DEPTH, Problem, RAW_VALUE, Schema, decimal,
-    documents::{ALREADY_READ, is_document_text},
     logical::Logical,
     scalars::nearest_float,
     schema::{Field, Integer, Node, Text},
-    tree::{JSON_NULL, Tree},
+    tree::{JSON_NULL, OTHER_STRING, Tree},
 };
+
+const NO_SKIP: &str = ". Skipping the input would drop all its outputs";
 
 /// Appends the datum. Returns `false` for `None`, which is a tombstone instead.
 ///
@@ -20,16 +22,58 @@ use super::{
 /// The value does not fit the schema.
 pub fn to_datum<T: Serialize + ?Sized>(schema: &Schema, value: &T, out: &mut Vec<u8>) -> Result<bool, Problem> {
     let tree = Tree::of(value)?;
-    if matches!(tree, Tree::Null | Tree::Named(JSON_NULL, _)) {
-        return Ok(false);
+    match (&tree, schema.takes_document(schema.root)) {
+        (Tree::Unit, true) => return Ambiguous::NULL.check_write().map(|()| false).map_err(stop),
+        (Tree::Null, _) | (Tree::Unit | Tree::Named(JSON_NULL, _), false) => return Ok(false),
+        _ => {}
     }
     match (Encoder { schema, out, depth: 0 }).write(&tree, schema.root) {
         // The next map may have other fields.
-        Err(Problem::Mismatch(why)) if matches!(tree, Tree::Fields(_)) && !why.ends_with(ALREADY_READ) => {
+        Err(Problem::Mismatch(why)) if matches!(tree, Tree::Fields(_)) && !why.ends_with(NO_SKIP) => {
             Err(Problem::Invalid(why))
         }
         written => written.map(|()| true),
     }
+}
+
+impl Schema {
+    /// Tells the sources of this process that a sink writes with this schema. Call it when the sink opens.
+    pub fn announce_writer(&self) {
+        if self.nodes.contains(&Node::String(Text::Json)) {
+            Ambiguous::QUOTED.announce();
+        }
+        let is_nullable = |node: &Node| matches!(node, Node::Union(branches) if self.is_nullable_document(branches));
+        if self.takes_document(self.root) || self.nodes.iter().any(is_nullable) {
+            Ambiguous::NULL.announce();
+        }
+    }
+
+    fn is_nullable_document(&self, branches: &[usize]) -> bool {
+        self.has_document(branches) && branches.iter().any(|index| matches!(self.node(*index), Ok(Node::Null)))
+    }
+
+    fn takes_document(&self, index: usize) -> bool {
+        match self.node(index) {
+            Ok(Node::Union(branches)) => self.has_document(branches),
+            _ => self.has_document(&[index]),
+        }
+    }
+}
+
+/// The text for a `Json` field. A Rust string is that text, and so is any other string that holds JSON.
+fn document(tree: &Tree) -> Result<Cow<'_, str>, Problem> {
+    match tree.unnamed() {
+        Tree::Text(text) if tree.innermost_name() != Some(OTHER_STRING) => Ok(text.into()),
+        Tree::Text(text) if is_json(text) => Ambiguous::QUOTED.check_write().map(|()| text.into()).map_err(stop),
+        Tree::Null => Err(Problem::invalid("the schema's Json cannot hold None; make the field nullable")),
+        Tree::Unit => Ambiguous::MISSING.check_write().map(|()| "null".into()).map_err(Problem::Invalid),
+        _ => Ok(tree.json()?.to_string().into()),
+    }
+}
+
+/// The value may come from state, where no dead letter could recover it.
+fn stop(why: String) -> Problem {
+    Problem::Mismatch(why + NO_SKIP)
 }
 
 /// The datum of these `bytes`.
@@ -90,19 +134,13 @@ impl Encoder<'_> {
         }
         let mut inner = Encoder { schema: self.schema, out: self.out, depth: self.depth + 1 };
         match (self.schema.node(index)?, tree.unnamed()) {
-            (_, Tree::Text(_)) if tree.raw().is_some() && !inner.takes_document(index) => {
+            (_, Tree::Text(_)) if tree.raw().is_some() && !self.schema.takes_document(index) => {
                 inner.write(&Tree::of(&tree.json()?)?, index)
             }
             (Node::Union(branches), _) => inner.union(tree, branches),
             (Node::Record(_, fields), Tree::Fields(values)) => inner.record(fields, values),
-            (Node::String(Text::Json), value) => {
-                let text = match value {
-                    Tree::Text(text) if tree.raw().is_some() || is_document_text(tree.innermost_name(), text)? => {
-                        text.clone()
-                    }
-                    value => value.json()?.to_string(),
-                };
-                inner.bytes(text.as_bytes(), None);
+            (Node::String(Text::Json), _) => {
+                inner.bytes(document(tree)?.as_bytes(), None);
                 Ok(())
             }
             (Node::Array(item), Tree::List(items)) => inner.block(items, |inner, value| inner.write(value, *item)),
@@ -111,14 +149,6 @@ impl Encoder<'_> {
                 inner.write(value, *item)
             }),
             (node, tree) => inner.scalar(node, tree),
-        }
-    }
-
-    fn takes_document(&self, index: usize) -> bool {
-        let is_document = |index: &usize| matches!(self.schema.node(*index), Ok(Node::String(Text::Json)));
-        match self.schema.node(index) {
-            Ok(Node::Union(branches)) => branches.iter().any(is_document),
-            _ => is_document(&index),
         }
     }
 
@@ -135,8 +165,8 @@ impl Encoder<'_> {
         let is_long = matches!(node, Node::Integer(Integer { is_long: true, .. }));
         let narrow = |value: i64| Some(value).filter(|_| is_long || i32::try_from(value).is_ok());
         let written = match (node, tree) {
-            (Node::Null, Tree::Null) => Some(()),
-            (_, Tree::Null) => None,
+            (Node::Null, Tree::Null | Tree::Unit) => Some(()),
+            (_, Tree::Null | Tree::Unit) => None,
             (Node::Boolean, Tree::Boolean(value)) => self.bytes(&[(*value).into()], Some(1)),
             (Node::Integer(_), Tree::Integer(value)) => {
                 i64::try_from(*value).ok().and_then(narrow).map(|value| self.long(value))
@@ -215,7 +245,8 @@ impl Encoder<'_> {
     /// A default writes bytes as a string with one character for each.
     fn default(&self, json: &Value, index: usize) -> Result<Tree, Problem> {
         Ok(match (self.schema.node(index)?, json) {
-            (Node::Union(branches), json) if !json.is_null() => {
+            (_, Value::Null) => Tree::Null,
+            (Node::Union(branches), json) => {
                 let has_value = |index: &usize| !matches!(self.schema.node(*index), Ok(Node::Null));
                 branches.iter().copied().find(has_value).map_or(Ok(Tree::Null), |index| self.default(json, index))?
             }
@@ -242,9 +273,11 @@ impl Encoder<'_> {
 
     /// Takes the type with the value's name, or else the only one that fits. Numbers take the first that holds them.
     fn union(&mut self, tree: &Tree, branches: &[usize]) -> Result<(), Problem> {
-        let is_document = |index: &usize| self.takes_document(*index);
-        let is_plain_null = matches!(tree, Tree::Named(JSON_NULL, _)) && !branches.iter().any(is_document);
+        let is_plain_null = matches!(tree, Tree::Named(JSON_NULL, _)) && !self.schema.has_document(branches);
         let tree = if is_plain_null { tree.unnamed() } else { tree };
+        if matches!(tree, Tree::Unit) && self.schema.is_nullable_document(branches) {
+            Ambiguous::NULL.check_write().map_err(stop)?;
+        }
         let mut ranked = Vec::with_capacity(branches.len());
         for (number, index) in branches.iter().enumerate() {
             ranked.extend(rank(self.schema.node(*index)?, tree).map(|rank| (rank, number, *index)));
@@ -291,7 +324,7 @@ enum Rank {
 
 fn rank(node: &Node, tree: &Tree) -> Option<Rank> {
     Some(match (node, tree, tree.unnamed()) {
-        (Node::Null, Tree::Null, _) => Rank::Named,
+        (Node::Null, Tree::Null | Tree::Unit, _) => Rank::Named,
         (Node::Null, ..) => return None,
         (_, Tree::Named(name, _), _) if name.eq_ignore_ascii_case(node.name()) => Rank::Named,
         (Node::Record(_, fields), _, Tree::Fields(values)) if fields.len() != values.len() => Rank::Converted,

@@ -1,5 +1,7 @@
 //! Reads the primitives of a datum. No length in it causes an allocation.
 
+use ratified_runtime::value::ambiguous::Ambiguous;
+
 use super::Problem;
 
 /// Items of size zero, such as nulls, take no bytes that could bound their number.
@@ -12,7 +14,17 @@ pub(super) struct Input<'de> {
     /// The nodes of the schema that have had a value.
     pub(super) visited: super::NodeSet,
     pub(super) fallbacks: Fallbacks,
-    /// The fields with a hidden Rust type that got a string or null. An `Option<String>` and a `Value` both accept those.
+    pub(super) found: Found,
+}
+
+/// What a reading has met among the types of Kafka Connect.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Found {
+    /// A field with a hidden Rust type got a value that the fallbacks would pass in another form.
+    pub(super) has_other_form: bool,
+    pub(super) ambiguous: Ambiguous,
+    /// The fields with a hidden Rust type that got a string, null or another form than their document. Those may fit
+    /// several types.
     pub(super) doubtful: Documents,
 }
 
@@ -20,16 +32,42 @@ pub(super) struct Input<'de> {
 pub(super) type Documents = u128;
 
 /// Readings that are tried only if the Rust type rejects the plain one.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Fallbacks {
     /// An enum's default replaces a symbol that the type lacks.
     pub(super) default_symbols: bool,
     /// Flattened structs and tagged enums, which hide their field types, get Kafka Connect's numbers as they are stored.
     pub(super) stored_values: bool,
-    /// The hidden fields that get the text of their document.
+    /// The hidden fields of each [`Form`] other than `Document`.
     pub(super) texts: Documents,
-    /// The hidden fields that get an empty object, to test their type.
-    pub(super) probe: Documents,
+    pub(super) bytes: Documents,
+    pub(super) wrapped: Documents,
+    /// An ambiguous value is no error, because the reading may be discarded.
+    pub(super) is_trial: bool,
+}
+
+/// How a `Json` field is passed to a hidden Rust type.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    Document,
+    Text,
+    /// The text as bytes. A string accepts that, and a `serde_json::Value` does not.
+    Bytes,
+    /// `Some(Some(document))`. Only a `Value` or an `Option` of one accepts that, and the second keeps the document `null`.
+    Wrapped,
+}
+
+impl Fallbacks {
+    pub(super) fn with(self, fields: Documents, form: Form) -> Self {
+        let set = |all: Documents, own| if form == own { all | fields } else { all & !fields };
+        let (texts, bytes) = (set(self.texts, Form::Text), set(self.bytes, Form::Bytes));
+        Self { texts, bytes, wrapped: set(self.wrapped, Form::Wrapped), ..self }
+    }
+
+    pub(super) fn form(&self, field: Documents) -> Form {
+        let forms = [(self.texts, Form::Text), (self.bytes, Form::Bytes), (self.wrapped, Form::Wrapped)];
+        forms.into_iter().find(|(fields, _)| fields & field != 0).map_or(Form::Document, |(_, form)| form)
+    }
 }
 
 #[cold]
@@ -39,7 +77,13 @@ fn truncated() -> Problem {
 
 impl<'de> Input<'de> {
     pub(super) fn new(datum: &'de [u8], fallbacks: Fallbacks) -> Self {
-        Self { rest: datum, items_left: EMPTY_ITEMS + datum.len() as u64, visited: 0, fallbacks, doubtful: 0 }
+        Self {
+            rest: datum,
+            items_left: EMPTY_ITEMS + datum.len() as u64,
+            visited: 0,
+            fallbacks,
+            found: Found::default(),
+        }
     }
 
     #[inline]

@@ -6,8 +6,8 @@
 mod attempts;
 mod de;
 mod decimal;
-mod documents;
 mod encode;
+mod errors;
 mod evolve;
 mod input;
 mod json;
@@ -64,10 +64,12 @@ impl Problem {
 
 impl serde::de::Error for Problem {
     fn custom<T: Display>(why: T) -> Self {
+        errors::count(None);
         Self::invalid(why)
     }
 
     fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        errors::count(Some(found));
         match found {
             // Other records of a nullable field may have a value.
             Unexpected::Unit | Unexpected::Option => Self::Invalid(format!("expected {expected}, but found null")),
@@ -76,14 +78,17 @@ impl serde::de::Error for Problem {
     }
 
     fn missing_field(name: &'static str) -> Self {
+        errors::count(None);
         Self::Mismatch(format!("the schema has no field {name:?}"))
     }
 
     fn unknown_field(name: &str, _: &'static [&'static str]) -> Self {
+        errors::count(None);
         Self::Mismatch(format!("the type has no field {name:?}"))
     }
 
     fn unknown_variant(name: &str, _: &'static [&'static str]) -> Self {
+        errors::count(None);
         Self::Mismatch(format!("the enum has no variant {name:?}"))
     }
 }

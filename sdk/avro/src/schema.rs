@@ -183,7 +183,7 @@ impl Schema {
     }
 
     /// A node that is used twice may meet two Rust types, and each symbol of an enum may be unknown. A document must be
-    /// read before a position passes it, because the position has the mark for quoted ones.
+    /// read before a position passes it, because the position records the ambiguous ones.
     fn with_deciding(&self, set: NodeSet, index: usize) -> Option<NodeSet> {
         let set = bit(index).filter(|bit| set & bit == 0)? | set;
         match self.nodes.get(index)? {
@@ -200,6 +200,11 @@ impl Schema {
             }
             _ => Some(set),
         }
+    }
+
+    /// Whether one of these nodes is Debezium's `Json`.
+    pub(super) fn has_document(&self, nodes: &[usize]) -> bool {
+        nodes.iter().any(|index| matches!(self.nodes.get(*index), Some(Node::String(Text::Json))))
     }
 
     #[inline]

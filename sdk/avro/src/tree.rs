@@ -14,9 +14,7 @@ use serde_json::{Number, Value};
 
 use super::{Problem, RAW_VALUE};
 
-/// The name of a string in a `serde_json::Value`. No Avro type has it.
-pub(super) const JSON_STRING: &str = "$json";
-/// The name of a string from a type that may hide a `Value`, such as an untagged enum.
+/// The name of a string from a `serde_json::Value`, or from a type that may hide one. No Avro type has it.
 pub(super) const OTHER_STRING: &str = "$other";
 /// The name of a Rust string in a newtype, whose own type says nothing about it.
 const PLAIN_STRING: &str = "$plain";
@@ -26,6 +24,8 @@ pub(super) const JSON_NULL: &str = "$null";
 #[derive(Debug)]
 pub(super) enum Tree {
     Null,
+    /// `Value::Null`, which is a missing value wherever the schema allows one.
+    Unit,
     Boolean(bool),
     Integer(i128),
     Float(f64),
@@ -40,7 +40,6 @@ pub(super) enum Tree {
 impl Tree {
     pub(super) fn of<T: Serialize + ?Sized>(value: &T) -> Result<Self, Problem> {
         Ok(match value.serialize(Builder)? {
-            text @ Self::Text(_) if type_name::<T>().contains("serde_json::") => Self::Named(JSON_STRING, text.into()),
             text @ Self::Text(_) if !is_string(type_name::<T>()) => Self::Named(OTHER_STRING, text.into()),
             tree => tree,
         })
@@ -67,7 +66,7 @@ impl Tree {
         let number = |number: Option<Number>| number.ok_or_else(|| Problem::invalid("JSON cannot hold this number"));
         let entry = |(name, value): &(Cow<'static, str>, Self)| Ok((name.to_string(), value.json()?));
         Ok(match self {
-            Self::Null => Value::Null,
+            Self::Null | Self::Unit => Value::Null,
             Self::Boolean(value) => (*value).into(),
             Self::Integer(value) => number(Number::from_i128(*value))?.into(),
             Self::Float(value) => number(Number::from_f64(*value))?.into(),
@@ -91,7 +90,7 @@ impl Tree {
 
     pub(super) fn kind(&self) -> &'static str {
         match self {
-            Self::Null => "null",
+            Self::Null | Self::Unit => "null",
             Self::Boolean(_) => "a boolean",
             Self::Integer(_) => "an integer",
             Self::Float(_) => "a float",
@@ -152,13 +151,13 @@ impl Serializer for Builder {
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<Tree, Problem> {
         Ok(match value.serialize(self)? {
-            Tree::Null if !type_name::<T>().contains("Option<") => Tree::Named(JSON_NULL, Tree::Null.into()),
+            Tree::Unit => Tree::Named(JSON_NULL, Tree::Unit.into()),
             tree => tree,
         })
     }
 
     fn serialize_unit(self) -> Result<Tree, Problem> {
-        Ok(Tree::Null)
+        Ok(Tree::Unit)
     }
 
     fn serialize_unit_struct(self, name: &'static str) -> Result<Tree, Problem> {
@@ -166,7 +165,7 @@ impl Serializer for Builder {
     }
 
     fn serialize_unit_variant(self, name: &'static str, _: u32, variant: &'static str) -> Result<Tree, Problem> {
-        Ok(Tree::Named(name, Tree::Text(variant.to_owned()).into()))
+        Ok(Tree::Named(name, Tree::Named(OTHER_STRING, Tree::Text(variant.to_owned()).into()).into()))
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<Tree, Problem> {

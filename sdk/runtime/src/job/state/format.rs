@@ -4,7 +4,7 @@
 //! in a commit  a snapshot or a reference; a job with timers puts its clock first
 //! clock        format u8 = 3  hasEnded u8  lastTick u64 (Unix milliseconds)
 //! snapshot     format u8 = 1, then for each stateful step: version u32  length u32  value (as in positions)
-//!              The format is 4 instead if the state may hold a quoted JSON document.
+//!              format u8 = 4  kinds u8, then the same, if a source has passed on ambiguous JSON values
 //! reference    format u8 = 2  epoch u64  checkpoint u64  length u64  crc32 u32
 //! object       a snapshot, named {prefix}.{epoch}.{checkpoint}.{crc32 as 8 hex digits}.state
 //! ```
@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use super::Checkpointed;
 use crate::{
     job::position::{digest, take_counted},
-    value::quoted,
+    value::ambiguous::Ambiguous,
 };
 
 const SNAPSHOT: u8 = 1;
@@ -27,7 +27,10 @@ const TRUNCATED: &str = "the stored state is truncated; restore the coordinator'
 pub(super) type Sequence = (u64, u64);
 
 pub(in crate::job) async fn snapshot(states: Vec<&mut dyn Checkpointed>) -> Result<Vec<u8>, String> {
-    let mut bytes = vec![if quoted::mark() { MARKED_SNAPSHOT } else { SNAPSHOT }];
+    let mut bytes = match Ambiguous::noted() {
+        Ambiguous::NONE => vec![SNAPSHOT],
+        Ambiguous(kinds) => vec![MARKED_SNAPSHOT, kinds],
+    };
     for state in states {
         bytes = state.save(bytes).await?;
     }
@@ -49,16 +52,20 @@ pub(super) fn append(
     Ok(size)
 }
 
+fn split_header(snapshot: &[u8]) -> Result<(Ambiguous, &[u8]), String> {
+    match snapshot {
+        [] => Ok((Ambiguous::NONE, snapshot)),
+        [SNAPSHOT, rest @ ..] => Ok((Ambiguous::NONE, rest)),
+        [MARKED_SNAPSHOT, kinds, rest @ ..] => Ok((Ambiguous(*kinds), rest)),
+        [MARKED_SNAPSHOT] => Err(TRUNCATED.into()),
+        [format, ..] => Err(format!("state format {format} was written by a newer release; upgrade the job")),
+    }
+}
+
 /// Restores the states from a snapshot, which is empty for a commit without state.
 pub(in crate::job) fn restore(states: Vec<&mut dyn Checkpointed>, snapshot: &[u8]) -> Result<(), String> {
-    let mut rest = match snapshot {
-        [] => snapshot,
-        [format @ (SNAPSHOT | MARKED_SNAPSHOT), rest @ ..] => {
-            quoted::restore(*format == MARKED_SNAPSHOT);
-            rest
-        }
-        [format, ..] => return Err(format!("state format {format} was written by a newer release; upgrade the job")),
-    };
+    let (kinds, mut rest) = split_header(snapshot)?;
+    kinds.note();
     for state in states {
         if !rest.is_empty() {
             let version = u32::from_le_bytes(take(&mut rest)?);
@@ -82,7 +89,7 @@ pub(in crate::job) fn restore(states: Vec<&mut dyn Checkpointed>, snapshot: &[u8
 /// Whether two snapshots hold equal states.
 pub(in crate::job) fn is_same(first: &[u8], second: &[u8]) -> bool {
     let contents = |snapshot: &[u8]| {
-        let (mut rest, mut states) = (snapshot.get(1..)?, Vec::new());
+        let (mut rest, mut states) = (split_header(snapshot).ok()?.1, Vec::new());
         while take::<4>(&mut rest).is_ok() {
             states.push(digest(take_counted(&mut rest)?).ok()?);
         }
@@ -214,6 +221,13 @@ mod tests {
         assert_eq!(Reference::decode(bytes), Ok(Some(reference)));
         assert_eq!(reference.name("job"), "job.3.4.cbf43926.state");
         assert_eq!(["a.b", "a~b"].map(prefix), ["a.b", "a_b-a4542c09"]);
+    }
+
+    #[test]
+    fn the_kinds_of_ambiguous_values_precede_the_states() {
+        let marked = [b"\x04\x06", &GOLDEN[1..]].concat();
+        assert_eq!(split_header(&marked), Ok((Ambiguous::NULL | Ambiguous::MISSING, &GOLDEN[1..])));
+        assert!(is_same(&marked, GOLDEN) && split_header(b"\x04").is_err());
     }
 
     #[test]

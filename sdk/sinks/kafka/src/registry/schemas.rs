@@ -10,7 +10,7 @@ use std::{
 };
 
 use ratified_avro::{Adoption, NodeSet, Readers, Schema};
-use ratified_runtime::{Cause, value::quoted};
+use ratified_runtime::{Cause, value::ambiguous::Ambiguous};
 
 use super::{SchemaRegistry, client::Registered, read::WAY_OUT};
 use crate::{
@@ -170,9 +170,9 @@ impl Schemas {
 
     /// What to store in a topic's position.
     pub(crate) fn for_position(&self, topic: &str) -> Option<Arc<ReaderIds>> {
-        let mut ids = self.ids(topic);
-        if quoted::mark() && !self.parts.is_empty() {
-            Arc::make_mut(ids.get_or_insert_default()).quoted_documents = true;
+        let (mut ids, ambiguous) = (self.ids(topic), Ambiguous::noted());
+        if !ambiguous.is_empty() && !self.parts.is_empty() {
+            Arc::make_mut(ids.get_or_insert_default()).ambiguous = ambiguous;
         }
         ids
     }
@@ -190,7 +190,7 @@ impl Schemas {
         let mut is_complete = true;
         for topic in topics {
             let stored = stored(topic).unwrap_or_default();
-            quoted::restore(stored.quoted_documents);
+            stored.ambiguous.note();
             for part in self.parts.iter().copied().filter(|part| *part == Part::Key || self.reader.is_none()) {
                 let subject = subjects.entry((topic.clone(), part)).or_default();
                 let before = subject.ids.clone();

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ratified_runtime::author::VersionUpTo;
+use ratified_runtime::{author::VersionUpTo, value::ambiguous::Ambiguous};
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_SPLIT_PARTITIONS, anchor::Anchor, sharing::Sharing};
@@ -92,9 +92,9 @@ pub(crate) struct ReaderIds {
     pub(crate) key: Vec<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) value: Vec<u64>,
-    /// The job's state may hold a JSON document that is a string with JSON text.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) quoted_documents: bool,
+    /// The kinds of ambiguous JSON values that an engine's state may hold.
+    #[serde(default, skip_serializing_if = "Ambiguous::is_empty")]
+    pub(crate) ambiguous: Ambiguous,
 }
 
 impl ReaderIds {

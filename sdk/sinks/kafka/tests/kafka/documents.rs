@@ -53,7 +53,7 @@ pub(crate) async fn a_quoted_one_is_rejected_by_the_source(server: &Registry, re
     let job = job.sink(KafkaSink::avro(brokers.clone(), &site.output, registry, written.clone()));
     job.dead_letters(FileSink::json(rejects.path())).coordinator(site.url()).run().await.unwrap();
     let letters = letters(rejects.path());
-    assert!(letters.len() == 1 && letters[0].reason.contains("use a String field"), "{letters:?}");
+    assert!(letters.len() == 1 && letters[0].reason.contains("as an Option<String>"), "{letters:?}");
 
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, serde_json::to_string(&letters[0]).unwrap()).unwrap();
@@ -103,5 +103,5 @@ pub(crate) async fn a_quoted_one_from_an_earlier_process_stops_the_sink(server: 
     let job = Job::named(&site.job).source(MemorySource::new(state));
     let job = job.sink(KafkaSink::avro(site.cluster.reached(), &site.output, registry, written));
     let error = job.dead_letters(FileSink::json(&rejects)).coordinator(site.url()).run().await.unwrap_err();
-    assert!(error.to_string().contains("Value::to_string") && letters(&rejects).is_empty(), "{error}");
+    assert!(error.to_string().contains("migrate it") && letters(&rejects).is_empty(), "{error}");
 }

@@ -13,6 +13,7 @@ use ratified_runtime::{
         DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Replay, Runner, Source,
         SourceCapabilities, SourceProgress,
     },
+    value::ambiguous::Ambiguous,
 };
 use tokio::sync::watch;
 
@@ -256,6 +257,7 @@ impl Source for CdcSource {
         (self.phase, self.acknowledged) = (Phase::Closed, Lsn::default());
         self.position = position.cloned().unwrap_or_default();
         self.settings.follows_gap = self.position.follows_gap;
+        self.position.ambiguous.note();
         self.monitor = Some(Monitor::start(self.settings.clone()));
         self.memory.restart(self.settings.mirror.get(), self.position.lsn).await?;
         let needs_snapshot = self.position.lsn == Lsn::default();
@@ -322,7 +324,7 @@ impl Source for CdcSource {
     }
 
     fn position(&self) -> CdcPosition {
-        self.position.clone()
+        CdcPosition { ambiguous: Ambiguous::noted(), ..self.position.clone() }
     }
 
     fn at_boundary(&self) -> bool {

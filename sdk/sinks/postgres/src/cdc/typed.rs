@@ -1,8 +1,8 @@
 //! Deserializes rows into the user's types.
 
-use std::{any::type_name, fmt::Display, num::ParseFloatError, slice, str::FromStr};
+use std::{any::type_name, cell::Cell, fmt::Display, num::ParseFloatError, slice, str::FromStr};
 
-use ratified_runtime::value::{Json, LongNumbers, parse_float, visit_text, with_long_numbers};
+use ratified_runtime::value::{Json, LongNumbers, ambiguous::Ambiguous, parse_float, visit_text, with_long_numbers};
 use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, Error as _, IntoDeserializer, MapAccess, Visitor,
     value::{MapAccessDeserializer, SeqDeserializer},
@@ -18,15 +18,31 @@ pub(super) fn from_columns<'a, T: DeserializeOwned>(
     columns: impl Iterator<Item = (&'a Column, Value<'a>)>,
 ) -> Result<T, Error> {
     let data: Vec<_> = columns.map(|(column, value)| (column, column.encoding.interpret(value))).collect();
-    with_long_numbers(|numbers| {
-        T::deserialize(MapAccessDeserializer::new(Fields { columns: data.iter(), current: None, numbers }))
-    })
+    let found = Cell::new(Ambiguous::NONE);
+    let read = |wraps_null| {
+        with_long_numbers(|numbers| {
+            let reading = Reading { numbers, found: &found, wraps_null };
+            T::deserialize(MapAccessDeserializer::new(Fields { columns: data.iter(), current: None, reading }))
+        })
+    };
+    let value = read(true).or_else(|error| if found.get().is_empty() { Err(error) } else { read(false) })?;
+    found.get().note();
+    Ok(value)
+}
+
+/// One attempt to deserialize a row.
+#[derive(Clone, Copy)]
+struct Reading<'de> {
+    numbers: &'de LongNumbers,
+    found: &'de Cell<Ambiguous>,
+    /// A flattened `Option<serde_json::Value>` gets the document `null` as `Some`. Other flattened types may reject that.
+    wraps_null: bool,
 }
 
 struct Fields<'de, 'a> {
     columns: slice::Iter<'de, (&'a Column, Datum<'a>)>,
     current: Option<&'de (&'a Column, Datum<'a>)>,
-    numbers: &'de LongNumbers,
+    reading: Reading<'de>,
 }
 
 impl<'de> MapAccess<'de> for Fields<'de, '_> {
@@ -40,15 +56,30 @@ impl<'de> MapAccess<'de> for Fields<'de, '_> {
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
         let (column, datum) =
             self.current.take().ok_or_else(|| Error::custom("a value was requested before its key"))?;
-        seed.deserialize(Field { datum, numbers: self.numbers })
-            .map_err(|error| Error::custom(format!("column {:?} of type {}: {error}", column.name, column.type_name)))
+        seed.deserialize(Field {
+            datum,
+            reading: self.reading,
+            is_json: column.encoding.is_json(),
+            is_in_option: false,
+        })
+        .map_err(|error| Error::custom(format!("column {:?} of type {}: {error}", column.name, column.type_name)))
     }
 }
 
 #[derive(Clone, Copy)]
 struct Field<'de> {
     datum: &'de Datum<'de>,
-    numbers: &'de LongNumbers,
+    reading: Reading<'de>,
+    is_json: bool,
+    /// The Rust type is the content of an `Option`.
+    is_in_option: bool,
+}
+
+impl Field<'_> {
+    fn pass_on(self, kind: Ambiguous) -> Result<Ambiguous, Error> {
+        self.reading.found.set(self.reading.found.get() | kind);
+        kind.check_read().map_err(Error::custom)
+    }
 }
 
 fn parse<T: FromStr<Err: Display>>(text: &str) -> Result<T, Error> {
@@ -76,13 +107,15 @@ impl<'de> Deserializer<'de> for Field<'de> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.datum {
+            Datum::Null if self.is_json => self.pass_on(Ambiguous::MISSING).and_then(|_| visitor.visit_unit()),
             Datum::Null => visitor.visit_unit(),
             Datum::Unchanged => Err(Error::custom(
                 "the update omits this large, unchanged value; run ALTER TABLE ... REPLICA IDENTITY FULL to include it in \
                  future updates",
             )),
             Datum::Array(items) => {
-                SeqDeserializer::new(items.iter().map(|datum| Self { datum, ..self })).deserialize_any(visitor)
+                SeqDeserializer::new(items.iter().map(|datum| Self { datum, is_in_option: false, ..self }))
+                    .deserialize_any(visitor)
             }
             Datum::Scalar(Kind::Bool, text) => visitor.visit_bool(text == "t"),
             Datum::Scalar(Kind::Integer, text) => visitor.visit_i64(parse(text)?),
@@ -94,7 +127,12 @@ impl<'de> Deserializer<'de> for Field<'de> {
             Datum::Scalar(Kind::Bytes, text) => {
                 SeqDeserializer::new(bytea(text).map_err(Error::custom)?.into_iter()).deserialize_any(visitor)
             }
-            Datum::Scalar(Kind::Json, text) => Json::new(text, self.numbers).deserialize_any(visitor),
+            Datum::Scalar(Kind::Json, text) => match self.pass_on(Ambiguous::of(text, self.is_in_option))? {
+                Ambiguous::NULL if self.reading.wraps_null && type_name::<V>().contains("ContentVisitor") => {
+                    visitor.visit_some(().into_deserializer())
+                }
+                _ => Json::new(text, self.reading.numbers).deserialize_any(visitor),
+            },
             Datum::Scalar(Kind::Timestamp | Kind::Text, text) => visit_text(visitor, text),
         }
     }
@@ -119,12 +157,21 @@ impl<'de> Deserializer<'de> for Field<'de> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if matches!(self.datum, Datum::Null) { visitor.visit_none() } else { visitor.visit_some(self) }
+        if matches!(self.datum, Datum::Null) {
+            visitor.visit_none()
+        } else {
+            visitor.visit_some(Self { is_in_option: true, ..self })
+        }
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Error> {
         match self.datum {
-            Datum::Scalar(Kind::Json, text) => Json::new(text, self.numbers).deserialize_newtype_struct(name, visitor),
+            Datum::Scalar(Kind::Json, text) => {
+                if !name.ends_with("::RawValue") {
+                    self.pass_on(Ambiguous::of(text, self.is_in_option))?;
+                }
+                Json::new(text, self.reading.numbers).deserialize_newtype_struct(name, visitor)
+            }
             _ => visitor.visit_newtype_struct(self),
         }
     }
@@ -136,7 +183,9 @@ impl<'de> Deserializer<'de> for Field<'de> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         match self.datum {
-            Datum::Scalar(Kind::Json, text) => Json::new(text, self.numbers).deserialize_enum(name, variants, visitor),
+            Datum::Scalar(Kind::Json, text) => {
+                Json::new(text, self.reading.numbers).deserialize_enum(name, variants, visitor)
+            }
             Datum::Scalar(_, text) => visitor.visit_enum(text.as_ref().into_deserializer()),
             _ => self.deserialize_any(visitor),
         }

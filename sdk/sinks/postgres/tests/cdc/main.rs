@@ -4,6 +4,7 @@
 mod postgres {
     mod commands;
     mod ddl;
+    mod documents;
     mod failures;
     mod filters;
     mod migrations;

@@ -10,7 +10,6 @@ use ratified_runtime::{
         DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities,
         SourceProgress,
     },
-    value::quoted,
 };
 
 use super::{
@@ -27,7 +26,7 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         // This closes the consumers, which would keep the subscription busy.
         self.reading = Reading::new(position.map(|position| position.partitions.clone()).unwrap_or_default());
         self.failure = None;
-        quoted::restore(position.is_some_and(|position| position.quoted_documents));
+        position.inspect(|position| position.ambiguous.note());
         let places = self.places_for(position).await?;
         self.schemas.open(&self.client, &self.topic, position.map_or(&[], |position| &position.schemas)).await?;
         if position.is_none() {
@@ -125,8 +124,8 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         let places = self.places_at(committed).await?;
         let own = committed.filter(|position| self.is_own(position) && *request != Relocate::Start);
         let schemas = own.map(|position| position.schemas.clone()).unwrap_or_default();
-        let quoted_documents = committed.is_some_and(|position| position.quoted_documents);
-        let empty = PulsarPosition { schemas, quoted_documents, ..self.position_of(Vec::new()) };
+        let ambiguous = committed.map(|position| position.ambiguous).unwrap_or_default();
+        let empty = PulsarPosition { schemas, ambiguous, ..self.position_of(Vec::new()) };
         if !committed.is_some_and(|position| self.is_own(position)) && self.is_claimed(&places).await? {
             if *request != Relocate::PastLoss {
                 return Err(Cause::new(format!("{}; take it over with `accept` first", self.foreign_subscription())));

@@ -274,7 +274,7 @@ impl<T> PulsarSource<T> {
             topic: self.topic.to_string(),
             partitions,
             schemas: self.schemas.ids().to_vec(),
-            quoted_documents: ratified_runtime::value::quoted::mark(),
+            ambiguous: ratified_runtime::value::ambiguous::Ambiguous::noted(),
             lifetime_seconds: self.lifetime_seconds,
             lacks_admin: self.client.admin.is_absent(),
             ..PulsarPosition::default()

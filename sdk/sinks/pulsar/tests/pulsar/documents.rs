@@ -7,7 +7,7 @@ use ratified::{
     prelude::*,
     pulsar::{PulsarPosition, PulsarSchema},
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
 
@@ -77,31 +77,30 @@ async fn a_relay_rejects_a_quoted_document_at_its_source() {
     job.state_dir(dir.path().join("state")).run().await.unwrap();
     assert_eq!(decoded(&broker, &to), json!([[null, {"doc": OBJECT}, 0]]));
     let letters = lines(&rejects);
-    assert!(letters.len() == 1 && letters[0]["reason"].to_string().contains("use a String field"), "{letters:?}");
+    assert!(letters.len() == 1 && letters[0]["reason"].to_string().contains("as an Option<String>"), "{letters:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_quoted_document_in_restored_state_stops_the_job_and_the_remedy_is_exact() {
-    #[derive(Debug, Clone, Serialize)]
+    #[derive(Debug, Clone, Serialize, Deserialize)]
     struct Row {
-        doc: String,
+        doc: Option<String>,
+    }
+    fn flush<T>(kept: &mut Vec<T>, _: Value, emit: &mut Vec<T>) -> Result<(), BoxError> {
+        emit.append(kept);
+        Ok(())
     }
     let broker = Broker::shared();
     let [from, to] = topics(&broker);
     let dir = run_earlier_program(&broker, &from);
     let (rejects, state) = (dir.path().join("rejects"), dir.path().join("state"));
-    let flush = || {
-        let job = Job::named("documents").source(MemorySource::new(vec![Value::Null; 3]));
-        job.stateful(State::version(1), |kept: &mut Vec<Value>, _, emit| {
-            emit.append(kept);
-            Ok(())
-        })
-    };
-    let job = flush().sink(sink(&broker, &to)).dead_letters(FileSink::json(&rejects));
-    let error = job.state_dir(&state).run().await.unwrap_err();
-    assert!(error.to_string().contains("Value::to_string") && lines(&rejects).is_empty(), "{error}");
+    let input = || Job::named("documents").source(MemorySource::new(vec![Value::Null; 3]));
+    let job = input().stateful(State::version(1), flush::<Value>).sink(sink(&broker, &to));
+    let error = job.dead_letters(FileSink::json(&rejects)).state_dir(&state).run().await.unwrap_err();
+    assert!(error.to_string().contains("migrate it") && lines(&rejects).is_empty(), "{error}");
 
-    let job = flush().map(|row| Row { doc: row["doc"].to_string() }).sink(sink(&broker, &to));
+    let as_text = |kept: Vec<Value>| kept.iter().map(|row| Row { doc: Some(row["doc"].to_string()) }).collect();
+    let job = input().stateful(State::version(2).migrate(1, as_text), flush::<Row>).sink(sink(&broker, &to));
     job.dead_letters(FileSink::json(&rejects)).state_dir(&state).run().await.unwrap();
     assert_eq!(decoded(&broker, &to), json!([[null, {"doc": OBJECT}, 0], [null, {"doc": QUOTED}, 0]]));
 }
@@ -115,5 +114,5 @@ async fn the_position_protects_a_quoted_document_in_the_state_of_an_engine() {
     let source = PulsarSource::<Value>::typed(&connect(&broker), &from).unwrap();
     source.subscription("engine").seek(Some(&position)).await.unwrap();
     let error = write(rows, sink(&broker, &to), tempdir().unwrap().path()).run().await.unwrap_err();
-    assert!(error.to_string().contains("Value::to_string"), "{error}");
+    assert!(error.to_string().contains("migrate it"), "{error}");
 }

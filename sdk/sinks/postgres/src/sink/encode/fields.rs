@@ -1,12 +1,15 @@
 //! Serializes a struct or map as a row, matching each field to the column of the same name.
 
-use ratified_runtime::{UnknownFields, value::Shape};
+use ratified_runtime::{
+    UnknownFields,
+    value::{Shape, ambiguous::Ambiguous},
+};
 use serde::{
     Serialize, Serializer,
     ser::{Impossible, SerializeMap, SerializeStruct},
 };
 
-use super::value::{Cell, Problem, is_type, unexpected};
+use super::value::{Cell, JsonNull, Problem, is_type, unexpected};
 use crate::sink::{
     columns::{Column, Kind, list},
     new_columns::NewFields,
@@ -42,6 +45,15 @@ impl Fields {
         Self { columns, key, unknown_fields, ..Self::default() }
     }
 
+    /// Tells the sources of this process if the document `null` in a record of this type would become NULL.
+    pub(super) fn announce<R>(&self) {
+        let name = std::any::type_name::<R>().trim_end_matches('>');
+        let is_untyped = name.strip_suffix("serde_json::value::Value").is_some_and(|outer| !outer.ends_with("Option<"));
+        if is_untyped && self.columns.iter().any(is_nullable_json) {
+            Ambiguous::NULL.announce();
+        }
+    }
+
     #[inline]
     pub(super) fn start(&mut self, is_delete: bool) {
         std::mem::swap(&mut self.order, &mut self.previous);
@@ -62,11 +74,13 @@ impl Fields {
             self.row.push(b'\t');
         }
         self.order.push(index);
-        let is_nullable = !column.is_not_null || column.delimiter.is_some();
-        let has_one_null =
-            self.is_untyped && column.kind == Kind::Json && is_nullable && is_type::<T, serde_json::Value>();
+        let json_null = match is_nullable_json(column) {
+            true if self.is_untyped && is_type::<T, serde_json::Value>() => JsonNull::Missing,
+            true => JsonNull::Document,
+            false => JsonNull::Required,
+        };
         let cell = Cell::new(&mut self.row, column.kind, column.delimiter).checking(column.coercion);
-        let written = cell.with_one_null(has_one_null).write(value);
+        let written = cell.with_json_null(json_null).write(value);
         written.map_err(|problem| in_field(problem, column, is_type::<T, serde_json::Value>()))
     }
 
@@ -96,6 +110,12 @@ impl Fields {
     }
 }
 
+/// The elements of an array are always nullable.
+#[inline]
+fn is_nullable_json(column: &Column) -> bool {
+    column.kind == Kind::Json && (!column.is_not_null || column.delimiter.is_some())
+}
+
 #[inline]
 fn find<'a>(columns: &'a [Column], guess: Option<&usize>, name: &[u8]) -> Option<(usize, &'a Column)> {
     let is_named = |(_, column): &(usize, &Column)| column.name.as_bytes() == name;
@@ -105,7 +125,11 @@ fn find<'a>(columns: &'a [Column], guess: Option<&usize>, name: &[u8]) -> Option
 
 #[cold]
 fn in_field(problem: Problem, Column { name, type_name, .. }: &Column, may_vary: bool) -> Problem {
-    let Problem::Unexpected(found) = problem else { return Problem::Invalid(format!("field {name:?}: {problem}")) };
+    let found = match problem {
+        Problem::Unexpected(found) => found,
+        Problem::Mismatch(why) => return Problem::Mismatch(format!("field {name:?}: {why}")),
+        problem => return Problem::Invalid(format!("field {name:?}: {problem}")),
+    };
     let why = format!(
         "field {name:?} is {found}, but its column has type {type_name}; change one of the types, or serialize the \
          field as a string"

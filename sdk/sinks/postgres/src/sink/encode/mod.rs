@@ -123,6 +123,7 @@ impl<R: 'static> Encoder<R> {
                 columns.iter_mut().for_each(|column| column.coercion = exact::Coercion::None);
             }
             let fields = Fields::new(columns, table.delete_columns(), settings.unknown_fields);
+            fields.announce::<R>();
             parked.push(TableState { index, fields, layouts: Layouts::default() });
         }
         let current = parked.first_mut().map(std::mem::take).unwrap_or_default();

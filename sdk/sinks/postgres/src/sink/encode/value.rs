@@ -10,7 +10,7 @@ use std::{
 
 use ratified_runtime::{
     author::json_line,
-    value::{SharedText, is_rounded_float},
+    value::{SharedText, ambiguous::Ambiguous, is_rounded_float},
 };
 use serde::{
     Serialize, Serializer,
@@ -71,14 +71,24 @@ pub(super) struct Cell<'a> {
     delimiter: Option<u8>,
     is_element: bool,
     coercion: Coercion,
-    /// JSON's null is NULL, even for a JSON column.
-    has_one_null: bool,
+    json_null: JsonNull,
+}
+
+/// What `serde_json::Value::Null` is in a JSON column.
+#[derive(Clone, Copy)]
+pub(super) enum JsonNull {
+    /// NULL, for a member of an untyped record, which has no other way to be NULL.
+    Missing,
+    /// The document `null`.
+    Document,
+    /// The document `null`, in a column that is NOT NULL.
+    Required,
 }
 
 impl<'a> Cell<'a> {
     #[inline]
     pub(super) fn new(out: &'a mut Vec<u8>, kind: Kind, delimiter: Option<u8>) -> Self {
-        Self { out, kind, delimiter, is_element: false, coercion: Coercion::None, has_one_null: false }
+        Self { out, kind, delimiter, is_element: false, coercion: Coercion::None, json_null: JsonNull::Document }
     }
 
     /// Rejects the values that this coercion would change.
@@ -87,10 +97,9 @@ impl<'a> Cell<'a> {
         Self { coercion, ..self }
     }
 
-    /// For a member of an untyped record, which has no other way to be NULL.
     #[inline]
-    pub(super) fn with_one_null(self, has_one_null: bool) -> Self {
-        Self { has_one_null, ..self }
+    pub(super) fn with_json_null(self, json_null: JsonNull) -> Self {
+        Self { json_null, ..self }
     }
 
     #[inline]
@@ -286,7 +295,16 @@ impl<'a> Serializer for &'a mut Cell<'_> {
     }
 
     fn serialize_unit(self) -> Result<(), Problem> {
-        if self.kind() == Kind::Json && !self.has_one_null { self.text(b"null") } else { self.serialize_none() }
+        match self.json_null {
+            _ if self.kind() != Kind::Json => return self.serialize_none(),
+            JsonNull::Missing => {
+                return Ambiguous::NULL.check_write().map_err(Problem::Mismatch).and_then(|()| self.serialize_none());
+            }
+            JsonNull::Document => Ambiguous::MISSING.check_write().map_err(Problem::Mismatch)?,
+            // The column would reject a missing value from any type.
+            JsonNull::Required => Ambiguous::MISSING.check_write().map_err(Problem::Invalid)?,
+        }
+        self.text(b"null")
     }
 
     fn serialize_unit_struct(self, _: &str) -> Result<(), Problem> {
@@ -309,7 +327,7 @@ impl<'a> Serializer for &'a mut Cell<'_> {
         Ok(Array {
             element: Cell {
                 is_element: true,
-                has_one_null: self.has_one_null,
+                json_null: self.json_null,
                 ..Cell::new(self.out, self.kind, self.delimiter).checking(self.coercion)
             },
             separator: None,

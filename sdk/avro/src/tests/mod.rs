@@ -1,4 +1,7 @@
-use std::{collections::BTreeMap, fmt::Debug};
+mod documents;
+mod hidden;
+
+use std::{collections::BTreeMap, env, fmt::Debug, process::Command, thread};
 
 use proptest::{prelude::*, test_runner::RngSeed};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -30,6 +33,20 @@ fn convert<T: DeserializeOwned>(kind: &Value, value: impl Serialize) -> Result<T
 fn decimal(size: Option<usize>) -> Value {
     let kind = if size.is_some() { "fixed" } else { "bytes" };
     json!({"type": kind, "name": "D", "size": size, "logicalType": "decimal", "precision": 20, "scale": 2})
+}
+
+/// Runs each case in a process of its own, because a process remembers the ambiguous values that it has read.
+fn in_own_processes<C: Debug>(cases: &[C], test: impl Fn(&C)) {
+    const CASE: &str = "TEST_CASE";
+    if let Ok(index) = env::var(CASE) {
+        return test(&cases[index.parse::<usize>().unwrap()]);
+    }
+    for (index, case) in cases.iter().enumerate() {
+        let mut child = Command::new(env::current_exe().unwrap());
+        child.args([thread::current().name().unwrap(), "--exact"]).env(CASE, index.to_string());
+        let output = String::from_utf8(child.output().unwrap().stdout).unwrap();
+        assert!(output.contains("ok. 1 passed"), "{case:?}: {output}");
+    }
 }
 
 fn is_invalid(result: Result<impl Debug, Problem>) -> bool {
@@ -147,18 +164,6 @@ fn the_types_of_debezium_are_read_and_written_as_their_values() {
     assert_eq!(convert(&debezium("string", "data.Json"), "[1]"), Ok("[1]".to_owned()));
 }
 
-#[test]
-fn a_type_that_takes_the_stored_form_of_a_debezium_value_still_gets_it() {
-    #[derive(Debug, PartialEq, Deserialize)]
-    #[serde(untagged)]
-    enum Row {
-        Stored { at: i64, doc: String },
-    }
-    let at = json!({"name": "at", "type": debezium("long", "time.MicroTimestamp")});
-    let row = record(json!([at, {"name": "doc", "type": debezium("string", "data.Json")}]));
-    assert_eq!(convert(&row, json!({"at": 5, "doc": "{}"})), Ok(Row::Stored { at: 5, doc: "{}".to_owned() }));
-}
-
 /// Reads a value of the writer's schema after adopting these versions, which have ascending ids.
 fn evolved<T: DeserializeOwned>(versions: &[&Value], writer: &Value, value: Value) -> Result<T, Problem> {
     let mut readers = Readers::default();
@@ -219,125 +224,6 @@ fn a_record_with_another_name_gets_the_units_of_the_first() {
     assert_eq!(evolved(&[&old, &new], &new, json!({"at": 2000})), Ok(Row { at: 2 }));
     let [old, new] = [old, new].map(|kind| json!(["null", kind]));
     assert_eq!(evolved(&[&old, &new], &new, json!({"at": 2000})), Ok(Row { at: 2 }));
-}
-
-#[test]
-fn a_json_document_is_relayed_unchanged() {
-    let row = record(json!([{"name": "doc", "type": debezium("string", "data.Json")}]));
-    for document in [json!("1"), json!("true"), json!(null), json!({"a": "[]"})] {
-        assert_eq!(convert(&row, json!({"doc": document})), Ok(json!({"doc": document})));
-    }
-}
-
-#[test]
-fn a_json_document_that_a_value_would_change_is_rejected() {
-    #[derive(Serialize, Deserialize)]
-    struct Row<T> {
-        doc: Option<T>,
-    }
-    fn relay<T: Serialize + DeserializeOwned>(row: &Value, text: Option<&str>) -> Result<bool, Problem> {
-        let datum = encode(row, &Row { doc: text }).unwrap();
-        Ok(encode(row, &from_datum::<T>(&schema(row), &datum)?)? == datum)
-    }
-    let row = record(json!([{"name": "doc", "type": ["null", debezium("string", "data.Json")]}]));
-    let quoted = Some(r#""{\"quoted\":1}""#);
-    for text in [None, Some("null"), quoted] {
-        assert_eq!(relay::<Row<String>>(&row, text), Ok(true), "{text:?}");
-    }
-    assert_eq!([None, Some("null")].map(|text| relay::<Row<Value>>(&row, text)), [Ok(true), Ok(true)]);
-    assert_eq!(relay::<Value>(&row, None), Ok(true));
-    assert!(is_invalid(relay::<Value>(&row, Some("null"))));
-    assert_eq!(relay::<Value>(&row, quoted), Err(Problem::Mismatch(documents::ALREADY_READ.into()).in_field("doc")));
-
-    let number = record(json!([{"name": "doc", "type": ["null", "long"]}]));
-    assert_eq!(encode(&number, &Row { doc: Some(Value::Null) }), Ok(vec![0]));
-}
-
-#[test]
-fn the_default_of_a_document_is_its_text() {
-    #[derive(Deserialize)]
-    struct Row {
-        doc: String,
-    }
-    let (json, old) = (debezium("string", "data.Json"), record(json!([])));
-    for kind in [json.clone(), json!([json, "null"])] {
-        for text in [r#""5""#, "5", "null", "{}", ""] {
-            let new = record(json!([{"name": "doc", "type": kind, "default": text}]));
-            assert_eq!(evolved::<Row>(&[&new], &old, json!({})).unwrap().doc, text);
-            assert_eq!(convert::<Row>(&new, json!({})).unwrap().doc, text);
-        }
-    }
-}
-
-#[test]
-fn a_wrapper_around_a_document_never_changes_it() {
-    #[derive(Serialize, Deserialize)]
-    struct Newtype<T>(T);
-    #[derive(Serialize, Deserialize)]
-    struct Document(Value);
-    #[derive(Serialize, Deserialize)]
-    struct Text(Box<str>);
-    #[derive(Serialize, Deserialize)]
-    #[serde(transparent)]
-    struct Hidden(Value);
-    fn relay<T: Serialize + DeserializeOwned>(text: &str) -> Result<bool, Problem> {
-        let kind = json!(["null", debezium("string", "data.Json")]);
-        Ok(encode(&kind, &convert::<Option<T>>(&kind, text)?)? == encode(&kind, &text)?)
-    }
-    for text in [r#""7531""#, r#""word""#, "7531", r#"{"a":1}"#] {
-        let results = [relay::<Document>(text), relay::<Text>(text), relay::<Newtype<Newtype<String>>>(text)];
-        assert_eq!(results, [Ok(true), Ok(true), Ok(true)], "{text}");
-    }
-    assert_eq!(relay::<Hidden>(r#""word""#), Ok(true));
-    assert_eq!(relay::<Hidden>(r#""8642""#), Err(Problem::Mismatch(documents::ALREADY_READ.into())));
-    let kind = json!({"type": "array", "items": ["null", debezium("string", "data.Json")]});
-    assert_eq!(convert(&kind, [Some(Document(Value::Null)), None]), Ok([Some("null".to_owned()), None].to_vec()));
-}
-
-#[test]
-fn each_flattened_field_gets_its_document_in_the_form_of_its_type() {
-    #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    struct Inner {
-        text: String,
-        value: Value,
-    }
-    #[derive(Debug, PartialEq, Deserialize)]
-    struct Row<T> {
-        #[serde(flatten)]
-        inner: T,
-    }
-    let field = |name| json!({"name": name, "type": debezium("string", "data.Json")});
-    let row = record(json!([field("text"), field("value")]));
-    let documents = [r#""123""#, r#" "\"x\"""#, "123", "null", r#"{"a":1}"#, "[]"];
-    for (text, value) in documents.into_iter().flat_map(|text| documents.map(|value| (text, value))) {
-        let inner = || Inner { text: text.to_owned(), value: serde_json::from_str(value).unwrap() };
-        assert_eq!(convert(&row, inner()), Ok(Row { inner: inner() }));
-    }
-
-    #[derive(Debug, PartialEq, Deserialize)]
-    struct Parsed {
-        text: Option<String>,
-        value: chrono::NaiveDate,
-    }
-    for text in [json!("a"), json!(null)] {
-        let inner = Parsed { text: Some(text.to_string()), value: chrono::NaiveDate::default() };
-        assert_eq!(convert(&row, json!({"text": text, "value": "1970-01-01"})), Ok(Row { inner }));
-    }
-}
-
-#[test]
-fn a_raw_value_is_the_text_of_a_document() {
-    use serde_json::value::RawValue;
-    let raw = |text: &str| RawValue::from_string(text.to_owned()).unwrap();
-    let kind = json!(["null", debezium("string", "data.Json")]);
-    for text in [r#"{"b":0.1234567890123456789, "a":1.10}"#, "null", r#""[1]""#] {
-        assert_eq!(encode(&kind, &Some(raw(text))), encode(&kind, &text));
-        assert_eq!(convert::<Option<Box<RawValue>>>(&kind, text).unwrap().unwrap().get(), text);
-    }
-    assert_eq!(convert(&kind, [raw("{}")]), Ok("[{}]".to_owned()));
-    let map = json!({"type": "map", "values": "string"});
-    assert_eq!(convert(&map, raw(r#"{"a":"b"}"#)), Ok(json!({"a": "b"})));
-    assert!(matches!(convert::<Box<RawValue>>(&json!("string"), "1"), Err(Problem::Mismatch(_))));
 }
 
 #[test]

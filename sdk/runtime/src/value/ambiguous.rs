@@ -1,0 +1,127 @@
+//! Keeps a `serde_json::Value` from changing its meaning between a JSON field of a source and one of a sink.
+//!
+//! Such a field has a missing value and the document `null`, but a `Value` has one null. A string in a `Value` is either a
+//! document or, as the Avro writer takes it, the text of one. A `Value` does not show where it came from, so the process
+//! records which kinds its sources have passed on:
+//!
+//! 1. A sink that gives the other meaning to a rare kind [announces](Ambiguous::announce) that when it opens.
+//! 2. A source [rejects](Ambiguous::check_read) the announced kinds, and [notes](Ambiguous::note) all others.
+//! 3. A sink [fails](Ambiguous::check_write) at a value that could be of a noted kind, if it would give it the other meaning.
+//!
+//! Only the last step is needed for a correct result. The first two make a dead letter instead of stopping the job.
+//! State and the positions of sources carry the noted kinds to the next process.
+
+use std::{
+    ops::{BitOr, BitOrAssign},
+    sync::atomic::{AtomicU8, Ordering::Relaxed},
+};
+
+use serde::{Deserialize, Serialize, de::IgnoredAny};
+
+const REMEDY: &str = "Read and write the field as an Option<String>, which holds the document's text.";
+
+static NOTED: AtomicU8 = AtomicU8::new(0);
+static ANNOUNCED: AtomicU8 = AtomicU8::new(0);
+
+/// A set of the kinds of values that a `serde_json::Value` cannot tell from another. Its bits are stored.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Ambiguous(pub(crate) u8);
+
+impl Ambiguous {
+    /// The empty set.
+    pub const NONE: Self = Self(0);
+    /// A document that is a string whose content is JSON, such as `"123"`.
+    pub const QUOTED: Self = Self(1);
+    /// The document `null`.
+    pub const NULL: Self = Self(2);
+    /// A missing value in a JSON field.
+    pub const MISSING: Self = Self(4);
+
+    /// The kind of a document. An `Option` tells the document `null` from a missing value.
+    pub fn of(document: &str, is_in_option: bool) -> Self {
+        match document.trim_ascii() {
+            "null" if !is_in_option => Self::NULL,
+            text if text.starts_with('"') && serde_json::from_str(text).is_ok_and(|text: String| is_json(&text)) => {
+                Self::QUOTED
+            }
+            _ => Self::NONE,
+        }
+    }
+
+    /// Whether this is the empty set.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::NONE
+    }
+
+    /// Tells the sources of this process that a sink would change these kinds.
+    pub fn announce(self) {
+        ANNOUNCED.fetch_or(self.0, Relaxed);
+    }
+
+    /// For a source that is about to pass on a value of this kind.
+    ///
+    /// # Errors
+    /// A sink would change it.
+    pub fn check_read(self) -> Result<Self, String> {
+        if self.0 & ANNOUNCED.load(Relaxed) == 0 {
+            return Ok(self);
+        }
+        let change = match self {
+            Self::QUOTED => "a JSON string that holds JSON text would lose its quotes",
+            _ => "the JSON document null would become a missing value",
+        };
+        Err(format!("in a serde_json::Value, {change}. {REMEDY} If state holds the field, migrate that state"))
+    }
+
+    /// Records that a source has passed on these kinds, in this process or an earlier one.
+    #[inline]
+    pub fn note(self) {
+        if !self.is_empty() && self.0 & !NOTED.load(Relaxed) != 0 {
+            NOTED.fetch_or(self.0, Relaxed);
+        }
+    }
+
+    /// The kinds to store with state.
+    pub fn noted() -> Self {
+        Self(NOTED.load(Relaxed))
+    }
+
+    /// For a sink that is about to write a value which it would change if it were of this kind.
+    ///
+    /// # Errors
+    /// A source has passed on that kind.
+    #[inline]
+    pub fn check_write(self) -> Result<(), String> {
+        if self.0 & NOTED.load(Relaxed) == 0 {
+            return Ok(());
+        }
+        let meanings = match self {
+            Self::QUOTED => "a JSON string or the JSON text in it",
+            _ => "a missing value or the JSON document null",
+        };
+        Err(format!(
+            "this serde_json::Value may be {meanings}. {REMEDY} If state holds such values, migrate it, and choose their \
+             meaning there"
+        ))
+    }
+}
+
+impl BitOr for Ambiguous {
+    type Output = Self;
+
+    fn bitor(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+}
+
+impl BitOrAssign for Ambiguous {
+    fn bitor_assign(&mut self, other: Self) {
+        self.0 |= other.0;
+    }
+}
+
+/// Whether a string could be the text of a document.
+pub fn is_json(text: &str) -> bool {
+    serde_json::from_str::<IgnoredAny>(text).is_ok()
+}
