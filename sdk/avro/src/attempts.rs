@@ -104,7 +104,7 @@ fn form_of<T>(field: Documents, base: Fallbacks, current: &Reading<T>, read: Rea
         fallbacks if fallbacks == base => Some(current.errors),
         fallbacks => read(fallbacks).ok().map(|reading| reading.errors),
     };
-    let Some(wrapped) = errors(Form::Wrapped) else {
+    let Some(wrapped) = errors(Form::Probe) else {
         return Ok(if errors(Form::Text).is_some() { Form::Text } else { Form::Document });
     };
     if wrapped.of_options == 0 {

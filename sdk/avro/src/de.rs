@@ -14,8 +14,7 @@ use super::{
     input::{Documents, Fallbacks, Form, Found, Input},
     logical::Logical,
     scalars::{
-        Hint, Wrapped, in_unit, is_buffering, visit_bytes, visit_decimal, visit_double, visit_float, visit_integer,
-        visit_json,
+        Hint, in_unit, is_buffering, visit_bytes, visit_decimal, visit_double, visit_float, visit_integer, visit_json,
     },
     schema::{Field, Node, Source, Symbols, Text, bit},
 };
@@ -49,12 +48,14 @@ struct Datum<'a, 'de> {
     depth: u32,
     /// The Rust type is the content of an `Option`.
     is_in_option: bool,
+    /// It is a `Json` in a union with null.
+    is_nullable: bool,
 }
 
 impl<'a, 'de> Datum<'a, 'de> {
     #[inline]
     fn new(input: &'a mut Input<'de>, schema: &'de Schema, node: &'de Node, depth: u32) -> Self {
-        Self { input, schema, node, depth, is_in_option: false }
+        Self { input, schema, node, depth, is_in_option: false, is_nullable: false }
     }
 
     #[inline]
@@ -77,9 +78,14 @@ impl<'a, 'de> Datum<'a, 'de> {
     #[inline]
     fn visit<V: Visitor<'de>>(mut self, hint: Hint, visitor: V) -> Result<V::Value, Problem> {
         match (self.node, hint) {
-            (Node::Union(branches), _) => self.branch(branches, |branch| {
-                if matches!((branch.node, hint), (Node::Null, Hint::Any)) && branch.schema.has_document(branches) {
-                    branch.input.found.ambiguous |= Ambiguous::MISSING;
+            (Node::Union(branches), _) => self.branch(branches, |mut branch| {
+                if matches!((branch.node, hint), (Node::Null | Node::String(Text::Json), Hint::Any))
+                    && branch.schema.is_nullable_document(branches)
+                {
+                    branch.is_nullable = true;
+                    if matches!(branch.node, Node::Null) {
+                        branch.input.found.ambiguous |= Ambiguous::MISSING;
+                    }
                 }
                 branch.visit(hint, visitor)
             }),
@@ -136,19 +142,22 @@ impl<'a, 'de> Datum<'a, 'de> {
         match (form, hint) {
             (Form::Text, _) => return visit_text(visitor, text),
             (Form::Bytes, _) => return visitor.visit_bytes(text.as_bytes()),
-            (_, Hint::Any) => {
-                let kind = Ambiguous::of(text, self.is_in_option);
-                if !self.input.fallbacks.is_trial {
-                    kind.check_read().map_err(Problem::Invalid)?;
-                }
-                self.input.found.ambiguous |= kind;
-            }
+            (Form::Probe, _) => return visit_json("null", Hint::Wrapped, visitor),
+            (_, Hint::Any) => self.pass_on(Ambiguous::of(text)).map_err(Problem::Invalid)?,
             _ => {}
         }
-        if form == Form::Wrapped {
-            Wrapped { text, levels: 2 }.deserialize_any(visitor)
+        visit_json(text, if form == Form::Wrapped { Hint::Wrapped } else { hint }, visitor)
+    }
+
+    fn pass_on(&mut self, kind: Ambiguous) -> Result<(), String> {
+        self.input.found.ambiguous |= kind;
+        if self.input.fallbacks.is_trial {
+            Ok(())
+        } else if kind == Ambiguous::NULL && self.is_nullable && !self.is_in_option {
+            // Both nulls of the field would look alike, whatever the sink.
+            Err(kind.rejection())
         } else {
-            visit_json(text, hint, visitor)
+            kind.check_read(self.is_in_option)
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use ratified_runtime::value::ambiguous::{Ambiguous, is_json};
+use ratified_runtime::value::ambiguous::{Ambiguous, is_container, is_json};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -40,16 +40,12 @@ impl Schema {
     /// Tells the sources of this process that a sink writes with this schema. Call it when the sink opens.
     pub fn announce_writer(&self) {
         if self.nodes.contains(&Node::String(Text::Json)) {
-            Ambiguous::QUOTED.announce();
+            (Ambiguous::QUOTED | Ambiguous::ANY).announce();
         }
         let is_nullable = |node: &Node| matches!(node, Node::Union(branches) if self.is_nullable_document(branches));
         if self.takes_document(self.root) || self.nodes.iter().any(is_nullable) {
             Ambiguous::NULL.announce();
         }
-    }
-
-    fn is_nullable_document(&self, branches: &[usize]) -> bool {
-        self.has_document(branches) && branches.iter().any(|index| matches!(self.node(*index), Ok(Node::Null)))
     }
 
     fn takes_document(&self, index: usize) -> bool {
@@ -64,7 +60,10 @@ impl Schema {
 fn document(tree: &Tree) -> Result<Cow<'_, str>, Problem> {
     match tree.unnamed() {
         Tree::Text(text) if tree.innermost_name() != Some(OTHER_STRING) => Ok(text.into()),
-        Tree::Text(text) if is_json(text) => Ambiguous::QUOTED.check_write().map(|()| text.into()).map_err(stop),
+        Tree::Text(text) if is_json(text) => {
+            let kinds = if is_container(text) { Ambiguous::QUOTED } else { Ambiguous::QUOTED | Ambiguous::NESTED };
+            kinds.check_write().map(|()| text.into()).map_err(stop)
+        }
         Tree::Null => Err(Problem::invalid("the schema's Json cannot hold None; make the field nullable")),
         Tree::Unit => Ambiguous::MISSING.check_write().map(|()| "null".into()).map_err(Problem::Invalid),
         _ => Ok(tree.json()?.to_string().into()),

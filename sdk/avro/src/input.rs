@@ -42,6 +42,7 @@ pub(super) struct Fallbacks {
     pub(super) texts: Documents,
     pub(super) bytes: Documents,
     pub(super) wrapped: Documents,
+    pub(super) probes: Documents,
     /// An ambiguous value is no error, because the reading may be discarded.
     pub(super) is_trial: bool,
 }
@@ -55,17 +56,24 @@ pub(super) enum Form {
     Bytes,
     /// `Some(Some(document))`. Only a `Value` or an `Option` of one accepts that, and the second keeps the document `null`.
     Wrapped,
+    /// `null` in that form, which tests the type even if the document is invalid.
+    Probe,
 }
 
 impl Fallbacks {
     pub(super) fn with(self, fields: Documents, form: Form) -> Self {
         let set = |all: Documents, own| if form == own { all | fields } else { all & !fields };
         let (texts, bytes) = (set(self.texts, Form::Text), set(self.bytes, Form::Bytes));
-        Self { texts, bytes, wrapped: set(self.wrapped, Form::Wrapped), ..self }
+        Self { texts, bytes, wrapped: set(self.wrapped, Form::Wrapped), probes: set(self.probes, Form::Probe), ..self }
     }
 
     pub(super) fn form(&self, field: Documents) -> Form {
-        let forms = [(self.texts, Form::Text), (self.bytes, Form::Bytes), (self.wrapped, Form::Wrapped)];
+        let forms = [
+            (self.texts, Form::Text),
+            (self.bytes, Form::Bytes),
+            (self.wrapped, Form::Wrapped),
+            (self.probes, Form::Probe),
+        ];
         forms.into_iter().find(|(fields, _)| fields & field != 0).map_or(Form::Document, |(_, form)| form)
     }
 }

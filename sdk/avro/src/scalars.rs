@@ -2,8 +2,8 @@
 
 use std::any::type_name;
 
-use ratified_runtime::value::{Json, LongNumbers, is_decimal, parse_float, visit_text};
-use serde::de::{Deserializer, IgnoredAny, Visitor, value::SeqDeserializer};
+use ratified_runtime::value::{Json, LongNumbers, ambiguous::Wrapped, is_decimal, parse_float, visit_text};
+use serde::de::{Deserializer as _, IgnoredAny, Visitor, value::SeqDeserializer};
 
 use super::{Problem, RAW_VALUE, logical::Logical, schema::Integer};
 
@@ -21,6 +21,8 @@ pub(super) enum Hint {
     Sequence,
     /// A `Box<RawValue>`.
     Raw,
+    /// A hidden type gets a JSON document in [`Form::Wrapped`](super::input::Form::Wrapped).
+    Wrapped,
     Struct(&'static [&'static str]),
 }
 
@@ -146,32 +148,16 @@ pub(super) fn visit_json<'de, V: Visitor<'de>>(text: &'de str, hint: Hint, visit
     let json = Json::new(text, &numbers);
     let visited = match hint {
         Hint::Struct(fields) => json.deserialize_struct("", fields, visitor),
+        Hint::Wrapped => Wrapped(json, 2).deserialize_any(visitor),
         Hint::Sequence => json.deserialize_seq(visitor),
         Hint::Raw => json.deserialize_newtype_struct(RAW_VALUE, visitor),
         Hint::F32 | Hint::F64 => json.deserialize_f64(visitor),
         _ => json.deserialize_any(visitor),
     };
+    if numbers.has_any() {
+        return Err(Problem::invalid(
+            "its JSON has a number that an f64 would round, in a flattened struct or an enum; read it as a String",
+        ));
+    }
     visited.map_err(invalid)
-}
-
-/// A JSON document inside this many `Some`.
-pub(super) struct Wrapped<'de> {
-    pub(super) text: &'de str,
-    pub(super) levels: u8,
-}
-
-impl<'de> Deserializer<'de> for Wrapped<'de> {
-    type Error = Problem;
-
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Problem> {
-        match self.levels.checked_sub(1) {
-            Some(levels) => visitor.visit_some(Self { levels, ..self }),
-            None => visit_json(self.text, Hint::Any, visitor),
-        }
-    }
-
-    serde::forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct newtype_struct seq
-        tuple tuple_struct map struct enum identifier ignored_any
-    }
 }

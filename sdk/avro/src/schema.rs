@@ -207,6 +207,10 @@ impl Schema {
         nodes.iter().any(|index| matches!(self.nodes.get(*index), Some(Node::String(Text::Json))))
     }
 
+    pub(super) fn is_nullable_document(&self, branches: &[usize]) -> bool {
+        self.has_document(branches) && branches.iter().any(|index| matches!(self.node(*index), Ok(Node::Null)))
+    }
+
     #[inline]
     pub(super) fn node(&self, index: usize) -> Result<&Node, Problem> {
         self.nodes.get(index).ok_or_else(|| Problem::invalid("the schema is empty"))

@@ -75,6 +75,7 @@ impl Relay {
     fn expected(self, has_two_nulls: bool, keeps_quotes: bool) -> Outcome {
         let would_change = match self.text {
             None if !self.to_nullable => return Outcome::RejectedBySink,
+            Some("null") if self.from_nullable && !has_two_nulls => return Outcome::RejectedBySource,
             Some("null") => self.to_nullable && !has_two_nulls,
             text => text.is_some_and(|text| text.starts_with('"') && text != r#""word""#) && !keeps_quotes,
         };
@@ -140,6 +141,28 @@ fn a_message_that_is_the_document_null_is_no_tombstone() {
         let plain: Value = convert(&kind, "null").unwrap();
         assert!(matches!(encode(&kind, &plain), Err(Problem::Mismatch(_))));
     });
+}
+
+#[test]
+fn a_step_that_rebuilds_a_value_does_not_change_its_meaning() {
+    in_own_processes(&[("null", ""), (r#"{"code":"123"}"#, "/code")], |(text, pointer)| {
+        let row = row(true);
+        schema(&row).announce_writer();
+        let read: Row<Option<Value>> = convert(&row, Row { doc: *text }).unwrap();
+        assert_eq!(convert(&row, &read), Ok(Row { doc: (*text).to_owned() }));
+        let rebuilt = json!({"doc": read.doc.unwrap().pointer(pointer)});
+        assert!(matches!(encode(&row, &rebuilt), Err(Problem::Mismatch(_))));
+        assert_eq!(convert(&row, json!({"doc": "[1]"})), Ok(Row { doc: "[1]".to_owned() }));
+    });
+}
+
+#[test]
+fn a_flattened_value_rejects_what_a_plain_one_does() {
+    for text in ["__debezium_unavailable_value", r#"{"a":12345678901234567.89}"#, "[18446744073709551616]"] {
+        assert!(convert::<Row<Value>>(&row(false), Row { doc: text }).is_err());
+        assert!(matches!(convert::<Flattened<Value>>(&row(false), Row { doc: text }), Err(Problem::Invalid(_))));
+        assert_eq!(convert::<Flattened<String>>(&row(false), Row { doc: text }).unwrap().row.doc, text);
+    }
 }
 
 #[test]

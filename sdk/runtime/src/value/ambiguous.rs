@@ -16,9 +16,13 @@ use std::{
     sync::atomic::{AtomicU8, Ordering::Relaxed},
 };
 
-use serde::{Deserialize, Serialize, de::IgnoredAny};
+use serde::{
+    Deserialize, Deserializer, Serialize,
+    de::{IgnoredAny, Visitor},
+};
 
-const REMEDY: &str = "Read and write the field as an Option<String>, which holds the document's text.";
+const REMEDY: &str =
+    "Read and write the field as an Option<String> in a plain struct, which holds the document's text.";
 
 static NOTED: AtomicU8 = AtomicU8::new(0);
 static ANNOUNCED: AtomicU8 = AtomicU8::new(0);
@@ -37,11 +41,16 @@ impl Ambiguous {
     pub const NULL: Self = Self(2);
     /// A missing value in a JSON field.
     pub const MISSING: Self = Self(4);
+    /// An object or array with strings, which a program may extract. It is noted only if a sink has announced `QUOTED`.
+    pub const NESTED: Self = Self(8);
+    /// Any document. A sink announces it if it has a JSON field. No source notes it.
+    pub const ANY: Self = Self(16);
 
-    /// The kind of a document. An `Option` tells the document `null` from a missing value.
-    pub fn of(document: &str, is_in_option: bool) -> Self {
+    /// The kind of a document.
+    pub fn of(document: &str) -> Self {
         match document.trim_ascii() {
-            "null" if !is_in_option => Self::NULL,
+            "null" => Self::NULL,
+            text if is_container(text) && Self::QUOTED.is_announced() && text.contains('"') => Self::NESTED,
             text if text.starts_with('"') && serde_json::from_str(text).is_ok_and(|text: String| is_json(&text)) => {
                 Self::QUOTED
             }
@@ -59,19 +68,26 @@ impl Ambiguous {
         ANNOUNCED.fetch_or(self.0, Relaxed);
     }
 
-    /// For a source that is about to pass on a value of this kind.
+    /// Whether a sink has announced one of these kinds.
+    pub fn is_announced(self) -> bool {
+        self.0 & ANNOUNCED.load(Relaxed) != 0
+    }
+
+    /// For a source that is about to pass on a value of this kind. An `Option` tells `null` from a missing value.
     ///
     /// # Errors
     /// A sink would change it.
-    pub fn check_read(self) -> Result<Self, String> {
-        if self.0 & ANNOUNCED.load(Relaxed) == 0 {
-            return Ok(self);
-        }
+    pub fn check_read(self, is_in_option: bool) -> Result<(), String> {
+        if self.is_announced() && !(self == Self::NULL && is_in_option) { Err(self.rejection()) } else { Ok(()) }
+    }
+
+    /// Why a source rejects this kind.
+    pub fn rejection(self) -> String {
         let change = match self {
-            Self::QUOTED => "a JSON string that holds JSON text would lose its quotes",
-            _ => "the JSON document null would become a missing value",
+            Self::QUOTED => "a JSON string that holds JSON text could lose its quotes",
+            _ => "the JSON document null could become a missing value",
         };
-        Err(format!("in a serde_json::Value, {change}. {REMEDY} If state holds the field, migrate that state"))
+        format!("in a serde_json::Value, {change}. {REMEDY} If state holds the field, migrate that state")
     }
 
     /// Records that a source has passed on these kinds, in this process or an earlier one.
@@ -97,8 +113,8 @@ impl Ambiguous {
             return Ok(());
         }
         let meanings = match self {
-            Self::QUOTED => "a JSON string or the JSON text in it",
-            _ => "a missing value or the JSON document null",
+            Self::NULL | Self::MISSING => "a missing value or the JSON document null",
+            _ => "a JSON string or the JSON text in it",
         };
         Err(format!(
             "this serde_json::Value may be {meanings}. {REMEDY} If state holds such values, migrate it, and choose their \
@@ -124,4 +140,32 @@ impl BitOrAssign for Ambiguous {
 /// Whether a string could be the text of a document.
 pub fn is_json(text: &str) -> bool {
     serde_json::from_str::<IgnoredAny>(text).is_ok()
+}
+
+/// Whether JSON text is an object or an array.
+pub fn is_container(json: &str) -> bool {
+    json.trim_ascii_start().starts_with(['{', '['])
+}
+
+/// A document inside this many `Some`.
+///
+/// serde hides the field types of flattened structs and tagged enums. With two levels, only a `serde_json::Value` or an `Option`
+/// of one accepts the document, and the `Option` keeps the document `null`.
+#[derive(Debug)]
+pub struct Wrapped<D>(pub D, pub u8);
+
+impl<'de, D: Deserializer<'de>> Deserializer<'de> for Wrapped<D> {
+    type Error = D::Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        match self.1.checked_sub(1) {
+            Some(levels) => visitor.visit_some(Self(self.0, levels)),
+            None => self.0.deserialize_any(visitor),
+        }
+    }
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct newtype_struct seq
+        tuple tuple_struct map struct enum identifier ignored_any
+    }
 }

@@ -24,6 +24,12 @@ impl LongNumbers {
         let index = self.seen.replace(self.seen.get().saturating_add(1));
         self.as_number >> index.min(MAX_NUMBERS - 1) & 1 == 0
     }
+
+    /// Whether the record has had such a number.
+    #[doc(hidden)]
+    pub fn has_any(&self) -> bool {
+        self.seen.get() > 0
+    }
 }
 
 /// Deserializes a record, with each of its long numbers as text unless the type needs a number there.

@@ -45,8 +45,11 @@ impl Fields {
         Self { columns, key, unknown_fields, ..Self::default() }
     }
 
-    /// Tells the sources of this process if the document `null` in a record of this type would become NULL.
+    /// Tells the sources of this process about the JSON columns, for records of this type.
     pub(super) fn announce<R>(&self) {
+        if self.columns.iter().any(|column| column.kind == Kind::Json) {
+            Ambiguous::ANY.announce();
+        }
         let name = std::any::type_name::<R>().trim_end_matches('>');
         let is_untyped = name.strip_suffix("serde_json::value::Value").is_some_and(|outer| !outer.ends_with("Option<"));
         if is_untyped && self.columns.iter().any(is_nullable_json) {

@@ -54,7 +54,7 @@ where
 async fn an_untyped_row_keeps_null_and_rejects_the_document_null() {
     let mirror = with_documents(r#"NULL, 'null', '"1"', '[null]'"#).await;
     let letters = copy::<Value>(&mirror).await.unwrap();
-    assert!(letters.len() == 1 && letters[0].contains("would become a missing value"), "{letters:?}");
+    assert!(letters.len() == 1 && letters[0].contains("could become a missing value"), "{letters:?}");
     assert_eq!(mirror.target(ROWS), r#"NULL "1" [null]"#);
 }
 
@@ -115,4 +115,38 @@ async fn a_flattened_option_gets_the_document_null_and_the_position_records_it()
     assert_eq!(row.deserialize::<Flattened<Row<Option<Vec<u8>>>>>().unwrap().row.doc, None);
     reader.run(source(&mirror.server)).await.unwrap();
     assert_eq!(serde_json::json!(reader.position)["ambiguous"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flattened_string_is_rejected_where_it_would_not_get_the_text() {
+    #[derive(Debug, Clone, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Known {
+        Row(Row<Option<String>>),
+        Other(Value),
+    }
+    let mirror = with_documents(r#"NULL, 'null', '"1"'"#).await;
+    let letters = copy::<Known>(&mirror).await.unwrap();
+    assert!(letters.len() == 2 && letters.iter().all(|letter| letter.contains("in a plain struct")), "{letters:?}");
+    assert_eq!(mirror.target(ROWS), "NULL");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flattened_value_rejects_a_number_that_it_would_quote() {
+    let mirror = with_documents(r#"'[12345678901234567.89]', '"word"', '[1]'"#).await;
+    assert_eq!(copy::<Flattened<Row<Option<Value>>>>(&mirror).await.unwrap().len(), 1);
+    assert_eq!(mirror.target(ROWS), r#""word" [1]"#);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_enum_of_documents_gets_the_content_of_a_string() {
+    #[derive(Debug, Clone, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Content {
+        One(String),
+        Many(Vec<String>),
+    }
+    let mirror = with_documents(r#"'"1"', '["a"]'"#).await;
+    assert_eq!(copy::<Row<Content>>(&mirror).await, Ok(vec![]));
+    assert_eq!(mirror.target(ROWS), r#""1" ["a"]"#);
 }

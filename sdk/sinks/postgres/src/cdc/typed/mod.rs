@@ -1,42 +1,93 @@
 //! Deserializes rows into the user's types.
 
-use std::{any::type_name, cell::Cell, fmt::Display, num::ParseFloatError, slice, str::FromStr};
+mod error;
 
-use ratified_runtime::value::{Json, LongNumbers, ambiguous::Ambiguous, parse_float, visit_text, with_long_numbers};
+use std::{any::type_name, cell::Cell, fmt::Display, num::ParseFloatError, ptr, slice, str::FromStr};
+
+use ratified_runtime::value::{
+    Json, LongNumbers,
+    ambiguous::{Ambiguous, Wrapped},
+    from_json, parse_float, visit_text, with_long_numbers,
+};
 use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, Error as _, IntoDeserializer, MapAccess, Visitor,
     value::{MapAccessDeserializer, SeqDeserializer},
 };
-use serde_json::Error;
 
+use self::error::{Error, probing};
 use super::{
     Column, Value,
     types::{Datum, Kind, bytea},
 };
 
+const HIDDEN: &str = "a flattened struct or an enum would change this JSON document; read the column as an Option<String> in a \
+                      plain struct";
+
 pub(super) fn from_columns<'a, T: DeserializeOwned>(
     columns: impl Iterator<Item = (&'a Column, Value<'a>)>,
 ) -> Result<T, Error> {
     let data: Vec<_> = columns.map(|(column, value)| (column, column.encoding.interpret(value))).collect();
-    let found = Cell::new(Ambiguous::NONE);
-    let read = |wraps_null| {
+    let found = Found::default();
+    let read = |mode| {
         with_long_numbers(|numbers| {
-            let reading = Reading { numbers, found: &found, wraps_null };
+            let reading = Reading { numbers, found: &found, mode };
             T::deserialize(MapAccessDeserializer::new(Fields { columns: data.iter(), current: None, reading }))
         })
     };
-    let value = read(true).or_else(|error| if found.get().is_empty() { Err(error) } else { read(false) })?;
-    found.get().note();
+    let value = match read(Mode::WrappedNull) {
+        Err(_) if !found.ambiguous.get().is_empty() => read(Mode::Plain),
+        value => value,
+    }?;
+    if found.has_hidden.get() && Ambiguous::ANY.is_announced() {
+        for (column, datum) in data.iter().filter(|(column, _)| column.encoding.is_json()) {
+            let probe = || probing(|| read(Mode::Probe(column)).is_ok());
+            let is_changed = (has_document(datum, &|text| text.trim_ascii_start().starts_with(['"', 'n']))
+                && probe().1)
+                || (has_document(datum, &|text| from_json::<serde_json::Value>(text).is_err()) && probe().0);
+            if is_changed {
+                return Err(in_column(column, HIDDEN));
+            }
+        }
+    }
+    found.ambiguous.get().note();
     Ok(value)
+}
+
+fn has_document(datum: &Datum<'_>, is_wanted: &dyn Fn(&str) -> bool) -> bool {
+    match datum {
+        Datum::Scalar(Kind::Json, text) => is_wanted(text),
+        Datum::Array(items) => items.iter().any(|item| has_document(item, is_wanted)),
+        _ => false,
+    }
+}
+
+fn in_column(column: &Column, why: impl Display) -> Error {
+    Error::custom(format!("column {:?} of type {}: {why}", column.name, column.type_name))
+}
+
+#[derive(Default)]
+struct Found {
+    ambiguous: Cell<Ambiguous>,
+    /// serde has buffered a string, null or a long number from a JSON column, for a flattened struct or an enum of rows.
+    has_hidden: Cell<bool>,
+}
+
+/// How a JSON column is passed to serde's buffer.
+#[derive(Clone, Copy)]
+enum Mode<'de> {
+    Plain,
+    /// The document `null` is `Some`, for an `Option<serde_json::Value>`. Other types may reject that.
+    WrappedNull,
+    /// This column gets a value that only a `serde_json::Value` accepts.
+    Probe(&'de Column),
 }
 
 /// One attempt to deserialize a row.
 #[derive(Clone, Copy)]
 struct Reading<'de> {
     numbers: &'de LongNumbers,
-    found: &'de Cell<Ambiguous>,
-    /// A flattened `Option<serde_json::Value>` gets the document `null` as `Some`. Other flattened types may reject that.
-    wraps_null: bool,
+    found: &'de Found,
+    mode: Mode<'de>,
 }
 
 struct Fields<'de, 'a> {
@@ -56,29 +107,43 @@ impl<'de> MapAccess<'de> for Fields<'de, '_> {
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
         let (column, datum) =
             self.current.take().ok_or_else(|| Error::custom("a value was requested before its key"))?;
-        seed.deserialize(Field {
-            datum,
-            reading: self.reading,
-            is_json: column.encoding.is_json(),
-            is_in_option: false,
-        })
-        .map_err(|error| Error::custom(format!("column {:?} of type {}: {error}", column.name, column.type_name)))
+        let is_hidden = type_name::<V>().contains("serde") && type_name::<V>().contains("::content::Content");
+        seed.deserialize(Field { datum, column, reading: self.reading, is_hidden, is_in_option: false })
+            .map_err(|error| in_column(column, error))
     }
 }
 
 #[derive(Clone, Copy)]
 struct Field<'de> {
     datum: &'de Datum<'de>,
+    column: &'de Column,
     reading: Reading<'de>,
-    is_json: bool,
+    /// serde buffers the whole row.
+    is_hidden: bool,
     /// The Rust type is the content of an `Option`.
     is_in_option: bool,
 }
 
-impl Field<'_> {
-    fn pass_on(self, kind: Ambiguous) -> Result<Ambiguous, Error> {
-        self.reading.found.set(self.reading.found.get() | kind);
-        kind.check_read().map_err(Error::custom)
+impl<'de> Field<'de> {
+    fn pass_on(self, kind: Ambiguous) -> Result<(), Error> {
+        self.reading.found.ambiguous.set(self.reading.found.ambiguous.get() | kind);
+        kind.check_read(self.is_in_option).map_err(Error::custom)
+    }
+
+    fn document<V: Visitor<'de>>(self, text: &'de str, visitor: V) -> Result<V::Value, Error> {
+        let (kind, Reading { numbers, found, mode }) = (Ambiguous::of(text), self.reading);
+        self.pass_on(kind)?;
+        let document = match mode {
+            _ if !self.is_hidden => Wrapped(Json::new(text, numbers), 0),
+            Mode::Probe(column) if ptr::eq(column, self.column) => Wrapped(Json::new("null", numbers), 2),
+            Mode::WrappedNull if kind == Ambiguous::NULL => Wrapped(Json::new(text, numbers), 1),
+            _ => Wrapped(Json::new(text, numbers), 0),
+        };
+        let value = document.deserialize_any(visitor)?;
+        if self.is_hidden && (numbers.has_any() || text.trim_ascii_start().starts_with(['"', 'n'])) {
+            found.has_hidden.set(true);
+        }
+        Ok(value)
     }
 }
 
@@ -107,7 +172,9 @@ impl<'de> Deserializer<'de> for Field<'de> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.datum {
-            Datum::Null if self.is_json => self.pass_on(Ambiguous::MISSING).and_then(|_| visitor.visit_unit()),
+            Datum::Null if self.column.encoding.is_json() => {
+                self.pass_on(Ambiguous::MISSING).and_then(|()| visitor.visit_unit())
+            }
             Datum::Null => visitor.visit_unit(),
             Datum::Unchanged => Err(Error::custom(
                 "the update omits this large, unchanged value; run ALTER TABLE ... REPLICA IDENTITY FULL to include it in \
@@ -127,12 +194,7 @@ impl<'de> Deserializer<'de> for Field<'de> {
             Datum::Scalar(Kind::Bytes, text) => {
                 SeqDeserializer::new(bytea(text).map_err(Error::custom)?.into_iter()).deserialize_any(visitor)
             }
-            Datum::Scalar(Kind::Json, text) => match self.pass_on(Ambiguous::of(text, self.is_in_option))? {
-                Ambiguous::NULL if self.reading.wraps_null && type_name::<V>().contains("ContentVisitor") => {
-                    visitor.visit_some(().into_deserializer())
-                }
-                _ => Json::new(text, self.reading.numbers).deserialize_any(visitor),
-            },
+            Datum::Scalar(Kind::Json, text) => self.document(text, visitor),
             Datum::Scalar(Kind::Timestamp | Kind::Text, text) => visit_text(visitor, text),
         }
     }
@@ -168,9 +230,9 @@ impl<'de> Deserializer<'de> for Field<'de> {
         match self.datum {
             Datum::Scalar(Kind::Json, text) => {
                 if !name.ends_with("::RawValue") {
-                    self.pass_on(Ambiguous::of(text, self.is_in_option))?;
+                    self.pass_on(Ambiguous::of(text))?;
                 }
-                Json::new(text, self.reading.numbers).deserialize_newtype_struct(name, visitor)
+                Ok(Json::new(text, self.reading.numbers).deserialize_newtype_struct(name, visitor)?)
             }
             _ => visitor.visit_newtype_struct(self),
         }
@@ -184,7 +246,7 @@ impl<'de> Deserializer<'de> for Field<'de> {
     ) -> Result<V::Value, Error> {
         match self.datum {
             Datum::Scalar(Kind::Json, text) => {
-                Json::new(text, self.reading.numbers).deserialize_enum(name, variants, visitor)
+                Ok(Json::new(text, self.reading.numbers).deserialize_enum(name, variants, visitor)?)
             }
             Datum::Scalar(_, text) => visitor.visit_enum(text.as_ref().into_deserializer()),
             _ => self.deserialize_any(visitor),
