@@ -11,7 +11,7 @@ use super::{
     logical::Logical,
     scalars::nearest_float,
     schema::{Field, Integer, Node, Text},
-    tree::{JSON_NULL, OTHER_STRING, Tree},
+    tree::{FIELD_STRING, JSON_NULL, OTHER_STRING, Tree},
 };
 
 const NO_SKIP: &str = ". Skipping the input would drop all its outputs";
@@ -56,10 +56,13 @@ impl Schema {
     }
 }
 
-/// The text for a `Json` field. A Rust string is that text, and so is any other string that holds JSON.
+/// The text for a `Json` field. A Rust string is that text. So is a string with JSON in an untyped record, which has no other
+/// way to pass text.
 fn document(tree: &Tree) -> Result<Cow<'_, str>, Problem> {
+    let name = tree.innermost_name();
     match tree.unnamed() {
-        Tree::Text(text) if tree.innermost_name() != Some(OTHER_STRING) => Ok(text.into()),
+        Tree::Text(text) if !matches!(name, Some(OTHER_STRING | FIELD_STRING)) => Ok(text.into()),
+        Tree::Text(text) if name == Some(FIELD_STRING) && is_json(text) => Err(stop(Ambiguous::QUOTED.doubt())),
         Tree::Text(text) if is_json(text) => {
             let kinds = if is_container(text) { Ambiguous::QUOTED } else { Ambiguous::QUOTED | Ambiguous::NESTED };
             kinds.check_write().map(|()| text.into()).map_err(stop)

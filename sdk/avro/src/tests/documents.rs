@@ -173,6 +173,14 @@ fn text_that_a_program_has_built_is_written_as_it_is() {
         for text in ["123", "true", "null", r#""word""#, r#"{"b": 1.0, "a": 2}"#] {
             assert_eq!(convert(&row, json!({"doc": text})), Ok(Row { doc: text.to_owned() }));
         }
+        // A `Value` field may hold a parsed document.
+        for text in ["123", "{}"] {
+            assert!(matches!(encode(&row, &Row { doc: json!(text) }), Err(Problem::Mismatch(_))));
+            let flattened = Flattened { row: Row { doc: json!(text) } };
+            assert!(matches!(encode(&row, &flattened), Err(Problem::Mismatch(_))));
+            assert!(matches!(encode(&row, &Row { doc: Some(json!(text)) }), Err(Problem::Mismatch(_))));
+        }
+        assert_eq!(convert(&row, Row { doc: json!("word") }), Ok(Row { doc: r#""word""#.to_owned() }));
         let placeholder = || Row { doc: "__debezium_unavailable_value".to_owned() };
         assert_eq!(convert(&row, placeholder()), Ok(placeholder()));
         assert!(matches!(encode(&row, &json!({})), Err(Problem::Invalid(why)) if why.contains("lacks it")));

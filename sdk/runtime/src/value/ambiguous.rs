@@ -109,17 +109,19 @@ impl Ambiguous {
     /// A source has passed on that kind.
     #[inline]
     pub fn check_write(self) -> Result<(), String> {
-        if self.0 & NOTED.load(Relaxed) == 0 {
-            return Ok(());
-        }
+        if self.0 & NOTED.load(Relaxed) == 0 { Ok(()) } else { Err(self.doubt()) }
+    }
+
+    /// Why a sink fails at a value that could be of this kind.
+    pub fn doubt(self) -> String {
         let meanings = match self {
             Self::NULL | Self::MISSING => "a missing value or the JSON document null",
             _ => "a JSON string or the JSON text in it",
         };
-        Err(format!(
+        format!(
             "this serde_json::Value may be {meanings}. {REMEDY} If state holds such values, migrate it, and choose their \
              meaning there"
-        ))
+        )
     }
 }
 
