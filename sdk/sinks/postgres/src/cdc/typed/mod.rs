@@ -11,7 +11,7 @@ use ratified_runtime::value::{
 };
 use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, Error as _, IntoDeserializer, MapAccess, Visitor,
-    value::{MapAccessDeserializer, SeqDeserializer},
+    value::{MapAccessDeserializer, SeqDeserializer, UnitDeserializer},
 };
 
 use self::error::{Error, probing};
@@ -20,8 +20,8 @@ use super::{
     types::{Datum, Kind, bytea},
 };
 
-const HIDDEN: &str = "a flattened struct or an enum would change this JSON document; read the column as an Option<String> in a \
-                      plain struct";
+const HIDDEN: &str = "a flattened struct, an enum or a newtype would change this JSON document; read the column as an \
+                      Option<String> in a plain struct";
 
 pub(super) fn from_columns<'a, T: DeserializeOwned>(
     columns: impl Iterator<Item = (&'a Column, Value<'a>)>,
@@ -41,8 +41,7 @@ pub(super) fn from_columns<'a, T: DeserializeOwned>(
     if found.has_hidden.get() && Ambiguous::ANY.is_announced() {
         for (column, datum) in data.iter().filter(|(column, _)| column.encoding.is_json()) {
             let probe = || probing(|| read(Mode::Probe(column)).is_ok());
-            let is_changed = (has_document(datum, &|text| text.trim_ascii_start().starts_with(['"', 'n']))
-                && probe().1)
+            let is_changed = (has_document(datum, &is_string_or_null) && probe().1)
                 || (has_document(datum, &|text| from_json::<serde_json::Value>(text).is_err()) && probe().0);
             if is_changed {
                 return Err(in_column(column, HIDDEN));
@@ -51,6 +50,10 @@ pub(super) fn from_columns<'a, T: DeserializeOwned>(
     }
     found.ambiguous.get().note();
     Ok(value)
+}
+
+fn is_string_or_null(document: &str) -> bool {
+    document.trim_ascii_start().starts_with(['"', 'n'])
 }
 
 fn has_document(datum: &Datum<'_>, is_wanted: &dyn Fn(&str) -> bool) -> bool {
@@ -68,7 +71,7 @@ fn in_column(column: &Column, why: impl Display) -> Error {
 #[derive(Default)]
 struct Found {
     ambiguous: Cell<Ambiguous>,
-    /// serde has buffered a string, null or a long number from a JSON column, for a flattened struct or an enum of rows.
+    /// A flattened struct, an enum of rows or a newtype has got a string, null or a long number from a JSON column.
     has_hidden: Cell<bool>,
 }
 
@@ -140,7 +143,7 @@ impl<'de> Field<'de> {
             _ => Wrapped(Json::new(text, numbers), 0),
         };
         let value = document.deserialize_any(visitor)?;
-        if self.is_hidden && (numbers.has_any() || text.trim_ascii_start().starts_with(['"', 'n'])) {
+        if self.is_hidden && (numbers.has_any() || is_string_or_null(text)) {
             found.has_hidden.set(true);
         }
         Ok(value)
@@ -230,6 +233,11 @@ impl<'de> Deserializer<'de> for Field<'de> {
         match self.datum {
             Datum::Scalar(Kind::Json, text) => {
                 if !name.ends_with("::RawValue") {
+                    if matches!(self.reading.mode, Mode::Probe(column) if ptr::eq(column, self.column)) {
+                        return visitor.visit_newtype_struct(Wrapped(UnitDeserializer::<Error>::new(), 2));
+                    } else if is_string_or_null(text) {
+                        self.reading.found.has_hidden.set(true);
+                    }
                     self.pass_on(Ambiguous::of(text))?;
                 }
                 Ok(Json::new(text, self.reading.numbers).deserialize_newtype_struct(name, visitor)?)

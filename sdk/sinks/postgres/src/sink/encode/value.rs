@@ -5,12 +5,18 @@ use std::{
     borrow::Cow,
     fmt::Display,
     io::Write as _,
+    rc::Rc,
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use ratified_runtime::{
     author::json_line,
-    value::{SharedText, ambiguous::Ambiguous, is_rounded_float},
+    value::{
+        SharedText,
+        ambiguous::{Ambiguous, is_json as holds_json},
+        is_rounded_float,
+    },
 };
 use serde::{
     Serialize, Serializer,
@@ -54,6 +60,10 @@ impl serde::ser::Error for Problem {
 /// Whether `T` is `U` or a reference to it. Serde's types need not be `'static`, so they have no `TypeId`.
 pub(super) fn is_type<T: ?Sized, U: ?Sized>() -> bool {
     type_name::<T>().trim_start_matches('&') == type_name::<U>()
+}
+
+fn is_str_pointer<T: ?Sized>() -> bool {
+    is_type::<T, Box<str>>() || is_type::<T, Arc<str>>() || is_type::<T, Rc<str>>()
 }
 
 /// Implements serializer methods that reject their value.
@@ -140,6 +150,10 @@ impl<'a> Cell<'a> {
             is_type::<T, String>() || is_type::<T, str>() || is_type::<T, Cow<'_, str>>() || is_type::<T, SharedText>();
         match self.kind() {
             Kind::Json if is_string => self.text(parse::<String>(&json, found)?.as_bytes()),
+            // Other text in these is a JSON string.
+            Kind::Json if is_str_pointer::<T>() && parse(&json, found).is_ok_and(|text: String| holds_json(&text)) => {
+                self.text(parse::<String>(&json, found)?.as_bytes())
+            }
             Kind::Json => is_json.map_err(Problem::custom).and_then(|()| self.text(&json)),
             Kind::Bytes => self.serialize_bytes(&parse::<Vec<u8>>(&json, found)?),
             Kind::Interval if json.starts_with(b"{") => {

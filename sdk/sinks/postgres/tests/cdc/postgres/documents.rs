@@ -150,3 +150,20 @@ async fn an_enum_of_documents_gets_the_content_of_a_string() {
     assert_eq!(copy::<Row<Content>>(&mirror).await, Ok(vec![]));
     assert_eq!(mirror.target(ROWS), r#""1" ["a"]"#);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_boxed_string_is_the_text_of_a_document() {
+    let mirror = with_documents(r#"NULL, 'null', '"1"', '[1]'"#).await;
+    assert_eq!(copy::<Row<Option<Box<str>>>>(&mirror).await, Ok(vec![]));
+    assert_eq!(mirror.target(ROWS), r#"NULL null "1" [1]"#);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_newtype_is_rejected_where_it_would_not_get_the_text() {
+    #[derive(Debug, Clone, Serialize, Deserialize)]
+    struct Text(String);
+    let mirror = with_documents(r#"NULL, '"1"'"#).await;
+    let letters = copy::<Row<Option<Text>>>(&mirror).await.unwrap();
+    assert!(letters.len() == 1 && letters[0].contains("a newtype would change"), "{letters:?}");
+    assert_eq!(mirror.target(ROWS), "NULL");
+}
