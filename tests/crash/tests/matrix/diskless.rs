@@ -3,20 +3,15 @@
 
 use ratified_crash::{
     Ended, Life, RECOVERY,
-    job::{Api, JobSpec, KafkaMode, PostgresMode},
+    job::{Api, JobSpec},
     plan::Fault,
 };
-use ratified_servers::{IcebergCatalog, Pulsar};
 
 use crate::{
     case::{Case, Checked, Destination, Harness},
     changes::{Step, Steps, is_new, remove_dir, steps_of},
     commands::Task,
     files::Files,
-    lake::Lake,
-    objects::s3::Bucket,
-    postgres::{Mirror, Tables},
-    sqlite::Sqlite,
 };
 
 /// The state of 50 inputs per transaction outgrows a commit within this many.
@@ -145,10 +140,6 @@ fn finish_held(life: &mut Life) -> Ended {
     life.wait()
 }
 
-fn tables(mode: PostgresMode) -> Harness<Tables> {
-    Harness::new(Tables::start(mode)).without_disk()
-}
-
 mod files {
     use super::*;
 
@@ -183,8 +174,16 @@ mod files {
     }
 }
 
+#[cfg(feature = "postgres")]
 mod postgres {
+    use ratified_crash::job::PostgresMode;
+
     use super::*;
+    use crate::postgres::{Mirror, Tables};
+
+    fn tables(mode: PostgresMode) -> Harness<Tables> {
+        Harness::new(Tables::start(mode)).without_disk()
+    }
 
     #[test]
     fn direct_commits_survive_kills_overlaps_and_lost_responses() -> Checked {
@@ -216,8 +215,10 @@ mod postgres {
     }
 }
 
+#[cfg(feature = "object-store")]
 mod objects {
     use super::*;
+    use crate::objects::s3::Bucket;
 
     #[test]
     fn a_bucket_survives_kills_and_overlaps() -> Checked {
@@ -225,23 +226,35 @@ mod objects {
     }
 }
 
+#[cfg(any(feature = "delta", feature = "iceberg"))]
 mod lake {
     use super::*;
+    use crate::lake::Lake;
 
     #[test]
+    #[cfg(feature = "delta")]
     fn delta_survives_kills_and_overlaps() -> Checked {
         Harness::new(Lake::start(None)).without_disk().survives_kills_and_overlaps(Api::Stateful)
     }
 
     #[test]
-    fn slow_iceberg_survives_kills_and_overlaps_and_delta_a_restore() -> Checked {
-        let iceberg = Lake::start(Some(IcebergCatalog::apache()));
-        Harness::new(iceberg).without_disk().survives_kills_and_overlaps(Api::Stateful)?;
+    #[cfg(feature = "iceberg")]
+    fn slow_iceberg_survives_kills_and_overlaps() -> Checked {
+        let iceberg = Lake::start(Some(ratified_servers::IcebergCatalog::apache()));
+        Harness::new(iceberg).without_disk().survives_kills_and_overlaps(Api::Stateful)
+    }
+
+    #[test]
+    #[cfg(feature = "delta")]
+    fn slow_delta_survives_a_restore() -> Checked {
         Harness::new(Lake::start(None)).without_disk().survives_restores()
     }
 }
 
+#[cfg(feature = "kafka")]
 mod kafka {
+    use ratified_crash::job::KafkaMode;
+
     use super::*;
 
     #[test]
@@ -256,7 +269,10 @@ mod kafka {
     }
 }
 
+#[cfg(feature = "pulsar")]
 mod pulsar {
+    use ratified_servers::Pulsar;
+
     use super::*;
 
     #[test]
@@ -265,8 +281,10 @@ mod pulsar {
     }
 }
 
+#[cfg(feature = "sqlite")]
 mod sqlite {
     use super::*;
+    use crate::sqlite::Sqlite;
 
     #[test]
     fn a_one_trait_sink_survives_kills_and_commands() -> Checked {

@@ -106,6 +106,7 @@ impl Destination for Lake {
 }
 
 #[test]
+#[cfg(feature = "delta")]
 fn slow_jobs_survive_kills_and_changes_with_delta() -> Checked {
     let mut harness = Harness::new(Lake::start(None));
     harness.catches_broken_sinks();
@@ -115,6 +116,7 @@ fn slow_jobs_survive_kills_and_changes_with_delta() -> Checked {
 }
 
 #[test]
+#[cfg(feature = "iceberg")]
 fn slow_a_named_job_survives_kills_and_changes_with_iceberg() -> Checked {
     let mut harness = Harness::new(Lake::start(Some(IcebergCatalog::apache())));
     harness.catches_broken_sinks();

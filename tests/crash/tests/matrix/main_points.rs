@@ -4,22 +4,12 @@
 //! compile until it has a test here.
 
 use ratified_crash::job::{Api, Connector, KafkaMode, PostgresMode};
-use ratified_servers::{IcebergCatalog, Nats, Pulsar};
 
-use crate::{
-    case::{Checked, Destination, Harness},
-    columnar::Batches,
-    files::Files,
-    lake::Lake,
-    objects::{Directory, s3::Bucket},
-    postgres::{Mirror, Tables},
-    sqlite::Sqlite,
-    topics::Logs,
-};
+use crate::case::{Checked, Destination, Harness};
 
-/// Each entry is `test: pattern => harness`. The modules are named after the servers, which test filters select.
+/// Each entry is `test if "feature": pattern => harness`. The modules are named after the servers, which test filters select.
 macro_rules! main_points {
-    ($($module:ident { $($test:ident: $connector:pat => $harness:expr,)* })*) => {
+    ($($module:ident { $($test:ident $(if $feature:literal)?: $connector:pat => $harness:expr,)* })*) => {
         fn test_of(connector: &Connector) -> &'static str {
             match connector {
                 $($($connector => stringify!($module::$test),)*)*
@@ -27,10 +17,11 @@ macro_rules! main_points {
         }
 
         $(mod $module {
-            use super::*;
-
             $(#[test]
-            fn $test() -> Checked {
+            $(#[cfg(feature = $feature)])?
+            fn $test() -> super::Checked {
+                use super::*;
+
                 kill(stringify!($module::$test), $harness)
             })*
         })*
@@ -46,42 +37,44 @@ fn kill(test: &str, mut harness: Harness<impl Destination>) -> Checked {
 
 main_points! {
     files {
-        json_lines: Connector::Files => Harness::new(Files),
+        json_lines: Connector::Files => Harness::new(crate::files::Files),
     }
     objects {
-        local: Connector::LocalObjects => Harness::new(Directory),
-        s3: Connector::S3(_) => Bucket::start(),
-        batches: Connector::Batches => Harness::new(Batches),
+        local if "object-store": Connector::LocalObjects => Harness::new(crate::objects::Directory),
+        s3 if "object-store": Connector::S3(_) => crate::objects::s3::Bucket::start(),
+        batches if "parquet": Connector::Batches => Harness::new(crate::columnar::Batches),
     }
     postgres {
-        direct: Connector::Postgres(_, PostgresMode::Direct) => tables(PostgresMode::Direct),
-        direct_keyed: Connector::Postgres(_, PostgresMode::DirectKeyed) => tables(PostgresMode::DirectKeyed),
-        prepared: Connector::Postgres(_, PostgresMode::Prepared) => tables(PostgresMode::Prepared),
-        prepared_keyed: Connector::Postgres(_, PostgresMode::Keyed) => tables(PostgresMode::Keyed),
-        ledger: Connector::Postgres(_, PostgresMode::Ledger) => tables(PostgresMode::Ledger),
-        mirror: Connector::Mirror { .. } => Harness::new(Mirror::start()),
+        direct if "postgres": Connector::Postgres(_, PostgresMode::Direct) => tables(PostgresMode::Direct),
+        direct_keyed if "postgres": Connector::Postgres(_, PostgresMode::DirectKeyed) => tables(PostgresMode::DirectKeyed),
+        prepared if "postgres": Connector::Postgres(_, PostgresMode::Prepared) => tables(PostgresMode::Prepared),
+        prepared_keyed if "postgres": Connector::Postgres(_, PostgresMode::Keyed) => tables(PostgresMode::Keyed),
+        ledger if "postgres": Connector::Postgres(_, PostgresMode::Ledger) => tables(PostgresMode::Ledger),
+        mirror if "postgres": Connector::Mirror { .. } => Harness::new(crate::postgres::Mirror::start()),
     }
     sqlite {
-        direct: Connector::Sqlite => Harness::new(Sqlite),
+        direct if "sqlite": Connector::Sqlite => Harness::new(crate::sqlite::Sqlite),
     }
     lake {
-        delta: Connector::Delta => Harness::new(Lake::start(None)),
-        iceberg: Connector::Iceberg(_) => Harness::new(Lake::start(Some(IcebergCatalog::apache()))),
+        delta if "delta": Connector::Delta => Harness::new(crate::lake::Lake::start(None)),
+        iceberg if "iceberg": Connector::Iceberg(_) =>
+            Harness::new(crate::lake::Lake::start(Some(ratified_servers::IcebergCatalog::apache()))),
     }
     kafka {
-        direct: Connector::Kafka { mode: KafkaMode::Direct, .. } => crate::kafka::Topics::start(KafkaMode::Direct),
-        topic: Connector::Kafka { mode: KafkaMode::Topic, .. } => crate::kafka::Topics::start(KafkaMode::Topic),
-        files: Connector::Kafka { mode: KafkaMode::Files, .. } => crate::kafka::Topics::start(KafkaMode::Files),
+        direct if "kafka": Connector::Kafka { mode: KafkaMode::Direct, .. } => crate::kafka::Topics::start(KafkaMode::Direct),
+        topic if "kafka": Connector::Kafka { mode: KafkaMode::Topic, .. } => crate::kafka::Topics::start(KafkaMode::Topic),
+        files if "kafka": Connector::Kafka { mode: KafkaMode::Files, .. } => crate::kafka::Topics::start(KafkaMode::Files),
     }
     pulsar {
-        direct: Connector::Pulsar { .. } => crate::pulsar::Topics::start(Pulsar::shared(), false),
+        direct if "pulsar": Connector::Pulsar { .. } => crate::pulsar::Topics::start(ratified_servers::Pulsar::shared(), false),
     }
     topics {
-        local: Connector::LocalTopic => Harness::new(Logs(None)),
-        nats: Connector::Nats(_) => Harness::new(Logs(Some(Nats::start(1)))),
+        local if "topics": Connector::LocalTopic => Harness::new(crate::topics::Logs(None)),
+        nats if "topics": Connector::Nats(_) => Harness::new(crate::topics::Logs(Some(ratified_servers::Nats::start(1)))),
     }
 }
 
-fn tables(mode: PostgresMode) -> Harness<Tables> {
-    Harness::new(Tables::start(mode))
+#[cfg(feature = "postgres")]
+fn tables(mode: PostgresMode) -> Harness<crate::postgres::Tables> {
+    Harness::new(crate::postgres::Tables::start(mode))
 }

@@ -1,0 +1,65 @@
+//! The PostgreSQL sink and the mirror.
+
+use std::time::Duration;
+
+use ratified::{BoxError, Cause, job::Job};
+use ratified_crash::job::{LETTERS, OUT, PostgresMode, Row, Workload};
+use ratified_postgres::{
+    CopyRow, Database, MirrorSink, PgRecord, PostgresSink, Staging, Table,
+    cdc::{CdcSource, Change, Value},
+};
+
+/// More keys than a transaction has rows, so that each upsert reaches the table.
+const KEYS: u64 = 20;
+
+pub(super) struct TableRow(Row);
+
+impl From<Row> for TableRow {
+    fn from(row: Row) -> Self {
+        Self(row)
+    }
+}
+
+impl PgRecord for TableRow {
+    fn table(&self) -> usize {
+        usize::from(!self.0.n.is_multiple_of(2))
+    }
+
+    fn fill(&self, row: &mut CopyRow<'_>) -> Result<(), Cause> {
+        row.value(self.0.n % KEYS).value(self.0.n).value(self.0.value);
+        Ok(())
+    }
+}
+
+pub(super) fn sink(
+    job: &Workload,
+    part: &'static str,
+    url: &str,
+    mode: PostgresMode,
+) -> Result<PostgresSink<TableRow>, BoxError> {
+    let table = |name| Table::new(format!("{part}_{name}"), ["key", "n", "value"])?.in_schema(&job.spec.name);
+    let (database, pass) = (Database::new(url)?.timeout(Duration::from_secs(20))?, job.steps(part));
+    let sink = PostgresSink::builder(database, [table("even")?, table("odd")?]).name(part).buffer_bytes(16);
+    let sink = match mode {
+        PostgresMode::Keyed if part == OUT => sink.upsert(["key"]).staging(Staging::Prepared),
+        PostgresMode::DirectKeyed if part == OUT => sink.upsert(["key"]),
+        PostgresMode::Direct | PostgresMode::DirectKeyed => sink,
+        PostgresMode::Ledger => sink.staging(Staging::Ledger),
+        _ => sink.staging(Staging::Prepared),
+    };
+    Ok(sink.on_step(move |step| pass(&step)).build()?)
+}
+
+/// Mirrors the publication that has the job's name, until it has caught up.
+pub(super) async fn mirror(job: &Workload, source: &str, target: &str) -> Result<(), BoxError> {
+    let spec = job.spec.clone();
+    let source = CdcSource::new(&Database::new(source)?, &spec.name, &spec.name)?.until_caught_up(true);
+    let sink = job.drilled(OUT, MirrorSink::new(&Database::new(target)?, &source));
+    let changes = Job::named(&job.spec.name).source(source).parse(move |change: &Change| {
+        if let Some(Value::Text(n)) = change.after().and_then(|row| row.get("n")) {
+            spec.parse(n.parse()?)?;
+        }
+        Ok(change.clone())
+    });
+    job.finish_named(changes.sink(sink), self::sink(job, LETTERS, target, PostgresMode::Direct)?).await
+}
