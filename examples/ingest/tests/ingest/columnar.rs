@@ -95,28 +95,6 @@ async fn skip_passes_one_row_of_a_failing_batch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_dead_letters_a_job_stops_at_the_row_that_the_table_rejects() {
-    #[derive(serde::Deserialize)]
-    #[allow(dead_code, reason = "only its schema is used")]
-    struct Required {
-        id: i64,
-        cents: i64,
-    }
-    let (dir, source) = orders(3000, |id| if id == 1500 { "" } else { "5" });
-    let job = || {
-        let table = DeltaSink::batches(dir.path().join("table").to_str().unwrap())
-            .create_table_with(schema_of::<Required>().unwrap());
-        Job::named("orders").source(DirectorySource::new(source(&dir))).sink(table).state_dir(dir.path().join("state"))
-    };
-    let count = || python(&dir, "import deltalake\nresult = deltalake.DeltaTable('table').count()");
-    let error = job().run().await.unwrap_err().to_string();
-    assert!(error.contains("line 1501"), "{error}");
-    assert_eq!(count(), 1499);
-    job().dead_letters(FileSink::json(dir.path().join("rejects"))).run().await.unwrap();
-    assert_eq!((contents(&dir), count()), (vec!["1500,".to_owned()], json!(2999)));
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn parquet_files_are_read_once_with_their_partitions() {
     let dir = input("unused", "");
     let write = |name: &str, ids: &str| {

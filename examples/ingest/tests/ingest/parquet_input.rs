@@ -197,27 +197,6 @@ async fn batches_are_sized_by_their_decoded_bytes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_bad_row_beside_a_categorical_column_does_not_multiply_the_files() {
-    let dir = generate(
-        "names = pa.array(f'customer-{id:030}' for id in range(20000))\n\
-         pq.write_table(pa.table({'id': [None if id == 15000 else id for id in range(20000)], 'name': names.dictionary_encode()}), 'in/a.parquet')\n\
-         pq.write_table(pa.schema([pa.field('id', pa.int64(), False), ('name', pa.string())]).empty_table(), 'schema')",
-    );
-    let schema = ParquetSource::new(dir.path().join("schema")).schema().unwrap();
-    let job = Job::named("load")
-        .source(source(&dir))
-        .sink(DeltaSink::batches(dir.path().join("table")).create_table_with(schema));
-    let summary = job
-        .dead_letters(FileSink::json(dir.path().join("rejects")))
-        .state_dir(dir.path().join("state"))
-        .run()
-        .await
-        .unwrap();
-    let files = fs::read_dir(dir.path().join("table")).unwrap().count();
-    assert!(summary.records_out == 19_999 && files < 12, "{summary}, {files} files");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn categories_of_several_files_read_back_equal() {
     let dir = generate(
         "for day, states in enumerate([['paid'], ['paid', 'refunded']]):\n  \

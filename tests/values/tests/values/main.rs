@@ -4,6 +4,7 @@
 mod new_fields;
 mod parquet_input;
 mod readers;
+mod rejected_batches;
 mod sinks;
 mod spark;
 mod table;
