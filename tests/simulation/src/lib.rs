@@ -9,19 +9,22 @@
 //! part of it: they are listed in `defects.toml` and seeded in a [`copy`] of the workspace. So are defects of what is around
 //! the core, each of which has to be [`caught`] by a test that the list names.
 //!
-//! ```text
-//! cargo test -p ratified-simulation               kept seeds, 1,000 fresh ones, model checking, defects of the models
-//! RATIFIED_SIM_SEEDS=200000 cargo test -p ratified-simulation --test seeded_simulation
-//! cargo run -p ratified-simulation --bin simulate -- --trace 42                  one seed with its trace
-//! cargo run -p ratified-simulation --bin seeded -- test --test core_defects    every defect of the core is found
-//! cargo run -p ratified-simulation --bin seeded -- run --bin switchboard         every defect as a table
-//! cargo run -p ratified-simulation --bin seeded -- run --bin simulate -- --fault SharedN
-//! cargo run -p ratified-simulation --bin caught                                  every defect is caught by its test
+//! ```sh
+//! # The kept seeds, fresh ones, and the defects of the models
+//! cargo test -p ratified-simulation
+//! # One seed with its trace
+//! cargo run -p ratified-simulation -F programs --bin simulate -- --trace 42
+//! # Every defect of the core is found
+//! cargo run -p ratified-simulation -F programs --bin seeded -- test --test core_defects
+//! # Every defect as a table, and one defect alone
+//! cargo run -p ratified-simulation -F programs --bin seeded -- run -p ratified-simulation -F programs --bin switchboard
+//! cargo run -p ratified-simulation -F programs --bin seeded -- run -p ratified-simulation -F programs --bin simulate -- --fault SharedN
+//! # Every other defect is caught by its test
+//! cargo run -p ratified-simulation -F programs --bin caught
 //! ```
 //!
-//! Same seed, same run: a failing seed is kept in `seeds.txt` and run first from then on. The packages that a run
-//! spends its time in are optimised in the development profile, rather than run as a release, so that assertions and
-//! overflow checks stay on and the rest of the workspace is built once.
+//! Same seed, same run: a failing seed is kept in `seeds.txt` and run first from then on. For long runs, add
+//! `--profile campaign`, which optimizes the simulation and keeps its assertions and overflow checks.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -1,5 +1,5 @@
 //! Every defect that is seeded in the state machine is found where it is seeded:
-//! in a copy of the workspace. `cargo run -p ratified-simulation --bin seeded` makes it.
+//! in a copy of the workspace. `cargo run -p ratified-simulation -F programs --bin seeded` makes it.
 #![allow(clippy::unwrap_used, reason = "a test harness: a failure here is a failed test")]
 
 use ratified_simulation::{

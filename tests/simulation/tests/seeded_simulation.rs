@@ -36,7 +36,7 @@ fn threads() -> usize {
 fn must_hold(all: &Campaign) {
     if let Some((seed, what)) = &all.failure {
         panic!(
-            "seed {seed}: {what}\nTrace: cargo run -p ratified-simulation --bin simulate -- --trace {seed}\n\
+            "seed {seed}: {what}\nTrace: cargo run -p ratified-simulation -F programs --bin simulate -- --trace {seed}\n\
              Add the seed to tests/simulation/seeds.txt."
         );
     }

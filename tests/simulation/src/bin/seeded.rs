@@ -1,8 +1,8 @@
 //! Seeds the defects that are listed in a copy of the workspace, and runs Cargo there:
 //!
 //! ```text
-//! cargo run -p ratified-simulation --bin seeded -- test -p ratified-simulation --test core_defects
-//! cargo run -p ratified-simulation --bin seeded -- run -p ratified-simulation --bin switchboard
+//! cargo run -p ratified-simulation -F programs --bin seeded -- test -p ratified-simulation --test core_defects
+//! cargo run -p ratified-simulation -F programs --bin seeded -- run -p ratified-simulation -F programs --bin switchboard
 //! ```
 
 use std::{env, error::Error, process::ExitCode};
