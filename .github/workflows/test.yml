@@ -28,7 +28,7 @@ jobs:
       - id: plan
         run: |
           case "$GITHUB_EVENT_NAME" in
-            push | pull_request) commands="scripts/test" ;;
+            push | pull_request) commands="scripts/test all" ;;
             *) commands="$(scripts/campaign --list | sed 's|^|scripts/campaign |')" ;;
           esac
           echo "commands=$(jq --compact-output --raw-input --null-input '[inputs]' <<<"$commands")" >>"$GITHUB_OUTPUT"

@@ -13,31 +13,11 @@ FLINK="$TARGET/flink-java"
 export PG18_BIN="${PG18_BIN:-$TOOLS/postgres18/bin}"
 export PATH="$PATH:$TOOLS/bin:$TOOLS/node_modules/.bin"
 
+# need_packages PACKAGE... installs those Debian packages whose programs are missing.
 need_packages() {
-  local missing=()
-  command -v cc >/dev/null 2>&1 || missing+=(build-essential)
-  command -v fiu-run >/dev/null 2>&1 || missing+=(fiu-utils)
-  command -v strace >/dev/null 2>&1 || missing+=(strace)
-  command -v faketime >/dev/null 2>&1 || missing+=(faketime)
-  command -v script >/dev/null 2>&1 || missing+=(bsdutils)
-  command -v promtool >/dev/null 2>&1 || missing+=(prometheus)
-  command -v systemd-analyze >/dev/null 2>&1 || missing+=(systemd)
-  python3 -c 'import ensurepip' >/dev/null 2>&1 || missing+=(python3-venv)
-  command -v chromedriver >/dev/null 2>&1 || missing+=(chromium chromium-driver)
-  command -v make >/dev/null 2>&1 || missing+=(make)
-  pkg-config --exists openssl 2>/dev/null || missing+=(libssl-dev pkg-config)
-  command -v openssl >/dev/null 2>&1 || missing+=(openssl)
-  command -v shellcheck >/dev/null 2>&1 || missing+=(shellcheck)
-  PATH="$PATH:/usr/sbin" command -v pgbouncer >/dev/null 2>&1 || missing+=(pgbouncer)
-  command -v xz >/dev/null 2>&1 || missing+=(xz-utils)
-  command -v npm >/dev/null 2>&1 || missing+=(npm)
-  command -v etcd >/dev/null 2>&1 || missing+=(etcd-server)
-  command -v etcdctl >/dev/null 2>&1 || missing+=(etcd-client)
-  { is_without kafka && is_without flink && is_without iceberg && is_without pulsar; } || command -v javac >/dev/null 2>&1 || missing+=(default-jdk-headless)
-  { is_without kafka && is_without flink && is_without iceberg && is_without pulsar; } || command -v mvn >/dev/null 2>&1 || missing+=(maven)
-  compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || [ -n "${PGBIN:-}" ] || missing+=(postgresql)
+  local package missing=() as_root=()
+  for package in "$@"; do has_package "$package" >/dev/null 2>&1 || missing+=("$package"); done
   [ "${#missing[@]}" -eq 0 ] && return 0
-  local as_root=()
   if [ "$(id -u)" -ne 0 ]; then
     if command -v sudo >/dev/null 2>&1 && sudo -n true 2>/dev/null; then
       as_root=(sudo)
@@ -50,6 +30,39 @@ need_packages() {
   "${as_root[@]}" apt-get update -q
   "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "${missing[@]}"
 }
+
+has_package() {
+  case "$1" in
+    bsdutils) command -v script ;;
+    build-essential) command -v cc ;;
+    chromium | chromium-driver) command -v chromedriver ;;
+    default-jdk-headless) command -v javac ;;
+    etcd-client) command -v etcdctl ;;
+    etcd-server) command -v etcd ;;
+    fiu-utils) command -v fiu-run ;;
+    libssl-dev) pkg-config --exists openssl ;;
+    maven) command -v mvn ;;
+    pgbouncer) PATH="$PATH:/usr/sbin" command -v pgbouncer ;;
+    postgresql) compgen -G '/usr/lib/postgresql/*/bin/initdb' || [ -n "${PGBIN:-}" ] ;;
+    prometheus) command -v promtool ;;
+    python3-venv) python3 -c 'import ensurepip' ;;
+    systemd) command -v systemd-analyze ;;
+    xz-utils) command -v xz ;;
+    *) command -v "$1" ;;
+  esac
+}
+
+need_core() { need_packages build-essential python3 postgresql pgbouncer openssl strace; }
+
+# To build librdkafka.
+need_native() { need_packages make pkg-config libssl-dev; }
+
+need_etcd() { need_packages etcd-server etcd-client faketime; }
+
+# To inject faults into processes, and to check the alert rules and the systemd unit.
+need_faults() { need_packages fiu-utils faketime bsdutils prometheus systemd; }
+
+need_java() { need_packages default-jdk-headless maven; }
 
 need_components() {
   local missing=()
@@ -96,6 +109,7 @@ need_server() {
 }
 
 need_servers() {
+  need_packages python3-venv xz-utils bsdutils
   need_python "$TEST_SERVERS" scripts/setup/requirements.txt
   need_python "$TEST_SERVERS/old-readers" scripts/setup/old-readers.txt
   # SeaweedFS 4.18 is slow to start and can leave a request unanswered after a restart.
@@ -112,6 +126,7 @@ need_postgres18() {
 }
 
 need_linters() {
+  need_packages python3-venv shellcheck npm
   need_python "$TOOLS/python" scripts/lint/requirements.txt
   [ -x "$TOOLS/node_modules/.bin/eslint" ] || npm install --silent --prefix "$TOOLS" eslint@9.9.1 @eslint/js@9.9.1 globals@15.9.0
   need_actionlint
@@ -133,6 +148,7 @@ has_axe() {
 }
 
 need_axe() {
+  need_packages chromium chromium-driver npm
   has_axe && return 0
   say "fetching axe-core to $AXE_CORE"
   local version=4.14.1 dir
@@ -146,6 +162,7 @@ need_axe() {
 }
 
 need_kafka() {
+  need_java
   scripts/kafka-jars "$KAFKA_JARS" && tests/servers/registry/fetch "$TARGET/registry" && return 0
   echo "cannot download Kafka or its registry; check Maven, set KAFKA_JARS to a directory with the jars of tests/servers/kafka/jars.sha256," >&2
   echo "or skip its tests with TEST_WITHOUT=kafka" >&2
@@ -153,12 +170,14 @@ need_kafka() {
 }
 
 need_iceberg() {
+  need_java
   tests/servers/iceberg/fetch "$ICEBERG_JARS" && return 0
   echo "cannot install the Iceberg REST catalog; check Maven, or skip its tests with TEST_WITHOUT=iceberg" >&2
   exit 1
 }
 
 need_pulsar() {
+  need_java
   tests/servers/pulsar/fetch "$PULSAR_JARS" && return 0
   echo "cannot install Pulsar; check Maven, or skip its tests with TEST_WITHOUT=pulsar" >&2
   exit 1
@@ -171,6 +190,7 @@ has_flink() {
 }
 
 need_flink() {
+  need_java
   has_flink 2>/dev/null && return 0
   say "building examples/flink-java into $FLINK"
   rm -rf "$FLINK"

@@ -5,7 +5,7 @@
 //! * [`Life`] is one process of a job. [`Control`] and [`DrilledSink`] are the kill points inside it.
 //! * [`job`] is a job whose output is known exactly. It runs with any sink and any API, and [`check`] reads its files.
 //!
-//! The matrix of connectors, APIs and kill points is in `tests/matrix`. See `docs/internals/testing.md`.
+//! The matrix of connectors, APIs and kill points is in `tests/matrix`. See `tests/README.md`.
 
 pub mod check;
 mod claims;

@@ -126,7 +126,7 @@ fn axe() -> String {
         .map_or_else(|| PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../target")), PathBuf::from);
     let file = env::var_os("AXE_CORE").map_or_else(|| target.join("axe-core/axe.min.js"), PathBuf::from);
     fs::read_to_string(&file)
-        .unwrap_or_else(|e| panic!("{}: {e}; run scripts/test once, or set AXE_CORE", file.display()))
+        .unwrap_or_else(|e| panic!("{}: {e}; run scripts/test downloads, or set AXE_CORE", file.display()))
 }
 
 /// What keeps somebody from using what is shown: rules, and where they are broken.

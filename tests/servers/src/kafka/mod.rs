@@ -388,7 +388,7 @@ fn found_jars() -> Option<PathBuf> {
 fn jars() -> PathBuf {
     found_jars().unwrap_or_else(|| {
         panic!(
-            "the jars of Kafka are not there: run scripts/test once, or name a directory that has them in KAFKA_JARS"
+            "the jars of Kafka are not there: run scripts/test downloads, or name a directory that has them in KAFKA_JARS"
         )
     })
 }
