@@ -1,4 +1,53 @@
-//! Numbers for operators, as Prometheus text. The recorder belongs to one coordinator: several may run in a process.
+//! The Prometheus metrics that `/metrics` serves. Each coordinator has its own recorder, so several can run in a process.
+//!
+//! The names below omit the `ratified_` prefix. All labels have bounded values. The standard `process_*` metrics are included.
+//!
+//! # Every coordinator
+//!
+//! - `transactions{state}`, `transactions_begun_total`, `transactions_decided_total{outcome,reason}`: Unfinished, begun and
+//!   decided transactions.
+//! - `oldest_open_age_seconds`, `oldest_prepared_age_seconds`: More than a few checkpoint intervals indicates a stopped job.
+//! - `oldest_ending_age_seconds`, `pending_acks`: Decisions not yet applied; the age resets on restart.
+//! - `checks`, `checks_told_total`, `checks_unknown_total`: Transactions awaiting check-back, checks delivered, `UNKNOWN`
+//!   verdicts. No deliveries means no instance is polling.
+//! - `fenced_calls_total`: Steady growth means that two jobs share a client name.
+//! - `replays_total`, `outcome_lookups_total{result}`: Repeated requests. Any `expired` result calls for longer retention.
+//! - `preserver_entries{state}`, `outcomes_evicted_total{by}`: Retained and evicted outcomes.
+//! - `preserver_appends_total`, `preserver_flush_writes_total`, `preserver_coalescing_ratio`: Outcomes, writes, and outcomes
+//!   per write.
+//! - `clients`, `tombstones`: Active and forgotten clients.
+//! - `memory_bytes{kind}`, `payload_bytes`: Memory by use; the second equals `kind="payload"`.
+//! - `sync_seconds`, `batch_requests`, `batch_bytes`: Latency and size of durable writes.
+//! - `store_log_bytes`, `load_seconds`: Log size and startup load time.
+//! - `disk_free_bytes`, `disk_size_bytes`, `store_short_of_room`: Disk space; the last is 1 while new work is rejected.
+//! - `backups_total{result}`, `last_backup_timestamp_seconds`: Backups; the timestamp is 0 after a restart.
+//! - `http_requests_total{route,method,status}`, `http_request_seconds`: Requests and latency, including long polls.
+//! - `refusals_total{code}`: Errors, excluding batch items.
+//! - `queue_length`, `waiting_requests`: Queued and long-polling requests.
+//! - `connections_open`, `connections_accepted_total`, `connections_refused_total`: Connections; the last counts the
+//!   per-address limit.
+//! - `accept_errors_total`: File descriptors or memory ran out.
+//! - `tls_failures_total`, `certificate_expires_timestamp_seconds`: Failed handshakes and certificate expiry.
+//! - `reload_success`: 0 if a token or TLS file is invalid.
+//! - `insecure_listener`: 1 if exposed without TLS or authentication.
+//! - `operator_acts_total{act}`: Operator actions.
+//! - `log_lines_dropped_total`: stderr is not being read fast enough.
+//! - `stray_index_entries_total`: Any increase is a bug.
+//! - `build_info{version}`: The running version.
+//!
+//! # On etcd
+//!
+//! - `etcd_up`: 0 while this coordinator cannot use etcd.
+//! - `etcd_problem{kind}`: 1 during a problem that `ratify status` describes.
+//! - `etcd_db_bytes{kind}`, `etcd_quota_bytes`: Largest member's size; new work is rejected when `total` reaches 90% of the
+//!   quota.
+//! - `etcd_logins_total`, `etcd_stale_reads_total`: Authentications and stale reads.
+//! - `partitions{state}`: `FREE` for longer than a lease means unserved clients.
+//! - `given_up_partitions_total{reason}`: `lost` to another owner, `failed` write or `refused` load.
+//! - `forwards_total{result}`, `held_calls_total`: Requests forwarded, or held for lack of an owner.
+//! - `partition_load_seconds`, `proof_seconds`: Takeover load time; latency of ownership checks.
+//! - `partition_unfolded_bytes`: Uncompacted log. Writes wait at four times `fold_log_bytes`; raising that reduces etcd
+//!   writes but slows takeover.
 
 mod calls;
 mod cluster;

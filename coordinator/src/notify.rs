@@ -1,4 +1,7 @@
-//! What a supervisor is told (`sd_notify(3)`): that the service is ready, that its writer gets on, and that it stops.
+//! Notifies a supervisor (`sd_notify(3)`) that the service is ready, that its writer makes progress, and that it is stopping.
+//!
+//! Any supervisor that sets `NOTIFY_SOCKET` receives these messages. The example unit's 30-second watchdog restarts a
+//! stalled writer. A slow disk is governed by `storage_timeout_ms` instead.
 
 use std::{
     env,

@@ -1,4 +1,7 @@
-//! Files that operators change while the coordinator serves: looked at now and then, and when asked to.
+//! Reloads the files that operators change while the coordinator runs.
+//!
+//! Token and TLS files, including the client certificate for etcd, are reread every five seconds and on SIGHUP. After a server
+//! certificate changes, each existing connection closes once its request completes.
 
 use std::{
     sync::{Arc, OnceLock},

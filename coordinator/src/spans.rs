@@ -1,5 +1,7 @@
-//! Spans of the calls whose caller records them, sent to a collector: OTLP over HTTP, in JSON. Whether a trace is recorded is
-//! decided where it begins.
+//! Exports a span for each request whose caller has sampled its trace.
+//!
+//! The spans go to `otlp_endpoint` as OTLP/HTTP JSON every five seconds. If the collector fails, they are dropped with a
+//! warning. A malformed `traceparent` header is ignored.
 
 use std::{
     sync::{Mutex, PoisonError},

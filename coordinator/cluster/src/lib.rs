@@ -4,6 +4,29 @@
 //! an [`Exchange`] drives. [`keys`] and [`records`] define the stored format.
 //!
 //! Leases decide who may attempt a claim. Safety rests on etcd's compares, never on a clock.
+//!
+//! # Keys
+//!
+//! All keys are under `etcd_prefix`.
+//!
+//! | Key | Value |
+//! |---|---|
+//! | `meta` | Cluster id, partition count, whether the store may be served |
+//! | `members/<node>` | A live coordinator, attached to its lease |
+//! | `claims/<partition>` | Owner, load number and a unique nonce |
+//! | `log/<partition>/<seq>` | Batches. A split batch counts only if all parts exist |
+//! | `map/<partition>/<key>` | Compacted records. A client and its outcomes share a key |
+//! | `fold/<partition>` | Compaction count and start of the log |
+//!
+//! # Rules
+//!
+//! - **Claim, then read.** A claim succeeds only if the partition is free or its owner is gone. A read at the claim's revision
+//!   then returns everything that was acknowledged.
+//! - **Append** requires an unchanged claim, a free position and the previous entry. After a timeout, the same bytes go to
+//!   another member and are applied once.
+//! - **Compaction** copies each record's latest value to the map, then truncates the log. Its writes compare the claim and the
+//!   compaction count. An interruption leaves the whole log, which is replayed over the map.
+//! - **Reads** of mutable state wait for a later append or a linearizable read of the claim. Final outcomes return at once.
 
 pub mod announce;
 pub mod append;

@@ -2,6 +2,26 @@
 //!
 //! Pure and deterministic: the same inputs give the same effects. Time is an argument, the disk is a list of effects,
 //! and all rules of the protocol are decided here and nowhere else.
+//!
+//! # Commit sequence
+//!
+//! The sequence follows Pulsar's PIP-255. Every step is idempotent.
+//!
+//! 1. Persist the decision (`COMMITTING` or `ABORTING`) and the client's last commit. Nothing is reported before this is durable.
+//! 2. Add the outcome to the preserver in memory, where lookups find it.
+//! 3. Notify participants and record their acknowledgements.
+//! 4. Write the client's fully acknowledged outcomes, once per batch.
+//! 5. Delete the transaction and its acknowledgements, never before step 4.
+//! 6. Respond to waiting requests.
+//!
+//! Without participants, the whole sequence is one atomic batch and one sync. After a restart, a decided transaction resumes at
+//! step 2.
+//!
+//! # Time
+//!
+//! Deadlines and retention use uptime: the greatest stored uptime plus monotonic time since startup. Clock jumps and downtime
+//! have no effect. A request is evaluated at its arrival time, and a sweep at that of the oldest queued request. Sweeps handle
+//! 256 entries per step through the same state machine as requests, so a race with a commit has one winner.
 
 mod book;
 mod deprecated;

@@ -3,6 +3,8 @@
 //! The new store is built and verified in a working directory, from a copy of the old one. The old store then moves to
 //! an archive, and the new one takes its place, `STORE` last. At most one of the two can be served at any moment. A run
 //! that finds no `STORE` converts again from the original files, so it never depends on an interrupted run's output.
+//!
+//! The old store is verified against its checksums and `MARK`. The new store's records are compared with it byte for byte.
 
 mod files;
 mod old;

@@ -1,6 +1,20 @@
 //! The protocol over HTTP. Imports point one way:
 //!
 //! `connections -> dispatch -> forwarding, routes -> handlers, middleware -> shared`
+//!
+//! # Validation order
+//!
+//! The first failing check determines the error: route, origin and host, credential, names, permission, body size, media type,
+//! fields, permissions on body names, readiness, store identity, client, decided outcome, unaccepted restore, absence, epoch,
+//! state, limits.
+//!
+//! # Hostile requests
+//!
+//! - A foreign `Origin` or `Sec-Fetch-Site` gets 403 `CROSS_ORIGIN`, even on loopback. No CORS headers are sent.
+//! - Duplicate `Host` or `Authorization` headers get 400.
+//! - A request with both `Transfer-Encoding` and `Content-Length` closes its connection.
+//! - A 403 never reveals whether a name exists. Its `WWW-Authenticate` header names the missing permission.
+//! - Batch items are authorized individually.
 
 mod connections;
 mod dispatch;

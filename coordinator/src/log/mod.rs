@@ -1,6 +1,10 @@
-//! One line for every change of a transaction's state, of a client's owner, and for every operator's call (PIP-31), once
-//! it is durable.
-//! Text of callers is recorded quoted (`?`).
+//! Logs each change of a transaction's state or a client's owner, and each operator action, once it is durable (PIP-31).
+//!
+//! State changes, new owners and check-back verdicts are logged at `info`. Fenced owners, and prepared transactions that time
+//! out or exhaust their checks, are logged at `warn`. Text from callers is quoted and escaped.
+//!
+//! Logging never blocks a request. Lines beyond `max_log_queue_bytes` are dropped and counted, and a killed process loses its
+//! last lines.
 
 mod escape;
 mod event;

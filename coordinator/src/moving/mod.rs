@@ -2,6 +2,16 @@
 //!
 //! An interrupted operation is safe to repeat. At most one copy is live: the destination is enabled only after the
 //! source is retired, and both carry the move's nonce.
+//!
+//! A move rebuilds the store from its records. It keeps the cluster id, load history and record ages, so jobs recognize the
+//! store. On etcd, the mover claims every partition with one nonce.
+//!
+//! The source can be served until the copy is verified and the source is retired. A retired directory contains a `MOVED` file,
+//! and a retired store in a database is marked there. After an interruption in the last step, neither copy can be served until
+//! the move is repeated. Repeating a finished move exits with 0.
+//!
+//! Accepting a restored etcd or PostgreSQL changes the records as [restoring a backup](crate::backup) does, in one batch per
+//! partition.
 
 mod accept;
 mod error;

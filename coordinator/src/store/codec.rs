@@ -1,14 +1,37 @@
-//! Keys and values on disk.
+//! The encoding of keys and values.
 //!
-//! A key is a tag byte, then a name; where an id follows, a zero byte ends the name (names never hold one), then come
-//! the sixteen bytes of the id, then, in an acknowledgement, the participant. That of an operator's act is its number, the
-//! greatest byte first. Keys sort so that a load reads the meta
-//! records first, then clients, participants, outcomes, and transactions with what belongs to them. A value is a
-//! version byte, then the record in postcard form. A record is written in the lowest version that can hold it, and every
-//! version is read: a client's version 2 is its version 1 and then the generation, its version 3 that with or without one and
-//! then who opened it, its version 4 either of these or neither and then where it comes from. Version 2 of a transaction is its
-//! version 1 and then who is asked for its outcome; version 2 of an outcome, and version 5 of a client, which is its version 4
-//! otherwise, tell a decision that came of being asked. Unknown tags and versions are refused, never skipped.
+//! | Record | Key | Value |
+//! |---|---|---|
+//! | meta | name | Layout version, cluster id, load count, last batch, uptime, the last 1,024 loads and nonces, restores |
+//! | client | client | Epoch, last 16 incarnations, owners, generation, eviction watermark, newest id, last commit |
+//! | transaction | client, id | State, epoch, timeouts, checkpoint, labels, participants, decision, check-back settings |
+//! | ack | client, id, participant | Empty |
+//! | payload | client, id | Up to 64 KiB. Deleted with the transaction, except for the client's last commit |
+//! | outcome | client, id | Outcome, reason, checkpoint, end time |
+//! | participant | name | Retirement and its reason |
+//! | audit | number | An operator action, written in the same batch as its effect |
+//!
+//! A client's stored newest id may lag. Loading raises it to the greatest id that has a record.
+//!
+//! # Keys
+//!
+//! A key is a tag byte followed by a name. If an id follows, a zero byte ends the name, and the id takes sixteen bytes. An
+//! acknowledgement's key ends with the participant. An audit record's key has its number, big-endian. In key order, the meta
+//! records come first, then clients, participants, outcomes, and transactions with their dependent records.
+//!
+//! # Values
+//!
+//! A value is a version byte followed by a postcard record. A record is written in the lowest version that can hold it, and
+//! every version is read. An unknown tag or version is an error and is never skipped.
+//!
+//! | Record | Version | Content |
+//! |---|---|---|
+//! | client | 2 | Version 1, then the generation |
+//! | client | 3 | Version 1, an optional generation, then the opener |
+//! | client | 4 | Version 1, an optional generation and opener, then the restore state |
+//! | client | 5 | As version 4, for a decision that came from a check-back |
+//! | transaction | 2 | Version 1, then the check-back settings |
+//! | outcome | 2 | A decision that came from a check-back |
 
 use ratified_cluster::records::{Home, Layout};
 use ratified_core::{

@@ -1,7 +1,10 @@
 //! Durable storage: an ordered key-value map with atomic batches.
 //!
-//! A store holds bytes, which [`codec`] interprets. One thread uses it at a time. Stores in the same process fail
-//! independently.
+//! The coordinator keeps its state in memory and persists each change to a [`Store`]: a local log, etcd or PostgreSQL. A store
+//! holds bytes, which [`codec`] interprets. One thread uses it at a time. Stores in the same process fail independently.
+//!
+//! Errors distinguish lost ownership, a definite rejection and an unknown result. A request that exceeds the store's batch
+//! limits gets 413.
 
 pub mod codec;
 mod contents;

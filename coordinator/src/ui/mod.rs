@@ -1,5 +1,20 @@
-//! The dashboard: files in the binary, the same for everybody. What they show they ask for by the calls of the protocol, with
-//! the rights of whoever looks.
+//! The dashboard: static files in the binary, which fetch their data through the HTTP API with the viewer's permissions.
+//!
+//! The dashboard loads nothing external and works by keyboard. Its overview covers the last hour. URLs include their filters,
+//! so an alert can link to `/ui#/stuck?olderThanMs=600000`. A token is kept until the tab closes, and its permissions determine
+//! the pages and buttons shown. "Stale" means that the coordinator has not responded for six seconds.
+//!
+//! # The Jobs page
+//!
+//! The page shows each job's position, last commit, owner and pending transactions. It groups clients by name:
+//!
+//! - `<job>.<topic>-<partition>` is a partition of a Kafka consumer group. A copy of the job commits all its partitions under
+//!   its first one, so the others may show no current position. The job's `status` command shows each position.
+//! - `<job>.<number>` and `<job>~<instance>` are workers of an engine or of a half message group.
+//! - `<job>.<topic>-start` and `<job>.redrive` are helper clients, which do not count for the job's last commit.
+//!
+//! A whole transaction id finds unfinished and retained transactions. Eight or more of its characters find a last commit. The
+//! page lists up to 20,000 clients. On a larger coordinator, search by the beginning of a name.
 
 use axum::{
     body::Body,

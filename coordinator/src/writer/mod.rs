@@ -1,8 +1,21 @@
-//! The single writer: it owns the state machine and the order of everything.
+//! The single writer, which owns the state machine and orders all requests.
 //!
-//! Requests are gathered, stepped at their arrival, written as one atomic batch and synced by one of two threads that take
-//! turns; what a step has to say leaves once the sync is through. The rules are in [`Pipeline`] and [`Sweeps`], which know neither
-//! threads nor clocks, so that a simulation drives the same code.
+//! # Group commit
+//!
+//! The writer applies all queued requests, up to a count and byte limit, and writes them as one atomic batch. Two threads
+//! alternate: one syncs while the other applies new requests. At most one sync is in flight. A response is sent once the state
+//! that it depends on is synced.
+//!
+//! A failed or timed-out write has an unknown result. Waiting requests get 503 and the writer stops. With a local store,
+//! `ratifyd` then exits with code 3. A failed sync is never retried, because the kernel may have marked unwritten pages clean.
+//!
+//! The rules are in [`Pipeline`] and [`Sweeps`], which use neither threads nor clocks, so a simulation drives the same code.
+//!
+//! # Loading
+//!
+//! Requests get 503 `COORDINATOR_LOADING` until the loaded state, a new load number and its nonce are durable. Decided
+//! transactions resume without their client. Every timeout restarts with a full period. A damaged, contradictory or unknown
+//! record fails the load, and the error gives its location.
 
 mod events;
 mod fair;

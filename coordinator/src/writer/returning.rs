@@ -1,5 +1,7 @@
-//! Those who were just answered mostly ask again at once. Where a write costs more than what is in it, as one to several
-//! machines does, the next batch waits a moment for them: half as many writes carry the same calls then.
+//! Delays a batch for callers that have just received a response, because most send their next request at once.
+//!
+//! On a replicated store, each write has a high fixed cost, and the delay halves the number of writes. After responding to 16 or
+//! more callers, the writer waits for three fifths as many new requests. It waits for at most 10 ms or the last write's duration.
 
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,11 @@
-//! How much is written again in which batch, so that a log stays short: below four times what is there, and its slack.
+//! Log compaction: live records are rewritten a page at a time, within ordinary batches.
 //!
-//! A round begins when the log is three times as long as what is there and half the slack beyond, and frees something. From then on each batch
-//! carries a share of what is there, in proportion to its own length, so that the round is done before the bound is met.
-//! Over time at most a third of what is written is written again; and who writes nothing rewrites nothing.
+//! A round starts when the log reaches three times the live data plus half the store's slack, which is one segment for the
+//! local log. Each batch then carries a share of the live records in proportion to its own size. The round therefore ends
+//! before the log reaches four times the live data plus the slack. Once its last batch is synced, the segments that were closed
+//! before the round are deleted, oldest first.
+//!
+//! At most a third of all writes are rewrites, and an idle store rewrites nothing.
 
 use std::sync::Arc;
 

@@ -1,4 +1,10 @@
 //! Forwarding headers and the cluster's topology.
+//!
+//! A coordinator forwards a request at most once, with `Ratified-Hops`, `Ratified-Partition` and `Ratified-Caller`. A recipient
+//! that does not own the partition returns 503 with `Ratified-Not-Owner`. `GET /v1/cluster` shows the owners.
+//!
+//! A request that finds no owner returns 503 `COORDINATOR_LOADING` and was not applied. After 503 `STORAGE_UNAVAILABLE`, it may
+//! have been applied. The audit feed merges the partitions' records of one action into one row.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -1,8 +1,43 @@
-//! The store of a single machine: a log of batches, of which a load replays what is needed.
+//! The embedded store: a log of batches in a local directory.
 //!
-//! In the data directory: `STORE` (what makes it one, and its secret), `LOCK` (held while in use), `MARK` (the last synced batch), and
-//! `log/`, the segments, each named after its first batch. A batch is one positional write and one sync of a file that was
-//! zeroed before, so that neither metadata nor descriptors are at stake while it is in flight.
+//! # Files
+//!
+//! The data directory has mode 0700 and its files 0600. The process works through an open directory descriptor, so a copy that
+//! replaces the directory is never modified.
+//!
+//! | File | Purpose |
+//! |---|---|
+//! | `STORE` | Format, cluster id and a 16-byte secret key. Written once |
+//! | `LOCK` | Locked while a process uses the directory |
+//! | `MARK` | Last synced batch. Written at most every `mark_interval_ms` and not synced, so it can only lag |
+//! | `log/<first batch>.seg` | Segments |
+//! | `log/next`, `log/copy`, `STORE.unfinished` | Temporary files |
+//! | `MOVED`, `IMPORTING`, `unfinished-migration/` | Prevent serving after a move, or during a move or migration |
+//! | `lost+found/`, the archive of `ratifyd-migrate` | Ignored |
+//!
+//! # Segments and batches
+//!
+//! Segments start at 1 MiB and double up to `log_segment_bytes`. An oversized batch gets its own segment. A background thread
+//! zero-fills and syncs the next segment in advance, so writing a batch changes no metadata and opens no file. A segment gets an
+//! end record only after its successor is durable, which makes a missing last segment detectable.
+//!
+//! A batch is aligned to 512 bytes, and costs one write and one `fdatasync`. It carries a 128-bit SipHash-2-4 under the store's
+//! key, chained to the previous batch. A payload, or a batch from another store or position, therefore cannot pass as valid.
+//!
+//! # Recovery
+//!
+//! Recovery changes nothing until it has read everything:
+//!
+//! 1. It rejects a non-empty directory without a store, a missing file or segment, and an unknown file in `log/`.
+//! 2. It replays the segments in order. An unreadable batch is a torn tail only if it is in the last segment and no valid batch
+//!    follows. Anything else is damage. A log that ends before `MARK` is rejected. An unreadable `MARK` causes a warning.
+//! 3. It copies the valid part of the last segment to a new, synced file, so no served state exists only in the page cache.
+//!
+//! # A full disk
+//!
+//! A full disk or descriptor table is detected when the next segment is allocated. New clients and transactions then get 429
+//! `OVERLOADED`, while decisions use the rest of the current segment. Allocation is retried every second. If the segment fills
+//! first, the process exits with code 3.
 
 pub mod chain;
 pub mod format;

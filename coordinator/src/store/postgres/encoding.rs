@@ -1,5 +1,7 @@
 //! The changes of a batch as one value: a CRC-32 of the rest, then each key and value after its length. Numbers are four
 //! bytes, little-endian.
+//!
+//! A value length of 2^32 - 1 removes the key.
 
 use crate::store::{Change, StoreError};
 

@@ -5,6 +5,31 @@
 //!
 //! Every statement is its own transaction and leaves no session state, so a transaction pooler works. Every statement is
 //! also safe to repeat, even if an abandoned attempt arrives much later.
+//!
+//! # Tables
+//!
+//! `ratifyd_owner` has one row: the store's id, its state (`ready`, `importing`, `moved`, `halted` or `accepting`), and the
+//! owner's load number and nonce. `ratifyd_log` has one row per batch: its number, the oldest batch still needed, the writer's
+//! nonce, and the changes. A write inserts one row and updates none, so a long query elsewhere in the database does not slow it.
+//!
+//! The first start creates both tables, and the schema if the role may.
+//!
+//! # Rules
+//!
+//! - **Claim, then read.** A start replaces the owner row by compare-and-swap, and then replays the log in pages.
+//! - **Append** locks the owner row for share, so a new claim waits for a write in progress. A retry also accepts a log that
+//!   ends at its own batch. Commits are synchronous even if the role has `synchronous_commit = off`.
+//! - **Lost writes** show as an older claim, or as a last batch that is missing or has another nonce. The process then halts the
+//!   store.
+//! - **Compaction** works as in the local log. Batches carry live records again, and older rows are deleted, except during a
+//!   backup.
+//! - **Reads** of mutable state wait for a later append or a read of the owner row on a primary. An idle coordinator reads that
+//!   row every second.
+//!
+//! # Connections
+//!
+//! The store uses one connection, and a second during a backup. A read-only standby counts as an outage. A running coordinator
+//! waits for the database indefinitely. A start waits for `storage_timeout_ms`, then exits with code 3.
 
 mod connection;
 mod encoding;

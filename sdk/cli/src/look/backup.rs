@@ -1,4 +1,11 @@
 //! A backup of the whole store, and of the jobs' state.
+//!
+//! With `--state-dir` or `--state-store`, the command also copies one verified snapshot for each job. If a snapshot is in none of
+//! the directories, it fails and leaves the previous backup in place. Without either option, it warns and names the jobs that the
+//! backup cannot restore.
+//!
+//! Jobs delete superseded snapshots, so the command writes a hold into each store while it copies. If the command is killed, the
+//! hold expires within ten minutes.
 
 use std::{fs, path::Path};
 
