@@ -1,5 +1,5 @@
 # Prometheus alert rules. Annotations: `runbook` is a page in this repository, `run` the first command to run, `page` the dashboard view.
-# In `run`, JOB stands for the job's own command line.
+# In `run`, JOB stands for the job's own command line. A notification can include it as {{ .CommonAnnotations.run }}.
 #   promtool check rules alerts.yml; promtool test rules alerts*_test.yml
 
 groups:
@@ -24,7 +24,7 @@ groups:
         annotations:
           summary: "a transaction has been PREPARED for {{ $value | humanizeDuration }}"
           description: Its job stopped between checkpoint and commit, or cannot reach the destination that decides it. A running job that reaches its sinks finishes it without loss. The command shows the owner and the alternatives.
-          runbook: docs/operations/troubleshooting.md#resolve-a-stuck-transaction
+          runbook: docs/operations/backup.md#resolve-a-stuck-transaction
           run: ratify stuck --older-than 10m
           page: "{{ $labels.instance }}/ui#/stuck?olderThanMs=600000"
 
@@ -35,7 +35,7 @@ groups:
         annotations:
           summary: "a decision has been unacknowledged for {{ $value | humanizeDuration }}"
           description: A participant has not applied it. The command shows which one and when it last polled.
-          runbook: docs/operations/troubleshooting.md#resolve-a-stuck-transaction
+          runbook: docs/operations/backup.md#resolve-a-stuck-transaction
           run: ratify participants
           page: "{{ $labels.instance }}/ui#/participants"
 
@@ -56,7 +56,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is out of storage space and rejects new transactions"
           description: Free space on the disk of data_dir, or defragment etcd. The coordinator resumes by itself, but exits with code 3 if its disk fills completely.
-          runbook: docs/operations/troubleshooting.md#disk-full
+          runbook: docs/operations/backup.md#disk-full
           run: ratify status
 
       - alert: RatifiedDiskFillsUp
@@ -68,7 +68,7 @@ groups:
         annotations:
           summary: "the disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B free"
           description: It is over 90% full or will fill within a day. Free space before transactions are rejected.
-          runbook: docs/operations/troubleshooting.md#disk-full
+          runbook: docs/operations/backup.md#disk-full
           run: ratify status
 
       - alert: RatifiedDiskSlow
@@ -180,7 +180,7 @@ groups:
         annotations:
           summary: "a job expects a different store than the one at {{ $labels.instance }}"
           description: The store was rolled back, or the job uses the wrong coordinator, and the job has stopped. Find the right store. Renaming the job would duplicate output.
-          runbook: docs/operations/troubleshooting.md#store-changed
+          runbook: docs/operations/backup.md#store-changed
           run: ratify clients
 
       - alert: RatifiedOutcomeGone
@@ -221,7 +221,7 @@ groups:
         annotations:
           summary: "the certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: Replace tls_certificate and tls_key before clients reject them. No restart is needed.
-          runbook: docs/operations/security.md#rotation
+          runbook: docs/operations/deployment.md#rotation
           run: ratify status
 
       - alert: RatifiedFileNotTaken
@@ -231,7 +231,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reload a changed file"
           description: The token file or a TLS file is invalid; the log names it. The previous version stays in use, but a restart would fail.
-          runbook: docs/operations/security.md#rotation
+          runbook: docs/operations/deployment.md#rotation
           run: ratify config
 
       - alert: RatifiedCallersTurnedAway
@@ -241,7 +241,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejected {{ $value | humanize }} unauthorized requests in ten minutes"
           description: Check for an expired or removed token, a missing permission or an unknown caller. An affected job cannot commit.
-          runbook: docs/operations/security.md#permissions
+          runbook: docs/operations/deployment.md#permissions
           run: ratify stuck
 
       - alert: RatifiedOpenToStrangers
@@ -251,7 +251,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} accepts remote connections with TLS or authentication disabled"
           description: Anyone on the network may be able to commit or abort transactions. Set tls_certificate, tls_key and token_file, or silence this on a trusted network.
-          runbook: docs/operations/security.md#tls
+          runbook: docs/operations/deployment.md#tls
           run: ratify config
 
       - alert: RatifiedLogIncomplete

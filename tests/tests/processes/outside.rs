@@ -130,7 +130,7 @@ async fn every_number_that_is_watched_is_one_that_is_told() {
         "ratified_forwards_total",
         "ratified_partitions",
     ];
-    let reference = text("../../docs/reference/metrics.md");
+    let reference = text("../../docs/operations/monitoring.md");
     for name in names.filter(|name| !of_some.contains(name)) {
         if ["ratified_sdk_", "ratified_job_", "ratified_kafka_"].iter().any(|of_jobs| name.starts_with(of_jobs)) {
             let short = name.trim_start_matches("ratified_sdk_");
