@@ -10,6 +10,39 @@
 //!
 //! Only the last step is needed for a correct result. The first two make a dead letter instead of stopping the job.
 //! State and the positions of sources carry the noted kinds to the next process.
+//!
+//! # Cases
+//! These cases fail when a `Value` passes from Avro or change capture to an Avro or PostgreSQL sink:
+//!
+//! | Read into a `Value` | Condition | Result |
+//! |---|---|---|
+//! | The document `null` | Its Avro field is nullable | A dead letter |
+//! | The document `null` | A sink has a nullable `Json` field, or `Value` records and a nullable JSON column | A dead letter |
+//! | A string with JSON in it, such as `"123"` | A sink has a `Json` field | A dead letter |
+//! | A missing value | It goes to a required `Json` field, or to a JSON column that is NOT NULL | A dead letter |
+//! | A missing value | It goes to a nullable JSON column, in a struct's plain `Value` field | The job stops |
+//!
+//! With change capture, the `null` and the string are errors of `Row::deserialize`, and a missing value stops the job.
+//!
+//! An `Option<Value>` distinguishes a missing value from `null`, except in a flattened struct or a tagged or untagged enum.
+//!
+//! The noted kinds belong to the whole process, so they also affect other fields and other jobs. For example, suppose that any
+//! source has read a missing value into a `Value`. From then on, no sink writes `Value::Null` or `Some(Value::Null)` as the
+//! document `null`. This can stop a job at a value that no source rejected, such as one that was in state before the program
+//! had the sink.
+//!
+//! A restart does not clear the noted kinds. An engine must call the source's `seek` before it writes restored values.
+//!
+//! # Migrating state
+//! The remedy is an `Option<String>` field. This migration is for a nullable field, in which null was a missing value:
+//!
+//! ```
+//! use ratified::job::State;
+//! use serde_json::Value;
+//!
+//! let text = |value: &Value| (!value.is_null()).then(|| value.to_string());
+//! let state = State::<Vec<Option<String>>>::version(2).migrate(1, move |old: Vec<Value>| old.iter().map(text).collect());
+//! ```
 
 use std::{
     ops::{BitOr, BitOrAssign},

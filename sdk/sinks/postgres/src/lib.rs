@@ -9,7 +9,7 @@
 //!
 //! The feature `cdc` adds a logical replication source in the module `cdc`.
 //!
-//! `docs/connectors/postgresql.md` in the repository covers permissions, rejected rows, foreign keys and recovery.
+//! `docs/connectors/postgresql.md` in the repository covers setup, guarantees and recovery.
 //!
 //! ```no_run
 //! # use ratified::Cause;

@@ -161,6 +161,22 @@ impl PartialEq for Text {
 impl Eq for Text {}
 
 /// One change of a published table. It serializes as Debezium's envelope.
+///
+/// The envelope has no schemas, and JSON columns are strings in it. An [unchanged](Value::Unchanged) value appears as
+/// `__debezium_unavailable_value`. It differs from Debezium's defaults as follows:
+///
+/// | Item | Ratified | Debezium |
+/// |---|---|---|
+/// | `numeric`, `money` | Text: `1.10`, `$1.10` | Scaled bytes |
+/// | `date`, `time`, `timestamp` | ISO 8601 text | Number |
+/// | `timestamptz` | No trailing zeros | Padded fraction |
+/// | `interval`, `timetz`, `bit`, `point`, `hstore` | PostgreSQL's text | Converted |
+/// | Composite and unknown types | PostgreSQL's text | Omitted |
+/// | NOT NULL columns missing from `before` | `null` | Zero or empty |
+/// | `ts_ms` | Commit time | Processing time |
+/// | `source.lsn` | Commit LSN; unique with `source.index` | Row LSN |
+/// | `source.name`, `version`, `sequence` | Absent | Present |
+/// | Truncation | `op` is `t`, without a key, which compacted topics reject | Skipped |
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     pub(super) table: Arc<TableSchema>,
@@ -233,6 +249,12 @@ pub struct Row<'a> {
 
 impl<'a> Row<'a> {
     /// Deserializes the row, matching fields to columns by name.
+    ///
+    /// From a JSON column, a `String` field gets the document's text, and any other type gets the document.
+    ///
+    /// In a flattened struct, a newtype, or a tagged or untagged enum, a `String` gets the content of a JSON string instead.
+    /// That is an error if the process has a sink with a JSON field. So is a long number in a `serde_json::Value` in those
+    /// places.
     ///
     /// # Errors
     /// A value does not fit its field, or a field needs an [unchanged](Value::Unchanged) value. The error names the column.

@@ -43,6 +43,57 @@ enum Phase {
 }
 
 /// Reads a snapshot of a publication's tables, and then their changes in commit order.
+///
+/// # The slot
+/// * `Job::named` rejects a slot that it did not create, until `accept` takes it over. `Job::new` takes it over with a
+///   warning.
+/// * The temporary slot of every snapshot waits for the cluster's open and prepared transactions, as the job's own slot does.
+/// * If the slot is in use, or a prepared transaction blocks its creation, a temporary error names the blocker after half of
+///   `Database::timeout`.
+/// * On PostgreSQL 17 or later, the slot of a primary has `FAILOVER` set.
+/// * With `synchronous_standby_names = '*'`, the job never counts as a synchronous standby. It reconnects every 30 seconds to
+///   advance its slot.
+/// * `reset` keeps a slot that may be another job's, and logs a warning. That is the case if the job's position is lost,
+///   belongs to another server or slot, or is before the slot's.
+/// * To start again after lost changes, a program without commands calls [`retire`](Self::retire) and uses a new job name.
+///
+/// Before PostgreSQL 18, the server cannot decode past a write that was made while the publication did not exist. The job
+/// commits the earlier changes and stops, as after the loss of its slot.
+///
+/// # New partitions
+/// A new partition is captured automatically. So is a table that is attached while it is empty, as pg_partman does it, in two
+/// cases:
+///
+/// 1. `ATTACH PARTITION` is in the transaction that created the table.
+/// 2. `ATTACH PARTITION` is the first write of its transaction.
+///
+/// In the second case, another session may insert rows while the statement waits for its lock, and those rows are not
+/// published. If the partition has rows, the job therefore looks up the transaction that inserted the first one. It stops
+/// unless it has received that transaction from the slot.
+///
+/// A partition whose replica identity has other columns than its table's key stops the job. The error has the statements that
+/// fix it.
+///
+/// # Undetected changes
+/// * The job may notice a truncated partition only after it has committed later rows.
+/// * It misses a table or partition that is created and dropped again while the job is behind.
+/// * Without [`copy_tables`](Self::copy_tables), a change of columns hides a rewrite of the same table.
+///
+/// # Load on the source
+/// While WAL is being written, the job reads a fingerprint of the catalog up to five times a second, and less often if that is
+/// slow. It reads the definitions only when the fingerprint changes. Warnings from the server appear in the job's log.
+///
+/// A snapshot logs its progress every 10 seconds. If another session waits half a second for one of its locks, the snapshot
+/// ends with a temporary error, and `Job::named` starts it again.
+///
+/// # Lag
+/// A separate connection measures the lag, so it grows while the sink is down.
+///
+/// | Gauge | Value |
+/// |---|---|
+/// | `ratified_sdk_source_lag_bytes` | The WAL after the last commit, including that of unpublished tables and other databases |
+/// | `ratified_sdk_source_lag_seconds` | The time since this process first saw that WAL |
+/// | `ratified_sdk_source_lag_records` | The estimated rows that are left of the snapshot |
 pub struct CdcSource {
     settings: Settings,
     phase: Phase,
@@ -106,6 +157,9 @@ impl CdcSource {
 
     /// Requires REPLICA IDENTITY FULL of every table whose updates could otherwise have an
     /// [unchanged](super::Value::Unchanged) value. Set it if the sink replaces whole rows. Default: `false`.
+    ///
+    /// A new partition does not inherit REPLICA IDENTITY FULL. Without it, the partition's `before` holds at most the key, and
+    /// the job stops at the first update that omits a value.
     #[must_use]
     pub fn whole_rows(mut self, enabled: bool) -> Self {
         self.settings.whole_rows = enabled;
@@ -130,6 +184,19 @@ impl CdcSource {
 
     /// Sends a table again, instead of stopping, if its rows may have changed without row events. After its changes come a
     /// truncation and all rows as [`Operation::Snapshot`](super::Operation::Snapshot). A mirror always does this. Default: `false`.
+    ///
+    /// These statements change the published data without row events:
+    ///
+    /// * The publication is altered with `SET` or `OWNER TO`, or is recreated.
+    /// * An existing table or schema joins the publication, or a table gets another row filter or column list.
+    /// * A partition with rows is attached.
+    /// * A column is replaced under the same name, or is rewritten.
+    /// * A value of an enum is renamed.
+    /// * A single partition is truncated under `publish_via_partition_root`. `VACUUM FULL` of a partition looks the same if
+    ///   all its rows are newer than the job's position.
+    ///
+    /// The job sends every change up to a new snapshot, and then the copy in one commit. In Kafka, send the truncation with
+    /// `all_partitions()`. Each partition then has its changes, the truncation and its copied rows, in that order.
     #[must_use]
     pub fn copy_tables(mut self, enabled: bool) -> Self {
         self.settings.copies_tables = enabled;
@@ -138,6 +205,10 @@ impl CdcSource {
 
     /// Continues past the schema or publication change whose error gave this token. A later change has another token.
     /// May be called more than once. A job's `accept` command does the same without a token.
+    ///
+    /// The command reads the stream up to the change, so it can also pass a change that was made after the job stopped. Its
+    /// preview lists those. A change that is made after the command stops the job again. To pass exactly what an error named,
+    /// give its token to `CdcSource::accept` or to `pg-mirror --accept`.
     #[must_use]
     pub fn accept(mut self, token: impl Into<String>) -> Self {
         self.settings.accepted.push(token.into());

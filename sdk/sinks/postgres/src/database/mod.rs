@@ -92,7 +92,22 @@ impl Database {
     /// `PGPASSWORD` and similar variables supply missing parameters.
     ///
     /// With TLS, the server's certificate is always verified, against `sslrootcert` or the system's authorities.
-    /// `docs/connectors/postgresql-source.md` lists all parameters.
+    ///
+    /// | Parameters | Handling |
+    /// |---|---|
+    /// | `host`, `port` | Default to libpq's variables. `PGPORT` applies only with `PGHOST` |
+    /// | `user`, `password`, `passfile`, `dbname`, `options` | Default to libpq's variables |
+    /// | `sslmode`, `sslrootcert`, `sslcert`, `sslkey`, `channel_binding` | Default to libpq's variables |
+    /// | `connect_timeout`, `target_session_attrs` | Default to libpq's variables |
+    /// | `hostaddr`, `keepalives*`, `tcp_user_timeout`, `load_balance_hosts` | Supported |
+    /// | `sslnegotiation`, `ssl_min_protocol_version` | Supported |
+    /// | `ssl=true` | Means `sslmode=verify-full` |
+    /// | `schema`, `currentSchema` | Set the search path |
+    /// | `application_name`; other drivers' hints, such as `pgbouncer` and `connection_limit` | Ignored |
+    /// | Others | Rejected by name |
+    ///
+    /// Every new connection rereads the `passfile`. Its lines have libpq's format, `host:port:database:user:password`, where
+    /// `*` matches anything. Its permissions are not checked. All hosts of a URL get one password.
     ///
     /// # Errors
     /// [`PostgresError::Url`].
@@ -134,6 +149,18 @@ impl Database {
 
     /// Calls `fetch` for the password of each new connection, for example to get a short-lived token. It replaces any
     /// password of the URL. A [temporary](Cause::temporary) error is retried, and any other stops the job.
+    ///
+    /// Replication connections call it too. Once a password has worked, a failed login is retried until the server and the
+    /// password agree again.
+    ///
+    /// ```no_run
+    /// # use ratified::Cause;
+    /// # use ratified_postgres::{Database, PostgresError};
+    /// # fn connect(url: &str) -> Result<Database, PostgresError> {
+    /// let fetch = || async { std::fs::read_to_string("/run/secrets/password").map_err(Cause::temporary) };
+    /// let database = Database::new(url)?.password_from(fetch);
+    /// # Ok(database) }
+    /// ```
     #[must_use]
     pub fn password_from<F>(mut self, fetch: impl Fn() -> F + Send + Sync + 'static) -> Self
     where

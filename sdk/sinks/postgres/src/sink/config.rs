@@ -207,6 +207,23 @@ impl<R: Serialize> PostgresSink<R> {
     ///
     /// A field of a type that its column cannot hold stops the job. So does a field without a column, unless
     /// [`unknown_fields`](PostgresSinkBuilder::unknown_fields) is set.
+    ///
+    /// For an `Option`, the sink learns the type at the first `Some`. Whether a string, a `serde_json::Value` or an omitted
+    /// field fits can vary by record, so those follow the rule of
+    /// [`trust_column_types`](PostgresSinkBuilder::trust_column_types).
+    ///
+    /// # Omitted fields
+    /// A column whose field is omitted by `skip_serializing_if` gets its default. Each combination of omitted fields may need
+    /// its own statement, and the sink allows 256 combinations. Alternating between combinations is slow if the table has
+    /// keys, triggers or sequences, because the order of rows then matters.
+    ///
+    /// # JSON columns
+    /// * A `String` must hold JSON text. A `Box<str>` or `Arc<str>` that holds JSON is that text too.
+    /// * A `serde_json::Value` is stored as it is.
+    /// * If the record is a `serde_json::Value` or a map of them, null is NULL, as in `jsonb_populate_record`. A JSON column
+    ///   that is NOT NULL gets the document `null` instead.
+    /// * To store both NULL and the document `null` in one column, use an `Option<Value>` field.
+    /// * A null from Avro or change capture is an error if it could change its meaning.
     pub fn table(database: &Database, name: &str) -> PostgresSinkBuilder<R> {
         PostgresSinkBuilder::of_table(database, name, Mapping::by_name())
     }
@@ -216,6 +233,12 @@ impl<R: Serialize> PostgresSink<R> {
     ///
     /// A table is a name, or for example `Table::from("orders").upsert(["id"])`. Use an untagged enum for records of
     /// different types.
+    ///
+    /// To append to every table, pass only the names: `["orders", "refunds"]`. Each [`Table`] has its own `upsert`,
+    /// `insert_or_ignore` and `version_column`.
+    ///
+    /// Unrelated tables can also be members of a `Composite`, each with its own [`name`](PostgresSinkBuilder::name). Only the
+    /// first member commits directly, so one routed sink is usually simpler.
     pub fn routed(
         database: &Database,
         tables: impl IntoIterator<Item = impl Into<Table>>,
@@ -230,6 +253,8 @@ impl<R: Serialize> PostgresSink<R> {
 impl PostgresSink<RecordBatch> {
     /// Like [`table`](Self::table), for the rows of Arrow batches. One invalid row rejects its whole batch, unless the source
     /// can [split it](ratified_runtime::job::Source::split_records) as the file sources do.
+    ///
+    /// It has the options of `table`, except `delete_when`.
     pub fn batches(database: &Database, name: &str) -> PostgresSinkBuilder<RecordBatch> {
         PostgresSinkBuilder::of_table(database, name, Mapping::of_batches())
     }
@@ -255,6 +280,33 @@ impl<R> PostgresSinkBuilder<R> {
     ///
     /// Keyed writes need a job, which commits directly or uses [`Staging::Prepared`]. Engines and half messages may commit
     /// out of order.
+    ///
+    /// Each checkpoint waits for the previous commit, also in a `Composite`. The sink merges records with the same key, unless
+    /// the table has triggers, foreign keys or other unique indexes.
+    ///
+    /// # Startup checks
+    /// The sink rejects these at startup, and names the object and the remedy:
+    ///
+    /// | Subject | Rejected |
+    /// |---|---|
+    /// | Unique index on the key | Missing, partial, invalid, deferrable, on an expression, or with different equality |
+    /// | Key column | Nullable or generated |
+    /// | Updated column | `GENERATED ALWAYS AS IDENTITY`. For a struct, this is found at the first record |
+    /// | Table | Rules, row security, inheritance children, a publication without replica identity |
+    /// | PL/pgSQL BEFORE trigger | Assigns a key column, or returns NULL without `allow_skipped_rows(true)` |
+    /// | Role | Lacks SELECT, INSERT, or the UPDATE or DELETE privilege in use |
+    ///
+    /// The trigger check reads the function's text, so it misses other languages and indirect assignments. On a table with a
+    /// BEFORE row trigger, the sink therefore also counts the rows that each statement changes. A skipped insert, update or
+    /// delete is treated like a [skipped append](Self::allow_skipped_rows). An update that
+    /// `suppress_redundant_updates_trigger` skips is not an error, because the row already has those values.
+    ///
+    /// # Locks
+    /// Writers of the same keys can deadlock once. For the next ten minutes, the writer that PostgreSQL aborted takes an
+    /// advisory lock on the table for each checkpoint. Writers that meet that lock commit after half a second.
+    ///
+    /// If another transaction locks a row, the sink waits for half of `Database::timeout`. Its error then names the blocking
+    /// transactions.
     #[must_use]
     pub fn upsert(mut self, key: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let key: Vec<String> = key.into_iter().map(Into::into).collect();
@@ -291,6 +343,14 @@ impl<R> PostgresSinkBuilder<R> {
 
     /// How long the [version](Self::version_column) of a deleted row is kept, up to a hundred years. An older record that
     /// arrives later than this inserts the row again. Default: 30 days.
+    ///
+    /// The keys and versions are in a table `deleted_<hash>` in the control schema, whose comment names the target. All
+    /// writers of the target share it. To reload a target with versions that start again, truncate that table too.
+    ///
+    /// The sink creates the table. If the role may not, the error has the SQL to run. A sink without deletes also runs without
+    /// that permission, and uses the table once another writer has created it.
+    ///
+    /// At its start, the first writer with deletes waits for the open checkpoints of the other writers.
     #[must_use]
     pub fn keep_deleted_for(mut self, retention: Duration) -> Self {
         self.settings.keep_deleted_for = retention.min(MAX_KEEP_MARKERS_FOR);
@@ -299,6 +359,16 @@ impl<R> PostgresSinkBuilder<R> {
 
     /// Lets BEFORE triggers filter or redirect rows by returning NULL. With `false`, a filtered row is rejected.
     /// That is the default, except that [`PostgresSink::builder`] appends with a warning if the trigger reads the row.
+    ///
+    /// Unless this is `true`, the result depends on the trigger and on the sink's constructor:
+    ///
+    /// | The trigger | `table`, or `allow_skipped_rows(false)` | `builder` |
+    /// |---|---|---|
+    /// | Can write to a table, so it may have routed the row | The job stops | A warning |
+    /// | Tests the row's values | As for a plain `RAISE` | A warning |
+    /// | Does neither | As for a plain `RAISE` | As for a plain `RAISE` |
+    ///
+    /// [`PostgresSink`] describes the result of a plain `RAISE`.
     #[must_use]
     pub fn allow_skipped_rows(mut self, allows: bool) -> Self {
         self.settings.allows_skipped_rows = Some(allows);
@@ -307,6 +377,14 @@ impl<R> PostgresSinkBuilder<R> {
 
     /// Blames a rejected value on its record even if the column has never accepted one. By default that stops the job,
     /// because the column probably has the wrong type.
+    ///
+    /// Without this option, the record is blamed only if one of these holds:
+    ///
+    /// * The column accepted a value in this checkpoint.
+    /// * The column already holds a value, and the job has committed since the column was last altered.
+    ///
+    /// Otherwise `PostgresSink::table` stops at the first such row, and `PostgresSink::builder` at the second. The rule covers
+    /// values that a column cannot parse. With `table`, it also covers NULL in a NOT NULL column.
     #[must_use]
     pub fn trust_column_types(mut self, trusts: bool) -> Self {
         self.settings.trusts_column_types = trusts;
@@ -325,6 +403,9 @@ impl<R> PostgresSinkBuilder<R> {
     ///
     /// [`UnknownFields::Add`] needs the role to own the table. A checkpoint that finds new fields adds their columns and
     /// fails with a temporary error, after which `Job::named` writes it again.
+    ///
+    /// Other drivers need a restart. A new column's type comes from all records of that checkpoint. `ALTER TABLE` waits up to
+    /// `Database::timeout` for other transactions on the table, and new queries wait behind it.
     #[must_use]
     pub fn unknown_fields(mut self, policy: UnknownFields) -> Self {
         self.settings.unknown_fields = policy;
@@ -377,6 +458,8 @@ impl<R> PostgresSinkBuilder<R> {
     ///
     /// Keep markers at least as long as the coordinator keeps outcomes: a repeated commit without its marker is
     /// reported as lost.
+    ///
+    /// The sink records how far it has pruned, so it never mistakes a pruned marker for an abort.
     #[must_use]
     pub fn keep_markers(mut self, newest: u32, at_least: Duration) -> Self {
         self.settings.keep_markers = newest;

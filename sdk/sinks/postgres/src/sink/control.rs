@@ -19,6 +19,25 @@ pub(crate) const DDL_LOCK: i64 = 0x7261_7469_6669_6564;
 /// * `owner`: the newest epoch of each client.
 /// * `staged`: pending [`Staging::Ledger`](super::Staging::Ledger) transactions, whose rows are in `staged_...` tables.
 ///   Rows with id 0 hold each client's claims, the identity of its tables, and the state of jobs without a disk.
+///
+/// Never empty these tables, and never delete the rows of `staged` with `id = 0`.
+///
+/// Run the SQL of `control_tables("ratified")` as another role, and then grant access:
+///
+/// ```sql
+/// GRANT USAGE ON SCHEMA ratified TO job;
+/// GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA ratified TO job;
+/// GRANT USAGE ON ALL SEQUENCES IN SCHEMA ratified TO job;
+/// ```
+///
+/// # Rotating logins
+/// Let a group role own the control schema, and make each login a member. The job gives its control tables to that role.
+///
+/// A new login waits for the old one's open transaction. With `pg_signal_backend`, it also ends the transaction of a frozen
+/// copy.
+///
+/// Only the role that prepared a transaction can finish it. With prepared transactions, run
+/// `ALTER ROLE login SET role = the_group`.
 pub fn control_tables(schema: &str) -> String {
     format!("CREATE SCHEMA IF NOT EXISTS {};\n{}", identifier(schema), tables_in(schema))
 }

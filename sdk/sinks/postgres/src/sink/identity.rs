@@ -3,6 +3,8 @@
 //!
 //! A transaction records the OIDs of those tables whenever they differ from the last record. A dump and restore changes
 //! the OIDs but keeps the rows, so a record counts only in the cluster, database and control table that it was written in.
+//!
+//! A job that starts on a restored dump records the new OIDs. A partitioned table always counts as having rows.
 
 use std::collections::BTreeSet;
 

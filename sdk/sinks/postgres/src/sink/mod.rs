@@ -68,7 +68,65 @@ pub(crate) use self::{control::DDL_LOCK, pool::SharedPool};
 /// The server idles during each checkpoint, but a larger one takes longer to repeat after a rejection.
 const CHECKPOINT_ROWS: u64 = 200_000;
 
-/// Tables of a database that records are written to exactly once. See the [crate](crate).
+/// Writes records to tables of a database exactly once. See the [crate](crate) for an overview, and [`PostgresSinkBuilder`]
+/// for the options.
+///
+/// # Transactions
+/// `Job::named` and `JobSink::named` commit directly. `Job::new` and `JobSinkBuilder` need `direct_commit(true)` for that, and
+/// otherwise use a [`Staging`] method. A direct checkpoint of up to 256 KiB takes two round trips, and holds its row locks
+/// only for that time.
+///
+/// In its own transactions, the sink overrides `synchronous_commit = off`, the default isolation level, read-only defaults and
+/// timeouts. Use [`Database::timeout`](crate::Database::timeout) to limit each call.
+///
+/// If a host vanishes without closing its connections, its transaction stays open until the next owner starts. The server's
+/// `tcp_keepalives_idle` also ends it. A new owner raises the epoch in `ratified.owner`, and terminates the sessions of older
+/// owners.
+///
+/// If two writers wait for each other, PostgreSQL aborts one transaction after `deadlock_timeout`. That job reads its
+/// checkpoint again.
+///
+/// # Foreign keys
+/// Emit parent rows before their children, and keep related tables in one sink. The sink then writes the rows in a valid
+/// order. A job finishes each commit before it writes the next transaction, so a child can refer to a parent in an earlier
+/// checkpoint.
+///
+/// * A child that precedes its parent succeeds only if both fall into the same checkpoint.
+/// * Emit rows that refer to each other from one input. Otherwise an unrelated missing reference in their checkpoint can make
+///   them dead letters.
+/// * Engines and half messages do not wait for earlier commits. A parent must be in the same transaction, or already visible.
+/// * Cyclic foreign keys are slow, because the sink starts a new COPY whenever consecutive rows go to different tables. The
+///   same applies to a trigger that may access another of the sink's tables.
+///
+/// # Errors from triggers
+/// | Error | Result |
+/// |---|---|
+/// | An error code of class 22 or 23 that the trigger raises | Dead letter |
+/// | A plain `RAISE`, if the table's triggers raise only directly after an `IF` on `NEW` | Dead letter |
+/// | Any other `RAISE`, or a data error in a trigger or a default | Dead letter if the table accepts another row |
+/// | A violated unique or NOT NULL constraint of another table | The job stops, unless the target has inheritance children |
+///
+/// In the third case, the other row must be of the same checkpoint. If there is none, the job stops.
+///
+/// [`allow_skipped_rows`](PostgresSinkBuilder::allow_skipped_rows) covers triggers that return NULL.
+///
+/// # Duplicate keys
+/// Of appended rows with the same key, the first one that the server accepts is stored. That is not always the first in the
+/// input. A row whose parent comes later in the checkpoint is retried after that parent, so a row in between can take its key.
+///
+/// After a duplicate key, a job with a dead-letter sink looks up the keys of each batch with one query. It copies the rows
+/// with new keys together, and the server still rejects each duplicate itself. The lookup needs:
+///
+/// * `SELECT` on the key;
+/// * a unique index on plain columns;
+/// * a table without partitions, triggers, row security or deferrable constraints.
+///
+/// Any other rejection ends the lookups until the next checkpoint. So does a key with two spellings in one batch.
+///
+/// # The cost of rejections
+/// After a rejection, the sink takes a savepoint for each batch, until a checkpoint has no rejection. A table with only CHECK
+/// and NOT NULL constraints avoids that cost if the role has `SELECT` on it. The sink then validates a batch without inserting
+/// it.
 pub struct PostgresSink<R> {
     settings: Arc<Settings>,
     mapping: Arc<Mapping<R>>,

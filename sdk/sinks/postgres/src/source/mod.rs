@@ -39,7 +39,7 @@ type Decode<R> = Arc<dyn Fn(&Row) -> Result<R, Cause> + Send + Sync>;
 /// state, so transaction poolers work. Updates and deletes of rows that were already read are not captured.
 ///
 /// The source stops with an error on a repeated or NULL position, a [late row](Self::wait_for_writers), a changed query
-/// or a replaced table. `docs/connectors/postgresql-source.md` lists the limits of these checks.
+/// or a replaced table.
 ///
 /// ```no_run
 /// # use ratified::Cause;
@@ -51,6 +51,37 @@ type Decode<R> = Arc<dyn Fn(&Row) -> Result<R, Cause> + Send + Sync>;
 /// })?;
 /// # let _ = source; Ok(()) }
 /// ```
+///
+/// The query sees the same settings as in psql, including `PGTZ` and `PGDATESTYLE`. Under `Job::named`, the source reconnects
+/// after an outage. A dead letter holds the decoded record in `Debug` format, which `redrive` cannot read back. An error of
+/// the decoding closure stops the job.
+///
+/// # Checks
+/// A query may change its layout and comments. VACUUM FULL, CLUSTER, and adding or dropping partitions need no action. Neither
+/// does a restore or rewrite that preserves the last row read.
+///
+/// The source finds late rows by recounting at least the last 1,000 rows that it read. It does not detect:
+///
+/// * a late row older than those;
+/// * a late row whose count is offset by a deleted row;
+/// * a table refilled after DELETE;
+/// * a table replaced behind a function.
+///
+/// # Commands
+/// | Command | The job continues |
+/// |---|---|
+/// | `seek --to start`, `seek --to end` | At the first row, or after the last |
+/// | `seek --to 1200` | After this position. Separate the values of several columns with commas |
+/// | `seek --to 2026-03-01T00:00:00Z` | At the first row at or after this time |
+/// | `accept` | After the stored position, as with [`take_over`](Self::take_over) |
+///
+/// To seek to a time, the first position column must be a timestamp or a date. The preview counts the rows that are
+/// skipped or repeated.
+///
+/// # Lag
+/// A separate connection counts the rows after the last commit, for `ratified_sdk_source_lag_records`. If the first position
+/// column is a timestamp or a date, `ratified_sdk_source_lag_seconds` is the age of the first such row. Counts stop at
+/// 1,000,000. A count is reused for 50 times its own duration, so a slow query updates the gauges less often.
 pub struct PostgresSource<R> {
     database: Database,
     query: Query,
@@ -154,11 +185,14 @@ impl<R> PostgresSource<R> {
         self
     }
 
-    /// Holds rows back until no open transaction can still commit a smaller position. On by default when following.
+    /// Holds rows back until no open transaction can still commit a smaller position. On by default with `follow` or
+    /// `allowed_lateness`.
     ///
     /// Concurrent writers commit sequence values out of order. The source notes the greatest visible position, waits for
     /// the transactions then writing to the query's tables or their sequences, and reads up to that position. Meanwhile it
     /// returns [`Read::Idle`]. A standby cannot see writers: use [`allowed_lateness`](Self::allowed_lateness) there.
+    ///
+    /// While a long or prepared write delays the source, it logs the blockers every 30 seconds.
     #[must_use]
     pub fn wait_for_writers(mut self, waits: bool) -> Self {
         self.options.waits_for_writers = Some(waits);
@@ -168,8 +202,8 @@ impl<R> PostgresSource<R> {
     /// Holds each row back this long before waiting for writers. Use it when a position is assigned before its INSERT
     /// starts, as with `now()` or an application's clock. Rows arrive up to twice this duration after their commit.
     ///
-    /// The default is one second if the source waits for writers and has a timestamp position or a filter on the current
-    /// time, and zero otherwise.
+    /// The default is zero. A source that waits for writers uses one second if it has a timestamp position, filters on the
+    /// current time, or reads from a standby.
     #[must_use]
     pub fn allowed_lateness(mut self, lateness: Duration) -> Self {
         self.options.lateness = Some(lateness);
@@ -186,6 +220,9 @@ impl<R> PostgresSource<R> {
     /// Resumes after the stored position despite a changed query, a replaced table or late rows. Rows at or before that
     /// position are never read. The checks apply again after the first new row; set this for one start only. A
     /// job's `accept` command does the same, except for a repeated position.
+    ///
+    /// This option passes a repeated value only if it is the stored position itself. For any other repeated value, change the
+    /// row or add [`then_by`](Self::then_by). Neither this option nor `accept` passes a NULL position.
     #[must_use]
     pub fn take_over(mut self, takes_over: bool) -> Self {
         self.options.takes_over = takes_over;

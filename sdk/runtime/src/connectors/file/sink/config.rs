@@ -151,6 +151,10 @@ impl<R> FileSinkBuilder<R> {
     }
 
     /// Writes each record to a Hive partition, such as `day=2024-03-04/`, below the root.
+    ///
+    /// * ASCII characters other than letters, digits, `.`, `_` and `-` are percent-encoded.
+    /// * `and_null`, and `and_optional` with `None`, write `__HIVE_DEFAULT_PARTITION__`. An empty string gives `key=`.
+    /// * A record is rejected if a level exceeds 255 bytes, the path exceeds 512, or a value equals that null marker.
     #[must_use]
     pub fn partition_by(mut self, partition: impl Fn(&R) -> Partition + Send + Sync + 'static) -> Self {
         self.partition = Some(Arc::new(partition));
@@ -167,6 +171,8 @@ impl<R> FileSinkBuilder<R> {
 
     /// Starts a new file once a file has this size; it may be exceeded by one record. Every checkpoint also starts new
     /// files. Default: 256 MiB with [`FileSink::json`] or partitions, otherwise unlimited.
+    ///
+    /// The second file of a target and transaction ends in `_00001.jsonl`.
     #[must_use]
     pub fn file_bytes(mut self, bytes: u64) -> Self {
         self.file_bytes = Some(bytes.max(1));
@@ -189,6 +195,9 @@ impl<R> FileSinkBuilder<R> {
     }
 
     /// Sets the size above which an encoded record, including its line end, is rejected: 1 to [`MAX_RECORD_BYTES`].
+    ///
+    /// The default is 1 MiB, or 64 MiB for dead letters and for a job that reads Pulsar. JSON escaping can enlarge text
+    /// sixfold, so raise the limit for very long lines.
     #[must_use]
     pub fn max_record_bytes(mut self, bytes: usize) -> Self {
         self.max_record_bytes = bytes;
@@ -196,6 +205,8 @@ impl<R> FileSinkBuilder<R> {
     }
 
     /// Limits the files per transaction, 1 to [`MAX_TARGETS`]. A job that needs more takes an early checkpoint.
+    ///
+    /// The default is 10,000. A writer keeps 32 files open, and reopens others as needed.
     #[must_use]
     pub fn max_targets(mut self, targets: usize) -> Self {
         self.max_targets = targets;

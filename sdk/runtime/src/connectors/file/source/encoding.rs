@@ -21,6 +21,14 @@ const ENOUGH_LINES: u64 = 1000;
 
 /// The character encoding of a file. Parse it from a [WHATWG label](https://encoding.spec.whatwg.org/#names-and-labels)
 /// such as `latin1`, `shift_jis` or `utf-16le`.
+///
+/// A file is scanned for its encoding before its first record. The job stops and commits none of the file in two cases:
+///
+/// * Two or more lines are in a legacy encoding, and they outnumber the lines with UTF-8 characters.
+/// * The file is UTF-8, although another encoding is set.
+///
+/// Otherwise a malformed line is a dead letter. `encoding(TextEncoding::UTF_8)` skips the scan. So does a `CsvSource` or
+/// `LineSource` that is passed directly to `Job::new`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TextEncoding(&'static Encoding);
 

@@ -71,6 +71,12 @@ impl MirrorSink {
     /// up, [verifies](Self::verify), advances the target's sequences to the source's, and compares the definitions. It can be
     /// repeated.
     ///
+    /// A sequence is never moved back.
+    ///
+    /// The result has the statements for the extensions, sequences, defaults, identity columns, constraints, indexes and
+    /// triggers that the target lacks, and for filling empty materialized views. Functions, views and policies are compared by
+    /// name only. Owners and privileges are not compared.
+    ///
     /// # Errors
     /// The source is still being written, a role may not use a sequence, or the verification fails.
     pub async fn cutover(&self, progress: impl FnMut(&Comparison, usize) + Send) -> Result<Cutover, Cause> {

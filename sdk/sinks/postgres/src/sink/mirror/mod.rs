@@ -47,7 +47,82 @@ const SETTINGS: &str = "SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = pos
 /// rows may have changed without row events is copied again. As with a subscription, the target's triggers and foreign
 /// keys do not fire.
 ///
-/// `docs/connectors/postgresql-mirror.md` in the repository covers permissions and schema changes.
+/// `docs/connectors/postgresql-cdc.md` in the repository covers permissions and operation.
+///
+/// # Target tables
+/// | Feature | Behaviour |
+/// |---|---|
+/// | Triggers, rules, foreign keys | Do not fire. Those enabled as `ALWAYS` or `REPLICA` are rejected |
+/// | Key | Needs a unique index on the source's replica identity |
+/// | No key, `REPLICA IDENTITY FULL` | A change applies to one of the equal rows. Each batch scans the table |
+/// | Identity columns | Get the source's values |
+/// | Generated columns | Are computed by the target |
+/// | Unpublished columns | Must be listed in [`extra_columns`](Self::extra_columns) |
+/// | Partitions | May differ from the source's if the publication has `publish_via_partition_root` |
+/// | `TRUNCATE` | Runs as `DELETE`, which does not block readers |
+/// | Constraints | A row that one rejects stops the job. The error has the statement that drops the constraint |
+/// | Functions in constraints | Run with `search_path = pg_catalog`, as under `pg_restore` |
+/// | Domains and enums | Are matched by name and base type. An enum can keep values that the source has removed |
+/// | Row security; views; foreign or unlogged tables | Rejected |
+///
+/// The sink commits directly. It buffers about 8 MiB of changes, and writes only each row's net change. It applies an update
+/// as a delete and an insert in these cases:
+///
+/// * The key changes.
+/// * The table has no key.
+/// * The table has another unique index.
+/// * The table has a `GENERATED ALWAYS` identity column outside the key.
+///
+/// A statement in the target may take longer than `Database::timeout`, for as long as the server is working on it.
+///
+/// # Copied tables
+/// The job copies a table again unless the catalog proves that no value has changed. This needs no option.
+///
+/// | Change in the source | Copy |
+/// |---|---|
+/// | A column is dropped, renamed, or added with a constant default such as `now()` | None |
+/// | A `varchar` gets longer, an enum gets a value, or a table or type is renamed | None |
+/// | A table or partition is created in a published schema or table | None |
+/// | `TRUNCATE`, `VACUUM FULL` or `CLUSTER` of a table | Usually none |
+/// | A table or schema joins the publication, or gets another row filter or column list | The table |
+/// | A column is rewritten, as by `TYPE bigint`, `USING` or a default such as `random()` | The table |
+/// | The key changes, or tables or columns exchange names | The table |
+/// | An enum value is renamed, a composite type is altered, or a type is replaced | The tables that use it |
+/// | A partition is attached with rows, truncated or removed, under `publish_via_partition_root` | The partition's range |
+/// | The publication is altered with `SET` or `OWNER TO`, or is recreated | All tables |
+///
+/// A range can be copied if the table is partitioned on one column, by list or by a range of something other than text.
+/// Otherwise the whole table is copied. Several changes to one table while the job is behind can make its backlog ambiguous,
+/// which also causes a copy.
+///
+/// A copy needs a free replication slot, and first waits for the source's open transactions. It starts again after a failure,
+/// or after it has released its locks for another session.
+///
+/// # Removed tables and partitions
+/// | Event | Default | `follow_schema` | Also `follow_drops` |
+/// |---|---|---|---|
+/// | A table is dropped | Stop; `accept` keeps it | Kept | Dropped |
+/// | A table leaves the publication | Stop; `accept` keeps it | Kept | Kept |
+/// | A partition is detached | Stop | Detached | Detached |
+/// | A partition is dropped | Stop | Detached | Dropped |
+///
+/// A kept table is no longer mirrored. If the target has no matching partition to detach, deleting the rows needs
+/// `follow_drops`. Detaching makes the foreign keys to the partitioned table `NOT VALID`, and drops those that come from
+/// another partitioned table.
+///
+/// To use the target as an archive, set `allow_removed_tables(true)` on the source. Removed partitions then stay attached.
+/// `verify` reports their table as different, and copying that table again needs `follow_drops`.
+///
+/// # Limits
+/// * `ALTER TABLE` blocks the readers of a target table until the job commits. That includes any copy and backlog.
+/// * After a change of a column's type, PostgreSQL shows the table as empty to an older `REPEATABLE READ` transaction, unless
+///   that transaction had already read or locked it.
+/// * A filter between the source and the mirror must pass `Operation::Truncate`. `verify` still compares with all published
+///   rows.
+/// * A filter need not pass `Operation::Alter`. If no record of a migration arrives, the job applies the migration right after
+///   that commit.
+/// * A table or partition may join the publication and leave it again between two readings of the catalog, as when the job is
+///   stopped. The commits for that period can then lack its rows.
 #[derive(Debug, Clone)]
 pub struct MirrorSink {
     target: Database,
@@ -84,6 +159,26 @@ impl MirrorSink {
     /// Carries schema changes to the target, except those that discard data. The job creates missing tables, partitions
     /// and types, also at the first start, and adds, renames and retypes columns. Its role must own what it alters. By
     /// default the job stops with the statements to run.
+    ///
+    /// In full, the job may:
+    ///
+    /// * create schemas, extensions, collations, types, tables and partitions;
+    /// * rename tables and types;
+    /// * add, rename and retype columns;
+    /// * add and rename enum values;
+    /// * replace keys;
+    /// * attach and detach partitions and inheritance children;
+    /// * drop the table constraints that the source has dropped;
+    /// * drop the foreign keys, indexes and defaults that do not suit a new type.
+    ///
+    /// The job never creates a function. If a generated column or a partition key needs one, the job stops, and its error has
+    /// the definition.
+    ///
+    /// The job never drops a view, trigger or policy. If one blocks a change, the job stops, and the statements in its error
+    /// drop it.
+    ///
+    /// A missing partition or enum value, or a constraint that only the target has, stops the job only when a row needs the
+    /// change.
     #[must_use]
     pub fn follow_schema(mut self, follows: bool) -> Self {
         self.mirrored.policy.follows_schema = follows;

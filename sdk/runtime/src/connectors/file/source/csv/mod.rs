@@ -110,6 +110,17 @@ pub enum RowFault {
 /// Struct fields match columns by name, ignoring case, spaces, `_` and `-`. Tuples and vectors match by position. Empty
 /// lines are skipped. A problem that is not confined to one row, such as a missing column, the wrong delimiter or an
 /// unmatched quote, stops the source with a [`FileSourceError`](super::FileSourceError).
+///
+/// * Booleans may be spelt `TRUE`, `yes` or `1`. An integer may be spelt `12.0`, but not `0x10`.
+/// * Excel's `sep=` line sets the delimiter.
+/// * Delimiters and title rows are detected by the expected column names. Maps, tuples and structs with `#[serde(flatten)]` do
+///   not expose theirs, so list them in [`require_columns`](Self::require_columns).
+/// * A flattened struct that mixes text and numbers stops the job at text that looks like a number.
+/// * Two stray quotes that together form a valid row cannot be detected, unless you set
+///   [`max_record_lines`](Self::max_record_lines) to 1.
+/// * When the file is read as batches, a row with a line break in a field is a batch of its own.
+///
+/// [`FileSource`](crate::job::FileSource) describes compression, growing files and rotation.
 #[derive(Debug)]
 pub struct CsvSource<T> {
     cursor: Cursor<RowReader>,
@@ -162,6 +173,8 @@ impl<T> CsvSource<T> {
     ///
     /// Without a header, a struct's fields match the columns in order, and a map gets the keys `column_1`, `column_2` and so
     /// on. [`column_names`](Self::column_names) overrides both.
+    ///
+    /// A first row that has only words looks like a header, so always declare a file that has none.
     #[must_use]
     pub fn has_header(mut self, has_header: bool) -> Self {
         self.settings.has_header = Some(has_header);
@@ -184,6 +197,8 @@ impl<T> CsvSource<T> {
 
     /// Sets the number of lines above the header. By default, title rows are skipped if a wider row among the first 20
     /// has the expected column names.
+    ///
+    /// If the title rows could be a table of their own, as in a bank statement, the job stops until this is set.
     #[must_use]
     pub fn skip_lines(mut self, lines: u64) -> Self {
         self.settings.skip_lines = Some(lines);

@@ -60,6 +60,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// # #[derive(serde::Deserialize)] struct Order { id: u64 }
 /// let source = DirectorySource::new(JsonLinesSource::<Order>::new("inbox/**/*.jsonl").follow(true));
 /// ```
+///
+/// # Ignored files
+/// These are ignored unless the glob spells out their prefix or suffix:
+///
+/// * Names that start with a dot.
+/// * Markers and working directories, such as `_SUCCESS` and `_temporary`.
+/// * Names that end in `.tmp`, `.part`, `.partial`, `.filepart`, `.crdownload` or `._COPYING_`.
+///
+/// The job's own output, dead letters and state are ignored wherever they are. Keep the files of a custom sink outside the
+/// input. A symbolic link is followed, unless its target is also read under its own name.
+///
+/// # Renamed files
+/// A file is identified by its path relative to the directory. A rename is recognized by inode, creation time and content. On
+/// a file system without creation times, the file must also be unmodified since it was read.
+///
+/// Reading continues in a file that is compressed or unpacked in place, as from `a.csv` to `a.csv.gz`. It also continues in a
+/// rotated log, even if the glob matches only the current name, as `*.log` does.
 pub struct DirectorySource<T> {
     settings: Settings,
     format: Format<T>,
@@ -154,6 +171,11 @@ impl<T> DirectorySource<T> {
     ///
     /// The default is a minute. Without `follow`, the job then does not wait: it leaves the line for its next run, and
     /// counts the file in [`Summary::waiting_files`](crate::job::Summary::waiting_files).
+    ///
+    /// With `require_line_end`, such a line waits indefinitely.
+    ///
+    /// If an upload resumes after this time, its fragment is already committed, and the job stops. Correct that record in the
+    /// sink. `skip` or [`set_aside_bad_files`](Self::set_aside_bad_files) then continues with the next line.
     #[must_use]
     pub fn settle_time(mut self, time: Duration) -> Self {
         self.settings.settle_time = Some(time);
@@ -169,6 +191,9 @@ impl<T> DirectorySource<T> {
 
     /// Turns a file that cannot be read, such as a corrupt archive or a CSV file with the wrong header, into one unreadable
     /// record and continues with the next. The rest of that file is read once it changes. By default the job stops.
+    ///
+    /// The record has the path and the cause, and the file stays where it is. Once the file is changed or touched, the job
+    /// reads it from the line where it stopped.
     #[must_use]
     pub fn set_aside_bad_files(mut self, sets_aside: bool) -> Self {
         self.settings.sets_aside = sets_aside;
@@ -185,6 +210,11 @@ impl<T> DirectorySource<T> {
     /// Sets the persistent directory that lists the finished files once there are more than 96. Jobs may share it.
     /// Default: `files` in the job's `state_dir` if it has one, otherwise `.ratified` in the input directory. A job
     /// that keeps its state in the destination uses its state store, unless this is a `durable_dir`.
+    ///
+    /// The position itself lists up to 96 finished files, in about 7 KiB. Earlier files are in immutable pages, which the
+    /// position refers to by hash. A missing page stops the job, so the directory must be reachable wherever the job restarts.
+    ///
+    /// The index never forgets a name. Each file takes about 150 bytes on disk and 250 in memory.
     #[must_use]
     pub fn index_dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.settings.index_dir = Some(dir.into());

@@ -9,6 +9,14 @@ use super::{
 ///
 /// With every setting, it follows renamed, rotated and compressed files. If it has seen that a file was removed, it reads
 /// the next file of that name in full.
+///
+/// | The name now holds | `Detect` (default) | `ReadAgain` | `Resume` |
+/// |---|---|---|---|
+/// | A new file with other records | Read in full | Read in full | Stops |
+/// | The same content | Nothing is added | Read in full | Nothing is added |
+/// | A longer file with the same start | Continued. Stops if it has the old file's inode number | Read in full | Continued |
+/// | A new file with the same first record, but other changes | Stops, since it may be an edit | Read in full | Stops |
+/// | The same file, overwritten with other records | Stops | Read in full | Stops |
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OnRewrite {
