@@ -1,6 +1,6 @@
 //! Log compaction: live records are rewritten a page at a time, within ordinary batches.
 //!
-//! A round starts when the log reaches three times the live data plus half the store's slack, which is one segment for the
+//! A round starts when the log reaches three times the live data plus half the store's slack. The slack is one segment for the
 //! local log. Each batch then carries a share of the live records in proportion to its own size. The round therefore ends
 //! before the log reaches four times the live data plus the slack. Once its last batch is synced, the segments that were closed
 //! before the round are deleted, oldest first.
