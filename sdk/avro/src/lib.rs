@@ -2,6 +2,112 @@
 //!
 //! A writer's schema is [resolved](Schema::resolved) against a reader's, and fields are then matched with the Rust type by
 //! name. Each error says whether it concerns one record or all records of the schema.
+//!
+//! The rules of `docs/reference/values.md` also apply.
+//!
+//! # The reader schema
+//!
+//! A source resolves each message's schema against the topic's reader schema, as the Avro specification defines it:
+//!
+//! - A renamed field is found by its alias.
+//! - A missing field gets its default.
+//! - An unknown enum symbol becomes the enum's default.
+//!
+//! A time that is read as an integer is converted to the reader's unit, so an `i64` never mixes milliseconds and
+//! microseconds. A plain `long` has no unit, and is taken to have the reader's.
+//!
+//! The reader schema starts as the topic's newest version at the job's first start. The job stores that choice with its
+//! position. When a later version adds fields or symbols, the job adds them to the reader schema and logs a warning.
+//! Existing fields keep their names and units. If a topic has several record types, each has its own reader schema, and
+//! fields of the same name have one unit.
+//!
+//! A `serde_json::Value` has exactly the fields of the reader schema. It lacks a field that was removed before the job's
+//! first start. A field that is removed later gets its default. A struct also gets a removed field from the messages that
+//! have it.
+//!
+//! If the specification cannot resolve a field, the Rust type decides. For example, suppose that an old version lacks a
+//! field without a default. The Rust field must then be an `Option` or have `#[serde(default)]`.
+//!
+//! To choose the schema yourself, or to move a job to a newer one, call `.reader_schema(text)?` on the source. A version
+//! that this schema cannot resolve then stops the job. A single value that it cannot hold, such as a null, is a dead letter.
+//!
+//! # Types
+//!
+//! Fields are matched with the Rust type by name or alias. The type's name does not matter, and fields that it lacks are
+//! skipped.
+//!
+//! | Avro | Rust |
+//! |---|---|
+//! | `int`, `long` | Any number type that holds the value exactly |
+//! | `float`, `double` | `f32`, `f64` or a decimal type |
+//! | `string`, `enum` | `String`, or an enum of unit variants |
+//! | `bytes`, `fixed` | `Vec<u8>` or `Bytes` |
+//! | A union with `null` | `Option` |
+//! | Another union | An enum whose variants are named like its types, such as `Card { .. }` or `Long(i64)` |
+//! | `decimal` | `rust_decimal::Decimal`, `String`, a float, or an integer type that holds the value exactly |
+//! | `date`, `time-*` | The `chrono` type, a `String` in ISO 8601, or an integer in the reader's unit |
+//! | `timestamp-*`, `local-timestamp-*` | The same |
+//! | `uuid` | `Uuid` or `String` |
+//!
+//! A `float` is read as the number that it prints as: 0.1, not 0.10000000149.
+//!
+//! `serde_json::Value` and flattened structs get logical types as text, and bytes as a list of numbers. They lose the name
+//! of a union's type. A `Value` rejects NaN and infinities.
+//!
+//! Values can be nested 100 levels deep. A union counts as one level.
+//!
+//! ## Debezium and Kafka Connect
+//!
+//! These types are recognized by their `connect.name`. Read into a `serde_json::Value`, they fit the PostgreSQL columns that
+//! they came from.
+//!
+//! | Type | Read as |
+//! |---|---|
+//! | `Date` | `date` |
+//! | `Time`, `MicroTime`, `NanoTime` | `time-*` |
+//! | Debezium's `Timestamp`, `MicroTimestamp`, `NanoTimestamp` | `local-timestamp-*` |
+//! | `MicroDuration`, `NanoDuration` | `std::time::Duration`, or ISO 8601 text such as `PT26H0M1.5S` |
+//! | `VariableScaleDecimal` | `decimal` |
+//! | `Json` | The document, as described below. A `String` gets its text |
+//!
+//! As text, infinite timestamps are `infinity` and `-infinity`. PostgreSQL rejects the text of a year before 1 or after
+//! 9999, so such a row is a dead letter. Other types, such as `Bits`, are read as they are stored.
+//!
+//! # Writing
+//!
+//! The same types apply. Fields that the value lacks get their defaults. A time is cut to the schema's unit, and a float
+//! becomes the nearest `float`. A record is a dead letter if:
+//!
+//! - any other value would overflow or be rounded;
+//! - it has a field that the schema lacks;
+//! - a value fits several types of a union equally well, and its struct or variant is not named like one of them.
+//!
+//! # JSON documents
+//!
+//! Use a `String` or a `Box<RawValue>` for Debezium's `Json`. Both hold the document's text, and carry every document
+//! exactly. In a nullable field, use an `Option` of these. serde does not support `RawValue` in transform state, flattened
+//! structs or tagged enums.
+//!
+//! A `serde_json::Value` holds the parsed document, within the limits in `docs/reference/values.md`.
+//!
+//! A sink writes null in a `Value` as a missing value if the field is nullable, and as the document `null` otherwise.
+//! `Some(Value::Null)` is always the document.
+//!
+//! A string in a `Value` is ambiguous if its content is valid JSON. The string `42` could be the text of the document `42`,
+//! or the document `"42"`. The sink decides as follows:
+//!
+//! - A string that is not valid JSON, such as `word`, is written as a JSON string.
+//! - If the whole record is a `Value`, valid JSON is written as the document's text, as other Avro clients do.
+//! - That changes once the process has read a document with strings in it into a `Value`. The program may have extracted the
+//!   string from that document, so the job stops. The text of an object or an array is still written, unless the process has
+//!   read a document that is itself a string with JSON in it.
+//! - In a struct's `Value` field, a string with valid JSON stops the job.
+//!
+//! The variants of an untagged enum should have the same type for a `Json` field. A catch-all `Value` variant may follow
+//! them. With other mixes, a document that is a string or `null` can be a dead letter.
+//!
+//! In an enum or a flattened struct, use a `String` for a document with a number that an `f64` would round. No other type
+//! accepts it there.
 
 mod attempts;
 mod de;

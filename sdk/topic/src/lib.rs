@@ -6,6 +6,10 @@
 //!
 //! **A frame is appended only directly after the lane's frame that its writer read last.** The writer's decisions therefore remain
 //! valid even if the frame arrives late or its response is lost.
+//!
+//! The design follows Pulsar's transaction buffer. A frame batches a lane's messages, prepares, outcomes, fences and
+//! progress, and periodic checkpoints store the lane's state. A delayed or resent frame is stored at most once. A replayed
+//! commit is proven by its outcome in the lane, or by the checkpoint of the trim that removed it. That proof never expires.
 
 mod ahead;
 mod backlog;

@@ -30,6 +30,18 @@
 //! # coordinator.shutdown().await?;
 //! # Ok(()) }
 //! ```
+//!
+//! For other storage than a directory or NATS, implement `topic::Log`.
+//!
+//! # Claims
+//!
+//! A job keeps its claims in the topic. It therefore stops if a second copy writes, or if the log was restored or recreated.
+//! If the program names another directory or stream, the job reports the move and continues.
+//!
+//! - A local log keeps them under `.claims/<client>/` in the topic's directory. Include that directory in copies.
+//! - NATS keeps them as frames in the lane `<client>~<checksum>~claims`. Readers skip them, and they need no further
+//!   permission.
+//! - A custom log has none, unless it implements `Log::claims`.
 
 mod actor;
 mod anchor;

@@ -91,6 +91,33 @@ impl TopicPosition {
 }
 
 /// Reads committed messages in commit order or [log order](Self::order). A gap, or a replaced or restored log, is an error.
+///
+/// A new reader starts at the oldest remaining message. A job commits that start before it reads, so a later trim cannot
+/// move it unnoticed. A stored position is valid only for its topic and order.
+///
+/// Outside a job, store `position()` in the same transaction as your results, and then `acknowledge` it. After a restart,
+/// `seek` to it.
+///
+/// # Missing data
+///
+/// | Cause | Where the command `accept` continues | Outside a job |
+/// |---|---|---|
+/// | Unread messages were trimmed | At the oldest remaining message | `seek(None)`, and name the reader |
+/// | Messages were purged inside a stream | At the same position, passing every gap | Skip the range with `accept_gap` |
+/// | The log was deleted and recreated | At the start of the new log | `seek(None)` |
+/// | The log was restored from an older copy | At the same frame, or at the end of a shorter log | Restore the newest copy |
+///
+/// After a restore, `accept` skips the messages that were published since then but lie before that frame. Use
+/// `seek --to start` if you prefer duplicates.
+///
+/// # Commands and lag
+///
+/// - `seek --to` takes `start`, `end` or a frame number, as `status` prints it. Messages have no timestamps.
+/// - A dead letter's content is the payload. Its reason ends with the sender, key and headers as JSON, which `redrive` reads
+///   back.
+/// - `reset` unregisters a named reader.
+/// - `ratified_sdk_source_lag_records` counts the committed messages after the job's last commit. A backlog above 4 MiB is
+///   estimated from its first 4 MiB.
 #[derive(Debug)]
 pub struct TopicReader {
     topic: Topic,
@@ -140,6 +167,8 @@ impl TopicReader {
 
     /// Sets the order. With [`Order::Position`], an undecided transaction blocks everything after its first message. A stored
     /// position is valid only in its own order.
+    ///
+    /// A transaction that blocks the reader is logged every minute.
     #[must_use]
     pub fn order(mut self, order: Order) -> Self {
         self.order = order;
@@ -149,6 +178,8 @@ impl TopicReader {
 
     /// Registers a consumer name: [`Topic::trim`] keeps its unacknowledged messages until [`Topic::forget`]. Use each name in one
     /// process at a time.
+    ///
+    /// The reader records its progress every 10 seconds, and when it has caught up.
     #[must_use]
     pub fn named(mut self, consumer: ClientName) -> Self {
         self.consumer = Some(consumer);

@@ -22,6 +22,12 @@ impl Topic {
     /// ([`TopicPosition::at`](super::TopicPosition::at) of the slowest unnamed reader). Undecided transactions and unread commits are kept.
     /// Any process may trim at any time, also when the storage is full. Returns the first position that is certainly kept.
     ///
+    /// A local log deletes whole segments of 64 MiB. It reserves 4 MiB, so that readers can acknowledge and trim when the
+    /// disk is full.
+    ///
+    /// A writer that was suspended during a trim may have its transaction rejected; restart its job. If a trim of a full
+    /// NATS stream is interrupted, run it again before you start new readers.
+    ///
     /// # Errors
     /// [`SinkError::Rejected`] if there is neither a named consumer nor `keep_from`.
     pub async fn trim(&self, keep_from: Option<Position>) -> Result<Position, SinkError> {

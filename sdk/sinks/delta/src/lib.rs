@@ -12,7 +12,7 @@
 //! let sink = DeltaSink::<Order>::records("lake/orders").create_table().partition_by(["country"]);
 //! ```
 //!
-//! [`LakeSink`] documents the options.
+//! [`LakeSink`] documents the options. [`DeltaTable`] documents partitions, constraints and table features.
 
 mod actions;
 mod alter;

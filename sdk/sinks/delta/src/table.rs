@@ -30,6 +30,46 @@ use crate::{
 const LISTING_ATTEMPTS: u32 = 5;
 
 /// The location of a Delta table. Strings and paths convert to it.
+///
+/// Files use Snappy and `delta.targetFileSize`. The sink writes a log checkpoint every `delta.checkpointInterval` versions
+/// (default 10), and does no other maintenance. In a new table, everything inside an optional struct, an array or a map is
+/// nullable, as Spark requires.
+///
+/// # Partitions
+///
+/// Directories have percent-encoded Hive names, such as `city=New%20York`. A partition string that is empty or
+/// `__HIVE_DEFAULT_PARTITION__` makes its record a dead letter, because readers take it for null.
+///
+/// Encoded values may take 255 bytes per directory, and 624 in total. Longer values are only in the log, and their files are
+/// in the table's root. Polars 1 takes the values from paths, so it fails on such a table or omits the column.
+///
+/// If the partition columns change, the job stops. Undo the change to commit the pending rows.
+///
+/// # CHECK constraints
+///
+/// A row that violates a constraint is a dead letter. As in Spark, a condition that is null counts as violated. The sink
+/// evaluates:
+///
+/// - columns, fields of structs, and constant numbers, strings, booleans, dates and timestamps;
+/// - `=`, `<>`, `<`, `<=`, `>`, `>=`, `BETWEEN`, `IN`, `LIKE`, `IS NULL` and `length`;
+/// - `AND`, `OR` and `NOT`.
+///
+/// A timestamp without an offset is in UTC. The sink rejects any other constraint when it opens, such as one with arithmetic
+/// or a backslash.
+///
+/// If a constraint is added during a checkpoint, the job stops, and checks the rows after a restart. Rows that were already
+/// decided cannot be checked again: drop the constraint until they are committed.
+///
+/// # Table features
+///
+/// The sink never changes a table's protocol. It supports writer versions up to 7, the change data feed, column mapping,
+/// column defaults, deletion vectors, row tracking and in-commit timestamps. It rejects these by name, when it opens and
+/// before each commit:
+///
+/// - Invariants, generated and identity columns, and CHAR or VARCHAR lengths. A protocol that allows them is accepted while
+///   the table uses none.
+/// - Variant, interval and void columns, and binary partition columns.
+/// - Liquid clustering, catalog-managed tables, `delta.setTransactionRetentionDuration`, and unknown features.
 #[derive(Clone)]
 #[must_use]
 pub struct DeltaTable {

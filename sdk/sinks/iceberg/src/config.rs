@@ -17,6 +17,59 @@ use crate::{
 };
 
 /// A table in an Iceberg REST catalog. The settings are validated when the sink opens.
+///
+/// The sink follows the catalog's `uri` and `prefix`, but never from `https` to `http`. It commits with a table's own token
+/// if the catalog returns one. Name a private CA in `SSL_CERT_FILE`.
+///
+/// # Vended credentials
+///
+/// Your S3 settings override the catalog's, which override the `AWS_*` variables. The sink requests credentials from the
+/// catalog, except in these cases:
+///
+/// - You have set an access key through [`property`](Self::property) or [`storage_option`](Self::storage_option).
+/// - You have set `staging_prefix`, which such credentials would not cover.
+/// - `header.X-Iceberg-Access-Delegation` is set. An empty value turns the request off.
+///
+/// If the catalog rejects the request, the sink logs a warning and uses the environment's credentials. Remote signing is not
+/// implemented. The tests simulate overrides, table tokens and vended credentials with a proxy.
+///
+/// # Table properties
+///
+/// - `commit.manifest-merge.enabled`: with `true`, commits merge small manifests of the current partition spec. Default:
+///   `false`.
+/// - `commit.manifest.min-count-to-merge`: the number of small manifests that starts a merge. Default: 100.
+/// - `commit.manifest.target-size-bytes`: the most that one commit merges. A manifest of half this size is left alone.
+///   Default: 8 MiB.
+/// - `write.metadata.metrics.default` and `write.metadata.metrics.column.<name>`: `none`, `counts`, `truncate(n)` or `full`.
+///   Under `full`, bounds are exact, and absent if one exceeds 4 KiB. UUIDs, lists and maps have no bounds. Default:
+///   `truncate(16)`.
+/// - `write.metadata.metrics.max-inferred-column-defaults`: without a default mode, only this many columns have metrics.
+///   Default: 100.
+/// - `write.data.path` and `write.metadata.path`: any directory or bucket. Default: inside the table.
+/// - `write.parquet.compression-codec` and `write.parquet.compression-level`: Zstandard is the default, and also replaces
+///   Brotli and LZ4.
+/// - `write.target-file-size-bytes`: applies unless the sink has `file_bytes`. Default: 128 MiB.
+///
+/// The property `ratified.<sink>.<client>` is part of the proof of commits. If it disagrees with the snapshots, the job
+/// stops and prints the value to set.
+///
+/// # Table changes
+///
+/// Staged files still commit after a column is renamed, widened or dropped, or the partition spec changes. Records must
+/// match the new names from the next checkpoint. If a column is replaced or a partition column is dropped, the job stops
+/// until you revert the change.
+///
+/// # Limits
+///
+/// The sink writes the `main` branch of format versions 1 to 3, and creates version 2. Rows are neither sorted nor
+/// deduplicated by identifier fields. The sink rejects these by name when it opens:
+///
+/// - Table encryption.
+/// - Nanosecond timestamps, `variant`, geospatial types, and unknown types or transforms.
+/// - `write.upsert.enabled`, and a default file format other than Parquet.
+///
+/// Records must supply a value for a binary or nested column that has a default. Do not partition by the value of a `fixed`
+/// column: Java Iceberg 1.11 cannot read such manifests.
 #[derive(Clone)]
 pub struct IcebergTable {
     url: String,
@@ -66,6 +119,14 @@ impl IcebergTable {
     /// Signs catalog requests with AWS Signature Version 4. The service is `glue` for AWS Glue, and `s3tables` for S3 Tables.
     ///
     /// The credentials are the `rest.*` [properties](Self::property), else the table's S3 settings, else the environment's.
+    ///
+    /// | Catalog | URL | Warehouse |
+    /// |---|---|---|
+    /// | Glue | `https://glue.<region>.amazonaws.com/iceberg` | The catalog id |
+    /// | S3 Tables | `https://s3tables.<region>.amazonaws.com/iceberg` | `arn:aws:s3tables:<region>:<account>:bucket/<name>` |
+    ///
+    /// A table in S3 Tables needs a `staging_location` in an ordinary bucket. The tests check the signatures against
+    /// botocore. AWS itself has not been tried.
     #[must_use]
     pub fn sigv4(self, service: impl Into<String>, region: impl Into<String>) -> Self {
         let signing = self.property("rest.signing-name", service).property("rest.signing-region", region);

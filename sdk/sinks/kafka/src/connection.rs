@@ -162,6 +162,21 @@ impl Brokers {
     /// `fetch` runs on a dedicated thread and may block. It is called for the first connection, again halfway through
     /// each token's lifetime, and two seconds after an error. All clones of these `Brokers` share the token.
     ///
+    /// ```no_run
+    /// use std::{fs, io, time::{Duration, SystemTime}};
+    ///
+    /// use ratified_kafka::{Brokers, KafkaError, OAuthToken};
+    ///
+    /// fn brokers() -> Result<Brokers, KafkaError> {
+    ///     Brokers::new("kafka-1:9093")?.oauth(|| {
+    ///         let token = fs::read_to_string("kafka-token")?;
+    ///         io::Result::Ok(OAuthToken::new(token.trim(), SystemTime::now() + Duration::from_secs(300)))
+    ///     })
+    /// }
+    /// ```
+    ///
+    /// `OAuthToken::extension` adds SASL extensions.
+    ///
     /// # Errors
     /// [`KafkaError::Property`] if the crate was built without the `tls` feature.
     pub fn oauth<E: fmt::Display>(

@@ -40,7 +40,7 @@
 //! | `tls-vendored` | The same, with OpenSSL built from source |
 //! | `gssapi` | Kerberos |
 //!
-//! `docs/connectors/kafka.md` covers topic settings, ACLs and errors.
+//! `docs/connectors/kafka.md` covers topic settings and ACLs.
 
 mod connection;
 mod ends;

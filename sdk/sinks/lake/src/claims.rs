@@ -5,6 +5,24 @@
 //! the files until the next write restores it.
 //!
 //! A cleaner can also remove the directory from an intact table. The table's head then stands in for the records.
+//!
+//! Such inferred records prove the commit, but hold no position.
+//!
+//! # Restored and recreated tables
+//!
+//! After a restore, the latest receipt contradicts the table: it has another table id, a higher version or a later head.
+//! `commit` and `verify_committed` report this as a loss. If the snapshots still have the receipt's transaction, only the
+//! head was lost. That is a different error, because the remedy for a loss would duplicate rows.
+//!
+//! The claim records hold the position that `seek --to destination` returns to:
+//!
+//! 1. While the contradiction exists, reads return the copy in the receipt of the table's head. A table without a head has
+//!    no records.
+//! 2. The next write restores that copy and deletes the receipts after the head. Only a command or a new job reaches that
+//!    write.
+//!
+//! A handle with another table id is a loss if it names the same location. With another location, the program has moved to a
+//! new table.
 
 use std::sync::Arc;
 

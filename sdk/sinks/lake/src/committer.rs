@@ -4,6 +4,28 @@
 //! 2. An append is conditional on that loaded state.
 //! 3. The head gets a receipt, and loses its note, before an append replaces it.
 //! 4. Files that an earlier attempt has copied are appended only if the table's history lacks their transaction.
+//!
+//! A commit takes these steps:
+//!
+//! 1. Load the table. Check its id, and that it is not older than the latest receipt.
+//! 2. Settle the head, whichever transaction it names: write its receipt, then delete its note and staged files. If it is
+//!    this transaction, return.
+//! 3. Read this transaction's note, then its receipt. A receipt proves the commit. If both are missing, reject the commit.
+//! 4. Check the schema, and copy the files to their final names unless a copy is younger than five minutes. If any copy
+//!    existed, search the snapshots for this transaction. Stop if they have it although the head does not.
+//! 5. Try once to add the files and set the head, conditional on the state from step 1.
+//! 6. Return to step 1, whatever the response.
+//!
+//! The condition admits one of any racing or late attempts. A transaction loses its note before it stops being the head, so
+//! a committer that loads a later state cannot append it again. Deleting receipts can cause a rejection, but no duplicate.
+//!
+//! Success is always confirmed by a new load. A Delta committer that sleeps through log cleanup can create a version that no
+//! reader sees. The next round finds that the head has not moved, and appends again.
+//!
+//! An error is returned only if another load shows an unchanged table. After 16 rounds, the committer returns a temporary
+//! error. An empty transaction writes only a receipt.
+//!
+//! Opening a committer and listing write nothing. The first claim or writer creates a missing table.
 
 use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
 

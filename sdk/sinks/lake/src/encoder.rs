@@ -1,4 +1,17 @@
 //! Encodes a transaction's rows as Parquet files in bounded memory. It never writes to the table's store.
+//!
+//! Files are built in memory and uploaded in one request, so a crash leaves no multipart upload.
+//!
+//! | Share of `memory_bytes` | Holds | At the limit |
+//! |---|---|---|
+//! | 1/8 | Rows waiting | They are grouped by partition and encoded |
+//! | 1/8 | Rows being encoded | The writer waits |
+//! | 1/4 | Row groups in progress | The current row group is finished |
+//! | 1/2 | Finished row groups of open files | The largest file is closed |
+//!
+//! An open Parquet file costs memory even when it is small, so only one partition per 32 MiB is encoded as its rows arrive.
+//! The other partitions go to an unnamed temporary file, and are encoded one at a time at `pre_commit`. They are encoded
+//! earlier if that file reaches 2 GiB, or its index reaches 1/16 of the memory.
 
 use std::{
     collections::{BTreeMap, HashSet},

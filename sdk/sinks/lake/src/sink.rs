@@ -23,6 +23,59 @@ const CHECKPOINT_BYTES: u64 = 1 << 30;
 /// An exactly-once append sink for records `R` and a table in format `F`.
 ///
 /// Use it through the aliases `DeltaSink` and `IcebergSink`. Options are validated when the sink is opened.
+///
+/// It works in jobs, under engines and in a `Composite`. Other programs may write to the same table.
+///
+/// # Types
+///
+/// | Rust or Arrow type | Delta Lake | Iceberg |
+/// |---|---|---|
+/// | `i8` | `byte` | `int` |
+/// | `i16`, `u8` | `short` | `int` |
+/// | `i32`, `u16` | `integer` | `int` |
+/// | `i64`, `u32`, `u64` up to `i64::MAX` | `long` | `long` |
+/// | `bool`, `f32`, `f64` | `boolean`, `float`, `double` | The same |
+/// | `String`, `char`, enum without data | `string` | `string` |
+/// | Struct or tuple, `Vec`, map | `struct`, `array`, `map` | `struct`, `list`, `map` |
+/// | `Date32`, `Date64` | `date` | `date` |
+/// | `Decimal128` | `decimal` | `decimal` |
+/// | `Time32`, `Time64` | None | `time` |
+/// | `Timestamp` with a zone | `timestamp` | `timestamptz` |
+/// | `Timestamp` without a zone | `timestamp_ntz` | `timestamp` |
+/// | `Binary` | `binary` | `binary` |
+/// | `FixedSizeBinary` | `binary` | `fixed`, or `uuid` with the extension type `arrow.uuid` |
+///
+/// `Vec<u8>` is a list unless [`column_type`](Self::column_type) declares it as `Binary`.
+///
+/// A struct or batch with a wrong type, or without a required column, stops the job. So does an omitted column whose default
+/// the sink cannot evaluate, such as `current_timestamp()`.
+///
+/// A row group with a NaN has no minimum or maximum for that column in its Parquet footer, because engines order NaN
+/// differently.
+///
+/// # Table changes
+///
+/// The job continues in these cases:
+///
+/// - A nullable column is added. Pending rows commit without it, and records may supply it at once.
+/// - A column is renamed and another takes its name. The open checkpoint fails, and its rows are written again under the new
+///   names. This takes a restart if the job cannot replay them. Prepared rows stay in the renamed column.
+/// - A rollback, `RESTORE`, `DELETE` or an overwrite removes rows. They are not written again.
+/// - A cleaner removes `_ratified` while no commit is pending. The table records the job's last commit.
+/// - The program names another table. The job reports the earlier table and position.
+///
+/// The job stops in these cases:
+///
+/// - A required column is added, or a type becomes incompatible. Decided files are kept; undo the change to commit them.
+/// - The table, its log or its catalog is restored from an older backup. `seek --to destination` writes the lost rows again,
+///   and `accept` continues without them.
+/// - The table is dropped or recreated. The job does not create it again until `seek --to start` reloads it.
+/// - A staged file is missing. The error names it.
+/// - The job is a second copy with another state directory. The error names the first copy.
+///
+/// After a restore, an engine continues without the lost rows through `accept_loss_through`. Half messages have no claims.
+/// To continue them, delete the client's `receipts/` directory in the staging directory, and restart. If the sink then
+/// reports a missing commit, create the empty file `receipts/<txn>.json` for it.
 #[must_use]
 pub struct LakeSink<F, R> {
     target: Target,
@@ -87,12 +140,25 @@ impl<F: TableFormat, R> LakeSink<F, R> {
     ///
     /// Under [`UnknownFields::Add`], a new column gets the type from [`column_type`](Self::column_type), else from the
     /// schema for creating the table, else from the field's first values.
+    ///
+    /// - Those first values are the accepted records of one batch, which may be a single record. An Arrow column keeps its
+    ///   own type.
+    /// - An array or object that is empty or holds only nulls reveals no type. Its record is a dead letter until the column
+    ///   exists or is declared.
+    /// - The job stops if a name differs from a column's only in case.
+    /// - The job stops if the table would exceed 1,000 columns, counting nested ones, or 16 levels of nesting.
+    /// - In Delta Lake, the sink cannot add a `timestamp_ntz` column to a table without that feature.
+    /// - In Delta Lake without column mapping, the sink cannot alter a table whose column names contain a space or one of
+    ///   `,;{}()=`.
     pub fn unknown_fields(mut self, policy: UnknownFields) -> Self {
         self.target.settings.unknown_fields = policy;
         self
     }
 
     /// Partitions a new table by these columns or, in Iceberg, transforms. An existing table keeps its partitioning.
+    ///
+    /// Iceberg takes `c`, `year(c)`, `month(c)`, `day(c)`, `hour(c)`, `bucket(n, c)` and `truncate(n, c)`. A value that is
+    /// out of range for its transform makes its record a dead letter.
     pub fn partition_by(mut self, fields: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.target.settings.partition_by = fields.into_iter().map(Into::into).collect();
         self
@@ -123,6 +189,8 @@ impl<F: TableFormat, R> LakeSink<F, R> {
     /// Use it if a hosted cleaner removes unreferenced files from the table, and the table's credentials reach nothing
     /// else. The location uses the `AWS_*` variables and [`staging_option`](Self::staging_option), never the catalog's
     /// credentials. Each commit downloads its files from there and uploads them to the table.
+    ///
+    /// Files are copied two at a time, in memory beyond `memory_bytes`. A directory must be as durable as the job's state.
     pub fn staging_location(mut self, location: impl Into<String>) -> Self {
         self.target.settings.staging_location = Some(location.into());
         self.target.settings.staging_storage = Arc::default();
@@ -145,6 +213,9 @@ impl<F: TableFormat, R> LakeSink<F, R> {
 
     /// The memory for rows and open files across all partitions. The sink's writers share it, but each may use 4 MiB. One
     /// partition per 32 MiB stays in memory; the rows of others wait in a temporary file. Default: 96 MiB.
+    ///
+    /// A job commits early after 1 GiB of uncompressed rows. It also does so after 2,000 to 20,000 files, depending on this
+    /// setting. Committing needs additional memory for each file's metadata.
     pub fn memory_bytes(mut self, bytes: usize) -> Self {
         self.target.settings.memory_bytes = bytes;
         self
@@ -157,6 +228,8 @@ impl<F: TableFormat, R> LakeSink<F, R> {
     }
 
     /// The checkpoint interval of a `Job::named` job that sets none. Default: 30 seconds.
+    ///
+    /// With another driver, configure an interval of 10 to 60 s there.
     pub fn commit_interval(mut self, interval: Duration) -> Self {
         self.target.settings.commit_interval = interval;
         self

@@ -64,6 +64,14 @@ struct Schemas {
 /// let format = Parquet::<Order>::from_type()?;
 /// # Ok::<(), ratified::SinkError>(())
 /// ```
+///
+/// Columns and nested fields match by name. Serde records and batches may omit nullable columns. Any other missing column,
+/// an extra column or a wrong type stops the job before its checkpoint commits. If the record is a map, only that record is
+/// rejected.
+///
+/// A record is also rejected for a null in a required column, and for a value that its column would change.
+///
+/// `Job::named` checkpoints Parquet output after 128 MiB of uncompressed data or 10 seconds.
 pub struct Parquet<R> {
     as_batch: AsBatch<R>,
     omitted: Vec<String>,
@@ -109,6 +117,8 @@ impl<R: Serialize> Parquet<R> {
     }
 
     /// Writes each field to the column of the same name, by the rules of [`to_record_batch`].
+    ///
+    /// It takes any `Serialize` struct or map. A struct with `#[serde(flatten)]` needs this constructor.
     pub fn with_schema(schema: SchemaRef) -> Self {
         let format = Self::new(schema.clone(), move |records| to_record_batch(&schema, records));
         let Schemas { declared, stored } = format.schema.clone();
@@ -156,6 +166,8 @@ impl<R> Parquet<R> {
     }
 
     /// Leaves columns out of the files. Use it for Hive partition columns, which readers take from the path.
+    ///
+    /// Otherwise readers find such a column twice, with different types.
     #[must_use]
     pub fn omit_columns(mut self, columns: &[&str]) -> Self {
         self.omitted = columns.iter().map(|&column| column.to_owned()).collect();
@@ -176,6 +188,8 @@ impl<R> Parquet<R> {
     /// Sets the writer's properties, such as compression and statistics. Snappy, zstd, gzip and LZ4 are built in.
     /// They also decide which columns get a dictionary. By default, a column of mostly distinct values loses its own,
     /// and a file with more than 1,000 columns has none.
+    ///
+    /// Brotli needs the `parquet` crate's `brotli` feature.
     #[must_use]
     pub fn properties(mut self, properties: WriterProperties) -> Self {
         (self.properties, self.dictionaries) = (properties, None);

@@ -186,6 +186,8 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
     }
 
     /// Sets the size of all parts but a file's last, [`MIN_PART_BYTES`] to [`MAX_PART_BYTES`].
+    ///
+    /// Default: 8 MiB.
     #[must_use]
     pub fn part_bytes(mut self, bytes: usize) -> Self {
         self.part_bytes = bytes;
@@ -194,6 +196,8 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
 
     /// Sets the size at which a file is rolled, 1 to [`MAX_FILE_BYTES`]. A file may exceed it by one record or by the
     /// format's buffer.
+    ///
+    /// Default: 256 MiB.
     #[must_use]
     pub fn file_bytes(mut self, bytes: u64) -> Self {
         self.file_bytes = bytes;
@@ -201,6 +205,8 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
     }
 
     /// Sets the age at which a file is rolled, at least 1 ms. Every checkpoint also closes all files.
+    ///
+    /// Default: 15 minutes.
     #[must_use]
     pub fn file_age(mut self, age: Duration) -> Self {
         self.file_age = age;
@@ -208,6 +214,8 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
     }
 
     /// Limits the files per transaction, 1 to [`MAX_FILES`]. A job that needs more takes an early checkpoint.
+    ///
+    /// Default: 20,000.
     #[must_use]
     pub fn max_files(mut self, files: u32) -> Self {
         self.max_files = files;
@@ -215,6 +223,8 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
     }
 
     /// Limits the open targets per transaction, 1 to [`MAX_TARGETS`]. A job that needs more takes an early checkpoint.
+    ///
+    /// Default: 10,000.
     #[must_use]
     pub fn max_targets(mut self, targets: usize) -> Self {
         self.max_targets = targets;
@@ -222,6 +232,8 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
     }
 
     /// Limits the encoded bytes buffered across all targets. Above it, the file with the largest buffer is rolled.
+    ///
+    /// Default: 1 GiB.
     #[must_use]
     pub fn max_buffer_bytes(mut self, bytes: usize) -> Self {
         self.max_buffer_bytes = bytes;
@@ -230,6 +242,8 @@ impl<R: 'static> ObjectStoreSinkBuilder<R> {
 
     /// Sets the number of concurrent part uploads, 1 to [`MAX_PARTS_IN_FLIGHT`]. Each part is held in memory. A local
     /// directory always uses 1.
+    ///
+    /// Default: 4.
     #[must_use]
     pub fn parts_in_flight(mut self, parts: usize) -> Self {
         self.parts_in_flight = parts;

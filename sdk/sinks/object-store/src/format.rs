@@ -15,6 +15,8 @@ pub const DEFAULT_MAX_RECORD_BYTES: usize = 1024 * 1024;
 /// A file format. Each file gets its own [`Encoder`].
 ///
 /// To state the scope of an error, wrap one: `Cause::new(SinkError::invalid_record(why))`.
+///
+/// Implement `borrowed_rows` if you can. Otherwise a rejected record makes the job replay its transform.
 pub trait Format<R>: Send + Sync + 'static {
     /// The extension of the objects, without the dot: 1..=16 letters and digits.
     fn extension(&self) -> &str;

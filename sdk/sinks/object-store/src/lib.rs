@@ -13,6 +13,7 @@
 //!
 //! On S3, each file is a multipart upload that stays invisible until `commit` completes it. A marker under `_ratified/`
 //! lets the next start abort uploads left by a crash. The object's size and `ratified-mark` metadata prove the commit.
+//! A file list that is too long for the handle is staged as a manifest. Once that is removed, keys and sizes are the proof.
 //! In a local directory, files are synced and then renamed, and their length and checksum are the proof.
 //!
 //! # Requirements
@@ -22,7 +23,7 @@
 //! * A lifecycle rule for incomplete uploads waits longer than the job or its coordinator can be down.
 //! * Readers accept that a transaction's objects appear one at a time.
 //!
-//! See `docs/connectors/object-stores.md` in the repository for permissions, limits and errors.
+//! See `docs/connectors/object-stores.md` in the repository for bucket setup and limits.
 //!
 //! ```no_run
 //! # use ratified_object_store::{JsonLines, ObjectStoreSink, store};
@@ -95,6 +96,14 @@ pub use self::{
 };
 
 /// Writes records to an object store exactly once. See the [module](self) for the layout and its assumptions.
+///
+/// A job keeps its owner and its last commit under `<prefix>/_ratified/.claims/<client>/`. Each checkpoint adds three
+/// listings of that folder, two small writes and two deletions. If the program names another bucket, prefix or target, the
+/// job continues there, and reports the earlier destination and position.
+///
+/// At startup, the sink lists the prefix to detect output that the coordinator does not know. On S3, it steps over foreign
+/// keys such as `a//b`, and after 100,000 keys skips to each target's newest objects. Wrapped stores (`PrefixStore`) and
+/// directory buckets cannot skip. They list everything, and such a key disables the check with a warning.
 pub struct ObjectStoreSink<R> {
     settings: Arc<Settings<R>>,
     backend: Arc<dyn Backend>,

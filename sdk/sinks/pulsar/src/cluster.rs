@@ -8,6 +8,9 @@ use reqwest::Url;
 use crate::error::{Error, Result};
 
 /// How to reach a Pulsar cluster. Each sink and source has connections of its own.
+///
+/// The connectors read settings and statistics from the admin API. A topic's name is `orders`, `tenant/namespace/orders` or
+/// `persistent://tenant/namespace/orders`. A topic may be partitioned or not.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Pulsar {
@@ -77,6 +80,9 @@ impl Pulsar {
     /// Declares that the topics' settings are suitable, so that the sink does not check those of its marker topic, and
     /// no warning names the checks that the role cannot make. A source then also does without an admin API that it used to
     /// reach. Default: `false`.
+    ///
+    /// The broker-wide default of `subscriptionExpirationTime` is checked only for a superuser. If a marker is deleted
+    /// despite the checks, the job stops instead of repeating output.
     pub fn trust_settings(mut self, trusts: bool) -> Self {
         self.trusts_settings = trusts;
         self

@@ -109,6 +109,8 @@ impl NatsLogBuilder {
 
     /// Connects, creates the stream if it is missing, and checks its settings and limits.
     ///
+    /// It rejects, by name, stream settings that could remove or change messages, and size limits below 64 KiB.
+    ///
     /// # Errors
     /// [`SinkError::Rejected`] for wrong credentials, an old server or an unsuitable stream. [`SinkError::Retry`] if the
     /// servers are unreachable.

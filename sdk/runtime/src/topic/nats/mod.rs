@@ -1,4 +1,6 @@
 //! A log in NATS JetStream: a stream for each topic, a subject for each lane.
+//!
+//! A client's lane is the subject `ratified.<topic>.l.<client>`, and a named consumer's is `ratified.<topic>.c.<consumer>`.
 
 mod api;
 mod claims;

@@ -1,5 +1,65 @@
-//! Moves partitions' positions into a lead's client for one turn, and back. `docs/internals/kafka-groups.md` explains why
-//! every step can be interrupted, and repeated by another copy.
+//! Moves partitions' positions into one client, and back, so that a copy can commit all its partitions together.
+//!
+//! Each partition is a client of the coordinator, and a commit belongs to one client. So for one *turn*, the client of the
+//! copy's first partition, the *lead*, commits the offsets of the others, its *followers*. A turn lasts until the copy's
+//! assignment changes.
+//!
+//! | Role | Its stored position holds |
+//! |---|---|
+//! | Alone | Its own offset |
+//! | Lead | The turn, and the offsets of all its partitions |
+//! | Follower | The turn, the lead's name, and its offset at the start of the turn |
+//!
+//! If the lead's position has the follower's turn, it holds the follower's true offset. Otherwise the follower's own offset
+//! is the true one. Turn numbers increase for each partition. They are times in milliseconds, so that they also increase
+//! after the loss of a coordinator's store.
+//!
+//! # Protocol
+//!
+//! Every write to a position raises the client's epoch, on the condition that nobody has opened the client since it was
+//! read.
+//!
+//! To begin a turn, a copy:
+//!
+//! 1. ends any turn that its partitions are part of, and finishes their transactions;
+//! 2. stores the lead's position;
+//! 3. stores each follower's position;
+//! 4. opens the lead as a job, only if it still has the epoch of step 2.
+//!
+//! To end a turn, any copy:
+//!
+//! 1. opens the lead with the sink, which fences its owner and settles its last commit;
+//! 2. gives each follower of that turn its final offset;
+//! 3. stores the lead's position without followers.
+//!
+//! Two invariants follow:
+//!
+//! - A partition has one writer. It is read only while its client names the running lead, and it can leave only after that
+//!   lead is fenced.
+//! - Every step can be interrupted, and repeated by another copy. A lead drops an offset only after the follower has it.
+//!
+//! A paused copy can still add a follower to a turn that has ended. Its job then fails step 4, and the follower's own offset
+//! is correct.
+//!
+//! # The destination
+//!
+//! The continuity check compares each client with the destination, but a partition's output may belong to any client that
+//! has led it.
+//!
+//! - A copy verifies all clients of the group before it joins.
+//! - Every 30 seconds, it verifies those followers that have output of their own. It stops doing so once its lead has output
+//!   too, because a failover then cannot lose their output without the lead's.
+//! - The destination keeps only a client's last commit. That commit therefore also lists the offsets at which the client
+//!   stopped leading other partitions, for up to 2,000 of them.
+//!
+//! `seek --to destination` gives each affected partition the offset of its newest turn in the destination. If a lost commit
+//! lies before later output of the same partition, the command stops and names the gap. A client whose destination is ahead
+//! of the coordinator has lost nothing.
+//!
+//! # Commands
+//!
+//! A command sees each partition's true offset. Once it is confirmed, it fences the leads and stores every partition's own
+//! position. It stores those of the leads last.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -33,7 +33,27 @@ type Authorization = Arc<dyn Fn() -> Result<String, BoxError> + Send + Sync>;
 
 /// A Confluent-compatible Schema Registry. Clones share their connections and the schemas that they have fetched.
 ///
-/// A timeout, status 429 or a server error makes a job retry. A rejected credential stops it.
+/// A framed record is a zero byte, a four-byte schema id and the payload. Requests time out after 30 seconds, and use no
+/// proxy. A sink needs the registry only when the job starts.
+///
+/// # Failures
+///
+/// The job commits the earlier records and retries if the registry is unreachable, or responds with 429 or 5xx.
+///
+/// A record is a dead letter if:
+///
+/// - it has a wrong first byte, a truncated datum or trailing bytes;
+/// - a value would be rounded or overflow, or is null where that is not allowed.
+///
+/// The job stops in these cases:
+///
+/// - The registry responds with 401 or 403, or its certificate is not trusted.
+/// - The registry does not know a record's schema id, so it may be the wrong registry. The job first commits the earlier
+///   records. The command `skip` passes a single record with a stray id.
+/// - A writer's schema cannot fill the Rust type, or has an enum symbol that the type lacks. The job first commits the
+///   earlier records, and the error names the id and the field. `#[serde(other)]` accepts unknown symbols.
+/// - The sink's schema is missing, or its registration is incompatible. The job stops before it writes.
+/// - The sink's type does not fit its schema. The job stops at the first record, and names the field.
 #[derive(Clone)]
 pub struct SchemaRegistry {
     urls: Arc<[Url]>,
@@ -153,6 +173,8 @@ impl SchemaRegistry {
 
     /// Makes the records with this schema id dead letters, instead of stopping the job because the schema is unknown or
     /// does not fit. Can be repeated.
+    ///
+    /// Use it for other event types in the same topic. Remove it before you `redrive` those records.
     #[must_use]
     pub fn dead_letter_schema(mut self, id: u32) -> Self {
         Arc::make_mut(&mut self.dead_letter_ids).insert(id);

@@ -122,6 +122,9 @@ impl<T: 'static, S> KafkaTyped<T, S> {
     /// By default, a topic's reader schema is the newest version of its subject at the job's first start. Later versions
     /// add their new fields to it, and never change the name or the unit of a field that it has.
     ///
+    /// The subject is `<topic>-value`, or `<topic>-key` for keys. If it does not exist, the default starts as the schema of
+    /// the first record. References to soft-deleted subjects still work.
+    ///
     /// # Errors
     /// The text is not an Avro schema.
     pub fn reader_schema(self, text: &str) -> Result<Self, Cause> {

@@ -32,6 +32,9 @@ impl RegistrySchema {
     ///
     /// A key's bytes include its schema id, so another version would move it to another partition. Keys therefore keep the
     /// version that the topic's newest key has.
+    ///
+    /// Without permission to read the topic, keys use the oldest version that differs from the newest only in comments. To
+    /// change the key's schema on purpose, name it with [`RegistrySchema::new`].
     pub fn latest() -> Self {
         Self { text: None, subject: None, references: Vec::new(), registers: false }
     }

@@ -241,6 +241,9 @@ impl KafkaSinkBuilder {
     ///
     /// Without this call, `Job::named` writes rows once, in a Kafka transaction that stays open for the checkpoint. Engines,
     /// half messages, dead letters and later members of a `Composite` then use [`Staging::Topic`].
+    ///
+    /// `Job::new` also stages, unless its sink builder has `direct_commit(true)`. A job can switch between staging and
+    /// direct commits in either direction with work pending.
     #[must_use]
     pub fn staging(mut self, staging: Staging) -> Self {
         self.settings.staging = Some(staging);
@@ -248,7 +251,7 @@ impl KafkaSinkBuilder {
     }
 
     /// Names the sink, if a client has several in one cluster: 1..=24 characters of `A-Z a-z 0-9 _ -`. Never change it
-    /// for an existing job. Default: `main`.
+    /// for an existing job. Default: `main`, or `dead-letters` for a job's dead letters.
     #[must_use]
     pub fn name(mut self, name: &str) -> Self {
         name.clone_into(&mut self.name);
@@ -265,15 +268,29 @@ impl KafkaSinkBuilder {
 
     /// Limits the bytes that one transaction writes, 1..=[`MAX_TRANSACTION_BYTES`]. A job checkpoints early to stay
     /// within it.
+    ///
+    /// Default: 1 GiB.
     #[must_use]
     pub fn max_transaction_bytes(mut self, bytes: u64) -> Self {
         self.settings.max_transaction_bytes = bytes;
         self
     }
 
-    /// Sets the timeout of Kafka transactions, 1 s..=[`MAX_TRANSACTION_TIMEOUT`]. A killed job blocks consumers of its
-    /// topics for this long, unless it restarts. A job that commits directly checkpoints after a third of it. Transactions
-    /// that cannot be shortened get more time automatically.
+    /// Sets the timeout of Kafka transactions, 1 s..=[`MAX_TRANSACTION_TIMEOUT`]. Default: one minute.
+    ///
+    /// A killed job blocks consumers of its topics until it restarts, or until this time has passed since its transaction
+    /// began. The brokers take up to 10 seconds more to notice
+    /// (`transaction.abort.timed.out.transaction.cleanup.interval.ms`).
+    ///
+    /// A job that commits directly checkpoints after a third of the timeout, even if its `checkpoint_interval` is longer.
+    ///
+    /// Some checkpoints cannot end early, such as one that holds a large source transaction. After two timeouts in a row,
+    /// the sink uses twice the time that the last attempt took. A killed job then blocks consumers for that longer time. The
+    /// next short checkpoint restores this setting. If the brokers' `transaction.max.timeout.ms` is too short for the
+    /// checkpoint, the job stops.
+    ///
+    /// A job that is killed during a commit can delay the restart of another job with the same [`prefix`](Self::prefix), by
+    /// at most its timeout. Running jobs are not delayed.
     #[must_use]
     pub fn transaction_timeout(mut self, timeout: Duration) -> Self {
         self.settings.transaction_timeout = timeout;
@@ -282,6 +299,8 @@ impl KafkaSinkBuilder {
 
     /// Sets the retention that the staging topic must have, from one minute to ten years. It must exceed any outage of
     /// the job or its coordinator.
+    ///
+    /// Default: seven days.
     #[must_use]
     pub fn min_retention(mut self, retention: Duration) -> Self {
         self.settings.min_retention = retention;
@@ -291,6 +310,8 @@ impl KafkaSinkBuilder {
     /// Sets how often finished rows are deleted from the staging topic, up to [`MAX_SWEEP_EVERY`]; zero sweeps after
     /// each commit. A pending sweep also runs when the Tokio runtime shuts down. Deletion stops at the oldest
     /// unfinished transaction in the partition. Without the DELETE permission, rows stay until retention removes them.
+    ///
+    /// Default: one minute.
     #[must_use]
     pub fn sweep_every(mut self, time: Duration) -> Self {
         self.settings.sweep_every = time;
@@ -302,6 +323,8 @@ impl KafkaSinkBuilder {
     ///
     /// By default the sink logs a warning and publishes the record with the current time, keeping the original in
     /// [`ORIGINAL_TIMESTAMP_HEADER`](crate::ORIGINAL_TIMESTAMP_HEADER). With `true`, the job stops until the limit is raised.
+    ///
+    /// The default also applies to staged records within a minute of expiry. The header's name is `ratified.timestamp`.
     #[must_use]
     pub fn strict_timestamps(mut self, is_strict: bool) -> Self {
         self.settings.strict_timestamps = is_strict;

@@ -97,6 +97,8 @@ impl<T> KafkaJsonSink<T, KafkaSinkBuilder> {
 
     /// Like [`key`](Self::key), for records that may have none. A [`KafkaEvent`](crate::KafkaEvent) keeps its key, also
     /// as a tombstone, with `.optional_key(|event| event.key.clone())`.
+    ///
+    /// To relay tombstones, read `json::<Option<T>>().with_metadata()` and change each event's value with `KafkaEvent::map`.
     #[must_use]
     pub fn optional_key<K: Into<Bytes>>(mut self, key: impl Fn(&T) -> Option<K> + Send + Sync + 'static) -> Self {
         self.format.key = Some(Arc::new(move |value| Ok(key(value).map(Into::into))));

@@ -76,6 +76,44 @@ pub(crate) use self::{names::is_topic, shared::SharedClients};
 const PRODUCER_THREADS: usize = 5;
 
 /// Writes records to Kafka topics exactly once. See the [crate documentation](crate).
+///
+/// # Partitions
+///
+/// A record's partition is chosen when the record is written. Keys are hashed as in the Java producer, and records without a
+/// key are spread round-robin. Added partitions are used within about a second.
+///
+/// # Rejected records
+///
+/// A record is a dead letter if it:
+///
+/// - is too large;
+/// - lacks a key, and the topic is compacted;
+/// - has a timestamp out of range, a negative partition or over 1,000 headers.
+///
+/// With compression, a value of up to 64 MiB is accepted if its compressed size plus 25% fits `max.message.bytes`.
+///
+/// A broker can still reject a batch, for example after a topic's limit was lowered. The job then aborts the Kafka
+/// transaction and searches the checkpoint for the record. A missing topic, partition or permission stops the job.
+///
+/// # Lost output
+///
+/// The job stops if an output topic was recreated. It also stops if a partition ends before the job's records, as it can
+/// after an unclean leader election. Retention and compaction do not count as a loss.
+///
+/// The sink checks this at startup and before each commit. It omits the check if the last one is under a second old and the
+/// commit's records directly follow the earlier ones.
+///
+/// The check covers up to 1,000 partitions. It misses a truncated partition that other producers have already refilled.
+/// Topics of dead letters are not checked.
+///
+/// # Markers
+///
+/// The sink creates its internal topics once the job has passed its startup checks. If a broker policy rejects a setting,
+/// the sink omits it, logs a warning and checks the resulting topic. Only a sink that stages in a topic creates or checks
+/// `<prefix>.staging`.
+///
+/// A repeated commit is recognised after any number of later commits, until its client has also aborted 1,024 later
+/// transactions.
 #[derive(Clone)]
 pub struct KafkaSink {
     settings: Arc<Settings>,

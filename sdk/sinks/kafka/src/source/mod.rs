@@ -115,6 +115,42 @@ const SMALL_BUFFERS: [(&str, &str); 3] =
 /// }
 /// # Ok(()) }
 /// ```
+///
+/// # Checks
+///
+/// The source verifies batch checksums. At startup, it compares each partition's last processed record and leader epoch with
+/// the log. Records that expire unread stop the job even in a partition that was empty at the first start.
+///
+/// # Dead letters
+///
+/// A dead letter's position has the form `orders-3@120`, and its content is the record's value. Its reason ends with the
+/// record's other parts, which `DeadLetter::metadata` returns. Bytes that are not text start with `base64:`.
+///
+/// ```text
+///  | metadata: {"key":"k7","headers":[["trace","abc"]],"timestamp_ms":1718000000000}
+/// ```
+///
+/// # Commands
+///
+/// - `seek --to start`, `end` or a time moves every partition. It also replaces a position from another topic, cluster or
+///   split.
+/// - `seek --to orders:0=120,orders:1=98` sets the next offsets of these partitions, and leaves the others.
+/// - `seek --to committed` continues after a [`KafkaGroup`](crate::KafkaGroup) job of the same name.
+/// - `accept` continues after expired records, or at the start of a recreated topic. A truncated partition stays at its
+///   offset, or moves to its end if that is earlier. Records that were produced after the truncation and lie before that
+///   point are not read.
+/// - `redrive` restores the key, headers and timestamp from the letter's reason. If the reason lacks them, it reads them
+///   from the topic, and reports a record that has expired.
+/// - `reset` also deletes the group's offsets. Without that permission, it marks them as obsolete.
+///
+/// `kafka-consumer-groups.sh --reset-offsets` does not move a job. Before the job overwrites such offsets, it logs a warning
+/// with the `seek` command that applies them.
+///
+/// # Lag
+///
+/// `ratified_sdk_source_lag_records` counts the offsets after the last published commit, including transaction markers. It
+/// is measured on a separate connection, so it rises while the sink is blocked. While there is lag,
+/// `ratified_sdk_source_lag_seconds` is the age of the last record read.
 pub struct KafkaSource {
     pub(crate) settings: Settings,
     readers: Vec<TopicReader>,
@@ -292,6 +328,8 @@ impl KafkaSource {
 
     /// Reads only the partitions where `partition % splits == split`. Never change `splits` for an existing job.
     ///
+    /// A split has at most 1,000 partitions. Run each split under its own client name.
+    ///
     /// # Errors
     /// [`KafkaError::OutOfBounds`] if there is no such split.
     pub fn split(mut self, split: u32, splits: u32) -> Result<Self, KafkaError> {
@@ -338,6 +376,9 @@ impl KafkaSource {
 
     /// Like [`accept_loss`](Self::accept_loss), but only at the position that an error has named, so a later loss stops
     /// the job again. Can be repeated.
+    ///
+    /// This replaces the command `accept` in a program without commands. Unlike that command, it reads a truncated partition
+    /// again from its earliest offset.
     #[must_use]
     pub fn accept_loss_at(mut self, position: impl Into<String>) -> Self {
         self.settings.accepted_losses.insert(position.into());

@@ -1,7 +1,7 @@
 //! Positions of a consumer group's partitions that are committed together.
 //!
 //! For one *turn*, the client of a *lead* partition commits the offsets of its *followers* with its own. A follower's
-//! client names the lead and the turn, and keeps the offset at which the turn began. `docs/internals/kafka-groups.md` has
+//! client names the lead and the turn, and keeps the offset at which the turn began. The module `group::turns` has
 //! the protocol.
 
 use std::{collections::BTreeMap, sync::Arc};

@@ -1,4 +1,46 @@
-//! A compare-and-set on a topic. `docs/internals/pulsar.md` has the protocol.
+//! A compare-and-set on a topic.
+//!
+//! A Pulsar coordinator forgets a transaction when it ends. A repeated commit then gets `TransactionNotFound`, as does the
+//! commit of a transaction that timed out. This is the problem of PIP-255. Producer deduplication does not solve it: it is
+//! off by default, forgets idle producers, and drops a retried batch with a receipt.
+//!
+//! `PulsarSink` is a `DirectSink`, so it must commit rows together with a compare-and-set of a marker. Pulsar has no such
+//! operation. This module builds it from one unpartitioned topic per client, which has three kinds of message:
+//!
+//! - An *intent* is written outside the transaction, before its first row. It announces the transaction's id, so that a
+//!   successor can abort the transaction.
+//! - A *marker* is written inside the transaction. It is the new value.
+//! - A *barrier* is written outside any transaction. A broker holds readers back at an open transaction, so receiving the
+//!   barrier proves that all earlier markers are final.
+//!
+//! # Protocol
+//!
+//! To commit, a writer:
+//!
+//! 1. reads up to its own intent, and aborts every unresolved transaction with an earlier one;
+//! 2. appends a barrier and then its marker;
+//! 3. reads up to the barrier;
+//! 4. commits if the last marker that it read is the expected one, and aborts otherwise.
+//!
+//! Of two writers, the one with the later intent ends the other's transaction before it reads the value. So at most one
+//! commits on top of any value. After any error, the SDK aborts the announced transaction and reads the marker, which gives
+//! the outcome. A reader that is held back for three seconds aborts the transaction in its way.
+//!
+//! A broker does not record an abort on a partition that has had no transactional message. A late message of that
+//! transaction then holds readers back until a later transaction of the same coordinator ends there. So all writers of a
+//! topic choose the same coordinator, and a marker reader that is held back also ends an empty transaction.
+//!
+//! Each producer has a new name and never reuses a sequence id. A receipt with the id `-1:-1` means that the broker dropped
+//! the message as a duplicate, and fails the transaction.
+//!
+//! # Retention
+//!
+//! A marker holds the whole state, so the subscription `ratified-markers` is acknowledged up to just before the intent of
+//! the last commit. The subscription also keeps the broker from deleting the idle topic. If the marker is missing or older
+//! than the job's last commit, the continuity check stops the job.
+//!
+//! A marker also has the creation time of each output partition that has rows. Another time means that the partition was
+//! recreated.
 
 use std::{sync::Arc, time::Duration};
 

@@ -51,6 +51,15 @@ struct Settings {
 
 /// Writes to an existing topic exactly once. Pass it to `Job::named`, or call [`write_ahead`](Self::write_ahead) for an
 /// engine, half messages or dead letters.
+///
+/// By default, a job commits when it has caught up, at most ten times a second. Under a backlog, it commits once a second.
+/// While the topic's backlog quota blocks producers, the job waits.
+///
+/// Added partitions are used within 10 seconds. Keys then move, as with any Pulsar producer. If a partition that the job has
+/// written to is deleted and recreated, the job stops. The command `accept` continues without the lost output.
+///
+/// A tombstone is `None` of an `Option<T>`. To relay it with its key, read `PulsarEvent<Option<T>>` and set
+/// [`metadata`](Self::metadata).
 #[must_use]
 pub struct PulsarSink<R> {
     settings: Settings,
@@ -74,6 +83,15 @@ impl<R: Serialize> PulsarSink<R> {
     ///
     /// A topic without a schema gets JSON, and a JSON schema that is derived from the first records if they are structs.
     /// JSON with a NaN or an infinity is rejected.
+    ///
+    /// A JSON schema allows additional fields in a record.
+    ///
+    /// A derived schema lets typed consumers subscribe. It has the fields that the first records reveal, so it omits maps,
+    /// variants with data, and options that are `None`. For an exact schema, set [`schema`](Self::schema).
+    ///
+    /// If a later batch does not fit a derived schema, the sink offers the broker a new version. A message that fits no
+    /// version stops the job where schemas are enforced. Elsewhere the sink logs a warning and writes it without a schema
+    /// version, as Apache's bytes producer does.
     ///
     /// # Errors
     /// The topic's name is invalid.
@@ -160,12 +178,14 @@ impl<R> PulsarSink<R> {
     }
 
     /// Sets how keys choose partitions. Default: [`Hashing::JavaString`].
+    ///
+    /// Choose Murmur3 if the topic's other producers use `Murmur3_32Hash`.
     pub fn hashing(mut self, hashing: Hashing) -> Self {
         self.settings.hashing = hashing;
         self
     }
 
-    /// Compresses each batch. Default: none.
+    /// Compresses each batch with LZ4, zlib, Zstandard or Snappy. Default: none.
     pub fn compression(mut self, compression: Compression) -> Self {
         self.settings.compression = compression;
         self

@@ -43,6 +43,39 @@ const MAX_READ_BYTES: u64 = 1 << 20;
 const IDLE_WAIT: Duration = Duration::from_millis(100);
 
 /// Reads the committed messages of all partitions of a topic, in order within each.
+///
+/// A delayed message is read at once, and its delivery time is part of its metadata. A new job on a compacted topic also
+/// gets the keys whose original messages are gone. A dead letter keeps its message's key and properties.
+///
+/// Chunks are joined into messages of up to 256 MiB. The job's sink may have a lower limit: a `FileSink` takes 64 MiB by
+/// default.
+///
+/// The job acknowledges each commit, so the subscription's backlog is the job's lag. The lag is also exported in bytes and
+/// seconds. Resetting the subscription or clearing its backlog does not move the job, which reads the skipped messages if
+/// they still exist. The job waits while a topic moves or a broker restarts.
+///
+/// # Commands
+///
+/// | Command | Effect |
+/// |---|---|
+/// | `accept` | Gives up the missing messages, and continues with the oldest unread ones |
+/// | `seek --to start`, `end` or a time | Moves all partitions |
+/// | `seek --to 0=12:3,2=14:0` | Sets the next `LEDGER:ENTRY` of some partitions, up to their end |
+/// | `reset` | Also deletes the job's subscription and marker topic |
+///
+/// # Deleted ledgers
+///
+/// Pulsar keeps no record of skipped or expired messages once their ledger is deleted and the topic has moved. If the ledger
+/// of the job's position is deleted while the job is down, the source decides as follows:
+///
+/// - The job stops if the backlog was cleared, even an empty one, or has visibly expired. `accept` then reads every unread
+///   message that still exists.
+/// - The job stops if it was down for longer than the topic's TTL or age quota, and the topic has moved more than once. If
+///   nothing was produced meanwhile, `accept` loses nothing.
+/// - The job cannot notice that somebody ran `expire-messages` on its subscription, if the topic has moved since. The same
+///   holds for a TTL that was set and removed again. The job continues.
+///
+/// A retention policy that outlasts the job's downtime prevents a loss in all these cases.
 #[must_use]
 pub struct PulsarSource<T> {
     client: Arc<Client>,
@@ -163,6 +196,8 @@ impl<T> PulsarSource<T> {
 
     /// Names the subscription that retains unread messages. Nothing else may use it, and it must never change. Default:
     /// `ratified-` and the job's name. `Job::new` needs this.
+    ///
+    /// A new job does not start on a subscription that another job relies on, until the command `accept` takes it over.
     pub fn subscription(mut self, name: &str) -> Self {
         let plain: String =
             name.chars().map(|c| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '_' }).collect();
@@ -177,7 +212,7 @@ impl<T> PulsarSource<T> {
         self
     }
 
-    /// Ends once the messages that exist at the start have been read.
+    /// Ends once the messages that exist at the start have been read, or before an open transaction.
     pub fn until_end(mut self) -> Self {
         self.is_bounded = true;
         self

@@ -1,4 +1,21 @@
 //! A partition and the job's subscription to it, and the proof that nothing unread is gone.
+//!
+//! A position has the ledger, entry and batch index of each partition. The source is the Exclusive consumer of the job's
+//! subscription, and acknowledges each commit. A new copy of the job disconnects a frozen one by resetting the subscription
+//! to its own position.
+//!
+//! While the subscription is at the job's position, nothing is lost. If it is ahead, a reader starts **at** the last entry
+//! that the job has read. The reason is that a reader that requests a deleted entry silently starts at a later one. If that
+//! entry arrives, the source moves the subscription back. A running source makes the same check at each gap in the ids.
+//!
+//! If the entry does not arrive, `Cursor::loss` decides. A broker moves an idle subscription to each new ledger, which looks
+//! the same as a backlog that was cleared and deleted. So every acknowledgement sets the subscription property `ratified`.
+//! The broker's own move keeps that property. Clearing, skipping, resetting and eviction erase it.
+//!
+//! Expiry keeps the property, and its counters end when the topic is unloaded. A position that is younger than the TTL has
+//! lost nothing. For an older one, the source needs the version of the ledger list (`internal-info`), which it stores while
+//! a partition with a TTL is idle. Deleting a newer message takes two versions: one that starts a new ledger and one that
+//! removes the old. A difference of one, which a restart causes, therefore proves that nothing is gone.
 
 use std::{
     sync::Arc,

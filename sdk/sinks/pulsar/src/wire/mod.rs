@@ -2,6 +2,10 @@
 //!
 //! Nothing here reconnects or resends. After an error, the owner of a producer or consumer drops it and starts again from
 //! a known state, so no message is repeated behind its back.
+//!
+//! Only the message types come from `magnetar-proto`. This client sends each transaction command to the broker that hosts
+//! the transaction's coordinator, and keeps the broker's error codes. `magnetar-driver` 1.7.4 does neither, and the `pulsar`
+//! crate has no transactions.
 
 pub(crate) mod batch;
 mod client;

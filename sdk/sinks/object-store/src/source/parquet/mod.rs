@@ -35,6 +35,33 @@ use crate::arrow::row::json_rows;
 ///
 /// It treats files as a [`DirectorySource`] does: each is read once, whatever its name, and may be removed once it is
 /// loaded. Hive partitions in the paths become text columns, which a sink converts to the types of its own.
+///
+/// # Files
+///
+/// - Every name that starts with `.` or `_` is skipped.
+/// - A file without a footer counts as an upload, and waits for `settle_time`. If the source names only that file, it is an
+///   error at once.
+/// - A wrong page checksum or row count stops the job. Restore the file that the error names, and the job continues in it.
+/// - A Parquet file cannot grow. A replacement with another first row is a new delivery, and is read in full.
+/// - A replacement with the same first row stops the job, even if it only adds columns, unless `on_rewrite` is `ReadAgain`.
+///
+/// # Batches
+///
+/// A batch has about 512 KiB of decoded values, or 1 KiB per column if that is more. The reader also holds one page of each
+/// column.
+///
+/// | In the file or its path | In the batch |
+/// |---|---|
+/// | A directory such as `day=2026-01-01` | A text column, unless the file has a column of that name |
+/// | `INT96`, as Spark writes it | A timestamp in UTC, in microseconds. It can also fill a column without a zone |
+/// | `INT96` of another writer | The same, but in nanoseconds if all times of the file are in the years 1678 to 2261 |
+/// | `INTERVAL` | `Interval(MonthDayNano)` |
+/// | `ENUM` | Text |
+///
+/// If the source's own path spells out a partition directory, a sink without that column leaves it out.
+///
+/// A dead letter holds its row as a JSON object, and the schema, so `redrive` does not need the file. A schema of more than
+/// about 500 columns is left out, and `redrive` then reads it from the file.
 pub struct ParquetSource {
     path: PathBuf,
     files: DirectorySource<RecordBatch>,
