@@ -36,6 +36,8 @@ use ratified_runtime::{
 /// # }
 /// ```
 ///
+/// With up to 500 inputs, one run restarts after every input. The other runs take 12 checkpoints.
+///
 /// # Errors
 /// The job failed, or wrote something else after a crash. The message shows the difference.
 pub async fn check_job<J, R>(

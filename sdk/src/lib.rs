@@ -104,6 +104,23 @@ pub mod embedded {
 }
 
 /// Jobs that take their own checkpoints: a source, a transform and a sink. Start with [`Job`](job::Job).
+///
+/// # Compiler errors
+///
+/// * `Serialize` or `Deserialize` is not implemented for your type: the sink or the source needs it. Add the `derive`.
+/// * The same message for an error type: a function in `map` returns a `Result`. Use `try_map(|x| Ok(f(x)?))`.
+/// * The same message for an `async` block: a function in `map` is async. Use `map_async`.
+/// * Type annotations needed at a source: name the record type, as in `CsvSource::<Order>::new(path)`.
+/// * Type annotations needed in `partition_by`: name the closure's argument type, as in `|order: &Order|`.
+/// * Type mismatch resolving `Record`: the sink expects another type than the last step emits. Change the step, or the argument
+///   of `partition_by`.
+/// * No method `parse`: another step precedes it. Move it first, or reject the input in `try_map`.
+/// * No method `state_dir` or `dead_letters`: the call precedes `sink`. Move it after `sink`.
+/// * Expected `Box<dyn Error>`, found `Error` of anyhow: call `.errors::<anyhow::Error>()` before the step.
+/// * Lifetime may not live long enough, in `parse`: that step borrows its input. Clone the value, or use `try_map`.
+/// * `&str` is not a sink: `dead_letters` needs a sink, such as `FileSink::json("rejects")`.
+/// * `FileSource<_>: From<&str>` is not satisfied: `DirectorySource` needs a format. Write
+///   `DirectorySource::new(CsvSource::<Order>::new("inbox/*.csv"))`.
 pub mod job {
     #[cfg(feature = "postgres")]
     pub use ratified_postgres::{PostgresPosition, PostgresSource};

@@ -241,6 +241,10 @@ pub enum Certainty {
 
 /// The subject of a permanent error from a [`SinkWriter`](crate::SinkWriter). It determines how a
 /// [`Job`](crate::job::Job) reacts.
+///
+/// A sink should state the scope. With an unknown scope, the job bisects the checkpoint in transactions that it aborts. If 1%
+/// of the records are bad, that sends each record up to about 30 times, and commits in smaller pieces. A sink avoids both by
+/// implementing [`try_write`](crate::SinkWriter::try_write).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorScope {
@@ -252,7 +256,8 @@ pub enum ErrorScope {
     Reference,
     /// The size of the transaction: too many files, parts or bytes. The job takes an earlier checkpoint.
     Capacity,
-    /// The sink itself: a missing table, a broken trigger, a permission. The job stops.
+    /// The sink itself: a missing table, a broken trigger, a permission. The job stops. If only one input fails in
+    /// this way, the error names it.
     Sink,
     /// Not stated. The job bisects the checkpoint to find out.
     Unknown,
@@ -262,6 +267,9 @@ pub enum ErrorScope {
 ///
 /// `?` converts an [`std::io::Error`] by its kind. A wrong permission, path or argument is [`SinkError::unusable`], and any
 /// other kind is an indeterminate [`SinkError::Retry`].
+///
+/// The permanent kinds are permission denied, a read-only file system, invalid input, not a directory and similar. Each
+/// constructor accepts any error or string.
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
 pub enum SinkError {

@@ -135,6 +135,8 @@ pub trait SinkHarness: Send + Sync {
 
     /// Returns the records that a reader sees now, in order and including duplicates.
     ///
+    /// A test table therefore needs a column that records the order of insertion, and no unique key that would hide duplicates.
+    ///
     /// # Errors
     /// Any error fails the check.
     async fn visible(&self, at: &Self::Location) -> Result<Vec<u64>, HarnessError>;
@@ -182,6 +184,9 @@ pub trait SinkHarness: Send + Sync {
 /// A child runs the current test again, from its first line up to the check. It then calls only
 /// [`instance_at`](Self::instance_at) and [`record`](SinkHarness::record). Keep the code before the check cheap, and
 /// start servers on the first call of [`fresh`](SinkHarness::fresh).
+///
+/// This works under `cargo test` and nextest, and in a `main` function. For a server, keep it in a `LazyLock`, and let `fresh`
+/// create a new database or key prefix. Put that name, the URL and any spool directory in the `Address`.
 #[async_trait]
 pub trait KillHarness: SinkHarness {
     /// Identifies a destination across processes, as a path or a URL does.
@@ -199,6 +204,28 @@ pub trait KillHarness: SinkHarness {
 
 /// Runs [`run_kills`], [`run_cancellations`], [`run_optional_methods`] and [`run_all`], in this order. If the sink has
 /// a [direct writer](TwoPhaseSink::direct_writer), the report ends with [`run_direct_kills`] and [`run_direct`].
+///
+/// It calls `fresh` for every interruption, so expect seconds for a local sink and longer for a server. The `killed_*` checks
+/// try the first 100 writing system calls of a sink call, and sample later ones. They do not interrupt a single system call.
+///
+/// Print the report to see which checks were skipped:
+///
+/// | Check | Skipped when |
+/// |---|---|
+/// | `cancelled_*` | The calls never await. The kills cover blocking code |
+/// | `killed_*` | The system does not allow `ptrace`, or the calls make no writing system call |
+/// | `write_error_surfaces_at_pre_commit` | The harness has no `break_medium` |
+/// | `try_write_stages_all_or_nothing` | The harness has no `invalid_record`, or the sink has no `try_write` |
+/// | Checks of `list_visible`, `write_borrowed` and `undo_write` | The sink does not implement the method |
+///
+/// A failure names the check, the interruption and the result:
+///
+/// ```text
+/// failed killed_commit_publishes_once: the first commit was killed before its write 3 (openat that creates or truncates);
+/// after recovery, [3, 4, 10001, 10002, 3, 4, 10001, 10002] are visible, expected [3, 4, 10001, 10002]
+/// ```
+///
+/// Each check is also a public function, so you can repeat one while you fix the sink.
 pub async fn run_every_mode<H: KillHarness>(harness: &H) -> Report {
     // Kills come first, because each child repeats the code before its check.
     let mut report = run_kills(harness).await;

@@ -43,7 +43,7 @@ pub struct ApiOptions {
     /// The timeout of one attempt, excluding any long-poll wait. With several URLs, the client probes `/healthz` after
     /// a tenth of this time, and fails over if the probe gets no response within a further fifth.
     pub request_timeout: Duration,
-    /// How long a request is retried. `commit`, `abort` and `ack` are retried indefinitely.
+    /// How long a request is retried; 60 s by default. `commit`, `abort` and `ack` are retried indefinitely.
     pub call_deadline: Duration,
     /// The delays between attempts.
     pub delays: RetryDelays,
@@ -94,6 +94,9 @@ impl ApiOptions {
     }
 
     /// Enables or disables batching of concurrent calls.
+    ///
+    /// Concurrent calls go through `POST /v1/batch`. A lone call is sent immediately. Another request starts when 16 calls are
+    /// waiting or one has taken 250 ms, with at most four in flight.
     #[must_use]
     pub fn gather(mut self, gather: bool) -> Self {
         self.gather = gather;
@@ -137,6 +140,14 @@ impl ApiOptions {
 ///   the required permission.
 /// * Codes and states from a newer coordinator become [`ratified_protocol::Told::Unknown`] and are handled by HTTP
 ///   status.
+///
+/// Responses 408 and 425 are retried like 429. Any other 4xx from the coordinator itself fails the call. An unknown state never
+/// counts as an outcome.
+///
+/// # Failover
+/// A 429 does not move a request to the next URL. A coordinator that responds to neither a request nor `/healthz` within three
+/// tenths of `request_timeout` (10 s) is avoided for at least 60 s. The client follows `Ratified-Owner`, but never from `https`
+/// to `http`.
 #[derive(Clone)]
 pub struct CoordinatorApi {
     endpoints: Arc<Endpoints>,
@@ -154,6 +165,9 @@ impl std::fmt::Debug for CoordinatorApi {
 
 impl CoordinatorApi {
     /// Creates a client for one `http` or `https` URL, or a comma-separated list. Does not connect yet.
+    ///
+    /// It reads no credentials from the environment. For a secured coordinator, pass
+    /// `ApiOptions::default().credential(Credential::token_file(path))` to [`Self::with_options`].
     ///
     /// # Errors
     /// [`ApiError::Setup`] if a URL is invalid.

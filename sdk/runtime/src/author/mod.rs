@@ -42,6 +42,174 @@
 //!     }
 //! }
 //! ```
+//!
+//! # A complete sink
+//!
+//! This sink stages a text file per transaction, and publishes it with a rename. Running the program tests the sink, with no
+//! coordinator. It needs the `testkit` feature, `async-trait`, `tempfile` and `tokio`.
+//!
+//! ```rust
+//! use std::{fs, io::{self, ErrorKind::NotFound, Write}, path::{Path, PathBuf}};
+//!
+//! use async_trait::async_trait;
+//! use ratified::{
+//!     ClientName, Committed, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext, TxnId,
+//!     author::{lost, sync_dir},
+//!     testkit::{HarnessError, KillHarness, SinkHarness, run_every_mode},
+//! };
+//!
+//! #[derive(Clone)]
+//! struct TextSink { dir: PathBuf }
+//!
+//! impl TextSink {
+//!     fn path(&self, txn: &TxnContext, extension: &str) -> PathBuf {
+//!         self.dir.join(format!("{}.{}.{extension}", txn.txn_id, txn.client))
+//!     }
+//!
+//!     // A failed sync is permanent: a retry could succeed without writing anything.
+//!     fn sync(&self) -> Result<(), SinkError> {
+//!         sync_dir(&self.dir).map_err(SinkError::unusable)
+//!     }
+//! }
+//!
+//! fn file_names(dir: &Path) -> io::Result<Vec<String>> {
+//!     fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into())).collect()
+//! }
+//!
+//! #[async_trait]
+//! impl TwoPhaseSink for TextSink {
+//!     type Record = String;
+//!     type Handle = (); // The client and transaction id are enough to find the file.
+//!     type Writer = Writer;
+//!     type Committer = Self;
+//!
+//!     async fn writer(&self) -> Result<Writer, SinkError> {
+//!         Ok(Writer { sink: self.clone(), text: String::new() })
+//!     }
+//!
+//!     async fn committer(&self) -> Result<Self, SinkError> {
+//!         Ok(self.clone())
+//!     }
+//! }
+//!
+//! struct Writer { sink: TextSink, text: String }
+//!
+//! #[async_trait]
+//! impl SinkWriter for Writer {
+//!     type Record = String;
+//!     type Handle = ();
+//!
+//!     async fn begin(&mut self, _: &TxnContext) -> Result<(), SinkError> {
+//!         self.text.clear();
+//!         Ok(())
+//!     }
+//!
+//!     async fn write(&mut self, _: &TxnContext, _: &mut (), lines: Vec<String>) -> Result<(), SinkError> {
+//!         self.text.extend(lines.into_iter().map(|line| line + "\n"));
+//!         Ok(())
+//!     }
+//!
+//!     async fn pre_commit(&mut self, txn: &TxnContext, _: &mut ()) -> Result<(), SinkError> {
+//!         let mut file = fs::File::create(self.sink.path(txn, "staged"))?;
+//!         file.write_all(self.text.as_bytes())?;
+//!         file.sync_all().map_err(SinkError::unusable)?;
+//!         self.sink.sync()
+//!     }
+//! }
+//!
+//! #[async_trait]
+//! impl SinkCommitter for TextSink {
+//!     type Handle = ();
+//!
+//!     async fn commit(&self, txn: &TxnContext, _: &()) -> Result<Committed, SinkError> {
+//!         let published = self.path(txn, "txt");
+//!         let result = match fs::rename(self.path(txn, "staged"), &published) {
+//!             Ok(()) => Committed::Now,
+//!             Err(error) if error.kind() != NotFound => return Err(error.into()),
+//!             // Only the published file proves an earlier commit.
+//!             Err(_) if published.try_exists()? => Committed::Already,
+//!             Err(_) => return Err(lost(&published.display())),
+//!         };
+//!         self.sync()?;
+//!         Ok(result)
+//!     }
+//!
+//!     async fn abort(&self, txn: &TxnContext, _: Option<&()>) -> Result<(), SinkError> {
+//!         match fs::remove_file(self.path(txn, "staged")) {
+//!             Err(error) if error.kind() != NotFound => Err(error.into()),
+//!             _ => self.sync(),
+//!         }
+//!     }
+//!
+//!     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
+//!         let suffix = format!(".{client}.staged");
+//!         Ok(file_names(&self.dir)?.iter().filter_map(|name| name.strip_suffix(&suffix)?.parse().ok()).collect())
+//!     }
+//! }
+//!
+//! // The rest tests the sink.
+//! struct Harness;
+//!
+//! #[async_trait]
+//! impl SinkHarness for Harness {
+//!     type Sink = TextSink;
+//!     type Location = tempfile::TempDir;
+//!
+//!     async fn fresh(&self) -> Result<Self::Location, HarnessError> {
+//!         Ok(tempfile::tempdir()?)
+//!     }
+//!
+//!     async fn instance(&self, at: &Self::Location) -> Result<TextSink, HarnessError> {
+//!         self.instance_at(self.address(at)).await
+//!     }
+//!
+//!     fn record(&self, number: u64) -> String {
+//!         number.to_string()
+//!     }
+//!
+//!     // Read the output as a consumer would.
+//!     async fn visible(&self, at: &Self::Location) -> Result<Vec<u64>, HarnessError> {
+//!         let mut names = file_names(at.path())?;
+//!         names.sort();
+//!         let mut text = String::new();
+//!         for name in names.iter().filter(|name| name.ends_with(".txt")) {
+//!             text += &fs::read_to_string(at.path().join(name))?;
+//!         }
+//!         Ok(text.lines().map(str::parse).collect::<Result<_, _>>()?)
+//!     }
+//! }
+//!
+//! #[async_trait]
+//! impl KillHarness for Harness {
+//!     type Address = PathBuf;
+//!
+//!     fn address(&self, at: &Self::Location) -> PathBuf {
+//!         at.path().to_owned()
+//!     }
+//!
+//!     async fn instance_at(&self, dir: PathBuf) -> Result<TextSink, HarnessError> {
+//!         Ok(TextSink { dir })
+//!     }
+//! }
+//!
+//! #[tokio::main] // In your crate: #[tokio::test(flavor = "multi_thread")]
+//! async fn main() {
+//!     let report = run_every_mode(&Harness).await;
+//!     println!("{report}");
+//!     report.assert();
+//! }
+//! ```
+//!
+//! # Before production
+//!
+//! * Implement `list_visible`, so that a job detects a rolled-back coordinator and registers itself at its first start.
+//! * Implement `verify_committed` and `claims`, so that a job detects a restored destination and a second copy.
+//! * Implement `fence` if an old process can hold sessions or locks.
+//! * Return the sink's `places` from `capabilities`, so that two sinks in one location are rejected.
+//! * Validate permissions, schemas and records by `pre_commit`. A failure after the decision blocks the job.
+//! * Give every call a timeout.
+//! * Stream large transactions instead of buffering them, and wrap blocking I/O in [`blocking`].
+//! * Start a handle with a [`Version`], so that its format can change.
 
 mod claim_directory;
 #[doc(hidden)]

@@ -9,6 +9,11 @@ use super::{CheckpointHint, Place, services::Services};
 use crate::{error::SinkError, job::StateStore};
 
 /// The properties of a [sink](super::TwoPhaseSink::capabilities).
+///
+/// The defaults suit a sink that only appends.
+///
+/// Three probes guide the job's commands: `has_output`, `has_keyed_output` and `overwrites`. Without them, the job assumes that
+/// a reload duplicates rows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Capabilities {

@@ -20,6 +20,9 @@ const PROBE: &str = "probe";
 ///   [is a decision](Claims::is_decision), it must be durable when it returns.
 ///
 /// Every call is idempotent. [`SinkError::Retry`] is retried, and any other error stops the job.
+///
+/// The testkit checks a sink's store. For a sink without one, it lists the gap in `Report::missing_guarantees` without failing,
+/// and the job's `status` command shows a note.
 #[async_trait]
 #[allow(clippy::missing_errors_doc, reason = "the trait documents the errors of all methods")]
 pub trait ClaimStore: Send + Sync + 'static {

@@ -203,6 +203,37 @@ impl<W> Decider<W> {
 /// A system that can stage data invisibly, keep it across a crash, and make it visible by id.
 ///
 /// To add behaviour to an existing sink, use [`Wrapped`](super::Wrapped), which forwards every optional method.
+///
+/// The module [`author`](crate::author) has a complete example.
+///
+/// # Contract
+///
+/// Several writers may work at once on different transactions. Committers may run beside them, in several processes, and their
+/// calls may be cancelled or repeated. [`SinkWriter`] and [`SinkCommitter`] state the rule for each method.
+///
+/// A process can die, and a call can be dropped, between any two steps of a call. The next owner then calls `committer`,
+/// `fence` and `list_staged`, and finishes the transaction:
+///
+/// | Interrupted call | The next owner calls | Required result |
+/// |---|---|---|
+/// | `begin`, `write`, `pre_commit` | `abort`, without a handle | No record of the transaction is ever visible. |
+/// | `commit` | `commit`, with the handle | Every record is visible once. The result is `Now` or `Already`. |
+/// | `abort` | `abort`, with or without the handle | Nothing is staged under the id. |
+///
+/// In each case, earlier commits and their evidence stay intact, and `list_staged` no longer returns the id. A commit may
+/// publish its records in several steps, provided that a retry completes the remaining ones.
+///
+/// # Errors
+///
+/// | Constructor | Meaning | In `begin`, `pre_commit` | In `commit`, `abort` |
+/// |---|---|---|---|
+/// | `determinate` | Temporary; had no effect | Retried until a deadline | Retried indefinitely |
+/// | `indeterminate` | Temporary; may have had an effect | Stops the writer | Retried indefinitely |
+/// | `rejected` | Permanent | Stops the writer | Stops the job |
+/// | `lost` | Staged or committed data is missing | Stops the writer | Stops the job until a command resolves it |
+///
+/// Any error from `write` stops the writer, and `pre_commit` is never called after it. A job may abort a transaction even after
+/// `pre_commit`, and then create a new writer in the same epoch.
 #[async_trait]
 pub trait TwoPhaseSink: Send + Sync + 'static {
     /// The record type.
@@ -238,9 +269,13 @@ pub trait TwoPhaseSink: Send + Sync + 'static {
     /// * `pre_commit` adds a marker to the transaction and runs deferred checks. Nothing needs to be durable.
     /// * Dropping the writer rolls the transaction back.
     /// * `commit` publishes nothing. It returns `Already` if the marker exists, and [`SinkError::lost`] otherwise.
-    /// * `list_visible` and `verify_committed` use the markers, and must not wait for an open transaction.
+    /// * `abort` succeeds.
+    /// * `list_visible` and `verify_committed` use the markers, and must not wait for an open transaction. `list_staged`
+    ///   and `claims` must not wait either.
     /// * Between `pre_commit` and `decide`, the job lists the [claims](SinkCommitter::claims) and puts a record,
     ///   unless the writer [maintains that record](Decider::with_record).
+    ///
+    /// One committer must serve both direct and staged handles. Its `settle` must fail for a handle of another destination.
     ///
     /// # Errors
     /// As for `writer`.
@@ -454,6 +489,9 @@ pub trait SinkCommitter: Clone + Send + Sync + 'static {
     ///
     /// Return [`Committed::Already`] only with proof from the sink. Data that is neither staged nor published is lost:
     /// return [`SinkError::lost`].
+    ///
+    /// That proof must outlive every possible replay. Keep it for at least the client's newest 64 commits, however old they
+    /// are.
     ///
     /// # Errors
     /// [`SinkError::Retry`] is retried indefinitely. [`SinkError::Rejected`] stops the job and leaves the transaction

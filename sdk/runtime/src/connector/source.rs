@@ -146,6 +146,26 @@ impl PartitionRun {
 ///     }
 /// }
 /// ```
+///
+/// # Optional methods
+///
+/// Declare what else the source supports in [`capabilities`](Self::capabilities). Everything is off by default.
+///
+/// | Method | Implement it to |
+/// |---|---|
+/// | `acknowledge` | Discard records whose output is visible in the sink |
+/// | `check_position` | Fail a bad deploy without disturbing the running copy |
+/// | `describe` | Show positions to operators as text |
+/// | `progress`, `lag_probe` | Report the lag and the bytes read |
+/// | `at_boundary` | Checkpoint only between the source's own transactions |
+/// | `relocate` | Support the commands `seek` and `accept` |
+/// | `can_replay` | Report whether committed input can be read again. Without it, no error calls a reload exact |
+/// | `pass_unreadable` | Support `skip` after `read` has returned `Err(Cause::new(error).at_input(letter))` |
+/// | `parse_letter` | Support `redrive` |
+/// | `release` | Remove a slot or subscription on `reset` |
+/// | `partition_runs` | Apply the dead-letter budget to each topic |
+/// | `record_size`, `split_records` | Count and split a record that holds many rows |
+/// | `copy_record`, `advance` | Support dead letters if a second read can change the order |
 #[async_trait]
 pub trait Source: Send + 'static {
     /// The record type.
@@ -207,6 +227,12 @@ pub trait Source: Send + 'static {
     /// ends a batch at a boundary whenever the batch contains one. A job that is stopped between boundaries discards
     /// everything since its last checkpoint. Declare [`has_boundaries`](SourceCapabilities::has_boundaries) if you
     /// implement this. Default: `true`.
+    ///
+    /// A source with boundaries has these limits:
+    ///
+    /// * A rejection by the sink stops the job until an operator runs `skip`.
+    /// * Steps other than `parse` can reject or retry an input only if the source implements `copy_record`.
+    /// * Each checkpoint must fit the sink's transaction limit.
     fn at_boundary(&self) -> bool {
         true
     }

@@ -26,6 +26,20 @@ const MIN_KEPT_CONCURRENT: usize = 2000;
 const MAX_KEPT: usize = 20_000;
 
 /// Turns a [`DirectSink`] into a [`TwoPhaseSink`].
+///
+/// It keeps one marker per client. Every write replaces the marker by compare-and-set, with a new random revision. A
+/// transaction commits only against the revision that it began with. A job's checkpoint is one transaction.
+///
+/// * If `commit` fails or the job is killed, and the revision is unchanged, `Direct` calls `evict` and replaces the marker. The
+///   marker then gives the final outcome.
+/// * If another process takes the claim, that changes the marker, so the old owner's commit conflicts.
+/// * A claim record that the job writes while its transaction is open commits with that transaction.
+/// * If `target_id` has changed since the last commit, the output is reported as `lost`.
+/// * If the marker is missing or has another id, `settle` fails. It never presumes an abort.
+/// * For a commit that is older than the marker's list, `settle` and `commit` fail.
+/// * `reset` removes the commits and claims from the marker. Delete its row yourself when you retire the job.
+///
+/// Sinks of one client that share a marker table also share its list of commits.
 pub struct Direct<S: DirectSink> {
     pub(super) markers: Arc<Markers<S>>,
     pub(super) write_ahead: Option<WriteAhead<S::Record>>,
@@ -43,6 +57,22 @@ impl<S: DirectSink> Direct<S> {
     /// Records are spooled as JSON and applied after the decision, so only their serialized fields reach the sink.
     ///
     /// A job's first sink still commits directly.
+    ///
+    /// A skipped field, such as `DeadLetter::line`, has its default when it reaches the sink, and `Some(None)` becomes `None`.
+    /// To keep such a field, copy it into a record of your own with `dead_letters_with`. A record that JSON cannot hold fails
+    /// before the decision.
+    ///
+    /// The spool must survive a crash, and every process that may finish a commit must see it. For several hosts, use a shared
+    /// volume or `Spool::store(ObjectStateStore::new(store, "spool"))`. Give all sinks of one database the same spool. Without
+    /// a spool, `writer` fails.
+    ///
+    /// * If two processes apply a commit at once, one replaces the marker. The other commits nothing and returns `Already`.
+    /// * If the spool is missing or corrupt, the result is `Already` if the marker lists the commit, and `lost` otherwise.
+    /// * A record that is rejected after the decision stops the job. The spool is kept, and the next start applies it again.
+    ///   [`trial`](Self::trial) makes that rare.
+    /// * If the sink now reaches another destination, the result is `lost`, and the spool is kept. A destination with the same
+    ///   marker counts as the same, so finish pending commits before you change the table.
+    /// * Before a commit leaves the marker's list, its spool is removed, so it cannot be applied twice.
     #[must_use]
     pub fn write_ahead(mut self, spool: Spool) -> Self
     where
@@ -54,6 +84,11 @@ impl<S: DirectSink> Direct<S> {
 
     /// Writes spooled records to the destination and rolls them back before the decision. A rejected record then fails
     /// the checkpoint, instead of blocking a commit that is already decided. This doubles the writes. Default: `false`.
+    ///
+    /// A trial calls `write` and `flush`, so it finds nothing that only `commit` rejects.
+    ///
+    /// It waits for any lock that the job's own transaction holds. Do not enable it for a second sink in the same SQLite file,
+    /// or for one whose `begin` takes the same named lock.
     #[must_use]
     pub const fn trial(mut self, is_enabled: bool) -> Self {
         self.has_trial = is_enabled;

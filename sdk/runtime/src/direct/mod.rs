@@ -7,6 +7,66 @@
 //!
 //! The sink stores one [`Marker`] per client. The SDK keeps everything else in that marker: the recent commits, the
 //! current owner and the last position. `docs/guides/custom-sinks.md` has a complete example.
+//!
+//! # Why a marker is enough
+//!
+//! A transaction can commit only while the marker is the one that it began with. After a crash or a lost response, the SDK
+//! changes the marker and then reads it. Either the old commit came first and is listed there, or it can never succeed. The
+//! same comparison stops a frozen process that wakes, and a second copy of the job.
+//!
+//! Idempotency keys that expire are not a substitute. A job can be down for longer than any expiry, and would then write its
+//! last checkpoint twice. For the same reason, a marker must have no TTL and must never be evicted.
+//!
+//! # MariaDB and MySQL
+//!
+//! Use InnoDB for the output and the markers. Binary columns make the comparisons exact:
+//!
+//! ```sql
+//! CREATE TABLE IF NOT EXISTS ratified_markers (name VARBINARY(200) PRIMARY KEY, value MEDIUMBLOB NOT NULL) ENGINE = InnoDB;
+//! ```
+//!
+//! * `begin`: `START TRANSACTION` on a new connection, which is the `Transaction`.
+//! * `write`: `INSERT`. Keep the default strict `sql_mode`, so that invalid values are rejected instead of changed.
+//! * `commit`: Without `previous`, `INSERT` the marker; error 1062 is a conflict. Otherwise run
+//!   `UPDATE ratified_markers SET value = ? WHERE name = ? AND value = ?`; zero affected rows are a conflict. Then `COMMIT`.
+//! * `marker`: A plain `SELECT` on another connection, in autocommit mode.
+//!
+//! | Error code | Return |
+//! |---|---|
+//! | 1048, 1062, 1264, 1265, 1292, 1366, 1406, 1452, and 4025 (MariaDB) or 3819 (MySQL) for a `CHECK` | `invalid_record` |
+//! | A lost connection, 1040, 1053, 1205, 1213, 1927 | `indeterminate` |
+//! | Any other | `unusable` |
+//!
+//! Keep `innodb_flush_log_at_trx_commit = 1`, or a crash of the server loses commits. `max_allowed_packet` must hold your
+//! largest `INSERT`, and an `UPDATE` with two marker values. Create tables when you open the sink, because DDL commits an open
+//! transaction.
+//!
+//! To end a frozen owner's session, take a named lock in `begin` with `GET_LOCK(MD5(CONCAT(DATABASE(), '/', ?)), 10)`, where
+//! the parameter is the key. In `evict`, `KILL` the connection that `IS_USED_LOCK` returns for that name.
+//!
+//! To detect a recreated table, keep a random token in the table's `COMMENT` and return it from `target_id`.
+//!
+//! # Redis
+//!
+//! Redis holds no lock before the commit, so the `Transaction` is a `Vec` of buffered records. `marker` is a `GET`. `commit`
+//! runs one script, which compares the marker before it writes:
+//!
+//! ```lua
+//! -- KEYS: the marker, the output. ARGV: the previous value or '', the new value, the records.
+//! if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then return 0 end -- marker.conflict()
+//! local kind = redis.call('TYPE', KEYS[2]).ok
+//! if kind ~= 'list' and kind ~= 'none' then return redis.error_reply('WRONGTYPE the output is not a list') end
+//! for i = 3, #ARGV do redis.call('RPUSH', KEYS[2], ARGV[i]) end
+//! redis.call('SET', KEYS[1], ARGV[2])
+//! return 1
+//! ```
+//!
+//! `WATCH`, `GET`, `MULTI` and `EXEC` on a dedicated connection work too. Redis does not roll back after a failed command, so
+//! validate records in `write`, and check key types before the first write of a script. Set `appendonly yes`, `appendfsync
+//! always` and `maxmemory-policy noeviction`. In a cluster, the marker and the output need the same hash tag.
+//!
+//! Connection errors, `LOADING`, `BUSY`, `OOM` and `READONLY` are `indeterminate`. Other errors, such as `WRONGTYPE`, `NOAUTH`
+//! and `NOPERM`, are `unusable`.
 
 mod adapter;
 mod claims;
@@ -49,6 +109,14 @@ impl Marker<'_> {
 ///
 /// Any call may be cancelled, and several transactions may be open at once. A destination that allows one writer may
 /// make the others wait, but every call needs a timeout, reported as [`SinkError::Retry`].
+///
+/// Never return a connection to a pool with its transaction open.
+///
+/// Each key has one marker, so there is nothing to prune. All sinks and jobs of a database may share one marker table. The SDK
+/// also commits transactions without records, to update a marker. Once per process, it attempts two commits that must conflict,
+/// and stops if either succeeds.
+///
+/// A job never notices a truncated table. Its `reset` command makes it write everything again.
 #[async_trait]
 pub trait DirectSink: Send + Sync + 'static {
     /// The record type.

@@ -37,7 +37,22 @@
 //! * If one [`Half::commit`] of an instance returns before another is called, their messages are published in that order.
 //! * The credential needs `write` on `<group>~*`, and `enlist` and `apply` on the group.
 //!
-//! `docs/guides/half-messages.md` covers takeovers and timeouts.
+//! [`HalfMessagesBuilder`] has the timeouts. A check that finds a committed transaction for a discarded message logs an error
+//! and increments `ratified_sdk_half_contradicted_total`.
+//!
+//! If the sink permanently rejects a committed message, the instance stops and [`HalfMessages::failed`] returns the error. The
+//! message is kept, so fix the sink and open the instance again.
+//!
+//! # Order
+//!
+//! * An instance publishes its messages in the order of their commits, unless those overlap. In Kafka, this holds within a
+//!   partition.
+//! * Overlapping commits, and those of different instances, have no order.
+//! * After a takeover, the sender's decided messages keep their order. Newer messages of other instances, including the
+//!   sender's replacement, can overtake them.
+//! * After a restart under the same name, decided messages precede new ones. The group's oldest 1,000 keep their commit order,
+//!   and the rest follow in the order in which they were sent.
+//! * A message that a check decides is ordered by the time of that check, so it may follow later messages.
 
 mod answer;
 mod apply;

@@ -6,7 +6,16 @@ use thiserror::Error;
 use super::{PositionError, Rejection};
 use crate::{error::Cause, runtime::RuntimeError};
 
-/// Why a job failed. The next run resumes from the last commit.
+/// Why a job failed. The next run resumes from the last commit. The `Display` text contains the remedy.
+///
+/// | Variant | Remedy |
+/// |---|---|
+/// | `TooManyRejected` | Fix the input or the sink, raise the budget, or run `skip` |
+/// | `RestartsExhausted` | Fix the last error that it names |
+/// | `Transform` | Fix the step, let it reject the input, or run `skip`. In a named job, this also reports a panic |
+/// | `Timer` | Fix the timer or the destination |
+/// | `Source`, with `is_lost()` | Restore the expired input, or run `accept` |
+/// | `State` | Migrate the stored state |
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
 pub enum JobError {

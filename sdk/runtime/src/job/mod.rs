@@ -1,7 +1,8 @@
 //! Self-checkpointing jobs: a source, a transform and a sink.
 //!
-//! At each checkpoint, one durable write at the coordinator commits the output together with the source position. A
-//! restarted job resumes from that position.
+//! Each checkpoint commits the output together with the source position. A restarted job resumes from that position.
+//!
+//! Start with [`Job::named`]. [`Pipeline`] has the transforms, and [`JobBuilder`] has the options.
 
 mod api;
 mod batch;

@@ -2,6 +2,10 @@
 //!
 //! The pending store is a hint. The coordinator lists every transaction that its sink has not acknowledged, so losing
 //! the store loses only the ids that never reached the coordinator.
+//!
+//! The default [`MemoryStore`] is lost on exit. An exactly-once job survives that, because `open` returns the unacknowledged
+//! transactions and `list_staged` finds the rest. A [`FileStore`] also remembers the identity of the coordinator's store, and
+//! locks out a second process. A job with a `state_dir` uses one in the subdirectory `pending`.
 
 mod codec;
 mod file;

@@ -274,6 +274,11 @@ impl<S, D> SinkBuilder<S, D> {
 
     /// Allows the client to be created. Set this only for a job's first run: later, an unknown client may mean that the
     /// coordinator lost its store.
+    ///
+    /// An engine can crash after its first barrier and before that checkpoint completes. To let it restart, pass `open` a
+    /// checkpoint number below the first one, such as 0. Alternatively, pass `None` and set `run(id)` to a value that all
+    /// attempts of this submission share. With `None` and no matching `run`, `open` fails with `Rewound`, because the prepared
+    /// transactions could belong to another submission.
     #[must_use]
     pub fn first_start(mut self, is_first: bool) -> Self {
         self.settings.first_start = is_first;
@@ -289,6 +294,8 @@ impl<S, D> SinkBuilder<S, D> {
     }
 
     /// Continues despite [`RuntimeError::SinkAhead`]. The records that are already in the sink will be duplicated.
+    ///
+    /// `accept_unknown_data(true)` accepts every such incident, so set it for one run only.
     #[must_use]
     pub fn accept_unknown_data(mut self, is_accepted: bool) -> Self {
         self.settings.accept_unknown_data = is_accepted;
@@ -313,6 +320,9 @@ impl<S, D> SinkBuilder<S, D> {
 
     /// Continues although the destination has lost commits up to this id. An error about lost output names an id that
     /// covers all commits before it. It is safe to leave configured: the loss of a later commit is reported again.
+    ///
+    /// Copy the id from the error that an operator has read, and convert it with `"...".parse::<ratified::TxnId>()`. Do not
+    /// extract it from the message in code, because message texts may change.
     #[must_use]
     pub fn accept_loss_through(mut self, newest: TxnId) -> Self {
         self.settings.accepted_losses.through = Some(newest);
@@ -336,6 +346,12 @@ impl<S: TwoPhaseSink> SinkBuilder<S, EngineDriven> {
     }
 
     /// The delivery guarantee. Default: exactly once.
+    ///
+    /// `mode(Mode::AtLeastOnce)` publishes at the barrier, without a coordinator transaction. Give it a durable pending store,
+    /// with `pending(ratified::pending::FileStore::new(dir))`. Otherwise data that was staged before a crash is never removed.
+    ///
+    /// That mode takes no claim. It checks the destination only when it opens, against the last exactly-once commit. To switch
+    /// back to exactly once, set `accept_unknown_data(true)` for one run.
     #[must_use]
     pub fn mode(mut self, mode: Mode) -> Self {
         self.driver.mode = mode;
@@ -352,6 +368,8 @@ impl<S: TwoPhaseSink> SinkBuilder<S, EngineDriven> {
 
     /// Allows restoring a checkpoint older than the last commit, which duplicates records. Also skips the check for a
     /// restored sink.
+    ///
+    /// `accept_rewind(true)` accepts every such incident, so set it for one run only.
     #[must_use]
     pub fn accept_rewind(mut self, is_accepted: bool) -> Self {
         self.driver.accept_rewind = is_accepted;
@@ -360,6 +378,9 @@ impl<S: TwoPhaseSink> SinkBuilder<S, EngineDriven> {
 
     /// Allows restoring this checkpoint although later ones are committed. Their records are duplicated, unless the
     /// destination has lost them. It must still have the output of this checkpoint.
+    ///
+    /// After a restore of the destination, name the checkpoint of its last commit. `open` rejects a later checkpoint, and an
+    /// earlier one duplicates records.
     #[must_use]
     pub fn accept_rewind_to(mut self, checkpoint: CheckpointId) -> Self {
         self.driver.accepted_rewind = Some(checkpoint);
@@ -367,6 +388,8 @@ impl<S: TwoPhaseSink> SinkBuilder<S, EngineDriven> {
     }
 
     /// How `open` handles this kind of lost transaction. Default: fail.
+    ///
+    /// `on_lost(reason, LostPolicy::Skip)` accepts every such incident, so set it for one run only.
     #[must_use]
     pub fn on_lost(mut self, lost: Lost, policy: LostPolicy) -> Self {
         self.driver.lost.insert(lost, policy);
@@ -374,6 +397,8 @@ impl<S: TwoPhaseSink> SinkBuilder<S, EngineDriven> {
     }
 
     /// How `open` handles prepared transactions of the restored checkpoint that are in no snapshot. Default: fail.
+    ///
+    /// If an abandoned rewind left the transaction, use `ratify resolve abort` instead of committing it.
     #[must_use]
     pub fn on_unnamed(mut self, policy: UnnamedPolicy) -> Self {
         self.driver.unnamed = policy;
@@ -440,6 +465,8 @@ impl<S: TwoPhaseSink> SinkBuilder<S, SelfCheckpointing> {
     ///
     /// It is safe to use at every start. A copy of the program on another host and with another coordinator is fenced
     /// instead of reported.
+    ///
+    /// It needs a sink with claims, which all built-in sinks have. If the two agree, it does the same as `open`.
     ///
     /// # Errors
     /// As `open`. The disagreement remains an error if the destination cannot tell its last commit, or if a copy of the

@@ -1,4 +1,45 @@
-//! Direct commit: the destination's own commit is the decision. `docs/internals/direct-commit.md` has the protocol.
+//! Direct commit: the destination's own commit is the decision.
+//!
+//! That commit includes a marker, whose presence is the outcome. `connector/commit_record.rs` has the rules of the commit
+//! record.
+//!
+//! # A checkpoint
+//!
+//! 1. Begin at the coordinator. Write the rows to an ordinary transaction in the destination.
+//! 2. Hold and check the commit record, add the marker and run deferred checks. The job's other sinks stage their data.
+//! 3. Prepare at the coordinator, with the handles, the position, the state and the name of the deciding sink.
+//! 4. Replace the record, and commit in the destination. This is the decision.
+//! 5. Record the outcome at the coordinator. The other sinks then publish, and the source is acknowledged.
+//!
+//! The job reads and transforms ahead meanwhile. It prepares the next checkpoint only after this one is published, so a client
+//! has at most one undecided transaction. That transaction has no timeout.
+//!
+//! # Settling
+//!
+//! After any error in step 4, and for each direct commit that `open` finds unpublished, the job calls `SinkCommitter::settle`.
+//! The sink ends the transaction or waits for its end, and then reads the marker.
+//!
+//! | Coordinator | Marker | Result |
+//! |---|---|---|
+//! | Prepared | Present | Record the commit, and read the position again |
+//! | Prepared | Absent | Abort, and read the input again under a new id |
+//! | Committed | Absent | Stop: an operator forced the commit, or the destination lost it |
+//! | Aborted | Present | Stop: an operator forced the abort, or it was settled against a stale replica |
+//!
+//! A stop leaves the transaction as it is, so every later `open` stops too. Commands settle before their preview, because the
+//! position depends on the outcome.
+//!
+//! # Why each rule is needed
+//!
+//! | Rule | Without it |
+//! |---|---|
+//! | Prepare before committing | A crash leaves rows whose position nobody knows |
+//! | Roll back if the prepare fails | A fenced owner commits input that its successor also reads |
+//! | End the transaction before reading the marker | A frozen owner commits after its successor has found no marker |
+//! | Never presume an outcome | A lost response duplicates or loses the checkpoint |
+//! | Take the position after settling | The job reads a committed checkpoint again |
+//!
+//! The model checker and the simulation break these rules, and must find the fault.
 
 use std::sync::Arc;
 

@@ -12,6 +12,8 @@ use crate::{
 /// Why a runtime failed to open or stopped. Errors of `write`, `pre_commit` and background commits are sticky: every
 /// later call returns them. If the error [is temporary](Self::is_temporary), reopen the sink and replay from the last
 /// checkpoint.
+///
+/// Print an error with `{}`: the `Display` text contains the remedy. Control characters from records and servers are escaped.
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
 pub enum RuntimeError {
@@ -253,6 +255,8 @@ pub enum RuntimeError {
         reason: &'static str,
     },
     /// The coordinator is too old for the conditional `open` with which a job recovers from an outage.
+    ///
+    /// It lacks the parameter `ifEpoch`. Upgrade the coordinator.
     #[error(
         "cannot reopen {client} after an outage because the coordinator does not support ifEpoch; restart the job, and \
          upgrade ratifyd"

@@ -104,6 +104,8 @@ pub trait JobSource: Send + Sized + 'static {
 }
 
 /// Adapts any [`Source`] to the builder. Dead letters contain its records in `Debug` format.
+///
+/// The position of a letter is the one after its record, or after its batch.
 #[derive(Debug, Clone)]
 pub struct CustomSource<S>(S);
 

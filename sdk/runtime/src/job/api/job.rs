@@ -38,6 +38,16 @@ struct SingleRun {
 
 impl<Src: Source, T: Transform<Src::Record, S::Record>, S: TwoPhaseSink> Job<Src, T, S> {
     /// Creates a job. The client name must belong to this job, or source split, permanently.
+    ///
+    /// Unlike `Job::named`, this job runs once and in one task. Its caller does the rest:
+    ///
+    /// * Set `first_start` for the first run only.
+    /// * Call `stop_handle().stop()` on SIGTERM.
+    /// * Restart if [`JobError::is_temporary`] is true. Never restart after `RuntimeError::Fenced`.
+    /// * Set `direct_commit(true)` on the sink's builder, unless the sink should stage.
+    /// * Route unreadable records in the transform.
+    /// * Replace rejected records in [`on_rejected`](Self::on_rejected).
+    /// * Resolve a stop with the `accept` options of the sink's builder, because there are no commands.
     pub fn new(client: ClientName, source: Src, transform: T, sink: JobSinkBuilder<S>) -> Self {
         Self::assemble(client, source, Step::from_transform(transform), sink)
     }
@@ -155,6 +165,8 @@ impl<Src: Source, T, S: TwoPhaseSink> Job<Src, T, S> {
     /// The transform runs once per input if the sink implements [`write_borrowed`](crate::SinkWriter::write_borrowed).
     /// Otherwise it runs again. The job detects a changed number of outputs ([`JobError::ReplayDiverged`]), but not changed
     /// values, such as a running total.
+    ///
+    /// The budget applies to the handler too. Set `DeadLetterBudget::unlimited()` if it is meant to repair most records.
     #[must_use]
     pub fn on_rejected<F>(mut self, mut handler: F) -> Self
     where

@@ -43,6 +43,49 @@ impl NamedJob {
 /// | [`Cause::invalid_record`] | Makes the input a dead letter |
 /// | [`Cause::temporary`] | Retries the call, and restarts from the last commit if it keeps failing |
 /// | Any other | Stops and names the input. In [`parse`](Self::parse), it makes the input a dead letter |
+///
+/// # Retries
+///
+/// A failed call is retried after 10 ms to 1 s, and the other results of its batch are kept. If no retry succeeds for about
+/// five seconds, the job restarts from its last commit.
+///
+/// For a retry, the job reads the input again and passes it through the earlier steps. It also repeats the call for the input's
+/// other `flat_map` outputs. `parse` needs none of this, because it only borrows its input.
+///
+/// * If the source cannot repeat an input, as with a `channel`, the job stops. Retry in `parse`, or inside the function.
+/// * If a `stateful` step itself fails temporarily, the job restarts from its last commit. If that recurs, it starts with small
+///   checkpoints, so that it still makes progress.
+/// * If a `stateful` step precedes the failing one, the first failure restarts the job. From then on, the job copies the state
+///   before each batch and retries calls.
+///
+/// # State outside `stateful`
+///
+/// Variables that a closure captures, such as a `Mutex`, are not checkpointed. The job repeats uncommitted inputs in these
+/// cases:
+///
+/// * It reopens after an outage.
+/// * It retries a later step.
+/// * The sink rejects a record, and does not implement `write_borrowed`.
+/// * The sink rejects a record in a checkpoint larger than `replay_buffer_bytes`, and the job has no dead-letter sink.
+/// * The job splits a checkpoint, and also has a stateful transform.
+///
+/// If a repeated input produces a different number of outputs, the job stops with `ReplayDiverged`. **The job does not detect
+/// changed values, such as a running total.**
+///
+/// After an outage, the job cannot compare even the number of outputs:
+///
+/// * if it has an async transform;
+/// * if it reads from Kafka;
+/// * for a batch in which the transform itself failed;
+/// * before the first commit, if the source cannot rewind.
+///
+/// # Threads and memory
+///
+/// On a multi-threaded runtime, reading, transforming and writing run on separate threads. If the chain has a stateful
+/// transform, it runs on the writer's thread.
+///
+/// Each stage is at most three batches ahead of the next. The job sizes its reads so that a batch takes at most about 1 MiB of
+/// memory and one second of work. With `map_async`, a batch still has at least four inputs per concurrent call.
 #[must_use]
 pub struct Pipeline<J: JobSource, V, const IS_SOURCE: bool = false, E = BoxError> {
     name: String,
@@ -96,6 +139,11 @@ impl<J: JobSource, V: Send + 'static, const IS_SOURCE: bool, E: Into<BoxError> +
     ///
     /// This speeds up a job from CSV or JSON Lines files to Parquet, if no transform follows. It has no effect after a
     /// transform that is asynchronous or has state.
+    ///
+    /// A counter or a clock in such a transform gives wrong values.
+    ///
+    /// The job uses separate stages anyway for the input around a rejected record. It also does so if its sink chooses a
+    /// partition or a target for each record, or has its own `to_batch` function.
     pub fn pure(self) -> Self {
         if self.inline.is_none() {
             return self;

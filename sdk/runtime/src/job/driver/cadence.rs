@@ -1,4 +1,23 @@
 //! When a checkpoint is due, and when its records go to a sink that holds a transaction. Sizes are in `JobConfig`.
+//!
+//! * When the source has caught up, a job with a prompt sink and no configured interval commits 100 ms after the previous
+//!   commit ended. Any other job waits for the interval.
+//! * Under a backlog, the job commits by size or at the interval. A backlog means full reads, a reported lag, or more than
+//!   about 5 MiB a second.
+//! * If the state has 1 MiB or more, the default size limits wait until the checkpoint's input is eight times as large as the
+//!   state.
+//! * If commits are slow, the job works twice as long as a commit takes, up to 10 s. This applies between prompt commits and
+//!   under a backlog.
+//! * If the sink holds a transaction, the job collects the output first. It begins the transaction at 256 KiB under a backlog,
+//!   and at 8 MiB in any case. It then commits as soon as the source has caught up.
+//! * If a direct commit is due within 3 ms, the job begins it at the coordinator and keeps collecting. The commit takes every
+//!   batch that has been read by then.
+//! * If dead letters go to files, checkpoints with letters follow that sink's interval after a burst of 30. This limits the
+//!   number of files.
+//! * While the source is idle, the job pauses between reads for a tenth of the idle time, up to 50 ms.
+//!
+//! A job waits for input with an open transaction only inside a source transaction, or for at most 200 ms at the end of a
+//! backlog. For a bounded source, that limit is a second.
 
 use std::time::Duration;
 

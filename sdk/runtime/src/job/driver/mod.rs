@@ -1,6 +1,39 @@
 //! Moves batches from the source through the transform to the sink, and takes checkpoints.
 //!
 //! A [`Driver`] holds what outlives a failure. Each [`Attempt`] starts from the last commit.
+//!
+//! # Modules
+//!
+//! `Job::new` and `Job::named` are two presets of one `JobConfig`, and run this driver with the same safety checks.
+//! `Job::named` adds a supervisor and a second sink for dead letters.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `connector/` | The sink and source traits, their capabilities, and the forwarding wrapper |
+//! | `connector/erased/` | The same traits without type parameters |
+//! | `job/api/` | The two builders, signals, and the process around a job |
+//! | `job/supervisor/` | Restarts and `RetryPolicy` |
+//! | `job/driver/` | Reads, transforms, writes and commits |
+//! | `job/rejects/` | The replay buffer, the search for rejected records, the budget and the dead-letter sink |
+//! | `job/step/`, `job/state/` | Transforms, their retries and their state |
+//! | `runtime/` | Transactions: begin, stage, decide, publish and recover; ownership of the client |
+//!
+//! Dependencies point one way: `api -> supervisor -> driver -> rejects -> step -> state`. The search needs the driver only to
+//! stage, discard, commit a prefix and restore state, which is the trait `Checkpoints`.
+//!
+//! # An attempt
+//!
+//! 1. Open the client. This fences older owners, settles a direct commit and publishes every decided commit.
+//! 2. Restore the position, the state and the budget's counts from the last commit.
+//! 3. Read, transform and write batches. Each batch carries the position after it, so a checkpoint can follow any batch.
+//! 4. At a checkpoint, check the budget, flush the sink, and commit the handle, position and state in one coordinator write. A
+//!    direct commit prepares them there instead, and then commits in the destination.
+//! 5. Acknowledge a position to the source once its output is visible.
+//!
+//! An error ends the attempt and aborts the open transaction. After a temporary error of the source, the attempt first commits
+//! what it has read. The supervisor starts another attempt if the error is temporary. It reopens only while it still holds the
+//! client's epoch, so a fenced job never takes the client back. The exception is a `Split` with `reclaim_after`, whose
+//! partition is assigned by something else, such as a Kafka group.
 
 mod attempt;
 mod blocks;

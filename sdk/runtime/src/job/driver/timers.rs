@@ -1,4 +1,18 @@
 //! Fires the timers of stateful steps between checkpoints. Each call commits by itself, at an unchanged position.
+//!
+//! 1. A due timer makes the open checkpoint due. The timer waits until every input is committed and the source is at a
+//!    boundary.
+//! 2. The job calls the due timers, and passes their outputs through the later steps.
+//! 3. It commits those outputs and the new state in a transaction of their own, at the unchanged position.
+//!
+//! That transaction has no inputs, so the search for rejected records never has to repeat a timer. For the same reason, a
+//! rejected output stops the job.
+//!
+//! Each commit stores a clock before the state. It holds the time of the last call, and whether the final call was made. A
+//! timer is due once the wall clock passes the next multiple of its period after that time. A restart therefore fires a missed
+//! timer once. New input clears the mark of the final call.
+//!
+//! An idle job reads the wall clock at least once a second, because the clock may be set while it waits.
 
 use std::time::{Duration, SystemTime};
 

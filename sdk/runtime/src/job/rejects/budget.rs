@@ -1,4 +1,7 @@
 //! The rules that stop a job which rejects too much. They span checkpoints, so a slow stream stops as a fast one does.
+//!
+//! A pure function maps a checkpoint's counts to commit, postpone or stop. While rejections exceed the allowed share, their
+//! counts are stored with the position, so a restart does not reset them.
 
 /// A first load waits for an accepted input until it has this many.
 const MAX_POSTPONED_INPUTS: u64 = 100;
@@ -18,6 +21,14 @@ const BURST_FACTOR: u64 = 100;
 ///
 /// The first rule also applies to each of several [topics](crate::job::Source::partition_runs). Rejections in just one of
 /// a consumer group's partitions count from 100 times as many inputs, because other copies may read healthy ones.
+///
+/// A restart resets the counts per topic.
+///
+/// A first load commits nothing until it accepts an input, so a corrected file still loads from its start. A stream, such as a
+/// followed file, commits its dead letters once it has nothing more to read. A slow stream with only bad inputs therefore stops
+/// after about 100 dead letters.
+///
+/// After such a stop, fix the cause and run the job again. Alternatively, the `skip` command makes those inputs dead letters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeadLetterBudget {
     max_percent: u8,

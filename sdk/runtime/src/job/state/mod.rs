@@ -35,6 +35,11 @@ type Migration<St> = Arc<dyn Fn(&[u8]) -> Result<St, String> + Send + Sync>;
 /// The version and size limit of a [stateful transform](super::Step::stateful)'s state.
 ///
 /// Every checkpoint stores the whole state. Up to 16 KiB travel in the commit; more needs a [`StateStore`].
+///
+/// The job holds one encoded copy in memory until it is stored. `ratified_sdk_state_bytes` reports that size. The job warns
+/// when it reaches 50%, 75% and 90% of the limit.
+///
+/// A job does not start if its type would drop or change stored data, as after a rename or a change from `f64` to `f32`.
 pub struct State<St> {
     version: u32,
     max_bytes: usize,

@@ -156,6 +156,15 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
     /// together, exactly once. Pass [`Duration::MAX`] for the final call alone.
     ///
     /// Its outputs belong to no input, so they cannot become dead letters. If one is rejected, the job stops.
+    ///
+    /// The timer fires in these cases:
+    ///
+    /// * The wall clock passes a multiple of the period.
+    /// * The job restarts after it has missed one or more such times. The timer fires once.
+    /// * The input ends. A later run repeats that final call only after new input.
+    ///
+    /// Stopping the job does not fire the timer, and the state is kept for the next run. Each partition has its own timers,
+    /// which fire only while the job has that partition open.
     pub fn stateful_with_timer<St, F, T>(state: State<St>, transform: F, period: Duration, on_timer: T) -> Self
     where
         St: Serialize + DeserializeOwned + Default + Send + 'static,

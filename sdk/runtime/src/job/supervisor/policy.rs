@@ -8,6 +8,9 @@ use crate::retry::RetryDelays;
 /// 0.1 to 10 seconds before jitter.
 ///
 /// A commit that is already decided is not a restart: it is retried until it succeeds or fails permanently.
+///
+/// Each delay varies randomly by up to 50%. A call that keeps failing logs a warning at attempts 1, 2, 4, 8 and so on, and
+/// another when it succeeds. An internal error of PostgreSQL counts as permanent, and is not retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetryPolicy {
     delays: RetryDelays,

@@ -1,5 +1,17 @@
 //! The `commit` record of a direct writer that does not maintain it itself. Others cannot see an open transaction,
 //! so the record stands in for staged data: it is written before the decision, and removed if the transaction aborts.
+//!
+//! A job whose sinks keep claims in several places uses these separate calls too. Before it prepares, the job checks the
+//! predecessor, writes the record, and checks its claim.
+//!
+//! Such a record without `done` is not a decision:
+//!
+//! * `open` settles it if the job's coordinator knows the transaction. Otherwise it belongs to another copy.
+//! * A running job ignores a late record of a replaced owner, but only while it keeps its claim.
+//! * `seek --to destination` adopts it only if its output is visible. It then settles the records of all writers, and fails if
+//!   one of them has committed since the preview.
+//!
+//! A backup holds the state of both the undecided transaction and its predecessor.
 
 use std::{collections::BTreeMap, time::Duration};
 

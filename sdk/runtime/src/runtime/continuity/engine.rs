@@ -1,7 +1,24 @@
 //! Continuity for an engine's sink.
 //!
-//! A job finishes its own commits in order. After a rescale, an engine's workers finish each other's, in any order and
-//! without the claim. So the predecessor to check is the newest one that the coordinator has seen acknowledged.
+//! In exactly-once mode, each worker takes the claim of its own client. It confirms the claim before each prepare, and
+//! publishes with the same steps as a job. Its payloads name their predecessor, and have an empty position.
+//!
+//! A job finishes its own commits in order. After a rescale, an engine's workers finish each other's, in any order and without
+//! the claim. The direct predecessor may therefore still be unpublished. So a worker follows the chain of predecessors to the
+//! newest one that the coordinator has seen acknowledged, and checks that one.
+//!
+//! A worker checks its own client's last commit before it takes the claim. Once it has finished its share of the recovery, it
+//! checks each client that it took over again. That includes the clients of removed workers.
+//!
+//! A restored snapshot can list a commit whose files consumers have removed. The worker counts it as published if it has a
+//! `done` record. If the commit is already acknowledged, the client's owner decides from the records whether it is lost.
+//!
+//! | Setting | Effect |
+//! |---|---|
+//! | `accept_loss_of(id)`, `accept_loss_through(id)` | Those commits are not required as predecessors |
+//! | `accept_rewind_to(n)` | The destination's own last commit suffices, if its record names checkpoint `n` or a later one |
+//! | `accept_rewind` | No worker checks the last commit at `open` |
+//! | At-least-once mode | Takes no claim and writes no records. `open` checks only the last exactly-once commit |
 
 use ratified_protocol::{ClientName, Epoch, Payload, Told, TxnId, TxnState};
 

@@ -27,6 +27,11 @@ async fn explained<T>(call: BoxFuture<'_, Result<T, RuntimeError>>) -> Result<T,
 ///
 /// Calls are not cancellation-safe: dropping a call's future stops the runtime. Dropping the runtime leaves prepared
 /// transactions prepared.
+///
+/// If a worker dies while it publishes a file, a consumer must not remove that file before the restart. `open` cannot
+/// distinguish it from a lost file, and stops.
+///
+/// Before you abandon a sink name, remove its staged transactions. In PostgreSQL, they can hold locks.
 pub struct EngineSink<S: TwoPhaseSink> {
     inner: DynEngineSink,
     sink: PhantomData<fn() -> S>,

@@ -20,6 +20,16 @@ use crate::{
 /// own, so rescaling moves whole splits.
 ///
 /// Calls are not cancellation-safe: dropping a call's future stops the runtime.
+///
+/// After a cancelled call, the sink returns [`RuntimeError::Interrupted`] until you reopen it.
+///
+/// Use either `commit_position` and `committed_position`, or `commit` and `position` for raw bytes. Do not mix the two forms.
+///
+/// One sink can serve several partitions, with a position such as `BTreeMap<u32, u64>`. With one sink per partition, a
+/// partition can move to another host if the sinks use a shared coordinator. The process that opens a name last owns it. If a
+/// former owner might open late, pass the assignment's number as `generation`.
+///
+/// The SDK logs the start and the end of an outage through `tracing`. Without a subscriber, it prints them to stderr.
 pub struct JobSink<S: TwoPhaseSink> {
     inner: OwnLoop,
     sink: PhantomData<fn() -> S>,
@@ -85,6 +95,9 @@ impl<S: TwoPhaseSink> JobSink<S> {
     /// Recovers from a [temporary](RuntimeError::is_temporary) error: discards the uncommitted records, waits out the
     /// outage and finishes pending commits. Afterwards, read the input again from the [position](Self::position), which
     /// may be that of the commit that failed.
+    ///
+    /// It never takes the client back from a newer process. Unlike the first `open`, which fails after `open_deadline`, it
+    /// waits without limit.
     ///
     /// # Errors
     /// A permanent error, or [`RuntimeError::Fenced`] if another process has opened the client meanwhile.

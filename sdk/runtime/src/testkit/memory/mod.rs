@@ -46,6 +46,16 @@ const NAME: &str = "the memory sink";
 /// # Ok(())
 /// # }
 /// ```
+///
+/// | To test | Use |
+/// |---|---|
+/// | A restart | Another job with the same name and state directory, and clones of the same sinks |
+/// | An outage | `fail_next(method, error)` |
+/// | Rejected records, slow calls or lost responses | `hooks`, with your implementation of `MemoryHooks` |
+/// | Direct commit | `direct_commit(true)` |
+/// | Lost data or a restored backup | `with_contents` |
+///
+/// A test that kills its process needs a durable sink, such as `FileSink`.
 pub struct MemorySink<R> {
     contents: Arc<Mutex<MemoryContents<R>>>,
     failures: Arc<Mutex<BTreeMap<SinkMethod, VecDeque<SinkError>>>>,

@@ -7,6 +7,9 @@
 //!
 //! Either way, an input is rejected only if all inputs before it were staged and it then failed. Indexes from the sink
 //! only choose what to try next.
+//!
+//! One pass suffices if the sink implements `try_write` or `check_record`. Otherwise the search bisects, and commits the inputs
+//! that are known to pass once they were sent eight times on average.
 
 mod blame;
 mod pass;
