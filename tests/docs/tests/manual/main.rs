@@ -3,4 +3,5 @@
 
 mod links;
 mod page;
-mod tutorial;
+mod runbook;
+mod walkthroughs;

@@ -115,7 +115,7 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     }
 
     /// Like [`run_cli`](Self::run_cli), for a program with arguments of its own. Add
-    /// `#[command(subcommand)] command: Option<JobCommand>` to them.
+    /// `#[command(subcommand)] command: Option<JobCommand>` to them, and pass that field here.
     pub async fn run_command(self, command: Option<JobCommand>) -> ExitCode {
         run_command(self.with_commands().job, command).await
     }

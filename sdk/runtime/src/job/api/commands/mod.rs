@@ -36,10 +36,30 @@ pub enum Command {
     /// Moves the position.
     Seek(SeekTarget),
     /// Makes the input that stopped the job a dead letter, or sets a bad file aside. The inputs before it are written.
-    /// If the job has exceeded its dead-letter budget, this passes all of those inputs.
+    ///
+    /// | The job stopped at | This passes |
+    /// |---|---|
+    /// | An input that is unreadable, makes a step fail or panic, or makes the sink fail | That input, one per partition |
+    /// | A captured change | The failing changes of its source transaction |
+    /// | An exceeded dead-letter budget | The rejected inputs, until the job is within its budget again |
+    /// | A file that a directory source cannot read | The file, until it changes |
+    ///
+    /// To find the input, the preview runs the job in transactions that it aborts, also in a dry run. The transform's side
+    /// effects therefore happen, and decided commits are published. A `channel` delivers each input once, so its preview
+    /// cannot show the input.
     Skip,
     /// Sends the dead letters in a JSON Lines file, or a directory of them, through the transform to the sink. Each is
     /// written once, however often the command is repeated.
+    ///
+    /// A letter holds all that is needed to parse it, such as its CSV header, so the original input may be gone. If a CSV
+    /// letter's `reason` lacks the header, as in release 0.3.0, the file's present header is used. The command asks you to add
+    /// the old header as the first line of `content` if the file's columns have changed, or if a directory's file no longer has
+    /// the record.
+    ///
+    /// The command remembers the delivered letters. Beyond several hundred, that list is kept in the state directory or the
+    /// state store. If it is lost, every letter needs [`CommandOptions::again`].
+    ///
+    /// The command commits as the client `NAME.redrive`, which a restricted token must cover.
     Redrive(PathBuf),
     /// Continues despite the lost or edited input, or the lost output, that stopped the job. It repeats no input.
     Accept,
@@ -61,9 +81,25 @@ pub enum SeekTarget {
     At(String),
     /// The last commit that the destination has. This neither repeats nor omits output, after the destination was
     /// restored or the job's state was lost.
+    ///
+    /// It returns to the last commit that wrote output, so it undoes a seek that no output has followed.
     Destination,
     /// The start of a new file that has replaced the one that was read. It changes nothing if there is none, so a
     /// scheduler can give it before each run.
+    ///
+    /// To recognize old rows, the job looks for ten sampled lines of the earlier file in the new one, and compares the
+    /// checksums of the last 31 files. It also recognizes the same rows in the same order with reformatted dates or numbers, or
+    /// with other columns. The sample can miss a few old rows among new ones.
+    ///
+    /// | The file | Result |
+    /// |---|---|
+    /// | Is unchanged, or has grown | Nothing changes |
+    /// | Has other records | The job moves to its start |
+    /// | Has sampled lines, as after a correction, or is an earlier delivery | An error, unless the sink upserts |
+    /// | Is empty, or only the start of the earlier file | An error, until the file is complete or replaced |
+    /// | Replaced a file that was not read to its end | An error. Restore that file, or give up its rest with `accept` |
+    ///
+    /// For a file with sampled lines, `accept` skips every line that the job may already have loaded, and continues after them.
     Next,
 }
 
