@@ -65,9 +65,9 @@ impl Walkthrough {
     }
 }
 
-/// The number of records that each completed run of the tutorial's job has read.
-fn records_read(printed: &str) -> Vec<u32> {
-    printed.lines().filter_map(|line| line.strip_prefix("first-job: ")?.split(' ').next()?.parse().ok()).collect()
+/// The number of records that each completed run has read, from the summaries that start with `prefix`.
+fn records_read(printed: &str, prefix: &str) -> Vec<u32> {
+    printed.lines().filter_map(|line| line.strip_prefix(prefix)?.split(' ').next()?.parse().ok()).collect()
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn the_tutorial_kills_resumes_and_resets_a_job() {
     let mut passes = Vec::new();
     for _ in 0..5 {
         let dir = tempfile::tempdir().unwrap();
-        let read = records_read(&TUTORIAL.follow(dir.path(), &[]));
+        let read = records_read(&TUTORIAL.follow(dir.path(), &[]), "first-job: ");
         if matches!(read[..], [3, 0, 1..499_998, 3]) {
             return;
         }
@@ -96,11 +96,14 @@ fn deploy_loads_redrives_and_reloads_without_a_disk() {
 
     DEPLOY.follow(dir.path(), &[&url, &path]);
 
-    assert_eq!(server.sql("SELECT * FROM orders ORDER BY id"), "1|ada|1300\n2|grace|700\n3|edsger|99");
-    let entries = fs::read_dir(dir.path().join("orders")).unwrap();
-    let mut files: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
-    files.sort();
-    assert_eq!(files, ["corrected.jsonl", "letters.jsonl", "orders.csv", "target"]);
+    // Another host has only the input, which has grown by one row.
+    let host = tempfile::tempdir().unwrap();
+    let input = fs::read_to_string(dir.path().join("orders/orders.csv")).unwrap();
+    fs::write(host.path().join("orders.csv"), input + "4,barbara,7\n").unwrap();
+    let program = dir.path().join("orders/target/release/orders");
+    let printed = text(&run("env", host.path(), &[&url, program.to_str().unwrap()]));
+    assert_eq!(records_read(&printed, "orders: "), [1], "{printed}");
+    assert_eq!(server.sql("SELECT * FROM orders ORDER BY id"), "1|ada|1300\n2|grace|700\n3|edsger|99\n4|barbara|7");
 }
 
 #[test]
