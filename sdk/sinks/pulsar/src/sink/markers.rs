@@ -144,6 +144,7 @@ pub(super) struct MarkerLog {
     reader: Consumer,
     holder: Consumer,
     history: History,
+    has_swept: bool,
     timeout: Duration,
 }
 
@@ -163,6 +164,7 @@ impl MarkerLog {
             reader,
             holder,
             history: History::after(start),
+            has_swept: false,
             timeout: client.pulsar.timeout,
         })
     }
@@ -256,7 +258,7 @@ impl MarkerLog {
                 Err(_) if may_block => self.abort_before(aborted_before, own).await?,
                 Err(_) => {
                     self.abort_before(EntryId::LATEST, own).await?;
-                    self.coordinators.sweep(&self.topic).await?;
+                    self.sweep().await?;
                 }
             }
         }
@@ -266,9 +268,28 @@ impl MarkerLog {
     async fn abort_before(&mut self, end: EntryId, own: &[TxnId]) -> Result<()> {
         let is_due = |(intent, txn): &(EntryId, TxnId)| *intent < end && !own.contains(txn);
         while let Some(index) = self.history.unresolved.iter().position(is_due) {
+            // The broker ignores an abort until the topic has stored a transactional message.
+            if self.history.value.is_none() && !self.has_swept {
+                self.sweep().await?;
+            }
             self.coordinators.abort(self.history.unresolved.remove(index).1).await?;
         }
         Ok(())
+    }
+
+    /// Stores a message in a new transaction and aborts that, after which the broker records every abort on this topic.
+    ///
+    /// A message that arrived after an ignored abort blocks readers. This also discards it, but only once every older
+    /// transaction of the coordinator has ended, including those of other applications.
+    async fn sweep(&mut self) -> Result<()> {
+        let txn = self.coordinators.begin(self.timeout).await?;
+        self.coordinators.add_partitions(txn, vec![self.topic.to_string()]).await?;
+        let intent = self.announce(txn);
+        let stored = self.producer.send(Some(txn), Kind::Barrier.metadata(), &[]);
+        // If another reader has aborted the transaction, the broker may reject the message with a permanent error code.
+        tokio::try_join!(intent.wait(), stored.wait()).map_err(|error| Error::Unavailable(error.to_string()))?;
+        self.has_swept = true;
+        self.coordinators.abort(txn).await
     }
 }
 

@@ -41,7 +41,7 @@ impl FromStr for TxnId {
 
 pub(crate) struct Coordinators {
     client: Arc<Client>,
-    /// Chooses `own`. All writers of a topic use the same coordinator, so that each can [`sweep`](Self::sweep) for the others.
+    /// Chooses `own`. All writers of a topic use the same coordinator, so that each can sweep for the others.
     choice: u32,
     /// The one that begins this process's transactions.
     own: OnceCell<u64>,
@@ -173,14 +173,6 @@ impl Coordinators {
         self.end(txn, TxnAction::Commit)
             .await
             .map_err(|error| error.during(format!("cannot commit Pulsar transaction {txn}")))
-    }
-
-    /// If a partition's first transactional message arrives after its abort, it holds readers back until a later
-    /// transaction of the same coordinator ends on that partition. This ends an empty one.
-    pub(crate) async fn sweep(&self, partition: &Topic) -> Result<()> {
-        let txn = self.begin(self.client.pulsar.timeout).await?;
-        let added = self.add_partitions(txn, vec![partition.to_string()]).await;
-        self.abort(txn).await.and(added)
     }
 
     /// After success the transaction is no longer open, but it may have committed.

@@ -107,6 +107,30 @@ async fn a_first_marker_that_arrives_after_its_abort_does_not_block_the_job() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_evicted_first_marker_does_not_wait_for_an_unrelated_transaction() {
+    let broker = Broker::shared();
+    let topic = broker.create_topic(0);
+    let successor = Arc::new(PulsarSink::<u64>::json(&connect(&broker), &topic).unwrap());
+    let unrelated = successor.begin("other").await.unwrap();
+
+    let (evictor, runtime, markers) = (successor.clone(), tokio::runtime::Handle::current(), AtomicU32::new(0));
+    let evicting = move |command: &mut BaseCommand| {
+        let is_marker = command.send.as_ref().is_some_and(|send| send.txnid_least_bits.is_some());
+        if is_marker && markers.fetch_add(1, SeqCst) == 0 {
+            runtime.block_on(evictor.evict("job")).unwrap();
+        }
+        true
+    };
+    let late = Direct::new(PulsarSink::<u64>::json(&proxied(&broker, evicting), &topic).unwrap());
+    let claims = late.committer().await.unwrap().claims(&"job".parse().unwrap()).remove(0);
+    let error = claims.store().put("probe", b"").await.unwrap_err().to_string();
+    successor.evict("other").await.unwrap();
+    drop(unrelated);
+    assert!(error.contains("cannot commit Pulsar transaction"), "{error}");
+    assert_eq!(successor.marker("job").await.unwrap(), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_receipt_for_a_dropped_duplicate_fails_the_transaction() {
     let (broker, dir, rows) = (Broker::shared(), tempdir().unwrap(), AtomicU32::new(0));
     let topic = broker.create_topic(0);
@@ -164,6 +188,8 @@ async fn a_transaction_is_full_before_its_timeout() {
     let sink = sink.transaction_timeout(Duration::from_secs(1));
     tokio::time::sleep(Duration::from_millis(400)).await;
     assert!(sink.is_full(&open));
+    // The test's runtime may end before a dropped transaction is aborted, and an open one delays other tests' sweeps.
+    sink.evict("job").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -178,6 +204,7 @@ async fn no_row_is_sent_near_the_timeout() {
     let error = sink.flush(&mut open).await.unwrap_err().to_string();
     assert!(error.contains("transaction_timeout"), "{error}");
     assert_eq!(broker.topic_admin("GET", &topic, "/stats", "")["msgInCounter"], 0);
+    sink.evict("job").await.unwrap();
 }
 
 struct Contract(Broker);
