@@ -45,7 +45,9 @@ pub(crate) fn run_with_few_files(test: &str, dir: &Path) {
 pub(crate) fn run_around(mut around: Command, test: &str, dir: &Path) {
     let output = around.arg(env::current_exe().unwrap()).args([test, "--exact", "--ignored"]).env(DIR, dir).output();
     let output = output.unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    let report = String::from_utf8_lossy(&output.stdout);
+    // A name that matches no test is a success too.
+    assert!(output.status.success() && report.contains("ok. 1 passed"), "{test}: {report}");
 }
 
 /// Commits and aborts with 0, 1, 2, ... files left to open, until there are enough. How many were too few for a commit.
