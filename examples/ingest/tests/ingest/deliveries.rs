@@ -167,18 +167,20 @@ fn a_killed_job_loads_what_a_busy_producer_has_written() {
         let (dir, mut random, mut loaded) = (tempdir().unwrap(), StdRng::seed_from_u64(seed), 0);
         let mut producer = Producer::new(&dir, false);
         for round in 0..12 {
-            let mut job = command(&dir, "in out").stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-            for _ in 0..random.random_range(1..12) {
-                producer.step(&mut random, loaded);
-                thread::sleep(Duration::from_millis(random.random_range(10..40)));
-            }
-            job.kill().unwrap();
-            let ended = job.wait_with_output().unwrap();
-            assert!(
-                matches!(ended.status.code(), None | Some(0)),
-                "seed {seed}: {}",
-                String::from_utf8_lossy(&ended.stderr)
-            );
+            // A run that finishes before its kill does not count, and the next one gets less time.
+            let was_killed = (0..20).any(|misses| {
+                let mut job = command(&dir, "in out").stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+                for _ in 0..random.random_range(1..12 - misses.min(10)) {
+                    producer.step(&mut random, loaded);
+                    thread::sleep(Duration::from_millis(random.random_range(10..40) >> misses));
+                }
+                job.kill().unwrap();
+                let ended = job.wait_with_output().unwrap();
+                let is_killed = ended.status.signal() == Some(SIGKILL);
+                assert!(is_killed || ended.status.success(), "seed {seed}: {}", String::from_utf8_lossy(&ended.stderr));
+                is_killed
+            });
+            assert!(was_killed, "seed {seed}, round {round}: every run finished first");
             if round % 3 == 2 {
                 producer.resume();
                 ingest(&dir, "in out").unwrap_or_else(|error| panic!("seed {seed}: {error}"));

@@ -13,6 +13,7 @@ mod types;
 
 use std::{
     fs,
+    os::unix::process::ExitStatusExt as _,
     path::Path,
     process::{Command, Stdio},
     thread,
@@ -21,6 +22,8 @@ use std::{
 
 use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
+
+const SIGKILL: i32 = 9;
 
 fn command(dir: &TempDir, args: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ingest"));
@@ -97,18 +100,26 @@ fn values_and_column_order_are_kept_and_bad_records_are_set_aside() {
     }
 }
 
-#[test]
-fn a_killed_run_resumes() {
-    let rows = 0..130_000;
-    let dir = input("in.csv", format!("n\n{}", rows.clone().map(|n| format!("{n}\n")).collect::<String>()));
+/// Kills a run after its first commit. Returns `None` if it had published all rows by then.
+fn kill_halfway(rows: usize) -> Option<TempDir> {
+    let dir = input("in.csv", format!("n\n{}", (0..rows).map(|n| format!("{n}\n")).collect::<String>()));
     let mut child = command(&dir, "in.csv out").spawn().unwrap();
     while output(&dir).is_empty() && child.try_wait().unwrap().is_none() {
         thread::sleep(Duration::from_millis(5));
     }
     child.kill().unwrap();
-    child.wait().unwrap();
+    let status = child.wait().unwrap();
+    assert!(status.signal() == Some(SIGKILL) || status.success(), "{status}");
+    (!status.success() && output(&dir).lines().count() < rows).then_some(dir)
+}
+
+#[test]
+fn a_killed_run_resumes() {
+    // The input must outlast the first checkpoint, so a faster machine needs more of it.
+    let mut sizes = (0..8).map(|doublings| 130_000 << doublings);
+    let (dir, rows) = sizes.find_map(|rows| Some((kill_halfway(rows)?, rows))).expect("every run finished first");
     assert!(ingest(&dir, "in.csv out").unwrap().contains("resumed"));
-    assert!(output(&dir).lines().eq(rows.map(|n| format!("{{\"n\":\"{n}\"}}"))));
+    assert!(output(&dir).lines().eq((0..rows).map(|n| format!("{{\"n\":\"{n}\"}}"))));
 }
 
 #[test]
