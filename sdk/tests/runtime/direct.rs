@@ -368,6 +368,19 @@ async fn a_commit_whose_dead_letters_are_lost_with_the_coordinator_is_accepted_w
 }
 
 #[tokio::test]
+async fn a_repair_ends_the_open_transaction_of_a_lost_coordinator() {
+    let mut shop = Shop::crashed(Fate::HeldBefore).await;
+    shop.world.stop_coordinator().await;
+    fs::remove_dir_all(shop.world.dir.path().join("data")).unwrap();
+    shop.world.start_coordinator().await;
+    assert!(shop.database.has_open_transaction());
+    shop.execute(RETURN).await;
+    assert!(!shop.database.has_open_transaction(), "the crashed owner's transaction could still commit");
+    shop.job().run().await.unwrap();
+    shop.assert_exact().await;
+}
+
+#[tokio::test]
 async fn a_new_start_needs_no_pending_commit() {
     let shop = Shop::crashed(Fate::HeldAfter).await;
     (0..2).for_each(|_| shop.letters.fail("commit", ratified::SinkError::lost("the spool is missing")));

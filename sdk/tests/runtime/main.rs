@@ -30,6 +30,7 @@ mod file_sink;
 mod files;
 mod gather;
 mod half;
+mod interleavings;
 mod job;
 mod library;
 mod network;

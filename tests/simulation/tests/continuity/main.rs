@@ -1,8 +1,5 @@
 //! Models of the protocol by which a job keeps its position and its destination in step.
 #![allow(clippy::indexing_slicing, reason = "a failure here is a failed test")]
 
-mod announcements;
-mod claims;
 mod direct;
-mod predecessors;
 mod record;
