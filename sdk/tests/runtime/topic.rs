@@ -7,6 +7,7 @@ use std::{
     collections::BTreeMap,
     env,
     io::{BufRead as _, BufReader, Write as _},
+    os::unix::process::ExitStatusExt as _,
     path::{Path, PathBuf},
     process::{Command, Stdio},
     time::Duration,
@@ -75,7 +76,7 @@ fn live(dir: &Path, life: u64) -> Vec<String> {
     let mut committed: Vec<_> = told.by_ref().take(enough).collect();
     assert_eq!(committed.len(), enough, "the process ended by itself");
     child.kill().unwrap();
-    child.wait().unwrap();
+    assert_eq!(child.wait().unwrap().signal(), Some(9), "the process ended before the kill");
     tally::fault("SIGKILL writer of a topic");
     // What it said before it died.
     committed.extend(told);

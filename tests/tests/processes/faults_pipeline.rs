@@ -67,8 +67,8 @@ impl Drill {
         self.site.ratifyd.start_again().await;
     }
 
-    /// One run of the job, with one mishap.
-    async fn meet(&mut self, job: &mut JobSpec, mishap: Mishap, draw: &mut Draw) {
+    /// One run of the job, with one mishap. Returns `false` if the job finished before it could be killed.
+    async fn meet(&mut self, job: &mut JobSpec, mishap: Mishap, draw: &mut Draw) -> bool {
         let errno = Errno::ALL[draw.index(2)];
         let fails_itself = mishap == Mishap::JobsDisk;
         // More input, so that the job reaches its point whatever its predecessors have done.
@@ -84,7 +84,8 @@ impl Drill {
             .await;
             running
         };
-        let is_killed = matches!(mishap, Mishap::KillJob | Mishap::KillBoth) && running.kill();
+        let needs_kill = matches!(mishap, Mishap::KillJob | Mishap::KillBoth);
+        let is_killed = needs_kill && running.kill();
         match mishap {
             Mishap::KillCoordinator | Mishap::KillBoth => self.site.ratifyd.crash().await,
             Mishap::CoordinatorsDisk => {
@@ -97,6 +98,7 @@ impl Drill {
             assert!(fails_itself && running.log().contains("os error"), "{mishap:?}: {}", running.log());
             tally::fault(&format!("{} fsync in a job", errno.name()));
         }
+        is_killed || !needs_kill
     }
 }
 
@@ -108,7 +110,11 @@ async fn disturb(api: Api, default_seed: u64) {
         let mut draw = Draw::new(seed);
         let mut job = drill.site.job(api, &format!("{api:?}-{seed}"));
         for mishap in draw.shuffled(MISHAPS.to_vec()) {
-            drill.meet(&mut job, mishap, &mut draw).await;
+            let mut misses = 0;
+            while !drill.meet(&mut job, mishap, &mut draw).await {
+                misses += 1;
+                assert!(misses < 30, "{}: every run finished before {mishap:?}", job.name);
+            }
         }
         assert_eq!(job.run(), Ended::Finished, "{}", job.name);
         check_job(&job, &job.name).await;

@@ -3,6 +3,7 @@
 use std::{
     fs,
     io::{BufRead, BufReader},
+    os::unix::process::ExitStatusExt as _,
     path::Path,
     process::{Command, Stdio},
 };
@@ -34,15 +35,22 @@ fn run(data: &Path, etcd: &Etcd, arguments: &[&str]) -> Ended {
 }
 
 /// SIGKILL as soon as it says that it has come so far. An earlier one may have come too late, and left nothing to do.
-fn kill_at(step: &str, data: &Path, etcd: &Etcd, arguments: &[&str]) {
+/// Returns whether the process died of the signal.
+#[must_use]
+fn kill_at(step: &str, data: &Path, etcd: &Etcd, arguments: &[&str]) -> bool {
     let mut child = ratifyd(data, etcd, arguments).spawn().unwrap();
     let said = BufReader::new(child.stderr.take().unwrap()).lines();
     if said.map_while(Result::ok).any(|line| line.contains(step)) {
         child.kill().unwrap();
-        child.wait().unwrap();
-    } else {
-        assert_eq!(child.wait().unwrap().code(), Some(0), "it never came to {step}");
     }
+    let status = child.wait().unwrap();
+    assert!(status.success() || status.signal() == Some(Signal::KILL.as_raw()), "{step}: {status}");
+    !status.success()
+}
+
+/// Repeats a scenario until it returns that its kills came before the commands had finished.
+fn until_killed_in_time(scenario: impl Fn() -> bool) {
+    assert!((0..10).any(|_| scenario()), "the command always finished before the kill");
 }
 
 /// Whether a coordinator would serve what is in the directory.
@@ -90,6 +98,10 @@ const STEPS: [&str; 5] = ["reading the", "writing: ", "verifying: ", "retiring",
 
 #[test]
 fn the_state_goes_to_etcd_and_back_and_is_live_in_one_place_whatever_is_killed() {
+    until_killed_in_time(move_under_kills);
+}
+
+fn move_under_kills() -> bool {
     let (dir, etcd) = (tempfile::tempdir().unwrap(), Etcd::start(1));
     let (data, back) = (dir.path().join("data"), dir.path().join("back"));
     let node = Node::launch(dir.path(), 0, &["--data-dir", data.to_str().unwrap()]);
@@ -101,8 +113,9 @@ fn the_state_goes_to_etcd_and_back_and_is_live_in_one_place_whatever_is_killed()
     assert!(refused.0 == Some(1) && refused.1.contains("is in use by another coordinator"), "{refused:?}");
     stop(node);
 
+    let mut was_killed_to_etcd = false;
     for step in STEPS {
-        kill_at(step, &data, &etcd, &["move", "--to-etcd"]);
+        was_killed_to_etcd |= kill_at(step, &data, &etcd, &["move", "--to-etcd"]);
         assert!(!(serves_dir(&data) && serves_etcd(&etcd)), "{step}");
     }
     for _ in 0..2 {
@@ -119,8 +132,9 @@ fn the_state_goes_to_etcd_and_back_and_is_live_in_one_place_whatever_is_killed()
     stop(node);
     let refused = run(&data, &etcd, &["move", "--to-dir"]);
     assert!(refused.0 == Some(1) && refused.1.contains("already contains a store"), "{refused:?}");
+    let mut was_killed_to_dir = false;
     for step in STEPS {
-        kill_at(step, &back, &etcd, &["move", "--to-dir"]);
+        was_killed_to_dir |= kill_at(step, &back, &etcd, &["move", "--to-dir"]);
         assert!(!(serves_dir(&back) && serves_etcd(&etcd)), "{step}");
     }
     for _ in 0..2 {
@@ -138,6 +152,7 @@ fn the_state_goes_to_etcd_and_back_and_is_live_in_one_place_whatever_is_killed()
     let stale = run(&data, &etcd, &["move", "--to-etcd"]);
     assert!(stale.0 == Some(1) && stale.1.contains("the store was already moved: "), "{stale:?}");
     assert_eq!(run(&back, &etcd, &["move", "--to-etcd"]).0, Some(0));
+    was_killed_to_etcd && was_killed_to_dir
 }
 
 /// What a client has, as it is told.
@@ -212,6 +227,10 @@ fn who_cannot_reach_etcd_says_at_once_what_it_waits_for() {
 
 #[test]
 fn an_etcd_that_was_put_back_to_an_older_snapshot_is_served_once_that_is_accepted() {
+    until_killed_in_time(accept_restore_under_a_kill);
+}
+
+fn accept_restore_under_a_kill() -> bool {
     let (dir, mut etcd) = (tempfile::tempdir().unwrap(), Etcd::start(1));
     let node = Node::start(dir.path(), 0, &etcd, 2);
     owner(std::slice::from_ref(&node));
@@ -229,7 +248,7 @@ fn an_etcd_that_was_put_back_to_an_older_snapshot_is_served_once_that_is_accepte
 
     let (code, meaning) = run(dir.path(), &etcd, &["accept-restore"]);
     assert!(code == Some(1) && meaning.contains("loses all later changes"), "{meaning}");
-    kill_at("restoring: ", dir.path(), &etcd, &["accept-restore", "--yes"]);
+    let was_killed = kill_at("restoring: ", dir.path(), &etcd, &["accept-restore", "--yes"]);
     let (code, told) = run(dir.path(), &etcd, &["accept-restore", "--yes"]);
     assert_eq!(code, Some(0), "{told}");
 
@@ -247,4 +266,5 @@ fn an_etcd_that_was_put_back_to_an_older_snapshot_is_served_once_that_is_accepte
     assert_eq!(node.send("POST", "/v1/clients/c/open", &open).unwrap().1["code"], "STORE_RESTORED");
     assert_eq!(node.send("POST", "/v1/clients/c/accept", &json!({"reason": "compared"})).unwrap().0, 200);
     assert_eq!(node.send("POST", "/v1/clients/c/open", &open).unwrap().1["epoch"], (1_u64 << 32) + 2);
+    was_killed
 }

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     env, fs,
+    os::unix::process::ExitStatusExt as _,
     path::Path,
     process::{Command, Stdio},
     thread,
@@ -17,6 +18,8 @@ use serde_json::{Value, json};
 const TEST: &str = "new_fields::columns_are_added_exactly_once_under_kills_and_with_two_writers";
 /// Makes this test run one job instead: the kind of sink, its address, the directory and the job's number.
 const JOB: &str = "RATIFIED_NEW_FIELDS_JOB";
+/// Makes that job wait at its last record, so that it cannot finish before it is killed.
+const AWAITS_KILL: &str = "RATIFIED_NEW_FIELDS_AWAITS_KILL";
 const ROWS: u64 = 60;
 const KILLS: usize = 4;
 
@@ -35,7 +38,11 @@ async fn run(dir: &Path, number: u64, sink: impl IntoSink<Sink: TwoPhaseSink<Rec
     let source = MemorySource::new((number * ROWS..(number + 1) * ROWS).map(record));
     let progress = dir.join(format!("{number}.progress"));
     let report = move |record: Value| {
-        fs::write(&progress, (record["id"].as_u64().unwrap() % ROWS).to_string()).unwrap();
+        let row = record["id"].as_u64().unwrap() % ROWS;
+        fs::write(&progress, row.to_string()).unwrap();
+        if row == ROWS - 1 && env::var_os(AWAITS_KILL).is_some() {
+            thread::sleep(Duration::from_secs(600));
+        }
         record
     };
     let job = Job::named(format!("job{number}"))
@@ -65,7 +72,7 @@ fn supervise(kind: &str, address: &str, dir: &Path, number: u64) {
     let mut command = Command::new(env::current_exe().unwrap());
     command.args(["--exact", TEST, "--nocapture"]).env(JOB, json!([kind, address, dir, number]).to_string());
     for field in 0..KILLS as u64 {
-        let mut child = command.stdout(Stdio::null()).spawn().unwrap();
+        let mut child = command.env(AWAITS_KILL, "1").stdout(Stdio::null()).spawn().unwrap();
         let has_reached =
             || fs::read_to_string(&progress).ok().and_then(|row| row.parse::<u64>().ok()) >= Some(field * 10);
         while !has_reached() && child.try_wait().unwrap().is_none() {
@@ -73,10 +80,10 @@ fn supervise(kind: &str, address: &str, dir: &Path, number: u64) {
         }
         thread::sleep(Duration::from_millis(random.random_range(0..60)));
         child.kill().unwrap();
-        assert!(child.wait().unwrap().code().is_none_or(|code| code == 0), "{kind} job {number} failed");
+        assert_eq!(child.wait().unwrap().signal(), Some(9), "{kind} job {number} ended before the kill");
         tally::fault("SIGKILL new fields");
     }
-    let output = command.output().unwrap();
+    let output = command.env_remove(AWAITS_KILL).output().unwrap();
     assert!(output.status.success(), "{kind}: {}", text(&output));
 }
 
