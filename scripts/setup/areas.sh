@@ -96,7 +96,7 @@ select_area() {
       PACKAGES=(ratified-servers ratified-crash ratified-drill)
       FEATURES=(ratified-crash/connectors) NEEDS=(native etcd faults servers kafka iceberg pulsar)
       ;;
-    manual) PACKAGES=(ratified-docs) PROGRAMS=(quickstart ratified-coordinator ratified-cli) NEEDS=(native) ;;
+    manual) PACKAGES=(ratified-docs) PROGRAMS=(quickstart csv-to-postgres) NEEDS=(native) ;;
     *) return 1 ;;
   esac
 }

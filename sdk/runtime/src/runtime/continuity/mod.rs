@@ -4,7 +4,7 @@
 //! restored without it. So each commit names its predecessor ([`Lineage`]), and the destination holds a few
 //! [records](records) of its own.
 //!
-//! `tests/simulation/tests/continuity` checks models of the protocols. An engine's sink adapts them, as `engine.rs` describes.
+//! `sdk/tests/runtime/interleavings.rs` tests their rules. An engine's sink adapts them, as `engine.rs` describes.
 //!
 //! # Records
 //!

@@ -28,7 +28,9 @@
 //!
 //! A broker does not record an abort on a partition that has had no transactional message. A late message of that
 //! transaction then holds readers back until a later transaction of the same coordinator ends there. So all writers of a
-//! topic choose the same coordinator, and a marker reader that is held back also ends an empty transaction.
+//! topic choose the same coordinator, and a marker reader that is held back aborts a barrier of its own. That sweep takes effect
+//! only after every older transaction of the coordinator has ended. A writer therefore also sweeps before it aborts another
+//! writer's first marker. A first marker that times out, or that an operator aborts, can still wait for older transactions.
 //!
 //! Each producer has a new name and never reuses a sequence id. A receipt with the id `-1:-1` means that the broker dropped
 //! the message as a duplicate, and fails the transaction.
