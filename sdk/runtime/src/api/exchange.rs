@@ -1,7 +1,8 @@
 //! One question to the coordinator: sent, read within bounds, and judged. What is not surely an answer is asked again.
 
-use std::{sync::Arc, time::Duration};
+use std::{any::Any, sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use http::{
     Method,
     header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HeaderValue},
@@ -14,7 +15,7 @@ use super::{
     CoordinatorApi,
     endpoints::{Endpoint, Failure, Round},
     gather::{Operation, Parcel},
-    reply::{self, Reply},
+    reply::{self, Body, Reply},
     store::Sent,
 };
 use crate::{
@@ -61,6 +62,10 @@ pub(super) struct Question<'a, T> {
     pub(super) is_subject: &'a (dyn Fn(&Txn) -> bool + Send + Sync),
 }
 
+/// An answer of any type, so that the exchange is compiled once for all calls.
+type Answer = Box<dyn Any + Send>;
+type ReadAnswer = fn(&mut Body) -> Result<Answer, Cause>;
+
 /// What one attempt came to.
 enum Verdict<T> {
     /// The coordinator's answer.
@@ -90,12 +95,44 @@ impl<T> Verdict<T> {
 
 impl CoordinatorApi {
     /// Asks until there is an answer or the question's limit is reached.
-    pub(super) async fn ask<T: DeserializeOwned + 'static>(&self, question: Question<'_, T>) -> Result<T, ApiError> {
+    pub(super) async fn ask<T>(&self, question: Question<'_, T>) -> Result<T, ApiError>
+    where
+        T: DeserializeOwned + Send + 'static,
+    {
+        let is_answer = |answer: &Answer| answer.downcast_ref().is_some_and(question.is_answer);
+        let erased = Question {
+            call: question.call,
+            method: question.method,
+            path: question.path,
+            client: question.client,
+            query: question.query,
+            body: question.body,
+            wait: question.wait,
+            limit: question.limit,
+            must_end: question.must_end,
+            names_store: question.names_store,
+            operation: question.operation,
+            is_answer: &is_answer,
+            is_subject: question.is_subject,
+        };
+        let answer = self.ask_erased(erased, |body| Ok(Box::new(body.take::<T>()?))).await?;
+        answer.downcast().map(|answer| *answer).map_err(|_| ApiError::Setup(Cause::new("unexpected type of answer")))
+    }
+
+    fn ask_erased<'a>(
+        &'a self,
+        question: Question<'a, Answer>,
+        read: ReadAnswer,
+    ) -> BoxFuture<'a, Result<Answer, ApiError>> {
+        Box::pin(self.ask_repeatedly(question, read))
+    }
+
+    async fn ask_repeatedly(&self, question: Question<'_, Answer>, read: ReadAnswer) -> Result<Answer, ApiError> {
         let mut retrier = Retrier::new(question.call, self.options.delays, question.limit);
         let mut refused_since = None;
         loop {
             let authorization = self.authorization.as_ref().map(Authorization::header);
-            let asked = self.ask_each(&question, &mut retrier).await;
+            let asked = self.ask_each(&question, read, &mut retrier).await;
             let (after, cause) = match asked.map_err(|ended| gave_up(question.call, ended))? {
                 Verdict::Answered(answer) => {
                     retrier.recovered();
@@ -126,18 +163,19 @@ impl CoordinatorApi {
     }
 
     /// Asks one URL after the other, without a delay, until one of them says more than that it cannot be asked now.
-    async fn ask_each<T: DeserializeOwned + 'static>(
+    async fn ask_each(
         &self,
-        question: &Question<'_, T>,
+        question: &Question<'_, Answer>,
+        read: ReadAnswer,
         retrier: &mut Retrier,
-    ) -> Result<Verdict<T>, Ended<ApiError>> {
+    ) -> Result<Verdict<Answer>, Ended<ApiError>> {
         let round = self.endpoints.round(question.client);
         let mut last = None;
         for endpoint in &round.endpoints {
             if let Some(before) = &last {
                 retrier.at_once(Verdict::cause(before))?;
             }
-            let verdict = self.attempt(question, endpoint, &round).await;
+            let verdict = self.attempt(question, read, endpoint, &round).await;
             if !verdict.is_of_this_url() {
                 return Ok(verdict);
             }
@@ -159,12 +197,13 @@ impl CoordinatorApi {
         error.code() == Some(Code::Unauthenticated) && authorization.is_other_than(refused)
     }
 
-    async fn attempt<T: DeserializeOwned + 'static>(
+    async fn attempt(
         &self,
-        question: &Question<'_, T>,
+        question: &Question<'_, Answer>,
+        read: ReadAnswer,
         endpoint: &Arc<Endpoint>,
         round: &Round,
-    ) -> Verdict<T> {
+    ) -> Verdict<Answer> {
         let partition = round.partition;
         let sent = match self.store.send(partition) {
             Ok(sent) => sent,
@@ -183,7 +222,7 @@ impl CoordinatorApi {
                 return Verdict::Unanswered { after: None, cause };
             }
         };
-        let verdict = judge(question, &mut reply);
+        let verdict = judge(question, read, &mut reply);
         if verdict.is_of_this_url() {
             let is_stranger = matches!(verdict, Verdict::InFront(_));
             let failure = if is_stranger { Failure::Silent } else { Failure::Refused };
@@ -308,9 +347,9 @@ fn request(method: Method, url: reqwest::Url, says: &Says, body: Option<Vec<u8>>
     request
 }
 
-fn judge<T: DeserializeOwned + 'static>(question: &Question<'_, T>, reply: &mut Reply) -> Verdict<T> {
+fn judge(question: &Question<'_, Answer>, read: ReadAnswer, reply: &mut Reply) -> Verdict<Answer> {
     if (200..300).contains(&reply.status) {
-        return match reply.body.take::<T>() {
+        return match read(&mut reply.body) {
             Ok(answer) if (question.is_answer)(&answer) => Verdict::Answered(Ok(answer)),
             Ok(_) => not_an_answer(reply, "the body does not match the request"),
             Err(error) => not_an_answer(reply, &error.to_string()),

@@ -106,7 +106,7 @@ impl CoordinatorApi {
     }
 
     /// Asks a call that only looks.
-    pub(super) async fn fetch_plain<T: DeserializeOwned + 'static>(
+    pub(super) async fn fetch_plain<T: DeserializeOwned + Send + 'static>(
         &self,
         call: &'static str,
         path: String,

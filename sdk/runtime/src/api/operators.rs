@@ -134,7 +134,7 @@ impl CoordinatorApi {
         DryRun(self)
     }
 
-    async fn act<T: DeserializeOwned + 'static>(
+    async fn act<T: DeserializeOwned + Send + 'static>(
         &self,
         call: &'static str,
         subject: &str,
