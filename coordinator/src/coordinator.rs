@@ -1,6 +1,6 @@
 //! A coordinator in this process: listener, load, writer, shutdown.
 
-use std::{io, net::SocketAddr, sync::Arc, thread, time::Duration};
+use std::{io, net::SocketAddr, pin::Pin, sync::Arc, thread, time::Duration};
 
 use ratified_cluster::{Partition, Partitions};
 use ratified_protocol::{Code, StoreId};
@@ -12,7 +12,7 @@ use crate::{
     cluster::{self, ClusterError, Doors, Node, Relay, Tenancy},
     config::{Config, StoreKind},
     failure::{Failure, StartError},
-    http::{Bounds, Frontend, follow_overview, route_labels, serve_connections},
+    http::{Bounds, Forwarder, Frontend, follow_overview, route_labels, serve_connections},
     metrics::{Metrics, follow_disk},
     reload::{Kept, Reloader},
     spans::Spans,
@@ -23,6 +23,9 @@ use crate::{
 /// A century.
 #[cfg(feature = "postgres")]
 const NO_STORAGE_TIMEOUT_MS: u64 = 100 * 365 * 24 * 3_600_000;
+
+/// An `async fn` is compiled in every crate that awaits it. Returning this keeps its code in this crate.
+type Starting<'a, T> = Pin<Box<dyn Future<Output = Result<T, StartError>> + Send + 'a>>;
 
 /// Starts coordinators. Several may run in one process, each with its own store. A failure is reported through the
 /// [`Handle`] and stops neither the others nor the process.
@@ -70,12 +73,26 @@ impl Coordinator {
     pub async fn listen(config: Config) -> Result<Handle, StartError> {
         config.check()?;
         if config.store == StoreKind::Etcd {
-            return Self::listen_in_cluster(&config).await;
+            return Self::join_cluster(&config).await;
         }
         #[cfg(feature = "postgres")]
         if config.postgres.enabled {
             return Self::listen_on_postgres(config).await;
         }
+        Self::listen_on_data_dir(config).await
+    }
+
+    /// Like [`Coordinator::start`], but always on the data directory. A program that calls only this does not compile
+    /// the cluster's code.
+    #[doc(hidden)]
+    pub async fn start_on_data_dir(config: Config) -> Result<Handle, StartError> {
+        config.check()?;
+        let mut handle = Self::listen_on_data_dir(config).await?;
+        handle.loaded().await?;
+        Ok(handle)
+    }
+
+    async fn listen_on_data_dir(config: Config) -> Result<Handle, StartError> {
         let mut options = EmbeddedOptions::new(&config.data_dir);
         options.mark_interval = Duration::from_millis(config.mark_interval_ms);
         options.segment_bytes = config.log_segment_bytes;
@@ -88,7 +105,7 @@ impl Coordinator {
     /// # Errors
     /// See [`StartError`].
     pub async fn listen_with(config: Config, store: Box<dyn Store>) -> Result<Handle, StartError> {
-        let (handle, parts) = Parts::listen(&config, Partitions::ONE).await?;
+        let (handle, parts) = Parts::start(&config, Partitions::ONE, None).await?;
         parts.run(config, store)?;
         Ok(handle)
     }
@@ -98,7 +115,7 @@ impl Coordinator {
         use crate::store::postgres::{PostgresOptions, PostgresStore};
 
         let mut store = PostgresStore::new(PostgresOptions::new(&config)?)?;
-        let (handle, parts) = Parts::listen(&config, Partitions::ONE).await?;
+        let (handle, parts) = Parts::start(&config, Partitions::ONE, None).await?;
         tracing::info!("connecting to {}", store.place());
         store.wait_out_outages(handle.stop.subscribe(), handle.shutdown_timeout);
         // The store decides when to give up, so the writer must not.
@@ -108,8 +125,15 @@ impl Coordinator {
         Ok(handle)
     }
 
+    /// In a release build, `inline` leaves this to the programs that call it. A debug build compiles it here, once for all
+    /// test binaries.
+    #[cfg_attr(not(debug_assertions), inline)]
+    fn join_cluster(config: &Config) -> Starting<'_, Handle> {
+        Box::pin(Self::listen_in_cluster(config))
+    }
+
     async fn listen_in_cluster(config: &Config) -> Result<Handle, StartError> {
-        let (handle, parts) = Parts::listen(config, config.etcd.partitions).await?;
+        let (handle, parts) = Parts::start(config, config.etcd.partitions, Some(Forwarder::TO_OWNERS)).await?;
         let url = match config.etcd.advertise_url.as_str() {
             "" => handle.base_url(),
             url => url.to_owned(),
@@ -153,8 +177,16 @@ impl Parts {
         thread.spawn(move || run.run()).map(drop).map_err(system("cannot start the writer thread".to_owned()))
     }
 
+    fn start(config: &Config, partitions: Partitions, forwarder: Option<Forwarder>) -> Starting<'_, (Handle, Self)> {
+        Box::pin(Self::listen(config, partitions, forwarder))
+    }
+
     /// Listens; nothing is served yet.
-    async fn listen(config: &Config, partitions: Partitions) -> Result<(Handle, Self), StartError> {
+    async fn listen(
+        config: &Config,
+        partitions: Partitions,
+        forwarder: Option<Forwarder>,
+    ) -> Result<(Handle, Self), StartError> {
         config.check()?;
         let kept = Kept {
             access: Arc::new(Access::load(config)?),
@@ -188,7 +220,8 @@ impl Parts {
             tokio::spawn(follow_disk(config.data_dir.clone(), metrics.clone(), stopped.clone()));
         }
         let for_operators = for_operators.map(|(listener, _)| listener);
-        let server = tokio::spawn(serve(listener, for_operators, frontend.clone(), Bounds::new(config), stopped));
+        let server =
+            tokio::spawn(serve(listener, for_operators, frontend.clone(), forwarder, Bounds::new(config), stopped));
         let clock = SystemClock::new();
         tokio::spawn(follow_overview(frontend.clone(), move || clock.now().wall));
         let shutdown_timeout = Duration::from_millis(config.shutdown_timeout_ms);
@@ -206,12 +239,13 @@ async fn serve(
     listener: TcpListener,
     for_operators: Option<TcpListener>,
     frontend: Frontend,
+    forwarder: Option<Forwarder>,
     bounds: Bounds,
     stopped: watch::Receiver<bool>,
 ) {
     let operators = async {
         if let Some(listener) = for_operators {
-            serve_connections(listener, frontend.clone(), bounds.for_operators(), stopped.clone()).await;
+            serve_connections(listener, frontend.clone(), forwarder, bounds.for_operators(), stopped.clone()).await;
         }
     };
     let spans = async {
@@ -219,7 +253,7 @@ async fn serve(
             spans.send_again_and_again(stopped.clone()).await;
         }
     };
-    tokio::join!(serve_connections(listener, frontend.clone(), bounds, stopped.clone()), operators, spans);
+    tokio::join!(serve_connections(listener, frontend.clone(), forwarder, bounds, stopped.clone()), operators, spans);
     if let Some(spans) = frontend.spans() {
         spans.send_last().await;
     }

@@ -8,6 +8,7 @@ use std::{
     io::{self, Write as _},
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
+    pin::Pin,
     time::Duration,
 };
 
@@ -23,7 +24,14 @@ const LOCK_ATTEMPTS: u32 = 40;
 const STORE_ATTEMPTS: u32 = 200;
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
-pub(crate) const LAUNCHER: EmbeddedLauncher = |dir, done| Box::pin(launch(dir, done));
+pub(crate) const LAUNCHER: EmbeddedLauncher = launch_boxed;
+
+/// A closure would be compiled in the crate of each job.
+fn launch_boxed(dir: PathBuf, done: StopHandle) -> Launching {
+    Box::pin(launch(dir, done))
+}
+
+type Launching = Pin<Box<dyn Future<Output = Result<(CoordinatorApi, Service), Cause>> + Send>>;
 
 async fn launch(dir: PathBuf, done: StopHandle) -> Result<(CoordinatorApi, Service), Cause> {
     let started = start(&dir, done).await;
@@ -55,12 +63,12 @@ async fn start(dir: &Path, done: StopHandle) -> Result<(CoordinatorApi, Service)
 /// The coordinator of a job that was dropped keeps its store until it has finished its last write.
 async fn start_coordinator(config: Config) -> Result<Handle, StartError> {
     for _ in 0..STORE_ATTEMPTS {
-        match Coordinator::start(config.clone()).await {
+        match Coordinator::start_on_data_dir(config.clone()).await {
             Err(StartError::Store(StoreError::Locked { .. })) => tokio::time::sleep(LOCK_PAUSE).await,
             started => return started,
         }
     }
-    Coordinator::start(config).await
+    Coordinator::start_on_data_dir(config).await
 }
 
 async fn lock(dir: &Path) -> Result<File, BoxError> {

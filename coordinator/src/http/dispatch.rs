@@ -16,7 +16,7 @@ use ratified_cluster::Partition;
 use ratified_protocol::{Code, EmptyRequest, Problem, TraceParent, decode_body};
 
 use super::{
-    forwarding::{self, Call},
+    forwarding::{self, Call, Forwarder},
     handlers::{
         ask::{Ask, ask_at},
         backup, operations,
@@ -40,13 +40,13 @@ use super::{
 use crate::ui;
 
 /// Answers a request.
-pub(super) async fn answer(frontend: &Frontend, request: Request) -> Response {
+pub(super) async fn answer(frontend: &Frontend, forwarder: Option<Forwarder>, request: Request) -> Response {
     let began = Instant::now();
     let (parts, body) = request.into_parts();
     let mut upload = Upload::new(&parts.headers, body);
     let (at, response) = match Found::at(parts.uri.path()) {
         Some(found) => {
-            let served = serve(frontend, &found, &parts, &mut upload).await;
+            let served = serve(frontend, forwarder, &found, &parts, &mut upload).await;
             let response = served.unwrap_or_else(Refusal::respond);
             let (status, took) = (response.status().as_u16(), began.elapsed());
             frontend.metrics().calls.took(found.at, status, took);
@@ -104,6 +104,7 @@ async fn finish(frontend: &Frontend, parts: &Parts, mut upload: Upload, response
 /// and is moved as a whole.
 async fn serve(
     frontend: &Frontend,
+    forwarder: Option<Forwarder>,
     found: &Found<'_>,
     parts: &Parts,
     upload: &mut Upload,
@@ -151,8 +152,8 @@ async fn serve(
         }
     };
     let asked = (route.needs.sender(&caller, parts, trace), ask);
-    if frontend.relay().is_some() {
-        return Ok(Box::pin(forwarding::answer(frontend, Call::new(frontend, parts, received, known, asked)?)).await?);
+    if let Some(Forwarder(forward)) = forwarder.filter(|_| frontend.relay().is_some()) {
+        return Ok(forward(frontend, Call::new(frontend, parts, received, known, asked)?).await?);
     }
     if let Some(refused) = forwarding::refuse_if_sent_on(&parts.headers) {
         return Ok(refused);

@@ -35,6 +35,7 @@ use ratified_cluster::Partitions;
 
 pub(crate) use self::{
     connections::{Bounds, serve as serve_connections},
+    forwarding::Forwarder,
     paths::labels as route_labels,
     sampler::follow as follow_overview,
 };
@@ -60,9 +61,10 @@ impl Frontend {
     }
 
     /// A router that serves the API and the dashboard on any listener.
+    #[inline] // Compiled only by the programs that call it.
     pub fn router(&self) -> Router {
         let frontend = self.clone();
-        Router::new().fallback(async move |request: Request| dispatch::answer(&frontend, request).await)
+        Router::new().fallback(async move |request: Request| dispatch::answer(&frontend, None, request).await)
     }
 }
 

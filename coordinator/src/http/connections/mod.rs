@@ -20,6 +20,7 @@ use tokio::{
 use self::stream::{Stream, Wire};
 use super::{
     dispatch,
+    forwarding::Forwarder,
     shared::{
         conversation::{Conversation, Streamed},
         frontend::Frontend,
@@ -89,7 +90,13 @@ struct Accepted {
 }
 
 /// Serves until told to stop, then until every running request is answered.
-pub(crate) async fn serve(listener: TcpListener, frontend: Frontend, bounds: Bounds, stop: watch::Receiver<bool>) {
+pub(crate) async fn serve(
+    listener: TcpListener,
+    frontend: Frontend,
+    forwarder: Option<Forwarder>,
+    bounds: Bounds,
+    stop: watch::Receiver<bool>,
+) {
     let permits = Arc::new(Semaphore::new(bounds.max_connections));
     let shares = Shares::new(bounds.max_connections_per_address);
     let calls = &frontend.metrics().calls;
@@ -110,7 +117,7 @@ pub(crate) async fn serve(listener: TcpListener, frontend: Frontend, bounds: Bou
                 if share.grow(1) {
                     let held = (share, permit, calls.connected());
                     let accepted = Accepted { tcp, peer, is_for_operators: bounds.is_for_operators, held };
-                    connections.spawn(converse(accepted, frontend.clone(), builder.clone(), stop.clone()));
+                    connections.spawn(converse(accepted, frontend.clone(), forwarder, builder.clone(), stop.clone()));
                 } else {
                     calls.not_connected();
                     let max = bounds.max_connections_per_address;
@@ -150,7 +157,13 @@ async fn accept(
 
 /// Serves one connection to its end. When nothing more is served, a request that runs is answered, and one that has not
 /// begun is not waited for.
-async fn converse(accepted: Accepted, frontend: Frontend, builder: http1::Builder, mut stop: watch::Receiver<bool>) {
+async fn converse(
+    accepted: Accepted,
+    frontend: Frontend,
+    forwarder: Option<Forwarder>,
+    builder: http1::Builder,
+    mut stop: watch::Receiver<bool>,
+) {
     let Accepted { tcp, peer, is_for_operators, held: _held } = accepted;
     let secured = tokio::select! {
         secured = secure(tcp, &frontend) => secured,
@@ -160,7 +173,7 @@ async fn converse(accepted: Accepted, frontend: Frontend, builder: http1::Builde
     let conversation = Arc::new(Conversation::default());
     let end = Arc::new(OtherEnd { peer, shown, is_for_operators, conversation: conversation.clone() });
     let stream = Stream::new(wire, conversation.clone(), frontend.clone());
-    let service = service_fn(move |request| answer(frontend.clone(), end.clone(), request));
+    let service = service_fn(move |request| answer(frontend.clone(), forwarder, end.clone(), request));
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let mut is_renewed = false;
     let ended = loop {
@@ -211,6 +224,7 @@ async fn renewed(renewal: &mut Option<Renewal>) {
 
 fn answer(
     frontend: Frontend,
+    forwarder: Option<Forwarder>,
     end: Arc<OtherEnd>,
     request: Request<Incoming>,
 ) -> impl Future<Output = Result<Response, Infallible>> {
@@ -218,7 +232,7 @@ fn answer(
     let mut request = request.map(Body::new);
     request.extensions_mut().insert(end.clone());
     async move {
-        let response = dispatch::answer(&frontend, request).await;
+        let response = dispatch::answer(&frontend, forwarder, request).await;
         // What is sent piece by piece says itself when it has come to its end.
         if response.extensions().get::<Streamed>().is_none() {
             end.conversation.answered();

@@ -8,7 +8,7 @@ mod feeds;
 mod lists;
 mod owners;
 
-use std::time::Duration;
+use std::{pin::Pin, time::Duration};
 
 use axum::response::Response;
 use ratified_cluster::route::{Refusal, page_size, whom};
@@ -19,11 +19,21 @@ pub(super) use self::owners::{Call, refuse_if_sent_on};
 use self::owners::{at_owner, refused};
 use super::{handlers::ask::Ask, shared::frontend::Frontend};
 
+type Forwarded<'a> = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send + 'a>>;
+
+/// The entry to this module. Only a member of a cluster has one, so other programs do not compile the module's futures.
+#[derive(Clone, Copy)]
+pub(crate) struct Forwarder(pub(super) fn(&Frontend, Call) -> Forwarded<'_>);
+
+impl Forwarder {
+    pub(crate) const TO_OWNERS: Self = Self(|frontend, call| Box::pin(answer(frontend, call)));
+}
+
 /// Has a call carried out: by the owner of its partition, or by those of all.
 ///
 /// # Errors
 /// What it asks for is malformed, or this coordinator is stopping.
-pub(super) async fn answer(frontend: &Frontend, call: Call) -> Result<Response, Problem> {
+async fn answer(frontend: &Frontend, call: Call) -> Result<Response, Problem> {
     let doors = frontend.doors();
     let partitions = doors.partitions();
     if let Some(named) = &call.sent_for {
