@@ -68,7 +68,11 @@ impl From<Cause> for anyhow::Error {
 impl Cause {
     /// Wraps an error or a message.
     pub fn new(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
-        let error: Arc<dyn Error + Send + Sync> = match error.into().downcast::<Boxed>() {
+        Self::from_box(error.into())
+    }
+
+    fn from_box(error: BoxError) -> Self {
+        let error: Arc<dyn Error + Send + Sync> = match error.downcast::<Boxed>() {
             Ok(boxed) => return boxed.0,
             Err(error) => Arc::from(error),
         };

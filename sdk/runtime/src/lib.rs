@@ -6,6 +6,7 @@
 mod api;
 pub mod author;
 mod beginning;
+mod boxed;
 mod connector;
 mod connectors;
 mod credential;

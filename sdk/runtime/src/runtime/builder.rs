@@ -22,6 +22,7 @@ use super::{
 };
 use crate::{
     api::CoordinatorApi,
+    boxed::boxed,
     connector::{
         TwoPhaseSink,
         erased::{DynSink, erase_sink},
@@ -191,7 +192,7 @@ pub(crate) struct DynSinkBuilder {
 
 impl DynSinkBuilder {
     pub(crate) fn open(self, client: ClientName) -> BoxFuture<'static, Result<DynJobSink, RuntimeError>> {
-        Box::pin(DynJobSink::open(self, client))
+        boxed(DynJobSink::open(self, client))
     }
 
     fn open_engine(
@@ -201,7 +202,7 @@ impl DynSinkBuilder {
         restored: Option<CheckpointId>,
         snapshots: Vec<Snapshot>,
     ) -> BoxFuture<'static, Result<DynEngineSink, RuntimeError>> {
-        Box::pin(DynEngineSink::open(self, driver, name, restored, snapshots))
+        boxed(DynEngineSink::open(self, driver, name, restored, snapshots))
     }
 }
 

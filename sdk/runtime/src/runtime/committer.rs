@@ -20,6 +20,7 @@ use super::{
     policy::Point,
 };
 use crate::{
+    boxed::boxed,
     connector::{TxnContext, erased::Handle},
     error::SinkError,
     pending::PendingLog,
@@ -47,7 +48,7 @@ pub(crate) struct OwnedTask(JoinHandle<()>);
 
 impl OwnedTask {
     pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self(tokio::spawn(warnings::reported(work)))
+        Self(tokio::spawn(boxed(warnings::reported(work))))
     }
 }
 
@@ -77,7 +78,7 @@ impl Committer {
         let task = OwnedTask::spawn(async move {
             let finished = tokio::select! {
                 biased;
-                finished = AssertUnwindSafe(work).catch_unwind() => finished,
+                finished = AssertUnwindSafe(boxed(work)).catch_unwind() => finished,
                 never = keep_ages_fresh() => match never {},
             };
             let panicked = || SinkError::rejected("the committer panicked");

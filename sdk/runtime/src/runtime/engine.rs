@@ -20,7 +20,7 @@ use super::{
     snapshot::{Snapshot, SnapshotElement},
     unnamed::Unnamed,
 };
-use crate::retry::Limit;
+use crate::{boxed::boxed, retry::Limit};
 
 /// The implementation of [`EngineSink`](super::EngineSink), which documents its methods.
 pub(crate) struct DynEngineSink {
@@ -49,9 +49,7 @@ impl DynEngineSink {
             return Err(RuntimeError::OrderedSink);
         }
         let opening = Opening::start(builder, rules(&driver, restored, &named)).await?;
-        opening
-            .run(|opening| Box::pin(async move { Self::recover(opening, driver, &name, restored, named).await }))
-            .await
+        opening.run(|opening| boxed(async move { Self::recover(opening, driver, &name, restored, named).await })).await
     }
 
     async fn recover(
@@ -102,11 +100,11 @@ impl DynEngineSink {
 
     /// Ends a call with an error that stops the runtime.
     pub(super) fn stop(&mut self, error: RuntimeError) -> BoxFuture<'_, Result<(), RuntimeError>> {
-        Box::pin(self.intervals.leave(Err(error)))
+        boxed(self.intervals.leave(Err(error)))
     }
 
     pub(crate) fn pre_commit(&mut self, barrier: Barrier) -> BoxFuture<'_, Result<Snapshot, RuntimeError>> {
-        Box::pin(async move {
+        boxed(async move {
             self.intervals.enter()?;
             let result = self.prepare(barrier).await;
             self.intervals.leave(result).await
@@ -136,7 +134,7 @@ impl DynEngineSink {
         let payload = self.lineage.engine_payload(txn.slot, checkpoint, encoded.clone())?;
         let env = &self.intervals.env;
         let guard = env.guard().ok_or(RuntimeError::Interrupted)?;
-        Box::pin(guard.confirm(env, self.intervals.open_limit())).await?;
+        boxed(guard.confirm(env, self.intervals.open_limit())).await?;
         let request = PrepareRequest {
             epoch: Some(txn.epoch),
             checkpoint_id: Some(checkpoint),
@@ -192,11 +190,11 @@ impl DynEngineSink {
     }
 
     pub(crate) fn flush_commits(&self) -> BoxFuture<'_, Result<(), RuntimeError>> {
-        Box::pin(self.intervals.env.status.until_fewer_than(1))
+        boxed(self.intervals.env.status.until_fewer_than(1))
     }
 
     pub(crate) fn close(mut self) -> BoxFuture<'static, Result<(), RuntimeError>> {
-        Box::pin(async move { self.intervals.close().await })
+        boxed(async move { self.intervals.close().await })
     }
 }
 

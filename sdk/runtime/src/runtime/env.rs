@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use ratified_protocol::{
     ClientItem, ClientName, CommitRequest, EndReason, Epoch, EpochRequest, Outcome, ShortText, Told, Txn, TxnId,
 };
@@ -25,6 +26,7 @@ use super::{
 };
 use crate::{
     api::{ClientQuery, CoordinatorApi},
+    boxed::boxed,
     connector::{
         Committed, TxnContext,
         erased::{DynCommitter, Handle},
@@ -177,7 +179,7 @@ impl Env {
     /// The fencing error, if the client is confirmed to have a newer owner.
     pub(crate) async fn successor(&self, client: &ClientName, epoch: Epoch) -> Option<RuntimeError> {
         if self.tenure.is_some() {
-            return Box::pin(self.guard()?.successor(self, epoch)).await;
+            return boxed(self.guard()?.successor(self, epoch)).await;
         }
         let item = self.client_item(client).await.ok()?.filter(|item| item.epoch > epoch)?;
         let (client, this) = (item.client_name, self.owner.to_string());
@@ -254,7 +256,7 @@ impl Env {
         handle: &Handle,
     ) -> Result<Committed, RuntimeError> {
         let how = match self.guard() {
-            Some(guard) => Box::pin(guard.publish(self, limit, txn, handle)).await?,
+            Some(guard) => boxed(guard.publish(self, limit, txn, handle)).await?,
             None => self.sink_call("sink.commit", limit, || self.committer.commit(txn, handle)).await?,
         };
         Ok(self.count_commit(how))
@@ -290,7 +292,12 @@ impl Env {
     }
 
     /// Repeats a call of the sink until it settles or the limit is reached.
-    pub(crate) async fn sink_call<T, F, Fut>(&self, call: &'static str, limit: Limit, f: F) -> Result<T, RuntimeError>
+    pub(crate) async fn sink_call<T: Send, F, Fut>(
+        &self,
+        call: &'static str,
+        limit: Limit,
+        f: F,
+    ) -> Result<T, RuntimeError>
     where
         F: Fn() -> Fut + Send + Sync,
         Fut: Future<Output = Result<T, SinkError>> + Send,
@@ -300,7 +307,7 @@ impl Env {
 }
 
 /// Repeats a call of a sink until it settles or the limit is reached.
-pub(crate) async fn sink_call<T, F, Fut>(
+pub(crate) async fn sink_call<T: Send, F, Fut>(
     call: &'static str,
     delays: RetryDelays,
     limit: Limit,
@@ -315,7 +322,7 @@ where
 }
 
 /// As [`sink_call`], for callers with errors of their own.
-pub(crate) async fn until_sink_settles<T, F, Fut>(
+pub(crate) async fn until_sink_settles<T: Send, F, Fut>(
     call: &'static str,
     delays: RetryDelays,
     limit: Limit,
@@ -325,7 +332,16 @@ where
     F: Fn() -> Fut + Send + Sync,
     Fut: Future<Output = Result<T, SinkError>> + Send,
 {
-    let f = &f;
+    boxed(repeat(call, delays, limit, &|| boxed(f()))).await
+}
+
+/// Takes a trait object, so that the loop is not compiled again for each call site.
+async fn repeat<'a, T>(
+    call: &'static str,
+    delays: RetryDelays,
+    limit: Limit,
+    f: &(dyn Fn() -> BoxFuture<'a, Result<T, SinkError>> + Sync),
+) -> Result<T, SinkError> {
     let attempt = || async move {
         match limited_call(limit, f()).await {
             Err(SinkError::Retry { after, cause, .. }) => Attempt::Again { after, cause },

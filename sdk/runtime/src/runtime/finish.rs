@@ -13,7 +13,10 @@ use super::{
     policy::Lost,
     snapshot::SnapshotElement,
 };
-use crate::connector::{Committed, TxnContext};
+use crate::{
+    boxed::boxed,
+    connector::{Committed, TxnContext},
+};
 
 /// Whether finishing came to its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,7 +131,7 @@ impl Opening {
             self.env.sink_commit(self.limit, txn, &handle).await?
         } else {
             let payload = if needs_ack { self.payload_of(decided).await? } else { None };
-            Box::pin(self.env.replay(self.limit, txn, &handle, payload)).await?
+            boxed(self.env.replay(self.limit, txn, &handle, payload)).await?
         };
         if needs_ack {
             self.env.ack(self.limit, txn, Outcome::Committed).await?;

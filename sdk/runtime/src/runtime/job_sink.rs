@@ -20,6 +20,7 @@ use super::{
     reposition::commit_without_output,
 };
 use crate::{
+    boxed::boxed,
     connector::{
         Slot, TxnContext,
         erased::{Batch, DynSink, Handle, Rejected},
@@ -41,7 +42,7 @@ pub(crate) struct DynJobSink {
 impl DynJobSink {
     pub(super) async fn open(builder: DynSinkBuilder, client: ClientName) -> Result<Self, RuntimeError> {
         let opening = Opening::start(builder, Rules::LastCommit).await?;
-        opening.run(|opening| Box::pin(Self::recover(opening, client))).await
+        opening.run(|opening| boxed(Self::recover(opening, client))).await
     }
 
     async fn recover(mut opening: Opening, client: ClientName) -> Result<Self, RuntimeError> {
@@ -73,7 +74,7 @@ impl DynJobSink {
     }
 
     pub(crate) fn commit<'a>(&'a mut self, position: &'a [u8]) -> BoxFuture<'a, Result<Option<TxnId>, RuntimeError>> {
-        Box::pin(async move {
+        boxed(async move {
             self.intervals.enter()?;
             let result = self.decide(position).await;
             self.intervals.leave(result).await
@@ -96,12 +97,12 @@ impl DynJobSink {
         envelope.decider = self.intervals.decider.as_ref().map(|decider| decider.name.clone());
         let (payload, guard) = (self.lineage.payload(envelope)?, env.guard());
         if self.intervals.decider.is_some() {
-            Box::pin(self.intervals.commit_directly(&mut sealed, &payload, limit)).await?;
+            boxed(self.intervals.commit_directly(&mut sealed, &payload, limit)).await?;
         } else if env.tenure.is_some() {
-            Box::pin(self.decide_in_destination(&txn, &payload)).await?;
+            boxed(self.decide_in_destination(&txn, &payload)).await?;
         } else {
             if let Some(guard) = &guard {
-                Box::pin(guard.confirm(&env, limit)).await?;
+                boxed(guard.confirm(&env, limit)).await?;
             }
             let (epoch, checkpoint_id) = (Some(txn.epoch), Some(checkpoint));
             let request = CommitRequest { epoch, checkpoint_id, payload: Some(payload.clone()) };
@@ -138,7 +139,7 @@ impl DynJobSink {
         self.intervals.env.status.until_fewer_than(self.intervals.settings.max_pending).await?;
         let txn = self.intervals.draw()?.with_checkpoint(Some(checkpoint));
         if self.intervals.env.tenure.is_some() {
-            Box::pin(self.decide_in_destination(&txn, &payload)).await?;
+            boxed(self.decide_in_destination(&txn, &payload)).await?;
         } else {
             let commit =
                 CommitRequest { epoch: Some(txn.epoch), checkpoint_id: Some(checkpoint), payload: Some(payload) };
@@ -167,7 +168,7 @@ impl DynJobSink {
     }
 
     pub(crate) fn flush_commits(&self) -> BoxFuture<'_, Result<(), RuntimeError>> {
-        Box::pin(self.intervals.env.status.until_fewer_than(1))
+        boxed(self.intervals.env.status.until_fewer_than(1))
     }
 
     /// How many commits are decided and not visible and acknowledged.
@@ -182,7 +183,7 @@ impl DynJobSink {
     }
 
     pub(crate) fn close(mut self) -> BoxFuture<'static, Result<(), RuntimeError>> {
-        Box::pin(async move { self.intervals.close().await })
+        boxed(async move { self.intervals.close().await })
     }
 }
 
@@ -320,7 +321,7 @@ impl DynJobSink {
     /// The rows of a second copy make this one's look like duplicates. Returns the error that names that copy.
     pub(crate) async fn displacement(&mut self) -> Option<RuntimeError> {
         let env = &self.intervals.env;
-        Box::pin(env.guard()?.displacement(env)).await
+        boxed(env.guard()?.displacement(env)).await
     }
 }
 

@@ -28,6 +28,7 @@ use super::{
 };
 use crate::{
     api::{ClientQuery, CoordinatorApi, TxnQuery},
+    boxed::boxed,
     connector::{Slot, TxnContext, erased::DynSink},
     error::{ApiError, SinkError},
     ids::IdSource,
@@ -230,7 +231,7 @@ impl Opening {
     pub(super) async fn raise(&self, one: ToRaise) -> Result<Raised, RuntimeError> {
         let ToRaise { client, slot, may_create } = one;
         if let Some(tenure) = &self.settings.tenure {
-            return Box::pin(self.take_over(tenure, client)).await;
+            return boxed(self.take_over(tenure, client)).await;
         }
         let log = self.pending.open(&client).await?;
         let pending = log.contents();
@@ -244,7 +245,7 @@ impl Opening {
         let coordinator = self.env.limited(self.limit);
         let opened = match &self.settings.opener {
             Some(opener) => {
-                let proof = Box::pin(self.prove_first_start(&client, &pending));
+                let proof = boxed(self.prove_first_start(&client, &pending));
                 match opener.open(&coordinator, &client, request, proof).await {
                     Ok(opened) => opened,
                     Err(error) => return Err(self.env.name_owners(error).await),
@@ -330,15 +331,15 @@ impl Opening {
             // A worker only finishes the clients of removed workers, and writes to its own.
             let is_claimed = index == 0 && self.takes_claim;
             if is_claimed {
-                Box::pin(self.claim(one)).await?;
+                boxed(self.claim(one)).await?;
             }
             if self.env.tenure.is_none() {
                 self.fence_claimed(&one.owned.client, one.owned.epoch).await?;
             }
             if is_claimed {
-                Box::pin(self.check_after_fence()).await?;
+                boxed(self.check_after_fence()).await?;
             }
-            if is_job && Box::pin(self.settle_direct(one)).await? == Finished::LookAgain {
+            if is_job && boxed(self.settle_direct(one)).await? == Finished::LookAgain {
                 return Ok(Finished::LookAgain);
             }
         }
@@ -350,7 +351,7 @@ impl Opening {
         let last_committed = findings.clients.iter().filter_map(last).collect();
         let finished = self.finish(&Known { raised, named, last_committed }, &commands).await?;
         if finished == Finished::Done && is_job {
-            Box::pin(self.check_finished_commits()).await?;
+            boxed(self.check_finished_commits()).await?;
         } else if finished == Finished::Done {
             for one in raised.iter() {
                 let is_kept = |id: &TxnId| {
@@ -358,7 +359,7 @@ impl Opening {
                     !commands.contains(&Command::Abort(key.clone())) && !commands.contains(&Command::Remove(key))
                 };
                 let kept = one.unfinished.iter().rev().map(|txn| txn.txn_id).find(is_kept);
-                Box::pin(self.check_engine_client(one, kept)).await?;
+                boxed(self.check_engine_client(one, kept)).await?;
             }
         }
         Ok(finished)

@@ -12,7 +12,7 @@ use super::{
     builder::DynSinkBuilder, continuity::open_from_destination, error::RuntimeError, job_sink::DynJobSink,
     opener::ClientOpener, ownership::Ownership,
 };
-use crate::{connector::erased::Batch, error::Cause, warnings::reported};
+use crate::{boxed::boxed, connector::erased::Batch, error::Cause, warnings::reported};
 
 const LOSS_REMEDY: &str = "Connect to a destination that has this output. If it was restored, and the source still has the \
     missing input, write that again with open_from_destination. If it was recreated, and only if the source still has all \
@@ -77,8 +77,8 @@ impl OwnLoop {
         start: Start,
         embedded: Option<EmbeddedCoordinator>,
     ) -> Call<'static, Self> {
-        Box::pin(async move {
-            let opening = Box::pin(open_first(builder.clone(), client, start, embedded.is_some()));
+        boxed(async move {
+            let opening = boxed(open_first(builder.clone(), client, start, embedded.is_some()));
             match supervised(embedded.as_ref(), opening).await {
                 Ok(sink) => Ok(Self { sink, builder, start, embedded }),
                 Err(error) => {
@@ -95,23 +95,23 @@ impl OwnLoop {
     }
 
     pub(super) fn write(&mut self, records: Batch) -> Call<'_, ()> {
-        Box::pin(supervised(self.embedded.as_ref(), self.sink.intervals.write(records)))
+        boxed(supervised(self.embedded.as_ref(), self.sink.intervals.write(records)))
     }
 
     pub(super) fn commit<'a>(&'a mut self, position: &'a [u8]) -> Call<'a, Option<TxnId>> {
-        Box::pin(supervised(self.embedded.as_ref(), self.sink.commit(position)))
+        boxed(supervised(self.embedded.as_ref(), self.sink.commit(position)))
     }
 
     pub(super) fn flush_commits(&self) -> Call<'_, ()> {
-        Box::pin(supervised(self.embedded.as_ref(), self.sink.flush_commits()))
+        boxed(supervised(self.embedded.as_ref(), self.sink.flush_commits()))
     }
 
     pub(super) fn reopen(&mut self) -> Call<'_, ()> {
-        Box::pin(supervised(self.embedded.as_ref(), Box::pin(reopen(&mut self.sink, self.builder.clone()))))
+        boxed(supervised(self.embedded.as_ref(), boxed(reopen(&mut self.sink, self.builder.clone()))))
     }
 
     pub(super) fn close(self) -> Call<'static, ()> {
-        Box::pin(async move {
+        boxed(async move {
             let closed = supervised(self.embedded.as_ref(), self.sink.close()).await;
             let ended = OptionFuture::from(self.embedded.map(EmbeddedCoordinator::shut_down)).await;
             closed.and(ended.unwrap_or(Ok(())).map_err(RuntimeError::Setup))
@@ -140,7 +140,7 @@ async fn open_first(
     }
     match start {
         Start::Agreed => builder.open(client).await,
-        Start::FromDestination => Box::pin(open_from_destination(builder, client)).await,
+        Start::FromDestination => boxed(open_from_destination(builder, client)).await,
     }
 }
 

@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use crate::{
     api::CoordinatorApi,
+    boxed::boxed,
     error::ApiError,
     runtime::{
         ClientOpener, Condition, DynSinkBuilder, FirstStartProof, Inspector, RuntimeError, client_item, of_client,
@@ -65,7 +66,7 @@ impl Ownership {
             _ => return None,
         };
         if builder.settings.tenure.is_some() {
-            let inspector = timeout(LOOKUP_TIMEOUT, Inspector::new(builder, false)).await.ok()?.ok()?;
+            let inspector = timeout(LOOKUP_TIMEOUT, boxed(Inspector::new(builder, false))).await.ok()?.ok()?;
             return inspector.successor(client, epoch).await;
         }
         self.fenced_since(&builder.coordinator.until(Instant::now() + LOOKUP_TIMEOUT), client, epoch).await.ok()?

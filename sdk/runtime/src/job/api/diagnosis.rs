@@ -11,6 +11,7 @@ use super::{
     splits::Splits,
 };
 use crate::{
+    boxed::boxed,
     connector::{
         Replay,
         erased::{DynSink, DynSource, Position},
@@ -130,7 +131,7 @@ impl Splits {
     ) -> Result<(), JobError> {
         let mut builder = self.sink_builder(None);
         builder.settings.open_deadline = REQUEST_TIMEOUT;
-        let inspector = Inspector::new(&builder, false).await?;
+        let inspector = boxed(Inspector::new(&builder, false)).await?;
         let found = inspector.inspect(client).await?;
         let published = published(&inspector, client, &found, found.newest_record.is_some()).await?;
         let own = found.lineage.previous.as_ref().map(|write| write.txn);

@@ -6,6 +6,7 @@ use futures_util::future::BoxFuture;
 use ratified_protocol::ClientName;
 
 use crate::{
+    boxed::boxed,
     connector::{
         TwoPhaseSink,
         erased::{Batch, DynSource, Position, erase_source},
@@ -198,7 +199,7 @@ impl<Src: Source, T, S: TwoPhaseSink> Job<Src, T, S> {
 
 impl SingleRun {
     fn start(self) -> BoxFuture<'static, Result<JobReport<Position>, JobError>> {
-        Box::pin(self.run())
+        boxed(self.run())
     }
 
     async fn run(self) -> Result<JobReport<Position>, JobError> {
@@ -211,7 +212,7 @@ impl SingleRun {
         let mut driver = Driver::new(client, source, transformation, sink, config, reporter, stop.clone());
         let attempt = tokio::select! {
             biased;
-            opened = Box::pin(driver.open()) => opened?,
+            opened = boxed(driver.open()) => opened?,
             () = stop.overdue(close_deadline) => return Err(JobError::StopIncomplete { unfinished: 0, records: 0 }),
         };
         attempt.run().await

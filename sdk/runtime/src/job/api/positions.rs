@@ -9,6 +9,7 @@ use tokio::sync::OnceCell;
 
 use super::{runner::Split, splits::Splits};
 use crate::{
+    boxed::boxed,
     job::{
         JobError, StopHandle, decode_position, encode_position, position::Checkpoint, rejects::RecentRejections,
         state::CommittedState,
@@ -142,12 +143,12 @@ impl JobStore {
     }
 
     fn read<'a>(&'a self, client: &'a ClientName) -> BoxFuture<'a, Result<Inspection, JobError>> {
-        Box::pin(async move { Ok(Inspection::of(&self.builder.coordinator, client).await?) })
+        boxed(async move { Ok(Inspection::of(&self.builder.coordinator, client).await?) })
     }
 
     /// Skips the comparison for a client that has never had output.
     fn inspect<'a>(&'a self, client: &'a ClientName) -> BoxFuture<'a, Result<Inspection, JobError>> {
-        Box::pin(async move {
+        boxed(async move {
             let inspector = self.inspector.get_or_try_init(|| Inspector::new(&self.builder, false)).await?;
             let mut found = self.read(client).await?;
             if found.lineage.previous.is_some() || !inspector.lacks_records(client).await? {
@@ -159,7 +160,7 @@ impl JobStore {
     }
 
     fn recover<'a>(&'a self, client: &'a ClientName, epoch: Option<Epoch>) -> BoxFuture<'a, Result<Epoch, JobError>> {
-        Box::pin(async move {
+        boxed(async move {
             let mut builder = self.builder.clone();
             let (owner, has_opened) = (builder.settings.owner.clone(), self.splits.has_opened.clone());
             // An action keeps `open` from creating a writer. Without a commit, it is not recorded.
@@ -179,7 +180,7 @@ impl JobStore {
         checkpoint: Vec<u8>,
         state: &'a [u8],
     ) -> BoxFuture<'a, Result<Revision, JobError>> {
-        Box::pin(async move {
+        boxed(async move {
             if !state.is_empty() {
                 let store = self.splits.settings.config.state_store.clone();
                 let mut state =

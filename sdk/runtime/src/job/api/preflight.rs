@@ -7,6 +7,7 @@ use tokio::time::sleep;
 
 use super::splits::Splits;
 use crate::{
+    boxed::boxed,
     connector::erased::DynSource,
     job::{JobError, StateStore, position::Checkpoint, state::CommittedState},
     runtime::{DynSinkBuilder, Inspection},
@@ -24,7 +25,7 @@ impl Splits {
         client: &ClientName,
         builder: DynSinkBuilder,
     ) -> Result<(), JobError> {
-        let earlier = builder.before_switch(client).await?;
+        let earlier = boxed(builder.before_switch(client)).await?;
         // The lock of a state directory excludes other copies.
         let is_alone = self.context.is_embedded && builder.settings.tenure.is_none();
         if *client == self.name && !is_alone {
@@ -47,7 +48,7 @@ impl Splits {
         builder: &DynSinkBuilder,
         store: Option<Arc<dyn StateStore>>,
     ) -> Result<(), JobError> {
-        let Some(inspector) = builder.check_before_takeover(&self.name).await? else { return Ok(()) };
+        let Some(inspector) = boxed(builder.check_before_takeover(&self.name)).await? else { return Ok(()) };
         let mut found = inspector.glance(&self.name).await?;
         let mut readings = 0;
         loop {

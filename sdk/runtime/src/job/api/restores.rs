@@ -7,6 +7,7 @@ use super::{
     splits::Splits,
 };
 use crate::{
+    boxed::boxed,
     connector::{
         Replay,
         erased::{DynSource, Position},
@@ -55,7 +56,7 @@ impl Splits {
         if self.witness.get().is_none() {
             return Ok(());
         }
-        let inspector = Inspector::new(&self.sink_builder(None), false).await?;
+        let inspector = boxed(Inspector::new(&self.sink_builder(None), false)).await?;
         let found = inspector.glance(client).await?;
         let Some(input) = self.gone_since_restore(source, &found).await? else { return Ok(()) };
         // A running copy notes commits after the one that was just read.

@@ -16,6 +16,7 @@ use super::{
     runner::{DynRunner, Split},
 };
 use crate::{
+    boxed::boxed,
     connector::{
         IndexStorage,
         erased::{DynSink, DynSource},
@@ -133,7 +134,7 @@ impl Splits {
         source: Option<&mut dyn DynSource>,
     ) -> JobError {
         if let Some(stop) = stop_of(&error) {
-            let facts = self.diagnose(&error, client, source).await;
+            let facts = boxed(self.diagnose(&error, client, source)).await;
             *self.facts.lock().unwrap_or_else(PoisonError::into_inner) = Some((stop, facts));
         }
         error
@@ -143,7 +144,7 @@ impl Splits {
         let known = self.facts.lock().unwrap_or_else(PoisonError::into_inner).take();
         let facts = match known.filter(|(stop, _)| Some(*stop) == stop_of(&error)) {
             Some((_, facts)) => facts,
-            None => self.diagnose(&error, &self.name, None).await,
+            None => boxed(self.diagnose(&error, &self.name, None)).await,
         };
         RunError::of(error, &facts)
     }
@@ -169,7 +170,7 @@ impl Splits {
             return Err(self.examine(error, &client, is_alone.then_some(&mut *source as _)).await);
         }
         let mut counted = Counted { supervisor: self.supervisor(source, split), splits: self, has_resumed };
-        let report = match counted.supervisor.run().await {
+        let report = match boxed(counted.supervisor.run()).await {
             Ok(report) => report,
             Err(error) => {
                 self.note_restore(&error).await;

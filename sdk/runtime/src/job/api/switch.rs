@@ -6,6 +6,7 @@ use ratified_protocol::ClientName;
 
 use super::{commands::redrive_client, splits::Splits};
 use crate::{
+    boxed::boxed,
     error::Cause,
     job::{JobError, StateStore, state::is_snapshot},
     runtime::DynSinkBuilder,
@@ -19,7 +20,7 @@ impl Splits {
 
     /// Makes a command act on the earlier coordinator while that has the state. A job that cannot start cannot switch.
     pub(super) async fn postpone_switch(&mut self) -> Result<(), JobError> {
-        if let Some(earlier) = self.sink_builder(None).before_switch(&self.name).await? {
+        if let Some(earlier) = boxed(self.sink_builder(None).before_switch(&self.name)).await? {
             self.settings.config.state_store = self.store_before_switch();
             self.context.options.settings = earlier.settings;
         }
@@ -33,12 +34,12 @@ impl Splits {
         builder: DynSinkBuilder,
         earlier: DynSinkBuilder,
     ) -> Result<(), JobError> {
-        let Some(imported) = earlier.export(client).await? else { return Ok(()) };
+        let Some(imported) = boxed(earlier.export(client)).await? else { return Ok(()) };
         self.copy_snapshots().await.map_err(JobError::State)?;
         // The job's own client goes last, because a restart repeats the switch only until then.
         if let Some(redrive) = redrive_client(&self.name)
-            && let Some(earlier) = builder.before_switch(&redrive).await?
-            && let Some(imported) = earlier.export(&redrive).await?
+            && let Some(earlier) = boxed(builder.before_switch(&redrive)).await?
+            && let Some(imported) = boxed(earlier.export(&redrive)).await?
         {
             builder.clone().import(&redrive, imported).await?;
         }

@@ -6,6 +6,7 @@ use tokio::{sync::watch, time::Instant};
 
 use super::{Driver, cadence::Cadence, checkpoint::Checkpointer, feed::Feed, history::History};
 use crate::{
+    boxed::boxed,
     connector::erased::{Batch, DynSource, Position},
     error::Cause,
     job::{
@@ -123,7 +124,7 @@ impl<'d> Attempt<'d> {
         let (stop, close_deadline) = (self.stop.clone(), self.close_deadline);
         let ended = tokio::select! {
             biased;
-            ended = Box::pin(self.run_to_end()) => Some(ended),
+            ended = boxed(self.run_to_end()) => Some(ended),
             () = stop.overdue(close_deadline) => None,
         };
         match ended {
@@ -176,7 +177,7 @@ impl<'d> Attempt<'d> {
             if self.rejects.must_rewind() {
                 self.rewind().await?;
             } else {
-                Box::pin(self.tick(ended)).await?;
+                boxed(self.tick(ended)).await?;
                 if let Some(ended) = ended {
                     // A stop may leave records that cannot be committed yet. The next run reads them again.
                     self.checkpoints.sink().discard().await?;

@@ -14,7 +14,7 @@ use tokio::{
 };
 use tracing::{Instrument, instrument::WithSubscriber};
 
-use crate::{error::Cause, job::JobError};
+use crate::{boxed::boxed, error::Cause, job::JobError};
 
 /// The batches that a stage may be ahead, including the one in progress.
 const QUEUED_BATCHES: usize = 3;
@@ -44,7 +44,7 @@ impl<P: Producer> Stage<P> {
         let (sender, receiver) = mpsc::channel(QUEUED_BATCHES);
         let worker = Worker::spawn(name, async move {
             while let Ok(slot) = sender.reserve().await {
-                let message = AssertUnwindSafe(producer.next()).catch_unwind().await;
+                let message = AssertUnwindSafe(boxed(producer.next())).catch_unwind().await;
                 let is_last = !matches!(message, Ok(Ok(Some(_))));
                 slot.send(message);
                 if is_last {
@@ -67,7 +67,7 @@ impl<P: Producer> Stage<P> {
 
     pub(super) async fn next(&mut self) -> Result<Option<P::Item>, JobError> {
         let message = match self {
-            Self::Inline(producer) => return producer.next().await,
+            Self::Inline(producer) => return boxed(producer.next()).await,
             Self::Ahead(_, received @ Some(_)) => received.take(),
             Self::Ahead(receiver, None) => receiver.recv().await,
             Self::Closed => None,
@@ -89,7 +89,7 @@ impl Worker {
     /// would keep stages that wake each other on one core.
     fn spawn(name: &str, work: impl Future<Output = ()> + Send + 'static) -> Result<Self, JobError> {
         let ((cancel, cancelled), (running, ended)) = (oneshot::channel(), oneshot::channel());
-        let work = Box::pin(work.in_current_span().with_current_subscriber());
+        let work = boxed(work.in_current_span().with_current_subscriber());
         let work = async move {
             tokio::select! {
                 biased;

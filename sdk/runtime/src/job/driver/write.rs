@@ -8,6 +8,7 @@ use super::{
     feed::Feed,
 };
 use crate::{
+    boxed::boxed,
     connector::erased::Batch,
     job::{
         Ended, JobError,
@@ -160,7 +161,7 @@ impl Attempt<'_> {
             || (open.records_out > 0 && !self.rejects.is_rejecting() && self.rejects.has_all_outputs());
         if self.rejects.is_rejecting() {
             let _paused = self.feed()?.pause().await;
-            if !Box::pin(self.rejects.search(&mut self.checkpoints, &self.mark, open, timing)).await? {
+            if !boxed(self.rejects.search(&mut self.checkpoints, &self.mark, open, timing)).await? {
                 return Ok(());
             }
         } else {

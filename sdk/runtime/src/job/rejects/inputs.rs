@@ -10,6 +10,7 @@ use tokio::{sync::OwnedMutexGuard, time::Instant};
 
 use super::{Blamed, DeadLetter, Identity, Rejection};
 use crate::{
+    boxed::boxed,
     connector::erased::{Batch, DynRead, DynSource, Position},
     error::Cause,
     job::{
@@ -275,7 +276,7 @@ impl Inputs {
         let (first, from) = cursor.or_else(|| self.batch_end_before(wanted.start)).unwrap_or((0, self.start.clone()));
         let (mut records, position) = match self.copies {
             Some(_) => self.copy(first..wanted.end, from)?,
-            None => self.reread(&batch, first..wanted.end, &from).await?,
+            None => boxed(self.reread(&batch, first..wanted.end, &from)).await?,
         };
         if let Some(batch) = self.batches.get_mut(index) {
             batch.is_verified = true;

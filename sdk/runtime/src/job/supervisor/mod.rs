@@ -21,6 +21,7 @@ use super::{
     progress::Totals,
 };
 use crate::{
+    boxed::boxed,
     connector::erased::Position,
     retry::jittered,
     runtime::{EarlierDestination, Ownership, RuntimeError},
@@ -86,7 +87,7 @@ impl Supervisor {
             let result = tokio::select! {
                 biased;
                 () = stop.stopped() => return outage.map_or(Ok(None), Err),
-                opened = Box::pin(self.open()) => opened,
+                opened = boxed(self.open()) => opened,
             };
             let error = match async { result?.run().await }.await {
                 Ok(report) => return Ok(Some(report)),

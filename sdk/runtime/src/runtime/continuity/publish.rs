@@ -11,6 +11,7 @@ use super::{
     records::{CommitValue, Evidence, Key, Records},
 };
 use crate::{
+    boxed::boxed,
     connector::{Committed, TxnContext, erased::Handle},
     error::SinkError,
     retry::Limit,
@@ -169,7 +170,7 @@ impl Guard {
     /// The check of an idle job. An outage is left for the next commit to report.
     pub(crate) async fn watch(&self, env: &Env) -> Result<(), RuntimeError> {
         let end = Instant::now() + WATCH_PERIOD;
-        match tokio::time::timeout_at(end, self.check(env, Limit::Until(end))).await {
+        match tokio::time::timeout_at(end, boxed(self.check(env, Limit::Until(end)))).await {
             Ok(Err(
                 error @ (RuntimeError::Fenced { .. } | RuntimeError::Sink { error: SinkError::Rejected(_), .. }),
             )) => Err(error),

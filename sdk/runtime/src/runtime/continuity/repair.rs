@@ -32,6 +32,7 @@ use super::{
 };
 use crate::{
     api::CoordinatorApi,
+    boxed::boxed,
     error::ApiError,
     runtime::{ClientOpener, DynJobSink, DynSinkBuilder, FirstStartProof, RuntimeError, client_item, of_client},
 };
@@ -171,7 +172,7 @@ impl Unchanged {
     ) -> Result<OpenAnswer, RuntimeError> {
         let (incarnation, owner) = (self.next_incarnation(), Some(builder.settings.owner.clone()));
         let request = OpenRequest { incarnation, owner, create: false, generation: None };
-        self.open(&builder.coordinator, client, request, Box::pin(async { Ok(()) })).await
+        self.open(&builder.coordinator, client, request, boxed(async { Ok(()) })).await
     }
 }
 

@@ -22,6 +22,7 @@ use super::{
 use crate::{
     api::MetStore,
     author::of_writer,
+    boxed::boxed,
     connector::{
         CommitOrder, Decider, Slot, TxnContext,
         erased::{Batch, DynSink, DynWriter, Handle},
@@ -159,7 +160,7 @@ impl Intervals {
                     _ => error,
                 };
                 let error = match self.env.guard() {
-                    Some(guard) => Box::pin(guard.unless_displaced(&self.env, error)).await,
+                    Some(guard) => boxed(guard.unless_displaced(&self.env, error)).await,
                     None => error,
                 };
                 self.env.status.fail(self.env.name_owners(error).await);
@@ -186,7 +187,7 @@ impl Intervals {
 
     /// Buffers records, sends a full buffer to the sink, and ends the call.
     pub(crate) fn write(&mut self, records: Batch) -> BoxFuture<'_, Result<(), RuntimeError>> {
-        Box::pin(async move {
+        boxed(async move {
             let result = self.buffer_and_flush(records).await;
             self.leave(result).await
         })

@@ -7,6 +7,7 @@ use sync_wrapper::SyncWrapper;
 use super::{Intervals, Sealed, failed_send, restage::WRITE};
 use crate::{
     beginning::beginning,
+    boxed::boxed,
     connector::{
         CommitRecord, Decider, TxnContext,
         erased::{DynSink, DynWriter},
@@ -73,7 +74,7 @@ impl Intervals {
         let is_not_begun = CommitRecord::is_not_begun(&error);
         let is_in_doubt = is_not_begun || (error.is_lost() && txn.record.is_some());
         if let Some(guard) = self.env.guard().filter(|_| is_in_doubt) {
-            Box::pin(guard.diagnose(&self.env, self.open_limit())).await?;
+            boxed(guard.diagnose(&self.env, self.open_limit())).await?;
         }
         let (after, cause) = match error {
             SinkError::Retry { after, certainty: Certainty::Determinate, cause } if is_not_begun || call != WRITE => {

@@ -38,8 +38,9 @@ fn target(link: &Path) -> Option<PathBuf> {
 }
 
 /// The candidates in a log's own directory and [`elsewhere`], oldest first. A file that is being compressed counts once.
-pub(super) fn of_log(log: &Path, is_wanted: impl Fn(&Path, Kinship) -> bool) -> io::Result<Vec<Generation>> {
-    let mut paths: Vec<_> = elsewhere(&[log], |_| true).into_iter().map(|(_, path, kinship)| (path, kinship)).collect();
+pub(super) fn of_log(log: &Path, is_wanted: &dyn Fn(&Path, Kinship) -> bool) -> io::Result<Vec<Generation>> {
+    let mut paths: Vec<_> =
+        elsewhere(&[log], &|_| true).into_iter().map(|(_, path, kinship)| (path, kinship)).collect();
     let real = target(log);
     for (home, is_real) in [(log, real.is_none())].into_iter().chain(real.as_deref().map(|real| (real, true))) {
         // Without the log, a file of any name that has its lines is more likely to be the input under a mistyped path.
@@ -81,7 +82,7 @@ pub(super) fn of_log(log: &Path, is_wanted: impl Fn(&Path, Kinship) -> bool) -> 
 
 /// The files with related names beside the targets of links, and in the directories below `*.log` files, each with the
 /// index of its log. Directories that cannot be read are left out.
-pub(super) fn elsewhere(logs: &[&Path], may_enter: impl Fn(&Path) -> bool) -> Vec<(usize, PathBuf, Kinship)> {
+pub(super) fn elsewhere(logs: &[&Path], may_enter: &dyn Fn(&Path) -> bool) -> Vec<(usize, PathBuf, Kinship)> {
     let mut homes = HashMap::<_, HashMap<String, usize>>::new();
     for (index, log) in logs.iter().enumerate() {
         let real = target(log);

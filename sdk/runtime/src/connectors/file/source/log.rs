@@ -108,7 +108,7 @@ impl<T: Send + 'static> Log<T> {
             found.iter_mut().try_for_each(|copy| copy.file.input().skip_all().map(drop))?;
         }
         if found.is_none() && self.tail.is_log(&self.path) {
-            let others = generations::of_log(&self.path, |_, kinship| kinship == Kinship::Unrelated);
+            let others = generations::of_log(&self.path, &|_, kinship| kinship == Kinship::Unrelated);
             found = others.unwrap_or_default().iter().rev().take(MAX_UNRELATED).find_map(holder);
         }
         let Some(mut found) = found else {
@@ -131,7 +131,7 @@ impl<T: Send + 'static> Log<T> {
 
     /// The files with related names, oldest first.
     pub(super) fn generations(&self) -> io::Result<Vec<Generation>> {
-        generations::of_log(&self.path, |_, kinship| kinship < Kinship::Unrelated)
+        generations::of_log(&self.path, &|_, kinship| kinship < Kinship::Unrelated)
     }
 }
 
@@ -166,7 +166,7 @@ impl<T: Send + 'static> LogReader<T> {
             kinship == Kinship::Named
                 || (kinship <= self.kinship && rotated::are_of_one_series(&name, &path.to_string_lossy()))
         };
-        let listed = || generations::of_log(&self.log.path, is_generation).map_err(failed(&self.log.path));
+        let listed = || generations::of_log(&self.log.path, &is_generation).map_err(failed(&self.log.path));
         let generations = listed()?;
         // This generation may have been compressed or removed.
         let index = generations.iter().position(|found| found.stamp.inode() == own.inode());

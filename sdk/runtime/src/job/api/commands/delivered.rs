@@ -8,6 +8,7 @@ use siphasher::sip128::SipHasher13;
 
 use crate::{
     author::Version,
+    boxed::boxed,
     error::ApiError,
     job::{DeadLetter, JobError, decode_position, encode_position, position::Checkpoint, rejects::RecentRejections},
     runtime::{BEHIND, DynSinkBuilder, Inspector, Notes, RuntimeError, client_item},
@@ -87,12 +88,12 @@ pub(in crate::job::api) async fn check_redriven(builder: DynSinkBuilder, client:
     if builder.settings.tenure.is_some() {
         return Ok(());
     }
-    match client_item(&builder.coordinator, &client).await {
+    match boxed(client_item(&builder.coordinator, &client)).await {
         // A token that cannot see the client has not used it.
         Ok(None) | Err(ApiError::Refused(_)) => return Ok(()),
         found => drop(found.map_err(RuntimeError::from)?),
     }
-    match Inspector::new(&builder, false).await?.inspect(&client).await?.problem {
+    match boxed(Inspector::new(&builder, false)).await?.inspect(&client).await?.problem {
         // The job has just found its own records there, so the destination can say which letters it has.
         Some(RuntimeError::Sink { error, .. }) => Err(RuntimeError::Sink { call: BEHIND, error }.into()),
         _ => Ok(()),

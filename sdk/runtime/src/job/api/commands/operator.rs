@@ -9,6 +9,7 @@ use ratified_protocol::{ClientName, Escaped, describe_position};
 
 use super::{ClientStatus, Command, CommandOptions, CommandReport, SharedPositions, redrive_client};
 use crate::{
+    boxed::boxed,
     connector::erased::{DynSink, DynSource, Position, PositionDecoder},
     job::{
         JobError, SourceProgress, Split,
@@ -130,7 +131,7 @@ impl Operator {
     }
 
     async fn change(&mut self, command: &Command, mut parts: Vec<Part>) -> Result<(), JobError> {
-        let inspector = Inspector::new(&self.splits.sink_builder(None), self.splits.context.is_embedded).await?;
+        let inspector = boxed(Inspector::new(&self.splits.sink_builder(None), self.splits.context.is_embedded)).await?;
         for part in &mut parts {
             part.found = inspector.inspect(&part.client).await?;
             let is_move = *command == Command::Accept && self.request.options.is_forced;
@@ -255,7 +256,7 @@ impl Operator {
         repair: Option<Repair>,
     ) -> Result<DynSinkBuilder, JobError> {
         let mut builder = self.splits.sink_builder(part.split.as_ref());
-        builder.require_unchanged(&part.client, &mut part.found, repair).await?;
+        boxed(builder.require_unchanged(&part.client, &mut part.found, repair)).await?;
         let settings = &mut builder.settings;
         settings.action = Some(Action::now(settings.owner.to_string(), effect, &self.request.options.reason));
         settings.generation = None;
@@ -265,7 +266,7 @@ impl Operator {
     async fn status(&mut self, mut parts: Vec<Part>) -> Result<(), JobError> {
         let mut builder = self.splits.sink_builder(None);
         builder.settings.open_deadline = STATUS_TIMEOUT;
-        let mut inspector = Inspector::new(&builder, false).await;
+        let mut inspector = boxed(Inspector::new(&builder, false)).await;
         for part in &mut parts {
             let inspected = match &inspector {
                 Ok(inspector) => inspector.inspect(&part.client).await,
@@ -275,7 +276,7 @@ impl Operator {
                 Err(error @ RuntimeError::Sink { .. }) if builder.settings.tenure.is_none() => {
                     inspector = Err(error);
                     let coordinator = builder.coordinator.until(tokio::time::Instant::now() + STATUS_TIMEOUT);
-                    Inspection::of(&coordinator, &part.client).await?
+                    boxed(Inspection::of(&coordinator, &part.client)).await?
                 }
                 inspected => inspected?,
             };
@@ -299,7 +300,7 @@ impl Operator {
         // While the job runs, its commits move between the reads of an inspection.
         let problem = JobError::from(part.found.problem.clone().filter(|_| !part.found.is_held_by_owner())?);
         let source = part.source.as_deref_mut().filter(|_| part.client == self.splits.name);
-        let facts = self.splits.diagnose(&problem, &part.client, source.map(|source| source as _)).await;
+        let facts = boxed(self.splits.diagnose(&problem, &part.client, source.map(|source| source as _))).await;
         Some(advice::explain(&problem, &facts).text)
     }
 

@@ -9,6 +9,7 @@ use super::{
     operator::{Operator, Part},
 };
 use crate::{
+    boxed::boxed,
     job::{
         JobError,
         api::{
@@ -134,7 +135,7 @@ impl Operator {
         let source = part.source.as_deref_mut().filter(|_| part.client == self.splits.name);
         let facts = match part.found.problem.clone() {
             Some(problem) => {
-                self.splits.diagnose(&problem.into(), &part.client, source.map(|source| source as _)).await
+                boxed(self.splits.diagnose(&problem.into(), &part.client, source.map(|source| source as _))).await
             }
             None => Facts::default(),
         };

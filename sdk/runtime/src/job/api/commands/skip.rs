@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     beginning::beginning,
+    boxed::boxed,
     error::{Cause, ErrorScope, SinkError},
     job::{
         Blamed, DeadLetter, JobError, Relocate, StopHandle,
@@ -215,7 +216,7 @@ impl Operator {
         let client = part.client.clone();
         let mut driver =
             Driver::new(client, source, transformation, builder, config, Reporter::default(), StopHandle::default());
-        let result = Box::pin(async { driver.open().await?.run().await.map(drop) }).await;
+        let result = boxed(async { driver.open().await?.run().await.map(drop) }).await;
         let committed = driver.reporter.committed;
         let source = driver.source();
         drop(driver);

@@ -118,7 +118,7 @@ impl Selection {
         let paths: Vec<_> = logs.iter().map(|name| real_root.join(name)).collect();
         let name_of = |path: &Path| Some(path.strip_prefix(real_root).unwrap_or(path).to_str()?.to_owned());
         let is_unlisted = |dir: &Path| name_of(dir).is_some_and(|name| !name.is_empty() && !self.selects(&name, true));
-        let found = generations::elsewhere(&Vec::from_iter(paths.iter().map(PathBuf::as_path)), is_unlisted);
+        let found = generations::elsewhere(&Vec::from_iter(paths.iter().map(PathBuf::as_path)), &is_unlisted);
         let named = |(log, path, kinship): (usize, PathBuf, Kinship)| {
             let name = name_of(&path).filter(|_| path.parent().is_some_and(is_unlisted))?;
             Some((name, Some(Box::new((logs.get(log)?.clone(), kinship)))))
