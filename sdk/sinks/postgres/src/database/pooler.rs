@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use futures_util::future::BoxFuture;
 use tokio_postgres::SimpleQueryMessage;
 
 use super::{Database, Failure, Session};
@@ -16,23 +17,25 @@ impl Session {
     ///
     /// Such a pooler either lends this connection's server session to a second connection, or moves this connection to
     /// another one. The probe itself leaves no state, and runs once per [`Database`].
-    pub(crate) async fn require_dedicated(&self, database: &Database) -> Result<(), Failure> {
-        if database.is_dedicated.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        let other = Self::connect(database, "ratified-setup").await?;
-        let own = self.backend().await?;
-        for _ in 0..ROUNDS {
-            if other.backend().await? == own || self.backend().await? != own {
-                return Err(Failure::permanent(
-                    DOING,
-                    "the URL leads to a transaction pooler, but this connector needs its own server sessions; use the \
-                     database's direct URL or a session pool (PgBouncer: pool_mode = session)",
-                ));
+    pub(crate) fn require_dedicated<'a>(&'a self, database: &'a Database) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            if database.is_dedicated.load(Ordering::Relaxed) {
+                return Ok(());
             }
-        }
-        database.is_dedicated.store(true, Ordering::Relaxed);
-        Ok(())
+            let other = Self::connect(database, "ratified-setup").await?;
+            let own = self.backend().await?;
+            for _ in 0..ROUNDS {
+                if other.backend().await? == own || self.backend().await? != own {
+                    return Err(Failure::permanent(
+                        DOING,
+                        "the URL leads to a transaction pooler, but this connector needs its own server sessions; use the \
+                     database's direct URL or a session pool (PgBouncer: pool_mode = session)",
+                    ));
+                }
+            }
+            database.is_dedicated.store(true, Ordering::Relaxed);
+            Ok(())
+        })
     }
 
     async fn backend(&self) -> Result<Option<String>, Failure> {

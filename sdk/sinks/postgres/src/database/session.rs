@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::BytesMut;
-use futures_util::future::{join3, maybe_done};
+use futures_util::future::{BoxFuture, join3, maybe_done};
 use tokio::{task::JoinHandle, time::timeout};
 use tokio_postgres::{
     Client, Error, Row,
@@ -48,29 +48,33 @@ impl Drop for Session {
 
 impl Session {
     /// Connects as this application.
-    pub(crate) async fn connect(database: &Database, application: &str) -> Result<Self, Failure> {
-        let doing = "connect to the database";
-        let (mut config, missing) = database.current_config().await?;
-        config.application_name(application);
-        if config.get_connect_timeout().is_none() {
-            config.connect_timeout(database.timeout);
-        }
-        let tls = database.load_tls().map_err(|why| Failure::permanent(doing, why))?;
-        match timeout(database.timeout, ratified_postgres_connect::connect(&config, tls)).await {
-            Ok(Ok((client, connection))) => {
-                database.password.iter().for_each(RotatingPassword::note_login);
-                Ok(Self {
-                    client: Arc::new(client),
-                    connection,
-                    timeout: database.timeout,
-                    worker: Mutex::new(None),
-                    prelude: String::new(),
-                    is_in_transaction: AtomicBool::new(false),
-                })
+    pub(crate) fn connect<'a>(database: &'a Database, application: &'a str) -> BoxFuture<'a, Result<Self, Failure>> {
+        Box::pin(async move {
+            let doing = "connect to the database";
+            let (mut config, missing) = database.current_config().await?;
+            config.application_name(application);
+            if config.get_connect_timeout().is_none() {
+                config.connect_timeout(database.timeout);
             }
-            Ok(Err(error)) => Err(Failure::of_connect(doing, error, missing.as_deref(), database.may_be_rotating())),
-            Err(_) => Err(Failure::timeout(doing, database.timeout)),
-        }
+            let tls = database.load_tls().map_err(|why| Failure::permanent(doing, why))?;
+            match timeout(database.timeout, ratified_postgres_connect::connect(&config, tls)).await {
+                Ok(Ok((client, connection))) => {
+                    database.password.iter().for_each(RotatingPassword::note_login);
+                    Ok(Self {
+                        client: Arc::new(client),
+                        connection,
+                        timeout: database.timeout,
+                        worker: Mutex::new(None),
+                        prelude: String::new(),
+                        is_in_transaction: AtomicBool::new(false),
+                    })
+                }
+                Ok(Err(error)) => {
+                    Err(Failure::of_connect(doing, error, missing.as_deref(), database.may_be_rotating()))
+                }
+                Err(_) => Err(Failure::timeout(doing, database.timeout)),
+            }
+        })
     }
 
     /// The driver's client, for calls inside of [`within`](Self::within).
@@ -141,10 +145,12 @@ impl Session {
     }
 
     /// Begins a transaction with the prelude and these statements.
-    pub(crate) async fn begin(&self, statements: &str) -> Result<(), Failure> {
-        self.is_in_transaction.store(true, Ordering::Relaxed);
-        let statements = format!("{}{statements}", self.prelude);
-        self.within("begin", self.client.batch_execute(&statements)).await.map_err(Failure::of_prelude)
+    pub(crate) fn begin<'a>(&'a self, statements: &'a str) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            self.is_in_transaction.store(true, Ordering::Relaxed);
+            let statements = format!("{}{statements}", self.prelude);
+            self.within("begin", self.client.batch_execute(&statements)).await.map_err(Failure::of_prelude)
+        })
     }
 
     /// Like [`begin`](Self::begin), for a transaction that keeps one snapshot from now on.
@@ -157,11 +163,13 @@ impl Session {
     }
 
     /// Runs statements without the prelude, after which no transaction is open: `COMMIT`, or `COMMIT PREPARED`.
-    pub(crate) async fn end(&self, doing: &str, statements: &str) -> Result<(), Failure> {
-        self.within(doing, self.client.batch_execute(statements)).await?;
-        self.is_in_transaction.store(false, Ordering::Relaxed);
-        *self.worker.lock().unwrap_or_else(PoisonError::into_inner) = None;
-        Ok(())
+    pub(crate) fn end<'a>(&'a self, doing: &'a str, statements: &'a str) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            self.within(doing, self.client.batch_execute(statements)).await?;
+            self.is_in_transaction.store(false, Ordering::Relaxed);
+            *self.worker.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            Ok(())
+        })
     }
 
     pub(crate) fn is_in_transaction(&self) -> bool {
@@ -186,13 +194,13 @@ impl Session {
     }
 
     /// All rows of a query. No call here leaves a named statement, which a pooler's server session would keep.
-    pub(crate) async fn query_typed(
-        &self,
-        doing: &str,
-        sql: &str,
-        values: TypedValues<'_>,
-    ) -> Result<Vec<Row>, Failure> {
-        self.call(doing, self.client.query_typed(sql, values)).await
+    pub(crate) fn query_typed<'a>(
+        &'a self,
+        doing: &'a str,
+        sql: &'a str,
+        values: TypedValues<'a>,
+    ) -> BoxFuture<'a, Result<Vec<Row>, Failure>> {
+        Box::pin(async move { self.call(doing, self.client.query_typed(sql, values)).await })
     }
 
     /// The same for a query that returns one row.
@@ -219,13 +227,18 @@ impl Session {
     }
 
     /// How many rows a statement has changed.
-    pub(crate) async fn execute(&self, doing: &str, sql: &str, values: Values<'_>) -> Result<u64, Failure> {
-        self.call(doing, self.client.execute_typed(sql, &with_types(values))).await
+    pub(crate) fn execute<'a>(
+        &'a self,
+        doing: &'a str,
+        sql: &'a str,
+        values: Values<'a>,
+    ) -> BoxFuture<'a, Result<u64, Failure>> {
+        Box::pin(async move { self.call(doing, self.client.execute_typed(sql, &with_types(values))).await })
     }
 
     /// Runs statements without parameters.
-    pub(crate) async fn run(&self, doing: &str, statements: &str) -> Result<(), Failure> {
-        self.call(doing, self.client.batch_execute(statements)).await
+    pub(crate) fn run<'a>(&'a self, doing: &'a str, statements: &'a str) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move { self.call(doing, self.client.batch_execute(statements)).await })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures_util::future::BoxFuture;
 use ratified_runtime::SinkError;
 use tokio::sync::OnceCell;
 use tokio_postgres::{Error, Row, types::Oid};
@@ -67,11 +68,13 @@ impl State {
 }
 
 /// Connects to a primary, and checks that it supports the staging that the program has chosen.
-pub(super) async fn connect(settings: &Settings, application: &str) -> Result<Connected, SinkError> {
-    let connected = reach(settings, application).await.map_err(Failure::into_determinate)?;
-    let connected =
-        connected.ok_or_else(|| SinkError::determinate("the server is a standby: connect to the primary"))?;
-    connected.configure(settings, application).await
+pub(super) fn connect<'a>(settings: &'a Settings, application: &'a str) -> BoxFuture<'a, Result<Connected, SinkError>> {
+    Box::pin(async move {
+        let connected = reach(settings, application).await.map_err(Failure::into_determinate)?;
+        let connected =
+            connected.ok_or_else(|| SinkError::determinate("the server is a standby: connect to the primary"))?;
+        connected.configure(settings, application).await
+    })
 }
 
 /// The start of a prelude.

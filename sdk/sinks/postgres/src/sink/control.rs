@@ -6,6 +6,7 @@
 
 use super::{config::Settings, targets};
 use crate::database::{Failure, Session, TypedValues, identifier, literal};
+use futures_util::future::BoxFuture;
 use ratified_runtime::SinkError;
 use tokio_postgres::{Row, error::SqlState};
 
@@ -59,12 +60,14 @@ CREATE TABLE IF NOT EXISTS {schema}.staged ({key}, txn_id uuid NOT NULL, id bigi
 }
 
 /// Creates the tables if any is missing, which alone needs the CREATE privilege. Then checks that they can be used.
-pub(super) async fn ensure(session: &Session, settings: &Settings) -> Result<(), SinkError> {
-    if !exist(session, settings).await? {
-        check_destination(session, settings).await?;
-        create(session, settings).await?;
-    }
-    check(session, settings).await
+pub(super) fn ensure<'a>(session: &'a Session, settings: &'a Settings) -> BoxFuture<'a, Result<(), SinkError>> {
+    Box::pin(async move {
+        if !exist(session, settings).await? {
+            check_destination(session, settings).await?;
+            create(session, settings).await?;
+        }
+        check(session, settings).await
+    })
 }
 
 /// Like [`ensure`], but creates nothing.

@@ -114,26 +114,31 @@ impl Line {
 
     /// Pipelines statements, each with its rows as parameters. Returns the number of rows that each one changed, or
     /// the index of the one that failed.
-    pub(super) async fn execute(&mut self, statements: &[(&str, Bytes)]) -> Result<Vec<u64>, (usize, Failure)> {
-        self.run_queued().await.map_err(|failure| (0, failure))?;
-        let (session, mut prepared) = (&self.connected.session, Vec::new());
-        for (index, (sql, rows)) in statements.iter().enumerate() {
-            let statement = prepare(session, &mut self.statements, sql).await;
-            prepared.push((statement.map_err(|failure| (index, failure))?, rows));
-        }
-        let mut counts = Vec::new();
-        for chunk in prepared.chunks(PIPELINE_DEPTH) {
-            // The futures are first polled, and so sent, in the order in which they are pushed.
-            let mut responses = FuturesOrdered::new();
-            for (statement, rows) in chunk {
-                responses.push_back(session.client().execute_raw(statement, Array::of_texts(rows)));
+    pub(super) fn execute<'a>(
+        &'a mut self,
+        statements: &'a [(&'a str, Bytes)],
+    ) -> BoxFuture<'a, Result<Vec<u64>, (usize, Failure)>> {
+        Box::pin(async move {
+            self.run_queued().await.map_err(|failure| (0, failure))?;
+            let (session, mut prepared) = (&self.connected.session, Vec::new());
+            for (index, (sql, rows)) in statements.iter().enumerate() {
+                let statement = prepare(session, &mut self.statements, sql).await;
+                prepared.push((statement.map_err(|failure| (index, failure))?, rows));
             }
-            while !responses.is_empty() {
-                let count = session.within("write rows", async { responses.next().await.transpose() }).await;
-                counts.extend(count.map_err(|failure| (counts.len(), failure))?);
+            let mut counts = Vec::new();
+            for chunk in prepared.chunks(PIPELINE_DEPTH) {
+                // The futures are first polled, and so sent, in the order in which they are pushed.
+                let mut responses = FuturesOrdered::new();
+                for (statement, rows) in chunk {
+                    responses.push_back(session.client().execute_raw(statement, Array::of_texts(rows)));
+                }
+                while !responses.is_empty() {
+                    let count = session.within("write rows", async { responses.next().await.transpose() }).await;
+                    counts.extend(count.map_err(|failure| (counts.len(), failure))?);
+                }
             }
-        }
-        Ok(counts)
+            Ok(counts)
+        })
     }
 
     /// Runs a statement with its rows as parameters, without a round trip to prepare it.
@@ -203,18 +208,20 @@ impl Line {
     }
 
     /// Sends rows to the COPY in progress, or else to a new one with this statement.
-    pub(super) async fn send(&mut self, copy: &str, rows: Bytes) -> Result<(), Failure> {
-        let mut sink = match self.copying.take() {
-            Some(sink) => sink,
-            None => self.start(copy).await?,
-        };
-        if let Err(failure) = self.session().within("send rows", sink.feed(rows)).await {
-            // The server's own error arrives only when the COPY is ended.
-            self.session().within("send rows", sink.as_mut().finish()).await?;
-            return Err(failure);
-        }
-        self.copying = Some(sink);
-        Ok(())
+    pub(super) fn send<'a>(&'a mut self, copy: &'a str, rows: Bytes) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            let mut sink = match self.copying.take() {
+                Some(sink) => sink,
+                None => self.start(copy).await?,
+            };
+            if let Err(failure) = self.session().within("send rows", sink.feed(rows)).await {
+                // The server's own error arrives only when the COPY is ended.
+                self.session().within("send rows", sink.as_mut().finish()).await?;
+                return Err(failure);
+            }
+            self.copying = Some(sink);
+            Ok(())
+        })
     }
 
     async fn start(&mut self, copy: &str) -> Result<Pin<Box<CopyInSink<Bytes>>>, Failure> {
@@ -229,9 +236,11 @@ impl Line {
     }
 
     /// Ends the COPY in progress, and returns the number of rows that it stored.
-    pub(super) async fn finish(&mut self) -> Result<u64, Failure> {
-        let Some(mut sink) = self.copying.take() else { return Ok(0) };
-        self.session().within("write rows", sink.as_mut().finish()).await
+    pub(super) fn finish(&mut self) -> BoxFuture<'_, Result<u64, Failure>> {
+        Box::pin(async move {
+            let Some(mut sink) = self.copying.take() else { return Ok(0) };
+            self.session().within("write rows", sink.as_mut().finish()).await
+        })
     }
 }
 

@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::future::BoxFuture;
 use ratified_runtime::SinkError;
 use tokio::runtime::{self, Handle};
 
@@ -45,11 +46,17 @@ impl Pool {
     }
 
     /// Returns the most recently used connection, or a new one.
-    pub(super) async fn take(&self, settings: &Settings, application: &str) -> Result<Connected, SinkError> {
-        match self.pop() {
-            Some(connected) => connected.configure(settings, application).await,
-            None => connect(settings, application).await,
-        }
+    pub(super) fn take<'a>(
+        &'a self,
+        settings: &'a Settings,
+        application: &'a str,
+    ) -> BoxFuture<'a, Result<Connected, SinkError>> {
+        Box::pin(async move {
+            match self.pop() {
+                Some(connected) => connected.configure(settings, application).await,
+                None => connect(settings, application).await,
+            }
+        })
     }
 
     fn pop(&self) -> Option<Connected> {

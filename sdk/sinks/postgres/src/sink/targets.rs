@@ -1,5 +1,6 @@
 //! The tables as the database has them: found before anything is written, and again after a change.
 
+use futures_util::future::BoxFuture;
 use tokio_postgres::Row;
 
 use super::{
@@ -84,36 +85,47 @@ impl Targets {
     }
 
     /// Adds the tables that were appended to the list since the last call.
-    pub(super) async fn extend(
-        &mut self,
-        session: &Session,
-        settings: &Settings,
-        tables: &[Table],
-    ) -> Result<(), SinkError> {
-        for (index, table) in tables.iter().enumerate().skip(self.tables.len()) {
-            let found = find(session, table).await?;
-            if table.is_keyed() {
-                keyed::check_hazards(session, settings, table, table.mode.events()).await?;
+    pub(super) fn extend<'a>(
+        &'a mut self,
+        session: &'a Session,
+        settings: &'a Settings,
+        tables: &'a [Table],
+    ) -> BoxFuture<'a, Result<(), SinkError>> {
+        Box::pin(async move {
+            for (index, table) in tables.iter().enumerate().skip(self.tables.len()) {
+                let found = find(session, table).await?;
+                if table.is_keyed() {
+                    keyed::check_hazards(session, settings, table, table.mode.events()).await?;
+                }
+                fitness::check(session, table, settings.staging).await?;
+                let needs_stage = settings.staging == Staging::Ledger && !table.columns.is_empty();
+                let stage = if needs_stage { ensure_stage(session, settings, &found).await? } else { String::new() };
+                let behaviour = Behaviour::read(session, table).await.map_err(Failure::into_determinate)?;
+                let keyed = if table.is_keyed() {
+                    Some(Keyed::plan(session, settings, table, &found.table, &behaviour).await?)
+                } else {
+                    None
+                };
+                let insert = if settings.is_direct && keyed.is_none() && !behaviour.has_insert_rules {
+                    plan_insert(table, &found.table, &Column::read_all(session, table).await?)
+                } else {
+                    None
+                };
+                let (columns, filled) = (table.column_list(), table.columns().to_vec());
+                self.tables.push(Target {
+                    index,
+                    table: found.table,
+                    columns,
+                    filled,
+                    stage,
+                    behaviour,
+                    keyed,
+                    insert,
+                });
             }
-            fitness::check(session, table, settings.staging).await?;
-            let needs_stage = settings.staging == Staging::Ledger && !table.columns.is_empty();
-            let stage = if needs_stage { ensure_stage(session, settings, &found).await? } else { String::new() };
-            let behaviour = Behaviour::read(session, table).await.map_err(Failure::into_determinate)?;
-            let keyed = if table.is_keyed() {
-                Some(Keyed::plan(session, settings, table, &found.table, &behaviour).await?)
-            } else {
-                None
-            };
-            let insert = if settings.is_direct && keyed.is_none() && !behaviour.has_insert_rules {
-                plan_insert(table, &found.table, &Column::read_all(session, table).await?)
-            } else {
-                None
-            };
-            let (columns, filled) = (table.column_list(), table.columns().to_vec());
-            self.tables.push(Target { index, table: found.table, columns, filled, stage, behaviour, keyed, insert });
-        }
-        self.order = Dependencies::new(&self.tables, Target::follows);
-        Ok(())
+            self.order = Dependencies::new(&self.tables, Target::follows);
+            Ok(())
+        })
     }
 
     pub(super) fn get(&self, index: usize) -> Result<&Target, SinkError> {

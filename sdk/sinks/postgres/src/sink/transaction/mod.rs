@@ -10,7 +10,7 @@ mod trial;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use futures_util::future::{OptionFuture, join};
+use futures_util::future::{BoxFuture, OptionFuture, join};
 use ratified_runtime::{ClientName, CommitOrder, SinkError, TxnContext};
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
@@ -106,19 +106,21 @@ impl Transaction {
     }
 
     /// Begins the database transaction.
-    pub(super) async fn begin(&mut self, txn: &TxnContext) -> Result<Method, SinkError> {
-        let Self { line, settings, targets, .. } = self;
-        let method = line.begin(settings, txn).await?;
-        if settings.maps_by_name() || settings.is_keyed() {
-            locks::check_other_members(line.session(), targets, txn).await?;
-        }
-        if settings.is_keyed() {
-            self.deadline = settings.contention.take_turn(line.session(), targets).await?;
-        }
-        if settings.staging == Staging::Ledger {
-            self.stage_id = Some(ledger::draw_id(line.session(), settings).await?);
-        }
-        Ok(method)
+    pub(super) fn begin<'a>(&'a mut self, txn: &'a TxnContext) -> BoxFuture<'a, Result<Method, SinkError>> {
+        Box::pin(async move {
+            let Self { line, settings, targets, .. } = self;
+            let method = line.begin(settings, txn).await?;
+            if settings.maps_by_name() || settings.is_keyed() {
+                locks::check_other_members(line.session(), targets, txn).await?;
+            }
+            if settings.is_keyed() {
+                self.deadline = settings.contention.take_turn(line.session(), targets).await?;
+            }
+            if settings.staging == Staging::Ledger {
+                self.stage_id = Some(ledger::draw_id(line.session(), settings).await?);
+            }
+            Ok(method)
+        })
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -184,22 +186,24 @@ impl Transaction {
         Ok(added)
     }
 
-    async fn flush(&mut self) -> Result<(), Fault> {
-        self.buffered_bytes = 0;
-        let (targets, mut keyed) = (self.targets.clone(), Vec::new());
-        for (table, rows) in self.buffers.take() {
-            let target = targets.get(table)?;
-            self.filled.add(&target.table);
-            if target.keyed.is_some() {
-                self.finish_copy().await?;
-                self.rows += rows.count as u64;
-                keyed.push((target, rows.bytes.into()));
-            } else {
-                self.apply(std::mem::take(&mut keyed), |failure, target| Fault::of(failure, [target])).await?;
-                self.send(table, rows.bytes.into(), rows.count).await?;
+    fn flush(&mut self) -> BoxFuture<'_, Result<(), Fault>> {
+        Box::pin(async move {
+            self.buffered_bytes = 0;
+            let (targets, mut keyed) = (self.targets.clone(), Vec::new());
+            for (table, rows) in self.buffers.take() {
+                let target = targets.get(table)?;
+                self.filled.add(&target.table);
+                if target.keyed.is_some() {
+                    self.finish_copy().await?;
+                    self.rows += rows.count as u64;
+                    keyed.push((target, rows.bytes.into()));
+                } else {
+                    self.apply(std::mem::take(&mut keyed), |failure, target| Fault::of(failure, [target])).await?;
+                    self.send(table, rows.bytes.into(), rows.count).await?;
+                }
             }
-        }
-        self.start_applying(keyed).await
+            self.start_applying(keyed).await
+        })
     }
 
     /// Sends all rows, and waits for the server's verdict on them.
@@ -210,26 +214,29 @@ impl Transaction {
     }
 
     /// Checks the rows, and makes them durable unless the commit is direct. They stay invisible.
-    pub(super) async fn pre_commit(&mut self, txn: &TxnContext) -> Result<(), Fault> {
-        if self.is_marked {
-            return Ok(());
-        }
-        self.end_trial().await?;
-        self.drain().await?;
-        self.line.close_statements();
-        self.check_types().await?;
-        if self.targets.misses_deletes(self.line.session(), &self.settings).await? {
-            let why = "another writer has begun to delete rows by version; restart the job to compare with its deletes";
-            return Err(SinkError::indeterminate(why).into());
-        }
-        if let Some(id) = self.stage_id {
-            return self.commit_staged(txn, id).await;
-        }
-        if self.settings.is_direct {
-            return self.mark(txn, true).await;
-        }
-        let classify = |failure| Fault::of(failure, &self.targets.tables);
-        commit::prepare(&self.line.connected, &self.settings, txn, &self.filled, classify).await
+    pub(super) fn pre_commit<'a>(&'a mut self, txn: &'a TxnContext) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(async move {
+            if self.is_marked {
+                return Ok(());
+            }
+            self.end_trial().await?;
+            self.drain().await?;
+            self.line.close_statements();
+            self.check_types().await?;
+            if self.targets.misses_deletes(self.line.session(), &self.settings).await? {
+                let why =
+                    "another writer has begun to delete rows by version; restart the job to compare with its deletes";
+                return Err(SinkError::indeterminate(why).into());
+            }
+            if let Some(id) = self.stage_id {
+                return self.commit_staged(txn, id).await;
+            }
+            if self.settings.is_direct {
+                return self.mark(txn, true).await;
+            }
+            let classify = |failure| Fault::of(failure, &self.targets.tables);
+            commit::prepare(&self.line.connected, &self.settings, txn, &self.filled, classify).await
+        })
     }
 
     async fn mark(&self, txn: &TxnContext, checks_tables: bool) -> Result<(), Fault> {

@@ -3,7 +3,7 @@
 //! COPY waits for the server before it sends rows, so the rows are parameters here. Whatever is unusual, such as a
 //! rejected row or an altered table, rolls the attempt back. The ordinary path then repeats it, and reports any error.
 
-use futures_util::future::{OptionFuture, join3, join4};
+use futures_util::future::{BoxFuture, OptionFuture, join3, join4};
 use ratified_runtime::{SinkError, TxnContext, TxnId};
 
 use super::{Transaction, statements::Statements};
@@ -104,45 +104,50 @@ impl Transaction {
         Ok(true)
     }
 
-    async fn send_small(
-        &self,
-        txn: &TxnContext,
-        statements: &Statements<'_>,
+    fn send_small<'a>(
+        &'a self,
+        txn: &'a TxnContext,
+        statements: &'a Statements<'a>,
         bytes: usize,
         checks_tables: bool,
-    ) -> Result<Attempt, Fault> {
-        let Self { line, settings, targets, .. } = self;
-        settings.step(PostgresStep::Copy);
-        let turn = settings.is_keyed().then(|| settings.contention.await_turn(line.session(), targets));
-        let start =
-            join3(line.begin(settings, txn), locks::announce(line.session(), targets, txn), OptionFuture::from(turn));
-        let rows =
-            pipeline(statements.list.iter().map(|(sql, rows)| line.execute_unnamed(sql, rows)).collect::<Vec<_>>());
-        // The rows lock their tables, so the definitions that are read after them are those that they were written to.
-        let definitions = Fingerprint::read(line.session(), settings);
-        let ((begun, announced, turn), counts, fingerprint, marked) =
-            join4(start, rows, definitions, self.mark(txn, checks_tables)).await;
+    ) -> BoxFuture<'a, Result<Attempt, Fault>> {
+        Box::pin(async move {
+            let Self { line, settings, targets, .. } = self;
+            settings.step(PostgresStep::Copy);
+            let turn = settings.is_keyed().then(|| settings.contention.await_turn(line.session(), targets));
+            let start = join3(
+                line.begin(settings, txn),
+                locks::announce(line.session(), targets, txn),
+                OptionFuture::from(turn),
+            );
+            let rows =
+                pipeline(statements.list.iter().map(|(sql, rows)| line.execute_unnamed(sql, rows)).collect::<Vec<_>>());
+            // The rows lock their tables, so the definitions that are read after them are those that they were written to.
+            let definitions = Fingerprint::read(line.session(), settings);
+            let ((begun, announced, turn), counts, fingerprint, marked) =
+                join4(start, rows, definitions, self.mark(txn, checks_tables)).await;
 
-        let method = match begun.and_then(|method| Ok(announced.and(turn.transpose()).map(|_| method)?)) {
-            Ok(method) => method,
-            Err(error) => return Ok(Attempt::NotBegun(error)),
-        };
-        let counts = counts.into_iter().enumerate().map(|(index, count)| count.map_err(|failure| (index, failure)));
-        let counts = match counts.collect::<Result<Vec<u64>, _>>() {
-            Ok(counts) => counts,
-            Err((index, failure)) if failure.certainty().is_some() => {
-                return Err(self.blame(failure, statements.target(index), |failure, _| failure.into()).await);
-            }
-            Err((_, failure)) if is_about_the_statement(&failure) => return Ok(Attempt::Unsupported),
-            Err(_) => return Ok(Attempt::Declined),
-        };
-        let is_usual = fingerprint? == targets.fingerprint
-            && marked.is_ok()
-            && statements.check_skipped(&counts, settings).is_ok();
-        Ok(if is_usual {
-            Attempt::Written { method, bytes, checked: self.checked(txn.txn_id) }
-        } else {
-            Attempt::Declined
+            let method = match begun.and_then(|method| Ok(announced.and(turn.transpose()).map(|_| method)?)) {
+                Ok(method) => method,
+                Err(error) => return Ok(Attempt::NotBegun(error)),
+            };
+            let counts = counts.into_iter().enumerate().map(|(index, count)| count.map_err(|failure| (index, failure)));
+            let counts = match counts.collect::<Result<Vec<u64>, _>>() {
+                Ok(counts) => counts,
+                Err((index, failure)) if failure.certainty().is_some() => {
+                    return Err(self.blame(failure, statements.target(index), |failure, _| failure.into()).await);
+                }
+                Err((_, failure)) if is_about_the_statement(&failure) => return Ok(Attempt::Unsupported),
+                Err(_) => return Ok(Attempt::Declined),
+            };
+            let is_usual = fingerprint? == targets.fingerprint
+                && marked.is_ok()
+                && statements.check_skipped(&counts, settings).is_ok();
+            Ok(if is_usual {
+                Attempt::Written { method, bytes, checked: self.checked(txn.txn_id) }
+            } else {
+                Attempt::Declined
+            })
         })
     }
 }

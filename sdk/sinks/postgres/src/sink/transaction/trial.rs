@@ -12,6 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use ratified_runtime::{ErrorScope, SinkError};
 
 use super::{
@@ -241,21 +242,29 @@ impl Transaction {
         Err(fault)
     }
 
-    pub(super) async fn try_run(&mut self, target: &Target, bytes: Bytes, count: usize) -> Result<(), Fault> {
-        let settings = self.settings.clone();
-        let classify = |failure, target: &Target| Fault::of_row(failure, target, &settings);
-        if target.keyed.is_none() {
-            let skipped = self.insert_run(target, bytes, count).await.map_err(|failure| classify(failure, target))?;
-            return Fault::check_skipped(skipped, target, &settings);
-        }
-        let Err(fault) = self.apply(vec![(target, bytes.clone())], classify).await else { return Ok(()) };
-        if matches!(fault.error, SinkError::Rejected(_)) {
-            // This COPY stores nothing, but names the row and column of a value that cannot be parsed.
-            self.line.queue("ROLLBACK TO batch".to_owned());
-            let sent = self.line.send(&format!("{} WHERE false", target.copy()), bytes).await;
-            sent.and(self.line.finish().await).map_err(|failure| classify(failure, target))?;
-        }
-        Err(fault)
+    pub(super) fn try_run<'a>(
+        &'a mut self,
+        target: &'a Target,
+        bytes: Bytes,
+        count: usize,
+    ) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(async move {
+            let settings = self.settings.clone();
+            let classify = |failure, target: &Target| Fault::of_row(failure, target, &settings);
+            if target.keyed.is_none() {
+                let skipped =
+                    self.insert_run(target, bytes, count).await.map_err(|failure| classify(failure, target))?;
+                return Fault::check_skipped(skipped, target, &settings);
+            }
+            let Err(fault) = self.apply(vec![(target, bytes.clone())], classify).await else { return Ok(()) };
+            if matches!(fault.error, SinkError::Rejected(_)) {
+                // This COPY stores nothing, but names the row and column of a value that cannot be parsed.
+                self.line.queue("ROLLBACK TO batch".to_owned());
+                let sent = self.line.send(&format!("{} WHERE false", target.copy()), bytes).await;
+                sent.and(self.line.finish().await).map_err(|failure| classify(failure, target))?;
+            }
+            Err(fault)
+        })
     }
 
     /// Returns the number of rows that a trigger skipped.
@@ -307,28 +316,32 @@ impl Transaction {
         })
     }
 
-    pub(super) async fn end_trial(&mut self) -> Result<(), Fault> {
-        let Some(mut trial) = self.trial.take() else { return Ok(()) };
-        let (settle, doing) = (trial.next_batch(), "release the savepoints");
-        trial.check_doubts()?;
-        let is_ledger = self.stage_id.is_some();
-        let sends_again = is_ledger || trial.is_screening == Some(true);
-        let end = settle.filter(|_| !sends_again).unwrap_or("ROLLBACK TO trial");
-        self.line.run_queued().await?;
-        self.line.session().run(doing, &format!("{end}; RELEASE trial")).await?;
-        trial.suspects.check(self.line.session(), &self.settings, &self.targets, &self.client).await?;
-        if !sends_again {
-            self.rows += trial.accepted.iter().map(|run| run.count as u64).sum::<u64>();
-            return Ok(());
-        }
-        let staged = async {
-            for run in trial.accepted {
-                self.send(run.table, run.bytes, run.count).await?;
+    pub(super) fn end_trial(&mut self) -> BoxFuture<'_, Result<(), Fault>> {
+        Box::pin(async move {
+            let Some(mut trial) = self.trial.take() else { return Ok(()) };
+            let (settle, doing) = (trial.next_batch(), "release the savepoints");
+            trial.check_doubts()?;
+            let is_ledger = self.stage_id.is_some();
+            let sends_again = is_ledger || trial.is_screening == Some(true);
+            let end = settle.filter(|_| !sends_again).unwrap_or("ROLLBACK TO trial");
+            self.line.run_queued().await?;
+            self.line.session().run(doing, &format!("{end}; RELEASE trial")).await?;
+            trial.suspects.check(self.line.session(), &self.settings, &self.targets, &self.client).await?;
+            if !sends_again {
+                self.rows += trial.accepted.iter().map(|run| run.count as u64).sum::<u64>();
+                return Ok(());
             }
-            self.finish_copy().await
-        };
-        // A ledger's targets accept these rows, for example once a trigger has completed them. A screen can miss a
-        // constraint that was added since, and the job then tries again with a new writer.
-        staged.await.map_err(|fault| if is_ledger { fault.error.with_scope(ErrorScope::Sink).into() } else { fault })
+            let staged = async {
+                for run in trial.accepted {
+                    self.send(run.table, run.bytes, run.count).await?;
+                }
+                self.finish_copy().await
+            };
+            // A ledger's targets accept these rows, for example once a trigger has completed them. A screen can miss a
+            // constraint that was added since, and the job then tries again with a new writer.
+            staged
+                .await
+                .map_err(|fault| if is_ledger { fault.error.with_scope(ErrorScope::Sink).into() } else { fault })
+        })
     }
 }
