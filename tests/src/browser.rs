@@ -58,7 +58,7 @@ impl Browser {
         });
         let port = port.expect("chromedriver says its port");
         let profile = tempfile::Builder::new().prefix("ratified-").tempdir().unwrap();
-        let http = reqwest::Client::builder().timeout(Duration::from_secs(60)).build().unwrap();
+        let http = ratified_servers::http::client().timeout(Duration::from_secs(60)).build().unwrap();
         let mut browser =
             Self { driver, _said: said, http, session: format!("http://127.0.0.1:{port}/session"), profile };
         browser.begin().await;

@@ -47,8 +47,7 @@ impl Raw {
     /// When there can be no HTTP client.
     pub fn new(address: Address) -> Self {
         // Without TLS, and so without reading half a megabyte of certificates for each client.
-        let http = reqwest::Client::builder()
-            .tls_certs_only([])
+        let http = ratified_servers::http::client()
             .timeout(CALL_TIMEOUT)
             .redirect(reqwest::redirect::Policy::none())
             .tcp_nodelay(true)

@@ -39,12 +39,7 @@ impl Process {
         launcher.prepare(&mut command).unwrap();
         launcher.spawn(command.stderr(stderr)).unwrap();
         let address = launcher.until_listening().unwrap();
-        let process = Self {
-            launcher,
-            client: reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap(),
-            _dir: dir,
-            address,
-        };
+        let process = Self { launcher, client: ratified_servers::http::client().build().unwrap(), _dir: dir, address };
         while process.send("GET", "/readyz", None).await.0 != 200 {}
         process
     }

@@ -26,7 +26,7 @@ async fn a_writer_that_is_stuck_or_gone_is_not_ready() {
     let base = format!("http://{}", listener.local_addr().unwrap());
     let router = frontend.router();
     tokio::spawn(async move { axum::serve(listener, router).await });
-    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
+    let client = ratified_servers::http::client().build().unwrap();
     let get = async |path: &str| Answer::read(client.get(format!("{base}{path}")).send().await.unwrap()).await;
 
     // Nobody takes anything out of the inbox.

@@ -58,8 +58,7 @@ impl Node {
     }
 
     fn send(&self, method: &str, path: &str, body: &Value) -> Option<Answer> {
-        let client =
-            reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(Duration::from_secs(30)).build().unwrap();
+        let client = ratified_servers::http::client().timeout(Duration::from_secs(30)).build().unwrap();
         let method = reqwest::Method::from_bytes(method.as_bytes()).unwrap();
         Runtime::new().unwrap().block_on(async {
             let response = client.request(method, format!("{}{path}", self.base)).json(body).send().await.ok()?;
@@ -69,8 +68,7 @@ impl Node {
 
     /// The status and the head of an answer to a GET with this header.
     fn head(&self, path: &str, name: &str, value: &str) -> (u16, HeaderMap) {
-        let client =
-            reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(Duration::from_secs(30)).build().unwrap();
+        let client = ratified_servers::http::client().timeout(Duration::from_secs(30)).build().unwrap();
         Runtime::new().unwrap().block_on(async {
             let response = client.get(format!("{}{path}", self.base)).header(name, value).send().await.unwrap();
             (response.status().as_u16(), response.headers().clone())
@@ -242,7 +240,7 @@ fn whoever_is_asked_the_owner_answers_and_its_url_is_told() {
         // What was sent on is not sent on again, whoever says so.
         let named = format!("{}.0:1", told["clusterId"].as_str().unwrap());
         for (partition, status) in [(named.as_str(), 503), ("here", 400)] {
-            let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
+            let client = ratified_servers::http::client().build().unwrap();
             let request = client.get(format!("{}{}", other.base, txn(&id(number))));
             let request = request.header("ratified-hops", "1").header("ratified-partition", partition);
             let refused = Runtime::new().unwrap().block_on(request.send()).unwrap();

@@ -51,7 +51,7 @@ impl Process {
     }
 
     async fn send(&self, method: &str, path: &str, body: Value) -> Option<(u16, Value)> {
-        let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
+        let client = ratified_servers::http::client().build().unwrap();
         let method = reqwest::Method::from_bytes(method.as_bytes()).unwrap();
         let response = client.request(method, format!("{}{path}", self.base)).json(&body).send().await.ok()?;
         let status = response.status().as_u16();
@@ -138,7 +138,7 @@ async fn a_backup_that_is_put_back_does_nothing_for_those_who_know_the_original(
     let run = async |known: Option<String>| {
         let process = Process::start(dir.path());
         process.ready().await;
-        let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
+        let client = ratified_servers::http::client().build().unwrap();
         let mut request = client.get(format!("{}/v1/clients", process.base));
         if let Some(known) = known {
             request = request.header("ratified-known", known);

@@ -88,7 +88,7 @@ async fn a_writer_that_is_a_task_serves_on_a_clock_of_its_own() {
     let base = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async move { axum::serve(listener, frontend.router()).await });
 
-    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
+    let client = ratified_servers::http::client().build().unwrap();
     let body = json!({"incarnation": "6ba7b810-9dad-41d1-80b4-00c04fd430c8", "create": true});
     let open = client.post(format!("{base}/v1/clients/c/open")).json(&body).send().await.unwrap();
     assert_eq!(Answer::read(open).await.header("ratified-store"), Some("07070707-0707-0707-0707-070707070707.1"));

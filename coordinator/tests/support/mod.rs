@@ -256,10 +256,7 @@ impl Http {
     }
 
     fn new(base: String) -> Self {
-        // reqwest has no provider of its own when this package is built alone.
-        #[allow(deprecated, reason = "the workspace uses ring")]
-        let _already_installed = rustls::crypto::ring::default_provider().install_default();
-        Self { client: reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap(), base }
+        Self { client: ratified_servers::http::client().build().unwrap(), base }
     }
 
     pub fn request(&self, method: &str, path: &str) -> RequestBuilder {

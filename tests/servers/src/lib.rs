@@ -18,6 +18,7 @@ pub mod clock;
 pub mod cutter;
 pub mod disk;
 pub mod etcd;
+pub mod http;
 mod iceberg;
 pub mod kafka;
 pub mod launcher;

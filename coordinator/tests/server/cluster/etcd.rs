@@ -61,7 +61,7 @@ impl Node {
     }
 
     fn await_metric(&self, sample: &str) {
-        let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
+        let client = ratified_servers::http::client().build().unwrap();
         let runtime = Runtime::new().unwrap();
         let scrape = async || client.get(format!("{}/metrics", self.base)).send().await?.text().await;
         until(sample, || runtime.block_on(scrape()).unwrap().lines().any(|line| line == sample));

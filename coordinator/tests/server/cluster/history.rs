@@ -269,8 +269,7 @@ fn a_clients_history_is_that_of_one_coordinator_while_owners_are_stopped_and_kil
     let (dir, etcd) = (tempfile::tempdir().unwrap(), Etcd::start(1));
     let mut nodes: Vec<_> = (0..3).map(|name| Node::start(dir.path(), name, &etcd, 2)).collect();
     let urls = nodes.iter().map(|node| node.base.clone()).collect();
-    let http =
-        reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(Duration::from_secs(10)).build().unwrap();
+    let http = ratified_servers::http::client().timeout(Duration::from_secs(10)).build().unwrap();
     let stopped = nodes.remove(owner(&nodes));
     let runtime = Runtime::new().unwrap();
     let (epoch, drawn) = (AtomicU64::new(0), AtomicU64::new(0));

@@ -172,7 +172,7 @@ async fn a_store_is_cut_into_partitions_and_made_whole_again() {
     let (dir, etcd) = (tempfile::tempdir().unwrap(), Etcd::start(1));
     let mut config = Config::local(dir.path().join("data"));
     let handle = Coordinator::start(config.clone()).await.unwrap();
-    let http = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
+    let http = ratified_servers::http::client().build().unwrap();
     let mut before = Vec::new();
     for client in 0..CLIENTS {
         let base = format!("{}/v1/clients/job-{client}", handle.base_url());

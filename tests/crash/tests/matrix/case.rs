@@ -311,7 +311,8 @@ impl<D: Destination> Case<'_, D> {
 
     fn outcomes(&self) -> Vec<(Value, Value)> {
         let url = format!("{}/v1/preserver/{}", self.job.url, self.job.client());
-        let kept: Value = block_on(async { reqwest::get(url).await?.json().await }).unwrap();
+        let kept: Value =
+            block_on(async { ratified_servers::http::client().build()?.get(url).send().await?.json().await }).unwrap();
         kept["outcomes"].as_array().unwrap().iter().map(|txn| (txn["txnId"].clone(), txn["outcome"].clone())).collect()
     }
 
