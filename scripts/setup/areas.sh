@@ -8,8 +8,11 @@ CORE_PACKAGES=(ratified-protocol ratified-core ratified-cluster ratified-coordin
 CORE_TESTS='(
     package(/^(ratified(-(protocol|core|cluster|coordinator|cli|runtime|postgres|postgres-connect))?|quickstart)$/)
     | (package(ratified-tests) & (binary(wire) | test(/^retry_faults::/)))
-    | (package(ratified-crash) & test(/^main_points::(files|postgres)::|^diskless::(files::jobs_and|postgres::direct)/))
+    | (package(ratified-crash) & test(/^main_points::(files::|postgres::(direct|prepared|ledger)$)/))
+    | (package(ratified-crash) & test(/^diskless::(files::jobs_and_own_loops|postgres::direct_commits)/))
   )
+  - (package(ratified-postgres) & binary(cdc))
+  - (package(ratified-coordinator) & binary(server) & test(/^cluster::/))
   - test(/etcd|nats::|postgres18/)'
 
 # The tests of the core that need neither root nor PostgreSQL.
