@@ -1,6 +1,7 @@
 //! The cases that run `Job::named` with dead letters, in release 6a97d1f and later.
 //!
-//! A case that `main.rs` also has uses the same source and sink, so either API can resume it.
+//! A case that `main.rs` also has uses the same source and sink, so either API can resume it. With the prefix
+//! `diskless-`, a case keeps its state in the destination.
 
 mod extended;
 
@@ -33,8 +34,9 @@ static REJECTED: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
 });
 
 pub(crate) async fn run(case: &str) {
+    let case = case.trim_start_matches("diskless-");
     match case {
-        "files" => finish(lines().sink(files())).await,
+        "files" | "replayed" => finish(lines().sink(files())).await,
         "objects" => finish(lines().sink(local_objects("out"))).await,
         "s3" => finish(lines().sink(bucket())).await,
         "composite" => finish(csv().sink(composite())).await,
@@ -49,7 +51,7 @@ pub(crate) async fn run(case: &str) {
         }
         "small-state" => number_rows(1).await,
         "large-state" => number_rows(256).await,
-        "directory" => {
+        "directory" | "restored" => {
             let source = DirectorySource::new(LineSource::new("../inbox").skip_blank_lines(true));
             finish(rows_of(source, String::clone).sink(files())).await;
         }
@@ -64,7 +66,7 @@ pub(crate) async fn run(case: &str) {
         "kafka" => kafka_to_kafka(KafkaStaging::Topic).await,
         "spool" => kafka_to_kafka(KafkaStaging::Directory("./spool".into())).await,
         "group" => finish(rows_of(group("input"), message_text).sink(files())).await,
-        "changes" => finish(rows_of(changes(), changed_row).sink(files())).await,
+        "changes" | "gap" => finish(rows_of(changes(), changed_row).sink(files())).await,
         "mirror" => mirror().await,
         "delta" => {
             let sink = DeltaSink::records("table").create_table().partition_by(["network"]);
@@ -76,6 +78,10 @@ pub(crate) async fn run(case: &str) {
         }
         other => extended::run(other).await,
     }
+}
+
+fn is_diskless() -> bool {
+    name().starts_with("named-diskless-")
 }
 
 fn screen(row: String) -> Result<String, BoxError> {
@@ -103,8 +109,9 @@ fn configure<J: JobSource, S: TwoPhaseSink>(job: JobBuilder<J, S>) -> JobBuilder
 fn schedule<J: JobSource, S: TwoPhaseSink>(job: JobBuilder<J, S>) -> JobBuilder<J, S> {
     let skip = env::var("KILL_SKIP").map_or(1, |count| count.parse().unwrap());
     let kill = extended::observer(skip);
-    job.state_dir(env::var("STATE_DIR").unwrap_or_else(|_| ".".to_owned()))
-        .sink_options(|options| options.on_point(kill))
+    let state_dir = env::var("STATE_DIR").unwrap_or_else(|_| ".".to_owned());
+    let job = if is_diskless() { job } else { job.state_dir(state_dir) };
+    job.sink_options(|options| options.on_point(kill))
         .checkpoint_interval(Duration::from_secs(600))
         .checkpoint_records(batch() as u64)
         .batch_records(batch())
@@ -140,17 +147,20 @@ struct History {
     previous: Option<Vec<String>>,
 }
 
-/// Prefixes each row with its number and with the previous row, both taken from the state.
 async fn number_rows(copies: usize) {
-    let numbered = lines().stateful(State::version(1), move |history: &mut History, row, emit| {
+    finish(numbered(lines(), copies).sink(files())).await;
+}
+
+/// Prefixes each row with its number and with the previous row, both taken from the state.
+fn numbered<J: JobSource>(rows: Pipeline<J, String>, copies: usize) -> Pipeline<J, String> {
+    rows.stateful(State::version(1), move |history: &mut History, row, emit| {
         assert_eq!(history.rows, u64::from(history.by_network.values().sum::<u32>()));
         let previous = history.previous.replace(vec![row.clone(); copies]).and_then(|mut copies| copies.pop());
         *history.by_network.entry(network(&row)).or_default() += 1;
         history.rows += 1;
         emit.push(format!("{}|{}|{row}", history.rows, previous.unwrap_or_default()));
         Ok(())
-    });
-    finish(numbered.sink(files())).await;
+    })
 }
 
 async fn table_to_table(staging: Staging) {

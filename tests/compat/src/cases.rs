@@ -24,8 +24,63 @@ const RECOVERED: [&str; 11] = [
     "named-s3",
 ];
 
-/// The cases of `compat-job` that run on a backend.
-pub(crate) fn cases(release: Release, backend: Backend) -> Vec<&'static str> {
+/// Every step of a job without a disk. It prepares nothing at a coordinator, so it has no step `announced`.
+const DISKLESS_STEPS: &[&str] = &["first", "begun", "staged", "decided", "applied", "acked"];
+const DISKLESS_DIRECT_STEPS: &[&str] =
+    &["first", "begun", "staged", "prepared", "committed", "decided", "applied", "acked"];
+/// Just before and after the decision of a direct commit.
+const AROUND_COMMIT: &[&str] = &["prepared", "committed"];
+/// The jobs of f88eb99. They cover the formats that it added or changed, and do not repeat every earlier case.
+const F88EB99: &[(Backend, &str, &[&str])] = &[
+    (Backend::Local, "engine", &STAGED_STEPS),
+    (Backend::Local, "named-files", &["decided", "lost"]),
+    (Backend::Local, "named-composite", &["rejected"]),
+    (Backend::Local, "named-embedded", &["decided"]),
+    (Backend::Local, "named-timer", &["staged", "decided", "finished"]),
+    (Backend::Local, "named-diskless-files", DISKLESS_STEPS),
+    (Backend::Local, "named-diskless-large-state", &["staged", "decided"]),
+    (Backend::Local, "named-diskless-directory", &["decided"]),
+    (Backend::Local, "named-diskless-restored", &["finished"]),
+    (Backend::Postgres, "named-prepared", &["decided"]),
+    (Backend::Postgres, "named-diskless-ledger", DISKLESS_STEPS),
+    (Backend::Postgres, "named-diskless-table-state", &["staged", "decided"]),
+    (Backend::PostgresStore, "engine", &["decided"]),
+    (Backend::PostgresStore, "named-files", &STAGED_STEPS),
+    (Backend::S3, "named-diskless-s3", DISKLESS_STEPS),
+    (Backend::Kafka, "named-group", &["decided"]),
+    (Backend::Kafka, "named-avro", &["rejected"]),
+    (Backend::Kafka, "named-avro-state", &["decided"]),
+    (Backend::Kafka, "named-direct-kafka", AROUND_COMMIT),
+    (Backend::Kafka, "named-diskless-direct-kafka", DISKLESS_DIRECT_STEPS),
+    (Backend::Cdc, "named-migration", AROUND_COMMIT),
+    (Backend::Cdc, "named-documents-state", &["decided"]),
+    (Backend::Cdc, "named-gap", &["finished"]),
+    (Backend::Cdc, "named-direct-deletes", &["committed"]),
+    (Backend::Cdc, "named-direct-postgres", AROUND_COMMIT),
+    (Backend::Cdc, "named-diskless-direct-postgres", DISKLESS_DIRECT_STEPS),
+    (Backend::Delta, "named-diskless-delta", DISKLESS_STEPS),
+    (Backend::Pulsar, "named-pulsar-avro-state", &["decided"]),
+    (Backend::Pulsar, "named-direct-pulsar", AROUND_COMMIT),
+    (Backend::Pulsar, "named-diskless-direct-pulsar", DISKLESS_DIRECT_STEPS),
+    (Backend::Sqlite, "named-direct-target", &["acked"]),
+    (Backend::Parquet, "named-parquet", &["staged", "decided", "applied", "rejected"]),
+    (Backend::Commands, "named-redrive", &["decided"]),
+    (Backend::Commands, "named-budget", &["decided"]),
+    (Backend::Commands, "named-replayed", &["decided"]),
+];
+
+/// The case and step of each job that runs on a backend.
+pub(crate) fn jobs(release: Release, backend: Backend) -> Vec<(&'static str, &'static str)> {
+    let cases: Vec<_> = if release == Release::Fifth {
+        F88EB99.iter().filter(|(own, ..)| *own == backend).map(|(_, case, steps)| (*case, steps.to_vec())).collect()
+    } else {
+        cases(release, backend).into_iter().map(|case| (case, steps(release, case))).collect()
+    };
+    cases.into_iter().flat_map(|(case, steps)| steps.into_iter().map(move |step| (case, step))).collect()
+}
+
+/// The cases of `compat-job` that a release up to e223ad2 runs on a backend.
+fn cases(release: Release, backend: Backend) -> Vec<&'static str> {
     let since: [&[&str]; 4] = match backend {
         Backend::Local => [
             &["files", "objects", "composite", "engine", "participant"],
@@ -44,6 +99,7 @@ pub(crate) fn cases(release: Release, backend: Backend) -> Vec<&'static str> {
             &[],
         ],
         Backend::Postgres => [&["prepared", "ledger"], &["half"], &["named-prepared", "named-ledger"], &[]],
+        Backend::PostgresStore => [&[]; 4],
         Backend::S3 => [&["s3"], &[], &["named-s3"], &[]],
         Backend::Kafka => {
             [&[], &["kafka", "spool"], &["named-kafka", "named-group"], &["named-shared", "named-direct-kafka"]]
@@ -67,7 +123,7 @@ pub(crate) fn cases(release: Release, backend: Backend) -> Vec<&'static str> {
 }
 
 /// The steps at which a case is killed, with one job for each.
-pub(crate) fn steps(release: Release, case: &str) -> Vec<&'static str> {
+fn steps(release: Release, case: &str) -> Vec<&'static str> {
     let mut steps = match case {
         _ if KILLED_ONCE.contains(&case) => vec!["decided"],
         _ if case.starts_with("named-direct-") || case == "named-migration" => DIRECT_STEPS.to_vec(),
@@ -82,5 +138,5 @@ pub(crate) fn steps(release: Release, case: &str) -> Vec<&'static str> {
 /// Whether the destination's own commit is the decision.
 pub(crate) fn is_direct(release: Release, case: &str) -> bool {
     let is_default = ["named-migration", "named-mirror", "named-pruned"].contains(&case);
-    case.starts_with("named-direct-") || (is_default && release >= Release::Fourth)
+    case.contains("-direct-") || (is_default && release >= Release::Fourth)
 }

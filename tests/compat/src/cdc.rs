@@ -39,7 +39,8 @@ pub(crate) fn set_up(server: &Postgres) {
 /// Creates a job's table in both databases, and its publication.
 pub(crate) fn create_table(server: &Postgres, job: &Job) {
     let table = job.identifier();
-    let create = format!("CREATE TABLE {table} (id bigserial PRIMARY KEY, line text NOT NULL);");
+    let document = if job.kind() == "documents-state" { ", document jsonb" } else { "" };
+    let create = format!("CREATE TABLE {table} (id bigserial PRIMARY KEY, line text NOT NULL{document});");
     server.sql(&format!("{create} CREATE PUBLICATION {table} FOR TABLE {table};\n\\connect mirror\n{create}"));
 }
 
@@ -60,6 +61,17 @@ pub(crate) fn start_migration(server: &Postgres, job: &Job, rows: &[String], bat
 pub(crate) fn continue_migration(server: &Postgres, job: &Job, rows: &[String], batch: usize) {
     server.sql(&format!("ALTER TABLE {} RENAME COLUMN token TO nonce", job.identifier()));
     insert(server, job, &rows[3 * batch..], batch);
+}
+
+/// Drops a job's slot, once the server has noticed that the job has ended.
+pub(crate) fn drop_slot(server: &Postgres, job: &Job) {
+    let slot = job.identifier();
+    server.sql(&format!(
+        "DO $$ BEGIN
+           WHILE (SELECT active FROM pg_replication_slots WHERE slot_name = '{slot}') LOOP PERFORM pg_sleep(0.01); END LOOP;
+           PERFORM pg_drop_replication_slot('{slot}');
+         END $$"
+    ));
 }
 
 /// Compares the names and values of all columns.

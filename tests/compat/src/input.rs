@@ -1,8 +1,11 @@
 //! The input of a scenario, and the output that each job must derive from it.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
-use crate::job::{Job, lines};
+use crate::job::{Job, files, lines};
 
 const EARTHQUAKES: &str = include_str!("../../../examples/data/earthquakes.csv");
 /// The rows that named jobs turn into dead letters. Every transaction has at least one.
@@ -30,6 +33,10 @@ pub(crate) fn write_inbox(dir: &Path) {
     }
 }
 
+pub(crate) fn last_in_inbox(dir: &Path) -> PathBuf {
+    files(&dir.join("inbox")).pop().unwrap()
+}
+
 pub(crate) fn rows(dir: &Path) -> Vec<String> {
     lines(&fs::read_to_string(dir.join("input.txt")).unwrap())
 }
@@ -41,7 +48,12 @@ pub(crate) fn expected(dir: &Path, job: &Job) -> (Vec<String>, Vec<String>) {
     }
     let rejected = lines(&fs::read_to_string(dir.join(REJECTED)).unwrap());
     let mut accepted = rows(dir);
-    accepted.retain(|row| job.kind() == "redrive" || !rejected.contains(row));
+    accepted.retain(|row| job.kind() == "redrive" || job.step == "rejected" || !rejected.contains(row));
+    match job.kind() {
+        "replayed" => return ([&accepted[..], &accepted].concat(), [&rejected[..], &rejected].concat()),
+        "timer" => accepted.push(format!("{} rows", accepted.len())),
+        _ => {}
+    }
     if job.kind().ends_with("-state") || job.kind() == "hold" {
         let previous = [""].into_iter().chain(accepted.iter().map(String::as_str));
         let numbered = (1..).zip(previous).zip(&accepted);

@@ -2,8 +2,10 @@
 
 use std::{fs, os::unix::process::ExitStatusExt as _, path::Path, process::Command};
 
+use ratified_tests::process::copy_dir;
+
 use crate::{
-    Api, Backend, Programs, Scenario, cases, cdc, etcd, ingest, input,
+    Api, Backend, Programs, Scenario, avro, cases, cdc, etcd, ingest, input,
     job::{self, Job},
     postgres,
     process::{Coordinator, Process, ratifyd, run},
@@ -20,14 +22,26 @@ impl Scenario {
             run(self.command(&job, Api::Original, programs, &coordinator).env("FIRST_START", "1").env_remove("REJECT"))
         };
         match &self.server {
+            Server::Postgres(server) if self.backend == Backend::PostgresStore => {
+                coordinator.stop().await;
+                let mut moving =
+                    ratifyd(&programs.ratifyd, "move", Path::new("data"), &postgres::store_settings(server));
+                run(moving.arg("--to-postgres").current_dir(dir));
+            }
             Server::Postgres(server) => postgres::create_tables(server, &input::rows(dir)),
             Server::Kafka(server) => {
                 for topic in ["input", "output"] {
                     server.create_topic(topic, 1, &[("retention.ms", "-1")]);
                 }
                 fill("fill-kafka");
-                if self.has_case("named-shared") {
+                if self.has_kind("direct-kafka") {
                     server.create_topic("direct", 1, &[("retention.ms", "-1")]);
+                }
+                if self.has_kind("avro") {
+                    server.create_topic("avro", 1, &[("retention.ms", "-1")]);
+                    fill("named-fill-avro");
+                }
+                if self.has_kind("shared") {
                     server.create_topic("shared", TRANSACTIONS as u32, &[("retention.ms", "-1")]);
                     fill("named-fill-shared");
                 }
@@ -61,6 +75,8 @@ impl Scenario {
             if job.kind() == "migration" {
                 cdc::start_migration(server, job, &rows, batch);
                 run(command().env("COMMAND", "copy"));
+            } else if job.kind() == "gap" {
+                cdc::drop_slot(server, job);
             } else {
                 cdc::insert(server, job, &rows[batch..], batch);
             }
@@ -69,20 +85,36 @@ impl Scenario {
 
     pub(crate) async fn kill_jobs(&self, programs: &Programs, coordinator: &Coordinator) {
         let mut jobs = self.jobs();
+        let registry = avro::registry(1);
         for job in &jobs {
-            kill(job, || self.command(job, Api::Original, programs, coordinator)).await;
+            let command = || {
+                let mut command = self.command(job, Api::Original, programs, coordinator);
+                command.env("REGISTRY", registry.url());
+                command
+            };
+            if ["finished", "rejected"].contains(&job.step.as_str()) {
+                complete(job, command).await;
+                continue;
+            }
+            kill(job, command).await;
             // An open transaction would time out while the other jobs run.
-            if cases::is_direct(self.release, job.case) {
+            if job.is_diskless() {
+                let is_visible = match job.step.as_str() {
+                    "decided" => cases::is_direct(self.release, job.case),
+                    step => ["committed", "applied", "acked"].contains(&step),
+                };
+                self.check_visible(job, programs, is_visible).await;
+            } else if cases::is_direct(self.release, job.case) {
                 self.check_direct_step(job, programs, coordinator).await;
             }
         }
-        jobs.retain(|job| job.step == "decided" && !cases::is_direct(self.release, job.case));
+        jobs.retain(|job| job.step == "decided" && !job.is_diskless() && !cases::is_direct(self.release, job.case));
         let outputs = job::outputs(jobs.iter(), &self.server, &programs.job).await;
         for (job, output) in jobs.iter().zip(outputs) {
             let name = &job.name;
             let decided = unfinished(job, "&state=COMMITTING", programs, coordinator).await;
             assert!(decided[0].is_object(), "{name} has no decided commit");
-            if job.kind() == "redrive" {
+            if ["redrive", "replayed"].contains(&job.kind()) {
                 continue;
             }
             let letters = job.dead_letters(&input::rows(self.dir.path()));
@@ -105,11 +137,33 @@ impl Scenario {
         };
         let txns = unfinished(job, &format!("&state={state}"), programs, coordinator).await;
         assert!(txns[0].is_object(), "{} has no transaction in the state {state}", job.name);
+        self.check_visible(job, programs, is_visible).await;
+    }
+
+    /// Checks whether the rows of the second transaction are published.
+    async fn check_visible(&self, job: &Job, programs: &Programs, is_visible: bool) {
         // A Kafka consumer would wait for the open transactions.
         if self.backend != Backend::Kafka {
             let output = job::outputs([job].into_iter(), &self.server, &programs.job).await.concat();
             assert_eq!(output.len() > self.batch(), is_visible, "{} has published {output:?}", job.name);
         }
+    }
+}
+
+/// Runs a job to the end of its input.
+async fn complete(job: &Job, command: impl Fn() -> Command) {
+    match job.kind() {
+        "gap" => drop(run(command().env("COMMAND", "accept"))),
+        // The destination returns to the first commit.
+        "restored" => {
+            expect_kill(job, command().env("FIRST_START", "1").env("KILL_AT", "acked").env("KILL_SKIP", "0")).await;
+            let backup = job.dir.with_extension("backup");
+            copy_dir(&job.dir, &backup);
+            run(&mut command());
+            fs::remove_dir_all(&job.dir).unwrap();
+            fs::rename(backup, &job.dir).unwrap();
+        }
+        _ => drop(run(command().env("FIRST_START", "1"))),
     }
 }
 
@@ -123,11 +177,16 @@ async fn kill(job: &Job, command: impl Fn() -> Command) {
     job.create_local_tables();
     let mut last = killed_at(&job.step);
     match job.kind() {
+        _ if job.step == "first" => drop(last.env("KILL_AT", "staged").env("KILL_SKIP", "0")),
         _ if job.captures_changes() => drop(last.env("KILL_SKIP", "0")),
         // The sink prunes markers at the first commit of a process.
         "pruned" => {
             expect_kill(job, &mut killed_at("acked")).await;
             last.env("KILL_SKIP", "0").env("KILL_AT", "applied");
+        }
+        "replayed" => {
+            run(&mut command());
+            run(command().env("COMMAND", "rewind"));
         }
         "reset" => {
             expect_kill(job, killed_at("staged").env("KILL_SKIP", "0")).await;

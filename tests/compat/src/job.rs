@@ -7,6 +7,7 @@ use std::{
     process::Command,
 };
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use ratified_servers::table_tool::TableTool;
 use serde_json::{Value, json};
 
@@ -39,19 +40,31 @@ impl Job {
     }
 
     pub(crate) fn captures_changes(&self) -> bool {
-        ["changes", "migration", "mirror"].contains(&self.kind())
+        ["changes", "documents-state", "gap", "migration", "mirror"].contains(&self.kind())
     }
 
-    /// The case without its API.
+    pub(crate) fn is_diskless(&self) -> bool {
+        self.case.starts_with("named-diskless-")
+    }
+
+    /// The case without its API and the place of its state.
     pub(crate) fn kind(&self) -> &'static str {
-        self.case.trim_start_matches("named-")
+        self.case.trim_start_matches("named-").trim_start_matches("diskless-")
     }
 
     /// Whether the sink keeps the order of the rows.
     pub(crate) fn is_ordered(&self) -> bool {
-        let unordered =
-            ["delta", "external-iceberg", "iceberg", "partitioned-files", "partitioned-objects", "redrive", "shared"];
-        !unordered.contains(&self.kind())
+        let unordered = [
+            "delta",
+            "direct-deletes",
+            "external-iceberg",
+            "iceberg",
+            "partitioned-files",
+            "partitioned-objects",
+            "redrive",
+            "shared",
+        ];
+        !unordered.contains(&self.kind()) && self.step != "rejected"
     }
 
     /// The name of the job's own table.
@@ -60,13 +73,14 @@ impl Job {
     }
 
     pub(crate) fn create_local_tables(&self) {
-        if self.kind() == "direct-sqlite" {
+        if ["direct-sqlite", "direct-target"].contains(&self.kind()) {
             python::sqlite(&self.dir.join("out.db"), "CREATE TABLE output (line); CREATE TABLE rejects (content)");
         }
     }
 
     pub(crate) fn command(&self, program: &Path, api: Api, coordinator: &str, batch: usize) -> Command {
-        let is_converted = api == Api::Named && !["engine", "participant", "half"].contains(&self.case);
+        let is_converted =
+            api == Api::Named && !self.is_named() && !["engine", "participant", "half"].contains(&self.case);
         let case = if is_converted { format!("named-{}", self.kind()) } else { self.case.to_owned() };
         let mut command = Command::new(program);
         command.args([&case, &self.name]).current_dir(&self.dir);
@@ -90,6 +104,8 @@ impl Job {
             _ => self.published_text("rejects").lines().map(content).collect(),
         };
         let row_of = |content: &String| {
+            let decoded = content.strip_prefix("base64:").map(|encoded| STANDARD.decode(encoded).unwrap());
+            let content = String::from_utf8_lossy(decoded.as_deref().unwrap_or(content.as_bytes()));
             let holds = |row: &&String| content.contains(row.split(',').nth(1).unwrap());
             input.iter().find(holds).unwrap_or_else(|| panic!("no input row matches {content}")).clone()
         };
@@ -108,8 +124,8 @@ impl Job {
     }
 
     pub(crate) fn published_text(&self, dir: &str) -> String {
-        let files =
-            self.files(dir).into_iter().filter(|path| !is_staged(path) && !path.iter().any(|part| part == ".claims"));
+        let is_record = |path: &Path| path.iter().any(|part| part == ".claims" || part == ".state");
+        let files = self.files(dir).into_iter().filter(|path| !is_staged(path) && !is_record(path));
         files.map(|path| fs::read_to_string(path).unwrap()).collect()
     }
 
@@ -118,6 +134,8 @@ impl Job {
         let name = &self.name;
         let mut staged = match server {
             Server::S3(server) => server.keys(&format!("{name}/_ratified/{name}")).await,
+            // The jobs of a coordinator on PostgreSQL write files, so the database has no control tables.
+            Server::Postgres(_) if ["engine", "files"].contains(&self.kind()) => Vec::new(),
             Server::Postgres(server) => lines(&server.sql(&format!(
                 "SELECT gid FROM pg_prepared_xacts WHERE gid LIKE '%{name}';
                  SELECT txn_id FROM ratified.staged WHERE client = '{name}'"
@@ -148,9 +166,11 @@ pub(crate) async fn outputs(jobs: impl Iterator<Item = &Job>, server: &Server, p
                     .current_dir(dir)
                     .env("SERVER", server.address())))
             }
-            ("prepared" | "ledger" | "direct-postgres" | "pruned", Server::Postgres(server) | Server::Cdc(server)) => {
-                lines(&server.sql(&format!("SELECT line FROM output WHERE job = '{name}' ORDER BY id")))
-            }
+            (
+                "prepared" | "ledger" | "direct-postgres" | "pruned" | "table-state",
+                Server::Postgres(server) | Server::Cdc(server),
+            ) => lines(&server.sql(&format!("SELECT line FROM output WHERE job = '{name}' ORDER BY id"))),
+            ("direct-deletes", Server::Cdc(server)) => lines(&server.sql("SELECT line FROM versioned")),
             ("mirror" | "migration", Server::Cdc(server)) => {
                 lines(&cdc::in_mirror(server, &format!("SELECT line FROM {} ORDER BY id", job.identifier())))
             }
@@ -159,8 +179,10 @@ pub(crate) async fn outputs(jobs: impl Iterator<Item = &Job>, server: &Server, p
                 let table = format!("compat.{}", job.identifier());
                 table_rows(&mut tool, "iceberg", json!({"uri": server.catalog.url(), "table": table}))
             }
-            ("direct-sqlite", _) => python::sqlite(&dir.join("out.db"), "SELECT line FROM output ORDER BY rowid"),
-            (_, Server::Pulsar(server)) => server.values(&pulsar::topic(name)),
+            ("direct-sqlite" | "direct-target", _) => {
+                python::sqlite(&dir.join("out.db"), "SELECT line FROM output ORDER BY rowid")
+            }
+            ("direct-pulsar", Server::Pulsar(server)) => server.values(&pulsar::topic(name)),
             ("kafka" | "spool" | "direct-kafka", Server::Kafka(server)) => {
                 let topic = if case == "direct-kafka" { "direct" } else { "output" };
                 let records = topics.entry(topic).or_insert_with(|| server.consume_committed(topic));

@@ -7,6 +7,7 @@
     reason = "test harness: a failure here is a failed test"
 )]
 
+mod avro;
 mod cases;
 mod cdc;
 mod etcd;
@@ -41,11 +42,13 @@ pub enum Release {
     Third,
     /// Commit e223ad2, version 0.3.0.
     Fourth,
+    /// Commit f88eb99, version 0.4.0.
+    Fifth,
 }
 
 impl Release {
     /// Every earlier release, oldest first.
-    pub const ALL: [Self; 4] = [Self::First, Self::Second, Self::Third, Self::Fourth];
+    pub const ALL: [Self; 5] = [Self::First, Self::Second, Self::Third, Self::Fourth, Self::Fifth];
 
     /// The release's commit.
     pub fn commit(self) -> &'static str {
@@ -54,12 +57,16 @@ impl Release {
             Self::Second => "35a2bae",
             Self::Third => "6a97d1f",
             Self::Fourth => "e223ad2",
+            Self::Fifth => "f88eb99",
         }
     }
 
-    /// The backends that the release supports.
+    /// The backends for which the release has a fixture.
     pub fn backends(self) -> &'static [Backend] {
-        use Backend::{Cdc, Commands, Delta, Etcd, Iceberg, Kafka, Local, Nats, Parquet, Postgres, Pulsar, S3, Sqlite};
+        use Backend::{
+            Cdc, Commands, Delta, Etcd, Iceberg, Kafka, Local, Nats, Parquet, Postgres, PostgresStore, Pulsar, S3,
+            Sqlite,
+        };
         match self {
             Self::First => &[Local, Postgres, S3],
             Self::Second => &[Local, Postgres, S3, Kafka, Nats, Etcd],
@@ -67,6 +74,7 @@ impl Release {
             Self::Fourth => {
                 &[Local, Postgres, S3, Kafka, Nats, Etcd, Cdc, Delta, Iceberg, Pulsar, Sqlite, Parquet, Commands]
             }
+            Self::Fifth => &[Local, Postgres, PostgresStore, S3, Kafka, Cdc, Delta, Pulsar, Sqlite, Parquet, Commands],
         }
     }
 
@@ -95,6 +103,8 @@ pub enum Backend {
     Local,
     /// PostgreSQL as source and sink.
     Postgres,
+    /// PostgreSQL as the coordinator's store.
+    PostgresStore,
     /// An S3 server as sink.
     S3,
     /// Kafka as source and sink.

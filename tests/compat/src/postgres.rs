@@ -8,10 +8,16 @@ use crate::process::run;
 
 const DATABASE_OID: &str = "(SELECT oid FROM pg_database WHERE datname = current_database())";
 
+/// The coordinator's settings for a store in this server.
+pub(crate) fn store_settings(server: &Postgres) -> Vec<String> {
+    vec!["store=postgres".to_owned(), format!("postgres_url={}", server.url())]
+}
+
 pub(crate) fn create_tables(server: &Postgres, rows: &[String]) {
     server.sql(&format!(
         "CREATE TABLE input (id bigserial PRIMARY KEY, line text NOT NULL);
          CREATE TABLE output (id bigserial PRIMARY KEY, job text NOT NULL, line text NOT NULL);
+         CREATE TABLE versioned (line text PRIMARY KEY, version int NOT NULL);
          COPY input (line) FROM stdin;\n{}\n\\.\n",
         rows.join("\n")
     ));

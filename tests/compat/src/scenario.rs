@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
-    Api, Backend, Programs, Release, cases, cdc, etcd, ingest, input,
+    Api, Backend, Programs, Release, avro, cases, cdc, etcd, ingest, input,
     job::{self, Job},
     process::{Coordinator, Process, ratifyd, run},
-    records,
+    pulsar, records,
     server::Server,
 };
 
@@ -30,7 +30,7 @@ impl Scenario {
         let scenario = Self { release, backend, server: Server::start(backend).await, dir: TempDir::new().unwrap() };
         let dir = scenario.dir.path();
         input::write(dir, rows);
-        if scenario.has_case("named-directory") {
+        if scenario.has_kind("directory") {
             input::write_inbox(dir);
         }
         // Records from before a restart or a move are in tables or map cells; later ones are in the journal or log.
@@ -85,8 +85,14 @@ impl Scenario {
         // The jobs that have lost their state start on an empty coordinator.
         let replacement = Coordinator::start(&programs.ratifyd, &dir.join("replacement"), &[]).await;
         let coordinator_of = |job: &Job| if job.step == "lost" { &replacement } else { &coordinator };
+        let registry = avro::registry(2);
         for job in &jobs {
-            self.finish(job, || self.command(job, api, programs, coordinator_of(job))).await;
+            let command = || {
+                let mut command = self.command(job, api, programs, coordinator_of(job));
+                command.env("REGISTRY", registry.url());
+                command
+            };
+            self.finish(job, command).await;
         }
         let outputs = job::outputs(jobs.iter(), &self.server, &programs.job).await;
         for (job, output) in jobs.iter().zip(outputs) {
@@ -122,7 +128,23 @@ impl Scenario {
                 run(command().env("COMMAND", "recover"));
             }
             ("migration", Server::Cdc(server)) => cdc::continue_migration(server, job, &rows, self.batch()),
-            ("redrive", _) => drop(run(command().env_remove("REJECT").env("COMMAND", "redrive rejects"))),
+            (kind, _) if kind == "redrive" || job.step == "rejected" => {
+                run(command().env_remove("REJECT").env("COMMAND", "redrive rejects"));
+            }
+            // The first run creates a slot without a snapshot.
+            ("gap", Server::Cdc(server)) => {
+                run(&mut command());
+                cdc::insert(server, job, &rows[self.batch()..], self.batch());
+            }
+            // Only the note beside the input shows that the job had read this file.
+            ("restored", _) => {
+                let (file, aside) = (input::last_in_inbox(self.dir.path()), job.dir.join("aside"));
+                fs::rename(&file, &aside).unwrap();
+                expect_stop(&mut command(), "was restored to an earlier commit").await;
+                fs::rename(&aside, &file).unwrap();
+            }
+            ("direct-target", _) => expect_stop(command().env("TARGET_ID", "another"), "recreated").await,
+            (_, Server::Pulsar(server)) if pulsar::reads_avro(job) => pulsar::produce_avro(server, 2, &[]),
             // The job reaches this number only with the counts in its stored position.
             ("budget", _) => {
                 expect_stop(command().env("MIN_RECORDS", rows.len().to_string()), "records were rejected").await
@@ -164,7 +186,11 @@ impl Scenario {
             cdc::assert_mirrored(server, job);
         }
         if job.kind() == "composite" {
-            assert_eq!(job.published("copy"), rows, "{name}");
+            let mut copy = job.published("copy");
+            if !job.is_ordered() {
+                copy.sort();
+            }
+            assert_eq!(copy, rows, "{name}");
         }
     }
 
@@ -172,14 +198,13 @@ impl Scenario {
         self.backend == Backend::Local && self.release != Release::First
     }
 
-    pub(crate) fn has_case(&self, case: &str) -> bool {
-        cases::cases(self.release, self.backend).contains(&case)
+    pub(crate) fn has_kind(&self, kind: &str) -> bool {
+        self.jobs().iter().any(|job| job.kind() == kind)
     }
 
     pub(crate) fn jobs(&self) -> Vec<Job> {
         let dir = self.dir.path();
-        let jobs = |case| cases::steps(self.release, case).into_iter().map(move |step| Job::new(dir, case, step));
-        cases::cases(self.release, self.backend).into_iter().flat_map(jobs).collect()
+        cases::jobs(self.release, self.backend).into_iter().map(|(case, step)| Job::new(dir, case, step)).collect()
     }
 
     pub(crate) fn batch(&self) -> usize {
@@ -193,7 +218,8 @@ impl Scenario {
     }
 
     async fn coordinator(&self, programs: &Programs) -> Coordinator {
-        Coordinator::start(&programs.ratifyd, &self.dir.path().join("data"), &self.server.coordinator_settings()).await
+        let settings = self.server.coordinator_settings(self.backend);
+        Coordinator::start(&programs.ratifyd, &self.dir.path().join("data"), &settings).await
     }
 }
 

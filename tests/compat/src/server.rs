@@ -28,7 +28,7 @@ impl Server {
     pub(crate) async fn start(backend: Backend) -> Self {
         match backend {
             Backend::Local | Backend::Delta | Backend::Sqlite | Backend::Parquet | Backend::Commands => Self::None,
-            Backend::Postgres => Self::Postgres(Postgres::start_with(&[("fsync", "off")])),
+            Backend::Postgres | Backend::PostgresStore => Self::Postgres(Postgres::start_with(&[("fsync", "off")])),
             Backend::S3 => Self::S3(S3::start().await),
             // Retention must not run: the fixture's records only get older.
             Backend::Kafka => Self::Kafka(Kafka::start_with(1, &["log.initial.task.delay.ms=86400000"])),
@@ -53,8 +53,12 @@ impl Server {
         }
     }
 
-    pub(crate) fn coordinator_settings(&self) -> Vec<String> {
-        if let Self::Etcd(server) = self { etcd::settings(server) } else { Vec::new() }
+    pub(crate) fn coordinator_settings(&self, backend: Backend) -> Vec<String> {
+        match self {
+            Self::Etcd(server) => etcd::settings(server),
+            Self::Postgres(server) if backend == Backend::PostgresStore => postgres::store_settings(server),
+            _ => Vec::new(),
+        }
     }
 
     /// Saves the server's state. Jobs cannot resume on this server afterwards.

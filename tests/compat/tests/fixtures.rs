@@ -76,6 +76,26 @@ mod local {
     async fn redrives_resets_holds_and_budgets_of_e223ad2_still_apply() {
         assert_eq!(resume(Release::Fourth, Backend::Commands).await, 6);
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_f88eb99_finish_exactly_once() {
+        assert_eq!(resume(Release::Fifth, Backend::Local).await, 20);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn direct_sqlite_commits_of_f88eb99_remember_their_target() {
+        assert_eq!(resume(Release::Fifth, Backend::Sqlite).await, 1);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn parquet_sources_and_typed_ingest_of_f88eb99_finish_exactly_once() {
+        assert_eq!(resume(Release::Fifth, Backend::Parquet).await, 4);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn redrives_seeks_and_budgets_of_f88eb99_still_apply() {
+        assert_eq!(resume(Release::Fifth, Backend::Commands).await, 3);
+    }
 }
 
 mod postgres {
@@ -120,6 +140,21 @@ mod postgres {
     async fn direct_commits_and_mirrors_of_e223ad2_on_postgres15_finish_exactly_once() {
         assert_eq!(resume(Release::Fourth, Backend::Cdc).await, 24);
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_f88eb99_finish_exactly_once() {
+        assert_eq!(resume(Release::Fifth, Backend::Postgres).await, 9);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_coordinator_store_of_f88eb99_keeps_its_records() {
+        assert_eq!(resume(Release::Fifth, Backend::PostgresStore).await, 4);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn direct_commits_and_mirrors_of_f88eb99_on_postgres15_finish_exactly_once() {
+        assert_eq!(resume(Release::Fifth, Backend::Cdc).await, 15);
+    }
 }
 
 mod s3 {
@@ -149,6 +184,11 @@ mod s3 {
     async fn killed_jobs_of_e223ad2_finish_exactly_once() {
         assert_eq!(resume(Release::Fourth, Backend::S3).await, 7);
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_f88eb99_finish_exactly_once() {
+        assert_eq!(resume(Release::Fifth, Backend::S3).await, 6);
+    }
 }
 
 mod kafka {
@@ -173,6 +213,11 @@ mod kafka {
     async fn killed_jobs_of_e223ad2_finish_exactly_once() {
         assert_eq!(resume(Release::Fourth, Backend::Kafka).await, 25);
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_f88eb99_finish_exactly_once() {
+        assert_eq!(resume(Release::Fifth, Backend::Kafka).await, 13);
+    }
 }
 
 mod pulsar {
@@ -181,6 +226,11 @@ mod pulsar {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn killed_jobs_of_e223ad2_finish_exactly_once() {
         assert_eq!(resume(Release::Fourth, Backend::Pulsar).await, 9);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_jobs_of_f88eb99_finish_exactly_once() {
+        assert_eq!(resume(Release::Fifth, Backend::Pulsar).await, 11);
     }
 }
 
@@ -254,5 +304,10 @@ mod lake {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn killed_iceberg_jobs_of_e223ad2_finish_exactly_once() {
         assert_eq!(resume(Release::Fourth, Backend::Iceberg).await, 5);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn killed_delta_jobs_of_f88eb99_finish_exactly_once() {
+        assert_eq!(resume(Release::Fifth, Backend::Delta).await, 6);
     }
 }

@@ -2,6 +2,7 @@
 
 mod cases;
 mod kill;
+mod since_f88eb99;
 
 use std::env;
 
@@ -11,14 +12,17 @@ use ratified::{
 };
 
 pub(super) use self::{cases::run, kill::observer};
+use super::is_diskless;
 
 /// Runs the job, or the command that `COMMAND` names.
 pub(super) async fn launch<J: JobSource, S: TwoPhaseSink>(job: JobBuilder<J, S>) {
-    let job = job.coordinator_api(kill::coordinator());
+    let job = if is_diskless() { since_f88eb99::without_disk(job) } else { job.coordinator_api(kill::coordinator()) };
     let Ok(command) = env::var("COMMAND") else { return drop(job.run().await.unwrap()) };
     let command = match command.split(' ').collect::<Vec<_>>()[..] {
         ["recover"] => Command::Seek(SeekTarget::Destination),
         ["redrive", path] => Command::Redrive(path.into()),
+        ["rewind"] => Command::Seek(SeekTarget::Start),
+        ["accept"] => Command::Accept,
         ["reset"] => Command::Reset,
         _ => panic!("unknown COMMAND {command}"),
     };

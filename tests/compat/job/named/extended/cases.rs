@@ -11,7 +11,7 @@ use ratified::{
 };
 use sqlite_sink::SqliteSink;
 
-use super::{kill, launch};
+use super::{kill, launch, since_f88eb99};
 use crate::{
     INPUT, TableRow, batch, files, is_first_start, name,
     named::{
@@ -46,7 +46,7 @@ pub(crate) async fn run(case: &str) {
             let sink = IcebergSink::records(iceberg_table().table_property("write.data.path", data)).create_table();
             finish(lines().map(Quake::new).sink(sink)).await;
         }
-        other => panic!("unknown case named-{other}"),
+        other => since_f88eb99::run(other).await,
     }
 }
 
@@ -78,10 +78,14 @@ async fn fill_partitions() {
     finish(Job::named(name()).source(LineSource::new(INPUT)).map(record).sink(sink)).await;
 }
 
-async fn pulsar_to_pulsar() {
+pub(super) fn pulsar() -> Pulsar {
     let server = variable("SERVER");
     let (service_url, admin_url) = server.split_once(' ').unwrap();
-    let pulsar = Pulsar::new(service_url, admin_url).unwrap();
+    Pulsar::new(service_url, admin_url).unwrap()
+}
+
+async fn pulsar_to_pulsar() {
+    let pulsar = pulsar();
     let source = PulsarSource::raw(&pulsar, "input").unwrap().until_end();
     let sink = PulsarSink::raw(&pulsar, &name()).unwrap().transaction_timeout(TRANSACTION_TIMEOUT);
     finish(rows_of(source, |message| text(message.value.as_ref().unwrap())).map(PulsarMessage::new).sink(sink)).await;
