@@ -63,8 +63,19 @@ fn the_commands_of_e223ad2_work_on_a_custom_source_and_a_wrapped_direct_sink() {
     run_embedded(env!("CARGO_BIN_EXE_features-e223ad2"), &["custom"], &tempdir().unwrap(), &[]);
 }
 
+#[test]
+fn the_timer_test_tools_and_own_loop_of_f88eb99_work() {
+    let dir = tempdir().unwrap();
+    run_embedded(env!("CARGO_BIN_EXE_features-f88eb99"), &["local"], &dir, &[]);
+    let output = String::from_utf8(files(&dir, "out").concat()).unwrap();
+    let mut squares: Vec<u64> = output.lines().map(|line| line.parse().unwrap()).collect();
+    squares.sort_unstable();
+    assert_eq!(squares, Vec::from_iter((0..400).map(|n| n * n)));
+}
+
 mod pulsar {
     use ratified_servers::Pulsar;
+    use serde_json::json;
 
     use super::*;
 
@@ -86,6 +97,26 @@ mod pulsar {
         assert_eq!(message["value"], large);
         assert_eq!(message["key"], "a");
         assert_eq!(message["properties"]["cents"], "500");
+    }
+
+    #[test]
+    fn the_avro_relay_of_f88eb99_keeps_keys_and_writes_each_order_once() {
+        let (dir, server) = (tempdir().unwrap(), Pulsar::shared());
+        let (input, output) = (server.create_topic(0), server.create_topic(0));
+        let order = json!({"key": "a", "value": r#"{"customer":"a","cents":5}"#});
+        server.call(&json!({"command": "produce", "topic": input, "messages": [order]}));
+        let (url, admin_url) = (server.url(), server.admin_url());
+        let variables =
+            [("PULSAR_URL", &*url), ("PULSAR_ADMIN_URL", &admin_url), ("INPUT", &input), ("OUTPUT", &output)];
+        for _ in 0..2 {
+            run_embedded(env!("CARGO_BIN_EXE_features-f88eb99"), &["pulsar"], &dir, &variables);
+        }
+        let messages = server.read(&output);
+        let [message] = &messages[..] else { panic!("{messages:?}") };
+        // Avro's encoding of "a" and 10.
+        assert_eq!(message["value"], "\u{2}a\u{14}");
+        assert_eq!(message["key"], "a");
+        assert_eq!(message["deliver_at"], 10);
     }
 }
 
@@ -178,6 +209,46 @@ mod postgres {
         job(&["reset", "--yes"]);
         job(&[]);
         assert_eq!(ids(), "1 2 3");
+    }
+
+    #[test]
+    fn the_readme_job_of_f88eb99_loads_a_new_file_under_the_same_name() {
+        let (dir, server) = (tempdir().unwrap(), Postgres::start());
+        let url = server.url();
+        let job =
+            |arguments| run_embedded(env!("CARGO_BIN_EXE_readme-f88eb99"), arguments, &dir, &[("DATABASE_URL", &url)]);
+        server.sql("CREATE TABLE orders (id bigint, customer text, cents bigint CHECK (cents > 0))");
+        for rows in ["1,a,5\n2,b,-1\n", "3,c,6\n"] {
+            fs::write(dir.path().join("orders.csv"), format!("id,customer,cents\n{rows}")).unwrap();
+            job(&["seek", "--to", "next", "--yes"]);
+            job(&[]);
+        }
+        assert_eq!(server.sql("SELECT * FROM orders ORDER BY id"), "1|a|5\n3|c|6");
+        let letter: serde_json::Value = serde_json::from_slice(&files(&dir, "rejects").concat()).unwrap();
+        assert_eq!(letter["content"], "2,b,-1");
+    }
+
+    #[test]
+    fn the_routed_job_and_the_cutover_of_f88eb99_need_no_disk() {
+        let dir = tempdir().unwrap();
+        let server = Postgres::start_with(&[("wal_level", "logical"), ("fsync", "off")]);
+        server.sql(
+            "CREATE TABLE orders (id bigint PRIMARY KEY, version bigint NOT NULL, cents bigint);
+             CREATE TABLE refunds (order_id bigint, cents bigint);
+             CREATE PUBLICATION shop FOR TABLE orders;
+             CREATE DATABASE mirror",
+        );
+        let sales = r#"{"id":1,"version":1,"cents":5}
+            {"id":2,"version":2,"cents":0}
+            {"id":2,"version":1,"cents":6}
+            {"order_id":1,"cents":3}"#;
+        fs::write(dir.path().join("sales.jsonl"), format!("{sales}\n")).unwrap();
+        for _ in 0..2 {
+            let variables = [("DATABASE_URL", &*server.url())];
+            run_embedded(env!("CARGO_BIN_EXE_features-f88eb99"), &["postgres"], &dir, &variables);
+        }
+        assert_eq!(server.sql("SELECT * FROM orders; SELECT * FROM refunds"), "1|1|5\n1|3");
+        assert_eq!(server.sql("\\connect mirror\nSELECT * FROM orders"), "1|1|5");
     }
 
     #[test]
