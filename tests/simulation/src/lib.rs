@@ -24,7 +24,7 @@
 //! ```
 //!
 //! Same seed, same run: a failing seed is kept in `seeds.txt` and run first from then on. For long runs, add
-//! `--profile campaign`, which optimizes the simulation and keeps its assertions and overflow checks.
+//! `--config .config/campaign.toml`, which optimizes the simulation and keeps its assertions and overflow checks.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
