@@ -15,8 +15,8 @@ CORE_TESTS='(
   - (package(ratified-coordinator) & binary(server) & test(/^cluster::/))
   - test(/etcd|nats::|postgres18/)'
 
-# The tests of the core that need neither root nor PostgreSQL.
-QUICK_TESTS="($CORE_TESTS) - package(ratified-postgres) - test(/postgres::|full_disk|another_file_system/)"
+# The tests of the core that need no root, no PostgreSQL and no strace.
+QUICK_TESTS="($CORE_TESTS) - package(ratified-postgres) - test(/postgres::|full_disk|another_file_system|while_the_store_is_loaded/)"
 
 # Cargo's arguments for the two builds of CI. tests/features explains why there are two. Each has its own kill matrix.
 CORE=("${CORE_PACKAGES[@]/#/--package=}" --package=ratified-crash --package=ratified-features

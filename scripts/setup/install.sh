@@ -52,7 +52,7 @@ has_package() {
   esac
 }
 
-need_core() { need_packages build-essential python3 postgresql pgbouncer openssl; }
+need_core() { need_packages build-essential python3 postgresql pgbouncer openssl strace; }
 
 # To build librdkafka.
 need_native() { need_packages make pkg-config libssl-dev; }
@@ -60,7 +60,7 @@ need_native() { need_packages make pkg-config libssl-dev; }
 need_etcd() { need_packages etcd-server etcd-client faketime; }
 
 # To inject faults into processes, and to check the alert rules and the systemd unit.
-need_faults() { need_packages fiu-utils strace faketime bsdutils prometheus systemd; }
+need_faults() { need_packages fiu-utils faketime bsdutils prometheus systemd; }
 
 need_java() { need_packages default-jdk-headless maven; }
 

@@ -48,7 +48,8 @@ impl Around {
 /// When none of the places has it: `scripts/test` installs the package.
 pub fn needed(package: &str, places: &[&str]) -> PathBuf {
     let found = places.iter().map(Path::new).find(|path| path.exists());
-    let found =
-        found.unwrap_or_else(|| panic!("{places:?} is not there; install the package {package}, as scripts/test does"));
+    let found = found.unwrap_or_else(|| {
+        panic!("{places:?} is not there; install the package {package}, or run scripts/test downloads")
+    });
     found.to_owned()
 }

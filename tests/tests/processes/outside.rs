@@ -22,7 +22,7 @@ fn text(name: &str) -> String {
 /// Runs a program of a Debian package.
 fn run(package: &str, command: &mut Command) -> Output {
     let ended = command.output();
-    ended.unwrap_or_else(|e| panic!("{command:?}: {e}; install the package {package}, as scripts/test does"))
+    ended.unwrap_or_else(|e| panic!("{command:?}: {e}; install the package {package}, or run scripts/test downloads"))
 }
 
 /// What it prints when it finds nothing wrong.
