@@ -3,6 +3,7 @@
 //! serde hides the field types of flattened structs and of tagged or untagged enums. They show only in what the type accepts,
 //! and in the errors that an untagged enum or a flattened `Option` discards.
 
+use ratified_runtime::value::document::WOULD_LOSE_QUOTES;
 use serde::de::DeserializeOwned;
 
 use super::{
@@ -17,17 +18,43 @@ const MAX_ROUNDS: usize = 4;
 
 type Read<'a, T> = &'a dyn Fn(Fallbacks) -> Result<Reading<T>, Problem>;
 
+/// How a source reads Debezium's types.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReadOptions {
+    /// A `serde_json::Value` gets the writer's fields, Debezium's times and decimals as they are stored, and the text of
+    /// documents.
+    pub values_as_written: bool,
+    /// A document such as `"123"` is invalid, except in a Rust string. An Avro sink would write it without its quotes.
+    pub rejects_quoted_json: bool,
+}
+
 /// The value, and the nodes of the schema that it has used.
 ///
 /// # Errors
 /// The datum is damaged, or does not fit `T`.
 #[inline]
 pub fn read_datum<T: DeserializeOwned>(schema: &Schema, datum: &[u8]) -> Result<(T, NodeSet), Problem> {
-    let reading = match read_with(schema, datum, Fallbacks::default()) {
+    read_datum_with(schema, datum, ReadOptions::default())
+}
+
+/// Like [`read_datum`], with options.
+///
+/// # Errors
+/// The datum is damaged, or does not fit `T`.
+#[inline]
+pub fn read_datum_with<T: DeserializeOwned>(
+    schema: &Schema,
+    datum: &[u8],
+    options: ReadOptions,
+) -> Result<(T, NodeSet), Problem> {
+    let reading = match read_with(schema, datum, options, Fallbacks::default()) {
         Ok(plain) if plain.found.doubtful == 0 && !may_fit_earlier_variant(&plain) => plain,
-        plain => search(plain, &|fallbacks| read_with(schema, datum, fallbacks))?,
+        plain => search(plain, &|fallbacks| read_with(schema, datum, options, fallbacks))?,
     };
-    reading.found.ambiguous.note();
+    if options.rejects_quoted_json && reading.found.has_quoted_json {
+        return Err(Problem::invalid(WOULD_LOSE_QUOTES));
+    }
     Ok((reading.value, reading.visited))
 }
 
@@ -37,24 +64,24 @@ fn may_fit_earlier_variant<T>(reading: &Reading<T>) -> bool {
 
 #[cold]
 fn search<T>(plain: Result<Reading<T>, Problem>, read: Read<'_, T>) -> Result<Reading<T>, Problem> {
-    let trial = Fallbacks { is_trial: true, ..Fallbacks::default() };
+    let none = Fallbacks::default();
     let retry = |choice: u8| {
         let texts = if choice & 2 == 0 { 0 } else { Documents::MAX };
-        let fallbacks = Fallbacks { default_symbols: choice & 1 != 0, texts, stored_values: choice & 4 != 0, ..trial };
+        let fallbacks = Fallbacks { default_symbols: choice & 1 != 0, texts, stored_values: choice & 4 != 0, ..none };
         Some((fallbacks, read(fallbacks).ok()?))
     };
     let (base, reading) =
-        plain.map(|reading| (trial, reading)).or_else(|problem| (0..8).find_map(retry).ok_or(problem))?;
-    let (mut settled, mut reading) = settle_documents(base, reading, read)?;
+        plain.map(|reading| (none, reading)).or_else(|problem| (0..8).find_map(retry).ok_or(problem))?;
+    let reading = settle_documents(base, reading, read)?;
     let stored = Fallbacks { stored_values: true, ..base };
     if may_fit_earlier_variant(&reading)
         && let Ok(other) = read(stored).and_then(|other| settle_documents(stored, other, read))
-        && other.1.errors.of_types == 0
-        && other.1.errors.all < reading.errors.all
+        && other.errors.of_types == 0
+        && other.errors.all < reading.errors.all
     {
-        (settled, reading) = other;
+        return Ok(other);
     }
-    if reading.found.ambiguous.is_empty() { Ok(reading) } else { read(Fallbacks { is_trial: false, ..settled }) }
+    Ok(reading)
 }
 
 fn each(fields: Documents) -> impl Iterator<Item = Documents> {
@@ -62,11 +89,7 @@ fn each(fields: Documents) -> impl Iterator<Item = Documents> {
 }
 
 /// Gives each hidden `Json` field the form that its type needs. `reading` is the result of `base`.
-fn settle_documents<T>(
-    mut base: Fallbacks,
-    mut reading: Reading<T>,
-    read: Read<'_, T>,
-) -> Result<(Fallbacks, Reading<T>), Problem> {
+fn settle_documents<T>(mut base: Fallbacks, mut reading: Reading<T>, read: Read<'_, T>) -> Result<Reading<T>, Problem> {
     let all_texts = base.with(Documents::MAX, Form::Text);
     if may_fit_earlier_variant(&reading)
         && let Ok(other) = read(all_texts)
@@ -87,7 +110,7 @@ fn settle_documents<T>(
             }
         }
         if base == before {
-            return Ok((base, reading));
+            return Ok(reading);
         }
     }
     Err(Problem::invalid(UNDECIDED))

@@ -2,14 +2,17 @@
 
 use std::any::type_name;
 
-use ratified_runtime::value::{ambiguous::Ambiguous, visit_text};
+use ratified_runtime::value::{
+    document::{PLACEHOLDER, QUOTED_PLACEHOLDER, is_quoted_json},
+    is_decimal, visit_text,
+};
 use serde::de::{
     Deserialize as _, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, IgnoredAny, IntoDeserializer as _,
     MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
 use super::{
-    MAX_DEPTH, NodeSet, Problem, RAW_VALUE, Schema, decimal,
+    MAX_DEPTH, NodeSet, Problem, RAW_VALUE, ReadOptions, Schema, decimal,
     errors::{self, Errors},
     input::{Documents, Fallbacks, Form, Found, Input},
     logical::Logical,
@@ -29,9 +32,10 @@ pub(super) struct Reading<T> {
 pub(super) fn read_with<T: DeserializeOwned>(
     schema: &Schema,
     datum: &[u8],
+    options: ReadOptions,
     fallbacks: Fallbacks,
 ) -> Result<Reading<T>, Problem> {
-    let mut input = Input::new(datum, fallbacks);
+    let mut input = Input::new(datum, options, fallbacks);
     let node = schema.node(schema.root)?;
     let (value, errors) = errors::counting(|| T::deserialize(Datum::new(&mut input, schema, node, 0)));
     let (value, visited) = (value?, input.visited | bit(schema.root).unwrap_or(0));
@@ -46,16 +50,12 @@ struct Datum<'a, 'de> {
     schema: &'de Schema,
     node: &'de Node,
     depth: u32,
-    /// The Rust type is the content of an `Option`.
-    is_in_option: bool,
-    /// It is a `Json` in a union with null.
-    is_nullable: bool,
 }
 
 impl<'a, 'de> Datum<'a, 'de> {
     #[inline]
     fn new(input: &'a mut Input<'de>, schema: &'de Schema, node: &'de Node, depth: u32) -> Self {
-        Self { input, schema, node, depth, is_in_option: false, is_nullable: false }
+        Self { input, schema, node, depth }
     }
 
     #[inline]
@@ -67,9 +67,18 @@ impl<'a, 'de> Datum<'a, 'de> {
         Ok(Datum::new(self.input, self.schema, self.schema.node(index)?, self.depth + 1))
     }
 
-    /// Whether a type of Kafka Connect is passed as it is stored.
+    /// Whether a type that takes any value gets it as the writer stored it.
     #[inline]
-    fn is_stored<V>(&mut self) -> bool {
+    fn is_as_written(&self, hint: Hint) -> bool {
+        self.input.options.values_as_written && matches!(hint, Hint::Any | Hint::Sequence)
+    }
+
+    /// Whether a number of Kafka Connect is passed as it is stored.
+    #[inline]
+    fn is_stored<V>(&mut self, hint: Hint) -> bool {
+        if self.is_as_written(hint) && !is_decimal::<V>() {
+            return true;
+        }
         let is_hidden = is_buffering(type_name::<V>());
         self.input.found.has_other_form |= is_hidden;
         is_hidden && self.input.fallbacks.stored_values
@@ -78,20 +87,10 @@ impl<'a, 'de> Datum<'a, 'de> {
     #[inline]
     fn visit<V: Visitor<'de>>(mut self, hint: Hint, visitor: V) -> Result<V::Value, Problem> {
         match (self.node, hint) {
-            (Node::Union(branches), _) => self.branch(branches, |mut branch| {
-                if matches!((branch.node, hint), (Node::Null | Node::String(Text::Json), Hint::Any))
-                    && branch.schema.is_nullable_document(branches)
-                {
-                    branch.is_nullable = true;
-                    if matches!(branch.node, Node::Null) {
-                        branch.input.found.ambiguous |= Ambiguous::MISSING;
-                    }
-                }
-                branch.visit(hint, visitor)
-            }),
+            (Node::Union(branches), _) => self.branch(branches, |branch| branch.visit(hint, visitor)),
             (Node::Unfit(why), _) => Err(Problem::Mismatch(why.clone())),
             (Node::Null, Hint::Option) => visitor.visit_none(),
-            (_, Hint::Option) => visitor.visit_some(Self { is_in_option: true, ..self }),
+            (_, Hint::Option) => visitor.visit_some(self),
             (Node::Null, _) => visitor.visit_unit(),
             (node, Hint::Raw) if !matches!(node, Node::String(Text::Json)) => {
                 Err(Problem::Mismatch(format!("a RawValue reads only Debezium's Json, not {}", node.name())))
@@ -102,7 +101,9 @@ impl<'a, 'de> Datum<'a, 'de> {
             },
             (Node::Integer(integer), _) => {
                 let value = if integer.is_long { self.input.long()? } else { self.input.int()? };
-                if integer.is_connect && self.is_stored::<V>() {
+                if (integer.is_connect && self.is_stored::<V>(hint))
+                    || (integer.is_promoted && self.is_as_written(hint))
+                {
                     return visitor.visit_i64(in_unit(value, integer)?);
                 }
                 visit_integer(value, integer, hint, visitor)
@@ -110,7 +111,7 @@ impl<'a, 'de> Datum<'a, 'de> {
             (Node::Float, _) => visit_float(f32::from_le_bytes(self.input.fixed()?), hint, visitor),
             (Node::Double, _) => visit_double(f64::from_le_bytes(self.input.fixed()?), hint, visitor),
             (Node::String(_), Hint::Ignored) => self.input.bytes(None).and_then(|_| visitor.visit_unit()),
-            (Node::String(Text::Json), _) => self.document(hint, visitor),
+            (Node::String(Text::Json), _) if !self.is_as_written(hint) => self.document(hint, visitor),
             (Node::String(_), Hint::Sequence) | (Node::String(Text::Bytes), _) => {
                 visit_bytes(self.input.bytes(None)?, Logical::None, hint, visitor)
             }
@@ -126,39 +127,35 @@ impl<'a, 'de> Datum<'a, 'de> {
             (Node::Record(_, fields), Hint::Struct(wanted)) => {
                 visitor.visit_map(Fields { datum: self, fields, wanted: Wanted::Named(wanted) })
             }
-            (Node::Record(name, _), _) if name.is_decimal && !self.is_stored::<V>() => {
+            (Node::Record(name, _), _) if name.is_decimal && !self.is_stored::<V>(hint) => {
                 let scale = self.input.int()?;
                 visit_decimal(decimal::format(self.input.bytes(None)?, scale), hint, visitor)
             }
             (Node::Record(_, fields), _) => {
-                visitor.visit_map(Fields { datum: self, fields, wanted: Wanted::Unknown(type_name::<V>()) })
+                let wanted =
+                    if self.is_as_written(hint) { Wanted::AsWritten } else { Wanted::Unknown(type_name::<V>()) };
+                visitor.visit_map(Fields { datum: self, fields, wanted })
             }
         }
     }
 
     fn document<V: Visitor<'de>>(mut self, hint: Hint, visitor: V) -> Result<V::Value, Problem> {
         let text = self.input.text()?;
-        let form = if is_buffering(type_name::<V>()) { self.hidden_form(text) } else { Form::Document };
+        let json = match text {
+            PLACEHOLDER => QUOTED_PLACEHOLDER,
+            // Debezium sends this for a NOT NULL column that the old row of a change lacks.
+            "" => "null",
+            text => text,
+        };
+        let form = if is_buffering(type_name::<V>()) { self.hidden_form(json) } else { Form::Document };
         match (form, hint) {
-            (Form::Text, _) => return visit_text(visitor, text),
+            (Form::Text, _) | (_, Hint::Text | Hint::Bytes) => return visit_text(visitor, text),
             (Form::Bytes, _) => return visitor.visit_bytes(text.as_bytes()),
             (Form::Probe, _) => return visit_json("null", Hint::Wrapped, visitor),
-            (_, Hint::Any) => self.pass_on(Ambiguous::of(text)).map_err(Problem::Invalid)?,
+            (_, Hint::Any) => self.input.found.has_quoted_json |= is_quoted_json(json),
             _ => {}
         }
-        visit_json(text, if form == Form::Wrapped { Hint::Wrapped } else { hint }, visitor)
-    }
-
-    fn pass_on(&mut self, kind: Ambiguous) -> Result<(), String> {
-        self.input.found.ambiguous |= kind;
-        if self.input.fallbacks.is_trial {
-            Ok(())
-        } else if kind == Ambiguous::NULL && self.is_nullable && !self.is_in_option {
-            // Both nulls of the field would look alike, whatever the sink.
-            Err(kind.rejection())
-        } else {
-            kind.check_read(self.is_in_option)
-        }
+        visit_json(json, if form == Form::Wrapped { Hint::Wrapped } else { hint }, visitor)
     }
 
     fn hidden_form(&mut self, text: &str) -> Form {
@@ -277,6 +274,8 @@ enum Wanted {
     Named(&'static [&'static str]),
     /// With the name of the visitor.
     Unknown(&'static str),
+    /// Those of the writer's schema.
+    AsWritten,
 }
 
 impl Wanted {
@@ -284,6 +283,8 @@ impl Wanted {
     #[inline]
     fn key(self, field: &Field) -> Option<&str> {
         match (self, &field.source) {
+            (Self::AsWritten, Source::Default(_)) => None,
+            (Self::AsWritten, _) => Some(&field.written_name),
             (_, Source::Datum) if field.aliases.is_empty() => Some(&field.name),
             (Self::Named(wanted), source) => {
                 let mut names = [&field.name].into_iter().chain(&field.aliases).map(String::as_str);
@@ -327,7 +328,7 @@ impl<'de> MapAccess<'de> for Fields<'_, 'de> {
         let value = match (&field.source, &self.datum.schema.reader) {
             (Source::Default(datum), Some(schema)) => {
                 let outer = &mut *self.datum.input;
-                let mut input = Input::new(datum, outer.fallbacks);
+                let mut input = Input::new(datum, outer.options, outer.fallbacks);
                 input.found = outer.found;
                 let node = schema.node(field.node)?;
                 let value = seed.deserialize(Datum::new(&mut input, schema, node, self.datum.depth));

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use ratified_runtime::value::ambiguous::{Ambiguous, is_container, is_json};
+use ratified_runtime::value::document::{PLACEHOLDER, QUOTED_PLACEHOLDER, is_json};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -11,10 +11,8 @@ use super::{
     logical::Logical,
     scalars::nearest_float,
     schema::{Field, Integer, Node, Text},
-    tree::{FIELD_STRING, JSON_NULL, OTHER_STRING, Tree},
+    tree::{JSON_NULL, OTHER_STRING, Tree},
 };
-
-const NO_SKIP: &str = ". Skipping the input would drop all its outputs";
 
 /// Appends the datum. Returns `false` for `None`, which is a tombstone instead.
 ///
@@ -23,29 +21,27 @@ const NO_SKIP: &str = ". Skipping the input would drop all its outputs";
 pub fn to_datum<T: Serialize + ?Sized>(schema: &Schema, value: &T, out: &mut Vec<u8>) -> Result<bool, Problem> {
     let tree = Tree::of(value)?;
     match (&tree, schema.takes_document(schema.root)) {
-        (Tree::Unit, true) => return Ambiguous::NULL.check_write().map(|()| false).map_err(stop),
-        (Tree::Null, _) | (Tree::Unit | Tree::Named(JSON_NULL, _), false) => return Ok(false),
+        (Tree::Null | Tree::Unit, _) | (Tree::Named(JSON_NULL, _), false) => return Ok(false),
         _ => {}
     }
     match (Encoder { schema, out, depth: 0 }).write(&tree, schema.root) {
         // The next map may have other fields.
-        Err(Problem::Mismatch(why)) if matches!(tree, Tree::Fields(_)) && !why.ends_with(NO_SKIP) => {
-            Err(Problem::Invalid(why))
-        }
+        Err(Problem::Mismatch(why)) if matches!(tree, Tree::Fields(_)) => Err(Problem::Invalid(why)),
         written => written.map(|()| true),
     }
 }
 
 impl Schema {
-    /// Tells the sources of this process that a sink writes with this schema. Call it when the sink opens.
-    pub fn announce_writer(&self) {
-        if self.nodes.contains(&Node::String(Text::Json)) {
-            (Ambiguous::QUOTED | Ambiguous::ANY).announce();
-        }
-        let is_nullable = |node: &Node| matches!(node, Node::Union(branches) if self.is_nullable_document(branches));
-        if self.takes_document(self.root) || self.nodes.iter().any(is_nullable) {
-            Ambiguous::NULL.announce();
-        }
+    /// Does nothing.
+    #[deprecated(
+        since = "0.5.0",
+        note = "set `ReadOptions::rejects_quoted_json` in the source if `has_json_field` is true"
+    )]
+    pub fn announce_writer(&self) {}
+
+    /// Whether the schema has Debezium's `Json` anywhere.
+    pub fn has_json_field(&self) -> bool {
+        self.nodes.contains(&Node::String(Text::Json))
     }
 
     fn takes_document(&self, index: usize) -> bool {
@@ -56,26 +52,16 @@ impl Schema {
     }
 }
 
-/// The text for a `Json` field. A Rust string is that text. So is a string with JSON in an untyped record, which has no other
-/// way to pass text.
+/// The text for a `Json` field. A Rust string is that text. So is a string in a `Value` that is JSON or the placeholder.
 fn document(tree: &Tree) -> Result<Cow<'_, str>, Problem> {
-    let name = tree.innermost_name();
     match tree.unnamed() {
-        Tree::Text(text) if !matches!(name, Some(OTHER_STRING | FIELD_STRING)) => Ok(text.into()),
-        Tree::Text(text) if name == Some(FIELD_STRING) && is_json(text) => Err(stop(Ambiguous::QUOTED.doubt())),
-        Tree::Text(text) if is_json(text) => {
-            let kinds = if is_container(text) { Ambiguous::QUOTED } else { Ambiguous::QUOTED | Ambiguous::NESTED };
-            kinds.check_write().map(|()| text.into()).map_err(stop)
+        _ if tree.raw() == Some(QUOTED_PLACEHOLDER) => Ok(PLACEHOLDER.into()),
+        Tree::Text(text) if tree.innermost_name() != Some(OTHER_STRING) || text == PLACEHOLDER || is_json(text) => {
+            Ok(text.into())
         }
         Tree::Null => Err(Problem::invalid("the schema's Json cannot hold None; make the field nullable")),
-        Tree::Unit => Ambiguous::MISSING.check_write().map(|()| "null".into()).map_err(Problem::Invalid),
         _ => Ok(tree.json()?.to_string().into()),
     }
-}
-
-/// The value may come from state, where no dead letter could recover it.
-fn stop(why: String) -> Problem {
-    Problem::Mismatch(why + NO_SKIP)
 }
 
 /// The datum of these `bytes`.
@@ -277,9 +263,6 @@ impl Encoder<'_> {
     fn union(&mut self, tree: &Tree, branches: &[usize]) -> Result<(), Problem> {
         let is_plain_null = matches!(tree, Tree::Named(JSON_NULL, _)) && !self.schema.has_document(branches);
         let tree = if is_plain_null { tree.unnamed() } else { tree };
-        if matches!(tree, Tree::Unit) && self.schema.is_nullable_document(branches) {
-            Ambiguous::NULL.check_write().map_err(stop)?;
-        }
         let mut ranked = Vec::with_capacity(branches.len());
         for (number, index) in branches.iter().enumerate() {
             ranked.extend(rank(self.schema.node(*index)?, tree).map(|rank| (rank, number, *index)));

@@ -1,8 +1,6 @@
 //! Reads the primitives of a datum. No length in it causes an allocation.
 
-use ratified_runtime::value::ambiguous::Ambiguous;
-
-use super::Problem;
+use super::{Problem, ReadOptions};
 
 /// Items of size zero, such as nulls, take no bytes that could bound their number.
 const EMPTY_ITEMS: u64 = 100_000;
@@ -13,6 +11,7 @@ pub(super) struct Input<'de> {
     items_left: u64,
     /// The nodes of the schema that have had a value.
     pub(super) visited: super::NodeSet,
+    pub(super) options: ReadOptions,
     pub(super) fallbacks: Fallbacks,
     pub(super) found: Found,
 }
@@ -22,7 +21,8 @@ pub(super) struct Input<'de> {
 pub(super) struct Found {
     /// A field with a hidden Rust type got a value that the fallbacks would pass in another form.
     pub(super) has_other_form: bool,
-    pub(super) ambiguous: Ambiguous,
+    /// A type other than a Rust string got a document such as `"123"`.
+    pub(super) has_quoted_json: bool,
     /// The fields with a hidden Rust type that got a string, null or another form than their document. Those may fit
     /// several types.
     pub(super) doubtful: Documents,
@@ -43,8 +43,6 @@ pub(super) struct Fallbacks {
     pub(super) bytes: Documents,
     pub(super) wrapped: Documents,
     pub(super) probes: Documents,
-    /// An ambiguous value is no error, because the reading may be discarded.
-    pub(super) is_trial: bool,
 }
 
 /// How a `Json` field is passed to a hidden Rust type.
@@ -84,11 +82,12 @@ fn truncated() -> Problem {
 }
 
 impl<'de> Input<'de> {
-    pub(super) fn new(datum: &'de [u8], fallbacks: Fallbacks) -> Self {
+    pub(super) fn new(datum: &'de [u8], options: ReadOptions, fallbacks: Fallbacks) -> Self {
         Self {
             rest: datum,
             items_left: EMPTY_ITEMS + datum.len() as u64,
             visited: 0,
+            options,
             fallbacks,
             found: Found::default(),
         }

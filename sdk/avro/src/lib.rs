@@ -84,24 +84,12 @@
 //!
 //! # JSON documents
 //!
-//! Use a `String` or a `Box<RawValue>` for Debezium's `Json`. Both hold the document's text, and carry every document
-//! exactly. In a nullable field, use an `Option` of these. serde does not support `RawValue` in transform state, flattened
-//! structs or tagged enums.
+//! `docs/reference/values.md` has the rules for Debezium's `Json`. These are the details:
 //!
-//! A `serde_json::Value` holds the parsed document, within the limits in `docs/reference/values.md`.
-//!
-//! A sink writes null in a `Value` as a missing value if the field is nullable, and as the document `null` otherwise.
-//! `Some(Value::Null)` is always the document.
-//!
-//! A string in a `Value` is ambiguous if its content is valid JSON. The string `42` could be the text of the document `42`,
-//! or the document `"42"`. The sink decides as follows:
-//!
-//! - A string that is not valid JSON, such as `word`, is written as a JSON string.
-//! - If the whole record is a `Value`, valid JSON is written as the document's text, as other Avro clients do.
-//! - That changes once the process has read a document with strings in it into a `Value`. The program may have extracted the
-//!   string from that document, so the job stops. The text of an object or an array is still written, unless the process has
-//!   read a document that is itself a string with JSON in it.
-//! - In a struct's `Value` field, a string with valid JSON stops the job.
+//! - A `Box<RawValue>` holds the document's text, as a `String` does. serde does not support it in transform state, flattened
+//!   structs or tagged enums.
+//! - A type other than a Rust string reads Debezium's placeholder as a JSON string. It reads an empty text as `null`, which
+//!   Debezium sends for a column that the old row of a change lacks.
 //!
 //! The variants of an untagged enum should have the same type for a `Json` field. A catch-all `Value` variant may follow
 //! them. With other mixes, a document that is a string or `null` can be a dead letter.
@@ -131,7 +119,7 @@ use std::fmt::Display;
 use serde::de::{Expected, Unexpected};
 
 pub use self::{
-    attempts::read_datum,
+    attempts::{ReadOptions, read_datum, read_datum_with},
     encode::{to_datum, with_length},
     readers::{Adoption, Readers},
     schema::{NodeSet, Schema},

@@ -144,7 +144,7 @@ impl Resolver<'_> {
                 None => Field { node, source: Source::Removed, ..own.clone() },
                 Some(wanted) => {
                     let aliases = [&wanted.aliases[..], std::slice::from_ref(&own.name), &own.aliases].concat();
-                    Field { node, aliases, ..wanted.clone() }
+                    Field { node, aliases, written_name: own.name.clone(), ..wanted.clone() }
                 }
             });
         }

@@ -2,7 +2,7 @@
 
 use std::any::type_name;
 
-use ratified_runtime::value::{Json, LongNumbers, ambiguous::Wrapped, is_decimal, parse_float, visit_text};
+use ratified_runtime::value::{Json, LongNumbers, document::Wrapped, is_decimal, parse_float, visit_text};
 use serde::de::{Deserializer as _, IgnoredAny, Visitor, value::SeqDeserializer};
 
 use super::{Problem, RAW_VALUE, logical::Logical, schema::Integer};
@@ -137,11 +137,8 @@ pub(super) fn visit_decimal<'de, V: Visitor<'de>>(
     }
 }
 
-/// A Rust string gets the text of a JSON document, and any other type its content.
+/// Passes the content of a JSON document.
 pub(super) fn visit_json<'de, V: Visitor<'de>>(text: &'de str, hint: Hint, visitor: V) -> Result<V::Value, Problem> {
-    if matches!(hint, Hint::Text | Hint::Bytes) {
-        return visit_text(visitor, text);
-    }
     let invalid = |error| Problem::invalid(format_args!("its JSON does not fit: {error}; read it as a String"));
     serde_json::from_str::<IgnoredAny>(text).map_err(invalid)?;
     let numbers = LongNumbers::default();

@@ -91,6 +91,8 @@ pub(super) struct Symbols {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Field {
     pub(super) name: String,
+    /// In a resolved schema, `name` is the reader's.
+    pub(super) written_name: String,
     pub(super) aliases: Vec<String>,
     pub(super) node: usize,
     pub(super) default: Option<Value>,
@@ -182,12 +184,11 @@ impl Schema {
         matches!(self.nodes.get(self.root), Some(Node::Bytes(None, _)))
     }
 
-    /// A node that is used twice may meet two Rust types, and each symbol of an enum may be unknown. A document must be
-    /// read before a position passes it, because the position records the ambiguous ones.
+    /// A node that is used twice may meet two Rust types, and each symbol of an enum may be unknown.
     fn with_deciding(&self, set: NodeSet, index: usize) -> Option<NodeSet> {
         let set = bit(index).filter(|bit| set & bit == 0)? | set;
         match self.nodes.get(index)? {
-            Node::Enum(..) | Node::Unfit(_) | Node::String(Text::Json) => None,
+            Node::Enum(..) | Node::Unfit(_) => None,
             Node::Array(item) | Node::Map(item) => self.with_deciding(set, *item),
             Node::Record(name, _) if name.is_decimal => Some(set),
             Node::Record(_, fields) => {
@@ -205,10 +206,6 @@ impl Schema {
     /// Whether one of these nodes is Debezium's `Json`.
     pub(super) fn has_document(&self, nodes: &[usize]) -> bool {
         nodes.iter().any(|index| matches!(self.nodes.get(*index), Some(Node::String(Text::Json))))
-    }
-
-    pub(super) fn is_nullable_document(&self, branches: &[usize]) -> bool {
-        self.has_document(branches) && branches.iter().any(|index| matches!(self.node(*index), Ok(Node::Null)))
     }
 
     #[inline]
@@ -326,8 +323,10 @@ impl Parser {
 
     fn field(&mut self, json: &Value, namespace: &str) -> Result<Field, String> {
         let object = json.as_object().ok_or("a field is not an object")?;
+        let name = text(object, "name")?;
         Ok(Field {
-            name: text(object, "name")?.to_owned(),
+            name: name.to_owned(),
+            written_name: name.to_owned(),
             aliases: texts(object.get("aliases")),
             node: self.node(member(object, "type")?, namespace)?,
             default: object.get("default").cloned(),

@@ -16,8 +16,6 @@ use super::{Problem, RAW_VALUE};
 
 /// The name of a string from a `serde_json::Value`, or from a type that may hide one. No Avro type has it.
 pub(super) const OTHER_STRING: &str = "$other";
-/// The name of a string in a struct's `Value` field.
-pub(super) const FIELD_STRING: &str = "$field";
 /// The name of a Rust string in a newtype, whose own type says nothing about it.
 const PLAIN_STRING: &str = "$plain";
 /// The name of `Some(Value::Null)`, which is the JSON document `null` where the schema has one.
@@ -45,23 +43,6 @@ impl Tree {
             text @ Self::Text(_) if !is_string(type_name::<T>()) => Self::Named(OTHER_STRING, text.into()),
             tree => tree,
         })
-    }
-
-    fn of_field<T: Serialize + ?Sized>(value: &T) -> Result<Self, Problem> {
-        let mut tree = Self::of(value)?;
-        if matches!(tree, Self::Named(..) | Self::List(_)) && type_name::<T>().contains("serde_json::value::Value") {
-            tree.name_field_strings();
-        }
-        Ok(tree)
-    }
-
-    fn name_field_strings(&mut self) {
-        match self {
-            Self::Named(name @ OTHER_STRING, _) => *name = FIELD_STRING,
-            Self::Named(_, inner) => inner.name_field_strings(),
-            Self::List(items) => items.iter_mut().for_each(Self::name_field_strings),
-            _ => {}
-        }
     }
 
     pub(super) fn unnamed(&self) -> &Self {
@@ -245,8 +226,6 @@ struct Parts {
     items: Vec<Tree>,
     fields: Vec<(Cow<'static, str>, Tree)>,
     key: String,
-    /// The key names a field of a flattened struct, which serde passes as a `str`.
-    is_field: bool,
 }
 
 fn named(name: Option<&'static str>, tree: Tree) -> Result<Tree, Problem> {
@@ -284,7 +263,7 @@ macro_rules! structs {
             type Error = Problem;
 
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Problem> {
-                Tree::of_field(value).map(|value| self.fields.push((name.into(), value)))
+                Tree::of(value).map(|value| self.fields.push((name.into(), value)))
             }
 
             fn end(mut self) -> Result<Tree, Problem> {
@@ -302,7 +281,6 @@ impl SerializeMap for Parts {
     type Error = Problem;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Problem> {
-        self.is_field = type_name::<T>() == "str";
         self.key = match Tree::of(key)?.unnamed() {
             Tree::Text(text) => text.clone(),
             other => return Err(Problem::Mismatch(format!("a map's key is {}, not a string", other.kind()))),
@@ -311,8 +289,7 @@ impl SerializeMap for Parts {
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Problem> {
-        let value = if self.is_field { Tree::of_field(value) } else { Tree::of(value) };
-        value.map(|value| self.fields.push((std::mem::take(&mut self.key).into(), value)))
+        Tree::of(value).map(|value| self.fields.push((std::mem::take(&mut self.key).into(), value)))
     }
 
     fn end(self) -> Result<Tree, Problem> {

@@ -27,138 +27,130 @@ struct Newtype<T>(T);
 #[serde(transparent)]
 struct Transparent(Value);
 
-#[derive(Debug, Clone, Copy)]
-struct Relay {
-    text: Option<&'static str>,
-    from_nullable: bool,
-    to_nullable: bool,
-    is_announced: bool,
+const PLACEHOLDER: &str = "__debezium_unavailable_value";
+const QUOTED: [&str; 2] = [r#""123""#, r#""{\"a\":1}""#];
+const PLAIN: [&str; 5] = [r#""word""#, "123", "[]", r#"{"a":"1","b":null}"#, PLACEHOLDER];
+const FOR_AVRO_SINK: ReadOptions = ReadOptions { rejects_quoted_json: true, values_as_written: false };
+const AS_WRITTEN: ReadOptions = ReadOptions { values_as_written: true, ..FOR_AVRO_SINK };
+
+type Relay = fn(Option<&str>, ReadOptions) -> Result<Option<String>, Problem>;
+
+fn read<T: DeserializeOwned>(schema: &Schema, datum: &[u8], options: ReadOptions) -> Result<T, Problem> {
+    read_datum_with(schema, datum, options).map(|(value, _)| value)
 }
 
-#[derive(Debug, PartialEq)]
-enum Outcome {
-    Exact,
-    RejectedBySource,
-    RejectedBySink,
-    Stopped,
+/// The text that a nullable field has after it has passed through `T`.
+fn relay<T: Serialize + DeserializeOwned>(doc: Option<&str>, options: ReadOptions) -> Result<Option<String>, Problem> {
+    let row = row(true);
+    let value: T = read(&schema(&row), &encode(&row, &Row { doc }).unwrap(), options)?;
+    convert(&row, value).map(|row: Row<_>| row.doc)
 }
 
-impl Relay {
-    fn all() -> Vec<Self> {
-        let texts = ["null", r#""123""#, r#""{\"a\":1}""#, r#""word""#, "123", r#"{"a":null}"#];
-        let relays = texts.map(Some).into_iter().chain([None]).flat_map(|text| {
-            (0..8).map(move |bits| {
-                let [from_nullable, to_nullable, is_announced] = [1, 2, 4].map(|bit| bits & bit != 0);
-                Self { text, from_nullable, to_nullable, is_announced }
-            })
-        });
-        relays.filter(|relay| relay.text.is_some() || relay.from_nullable).collect()
-    }
+const ONE_NULL: [Relay; 5] = [
+    relay::<Value>,
+    relay::<Row<Value>>,
+    relay::<Row<Newtype<Value>>>,
+    relay::<Row<Transparent>>,
+    relay::<Flattened<Value>>,
+];
+const TWO_NULLS: [Relay; 4] = [
+    relay::<Row<Option<Value>>>,
+    relay::<Row<Option<Newtype<Value>>>>,
+    relay::<Flattened<Option<Value>>>,
+    relay::<BTreeMap<String, Option<Value>>>,
+];
 
-    fn through<T: Serialize + DeserializeOwned>(self) -> Outcome {
-        let (from, to) = (row(self.from_nullable), row(self.to_nullable));
-        if self.is_announced {
-            schema(&to).announce_writer();
-        }
-        let Ok(value) = convert::<T>(&from, Row { doc: self.text }) else { return Outcome::RejectedBySource };
-        match encode(&to, &value) {
-            Ok(datum) => {
-                assert_eq!(from_datum(&schema(&to), &datum), Ok(Row { doc: self.text.map(str::to_owned) }));
-                Outcome::Exact
-            }
-            Err(Problem::Invalid(_)) => Outcome::RejectedBySink,
-            Err(Problem::Mismatch(_)) => Outcome::Stopped,
-        }
-    }
-
-    /// For a type that has these two abilities.
-    fn expected(self, has_two_nulls: bool, keeps_quotes: bool) -> Outcome {
-        let would_change = match self.text {
-            None if !self.to_nullable => return Outcome::RejectedBySink,
-            Some("null") if self.from_nullable && !has_two_nulls => return Outcome::RejectedBySource,
-            Some("null") => self.to_nullable && !has_two_nulls,
-            text => text.is_some_and(|text| text.starts_with('"') && text != r#""word""#) && !keeps_quotes,
-        };
-        match (would_change, self.is_announced) {
-            (false, _) => Outcome::Exact,
-            (true, true) => Outcome::RejectedBySource,
-            (true, false) => Outcome::Stopped,
+#[track_caller]
+fn assert_exact(relays: &[Relay], texts: &[&str], options: ReadOptions) {
+    for (index, relay) in relays.iter().enumerate() {
+        for text in texts.iter().copied().map(Some).chain([None]) {
+            assert_eq!(relay(text, options), Ok(text.map(str::to_owned)), "type {index}");
         }
     }
 }
 
 #[test]
 fn a_relay_through_text_is_exact() {
-    in_own_processes(&Relay::all(), |relay| {
-        for through in [
-            Relay::through::<Row<Option<String>>>,
-            Relay::through::<Row<Option<Box<RawValue>>>>,
-            Relay::through::<Row<Option<Newtype<Newtype<Box<str>>>>>>,
-            Relay::through::<Flattened<Option<String>>>,
-        ] {
-            assert_eq!(through(*relay), relay.expected(true, true));
-        }
-    });
-}
-
-#[test]
-fn a_relay_through_a_value_is_exact_or_fails() {
-    type Through = fn(Relay) -> Outcome;
-    let types: [(Through, bool); 7] = [
-        (Relay::through::<Value>, false),
-        (Relay::through::<Row<Value>>, false),
-        (Relay::through::<Row<Newtype<Value>>>, false),
-        (Relay::through::<Row<Transparent>>, false),
-        (Relay::through::<Flattened<Value>>, false),
-        (Relay::through::<Row<Option<Newtype<Value>>>>, true),
-        (Relay::through::<BTreeMap<String, Option<Value>>>, true),
+    let relays: [Relay; 4] = [
+        relay::<Row<Option<String>>>,
+        relay::<Row<Option<Box<RawValue>>>>,
+        relay::<Row<Option<Newtype<Newtype<Box<str>>>>>>,
+        relay::<Flattened<Option<String>>>,
     ];
-    let cases: Vec<_> = Relay::all().into_iter().flat_map(|relay| (0..types.len()).map(move |n| (relay, n))).collect();
-    in_own_processes(&cases, |(relay, index)| {
-        let (through, has_two_nulls) = types[*index];
-        assert_eq!(through(*relay), relay.expected(has_two_nulls, false));
-    });
+    assert_exact(&relays, &[&PLAIN[..], &QUOTED, &["null", r#"{"b": 1.10, "a": 2}"#]].concat(), FOR_AVRO_SINK);
 }
 
 #[test]
-fn a_missing_value_does_not_become_a_document_inside_an_option() {
-    in_own_processes(&[()], |()| {
-        let (row, some_null) = (row(true), Row { doc: Some(Value::Null) });
-        assert_eq!(convert(&row, &some_null), Ok(Row { doc: "null".to_owned() }));
-        let read: Value = convert(&row, json!({"doc": null})).unwrap();
-        assert!(is_invalid(encode(&row, &Row { doc: read.get("doc") })));
-        assert_eq!(encode(&record(json!([{"name": "doc", "type": ["null", "long"]}])), &some_null), Ok(vec![0]));
-    });
+fn a_value_merges_both_nulls_and_an_option_keeps_them_apart() {
+    assert_exact(&ONE_NULL, &PLAIN, FOR_AVRO_SINK);
+    assert_exact(&TWO_NULLS, &[&PLAIN[..], &["null"]].concat(), FOR_AVRO_SINK);
+    for relay in ONE_NULL {
+        assert_eq!(relay(Some("null"), FOR_AVRO_SINK), Ok(None));
+    }
+    assert_eq!(convert(&row(false), Row { doc: Value::Null }), Ok(Row { doc: "null".to_owned() }));
+    let number = record(json!([{"name": "doc", "type": ["null", "long"]}]));
+    assert_eq!(encode(&number, &Row { doc: Some(Value::Null) }), Ok(vec![0]));
 }
 
 #[test]
-fn a_message_that_is_the_document_null_is_no_tombstone() {
-    in_own_processes(&[()], |()| {
-        let kind = debezium("string", "data.Json");
-        assert_eq!(to_datum(&schema(&kind), &Value::Null, &mut Vec::new()), Ok(false));
-        let optional: Option<Value> = convert(&kind, "null").unwrap();
-        assert_eq!(encode(&kind, &optional).unwrap(), b"\x08null");
-        let plain: Value = convert(&kind, "null").unwrap();
-        assert!(matches!(encode(&kind, &plain), Err(Problem::Mismatch(_))));
-    });
+fn a_quoted_document_in_a_value_is_invalid_only_for_an_avro_sink() {
+    for text in QUOTED {
+        for relay in ONE_NULL.into_iter().chain(TWO_NULLS) {
+            assert!(is_invalid(relay(Some(text), FOR_AVRO_SINK)));
+        }
+        assert_eq!(convert(&row(true), Row { doc: text }), Ok(Row { doc: text.parse::<Value>().unwrap() }));
+    }
 }
 
 #[test]
-fn a_step_that_rebuilds_a_value_does_not_change_its_meaning() {
-    in_own_processes(&[("null", ""), (r#"{"code":"123"}"#, "/code")], |(text, pointer)| {
-        let row = row(true);
-        schema(&row).announce_writer();
-        let read: Row<Option<Value>> = convert(&row, Row { doc: *text }).unwrap();
-        assert_eq!(convert(&row, &read), Ok(Row { doc: (*text).to_owned() }));
-        let rebuilt = json!({"doc": read.doc.unwrap().pointer(pointer)});
-        assert!(matches!(encode(&row, &rebuilt), Err(Problem::Mismatch(_))));
-        assert_eq!(convert(&row, json!({"doc": "[1]"})), Ok(Row { doc: "[1]".to_owned() }));
-    });
+fn values_as_written_relay_any_text_exactly() {
+    let texts = [&PLAIN[..], &QUOTED, &["null", r#"{"rate": 0.33333333333333333333}"#]].concat();
+    assert_exact(&[&ONE_NULL[..], &TWO_NULLS].concat(), &texts, AS_WRITTEN);
+}
+
+#[test]
+fn values_as_written_have_the_fields_and_forms_of_the_writer() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct Typed {
+        at: chrono::NaiveDateTime,
+        amount: rust_decimal::Decimal,
+        added: i32,
+    }
+    let amount = json!({"type": "record", "name": "io.debezium.data.VariableScaleDecimal", "fields": [
+        {"name": "scale", "type": "int"}, {"name": "value", "type": "bytes"}]});
+    let at = json!({"name": "at", "type": debezium("long", "time.MicroTimestamp")});
+    let amount = json!({"name": "amount", "type": amount});
+    let writer = record(json!([at, amount, {"name": "old", "type": "int"}, {"name": "dropped", "type": "int"}]));
+    let reader = record(json!([at, amount, {"name": "new", "type": "double", "aliases": ["old"]},
+        {"name": "added", "type": "int", "default": 7}]));
+    let written = json!({"at": 5, "amount": {"scale": 1, "value": [15]}, "old": 1, "dropped": 2});
+    let datum = encode(&writer, &written).unwrap();
+    let resolved = schema(&writer).resolved(&schema(&reader).into(), false);
+
+    assert_eq!(read(&resolved, &datum, AS_WRITTEN), Ok(written));
+    let converted = json!({"at": "1970-01-01T00:00:00.000005", "amount": "1.5", "new": 1.0, "added": 7});
+    assert_eq!(read(&resolved, &datum, ReadOptions::default()), Ok(converted.clone()));
+    assert_eq!(read::<Typed>(&resolved, &datum, AS_WRITTEN), Ok(serde_json::from_value(converted).unwrap()));
+}
+
+#[test]
+fn the_placeholder_is_a_string_and_empty_text_is_null() {
+    let read = |doc| convert::<Value>(&row(false), Row { doc });
+    assert_eq!([read(PLACEHOLDER), read("")], [Ok(json!({"doc": PLACEHOLDER})), Ok(json!({"doc": null}))]);
+    assert!(is_invalid(convert::<Row<Vec<u8>>>(&row(false), Row { doc: PLACEHOLDER })));
+}
+
+#[test]
+fn only_some_makes_a_whole_message_the_document_null() {
+    let kind = debezium("string", "data.Json");
+    assert_eq!(to_datum(&schema(&kind), &Value::Null, &mut Vec::new()), Ok(false));
+    let optional: Option<Value> = convert(&kind, "null").unwrap();
+    assert_eq!(encode(&kind, &optional).unwrap(), b"\x08null");
 }
 
 #[test]
 fn a_flattened_value_rejects_what_a_plain_one_does() {
-    for text in ["__debezium_unavailable_value", r#"{"a":12345678901234567.89}"#, "[18446744073709551616]"] {
+    for text in ["{", r#"{"a":12345678901234567.89}"#, "[18446744073709551616]"] {
         assert!(convert::<Row<Value>>(&row(false), Row { doc: text }).is_err());
         assert!(matches!(convert::<Flattened<Value>>(&row(false), Row { doc: text }), Err(Problem::Invalid(_))));
         assert_eq!(convert::<Flattened<String>>(&row(false), Row { doc: text }).unwrap().row.doc, text);
@@ -166,25 +158,19 @@ fn a_flattened_value_rejects_what_a_plain_one_does() {
 }
 
 #[test]
-fn text_that_a_program_has_built_is_written_as_it_is() {
-    in_own_processes(&[()], |()| {
-        let row = row(false);
-        schema(&row).announce_writer();
-        for text in ["123", "true", "null", r#""word""#, r#"{"b": 1.0, "a": 2}"#] {
-            assert_eq!(convert(&row, json!({"doc": text})), Ok(Row { doc: text.to_owned() }));
-        }
-        // A `Value` field may hold a parsed document.
-        for text in ["123", "{}"] {
-            assert!(matches!(encode(&row, &Row { doc: json!(text) }), Err(Problem::Mismatch(_))));
-            let flattened = Flattened { row: Row { doc: json!(text) } };
-            assert!(matches!(encode(&row, &flattened), Err(Problem::Mismatch(_))));
-            assert!(matches!(encode(&row, &Row { doc: Some(json!(text)) }), Err(Problem::Mismatch(_))));
-        }
-        assert_eq!(convert(&row, Row { doc: json!("word") }), Ok(Row { doc: r#""word""#.to_owned() }));
-        let placeholder = || Row { doc: "__debezium_unavailable_value".to_owned() };
-        assert_eq!(convert(&row, placeholder()), Ok(placeholder()));
-        assert!(matches!(encode(&row, &json!({})), Err(Problem::Invalid(why)) if why.contains("lacks it")));
-    });
+fn a_string_in_a_value_is_the_text_if_it_is_json_and_a_rust_string_always_is() {
+    let row = row(false);
+    for text in ["123", "true", "null", r#""word""#, r#"{"b": 1.0, "a": 2}"#] {
+        let expected = Ok(Row { doc: text.to_owned() });
+        assert_eq!(convert(&row, json!({"doc": text})), expected);
+        assert_eq!(convert(&row, Row { doc: Some(json!(text)) }), expected);
+        assert_eq!(convert(&row, Flattened { row: Row { doc: json!(text) } }), expected);
+    }
+    assert_eq!(convert(&row, Row { doc: json!("word") }), Ok(Row { doc: r#""word""#.to_owned() }));
+    let word = || Ok(Row { doc: "word".to_owned() });
+    assert_eq!(convert(&row, Row { doc: "word".to_owned() }), word());
+    assert_eq!(convert(&row, Row { doc: Some(Box::<str>::from("word")) }), word());
+    assert!(matches!(encode(&row, &json!({})), Err(Problem::Invalid(why)) if why.contains("lacks it")));
 }
 
 #[test]

@@ -54,10 +54,6 @@ struct Ignoring {}
 
 #[test]
 fn the_first_variant_that_fits_gets_its_document_in_the_form_of_its_type() {
-    in_own_processes(&[()], |()| check_variants());
-}
-
-fn check_variants() {
     use Either::{First, Second};
     let status = || Second("new".to_owned());
     assert_reads::<Either<_, Value>>(|doc, _| First(One { doc }));
@@ -95,10 +91,6 @@ fn a_catch_all_variant_does_not_take_a_stored_time_from_an_earlier_one() {
 
 #[test]
 fn each_flattened_field_gets_its_document_in_the_form_of_its_type() {
-    in_own_processes(&[()], |()| check_flattened_fields());
-}
-
-fn check_flattened_fields() {
     #[derive(Debug, PartialEq, Deserialize)]
     struct Inner {
         text: String,

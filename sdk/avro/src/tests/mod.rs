@@ -1,7 +1,7 @@
 mod documents;
 mod hidden;
 
-use std::{collections::BTreeMap, env, fmt::Debug, process::Command, thread};
+use std::{collections::BTreeMap, fmt::Debug};
 
 use proptest::{prelude::*, test_runner::RngSeed};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -33,20 +33,6 @@ fn convert<T: DeserializeOwned>(kind: &Value, value: impl Serialize) -> Result<T
 fn decimal(size: Option<usize>) -> Value {
     let kind = if size.is_some() { "fixed" } else { "bytes" };
     json!({"type": kind, "name": "D", "size": size, "logicalType": "decimal", "precision": 20, "scale": 2})
-}
-
-/// Runs each case in a process of its own, because a process remembers the ambiguous values that it has read.
-fn in_own_processes<C: Debug>(cases: &[C], test: impl Fn(&C)) {
-    const CASE: &str = "TEST_CASE";
-    if let Ok(index) = env::var(CASE) {
-        return test(&cases[index.parse::<usize>().unwrap()]);
-    }
-    for (index, case) in cases.iter().enumerate() {
-        let mut child = Command::new(env::current_exe().unwrap());
-        child.args([thread::current().name().unwrap(), "--exact"]).env(CASE, index.to_string());
-        let output = String::from_utf8(child.output().unwrap().stdout).unwrap();
-        assert!(output.contains("ok. 1 passed"), "{case:?}: {output}");
-    }
 }
 
 fn is_invalid(result: Result<impl Debug, Problem>) -> bool {

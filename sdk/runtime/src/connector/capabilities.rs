@@ -150,6 +150,28 @@ impl Capabilities {
         self
     }
 
+    /// Reports whether the sink writes a string in a `serde_json::Value` as the text of a document, as for Avro's `Json`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn takes_json_text<F>(mut self, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<bool, SinkError>> + Send + 'static,
+    {
+        self.services.json_text_probes.push(Arc::new(move || Box::pin(probe())));
+        self
+    }
+
+    /// Describes, for `status`, the behaviour that a client keeps from its earlier runs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recorded_choices<F>(mut self, describe: impl Fn(ClientName) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Vec<String>, SinkError>> + Send + 'static,
+    {
+        self.services.recorded_choices.push(Arc::new(move |client| Box::pin(describe(client))));
+        self
+    }
+
     /// The destinations, or else the places.
     pub(crate) fn described(&self) -> Vec<String> {
         let places = || self.places.iter().map(ToString::to_string).collect();

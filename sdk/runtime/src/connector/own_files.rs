@@ -9,8 +9,12 @@ use std::{
 
 use ratified_protocol::ClientName;
 
-use super::Capabilities;
-use crate::{author::client_checksum, job::StateStore};
+use super::{Capabilities, services::Services};
+use crate::{
+    author::client_checksum,
+    error::{Cause, SinkError},
+    job::StateStore,
+};
 
 /// What a job keeps in its state directory. Input may lie beside it.
 const STATE_NAMES: [&str; 8] = ["coordinator", "files", "lock", "pending", "state", "token", "tokens.toml", "url"];
@@ -25,6 +29,7 @@ pub struct OwnFiles {
     marks: Vec<String>,
     output: Vec<PathBuf>,
     state: Vec<PathBuf>,
+    sink: Services,
     /// Set for a job that keeps its state in the destination.
     pub(crate) index: Option<IndexStorage>,
     /// Set for any other named job, in case it once did.
@@ -71,9 +76,19 @@ impl OwnFiles {
             marks: clients.iter().map(|client| format!("-{:08x}", client_checksum(client))).collect(),
             output: places.filter_map(|place| place.strip_prefix("directory ").map(PathBuf::from)).collect(),
             state: state.collect(),
+            sink: sink.services.clone(),
             index: None,
             earlier_index: None,
         }
+    }
+
+    /// See `Capabilities::takes_json_text`. It is here because every wrapper of a source forwards this value.
+    #[doc(hidden)]
+    pub async fn sink_takes_json_text(&self) -> Result<bool, Cause> {
+        self.sink.takes_json_text().await.map_err(|error| match error {
+            SinkError::Retry { cause, .. } => Cause::temporary(cause),
+            error => Cause::new(error),
+        })
     }
 
     /// Resolves the paths that exist now, and drops those that contain the input's own directory. Call this before
@@ -91,6 +106,7 @@ impl OwnFiles {
             marks: self.marks.clone(),
             output: resolve(&self.output),
             state: resolve(&self.state),
+            sink: self.sink.clone(),
             index: None,
             earlier_index: None,
         }

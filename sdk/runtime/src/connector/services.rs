@@ -14,6 +14,7 @@ use crate::{error::SinkError, job::StateStore};
 
 type ClientCall = Arc<dyn Fn(ClientName) -> BoxFuture<'static, Result<(), SinkError>> + Send + Sync>;
 type Probe = Arc<dyn Fn() -> BoxFuture<'static, Result<bool, SinkError>> + Send + Sync>;
+type Describe = Arc<dyn Fn(ClientName) -> BoxFuture<'static, Result<Vec<String>, SinkError>> + Send + Sync>;
 type SystemId = Arc<dyn Fn() -> BoxFuture<'static, Result<Option<String>, SinkError>> + Send + Sync>;
 
 #[derive(Clone, Default)]
@@ -29,6 +30,8 @@ pub(crate) struct Services {
     lacks_output_probe: bool,
     pub(super) keyed_probes: Vec<Probe>,
     pub(super) overwrite_probes: Vec<Probe>,
+    pub(super) json_text_probes: Vec<Probe>,
+    pub(super) recorded_choices: Vec<Describe>,
     /// `None` if the sink, or one of several, cannot identify its system.
     pub(crate) system_ids: Option<Vec<SystemId>>,
 }
@@ -39,6 +42,8 @@ impl Services {
             lacks_output_probe: !(self.can_probe_output() && other.can_probe_output()),
             keyed_probes: [self.keyed_probes, other.keyed_probes].concat(),
             overwrite_probes: [self.overwrite_probes, other.overwrite_probes].concat(),
+            json_text_probes: [self.json_text_probes, other.json_text_probes].concat(),
+            recorded_choices: [self.recorded_choices, other.recorded_choices].concat(),
             state_store: self.state_store.or(other.state_store),
             start_checks: [self.start_checks, other.start_checks].concat(),
             staging_checks: [self.staging_checks, other.staging_checks].concat(),
@@ -73,6 +78,7 @@ impl Services {
         self.lacks_output_probe = output.lacks_output_probe;
         self.keyed_probes.clone_from(&output.keyed_probes);
         self.overwrite_probes.clone_from(&output.overwrite_probes);
+        self.json_text_probes.clone_from(&output.json_text_probes);
     }
 
     /// Whether [`has_output`](Self::has_output) covers every target.
@@ -91,6 +97,18 @@ impl Services {
     /// `None` if the sink does not say.
     pub(crate) async fn overwrites(&self) -> Result<Option<bool>, SinkError> {
         Ok(Some(any(&self.overwrite_probes).await?).filter(|_| !self.overwrite_probes.is_empty()))
+    }
+
+    pub(super) async fn takes_json_text(&self) -> Result<bool, SinkError> {
+        any(&self.json_text_probes).await
+    }
+
+    pub(crate) async fn recorded_choices(&self, client: &ClientName) -> Result<Vec<String>, SinkError> {
+        let mut choices = Vec::new();
+        for describe in &self.recorded_choices {
+            choices.extend(describe(client.clone()).await?);
+        }
+        Ok(choices)
     }
 
     /// The ids of all systems, unless one is unknown.

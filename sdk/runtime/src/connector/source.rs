@@ -345,6 +345,12 @@ pub trait Source: Send + 'static {
         Vec::new()
     }
 
+    /// Adopts the behaviour that a committed position records, as `seek` does, and describes it for `status`.
+    #[doc(hidden)]
+    fn restore_choices(&mut self, _committed: Option<&Self::Position>) -> Vec<String> {
+        Vec::new()
+    }
+
     /// The job stores this with each commit, and restores it before `seek`.
     #[doc(hidden)]
     fn line_sample(&mut self) -> Option<&mut LineSample> {

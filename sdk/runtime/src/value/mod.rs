@@ -3,9 +3,9 @@
 //! serde passes a number with a fraction as an `f64` unless its target asks for text. That would round decimals and untyped
 //! values. The built-in sources instead give a decimal type its digits, and report a number that its target cannot hold.
 
-#[doc(hidden)]
-pub mod ambiguous;
 mod attempts;
+#[doc(hidden)]
+pub mod document;
 mod json;
 mod number;
 mod plain;

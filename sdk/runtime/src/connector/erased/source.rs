@@ -66,6 +66,7 @@ pub(crate) trait DynSource: Send {
     async fn can_replay(&mut self, from: Option<&Position>, to: &Position) -> Result<Replay, Cause>;
     fn pass_unreadable(&mut self, letter: &DeadLetter);
     fn partition_runs(&self, records: &Batch) -> Vec<PartitionRun>;
+    fn restore_choices(&mut self, committed: Option<&Position>) -> Vec<String>;
     fn line_sample(&mut self) -> Option<&mut LineSample>;
     /// Returns a batch of one record.
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<Batch, Cause>;
@@ -187,6 +188,10 @@ impl<Src: Source> DynSource for Erased<Src> {
 
     fn partition_runs(&self, records: &Batch) -> Vec<PartitionRun> {
         self.0.partition_runs(records.as_slice())
+    }
+
+    fn restore_choices(&mut self, committed: Option<&Position>) -> Vec<String> {
+        self.0.restore_choices(committed.map(Position::typed))
     }
 
     fn line_sample(&mut self) -> Option<&mut LineSample> {

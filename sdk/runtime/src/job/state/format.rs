@@ -4,7 +4,7 @@
 //! in a commit  a snapshot or a reference; a job with timers puts its clock first
 //! clock        format u8 = 3  hasEnded u8  lastTick u64 (Unix milliseconds)
 //! snapshot     format u8 = 1, then for each stateful step: version u32  length u32  value (as in positions)
-//!              format u8 = 4  kinds u8, then the same, if a source has passed on ambiguous JSON values
+//!              format u8 = 4  flags u8, then the same. Only 0.4.0 wrote this; the flags are ignored
 //! reference    format u8 = 2  epoch u64  checkpoint u64  length u64  crc32 u32
 //! object       a snapshot, named {prefix}.{epoch}.{checkpoint}.{crc32 as 8 hex digits}.state
 //! ```
@@ -12,10 +12,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::Checkpointed;
-use crate::{
-    job::position::{digest, take_counted},
-    value::ambiguous::Ambiguous,
-};
+use crate::job::position::{digest, take_counted};
 
 const SNAPSHOT: u8 = 1;
 const REFERENCE: u8 = 2;
@@ -27,10 +24,7 @@ const TRUNCATED: &str = "the stored state is truncated; restore the coordinator'
 pub(super) type Sequence = (u64, u64);
 
 pub(in crate::job) async fn snapshot(states: Vec<&mut dyn Checkpointed>) -> Result<Vec<u8>, String> {
-    let mut bytes = match Ambiguous::noted() {
-        Ambiguous::NONE => vec![SNAPSHOT],
-        Ambiguous(kinds) => vec![MARKED_SNAPSHOT, kinds],
-    };
+    let mut bytes = vec![SNAPSHOT];
     for state in states {
         bytes = state.save(bytes).await?;
     }
@@ -52,11 +46,10 @@ pub(super) fn append(
     Ok(size)
 }
 
-fn split_header(snapshot: &[u8]) -> Result<(Ambiguous, &[u8]), String> {
+fn without_header(snapshot: &[u8]) -> Result<&[u8], String> {
     match snapshot {
-        [] => Ok((Ambiguous::NONE, snapshot)),
-        [SNAPSHOT, rest @ ..] => Ok((Ambiguous::NONE, rest)),
-        [MARKED_SNAPSHOT, kinds, rest @ ..] => Ok((Ambiguous(*kinds), rest)),
+        [] => Ok(snapshot),
+        [SNAPSHOT, rest @ ..] | [MARKED_SNAPSHOT, _, rest @ ..] => Ok(rest),
         [MARKED_SNAPSHOT] => Err(TRUNCATED.into()),
         [format, ..] => Err(format!("state format {format} was written by a newer release; upgrade the job")),
     }
@@ -64,8 +57,7 @@ fn split_header(snapshot: &[u8]) -> Result<(Ambiguous, &[u8]), String> {
 
 /// Restores the states from a snapshot, which is empty for a commit without state.
 pub(in crate::job) fn restore(states: Vec<&mut dyn Checkpointed>, snapshot: &[u8]) -> Result<(), String> {
-    let (kinds, mut rest) = split_header(snapshot)?;
-    kinds.note();
+    let mut rest = without_header(snapshot)?;
     for state in states {
         if !rest.is_empty() {
             let version = u32::from_le_bytes(take(&mut rest)?);
@@ -89,7 +81,7 @@ pub(in crate::job) fn restore(states: Vec<&mut dyn Checkpointed>, snapshot: &[u8
 /// Whether two snapshots hold equal states.
 pub(in crate::job) fn is_same(first: &[u8], second: &[u8]) -> bool {
     let contents = |snapshot: &[u8]| {
-        let (mut rest, mut states) = (split_header(snapshot).ok()?.1, Vec::new());
+        let (mut rest, mut states) = (without_header(snapshot).ok()?, Vec::new());
         while take::<4>(&mut rest).is_ok() {
             states.push(digest(take_counted(&mut rest)?).ok()?);
         }
@@ -224,10 +216,10 @@ mod tests {
     }
 
     #[test]
-    fn the_kinds_of_ambiguous_values_precede_the_states() {
+    fn the_flags_of_format_4_are_ignored() {
         let marked = [b"\x04\x06", &GOLDEN[1..]].concat();
-        assert_eq!(split_header(&marked), Ok((Ambiguous::NULL | Ambiguous::MISSING, &GOLDEN[1..])));
-        assert!(is_same(&marked, GOLDEN) && split_header(b"\x04").is_err());
+        assert_eq!(without_header(&marked), Ok(&GOLDEN[1..]));
+        assert!(is_same(&marked, GOLDEN) && without_header(b"\x04").is_err());
     }
 
     #[test]

@@ -9,7 +9,10 @@ use std::{
 use ratified_runtime::author::Version;
 use serde::{Deserialize, Serialize};
 
-use crate::{KafkaPosition, source::position::Look};
+use crate::{
+    KafkaPosition,
+    source::{position::Look, readers::ReaderIds},
+};
 
 /// A longer topic name is shortened in client names.
 const TOPIC_CHARS: usize = 80;
@@ -61,6 +64,7 @@ impl Plan {
             self.start.partitions.extend(split.partitions(self.count).map(|partition| (partition, 0)));
             self.start.partitions.extend(position.offsets());
             self.start.anchors.extend(&position.anchors);
+            self.start.schemas = self.start.values().max(position.values()).map(ReaderIds::without_ids);
         }
         if seen.len() + unstarted < total as usize {
             return Err(format!(

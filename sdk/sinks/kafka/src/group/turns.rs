@@ -72,7 +72,11 @@ use ratified_runtime::{
 use super::{parse_client, plan::client_name};
 use crate::{
     KafkaPosition,
-    source::{offsets::Partition, position::ReaderIds, sharing::next_turn},
+    source::{
+        offsets::Partition,
+        readers::{ReaderIds, is_recorded},
+        sharing::next_turn,
+    },
 };
 
 /// The requests to the coordinator that are in flight.
@@ -110,7 +114,9 @@ impl Clients {
     /// The reader schemas of a topic's first partition, which an added one takes over.
     pub(super) async fn first_schemas(&self, topic: &Arc<str>) -> Result<Option<Arc<ReaderIds>>, JobError> {
         let Some(own) = self.read((topic.clone(), 0)).await?.position else { return Ok(None) };
-        let Some(lead) = own.lead().filter(|_| own.schemas.is_none()) else { return Ok(own.schemas_of(topic)) };
+        let Some(lead) = own.lead().filter(|_| !is_recorded(own.schemas.as_ref())) else {
+            return Ok(own.schemas_of(topic));
+        };
         Ok(self.read(lead.clone()).await?.position.and_then(|lead| lead.schemas_of(topic)))
     }
 

@@ -22,7 +22,11 @@ use super::{
 use crate::{
     KafkaPosition, KafkaSource,
     events::until_closed,
-    source::{Settings, offsets::Partition, position::ReaderIds},
+    source::{
+        Settings,
+        offsets::Partition,
+        readers::{ReaderIds, is_recorded},
+    },
 };
 
 /// Long enough for a stale copy to learn that it has lost its partitions.
@@ -109,6 +113,17 @@ impl<S: Source> Instance<S> {
         Ok(plan.start_of(*number))
     }
 
+    /// An added partition reads Avro as its topic's first partition does. An added topic reads values as the earlier ones do.
+    async fn inherited_schemas(&self, topic: &Arc<str>) -> Result<Option<Arc<ReaderIds>>, JobError> {
+        let clients = self.clients();
+        if let Some(own) = clients.first_schemas(topic).await? {
+            return Ok(Some(own));
+        }
+        let earlier = self.plans.iter().find(|(other, plan)| *other != topic && plan.start.schemas.is_some());
+        let Some((earlier, _)) = earlier else { return Ok(None) };
+        Ok(clients.first_schemas(earlier).await?.map(|ids| ReaderIds::without_ids(ids.values)))
+    }
+
     fn split(&self, stored: &Stored, stop: StopHandle) -> Split {
         Split::continuing(stored, stop).owner(self.owner.clone())
     }
@@ -125,8 +140,8 @@ impl<S: Source> Instance<S> {
         let free = async || self.clients().free(partition.clone(), self.clients().read(partition.clone()).await?).await;
         let Some(stored) = self.retrying(stop, free).await? else { return Ok(()) };
         source.first_schemas = start.and_then(|start| start.schemas);
-        if stored.position.is_none() && partition.1 > 0 {
-            let first = async || self.clients().first_schemas(&partition.0).await;
+        if stored.position.is_none() {
+            let first = async || self.inherited_schemas(&partition.0).await;
             let Some(schemas) = self.retrying(stop, first).await? else { return Ok(()) };
             source.first_schemas = schemas.or(source.first_schemas);
         }
@@ -187,8 +202,8 @@ impl<S: Source> Instance<S> {
         let mut schemas = BTreeMap::new();
         for topic in &settings.topics {
             let mut found = ReaderIds::oldest(starts.values().flatten().filter_map(|start| start.schemas_of(topic)));
-            if found.is_none() && !all.contains_key(&(topic.clone(), 0)) {
-                found = clients.first_schemas(topic).await?;
+            if !is_recorded(found.as_ref()) {
+                found = self.inherited_schemas(topic).await?.or(found);
             }
             schemas.insert(&**topic, found);
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ratified_avro::{Problem, Schema, read_datum, with_length};
+use ratified_avro::{Problem, Schema, read_datum_with, with_length};
 use ratified_runtime::{Cause, protocol::Escaped, value::from_json};
 use serde::de::{DeserializeOwned, value::UnitDeserializer};
 
@@ -46,7 +46,7 @@ impl Schemas {
             Some((plan, Registered::Avro(schema))) if language == AVRO => {
                 // Confluent's serializers write no length for this schema.
                 let datum = schema.is_bytes().then(|| with_length(payload));
-                read_datum(schema, datum.as_deref().unwrap_or(payload)).map(|(value, visited)| {
+                read_datum_with(schema, datum.as_deref().unwrap_or(payload), self.options).map(|(value, visited)| {
                     if may_defer {
                         plan.prove(visited);
                     }
@@ -132,6 +132,25 @@ impl<T: 'static, S> KafkaTyped<T, S> {
         let mut schemas = self.decoder.schemas.clone();
         schemas.reader = Some(Arc::new(Schema::parse([text]).map_err(invalid)?));
         Ok(Self::new(self.source, schemas, self.decoder.decode.clone()))
+    }
+
+    /// Chooses what a `serde_json::Value` gets from an Avro message. Flattened structs and tagged enums get the same.
+    ///
+    /// | | `false` | `true` |
+    /// |---|---|---|
+    /// | Fields | Those of the reader schema | Those of the message's own schema |
+    /// | Debezium's times | ISO 8601 text | Numbers |
+    /// | `VariableScaleDecimal` | Its digits as text | `scale` and `value` |
+    /// | `Json` | The document | Its text |
+    ///
+    /// The job stores the choice with its position, and `status` shows it. Without this call, a job continues as it last ran.
+    /// That is `true` for a job of 0.3.0, and `false` for a job of 0.4.0 or a new one. Values in a transform's state keep
+    /// their form, so migrate that state when you change this.
+    #[must_use]
+    pub fn values_as_written(self, as_written: bool) -> Self {
+        let mut schemas = self.decoder.schemas.clone();
+        schemas.as_written = Some(as_written);
+        Self::new(self.source, schemas.continuing(None), self.decoder.decode.clone())
     }
 }
 

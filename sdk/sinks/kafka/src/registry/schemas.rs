@@ -9,13 +9,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified_avro::{Adoption, NodeSet, Readers, Schema};
-use ratified_runtime::{Cause, value::ambiguous::Ambiguous};
+use ratified_avro::{Adoption, NodeSet, ReadOptions, Readers, Schema};
+use ratified_runtime::{Cause, job::OwnFiles};
 
 use super::{SchemaRegistry, client::Registered, read::WAY_OUT};
 use crate::{
     KafkaMessage,
-    source::{position::ReaderIds, typed::Part},
+    source::{
+        readers::{ReaderIds, Values},
+        typed::Part,
+    },
 };
 
 /// How often to look for the first version of a subject, so that all copies of a job start with the same one.
@@ -150,6 +153,9 @@ pub(crate) struct Schemas {
     pub(super) parts: Vec<Part>,
     /// The program's own reader schema for values.
     pub(super) reader: Option<Arc<Schema>>,
+    /// The program's own choice for [`ReadOptions::values_as_written`].
+    pub(super) as_written: Option<bool>,
+    pub(super) options: ReadOptions,
     shared: Arc<Shared>,
     changes: u64,
     next_lookup: Option<Instant>,
@@ -170,11 +176,42 @@ impl Schemas {
 
     /// What to store in a topic's position.
     pub(crate) fn for_position(&self, topic: &str) -> Option<Arc<ReaderIds>> {
-        let (mut ids, ambiguous) = (self.ids(topic), Ambiguous::noted());
-        if !ambiguous.is_empty() && !self.parts.is_empty() {
-            Arc::make_mut(ids.get_or_insert_default()).ambiguous = ambiguous;
+        let mut ids = self.ids(topic);
+        if self.options.values_as_written {
+            Arc::make_mut(ids.get_or_insert_default()).values = Values::AsWritten;
         }
         ids
+    }
+
+    /// Reads values as the job has so far, unless the program has chosen.
+    pub(crate) fn continuing(&self, recorded: Option<Values>) -> Self {
+        let as_before = match recorded {
+            Some(Values::AsWritten) => true,
+            // 0.3.0 had no `reader_schema`.
+            Some(Values::Unrecorded) => self.reader.is_none(),
+            Some(Values::Converted) | None => false,
+        };
+        let mut schemas = self.clone();
+        schemas.options.values_as_written = !self.parts.is_empty() && self.as_written.unwrap_or(as_before);
+        schemas
+    }
+
+    /// For `status`. `None` unless the source reads Avro.
+    pub(crate) fn describe_values(&self) -> Option<String> {
+        let text = match self.options.values_as_written {
+            true => "values_as_written(true): a serde_json::Value gets Avro messages as they were written",
+            false => {
+                "values_as_written(false): a serde_json::Value gets the reader schema's fields, and Debezium's types converted"
+            }
+        };
+        (!self.parts.is_empty()).then(|| text.to_owned())
+    }
+
+    /// Rejects the documents that the job's sink would change.
+    pub(crate) async fn for_sink(&self, job: &OwnFiles) -> Result<Self, Cause> {
+        let mut schemas = self.clone();
+        schemas.options.rejects_quoted_json = !self.parts.is_empty() && job.sink_takes_json_text().await?;
+        Ok(schemas)
     }
 
     /// Whether it is time for [`refreshed`](Self::refreshed).
@@ -190,7 +227,6 @@ impl Schemas {
         let mut is_complete = true;
         for topic in topics {
             let stored = stored(topic).unwrap_or_default();
-            stored.ambiguous.note();
             for part in self.parts.iter().copied().filter(|part| *part == Part::Key || self.reader.is_none()) {
                 let subject = subjects.entry((topic.clone(), part)).or_default();
                 let before = subject.ids.clone();

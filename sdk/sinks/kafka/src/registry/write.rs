@@ -82,14 +82,13 @@ impl Framing {
         Self { registry, schema, subject, language, keys: None, found: OnceCell::new() }
     }
 
-    /// Asks the registry, unless it has already responded.
-    pub(crate) async fn open(&self) -> Result<(), SinkError> {
+    /// Asks the registry, unless it has already responded. Returns the schema if it is Avro.
+    pub(crate) async fn open(&self) -> Result<Option<&Schema>, SinkError> {
         let failed = |cause: Cause| {
             if cause.is_temporary() { SinkError::determinate(cause) } else { SinkError::unusable(cause) }
         };
         let (_, schema) = self.found.get_or_try_init(|| self.find()).await.map_err(failed)?;
-        schema.iter().for_each(Schema::announce_writer);
-        Ok(())
+        Ok(schema.as_ref())
     }
 
     async fn find(&self) -> Result<(u32, Option<Schema>), Cause> {

@@ -140,6 +140,11 @@ impl<T: Serialize + Send + 'static> TwoPhaseSink for KafkaJsonSink<T> {
         let capabilities = self.sink.capabilities();
         #[cfg(feature = "avro")]
         let capabilities = self.format.framings.iter().cloned().fold(capabilities, |capabilities, framing| {
+            let probed = framing.clone();
+            let capabilities = capabilities.takes_json_text(move || {
+                let framing = probed.clone();
+                async move { Ok(framing.open().await?.is_some_and(ratified_avro::Schema::has_json_field)) }
+            });
             capabilities.start_check(move |_| {
                 let framing = framing.clone();
                 async move { framing.open().await.map(drop) }

@@ -12,6 +12,7 @@ pub(crate) mod offsets;
 pub(crate) mod position;
 mod probe;
 mod progress;
+pub(crate) mod readers;
 mod relocate;
 mod replay;
 pub(crate) mod sharing;
@@ -167,7 +168,7 @@ pub struct KafkaSource {
     /// That of the position which a group's source has resumed from.
     sharing: Option<Arc<Sharing>>,
     /// The reader schemas of a group's partition that has no position yet.
-    pub(crate) first_schemas: Option<Arc<position::ReaderIds>>,
+    pub(crate) first_schemas: Option<Arc<readers::ReaderIds>>,
     /// Whether the last read found nothing, and nothing remains.
     pub(crate) is_caught_up: Arc<AtomicBool>,
 }

@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ratified_runtime::{author::VersionUpTo, value::ambiguous::Ambiguous};
+use ratified_runtime::author::VersionUpTo;
 use serde::{Deserialize, Serialize};
 
-use super::{MAX_SPLIT_PARTITIONS, anchor::Anchor, sharing::Sharing};
+use super::{MAX_SPLIT_PARTITIONS, anchor::Anchor, readers::ReaderIds, sharing::Sharing};
 
 /// Most losses that are told one by one.
 const MAX_TOLD: usize = 5;
@@ -81,28 +81,9 @@ pub struct KafkaPosition {
     /// Set in a consumer group whose partitions have been committed together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) sharing: Option<Arc<Sharing>>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Always written, so that its absence identifies a position of an earlier release.
+    #[serde(default = "ReaderIds::unrecorded")]
     pub(crate) schemas: Option<Arc<ReaderIds>>,
-}
-
-/// The schema ids that make up the Avro reader schemas of a topic.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ReaderIds {
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) key: Vec<u64>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) value: Vec<u64>,
-    /// The kinds of ambiguous JSON values that an engine's state may hold.
-    #[serde(default, skip_serializing_if = "Ambiguous::is_empty")]
-    pub(crate) ambiguous: Ambiguous,
-}
-
-impl ReaderIds {
-    /// Of those of a topic's partitions, the ones that began first and have advanced furthest.
-    pub(crate) fn oldest(all: impl Iterator<Item = Arc<Self>>) -> Option<Arc<Self>> {
-        let first = |ids: &[u64]| ids.first().copied().unwrap_or(u64::MAX);
-        all.min_by_key(|ids| (first(&ids.value), first(&ids.key), std::cmp::Reverse(ids.value.len() + ids.key.len())))
-    }
 }
 
 /// The offsets that a partition has: `low..high`, as far as transactions are finished.
@@ -465,7 +446,8 @@ mod tests {
         }
         let mut current = position(&[(0, 7)]);
         let old = Unversioned { origin: current.origin.clone(), partitions: current.partitions.clone() };
-        assert_eq!(decode_position::<KafkaPosition>(&encode_position(&old).unwrap()).unwrap(), current);
+        let upgraded = KafkaPosition { schemas: ReaderIds::unrecorded(), ..current.clone() };
+        assert_eq!(decode_position::<KafkaPosition>(&encode_position(&old).unwrap()).unwrap(), upgraded);
         current.anchors.insert(0, (6, 2, 99).into());
         assert_eq!(decode_position::<Unversioned>(&encode_position(&current).unwrap()).unwrap(), old);
 

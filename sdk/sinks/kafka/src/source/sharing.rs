@@ -221,7 +221,7 @@ pub(crate) mod tests {
             (lead, 2, &shared, r#""0":2,"1":9"#, r#""lead""#.to_owned()),
         ] {
             let json = format!(
-                r#"{{"version":{version},{origin},"partitions":{{{offsets}}},"anchors":{{}},"sharing":{{"turn":7,"role":{sharing}}}}}"#
+                r#"{{"version":{version},{origin},"partitions":{{{offsets}}},"anchors":{{}},"sharing":{{"turn":7,"role":{sharing}}},"schemas":null}}"#
             );
             assert_eq!(serde_json::to_string(&position).unwrap(), json);
             assert_eq!(decode_position(&encode_position(&position).unwrap()), Ok(position));

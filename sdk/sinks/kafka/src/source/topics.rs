@@ -5,7 +5,8 @@ use std::{fmt, slice, sync::Arc};
 use super::{
     KafkaMessage, KafkaPosition,
     anchor::{Anchor, NO_EPOCH},
-    position::{OTHER_INPUT, Origin, ReaderIds},
+    position::{OTHER_INPUT, Origin},
+    readers::{ReaderIds, Values},
 };
 
 /// Begins the topic name and the description of a position that has moved.
@@ -62,6 +63,11 @@ impl KafkaPosition {
 
     pub(crate) fn schemas_of(&self, topic: &str) -> Option<Arc<ReaderIds>> {
         self.topic(topic)?.schemas.clone()
+    }
+
+    /// `None` if no topic records it.
+    pub(crate) fn values(&self) -> Option<Values> {
+        self.by_topic().iter().filter_map(|topic| Some(topic.schemas.as_ref()?.values)).max()
     }
 
     /// Replaces each topic's reader schemas.
@@ -126,7 +132,7 @@ mod tests {
         let stored = |topic: &str, partitions: &str, rest: &str| {
             let ids = r#""topic_id":null,"cluster_id":null,"split":{"number":0,"of":1}"#;
             format!(
-                r#"{{"version":1,"origin":{{"topic":"{topic}",{ids}}},"partitions":{partitions},"anchors":{{}}{rest}}}"#
+                r#"{{"version":1,"origin":{{"topic":"{topic}",{ids}}},"partitions":{partitions},"anchors":{{}}{rest},"schemas":null}}"#
             )
         };
         let [a, b] = ["a", "b"].map(|topic| stored(topic, r#"{"0":7}"#, ""));

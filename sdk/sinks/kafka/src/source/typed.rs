@@ -10,13 +10,13 @@ use bytes::Bytes;
 use ratified_runtime::{
     Cause,
     job::{
-        DeadLetter, JobError, JobSource, LagProbe, PartitionRun, Read, Relocate, Relocation, Replay, Runner, Source,
-        SourceCapabilities, SourceProgress,
+        DeadLetter, JobError, JobSource, LagProbe, OwnFiles, PartitionRun, Read, Relocate, Relocation, Replay, Runner,
+        Source, SourceCapabilities, SourceProgress,
     },
 };
 use serde::{Serialize, Serializer};
 
-use super::{KafkaMessage, KafkaPosition, KafkaSource, letters, position::ReaderIds};
+use super::{KafkaMessage, KafkaPosition, KafkaSource, letters, readers::ReaderIds};
 #[cfg(feature = "avro")]
 use crate::registry::Schemas;
 use crate::{
@@ -99,6 +99,18 @@ impl Schemas {
         None
     }
 
+    fn continuing(&self, _: Option<super::readers::Values>) -> Self {
+        Self
+    }
+
+    fn describe_values(&self) -> Option<String> {
+        None
+    }
+
+    async fn for_sink(&self, _: &OwnFiles) -> Result<Self, Cause> {
+        Ok(Self)
+    }
+
     fn is_outdated(&self) -> bool {
         false
     }
@@ -125,6 +137,7 @@ pub struct KafkaTyped<T, S = KafkaSource> {
     blocked: Option<(KafkaPosition, Cause)>,
     /// The place of a record that `skip` passes.
     passed: Option<String>,
+    job: OwnFiles,
 }
 
 impl<T, S: fmt::Debug> fmt::Debug for KafkaTyped<T, S> {
@@ -177,7 +190,11 @@ impl Undecoded {
 
 impl<T: 'static, S> KafkaTyped<T, S> {
     pub(crate) fn new(source: S, schemas: Schemas, decode: Decode<T>) -> Self {
-        Self { source, decoder: Arc::new(Decoder { decode, schemas }), blocked: None, passed: None }
+        Self::with_decoder(source, Arc::new(Decoder { decode, schemas }))
+    }
+
+    fn with_decoder(source: S, decoder: Arc<Decoder<T>>) -> Self {
+        Self { source, decoder, blocked: None, passed: None, job: OwnFiles::default() }
     }
 
     /// Passes each value on with its key, headers, timestamp and offset.
@@ -191,7 +208,7 @@ impl<T: 'static, S> KafkaTyped<T, S> {
 
     fn into_parts(self) -> (S, Wrap<KafkaTyped<T>>) {
         let Self { source, decoder, .. } = self;
-        (source, Arc::new(move |source| KafkaTyped { source, decoder: decoder.clone(), blocked: None, passed: None }))
+        (source, Arc::new(move |source| KafkaTyped::with_decoder(source, decoder.clone())))
     }
 }
 
@@ -237,6 +254,9 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
         self.blocked = None;
         self.source.seek(position).await?;
         let first = self.source.first_schemas.clone();
+        let recorded = position.map_or_else(|| first.as_ref().map(|first| first.values), KafkaPosition::values);
+        let schemas = self.decoder.schemas.continuing(recorded);
+        self.replace_schemas(schemas.for_sink(&self.job).await?);
         self.refresh_schemas(|topic| position.map_or_else(|| first.clone(), |position| position.schemas_of(topic)))
             .await;
         Ok(())
@@ -326,7 +346,9 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
     ) -> Result<Option<Relocation<KafkaPosition>>, Cause> {
         let bare = committed.map(|position| position.clone().with_schemas(|_| None));
         let moved = self.source.relocate(request, bare.as_ref()).await?;
-        let keep = |position: KafkaPosition| position.with_schemas(|topic| committed?.schemas_of(topic));
+        let values = committed.and_then(KafkaPosition::values);
+        let kept = |topic: &str| committed?.schemas_of(topic).or(values.map(ReaderIds::without_ids));
+        let keep = |position: KafkaPosition| position.with_schemas(kept);
         Ok(moved.map(|mut moved| {
             moved.position = moved.position.take().map(keep);
             moved
@@ -341,6 +363,16 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
         self.source.runs(records.iter().map(|record| &record.message))
     }
 
+    fn exclude(&mut self, own: &OwnFiles) {
+        self.job = own.clone();
+    }
+
+    #[doc(hidden)]
+    fn restore_choices(&mut self, committed: Option<&KafkaPosition>) -> Vec<String> {
+        self.replace_schemas(self.decoder.schemas.continuing(committed.and_then(KafkaPosition::values)));
+        self.decoder.schemas.describe_values().into_iter().collect()
+    }
+
     fn pass_unreadable(&mut self, letter: &DeadLetter) {
         self.passed = Some(letter.position.clone());
     }
@@ -349,7 +381,7 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
         let message = self.source.parse_letter(letter).await?;
         let stored = letters::schemas(letter);
         let schemas = self.decoder.schemas.refreshed(std::slice::from_ref(&message.topic), |_| stored.clone()).await;
-        self.replace_schemas(schemas);
+        self.replace_schemas(schemas.for_sink(&self.job).await?);
         match self.decode(&message).await {
             Ok(value) => Ok(self.record(message, value)),
             Err(error) if error.is_temporary() => Err(error),

@@ -1,31 +1,40 @@
-//! Debezium's JSON documents that a `serde_json::Value` would change. The test in `registry` runs these.
+//! Debezium's types in a `serde_json::Value`. The test in `registry` runs these.
 
-use std::{env, fs, process};
+use std::fs;
 
 use ratified::{
-    job::{Command, CommandOptions, Job, Read, Source as _},
-    prelude::MemorySource,
+    JobSinkBuilder,
+    job::{Command, CommandOptions, Job, SeekTarget, Source as _},
+    postgres::{Database, PostgresSink},
     sinks::file::FileSink,
+    testkit::MemorySink,
 };
-use ratified_kafka::{KafkaPosition, KafkaSink, KafkaSource, RegistrySchema, SchemaRegistry};
-use ratified_servers::registry::Registry;
+use ratified_kafka::{KafkaSink, KafkaSource, RegistrySchema, SchemaRegistry};
+use ratified_servers::{Postgres, registry::Registry};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::{
-    group::Fixture,
-    registry::{letters, record},
-    site::reach,
+    group::{Fixture, eventually},
+    registry::{framed, letters, record, register},
+    source::How,
 };
 
 const OBJECT: &str = r#"{"a":1}"#;
 const QUOTED: &str = r#""{\"a\":1}""#;
-const SETUP: &str = "TEST_READ_DOCUMENTS";
+const PLACEHOLDER: &str = "__debezium_unavailable_value";
+
+fn document() -> Value {
+    json!({"type": "string", "connect.name": "io.debezium.data.Json"})
+}
+
+fn schema() -> Value {
+    record("Document", json!([{"name": "doc", "type": document()}]))
+}
 
 /// Returns the schema, for a sink.
 fn produce(server: &Registry, site: &Fixture, documents: &[&str]) -> RegistrySchema {
-    let kind = json!({"type": "string", "connect.name": "io.debezium.data.Json"});
-    let schema = record("Document", json!([{"name": "doc", "type": kind}]));
+    let schema = schema();
     let records: Value = documents.iter().map(|text| json!({"value": {"doc": text}})).collect();
     site.confluent(server, "produce", &site.input, json!({"value": {"schema": schema}, "records": records}));
     RegistrySchema::new(schema.to_string()).register(true)
@@ -55,6 +64,12 @@ pub(crate) async fn a_quoted_one_is_rejected_by_the_source(server: &Registry, re
     let letters = letters(rejects.path());
     assert!(letters.len() == 1 && letters[0].reason.contains("as an Option<String>"), "{letters:?}");
 
+    // Another job of this process has no such sink.
+    let sink = MemorySink::new();
+    let job = Job::named("other").source(site.source().until_end().avro::<Value>(registry)).sink(sink.clone());
+    job.coordinator(site.url()).run().await.unwrap();
+    assert_eq!(sink.visible(), [json!({"doc": {"a": 1}}), json!({"doc": OBJECT})]);
+
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, serde_json::to_string(&letters[0]).unwrap()).unwrap();
     let job = Job::named(&site.job).source(site.source().until_end().avro::<Row<String>>(registry));
@@ -67,41 +82,105 @@ pub(crate) async fn a_quoted_one_is_rejected_by_the_source(server: &Registry, re
     );
 }
 
-/// An engine without a sink. It takes the source's position before it decodes the records, and stores both.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "the child process of another test"]
-async fn engine() {
-    let [brokers, topic, registry, checkpoint]: [String; 4] = serde_json::from_str(&env::var(SETUP).unwrap()).unwrap();
-    let source = KafkaSource::new(reach(&brokers), &topic, &topic).unwrap().until_end();
-    let mut source = source.avro::<Value>(&SchemaRegistry::new(&registry).unwrap());
+/// Commits the start of a source as 0.3.0 did, whose positions have no `schemas`.
+async fn start_as_0_3(site: &Fixture, client: &str, mut source: KafkaSource, split: Option<Value>) {
     source.seek(None).await.unwrap();
-    let mut records = Vec::new();
-    loop {
-        match source.read(100).await.unwrap() {
-            Read::Records(read) => records.extend(read),
-            Read::Idle => {}
-            Read::End => break,
-        }
+    let mut position = json!(source.position());
+    position.as_object_mut().unwrap().remove("schemas").unwrap();
+    if let Some(split) = split {
+        position["origin"]["split"] = split;
     }
-    let position = source.position();
-    let state: Vec<_> = records.iter().map(|record| record.value().unwrap()).collect();
-    fs::write(checkpoint, json!([position, state]).to_string()).unwrap();
+    let builder = JobSinkBuilder::new(MemorySink::<Value>::new(), site.api()).first_start(true);
+    let mut sink = builder.open(client.parse().unwrap()).await.unwrap();
+    sink.commit(&[&[1], position.to_string().as_bytes()].concat()).await.unwrap();
+    sink.close().await.unwrap();
 }
 
-pub(crate) async fn a_quoted_one_from_an_earlier_process_stops_the_sink(server: &Registry, registry: &SchemaRegistry) {
-    let (site, dir) = (Fixture::new(1).await, tempfile::tempdir().unwrap());
-    // With other schemas, the source defers decoding after the first records.
-    let written = produce(server, &site, &[OBJECT, OBJECT, OBJECT, QUOTED]);
-    let (checkpoint, rejects) = (dir.path().join("checkpoint"), dir.path().join("rejects"));
-    let setup = json!([site.cluster.brokers, site.input, server.url(), checkpoint]).to_string();
-    let mut child = process::Command::new(env::current_exe().unwrap());
-    assert!(child.args(["documents::engine", "--exact", "--ignored"]).env(SETUP, setup).status().unwrap().success());
+pub(crate) async fn a_job_reads_values_as_it_last_did(server: &Registry, registry: &SchemaRegistry) {
+    let (site, sink) = (Fixture::new(1).await, MemorySink::<Value>::new());
+    start_as_0_3(&site, &site.job, site.source(), None).await;
+    let job = |option: Option<bool>| {
+        let source = site.source().until_end().avro::<Value>(registry);
+        let source = option.into_iter().fold(source, |source, option| source.values_as_written(option));
+        Job::named(&site.job).source(source).sink(sink.clone()).coordinator(site.url())
+    };
+    let status = async || job(None).execute(Command::Status, CommandOptions::default()).await.unwrap().to_string();
+    assert!(status().await.contains("values_as_written(true)"));
+    for (option, as_written) in [(None, true), (None, true), (Some(false), false), (None, false), (Some(true), true)] {
+        produce(server, &site, &[OBJECT]);
+        job(option).run().await.unwrap();
+        let doc = if as_written { json!(OBJECT) } else { json!({"a": 1}) };
+        assert_eq!(sink.visible().last(), Some(&json!({"doc": doc})), "{option:?}");
+        assert!(status().await.contains(&format!("values_as_written({as_written})")));
+    }
 
-    let (position, state): (KafkaPosition, Vec<Value>) =
-        serde_json::from_slice(&fs::read(checkpoint).unwrap()).unwrap();
-    site.source().avro::<Value>(registry).seek(Some(&position)).await.unwrap();
-    let job = Job::named(&site.job).source(MemorySource::new(state));
+    // Commands keep the choice too.
+    job(None).execute(Command::Seek(SeekTarget::Start), CommandOptions::default()).await.unwrap();
+    job(None).run().await.unwrap();
+    assert_eq!(sink.visible()[5..], vec![json!({"doc": OBJECT}); 5]);
+    let rejects = tempfile::tempdir().unwrap();
+    produce(server, &site, &["[]"]);
+    let source = site.source().until_end().avro::<Value>(registry);
+    let reject = |_| Err::<Value, _>(ratified::Cause::invalid_record("rejected").into());
+    let rejecting = Job::named(&site.job).source(source).try_map(reject).sink(sink.clone());
+    rejecting.dead_letters(FileSink::json(rejects.path())).coordinator(site.url()).run().await.unwrap();
+    job(None).execute(Command::Redrive(rejects.path().to_owned()), CommandOptions::default()).await.unwrap();
+    assert_eq!(sink.visible().last(), Some(&json!({"doc": "[]"})));
+}
+
+pub(crate) async fn a_group_of_0_3_reads_an_added_partition_as_written(server: &Registry, registry: &SchemaRegistry) {
+    let (site, sink) = (Fixture::new(1).await, MemorySink::<Value>::new());
+    let first = format!("{}.{}-0", site.job, site.input);
+    start_as_0_3(&site, &first, site.source(), Some(json!({"number": 0, "of": u32::MAX}))).await;
+    produce(server, &site, &[OBJECT]);
+    site.cluster.grow_topic(&site.input, 2).await;
+    let id = register(server, &format!("{}-value", site.input), schema());
+    crate::source::produce(
+        &site.cluster,
+        &site.input,
+        1,
+        How::Plain,
+        &[String::from_utf8(framed(id, b"\x04[]")).unwrap()],
+    );
+    let job = Job::named(&site.job).source(site.group().avro::<Value>(registry)).sink(sink.clone());
+    let job = job.coordinator(site.url()).stop_on_signals(false);
+    let (stop, running) = (job.stop_handle(), tokio::spawn(job.run()));
+    eventually("both records", async || sink.visible().len() == 2 || running.is_finished()).await;
+    stop.stop();
+    running.await.unwrap().unwrap();
+    assert!(
+        sink.visible().len() == 2 && sink.visible().iter().all(|row| row["doc"].is_string()),
+        "{:?}",
+        sink.visible()
+    );
+}
+
+pub(crate) async fn changes_with_nulls_and_placeholders_are_applied(server: &Registry, registry: &SchemaRegistry) {
+    let (site, postgres) = (Fixture::new(1).await, Postgres::start());
+    postgres.sql("CREATE TABLE t (id bigint PRIMARY KEY, status text, doc jsonb)");
+    let fields = json!([{"name": "id", "type": "long"}, {"name": "status", "type": "string"},
+        {"name": "doc", "type": ["null", document()]}]);
+    let schema = record("Row", fields);
+    let row = |id: i64, status: &str, doc: Option<&str>| json!({"id": id, "status": status, "doc": doc});
+    let rows = [
+        row(1, "new", Some(OBJECT)),
+        row(1, "paid", Some(PLACEHOLDER)),
+        row(2, "new", Some(OBJECT)),
+        row(2, "paid", Some("null")),
+        row(3, "new", None),
+        row(3, "gone", Some("null")),
+    ];
+    let records: Value = rows.iter().map(|row| json!({"value": row})).collect();
+    site.confluent(server, "produce", &site.input, json!({"value": {"schema": schema}, "records": records}));
+
+    let sink = PostgresSink::table(&Database::new(&postgres.url()).unwrap(), "t").upsert(["id"]);
+    let job = Job::named(&site.job).source(site.source().until_end().avro::<Value>(registry));
+    job.sink(sink.delete_when(|row: &Value| row["status"] == "gone")).state_in_destination().run().await.unwrap();
+    assert_eq!(postgres.sql("SELECT * FROM t ORDER BY id"), "1|paid|{\"a\": 1}\n2|paid|");
+
+    let written = RegistrySchema::new(schema.to_string()).register(true);
+    let job = Job::named("relay").source(site.source().until_end().avro::<Value>(registry));
     let job = job.sink(KafkaSink::avro(site.cluster.reached(), &site.output, registry, written));
-    let error = job.dead_letters(FileSink::json(&rejects)).coordinator(site.url()).run().await.unwrap_err();
-    assert!(error.to_string().contains("migrate it") && letters(&rejects).is_empty(), "{error}");
+    job.coordinator(site.url()).run().await.unwrap();
+    assert_eq!(site.confluent(server, "consume", &site.output, json!({}))[1], json!([null, rows[1]]));
 }

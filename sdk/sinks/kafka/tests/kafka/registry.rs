@@ -328,7 +328,9 @@ async fn framed_records_are_exact_and_a_bad_registry_is_not_a_bad_record() {
     Box::pin(a_group_keeps_its_reader_schema(&server, &registry)).await;
     Box::pin(keys_keep_their_schema_and_bytes_have_no_length(&server, &registry)).await;
     Box::pin(documents::a_quoted_one_is_rejected_by_the_source(&server, &registry)).await;
-    Box::pin(documents::a_quoted_one_from_an_earlier_process_stops_the_sink(&server, &registry)).await;
+    Box::pin(documents::a_job_reads_values_as_it_last_did(&server, &registry)).await;
+    Box::pin(documents::a_group_of_0_3_reads_an_added_partition_as_written(&server, &registry)).await;
+    Box::pin(documents::changes_with_nulls_and_placeholders_are_applied(&server, &registry)).await;
     Box::pin(json_has_the_same_framing(&server, &registry)).await;
     Box::pin(a_sink_stops_before_it_writes_with_the_wrong_schema(&server, &registry)).await;
     Box::pin(a_bad_registry_or_schema_causes_no_dead_letter(&server, &gateway)).await;

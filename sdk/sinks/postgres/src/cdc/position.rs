@@ -3,7 +3,7 @@
 use std::{fmt, str::FromStr};
 
 use bytes::Bytes;
-use ratified_runtime::{Cause, author::Version, value::ambiguous::Ambiguous};
+use ratified_runtime::{Cause, author::Version};
 use serde::{Deserialize, Serialize};
 
 use super::mark::Mark;
@@ -55,9 +55,6 @@ pub struct CdcPosition {
     /// The next snapshot continues earlier output, after `accept` has given up the slot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) follows_gap: bool,
-    /// The kinds of ambiguous JSON values that an engine's state may hold.
-    #[serde(default, skip_serializing_if = "Ambiguous::is_empty")]
-    pub(super) ambiguous: Ambiguous,
 }
 
 impl CdcPosition {

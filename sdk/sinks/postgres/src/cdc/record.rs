@@ -186,13 +186,24 @@ pub struct Change {
     pub(super) has_unchanged: bool,
     /// The old row has only its key, because its partition lacks the full replica identity of its table.
     pub(super) has_key_only: bool,
+    pub(super) rejects_quoted_json: bool,
     pub(super) commit: Commit,
     pub(super) index: u64,
 }
 
 impl Change {
     pub(super) fn new(table: Arc<TableSchema>, operation: Operation, commit: Commit, index: u64) -> Self {
-        Self { table, operation, before: None, after: None, has_unchanged: false, has_key_only: false, commit, index }
+        Self {
+            table,
+            operation,
+            before: None,
+            after: None,
+            has_unchanged: false,
+            has_key_only: false,
+            rejects_quoted_json: false,
+            commit,
+            index,
+        }
     }
 
     /// The changed table.
@@ -209,13 +220,25 @@ impl Change {
     /// from an update that keeps its key.
     pub fn before(&self) -> Option<Row<'_>> {
         let is_key_only = !self.table.has_full_identity || self.has_key_only;
-        self.before.as_deref().map(|text| Row { table: &self.table, text, has_unchanged: false, is_key_only })
+        self.before.as_deref().map(|text| Row {
+            table: &self.table,
+            text,
+            has_unchanged: false,
+            is_key_only,
+            rejects_quoted_json: self.rejects_quoted_json,
+        })
     }
 
     /// The new row of an insert, an update or the snapshot.
     pub fn after(&self) -> Option<Row<'_>> {
         let has_unchanged = self.has_unchanged;
-        self.after.as_deref().map(|text| Row { table: &self.table, text, has_unchanged, is_key_only: false })
+        self.after.as_deref().map(|text| Row {
+            table: &self.table,
+            text,
+            has_unchanged,
+            is_key_only: false,
+            rejects_quoted_json: self.rejects_quoted_json,
+        })
     }
 
     /// The LSN of the transaction's commit. With [`index`](Self::index), it identifies and orders row changes.
@@ -245,6 +268,7 @@ pub struct Row<'a> {
     text: &'a str,
     has_unchanged: bool,
     is_key_only: bool,
+    rejects_quoted_json: bool,
 }
 
 impl<'a> Row<'a> {
@@ -253,13 +277,11 @@ impl<'a> Row<'a> {
     /// From a JSON column, a `String` field gets the document's text, and any other type gets the document.
     ///
     /// In a flattened struct, a newtype, or a tagged or untagged enum, a `String` gets the content of a JSON string instead.
-    /// That is an error if the process has a sink with a JSON field. So is a long number in a `serde_json::Value` in those
-    /// places.
     ///
     /// # Errors
     /// A value does not fit its field, or a field needs an [unchanged](Value::Unchanged) value. The error names the column.
     pub fn deserialize<T: DeserializeOwned>(&self) -> Result<T, Cause> {
-        typed::from_columns(self.sent_columns()).map_err(|error| {
+        typed::from_columns(self.sent_columns(), self.rejects_quoted_json).map_err(|error| {
             let hint =
                 if self.is_key_only { "; without REPLICA IDENTITY FULL an old row has only its key" } else { "" };
             Cause::new(format!("cannot deserialize a row of table {}: {error}{hint}", self.table))

@@ -10,10 +10,9 @@ use async_trait::async_trait;
 use ratified_runtime::{
     Cause,
     job::{
-        DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Replay, Runner, Source,
+        DeadLetter, JobError, JobSource, LagProbe, OwnFiles, Read, Relocate, Relocation, Replay, Runner, Source,
         SourceCapabilities, SourceProgress,
     },
-    value::ambiguous::Ambiguous,
 };
 use tokio::sync::watch;
 
@@ -105,6 +104,9 @@ pub struct CdcSource {
     /// The commit time of the last record, unless the source has caught up since.
     last_commit_ms: Option<i64>,
     snapshot_rows: watch::Sender<Option<u64>>,
+    job: OwnFiles,
+    /// The job's sink would write the document `"123"` without its quotes.
+    rejects_quoted_json: bool,
 }
 
 impl CdcSource {
@@ -140,6 +142,8 @@ impl CdcSource {
             phase: Phase::Closed,
             monitor: None,
             memory: Memory::default(),
+            job: OwnFiles::default(),
+            rejects_quoted_json: false,
             position,
             acknowledged,
             bytes_read: 0,
@@ -328,7 +332,7 @@ impl Source for CdcSource {
         (self.phase, self.acknowledged) = (Phase::Closed, Lsn::default());
         self.position = position.cloned().unwrap_or_default();
         self.settings.follows_gap = self.position.follows_gap;
-        self.position.ambiguous.note();
+        self.rejects_quoted_json = self.job.sink_takes_json_text().await?;
         self.monitor = Some(Monitor::start(self.settings.clone()));
         self.memory.restart(self.settings.mirror.get(), self.position.lsn).await?;
         let needs_snapshot = self.position.lsn == Lsn::default();
@@ -360,7 +364,7 @@ impl Source for CdcSource {
         }
         Box::pin(self.memory.settle(self.settings.mirror.get(), self.acknowledged)).await?;
         self.advance_slot().await;
-        let read = match std::mem::replace(&mut self.phase, Phase::Closed) {
+        let mut read = match std::mem::replace(&mut self.phase, Phase::Closed) {
             Phase::Closed => {
                 return Err(Cause::new("call seek before the first read, and after a failed or cancelled one"));
             }
@@ -379,7 +383,10 @@ impl Source for CdcSource {
                 self.read_stream(stream, max_records).await.map_err(|error| gap::explain(error, &self.settings))?
             }
         };
-        if let Read::Records(changes) = &read {
+        if let Read::Records(changes) = &mut read {
+            for change in changes.iter_mut() {
+                change.rejects_quoted_json = self.rejects_quoted_json;
+            }
             self.bytes_read += changes.iter().map(Change::bytes).sum::<usize>() as u64;
             self.last_commit_ms = changes.last().map(Change::timestamp_ms).filter(|ms| *ms > 0);
             if let Some(change) = changes.iter().find(|change| self.settings.whole_rows && change.has_unchanged) {
@@ -395,7 +402,11 @@ impl Source for CdcSource {
     }
 
     fn position(&self) -> CdcPosition {
-        CdcPosition { ambiguous: Ambiguous::noted(), ..self.position.clone() }
+        self.position.clone()
+    }
+
+    fn exclude(&mut self, own: &OwnFiles) {
+        self.job = own.clone();
     }
 
     fn at_boundary(&self) -> bool {

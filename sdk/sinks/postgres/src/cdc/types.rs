@@ -42,10 +42,6 @@ impl Encoding {
         Self { kind, delimiter }
     }
 
-    pub(super) fn is_json(self) -> bool {
-        self.kind == Kind::Json
-    }
-
     pub(super) fn interpret(self, value: Value<'_>) -> Datum<'_> {
         match (value, self.delimiter) {
             (Value::Null, _) => Datum::Null,

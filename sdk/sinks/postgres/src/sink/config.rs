@@ -10,7 +10,7 @@ use std::{
 #[cfg(feature = "arrow")]
 use ratified_object_store::arrow::array::RecordBatch;
 use ratified_runtime::{
-    Cause, Place, UnknownFields,
+    Cause, ClientName, Place, UnknownFields,
     job::{IntoSink, SinkContext},
 };
 use serde::Serialize;
@@ -95,6 +95,13 @@ pub(super) struct Settings {
     pub(super) keep_markers_for: Option<Duration>,
     pub(super) has_deletes: bool,
     pub(super) keep_deleted_for: Duration,
+    /// `None` until the program or [`choose`](super::keyed::remembering::choose) has set it.
+    pub(super) remembers_deletes: Option<bool>,
+    /// Without a named job, the writer learns this from its first transaction.
+    pub(super) job: Option<ClientName>,
+    /// The writer only checks the tables, before the job takes over.
+    pub(super) is_check: bool,
+    pub(super) dropped: Arc<super::keyed::dropped::Dropped>,
     pub(super) allows_skipped_rows: Option<bool>,
     pub(super) trusts_column_types: bool,
     pub(super) coerces_values: bool,
@@ -107,7 +114,7 @@ pub(super) struct Settings {
     pub(super) violated_key: Arc<Mutex<Option<(String, String)>>>,
     pub(super) skip_warning: Arc<Once>,
     pub(super) contention: Arc<super::keyed::Contention>,
-    watch: Option<Watch>,
+    pub(super) watch: Option<Watch>,
 }
 
 impl Settings {
@@ -128,6 +135,10 @@ impl Settings {
             keep_markers_for: None,
             has_deletes: false,
             keep_deleted_for: Duration::from_secs(30 * 24 * 60 * 60),
+            remembers_deletes: None,
+            job: None,
+            is_check: false,
+            dropped: Arc::default(),
             allows_skipped_rows: None,
             trusts_column_types: false,
             coerces_values: false,
@@ -223,7 +234,6 @@ impl<R: Serialize> PostgresSink<R> {
     /// * If the record is a `serde_json::Value` or a map of them, null is NULL, as in `jsonb_populate_record`. A JSON column
     ///   that is NOT NULL gets the document `null` instead.
     /// * To store both NULL and the document `null` in one column, use an `Option<Value>` field.
-    /// * A null from Avro or change capture is an error if it could change its meaning.
     pub fn table(database: &Database, name: &str) -> PostgresSinkBuilder<R> {
         PostgresSinkBuilder::of_table(database, name, Mapping::by_name())
     }
@@ -265,6 +275,7 @@ impl<R: Send + 'static> IntoSink for PostgresSinkBuilder<R> {
 
     fn into_sink(mut self, context: &SinkContext) -> Result<PostgresSink<R>, Cause> {
         self.settings.guards_tables = !context.is_dead_letters;
+        self.settings.job = Some(context.job.clone());
         let builder = if context.is_dead_letters && self.name.is_none() { self.name("dead-letters") } else { self };
         builder.build().map_err(Cause::new)
     }
@@ -283,6 +294,10 @@ impl<R> PostgresSinkBuilder<R> {
     ///
     /// Each checkpoint waits for the previous commit, also in a `Composite`. The sink merges records with the same key, unless
     /// the table has triggers, foreign keys or other unique indexes.
+    ///
+    /// # Debezium's placeholder
+    /// A column whose value is `__debezium_unavailable_value` keeps its stored value. That includes the forms that Debezium
+    /// gives it in JSON, `bytea`, `hstore` and array columns. If the row does not exist, the column is NULL.
     ///
     /// # Startup checks
     /// The sink rejects these at startup, and names the object and the remedy:
@@ -325,7 +340,7 @@ impl<R> PostgresSinkBuilder<R> {
     /// Applies an [upsert](Self::upsert) or a delete only if its value in this NOT NULL column is at least the row's. Records
     /// of one key may then arrive in any order. Applies to all of the sink's tables.
     ///
-    /// The version of a delete is [kept for a time](Self::keep_deleted_for), so an older record does not insert the row again.
+    /// The version of a delete is [remembered](Self::remember_deletes), so an older record does not insert the row again.
     #[must_use]
     pub fn version_column(mut self, column: &str) -> Self {
         self.settings.tables = self.settings.tables.into_iter().map(|table| table.version_column(column)).collect();
@@ -341,8 +356,22 @@ impl<R> PostgresSinkBuilder<R> {
         self
     }
 
-    /// How long the [version](Self::version_column) of a deleted row is kept, up to a hundred years. An older record that
-    /// arrives later than this inserts the row again. Default: 30 days.
+    /// Whether an upsert is dropped if its key was deleted with a higher [version](Self::version_column). Pass `false` if a
+    /// key's versions start again after a delete, as an ORM's row counter does. The sink then needs no table of deleted keys.
+    ///
+    /// The job records the choice in the control schema, and `status` shows it. Without this call, a job continues as it last
+    /// ran. That is `false` for a job of 0.3.0 or earlier, and `true` for a job of 0.4.0 or a new one.
+    ///
+    /// The sink logs dropped upserts at most once a minute, and counts them in `ratified_postgres_dropped_upserts_total`. A
+    /// checkpoint that is written again counts again.
+    #[must_use]
+    pub fn remember_deletes(mut self, remembers: bool) -> Self {
+        self.settings.remembers_deletes = Some(remembers);
+        self
+    }
+
+    /// How long deletes are [remembered](Self::remember_deletes), up to a hundred years. An older record that arrives later
+    /// than this inserts the row again. Default: 30 days. This call turns `remember_deletes` on, unless that is set.
     ///
     /// The keys and versions are in a table `deleted_<hash>` in the control schema, whose comment names the target. All
     /// writers of the target share it. To reload a target with versions that start again, truncate that table too.
@@ -353,6 +382,7 @@ impl<R> PostgresSinkBuilder<R> {
     /// At its start, the first writer with deletes waits for the open checkpoints of the other writers.
     #[must_use]
     pub fn keep_deleted_for(mut self, retention: Duration) -> Self {
+        self.settings.remembers_deletes.get_or_insert(true);
         self.settings.keep_deleted_for = retention.min(MAX_KEEP_MARKERS_FOR);
         self
     }

@@ -211,5 +211,6 @@ pub(super) async fn forget(session: &Session, settings: &Settings, client: &Clie
     if let Some(mirrored) = &settings.mirrored {
         or_empty(session.execute("remove the mirror's records", &sql, &[&mirrored.key(settings)]).await)?;
     }
+    or_empty(session.execute("remove the job's choices", &sql, &[&Kind::Deletes.of(settings, client)]).await)?;
     or_empty(session.execute("remove the table records", &sql, &[&Kind::Tables.of(settings, client)]).await).map(drop)
 }

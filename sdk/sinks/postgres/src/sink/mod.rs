@@ -44,7 +44,7 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 
 use self::{config::Settings, encode::Mapping};
-use ratified_runtime::{Capabilities, CheckpointHint, Decider, RecordSize, SinkError, TwoPhaseSink};
+use ratified_runtime::{Capabilities, CheckpointHint, ClientName, Decider, RecordSize, SinkError, TwoPhaseSink};
 
 pub use self::config::PostgresStep;
 #[cfg(feature = "cdc")]
@@ -158,6 +158,12 @@ impl<R: Send + 'static> PostgresSink<R> {
         if self.direct_writer().await?.is_none() { self.check_staging().await } else { Ok(()) }
     }
 
+    fn for_check(&self, client: ClientName) -> Self {
+        let job = self.settings.job.clone().or(Some(client));
+        let settings = Arc::new(Settings { job, is_check: true, ..(*self.settings).clone() });
+        Self { settings, mapping: self.mapping.clone() }
+    }
+
     async fn check_staging(self) -> Result<(), SinkError> {
         self.writer().await.map(drop)
     }
@@ -174,10 +180,12 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
         let is_direct = !self.settings.has_chosen_staging;
         let (sink, staging, settings) = (self.clone(), self.clone(), self.settings.clone());
         let keyed = self.settings.clone();
+        let described = self.settings.clone();
         let overwrites = self.settings.tables.iter().any(Table::changes_rows);
         let mut capabilities = Capabilities::default()
-            .start_check(move |_| sink.clone().check_start())
-            .staging_check(move |_| staging.clone().check_staging())
+            .start_check(move |client| sink.for_check(client).check_start())
+            .staging_check(move |client| staging.for_check(client).check_staging())
+            .recorded_choices(move |client| keyed::remembering::describe(described.clone(), client))
             .has_output(move || services::has_rows(settings.clone(), false))
             .has_keyed_output(move || services::has_rows(keyed.clone(), true))
             .overwrites(move || std::future::ready(Ok(overwrites)))

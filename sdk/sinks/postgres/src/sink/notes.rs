@@ -5,7 +5,8 @@
 
 use ratified_runtime::ClientName;
 
-use super::config::Settings;
+use super::{columns::list, config::Settings};
+use crate::database::literal;
 
 /// The values of `id` and `staged_at`. Staged transactions have positive ids, and alerts on their age must not fire.
 pub(super) const NOT_STAGED: &str = "0, '9999-01-01'";
@@ -18,6 +19,8 @@ pub(super) enum Kind {
     Tables,
     /// The newest marker that was pruned, in `txn_id`.
     Pruned,
+    /// Whether the job remembers deletes, in `parts`.
+    Deletes,
 }
 
 impl Kind {
@@ -27,7 +30,21 @@ impl Kind {
             Self::Claims => "claims",
             Self::Tables => "tables",
             Self::Pruned => "pruned",
+            Self::Deletes => "deletes",
         };
         format!("{kind}:{}:{client}", settings.sink.as_str())
     }
+}
+
+/// Statements that remove the notes `replaced` of `sink`, and add the note `key` with the SQL expression `value`. The role
+/// may lack UPDATE.
+pub(super) fn replace(settings: &Settings, sink: &str, replaced: &[&str], key: &str, value: &str) -> String {
+    let (table, sink) = (settings.own("staged"), literal(sink));
+    format!(
+        "DELETE FROM {table} WHERE sink = {sink} AND client IN ({}); \
+         INSERT INTO {table} (sink, client, txn_id, parts, id, staged_at) \
+         VALUES ({sink}, {}, '00000000-0000-0000-0000-000000000000', {value}, {NOT_STAGED}) ON CONFLICT DO NOTHING",
+        list(replaced.iter().map(|key| literal(key))),
+        literal(key)
+    )
 }

@@ -38,6 +38,8 @@ pub struct Table {
     pub(super) mode: Mode,
     pub(super) key: Vec<String>,
     pub(super) version: Option<String>,
+    /// The columns whose stored values an upsert leaves as they are.
+    pub(super) kept: Vec<String>,
 }
 
 impl Table {
@@ -58,7 +60,7 @@ impl Table {
 
     pub(super) fn named(schema: Option<&str>, name: &str) -> Self {
         let (schema, name) = (schema.map(str::to_owned), name.to_owned());
-        Self { schema, name, columns: Vec::new(), mode: Mode::Append, key: Vec::new(), version: None }
+        Self { schema, name, columns: Vec::new(), mode: Mode::Append, key: Vec::new(), version: None, kept: Vec::new() }
     }
 
     /// Like [`PostgresSinkBuilder::upsert`](crate::PostgresSinkBuilder::upsert), for this table only.

@@ -20,6 +20,7 @@ use super::{
     encode::{Encoder, Mapping},
     handle::{Method, PostgresHandle, Staging},
     identity::FilledTables,
+    keyed::remembering,
     lines::Lines,
     new_columns::NewFields,
     pool::Pool,
@@ -67,6 +68,9 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
         self.lines.clear();
         self.encoder.take_new_fields();
         self.deadline = None;
+        if self.settings.job.is_none() && self.settings.is_keyed() {
+            self.learn_job(txn).await.map_err(|error| self.lines.not_begun(txn, error))?;
+        }
         self.settings.step(PostgresStep::Begin);
         let mut handle = PostgresHandle::new(self.settings.sink.as_str(), Method::Direct { origin: String::new() });
         let open = if txn.record.is_some() { None } else { Some(self.start(txn, &mut handle).await?) };
@@ -224,10 +228,14 @@ impl<R: Send + 'static> PostgresWriter<R> {
     async fn open(
         pool: Arc<Pool>,
         connected: Connected,
-        settings: Arc<Settings>,
+        mut settings: Arc<Settings>,
         mapping: Arc<Mapping<R>>,
     ) -> Result<Self, SinkError> {
         control::ensure(&connected.session, &settings).await?;
+        if let Some(job) = &settings.job {
+            settings =
+                remembering::choose(&connected.session, &settings, job).await.map_err(Failure::into_determinate)?;
+        }
         let (encoder, targets) = Encoder::open(&connected.session, &settings, mapping).await?;
         let names: Vec<_> = targets.tables.iter().map(|target| target.table.clone()).collect();
         let filled = FilledTables::among(&connected.session, &names).await?;
@@ -244,6 +252,20 @@ impl<R: Send + 'static> PostgresWriter<R> {
             deadline: None,
             encoder,
         })
+    }
+
+    /// Plans the targets again, now that the client shows whether it remembers deletes.
+    async fn learn_job(&mut self, txn: &TxnContext) -> Result<(), SinkError> {
+        let line = self.lines.take(txn).await?;
+        let chosen = remembering::choose(line.session(), &self.settings, &txn.client).await;
+        let settings = chosen.map_err(Failure::into_determinate)?;
+        if settings.tables.iter().any(|table| table.version.is_some()) {
+            (self.encoder, self.targets) =
+                Encoder::open(line.session(), &settings, self.encoder.mapping.clone()).await?;
+        }
+        self.settings = settings;
+        self.lines.release(line);
+        Ok(())
     }
 
     /// Begins the database transaction.

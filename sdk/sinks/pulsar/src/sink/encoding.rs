@@ -46,7 +46,7 @@ impl TopicSchema {
     pub(super) fn new(version: Option<u64>, schema: PulsarSchema, topic: &Topic) -> Result<Self, Error> {
         let invalid = |cause| Error::Permanent(format!("cannot use the schema of {topic}: {cause}"));
         let parsed = match schema.kind() {
-            Type::Avro => Some(schema.parsed().inspect(Schema::announce_writer).map_err(invalid)?),
+            Type::Avro => Some(schema.parsed().map_err(invalid)?),
             kind => schema.parsed().ok().filter(|_| kind == Type::Json),
         };
         Ok(Self { version, schema, parsed, shapes: Mutex::default() })
@@ -56,6 +56,11 @@ impl TopicSchema {
     pub(super) fn is_too_narrow(&self, json: &[u8]) -> bool {
         let shapes = || self.shapes.lock().unwrap_or_else(PoisonError::into_inner);
         self.schema.is_inferred() && !shapes().fits(json, || self.check(json).is_ok())
+    }
+
+    /// Whether a string in a `serde_json::Value` can become the text of a document.
+    pub(super) fn takes_json_text(&self) -> bool {
+        self.schema.kind() == Type::Avro && self.parsed.as_ref().is_some_and(Schema::has_json_field)
     }
 
     /// Whether consumers of this schema can decode the bytes.

@@ -3,6 +3,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use futures_util::TryFutureExt as _;
 use magnetar_proto::pb::schema::Type;
 use ratified_runtime::{
     Capabilities, CheckpointHint, ErrorScope, SinkError,
@@ -11,7 +12,7 @@ use ratified_runtime::{
 use tokio::time::Instant;
 
 use super::{
-    PulsarSink,
+    PulsarSink, Settings,
     encoding::{Envelope, Format, Serde, TopicSchema, value_of},
     output::{Output, Sending},
     session::{Session, lock},
@@ -39,6 +40,14 @@ async fn has_output(client: Arc<Client>, topic: Topic) -> Result<bool, SinkError
         }
     }
     Ok(false)
+}
+
+/// Opens the producers, which checks the permission to write and the schema. Returns whether that has Avro's `Json`.
+async fn open_output(session: Arc<Session>, settings: Settings) -> Result<bool, SinkError> {
+    let output = session.output(&settings).await?;
+    let takes_json_text = output.schema.as_ref().is_some_and(|schema| schema.takes_json_text());
+    session.keep(&settings, output);
+    Ok(takes_json_text)
 }
 
 /// An open transaction of a [`PulsarSink`]. Dropping it aborts it.
@@ -155,19 +164,16 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
         let hint = CheckpointHint::default().interval(CHECKPOINT_INTERVAL).prompt(true);
         let session = self.session.clone();
         let settings = self.settings.clone();
-        // Opening the producers checks the permission to write, and the schema.
-        let check = move |_| {
-            let session = session.clone();
-            let settings = settings.clone();
-            async move { Ok(session.output(&settings).await.map(|output| session.keep(&settings, output))?) }
-        };
+        let open = move || open_output(session.clone(), settings.clone());
+        let takes_json_text = open.clone();
         let session = self.session.clone();
         let topic = self.settings.topic.clone();
         Capabilities::default()
             .has_output(move || has_output(session.client.clone(), topic.clone()))
             .checkpoint_hint(hint.max_interval(self.settings.transaction_timeout / TIMEOUT_DIVISOR))
             .target(self.settings.topic.to_string())
-            .start_check(check)
+            .start_check(move |_| open().map_ok(drop))
+            .takes_json_text(takes_json_text)
     }
 
     fn is_full(&self, transaction: &PulsarTransaction) -> bool {

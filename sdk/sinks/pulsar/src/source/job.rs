@@ -7,8 +7,8 @@ use futures_util::future::try_join_all;
 use ratified_runtime::{
     Cause,
     job::{
-        DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities,
-        SourceProgress,
+        DeadLetter, JobError, JobSource, LagProbe, OwnFiles, Read, Relocate, Relocation, Runner, Source,
+        SourceCapabilities, SourceProgress,
     },
 };
 
@@ -26,7 +26,6 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         // This closes the consumers, which would keep the subscription busy.
         self.reading = Reading::new(position.map(|position| position.partitions.clone()).unwrap_or_default());
         self.failure = None;
-        position.inspect(|position| position.ambiguous.note());
         let places = self.places_for(position).await?;
         self.schemas.open(&self.client, &self.topic, position.map_or(&[], |position| &position.schemas)).await?;
         if position.is_none() {
@@ -124,8 +123,7 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
         let places = self.places_at(committed).await?;
         let own = committed.filter(|position| self.is_own(position) && *request != Relocate::Start);
         let schemas = own.map(|position| position.schemas.clone()).unwrap_or_default();
-        let ambiguous = committed.map(|position| position.ambiguous).unwrap_or_default();
-        let empty = PulsarPosition { schemas, ambiguous, ..self.position_of(Vec::new()) };
+        let empty = PulsarPosition { schemas, ..self.position_of(Vec::new()) };
         if !committed.is_some_and(|position| self.is_own(position)) && self.is_claimed(&places).await? {
             if *request != Relocate::PastLoss {
                 return Err(Cause::new(format!("{}; take it over with `accept` first", self.foreign_subscription())));
@@ -145,6 +143,10 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
             Err(error) if error.is_temporary() => Err(error.into()),
             attached => attached.map(|()| self.record(received)).map_err(Cause::invalid_record),
         }
+    }
+
+    fn exclude(&mut self, own: &OwnFiles) {
+        self.schemas.job = own.clone();
     }
 
     fn pass_unreadable(&mut self, letter: &DeadLetter) {

@@ -309,7 +309,6 @@ impl<T> PulsarSource<T> {
             topic: self.topic.to_string(),
             partitions,
             schemas: self.schemas.ids().to_vec(),
-            ambiguous: ratified_runtime::value::ambiguous::Ambiguous::noted(),
             lifetime_seconds: self.lifetime_seconds,
             lacks_admin: self.client.admin.is_absent(),
             ..PulsarPosition::default()

@@ -3,7 +3,6 @@
 use std::fmt;
 
 use ratified_runtime::author::Version;
-use ratified_runtime::value::ambiguous::Ambiguous;
 use serde::{Deserialize, Serialize};
 
 use crate::message::EntryId;
@@ -17,9 +16,6 @@ pub struct PulsarPosition {
     /// The versions that make up the Avro reader schema.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) schemas: Vec<u64>,
-    /// The kinds of ambiguous JSON values that an engine's state may hold.
-    #[serde(default, skip_serializing_if = "Ambiguous::is_empty")]
-    pub(super) ambiguous: Ambiguous,
     /// How long the topic's settings kept an unread message at this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) lifetime_seconds: Option<u64>,

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use magnetar_proto::pb::schema::Type;
-use ratified_avro::{Adoption, Problem, Readers, Schema, read_datum};
-use ratified_runtime::job::parse_json_line;
+use ratified_avro::{Adoption, Problem, ReadOptions, Readers, Schema, read_datum_with};
+use ratified_runtime::job::{OwnFiles, parse_json_line};
 use serde::de::{DeserializeOwned, IntoDeserializer as _};
 
 use super::record::Received;
@@ -21,6 +21,7 @@ pub(super) struct Written {
     schema: PulsarSchema,
     /// An Avro schema, resolved against the reader's.
     resolved: Option<Schema>,
+    options: ReadOptions,
     /// The versions that make up that reader schema.
     pub(super) readers: Vec<u64>,
 }
@@ -30,6 +31,8 @@ pub(super) struct Schemas {
     is_typed: bool,
     /// The program's own reader schema.
     pub(super) reader: Option<Arc<Schema>>,
+    /// Tells whether the job's sink would change a document.
+    pub(super) job: OwnFiles,
     readers: Readers,
     latest: Option<u64>,
     pub(super) is_open: bool,
@@ -40,8 +43,8 @@ pub(super) struct Schemas {
 
 impl Schemas {
     pub(super) fn new(is_typed: bool) -> Self {
-        let (reader, readers, latest, is_open, fetched, written) = Default::default();
-        Self { is_typed, reader, readers, latest, is_open, fetched, written }
+        let (reader, job, readers, latest, is_open, fetched, written) = Default::default();
+        Self { is_typed, reader, job, readers, latest, is_open, fetched, written }
     }
 
     /// The versions that make up the reader schema.
@@ -51,7 +54,7 @@ impl Schemas {
 
     /// Restores the reader schema from a position's versions, and adds the topic's newest.
     pub(super) async fn open(&mut self, client: &Client, topic: &Topic, stored: &[u64]) -> Result<()> {
-        *self = Self { reader: self.reader.take(), ..Self::new(self.is_typed) };
+        *self = Self { reader: self.reader.take(), job: self.job.clone(), ..Self::new(self.is_typed) };
         if !self.is_typed {
             return Ok(());
         }
@@ -92,8 +95,18 @@ impl Schemas {
             let invalid = |cause| Error::Permanent(format!("cannot use schema version {version} of {topic}: {cause}"));
             resolved = Some(self.resolve(topic, version, &schema.parsed().map_err(invalid)?));
         }
+        let mut options = ReadOptions::default();
+        if resolved.as_ref().is_some_and(Schema::has_json_field) {
+            options.rejects_quoted_json =
+                self.job.sink_takes_json_text().await.map_err(|cause| match cause.is_temporary() {
+                    true => Error::Unavailable(cause.to_string()),
+                    false => Error::Permanent(cause.to_string()),
+                })?;
+        }
         let readers = self.ids().to_vec();
-        Ok(Some(self.written.entry(version).or_insert(Arc::new(Written { schema, resolved, readers })).clone()))
+        Ok(Some(
+            self.written.entry(version).or_insert(Arc::new(Written { schema, resolved, options, readers })).clone(),
+        ))
     }
 
     fn resolve(&mut self, topic: &Topic, version: u64, writer: &Schema) -> Schema {
@@ -131,7 +144,7 @@ pub(super) fn json<T: DeserializeOwned>(received: &Received) -> Result<T, Proble
         let text = text.map_err(|_| Problem::Invalid("the message is not UTF-8, so it is not JSON".to_owned()))?;
         parse_json_line(text).map_err(Problem::Invalid)
     };
-    let Some(schema) = received.schema.as_ref().and_then(|written| written.resolved.as_ref()) else { return as_json() };
+    let Some(Written { resolved: Some(schema), options, .. }) = received.schema.as_deref() else { return as_json() };
     // A message without a version may be older than the topic's schema.
     let is_json = || {
         received.schema_version.is_none() && serde_json::from_slice::<serde_json::Map<_, _>>(received.value()).is_ok()
@@ -139,7 +152,7 @@ pub(super) fn json<T: DeserializeOwned>(received: &Received) -> Result<T, Proble
     if is_tombstone || is_json() {
         return as_json();
     }
-    read_datum(schema, received.value()).map(|(value, _)| value)
+    read_datum_with(schema, received.value(), *options).map(|(value, _)| value)
 }
 
 /// Like [`json`], but a message with a string schema is its text.

@@ -63,7 +63,7 @@ pub(super) fn without_disk<J: JobSource, S: TwoPhaseSink>(job: JobBuilder<J, S>)
     job.state_in_destination().durable_dir(".").first_start(is_first_start())
 }
 
-/// Reading a missing JSON document into a `Value` gives the job's snapshots format 4.
+/// In 0.4.0, reading a missing JSON document into a `Value` gives the job's snapshots format 4.
 fn line(record: &Value) -> String {
     assert_eq!(record.get("document"), Some(&Value::Null), "{record}");
     record["line"].as_str().unwrap_or_else(|| panic!("{record} has no line")).to_owned()

@@ -1,6 +1,7 @@
 //! The steps that all commands share: inspect, refuse a running job, preview, confirm, and open on condition.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -288,12 +289,30 @@ impl Operator {
         let unresolved = self.resolve_shared(&mut parts).err();
         self.report.notes.extend(unresolved.map(|error| error.to_string()));
         parts.retain(|part| part.source.is_some() || part.found.item.is_some());
+        self.note_choices(&mut parts, inspector.is_ok()).await;
         for part in parts {
             let status = self.status_of(part).await;
             self.report.clients.push(status);
         }
         self.report.notes.extend(inspector.err().map(|error| format!("cannot check the destination: {error}")));
         Ok(())
+    }
+
+    /// Reports the behaviour that the source and the sink keep from earlier runs.
+    async fn note_choices(&mut self, parts: &mut [Part], is_sink_reachable: bool) {
+        let mut choices = BTreeSet::new();
+        for part in parts {
+            if let (Ok(Some(position)), Some(source)) = (part.position(), &mut part.source) {
+                choices.extend(source.restore_choices(Some(&position)));
+            }
+        }
+        if is_sink_reachable {
+            match self.splits.sinks.capabilities().services.recorded_choices(&self.splits.name).await {
+                Ok(of_sink) => choices.extend(of_sink),
+                Err(error) => self.report.notes.push(format!("cannot read the sink's recorded options: {error}")),
+            }
+        }
+        self.report.notes.extend(choices);
     }
 
     async fn problem_of(&mut self, part: &mut Part) -> Option<String> {

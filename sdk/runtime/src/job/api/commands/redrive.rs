@@ -58,6 +58,8 @@ impl Operator {
             self.check_problem(part).await?;
         }
         let notes: Vec<_> = parts.iter().map(|part| part.found.lineage.notes.clone()).collect();
+        let committed =
+            parts.iter().filter(|part| part.source.is_some()).find_map(|part| part.position().ok().flatten());
         let source = parts.first_mut().and_then(|part| part.source.take());
         let (Some(mut source), Some(mut own)) = (source, parts.pop().filter(|part| part.client != self.splits.name))
         else {
@@ -65,6 +67,7 @@ impl Operator {
                 "the job has no partition, or its name is too long to append `.redrive`".to_owned(),
             ));
         };
+        source.restore_choices(committed.as_ref());
         let memory = Memory::of(own.checkpoint()?.as_ref())?;
         let stored = own.checkpoint()?.map(|stored| stored.state.to_vec());
         let (mut state, mut delivered) =

@@ -1,15 +1,12 @@
 //! Serializes a struct or map as a row, matching each field to the column of the same name.
 
-use ratified_runtime::{
-    UnknownFields,
-    value::{Shape, ambiguous::Ambiguous},
-};
+use ratified_runtime::{UnknownFields, value::Shape};
 use serde::{
     Serialize, Serializer,
     ser::{Impossible, SerializeMap, SerializeStruct},
 };
 
-use super::value::{Cell, JsonNull, Problem, is_type, unexpected};
+use super::value::{Cell, Problem, is_type, unexpected};
 use crate::sink::{
     columns::{Column, Kind, list},
     new_columns::NewFields,
@@ -45,18 +42,6 @@ impl Fields {
         Self { columns, key, unknown_fields, ..Self::default() }
     }
 
-    /// Tells the sources of this process about the JSON columns, for records of this type.
-    pub(super) fn announce<R>(&self) {
-        if self.columns.iter().any(|column| column.kind == Kind::Json) {
-            Ambiguous::ANY.announce();
-        }
-        let name = std::any::type_name::<R>().trim_end_matches('>');
-        let is_untyped = name.strip_suffix("serde_json::value::Value").is_some_and(|outer| !outer.ends_with("Option<"));
-        if is_untyped && self.columns.iter().any(is_nullable_json) {
-            Ambiguous::NULL.announce();
-        }
-    }
-
     #[inline]
     pub(super) fn start(&mut self, is_delete: bool) {
         std::mem::swap(&mut self.order, &mut self.previous);
@@ -77,13 +62,10 @@ impl Fields {
             self.row.push(b'\t');
         }
         self.order.push(index);
-        let json_null = match is_nullable_json(column) {
-            true if self.is_untyped && is_type::<T, serde_json::Value>() => JsonNull::Missing,
-            true => JsonNull::Document,
-            false => JsonNull::Required,
-        };
+        // An untyped record has no other way to say NULL.
+        let is_null_missing = self.is_untyped && is_nullable_json(column) && is_type::<T, serde_json::Value>();
         let cell = Cell::new(&mut self.row, column.kind, column.delimiter).checking(column.coercion);
-        let written = cell.with_json_null(json_null).write(value);
+        let written = cell.with_null_missing(is_null_missing).write(value);
         written.map_err(|problem| in_field(problem, column, is_type::<T, serde_json::Value>()))
     }
 

@@ -70,7 +70,7 @@ impl Layouts {
             |known: &Table| is_same_table(&known) && known.mode == mode && known.columns.iter().eq(names.clone());
         let target = match tables.iter().position(is_target) {
             Some(target) => target,
-            None if tables.iter().filter(is_same_table).count() > MAX_TARGETS => {
+            None if tables.iter().filter(is_same_table).filter(|known| known.kept.is_empty()).count() > MAX_TARGETS => {
                 return Err(Problem::Mismatch(format!(
                     "records have more than {MAX_TARGETS} different sets of fields; skip fewer fields"
                 )));

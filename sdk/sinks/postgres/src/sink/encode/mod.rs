@@ -5,6 +5,7 @@ mod batches;
 pub(super) mod exact;
 mod fields;
 mod layouts;
+mod placeholder;
 mod value;
 
 use std::{any::Any, sync::Arc};
@@ -123,7 +124,6 @@ impl<R: 'static> Encoder<R> {
                 columns.iter_mut().for_each(|column| column.coercion = exact::Coercion::None);
             }
             let fields = Fields::new(columns, table.delete_columns(), settings.unknown_fields);
-            fields.announce::<R>();
             parked.push(TableState { index, fields, layouts: Layouts::default() });
         }
         let current = parked.first_mut().map(std::mem::take).unwrap_or_default();
@@ -177,7 +177,7 @@ impl<R: 'static> Encoder<R> {
         if is_delete && text::cells(self.row()).any(|cell| cell == text::NULL) {
             return Err(self.fault(target, Problem::Invalid("the key or version of a delete is NULL".to_owned())));
         }
-        Ok(target)
+        Ok(placeholder::keep_unchanged(&mut self.current.fields.row, target, &mut self.tables))
     }
 
     /// Makes the record's table the current one.

@@ -12,11 +12,7 @@ use std::{
 
 use ratified_runtime::{
     author::json_line,
-    value::{
-        SharedText,
-        ambiguous::{Ambiguous, is_json as holds_json},
-        is_rounded_float,
-    },
+    value::{SharedText, document::is_json as holds_json, is_rounded_float},
 };
 use serde::{
     Serialize, Serializer,
@@ -81,24 +77,14 @@ pub(super) struct Cell<'a> {
     delimiter: Option<u8>,
     is_element: bool,
     coercion: Coercion,
-    json_null: JsonNull,
-}
-
-/// What `serde_json::Value::Null` is in a JSON column.
-#[derive(Clone, Copy)]
-pub(super) enum JsonNull {
-    /// NULL, for a member of an untyped record, which has no other way to be NULL.
-    Missing,
-    /// The document `null`.
-    Document,
-    /// The document `null`, in a column that is NOT NULL.
-    Required,
+    /// `serde_json::Value::Null` is NULL in a JSON column, and not the document `null`.
+    is_null_missing: bool,
 }
 
 impl<'a> Cell<'a> {
     #[inline]
     pub(super) fn new(out: &'a mut Vec<u8>, kind: Kind, delimiter: Option<u8>) -> Self {
-        Self { out, kind, delimiter, is_element: false, coercion: Coercion::None, json_null: JsonNull::Document }
+        Self { out, kind, delimiter, is_element: false, coercion: Coercion::None, is_null_missing: false }
     }
 
     /// Rejects the values that this coercion would change.
@@ -108,8 +94,8 @@ impl<'a> Cell<'a> {
     }
 
     #[inline]
-    pub(super) fn with_json_null(self, json_null: JsonNull) -> Self {
-        Self { json_null, ..self }
+    pub(super) fn with_null_missing(self, is_null_missing: bool) -> Self {
+        Self { is_null_missing, ..self }
     }
 
     #[inline]
@@ -309,16 +295,7 @@ impl<'a> Serializer for &'a mut Cell<'_> {
     }
 
     fn serialize_unit(self) -> Result<(), Problem> {
-        match self.json_null {
-            _ if self.kind() != Kind::Json => return self.serialize_none(),
-            JsonNull::Missing => {
-                return Ambiguous::NULL.check_write().map_err(Problem::Mismatch).and_then(|()| self.serialize_none());
-            }
-            JsonNull::Document => Ambiguous::MISSING.check_write().map_err(Problem::Mismatch)?,
-            // The column would reject a missing value from any type.
-            JsonNull::Required => Ambiguous::MISSING.check_write().map_err(Problem::Invalid)?,
-        }
-        self.text(b"null")
+        if self.kind() == Kind::Json && !self.is_null_missing { self.text(b"null") } else { self.serialize_none() }
     }
 
     fn serialize_unit_struct(self, _: &str) -> Result<(), Problem> {
@@ -341,7 +318,7 @@ impl<'a> Serializer for &'a mut Cell<'_> {
         Ok(Array {
             element: Cell {
                 is_element: true,
-                json_null: self.json_null,
+                is_null_missing: self.is_null_missing,
                 ..Cell::new(self.out, self.kind, self.delimiter).checking(self.coercion)
             },
             separator: None,

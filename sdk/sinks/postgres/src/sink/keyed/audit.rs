@@ -48,7 +48,8 @@ impl Parts<'_> {
         // Values are compared as text, because some types have no equality operator.
         let is_equal = |(at, column): (usize, &&Column)| {
             let stored = format!("t.{}::{}::text COLLATE \"C\"", column.quoted(), column.base_type);
-            (!table.key.contains(&column.name)).then(|| format!("{stored} IS NOT DISTINCT FROM u.v{at}::text"))
+            let is_written = !table.key.contains(&column.name) && !table.kept.contains(&column.name);
+            is_written.then(|| format!("{stored} IS NOT DISTINCT FROM u.v{at}::text"))
         };
         let is_redundant = filled.iter().enumerate().filter_map(is_equal).collect::<Vec<_>>().join(" AND ");
         let is_superseded = version.map(|column| format!(" OR t.{} > u.c{}", column.quoted(), table.key.len()));
@@ -78,7 +79,8 @@ impl Audit {
                 condition.unwrap_or_default()
             )
         };
-        let only_inserts = table.mode == Mode::InsertOrIgnore || table.columns.len() == table.key.len();
+        let only_inserts =
+            table.mode == Mode::InsertOrIgnore || table.columns.len() == table.key.len() + table.kept.len();
         Some(if table.mode == Mode::Delete {
             Self::Missing(select("EXISTS", Some("<=")))
         } else if only_inserts {

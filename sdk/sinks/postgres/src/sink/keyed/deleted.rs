@@ -11,24 +11,18 @@ use std::time::Duration;
 use ratified_runtime::SinkError;
 use tokio_postgres::error::SqlState;
 
-use super::values;
+use super::{deleted_tables::Lookup, key_first, values};
 use crate::{
     database::{Failure, Session, identifier, literal},
     sink::{
         columns::{Column, list},
         config::Settings,
         control::{self, DDL_LOCK},
-        names::hash,
         table::{Mode, Table},
     },
 };
 
 const EXPIRY: &str = "ratified_expires_at";
-const HASH_CHARS: usize = 16;
-/// The table's OID with the numbers of some columns, their names in that order, and the role.
-const NUMBERS: &str = "SELECT $1::text::regclass::oid || ' ' || string_agg(attnum::text, ' ' ORDER BY attnum), \
-    array_agg(attname::text ORDER BY attnum), quote_ident(current_user) \
-    FROM pg_attribute WHERE attrelid = $1::text::regclass AND attname::text = ANY ($2::text[])";
 /// The lifetime of a row that only holds the lock of a key.
 const LOCK_ROW_SECONDS: u64 = 60;
 
@@ -86,7 +80,7 @@ async fn run_creation(
             return failure.into_determinate();
         }
         let grant = format!("GRANT CREATE ON SCHEMA {} TO {role};", identifier(&settings.schema));
-        SinkError::rejected(format!("{failure}. Run this as an administrator: {grant}"))
+        SinkError::rejected(format!("{failure}. Set remember_deletes(false), or run this as an administrator: {grant}"))
     })
 }
 
@@ -121,16 +115,13 @@ impl<'a> Deleted<'a> {
         version: &'a Column,
     ) -> Result<Result<Self, String>, SinkError> {
         let doing = format!("create the table of the deleted keys of {target}");
-        let read = |error| Failure::new(&doing, error);
+        control::ensure(session, settings).await?;
+        let lookup = Lookup::run(session, settings, table).await.map_err(Failure::into_determinate)?;
+        let lookup = lookup.ok_or_else(|| SinkError::rejected(format!("table {target} does not exist; create it")))?;
         let mut columns: Vec<_> = key.iter().copied().chain([version]).collect();
-        let names: Vec<_> = columns.iter().map(|column| column.name.as_str()).collect();
-        let row = session.query_one(&doing, NUMBERS, &[&target, &names]).await.map_err(Failure::into_determinate)?;
-        let identity: String = row.try_get(0).map_err(read)?;
-        let ordered: Vec<String> = row.try_get(1).map_err(read)?;
-        let role: String = row.try_get(2).map_err(read)?;
-        columns.sort_by_key(|column| ordered.iter().position(|name| *name == column.name));
-        let hashed = hash(&[&identity]);
-        let bare = format!("deleted_{}", hashed.get(..HASH_CHARS).unwrap_or(&hashed));
+        columns.sort_by_key(|column| lookup.columns().iter().position(|name| *name == column.name));
+        let bare = lookup.name();
+        let role = &lookup.role;
         let name = settings.own(&bare);
         // Base types, since a domain may forbid the NULL version of a lock.
         let typed = list(columns.iter().map(|column| format!("{0}::{1} AS {0}", column.quoted(), column.base_type)));
@@ -145,19 +136,19 @@ impl<'a> Deleted<'a> {
              {3}; END IF; EXCEPTION WHEN {ignored} THEN NULL; END",
             literal(&name),
             list(key.iter().map(|column| column.quoted())),
-            literal(&format!("keys that ratified has deleted from {target}")),
+            literal(&lookup.comment()),
             control::hand_over(&settings.schema, &[&bare])
         );
-        control::ensure(session, settings).await?;
-        run_creation(session, settings, &doing, &role, &create).await?;
+        run_creation(session, settings, &doing, role, &create).await?;
         if !any_exists(session, settings, &[&bare]).await.map_err(Failure::into_determinate)? {
             return Ok(Err(bare));
         }
+        lookup.link(session, settings).await.map_err(Failure::into_determinate)?;
         let follow = format!("DO {}", literal(&follow(&name, &columns)));
         session.run(&doing, &follow).await.map_err(Failure::into_determinate)?;
         let view = bare.replacen("deleted_", "deleting_", 1);
         if has_deletes {
-            run_creation(session, settings, &doing, &role, &announce(settings, &name, &view)).await?;
+            run_creation(session, settings, &doing, role, &announce(settings, &name, &view)).await?;
         }
         let needs_locks = if has_deletes { "true".to_owned() } else { view_exists(settings, &view) };
         Ok(Ok(Self { name, key, version, needs_locks, retention: settings.keep_deleted_for }))
@@ -185,6 +176,12 @@ impl<'a> Deleted<'a> {
              ON CONFLICT ({key}) DO UPDATE SET {version} = excluded.{version}, {EXPIRY} = excluded.{EXPIRY} WHERE {condition}",
             self.version.base_type
         )
+    }
+
+    /// Selects the rows of a batch that a newer delete supersedes.
+    pub(super) fn dropped(&self, table: &Table, rows: &str, same_key: &str) -> String {
+        let is_deleted = self.supersedes(same_key);
+        format!("SELECT FROM (SELECT {} FROM {rows}) u WHERE {} AND {is_deleted}", key_first(table), self.needs_locks)
     }
 
     /// Whether a newer delete supersedes the row `u`, which has the key and then the version. `same_key` compares it with `t`.

@@ -2,8 +2,11 @@
 
 mod audit;
 pub(super) mod deleted;
+mod deleted_tables;
+pub(super) mod dropped;
 mod index;
 pub(super) mod locks;
+pub(super) mod remembering;
 mod turns;
 
 use std::{
@@ -63,12 +66,27 @@ fn typed_batch<'a>(types: impl IntoIterator<Item = &'a str>, wires: &[Wire]) -> 
 
 /// Inserts a [`batch`] in order. `name` is the table's qualified name.
 pub(super) fn insert(table: &Table, name: &str, rows: &str) -> String {
+    insert_values(table, name, &values(0..table.columns.len()), rows)
+}
+
+fn insert_values(table: &Table, name: &str, values: &str, rows: &str) -> String {
     // COPY also fills an identity column with what it is given.
     format!(
-        "INSERT INTO {name} AS t ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {rows} ORDER BY n",
-        table.column_list(),
-        values(0..table.columns.len())
+        "INSERT INTO {name} AS t ({}) OVERRIDING SYSTEM VALUE SELECT {values} FROM {rows} ORDER BY n",
+        table.column_list()
     )
+}
+
+/// The row that an upsert proposes. The server checks its constraints before it looks for the key, so a kept column needs
+/// its stored value.
+fn proposed(table: &Table, name: &str, filled: &[&Column], same_key: &str) -> String {
+    list(filled.iter().enumerate().map(|(at, column)| {
+        if !table.kept.contains(&column.name) {
+            return format!("c{at}");
+        }
+        let stored = format!("SELECT t.{} FROM {name} t WHERE {same_key}", column.quoted());
+        format!("(SELECT ({stored}) FROM (SELECT {}) u)", key_first(table))
+    }))
 }
 
 /// These columns of a [`batch`].
@@ -106,6 +124,8 @@ pub(super) struct Keyed {
     pub(super) audit: Option<Audit>,
     /// Precedes the statements of a table with versions, with the same rows.
     pub(super) guard: Option<String>,
+    /// Follows the guard of an upsert, and returns the rows that a remembered delete supersedes.
+    pub(super) dropped: Option<String>,
     /// The table of deleted keys, if it does not exist and this role may not create it.
     pub(super) awaited: Option<String>,
 }
@@ -134,7 +154,9 @@ impl Keyed {
         let same_key = index.matches(&key);
         let has_versions = table.version_index().is_some();
         // Records may add their targets inside a transaction, whose rollback would drop a table that it has created.
-        let deleted = match version.filter(|_| has_versions || table.columns.is_empty()) {
+        let deleted = match version
+            .filter(|_| settings.remembers_deletes == Some(true) && (has_versions || table.columns.is_empty()))
+        {
             Some(version) => Some(Deleted::ensure(session, settings, (table, name), &key, version).await?),
             None => None,
         };
@@ -145,7 +167,7 @@ impl Keyed {
             let is_older = version.map(|column| format!(" AND t.{} <= u.c{}", column.quoted(), key.len()));
             let statement =
                 format!("DELETE FROM {name} t USING {rows} WHERE {same_key}{}", is_older.unwrap_or_default());
-            Self { statement, typed: None, batching: Batching::AllRows, audit: None, guard: None, awaited: None }
+            Self::new(statement, Batching::AllRows)
         } else {
             let observes_each_row = indexes.len() > 1 || behaviour.has_triggers || behaviour.has_foreign_keys;
             let can_skip = !observes_each_row && !key.iter().any(|column| column.has_loose_collation);
@@ -156,7 +178,7 @@ impl Keyed {
                     format!("(SELECT * FROM {rows} WHERE (SELECT NOT {is_deleted} FROM (SELECT {key_first}) u)) u")
                 },
             );
-            Self::insert(table, name, &filled, &current, can_skip)
+            Self::insert(table, name, &filled, (&current, &same_key), can_skip)
         };
         let wires: Option<Vec<_>> = filled.iter().map(|column| Wire::of_name(&column.base_type)).collect();
         keyed.typed = wires.map(|wires| (keyed.statement.replacen(&rows, &typed_batch(types(), &wires), 1), wires));
@@ -165,6 +187,10 @@ impl Keyed {
         let parts =
             audit::Parts { name, statement, rows: &rows, same_key: &same_key, filled: &filled, version, is_deleted };
         keyed.audit = Audit::plan(table, behaviour, &parts);
+        keyed.dropped = deleted
+            .as_ref()
+            .filter(|_| table.mode == Mode::Upsert)
+            .map(|deleted| deleted.dropped(table, &rows, &same_key));
         keyed.guard = deleted.map(|deleted| deleted.guard(table, &rows));
         keyed.awaited = awaited;
         if behaviour.refers_to_itself() || indexes.iter().any(|index| !index.is_immediate) {
@@ -173,20 +199,21 @@ impl Keyed {
         Ok(keyed)
     }
 
-    fn insert(table: &Table, name: &str, filled: &[&Column], rows: &str, can_skip: bool) -> Self {
-        let (key, others): (Vec<&Column>, Vec<_>) = filled.iter().partition(|column| table.key.contains(&column.name));
+    fn new(statement: String, batching: Batching) -> Self {
+        Self { statement, typed: None, batching, audit: None, guard: None, dropped: None, awaited: None }
+    }
+
+    fn insert(table: &Table, name: &str, filled: &[&Column], (rows, same_key): (&str, &str), can_skip: bool) -> Self {
+        let (key, mut others): (Vec<&Column>, Vec<_>) =
+            filled.iter().partition(|column| table.key.contains(&column.name));
+        others.retain(|column| !table.kept.contains(&column.name));
+        let proposed = proposed(table, name, filled, same_key);
         let key = list(key.iter().map(|column| column.quoted()));
-        let insert =
-            |from: &str, action: &str| format!("{} ON CONFLICT ({key}) DO {action}", insert(table, name, from));
+        let insert = |from: &str, action: &str| {
+            format!("{} ON CONFLICT ({key}) DO {action}", insert_values(table, name, &proposed, from))
+        };
         if table.mode == Mode::InsertOrIgnore || others.is_empty() {
-            return Self {
-                statement: insert(rows, "NOTHING"),
-                typed: None,
-                batching: Batching::AllRows,
-                audit: None,
-                guard: None,
-                awaited: None,
-            };
+            return Self::new(insert(rows, "NOTHING"), Batching::AllRows);
         }
         let mut update =
             format!("UPDATE SET {}", list(others.iter().map(|other| format!("{0} = excluded.{0}", other.quoted()))));
@@ -206,14 +233,7 @@ impl Keyed {
             ]
         });
         compared.retain(|at| filled.get(*at).is_some_and(|column| column.has_plain_spelling));
-        Self {
-            statement: insert(rows, &update),
-            typed: None,
-            batching: Batching::DistinctKeys { compared, last_wins },
-            audit: None,
-            guard: None,
-            awaited: None,
-        }
+        Self::new(insert(rows, &update), Batching::DistinctKeys { compared, last_wins })
     }
 
     /// One of the [`statements`](Self::statements) with its parameters, in binary formats if its rows allow that.

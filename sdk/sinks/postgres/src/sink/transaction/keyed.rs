@@ -29,7 +29,11 @@ impl Transaction {
         }
         self.keyed_statements += statements.changes;
         match self.line.execute(&statements.list).await {
-            Ok(counts) => statements.check_skipped(&counts, &self.settings),
+            Ok(counts) => {
+                statements.check_skipped(&counts, &self.settings)?;
+                statements.report_dropped(&counts, &self.settings);
+                Ok(())
+            }
             Err((index, failure)) => Err(self.blame(failure, statements.target(index), classify).await),
         }
     }

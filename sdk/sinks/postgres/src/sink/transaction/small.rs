@@ -144,6 +144,7 @@ impl Transaction {
                 && marked.is_ok()
                 && statements.check_skipped(&counts, settings).is_ok();
             Ok(if is_usual {
+                statements.report_dropped(&counts, settings);
                 Attempt::Written { method, bytes, checked: self.checked(txn.txn_id) }
             } else {
                 Attempt::Declined

@@ -20,6 +20,8 @@ pub(super) struct Statements<'a> {
     pub(super) changes: usize,
     targets: Vec<&'a Target>,
     audited: Vec<Audited<'a>>,
+    /// The indexes of the queries for dropped upserts.
+    dropped: Vec<usize>,
 }
 
 /// The audit of a keyed target, unless rows may be skipped.
@@ -34,6 +36,10 @@ impl<'a> Statements<'a> {
             (Some(keyed), _) => {
                 if let Some(guard) = &keyed.guard {
                     self.push(target, guard, rows.clone(), None);
+                }
+                if let Some(query) = &keyed.dropped {
+                    self.dropped.push(self.list.len());
+                    self.list.push((query, rows.clone()));
                 }
                 for (statement, rows) in keyed.statements(rows) {
                     self.push(target, statement, rows, audit(target, settings));
@@ -61,6 +67,15 @@ impl<'a> Statements<'a> {
 
     pub(super) fn target(&self, index: usize) -> Option<&'a Target> {
         self.targets.get(index).copied()
+    }
+
+    /// Takes the row count of each statement.
+    pub(super) fn report_dropped(&self, counts: &[u64], settings: &Settings) {
+        for index in &self.dropped {
+            if let Some((target, count)) = self.target(*index).zip(counts.get(*index)) {
+                settings.dropped.add(&target.table, *count);
+            }
+        }
     }
 
     /// Takes the row count of each statement.

@@ -1,8 +1,8 @@
-//! JSON's null and NULL, from change capture through a `serde_json::Value` to a table. Each test needs its own process.
+//! JSON's null and NULL, from change capture through a `serde_json::Value` to a table.
 
 use std::{collections::BTreeMap, fmt::Debug, fs};
 
-use ratified::{Cause, job::Job, sinks::file::FileSink};
+use ratified::{Capabilities, Cause, SinkError, TwoPhaseSink, job::Job, sinks::file::FileSink, testkit::MemorySink};
 use ratified_postgres::{Database, PostgresSink, cdc::Change};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -51,52 +51,50 @@ where
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_untyped_row_keeps_null_and_rejects_the_document_null() {
+async fn an_untyped_row_merges_both_nulls_into_null() {
     let mirror = with_documents(r#"NULL, 'null', '"1"', '[null]'"#).await;
-    let letters = copy::<Value>(&mirror).await.unwrap();
-    assert!(letters.len() == 1 && letters[0].contains("could become a missing value"), "{letters:?}");
-    assert_eq!(mirror.target(ROWS), r#"NULL "1" [null]"#);
+    assert_eq!(copy::<Value>(&mirror).await, Ok(vec![]));
+    assert_eq!(mirror.target(ROWS), r#"NULL NULL "1" [null]"#);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_column_that_is_not_null_gets_the_document_null() {
-    let mirror = with_documents("'null', '1'").await;
+    let mirror = with_documents("NULL, 'null', '1'").await;
     mirror.target("ALTER TABLE t ALTER doc SET NOT NULL");
     assert_eq!(copy::<Value>(&mirror).await, Ok(vec![]));
-    assert_eq!(mirror.target(ROWS), "null 1");
+    assert_eq!(mirror.target(ROWS), "null null 1");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_column_that_is_not_null_rejects_null() {
-    let mirror = with_documents("NULL, '1'").await;
-    mirror.target("ALTER TABLE t ALTER doc SET NOT NULL");
-    assert!(copy::<Value>(&mirror).await.unwrap_err().contains("may be a missing value"));
-    assert_eq!(mirror.target(ROWS), "");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn null_in_a_plain_value_stops_the_job_and_the_remedy_is_exact() {
-    #[derive(Debug, Clone, Serialize, Deserialize)]
-    struct Plain {
-        id: i32,
-        doc: Value,
+async fn a_plain_value_is_its_document_whatever_other_jobs_of_the_process_have_read() {
+    for _ in 0..2 {
+        let mirror = with_documents(r#"NULL, 'null', '"1"'"#).await;
+        assert_eq!(copy::<Row<Value>>(&mirror).await, Ok(vec![]));
+        assert_eq!(mirror.target(ROWS), r#"null null "1""#);
+        let mirror = with_documents("NULL, 'null'").await;
+        assert_eq!(copy::<Value>(&mirror).await, Ok(vec![]));
+        assert_eq!(mirror.target(ROWS), "NULL NULL");
     }
-    let mirror = with_documents(r#"NULL, 'null', '"1"'"#).await;
-    let error = copy::<Plain>(&mirror).await.unwrap_err();
-    assert!(error.contains("field \"doc\"") && error.contains("Option<String>"), "{error}");
-    assert_eq!(copy::<Row<Option<String>>>(&mirror).await, Ok(vec![]));
-    assert_eq!(mirror.target(ROWS), r#"NULL null "1""#);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_document_null_stops_a_sink_that_could_not_announce_its_untyped_fields() {
-    #[derive(Debug, Clone, Serialize, Deserialize)]
-    struct Hidden {
-        #[serde(flatten)]
-        fields: Value,
-    }
+async fn a_flattened_value_is_its_document() {
     let mirror = with_documents("'null'").await;
-    assert!(copy::<Hidden>(&mirror).await.unwrap_err().contains("Option<String>"));
+    assert_eq!(copy::<Flattened<Row<Value>>>(&mirror).await, Ok(vec![]));
+    assert_eq!(mirror.target(ROWS), "null");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_audit_log_has_the_document_null_for_a_missing_row() {
+    let mirror = with_documents("NULL").await;
+    let target = Database::new(&mirror.server.url().replace("/postgres?", "/target?")).unwrap();
+    let job = Job::named("audit").source(source(&mirror.server).until_caught_up(true));
+    let job = job.map(|change: Change| {
+        change.after().unwrap().deserialize::<Value>().unwrap();
+        Row { id: 1, doc: change.before().map_or(Value::Null, |row| row.deserialize().unwrap()) }
+    });
+    job.sink(PostgresSink::table(&target, "t")).coordinator(mirror.coordinator.base_url()).run().await.unwrap();
+    assert_eq!(mirror.target(ROWS), "null");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -107,35 +105,12 @@ async fn an_option_keeps_both_nulls() {
 }
 
 #[tokio::test]
-async fn a_flattened_option_gets_the_document_null_and_the_position_records_it() {
+async fn a_flattened_option_gets_the_document_null() {
     let mirror = with_documents("'null'").await;
-    let mut reader = Reader::after_snapshot(&mirror.server).await;
+    let reader = Reader::after_snapshot(&mirror.server).await;
     let row = reader.committed[0].after().unwrap();
     assert_eq!(row.deserialize::<Flattened<Row<Option<Value>>>>().unwrap().row.doc, Some(Value::Null));
     assert_eq!(row.deserialize::<Flattened<Row<Option<Vec<u8>>>>>().unwrap().row.doc, None);
-    reader.run(source(&mirror.server)).await.unwrap();
-    assert_eq!(serde_json::json!(reader.position)["ambiguous"], 2);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_flattened_string_is_rejected_where_it_would_not_get_the_text() {
-    #[derive(Debug, Clone, Serialize, Deserialize)]
-    #[serde(untagged)]
-    enum Known {
-        Row(Row<Option<String>>),
-        Other(Value),
-    }
-    let mirror = with_documents(r#"NULL, 'null', '"1"'"#).await;
-    let letters = copy::<Known>(&mirror).await.unwrap();
-    assert!(letters.len() == 2 && letters.iter().all(|letter| letter.contains("in a plain struct")), "{letters:?}");
-    assert_eq!(mirror.target(ROWS), "NULL");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_flattened_value_rejects_a_number_that_it_would_quote() {
-    let mirror = with_documents(r#"'[12345678901234567.89]', '"word"', '[1]'"#).await;
-    assert_eq!(copy::<Flattened<Row<Option<Value>>>>(&mirror).await.unwrap().len(), 1);
-    assert_eq!(mirror.target(ROWS), r#""word" [1]"#);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -158,12 +133,39 @@ async fn a_boxed_string_is_the_text_of_a_document() {
     assert_eq!(mirror.target(ROWS), r#"NULL null "1" [1]"#);
 }
 
+/// A sink that declares what an Avro sink with a `Json` field does.
+struct TakesJsonText<S>(S);
+
+#[async_trait::async_trait]
+impl<S: TwoPhaseSink> TwoPhaseSink for TakesJsonText<S> {
+    type Record = S::Record;
+    type Handle = S::Handle;
+    type Writer = S::Writer;
+    type Committer = S::Committer;
+
+    fn capabilities(&self) -> Capabilities {
+        self.0.capabilities().takes_json_text(|| async { Ok(true) })
+    }
+
+    async fn writer(&self) -> Result<S::Writer, SinkError> {
+        self.0.writer().await
+    }
+
+    async fn committer(&self) -> Result<S::Committer, SinkError> {
+        self.0.committer().await
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_newtype_is_rejected_where_it_would_not_get_the_text() {
-    #[derive(Debug, Clone, Serialize, Deserialize)]
-    struct Text(String);
-    let mirror = with_documents(r#"NULL, '"1"'"#).await;
-    let letters = copy::<Row<Option<Text>>>(&mirror).await.unwrap();
-    assert!(letters.len() == 1 && letters[0].contains("a newtype would change"), "{letters:?}");
-    assert_eq!(mirror.target(ROWS), "NULL");
+async fn a_quoted_document_is_an_error_if_the_sink_would_unquote_it() {
+    let mirror = with_documents(r#"'"1"', '"word"'"#).await;
+    let sink = MemorySink::<Value>::new();
+    let job = Job::named("relay").source(source(&mirror.server).until_caught_up(true));
+    let job = job.map(|change: Change| {
+        let row = change.after().unwrap();
+        assert!(row.deserialize::<Row<String>>().is_ok());
+        row.deserialize::<Row<Value>>().map_or_else(|error| error.to_string().contains("quotes").into(), |row| row.doc)
+    });
+    job.sink(TakesJsonText(sink.clone())).coordinator(mirror.coordinator.base_url()).run().await.unwrap();
+    assert_eq!(sink.visible(), [Value::from(true), Value::from("word")]);
 }

@@ -1,96 +1,51 @@
 //! Deserializes rows into the user's types.
 
-mod error;
-
-use std::{any::type_name, cell::Cell, fmt::Display, num::ParseFloatError, ptr, slice, str::FromStr};
+use std::{any::type_name, cell::Cell, fmt::Display, num::ParseFloatError, slice, str::FromStr};
 
 use ratified_runtime::value::{
     Json, LongNumbers,
-    ambiguous::{Ambiguous, Wrapped},
-    from_json, parse_float, visit_text, with_long_numbers,
+    document::{WOULD_LOSE_QUOTES, Wrapped, is_quoted_json},
+    parse_float, visit_text, with_long_numbers,
 };
 use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, Error as _, IntoDeserializer, MapAccess, Visitor,
-    value::{MapAccessDeserializer, SeqDeserializer, UnitDeserializer},
+    value::{MapAccessDeserializer, SeqDeserializer},
 };
+use serde_json::Error;
 
-use self::error::{Error, probing};
 use super::{
     Column, Value,
     types::{Datum, Kind, bytea},
 };
 
-const HIDDEN: &str = "a flattened struct, an enum or a newtype would change this JSON document; read the column as an \
-                      Option<String> in a plain struct";
-
+/// With `rejects_quoted_json`, a document such as `"123"` is an error, except in a Rust string.
 pub(super) fn from_columns<'a, T: DeserializeOwned>(
     columns: impl Iterator<Item = (&'a Column, Value<'a>)>,
+    rejects_quoted_json: bool,
 ) -> Result<T, Error> {
     let data: Vec<_> = columns.map(|(column, value)| (column, column.encoding.interpret(value))).collect();
-    let found = Found::default();
-    let read = |mode| {
+    let has_wrapped_null = Cell::new(false);
+    let read = |wraps_null| {
         with_long_numbers(|numbers| {
-            let reading = Reading { numbers, found: &found, mode };
+            let reading = Reading { numbers, rejects_quoted_json, wraps_null, has_wrapped_null: &has_wrapped_null };
             T::deserialize(MapAccessDeserializer::new(Fields { columns: data.iter(), current: None, reading }))
         })
     };
-    let value = match read(Mode::WrappedNull) {
-        Err(_) if !found.ambiguous.get().is_empty() => read(Mode::Plain),
+    match read(true) {
+        Err(_) if has_wrapped_null.get() => read(false),
         value => value,
-    }?;
-    if found.has_hidden.get() && Ambiguous::ANY.is_announced() {
-        for (column, datum) in data.iter().filter(|(column, _)| column.encoding.is_json()) {
-            let probe = || probing(|| read(Mode::Probe(column)).is_ok());
-            let is_changed = (has_document(datum, &is_string_or_null) && probe().1)
-                || (has_document(datum, &|text| from_json::<serde_json::Value>(text).is_err()) && probe().0);
-            if is_changed {
-                return Err(in_column(column, HIDDEN));
-            }
-        }
     }
-    found.ambiguous.get().note();
-    Ok(value)
-}
-
-fn is_string_or_null(document: &str) -> bool {
-    document.trim_ascii_start().starts_with(['"', 'n'])
-}
-
-fn has_document(datum: &Datum<'_>, is_wanted: &dyn Fn(&str) -> bool) -> bool {
-    match datum {
-        Datum::Scalar(Kind::Json, text) => is_wanted(text),
-        Datum::Array(items) => items.iter().any(|item| has_document(item, is_wanted)),
-        _ => false,
-    }
-}
-
-fn in_column(column: &Column, why: impl Display) -> Error {
-    Error::custom(format!("column {:?} of type {}: {why}", column.name, column.type_name))
-}
-
-#[derive(Default)]
-struct Found {
-    ambiguous: Cell<Ambiguous>,
-    /// A flattened struct, an enum of rows or a newtype has got a string, null or a long number from a JSON column.
-    has_hidden: Cell<bool>,
-}
-
-/// How a JSON column is passed to serde's buffer.
-#[derive(Clone, Copy)]
-enum Mode<'de> {
-    Plain,
-    /// The document `null` is `Some`, for an `Option<serde_json::Value>`. Other types may reject that.
-    WrappedNull,
-    /// This column gets a value that only a `serde_json::Value` accepts.
-    Probe(&'de Column),
 }
 
 /// One attempt to deserialize a row.
 #[derive(Clone, Copy)]
 struct Reading<'de> {
     numbers: &'de LongNumbers,
-    found: &'de Found,
-    mode: Mode<'de>,
+    rejects_quoted_json: bool,
+    /// serde's buffer gets the document `null` as `Some`, so that an `Option<serde_json::Value>` keeps it. Other types may
+    /// reject that.
+    wraps_null: bool,
+    has_wrapped_null: &'de Cell<bool>,
 }
 
 struct Fields<'de, 'a> {
@@ -110,43 +65,26 @@ impl<'de> MapAccess<'de> for Fields<'de, '_> {
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
         let (column, datum) =
             self.current.take().ok_or_else(|| Error::custom("a value was requested before its key"))?;
-        let is_hidden = type_name::<V>().contains("serde") && type_name::<V>().contains("::content::Content");
-        seed.deserialize(Field { datum, column, reading: self.reading, is_hidden, is_in_option: false })
-            .map_err(|error| in_column(column, error))
+        // serde buffers the fields of a flattened struct or an enum of rows.
+        let is_buffered = type_name::<V>().contains("serde") && type_name::<V>().contains("::content::Content");
+        let reading = Reading { wraps_null: self.reading.wraps_null && is_buffered, ..self.reading };
+        seed.deserialize(Field { datum, reading })
+            .map_err(|error| Error::custom(format!("column {:?} of type {}: {error}", column.name, column.type_name)))
     }
 }
 
 #[derive(Clone, Copy)]
 struct Field<'de> {
     datum: &'de Datum<'de>,
-    column: &'de Column,
     reading: Reading<'de>,
-    /// serde buffers the whole row.
-    is_hidden: bool,
-    /// The Rust type is the content of an `Option`.
-    is_in_option: bool,
 }
 
 impl<'de> Field<'de> {
-    fn pass_on(self, kind: Ambiguous) -> Result<(), Error> {
-        self.reading.found.ambiguous.set(self.reading.found.ambiguous.get() | kind);
-        kind.check_read(self.is_in_option).map_err(Error::custom)
-    }
-
-    fn document<V: Visitor<'de>>(self, text: &'de str, visitor: V) -> Result<V::Value, Error> {
-        let (kind, Reading { numbers, found, mode }) = (Ambiguous::of(text), self.reading);
-        self.pass_on(kind)?;
-        let document = match mode {
-            _ if !self.is_hidden => Wrapped(Json::new(text, numbers), 0),
-            Mode::Probe(column) if ptr::eq(column, self.column) => Wrapped(Json::new("null", numbers), 2),
-            Mode::WrappedNull if kind == Ambiguous::NULL => Wrapped(Json::new(text, numbers), 1),
-            _ => Wrapped(Json::new(text, numbers), 0),
-        };
-        let value = document.deserialize_any(visitor)?;
-        if self.is_hidden && (numbers.has_any() || is_string_or_null(text)) {
-            found.has_hidden.set(true);
+    fn document(self, text: &'de str) -> Result<Json<'de, 'de>, Error> {
+        if self.reading.rejects_quoted_json && is_quoted_json(text) {
+            return Err(Error::custom(WOULD_LOSE_QUOTES));
         }
-        Ok(value)
+        Ok(Json::new(text, self.reading.numbers))
     }
 }
 
@@ -175,17 +113,13 @@ impl<'de> Deserializer<'de> for Field<'de> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.datum {
-            Datum::Null if self.column.encoding.is_json() => {
-                self.pass_on(Ambiguous::MISSING).and_then(|()| visitor.visit_unit())
-            }
             Datum::Null => visitor.visit_unit(),
             Datum::Unchanged => Err(Error::custom(
                 "the update omits this large, unchanged value; run ALTER TABLE ... REPLICA IDENTITY FULL to include it in \
                  future updates",
             )),
             Datum::Array(items) => {
-                SeqDeserializer::new(items.iter().map(|datum| Self { datum, is_in_option: false, ..self }))
-                    .deserialize_any(visitor)
+                SeqDeserializer::new(items.iter().map(|datum| Self { datum, ..self })).deserialize_any(visitor)
             }
             Datum::Scalar(Kind::Bool, text) => visitor.visit_bool(text == "t"),
             Datum::Scalar(Kind::Integer, text) => visitor.visit_i64(parse(text)?),
@@ -197,7 +131,11 @@ impl<'de> Deserializer<'de> for Field<'de> {
             Datum::Scalar(Kind::Bytes, text) => {
                 SeqDeserializer::new(bytea(text).map_err(Error::custom)?.into_iter()).deserialize_any(visitor)
             }
-            Datum::Scalar(Kind::Json, text) => self.document(text, visitor),
+            Datum::Scalar(Kind::Json, text) if self.reading.wraps_null && text.trim_ascii() == "null" => {
+                self.reading.has_wrapped_null.set(true);
+                Wrapped(self.document(text)?, 1).deserialize_any(visitor)
+            }
+            Datum::Scalar(Kind::Json, text) => self.document(text)?.deserialize_any(visitor),
             Datum::Scalar(Kind::Timestamp | Kind::Text, text) => visit_text(visitor, text),
         }
     }
@@ -222,26 +160,15 @@ impl<'de> Deserializer<'de> for Field<'de> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if matches!(self.datum, Datum::Null) {
-            visitor.visit_none()
-        } else {
-            visitor.visit_some(Self { is_in_option: true, ..self })
-        }
+        if matches!(self.datum, Datum::Null) { visitor.visit_none() } else { visitor.visit_some(self) }
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Error> {
         match self.datum {
-            Datum::Scalar(Kind::Json, text) => {
-                if !name.ends_with("::RawValue") {
-                    if matches!(self.reading.mode, Mode::Probe(column) if ptr::eq(column, self.column)) {
-                        return visitor.visit_newtype_struct(Wrapped(UnitDeserializer::<Error>::new(), 2));
-                    } else if is_string_or_null(text) {
-                        self.reading.found.has_hidden.set(true);
-                    }
-                    self.pass_on(Ambiguous::of(text))?;
-                }
-                Ok(Json::new(text, self.reading.numbers).deserialize_newtype_struct(name, visitor)?)
+            Datum::Scalar(Kind::Json, text) if name.ends_with("::RawValue") => {
+                Json::new(text, self.reading.numbers).deserialize_newtype_struct(name, visitor)
             }
+            Datum::Scalar(Kind::Json, text) => self.document(text)?.deserialize_newtype_struct(name, visitor),
             _ => visitor.visit_newtype_struct(self),
         }
     }
@@ -254,7 +181,7 @@ impl<'de> Deserializer<'de> for Field<'de> {
     ) -> Result<V::Value, Error> {
         match self.datum {
             Datum::Scalar(Kind::Json, text) => {
-                Ok(Json::new(text, self.reading.numbers).deserialize_enum(name, variants, visitor)?)
+                Json::new(text, self.reading.numbers).deserialize_enum(name, variants, visitor)
             }
             Datum::Scalar(_, text) => visitor.visit_enum(text.as_ref().into_deserializer()),
             _ => self.deserialize_any(visitor),
