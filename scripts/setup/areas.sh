@@ -42,12 +42,12 @@ select_area() {
   case "$1" in
     driver)
       PACKAGES=(ratified-runtime ratified)
-      ONLY='not test(/^(connectors::file|topic)::/)'
+      ONLY='not test(/^(files|topic)::/)'
       FEATURES=(ratified/topic) IS_CORE=true
       ;;
     files)
       PACKAGES=(ratified-runtime ingest earthquakes)
-      ONLY='not package(ratified-runtime) | test(/^connectors::file::/)'
+      ONLY='not package(ratified-runtime) | test(/^files::/)'
       KILLS='files|columnar' FEATURES=(ingest/parquet ratified-crash/parquet) NEEDS=(servers)
       ;;
     postgres)

@@ -3,10 +3,11 @@
 use ratified_protocol::{ClientName, StoreId};
 
 use crate::{
-    api::{ApiOptions, CoordinatorApi},
+    client::{ApiOptions, CoordinatorApi},
+    commit::RuntimeError,
     connector::TwoPhaseSink,
     error::ApiError,
-    runtime::{EngineSink, EngineSinkBuilder, JobSink, JobSinkBuilder, RuntimeError, SelfCheckpointing},
+    sink::{EngineSink, EngineSinkBuilder, JobSink, JobSinkBuilder, SelfCheckpointing},
 };
 
 /// The former name of [`CoordinatorApi`].

@@ -6,9 +6,9 @@ use ratified_protocol::{Code, Problem};
 use thiserror::Error;
 
 use crate::{
-    api::MetStore,
-    connector::Replacement,
-    job::{Blamed, DeadLetter},
+    connector::{DeadLetter, Replacement},
+    job::Blamed,
+    store_identity::MetStore,
 };
 
 /// Any error. `?` converts standard errors, `anyhow::Error`, strings and [`Cause`] to it.

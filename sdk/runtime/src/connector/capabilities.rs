@@ -5,8 +5,8 @@ use std::{path::PathBuf, sync::Arc};
 
 use ratified_protocol::ClientName;
 
-use super::{CheckpointHint, Place, services::Services};
-use crate::{error::SinkError, job::StateStore};
+use super::{CheckpointHint, Place, StateStore, services::Services};
+use crate::error::SinkError;
 
 /// The properties of a [sink](super::TwoPhaseSink::capabilities).
 ///

@@ -1,19 +1,26 @@
 //! The contract between the runtime and a connector.
 
+pub mod author;
 mod blocks;
 mod capabilities;
 mod claims;
 mod commit_record;
+pub mod composite;
+pub mod direct;
 pub(crate) mod erased;
+pub(crate) mod handle;
+pub(crate) mod letter;
 mod line_sample;
 mod line_sketch;
 mod own_files;
+pub(crate) mod position;
 mod record_keys;
 mod relocation;
 mod services;
 mod sink;
 mod size;
 mod source;
+mod state_store;
 mod unknown_fields;
 mod wrapper;
 
@@ -22,6 +29,7 @@ pub use self::{
     capabilities::{Capabilities, SourceCapabilities, WriterCapabilities},
     claims::{ClaimStore, Claims},
     commit_record::{CommitRecord, RecordChange},
+    letter::DeadLetter,
     line_sample::LineSample,
     own_files::OwnFiles,
     relocation::{LagProbe, Relocate, Relocation, Replay},
@@ -30,6 +38,7 @@ pub use self::{
     },
     size::{CheckpointHint, RecordSize},
     source::{PartitionRun, Read, Source, SourceProgress},
+    state_store::StateStore,
     unknown_fields::UnknownFields,
     wrapper::{Wrapped, WrappedCommitter, WrappedWriter, Wrapper},
 };

@@ -9,12 +9,8 @@ use std::{
 
 use ratified_protocol::ClientName;
 
-use super::{Capabilities, services::Services};
-use crate::{
-    author::client_checksum,
-    error::{Cause, SinkError},
-    job::StateStore,
-};
+use super::{Capabilities, StateStore, author::client_checksum, services::Services};
+use crate::error::{Cause, SinkError};
 
 /// What a job keeps in its state directory. Input may lie beside it.
 const STATE_NAMES: [&str; 8] = ["coordinator", "files", "lock", "pending", "state", "token", "tokens.toml", "url"];

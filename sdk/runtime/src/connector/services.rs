@@ -10,7 +10,8 @@ use std::{
 use futures_util::future::BoxFuture;
 use ratified_protocol::ClientName;
 
-use crate::{error::SinkError, job::StateStore};
+use super::StateStore;
+use crate::error::SinkError;
 
 type ClientCall = Arc<dyn Fn(ClientName) -> BoxFuture<'static, Result<(), SinkError>> + Send + Sync>;
 type Probe = Arc<dyn Fn() -> BoxFuture<'static, Result<bool, SinkError>> + Send + Sync>;

@@ -6,10 +6,10 @@ use async_trait::async_trait;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    BlockFormat, BlockRead, LagProbe, LineSample, OwnFiles, RecordSize, Relocate, Relocation, Replay,
+    BlockFormat, BlockRead, DeadLetter, LagProbe, LineSample, OwnFiles, RecordSize, Relocate, Relocation, Replay,
     SourceCapabilities,
 };
-use crate::{error::Cause, job::DeadLetter};
+use crate::error::Cause;
 
 /// The result of [`Source::read`].
 #[derive(Debug, Clone, PartialEq, Eq)]

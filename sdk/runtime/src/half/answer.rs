@@ -7,9 +7,9 @@ use ratified_protocol::{Check, CheckRequest, Verdict};
 
 use super::{HalfError, HalfId, Shared};
 use crate::{
+    commit::metrics,
     connector::TwoPhaseSink,
     error::{ApiError, Cause},
-    runtime::metrics,
 };
 
 /// How long the coordinator may wait with its answer.

@@ -10,10 +10,10 @@ use super::{
     queue::{Queue, Sequence},
 };
 use crate::{
+    client::retry::Limit,
+    commit::{Envelope, Point, decode_handle, metrics, until_sink_settles},
     connector::{CommitOrder, Committed, SinkCommitter, TwoPhaseSink, TxnContext},
     error::{ApiError, SinkError},
-    retry::Limit,
-    runtime::{Envelope, Point, decode_handle, metrics, until_sink_settles},
     warnings::reported,
 };
 
@@ -186,7 +186,7 @@ impl<S: TwoPhaseSink> Shared<S> {
 }
 
 fn handle_of<S: TwoPhaseSink>(payload: &Payload) -> Result<Option<S::Handle>, HalfError> {
-    let unreadable = |error: crate::runtime::RuntimeError| HalfError::Handle { why: error.to_string() };
+    let unreadable = |error: crate::commit::RuntimeError| HalfError::Handle { why: error.to_string() };
     let envelope = Envelope::from_payload(payload).map_err(unreadable)?;
     envelope.handle.map(|encoded| decode_handle(&encoded)).transpose().map_err(unreadable)
 }

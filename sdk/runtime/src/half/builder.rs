@@ -20,11 +20,11 @@ use super::{
     writers::Writers,
 };
 use crate::{
-    api::CoordinatorApi,
+    client::CoordinatorApi,
+    commit::{Observer, OwnedTask},
     connector::{SinkCommitter, TwoPhaseSink},
     error::SinkError,
     ids::{IdSource, this_process},
-    runtime::{Observer, OwnedTask},
 };
 
 /// What half messages keep to.
@@ -140,7 +140,7 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
     /// Registers a test hook, called synchronously whenever a message passes a [`Point`](crate::Point).
     #[cfg(feature = "drill")]
     #[must_use]
-    pub fn on_point(mut self, hook: impl Fn(crate::runtime::Point) + Send + Sync + 'static) -> Self {
+    pub fn on_point(mut self, hook: impl Fn(crate::commit::Point) + Send + Sync + 'static) -> Self {
         self.observer = Observer(Arc::new(hook));
         self
     }

@@ -85,11 +85,11 @@ use self::{
     writers::Writers,
 };
 use crate::{
-    api::CoordinatorApi,
+    client::CoordinatorApi,
+    commit::{Envelope, Observer, OwnedTask, Point, encode_handle, metrics},
     connector::{Slot, TwoPhaseSink, TxnContext},
     error::{ApiError, Cause},
     ids::IdSource,
-    runtime::{Envelope, Observer, OwnedTask, Point, encode_handle, metrics},
     warnings::reported,
 };
 

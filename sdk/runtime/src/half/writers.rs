@@ -6,10 +6,10 @@ use tokio::{sync::Semaphore, time::Instant};
 
 use super::HalfError;
 use crate::{
+    client::retry::{Limit, Retrier, RetryDelays},
+    commit::metrics,
     connector::{SinkWriter, TwoPhaseSink, TxnContext},
     error::{Certainty, SinkError},
-    retry::{Limit, Retrier, RetryDelays},
-    runtime::metrics,
 };
 
 /// Writers that are not in use, and how many may be.

@@ -4,7 +4,7 @@ use ratified_protocol::Escaped;
 use thiserror::Error;
 
 use super::{PositionError, Rejection};
-use crate::{error::Cause, runtime::RuntimeError};
+use crate::{commit::RuntimeError, error::Cause};
 
 /// Why a job failed. The next run resumes from the last commit. The `Display` text contains the remedy.
 ///

@@ -6,10 +6,11 @@
 
 mod api;
 mod batch;
+mod channel;
 mod config;
 mod driver;
 mod error;
-mod position;
+mod memory;
 mod progress;
 mod readiness;
 mod rejects;
@@ -23,7 +24,6 @@ pub(crate) use self::rejects::Blamed;
 pub use self::{
     api::*,
     error::JobError,
-    position::{PositionError, decode_position, encode_position},
     progress::{Ended, JobReport, Progress},
     readiness::Readiness,
     rejects::{DeadLetter, DeadLetterBudget, Rejection},
@@ -32,17 +32,18 @@ pub use self::{
     stop::StopHandle,
     supervisor::RetryPolicy,
 };
+pub use self::{
+    channel::{ChannelError, ChannelSender, ChannelSource, channel},
+    memory::MemorySource,
+};
+pub use crate::connector::position::{PositionError, decode_position, encode_position};
 #[cfg(feature = "csv")]
-pub use crate::connectors::file::source::csv::*;
+pub use crate::files::source::csv::*;
 pub use crate::{
+    commit::{Action, EarlierDestination},
     connector::{
         LagProbe, LineSample, OwnFiles, PartitionRun, Read, Relocate, Relocation, Replay, Source, SourceCapabilities,
         SourceProgress,
     },
-    connectors::{
-        channel::{ChannelError, ChannelSender, ChannelSource, channel},
-        file::source::*,
-        memory::MemorySource,
-    },
-    runtime::{Action, EarlierDestination},
+    files::source::*,
 };

@@ -6,11 +6,11 @@ use tokio::time::Instant;
 
 use super::SourceProgress;
 use crate::{
-    connector::erased::Position,
-    runtime::{
+    commit::{
         OpenReport,
         metrics::{self, JobGauges},
     },
+    connector::erased::Position,
 };
 
 const REPORT_PERIOD: Duration = Duration::from_millis(100);

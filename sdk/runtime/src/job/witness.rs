@@ -18,7 +18,7 @@ use ratified_protocol::TxnId;
 use uuid::Uuid;
 
 use super::StateStore;
-use crate::{connector::erased::Position, error::Cause, runtime::Notes};
+use crate::{commit::Notes, connector::erased::Position, error::Cause};
 
 const VERSION: u8 = 1;
 

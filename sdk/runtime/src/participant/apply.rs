@@ -4,9 +4,9 @@ use ratified_protocol::{ClientName, Code, Decision, Outcome, TxnId};
 
 use super::{ParticipantError, ParticipantPoint, Shared, about, branch::Stage};
 use crate::{
+    client::retry::Limit,
+    commit::{metrics, until_sink_settles},
     connector::{SinkCommitter, TwoPhaseSink, TxnContext},
-    retry::Limit,
-    runtime::{metrics, until_sink_settles},
 };
 
 impl<S: TwoPhaseSink> Shared<S> {

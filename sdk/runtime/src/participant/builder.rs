@@ -7,10 +7,12 @@ use tokio::sync::watch;
 
 use super::{Observer, OwnedTask, Participant, ParticipantError, Progress, Shared, pull};
 use crate::{
-    api::CoordinatorApi,
+    client::{
+        CoordinatorApi,
+        pending::{MemoryStore, PendingStore},
+    },
+    commit::LostPolicy,
     connector::TwoPhaseSink,
-    pending::{MemoryStore, PendingStore},
-    runtime::LostPolicy,
 };
 
 /// Points in a branch's lifecycle where a crash test can observe or kill the process.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
 use super::error::ParticipantError;
-use crate::{connector::erased::AnyHandle, handle};
+use crate::connector::{erased::AnyHandle, handle};
 
 /// The only version there is.
 const VERSION: u8 = 1;

@@ -59,10 +59,9 @@ use tokio::sync::watch;
 
 use self::{branch::Live, error::about};
 use crate::{
-    api::CoordinatorApi,
+    client::{CoordinatorApi, pending::PendingLog},
+    commit::{LostPolicy, OwnedTask},
     connector::{SinkCommitter, TwoPhaseSink, TxnContext},
-    pending::PendingLog,
-    runtime::{LostPolicy, OwnedTask},
     warnings::reported,
 };
 

@@ -12,10 +12,10 @@ use super::{
     entry::Entry,
 };
 use crate::{
+    client::retry::Limit,
+    commit::LostPolicy,
     connector::{SinkCommitter, TwoPhaseSink},
     error::SinkError,
-    retry::Limit,
-    runtime::LostPolicy,
 };
 
 impl<S: TwoPhaseSink> Shared<S> {

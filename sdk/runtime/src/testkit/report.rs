@@ -7,7 +7,7 @@ use std::{
 
 use thiserror::Error;
 
-use crate::runtime::LACKS_CLAIMS;
+use crate::commit::LACKS_CLAIMS;
 
 /// A contract violation. Fix it before using the sink in a job.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

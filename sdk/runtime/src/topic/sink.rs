@@ -11,8 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Topic, actor::Pending, claims::with_fence};
 use crate::{
-    author::{Current, Stage, Version},
-    connector::{Capabilities, Claims, Committed, Place, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext},
+    connector::{
+        Capabilities, Claims, Committed, Place, SinkCommitter, SinkWriter, TwoPhaseSink, TxnContext,
+        author::{Current, Stage, Version},
+    },
     error::{Certainty, ErrorScope, SinkError},
 };
 

@@ -19,7 +19,7 @@ use super::{
     relocate::relocate,
 };
 use crate::{
-    author::Version,
+    connector::author::Version,
     error::{Cause, SinkError},
     job::{
         DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Replay, Runner, Source,

@@ -5,9 +5,9 @@ use std::{any::Any, fmt, sync::Arc};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{Erased, typed};
-use crate::{
-    connector::Source,
-    job::{PositionError, decode_position, encode_position},
+use crate::connector::{
+    Source,
+    position::{PositionError, decode_position, encode_position},
 };
 
 /// Reads a stored position of one source type.

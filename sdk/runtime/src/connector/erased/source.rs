@@ -7,11 +7,10 @@ use async_trait::async_trait;
 use super::{AnyBlockFormat, Batch, BatchSize, Erased, Position, PositionDecoder, typed};
 use crate::{
     connector::{
-        BlockRead, LagProbe, LineSample, OwnFiles, PartitionRun, Read, Relocate, Relocation, Replay, Source,
-        SourceCapabilities, SourceProgress,
+        BlockRead, DeadLetter, LagProbe, LineSample, OwnFiles, PartitionRun, Read, Relocate, Relocation, Replay,
+        Source, SourceCapabilities, SourceProgress,
     },
     error::Cause,
-    job::DeadLetter,
 };
 
 /// See [`Read`].

@@ -6,9 +6,9 @@ use super::{
     remedy::{Facts, LastCommit, Stop, choose},
 };
 use crate::{
+    commit::RuntimeError,
     error::SinkError,
     job::{JobError, PositionError, Rejection, rejects::Unreadable},
-    runtime::RuntimeError,
 };
 
 const BAD_RECORD: &str =

@@ -19,14 +19,13 @@ use super::{
     pipeline::Steps,
 };
 use crate::{
-    api::CoordinatorApi,
-    connector::TwoPhaseSink,
-    connectors::composite::Composite,
+    client::CoordinatorApi,
+    connector::{TwoPhaseSink, composite::Composite},
     job::{
         DeadLetter, DeadLetterBudget, Progress, Readiness, RetryPolicy, StateStore, StopHandle, rejects::JobSinks,
         step::DynStep,
     },
-    runtime::JobSinkBuilder,
+    sink::JobSinkBuilder,
 };
 
 /// A job with a source and a sink. It also needs a place for its state: a `state_dir` from `ratified::prelude::JobExt`,

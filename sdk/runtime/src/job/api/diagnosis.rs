@@ -12,13 +12,14 @@ use super::{
 };
 use crate::{
     boxed::boxed,
+    commit::{BEHIND, Inspection, Inspector, Published, RuntimeError},
     connector::{
         Replay,
         erased::{DynSink, DynSource, Position},
+        position::Checkpoint,
     },
     error::ApiError,
-    job::{JobError, position::Checkpoint, rejects::without_letters, state::CommittedState},
-    runtime::{BEHIND, Inspection, Inspector, Published, RuntimeError},
+    job::{JobError, rejects::without_letters, state::CommittedState},
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

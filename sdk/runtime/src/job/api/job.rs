@@ -7,6 +7,7 @@ use ratified_protocol::ClientName;
 
 use crate::{
     boxed::boxed,
+    commit::DynSinkBuilder,
     connector::{
         TwoPhaseSink,
         erased::{Batch, DynSource, Position, erase_source},
@@ -16,7 +17,7 @@ use crate::{
         DeadLetterBudget, JobError, JobReport, OwnFiles, Progress, Rejection, Source, StateStore, Step, StopHandle,
         Transform, config::JobConfig, driver::Driver, progress::Reporter, rejects::Transformation, step::DynStep,
     },
-    runtime::{DynSinkBuilder, JobSinkBuilder},
+    sink::JobSinkBuilder,
 };
 
 /// A job: set it up, then [`run`](Self::run) it.

@@ -14,13 +14,16 @@ use super::{
     signals,
 };
 use crate::{
-    api::{ApiOptions, CoordinatorApi},
-    author::check_local,
-    credential::Credential,
+    client::{
+        ApiOptions, CoordinatorApi,
+        credential::Credential,
+        pending::{FileStore, MemoryStore},
+    },
+    commit::Tenure,
+    connector::author::check_local,
     error::Cause,
     job::{Readiness, StopHandle},
-    pending::{FileStore, MemoryStore},
-    runtime::{EmbeddedCoordinator, JobSinkBuilder, Tenure},
+    sink::{EmbeddedCoordinator, JobSinkBuilder},
     warnings::reported,
 };
 

@@ -45,7 +45,7 @@ pub use runner::{Runner, Split};
 pub use testing::{JobOutput, check_job_with};
 
 use super::MemorySource;
-use crate::connectors::composite::Composite;
+use crate::connector::composite::Composite;
 
 // The type arguments are placeholders, so that `Job::named` needs no annotation.
 impl Job<MemorySource<()>, (), Composite<()>> {

@@ -21,9 +21,9 @@ use super::{
 use crate::{
     connector::{
         Source,
+        composite::{Composite, CompositeBuilder},
         erased::{DynSink, Position, PositionDecoder, typed},
     },
-    connectors::composite::{Composite, CompositeBuilder},
     error::Cause,
     job::{
         DeadLetter, JobError, JobReport, RetryPolicy, StateDirectory, StateStore, config::JobConfig, rejects::JobSinks,

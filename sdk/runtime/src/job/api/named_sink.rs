@@ -11,13 +11,14 @@ use super::{
     launch::{EmbeddedLauncher, Process, connect},
 };
 use crate::{
-    api::CoordinatorApi,
+    client::CoordinatorApi,
+    commit::{DynSinkBuilder, Ownership, RuntimeError},
     connector::{
         TwoPhaseSink,
         erased::{DynSink, erase_sink},
     },
     error::Cause,
-    runtime::{DynSinkBuilder, JobSink, JobSinkBuilder, OwnLoop, Ownership, RuntimeError, Start},
+    sink::{JobSink, JobSinkBuilder, OwnLoop, Start},
 };
 
 type Configured = Result<(ClientName, Arc<dyn DynSink>), Cause>;

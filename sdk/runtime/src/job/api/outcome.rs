@@ -10,9 +10,9 @@ use super::{
     remedy::Facts,
 };
 use crate::{
+    commit::{EarlierDestination, RuntimeError},
     error::SinkError,
     job::{Ended, JobError, JobReport},
-    runtime::{EarlierDestination, RuntimeError},
 };
 
 /// The work that one run committed. `Display` prints it as one line.

@@ -11,9 +11,9 @@ use super::{
     inline::Inline,
 };
 use crate::{
-    connector::TwoPhaseSink,
+    connector::{TwoPhaseSink, letter::Item},
     error::{BoxError, Cause},
-    job::{State, Step, Tick, rejects::Item},
+    job::{State, Step, Tick},
 };
 
 /// Creates the transform, once per split.

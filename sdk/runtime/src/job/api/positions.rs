@@ -10,11 +10,9 @@ use tokio::sync::OnceCell;
 use super::{runner::Split, splits::Splits};
 use crate::{
     boxed::boxed,
-    job::{
-        JobError, StopHandle, decode_position, encode_position, position::Checkpoint, rejects::RecentRejections,
-        state::CommittedState,
-    },
-    runtime::{Action, DynSinkBuilder, Inspection, Inspector, Ownership, Revision, RuntimeError, reposition},
+    commit::{Action, DynSinkBuilder, Inspection, Inspector, Ownership, Revision, RuntimeError, reposition},
+    connector::position::{Checkpoint, RecentRejections},
+    job::{JobError, StopHandle, decode_position, encode_position, state::CommittedState},
 };
 
 /// A client's committed position, as it was read or written at one moment.

@@ -8,9 +8,9 @@ use tokio::time::sleep;
 use super::splits::Splits;
 use crate::{
     boxed::boxed,
-    connector::erased::DynSource,
-    job::{JobError, StateStore, position::Checkpoint, state::CommittedState},
-    runtime::{DynSinkBuilder, Inspection},
+    commit::{DynSinkBuilder, Inspection},
+    connector::{erased::DynSource, position::Checkpoint},
+    job::{JobError, StateStore, state::CommittedState},
 };
 
 /// The running copy can delete the snapshot or the input of a commit that was just read.

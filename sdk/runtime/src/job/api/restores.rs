@@ -8,12 +8,12 @@ use super::{
 };
 use crate::{
     boxed::boxed,
+    commit::{BEHIND, Inspection, Inspector, RuntimeError},
     connector::{
         Replay,
         erased::{DynSource, Position},
     },
     job::JobError,
-    runtime::{BEHIND, Inspection, Inspector, RuntimeError},
 };
 
 impl Splits {

@@ -16,7 +16,7 @@ use super::{
     splits::Splits,
 };
 use crate::{
-    api::CoordinatorApi,
+    client::CoordinatorApi,
     connector::{
         Source,
         erased::{DynSink, DynSource, Position, erase_source},

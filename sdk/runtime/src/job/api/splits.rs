@@ -17,6 +17,8 @@ use super::{
 };
 use crate::{
     boxed::boxed,
+    client::pending::MemoryStore,
+    commit::DynSinkBuilder,
     connector::{
         IndexStorage,
         erased::{DynSink, DynSource},
@@ -31,8 +33,7 @@ use crate::{
         supervisor::Supervisor,
         witness::Witness,
     },
-    pending::MemoryStore,
-    runtime::{DynSinkBuilder, JobSinkBuilder},
+    sink::JobSinkBuilder,
 };
 
 type ProgressObserver = Arc<Mutex<dyn FnMut(&Progress) + Send>>;

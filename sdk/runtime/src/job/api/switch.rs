@@ -7,9 +7,9 @@ use ratified_protocol::ClientName;
 use super::{commands::redrive_client, splits::Splits};
 use crate::{
     boxed::boxed,
+    commit::DynSinkBuilder,
     error::Cause,
     job::{JobError, StateStore, state::is_snapshot},
-    runtime::DynSinkBuilder,
 };
 
 impl Splits {

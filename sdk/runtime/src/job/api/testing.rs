@@ -14,10 +14,11 @@ use super::{
     named::DynJob,
 };
 use crate::{
-    api::CoordinatorApi,
+    client::CoordinatorApi,
+    commit::Point,
     error::SinkError,
     job::{DeadLetter, DeadLetterBudget, StateDirectory, StopHandle},
-    runtime::{EmbeddedCoordinator, Point},
+    sink::EmbeddedCoordinator,
     testkit::{MemoryHooks, MemorySink, SinkCall},
 };
 

@@ -7,20 +7,22 @@ use tokio::{sync::watch, time::Instant};
 use super::{Driver, cadence::Cadence, checkpoint::Checkpointer, feed::Feed, history::History};
 use crate::{
     boxed::boxed,
-    connector::erased::{Batch, DynSource, Position},
+    commit::DynJobSink,
+    connector::{
+        erased::{Batch, DynSource, Position},
+        position::{Checkpoint, RecentRejections},
+    },
     error::Cause,
     job::{
         Ended, JobError, JobReport, SourceCapabilities, StopHandle,
         batch::Mark,
         config::JobConfig,
-        position::Checkpoint,
         progress::Totals,
-        rejects::{Checkpoints, Inputs, RecentRejections, Rejects},
+        rejects::{Checkpoints, Inputs, Rejects},
         state::{Clock, CommittedState},
         step::Period,
         witness::Witness,
     },
-    runtime::DynJobSink,
 };
 
 pub(in crate::job) struct Attempt<'d> {

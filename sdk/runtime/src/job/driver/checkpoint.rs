@@ -7,18 +7,17 @@ use tokio::time::Instant;
 
 use super::history::History;
 use crate::{
-    connector::erased::Position,
+    commit::{DynJobSink, RuntimeError},
+    connector::{erased::Position, position::Checkpoint},
     error::Cause,
     job::{
         Ended, JobError, JobReport, SourceProgress,
         batch::{Mark, Shared},
         config::JobConfig,
-        position::Checkpoint,
         progress::{Reporter, Totals},
         rejects::{Allowance, Checkpoints, Commit, Transformation},
         state::{self, CommittedState},
     },
-    runtime::{DynJobSink, RuntimeError},
 };
 
 pub(super) struct Checkpointer<'d> {

@@ -8,9 +8,9 @@ use tokio::{
 };
 
 use crate::{
+    commit::{OwnedTask, metrics::JobGauges},
     connector::erased::Position,
     job::LagProbe,
-    runtime::{OwnedTask, metrics::JobGauges},
 };
 
 const PERIOD: Duration = Duration::from_secs(5);

@@ -64,8 +64,8 @@ use super::{
     witness::Witness,
 };
 use crate::{
+    commit::{DynSinkBuilder, EarlierDestination, OwnedTask},
     connector::erased::{DynSource, Position},
-    runtime::{DynSinkBuilder, EarlierDestination, OwnedTask},
 };
 
 pub(super) struct Driver {

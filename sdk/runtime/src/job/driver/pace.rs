@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{author::cpu, job::config::JobConfig};
+use crate::{connector::author::cpu, job::config::JobConfig};
 
 const BATCH_BYTES: usize = 1 << 20;
 /// A source of multi-row records converts one of them per core.

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::Attempt;
 use crate::{
+    commit::RuntimeError,
     connector::erased::Batch,
     error::{Cause, ErrorScope},
     job::{
@@ -27,7 +28,6 @@ use crate::{
         rejects::{Checkpoints, measure},
         state::Clock,
     },
-    runtime::RuntimeError,
 };
 
 /// The wall clock may be set while the job waits.

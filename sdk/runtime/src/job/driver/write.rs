@@ -9,15 +9,15 @@ use super::{
 };
 use crate::{
     boxed::boxed,
-    connector::erased::Batch,
+    commit::metrics,
+    connector::{erased::Batch, position::RecentRejections},
     job::{
         Ended, JobError,
         batch::ReadInfo,
         progress::Totals,
-        rejects::{Checkpoints, Commit, RecentRejections, Timing, measure},
+        rejects::{Checkpoints, Commit, Timing, measure},
         step::EmittedBatch,
     },
-    runtime::metrics,
 };
 
 impl Attempt<'_> {

@@ -3,6 +3,8 @@
 //! A pure function maps a checkpoint's counts to commit, postpone or stop. While rejections exceed the allowed share, their
 //! counts are stored with the position, so a restart does not reset them.
 
+use crate::connector::position::RecentRejections;
+
 /// A first load waits for an accepted input until it has this many.
 const MAX_POSTPONED_INPUTS: u64 = 100;
 /// Errors of unknown scope may be the sink's own, so this many in a row are enough at the default budget.
@@ -39,16 +41,6 @@ impl Default for DeadLetterBudget {
     fn default() -> Self {
         Self { max_percent: 90, min_records: 100 }
     }
-}
-
-/// What the budget remembers of earlier checkpoints. It is stored with the position, and empty in a healthy job.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::job) struct RecentRejections {
-    /// The inputs since the share of rejections was last within the budget.
-    pub(in crate::job) inputs: u64,
-    pub(in crate::job) rejected: u64,
-    /// The inputs that the sink has rejected since it last accepted one. Filtered inputs do not hide these.
-    pub(in crate::job) sink_streak: u64,
 }
 
 /// The inputs of a checkpoint.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::runtime::RuntimeError;
+use crate::commit::RuntimeError;
 
 const WARNING_PERIOD: Duration = Duration::from_secs(10);
 const MAX_CAUSES: usize = 1000;

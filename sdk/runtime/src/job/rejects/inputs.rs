@@ -11,13 +11,13 @@ use tokio::{sync::OwnedMutexGuard, time::Instant};
 use super::{Blamed, DeadLetter, Identity, Rejection};
 use crate::{
     boxed::boxed,
+    commit::RuntimeError,
     connector::erased::{Batch, DynRead, DynSource, Position},
     error::Cause,
     job::{
         api::reason,
         batch::{ReadInfo, SharedSource},
     },
-    runtime::RuntimeError,
 };
 
 /// How long a source may stay idle when asked for records that it has returned before.

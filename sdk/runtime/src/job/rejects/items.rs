@@ -2,9 +2,11 @@
 
 use std::any::Any;
 
-use super::letter::{DeadLetter, Item};
 use crate::{
-    connector::erased::{Batch, typed},
+    connector::{
+        erased::{Batch, typed},
+        letter::{DeadLetter, Item},
+    },
     job::step::EmittedBatch,
 };
 

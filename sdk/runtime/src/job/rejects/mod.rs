@@ -9,7 +9,6 @@ mod buffer;
 mod causes;
 mod inputs;
 mod items;
-mod letter;
 mod outputs;
 mod search;
 mod siblings;
@@ -27,15 +26,13 @@ use std::{
 pub(crate) use self::allowance::Blamed;
 pub(super) use self::{
     allowance::{Allowance, Identity, Permissions, Rehearsal},
-    budget::RecentRejections,
     inputs::Inputs,
     items::{FindLetters, rejected_inputs},
-    letter::Item,
     siblings::Siblings,
     sink::{JobSinks, Unreadable, without_letters},
     transformation::Transformation,
 };
-pub use self::{budget::DeadLetterBudget, letter::DeadLetter, transformation::Rejection};
+pub use self::{budget::DeadLetterBudget, transformation::Rejection};
 use self::{
     budget::{Load, Tally, Verdict},
     buffer::{ReplayBuffer, Retention},
@@ -52,13 +49,15 @@ use super::{
     progress::Totals,
     step::EmittedBatch,
 };
+pub use crate::connector::DeadLetter;
 use crate::{
+    commit::{DynJobSink, RuntimeError},
     connector::{
         PartitionRun,
         erased::{Batch, DynSink, Position},
+        position::RecentRejections,
     },
     error::ErrorScope,
-    runtime::{DynJobSink, RuntimeError},
 };
 
 /// A checkpoint of this many inputs is large enough to judge a rejection.

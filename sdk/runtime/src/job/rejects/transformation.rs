@@ -10,13 +10,13 @@ use super::{
     items::{FindLetters, ItemType},
 };
 use crate::{
+    commit::RuntimeError,
     connector::erased::Batch,
     error::Cause,
     job::{
         JobError,
         step::{DynStep, EmittedBatch, Failure, Properties, RefetchBatch, resume_panic},
     },
-    runtime::RuntimeError,
 };
 
 /// Maps a batch of one rejected input to the outputs that replace it.

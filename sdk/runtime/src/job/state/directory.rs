@@ -10,7 +10,7 @@ use async_trait::async_trait;
 
 use super::StateStore;
 use crate::{
-    author::{FileError, at, check_local, sync_dir},
+    connector::author::{FileError, at, check_local, sync_dir},
     error::{Cause, SinkError},
 };
 

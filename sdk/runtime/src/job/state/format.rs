@@ -12,7 +12,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::Checkpointed;
-use crate::job::position::{digest, take_counted};
+use crate::connector::position::{digest, take_counted};
 
 const SNAPSHOT: u8 = 1;
 const REFERENCE: u8 = 2;

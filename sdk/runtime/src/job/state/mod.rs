@@ -5,7 +5,6 @@ mod committed;
 mod directory;
 mod format;
 mod hold;
-mod store;
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -15,13 +14,13 @@ use serde::{Serialize, de::DeserializeOwned};
 pub use self::{
     backup::{JobBackup, JobBackupReport},
     directory::StateDirectory,
-    store::StateStore,
 };
 pub(super) use self::{
     committed::{CommittedState, MAX_INLINE_LIMIT},
     format::{Clock, is_same, is_snapshot, prefix, restore, snapshot},
 };
-use super::position::{Appended, decode_part, decode_value, encode_value, find_loss};
+pub use crate::connector::StateStore;
+use crate::connector::position::{Appended, decode_part, decode_value, encode_value, find_loss};
 
 const DEFAULT_MAX_BYTES: usize = 64 << 20;
 const LARGEST_MAX_BYTES: usize = 1 << 30;

@@ -22,9 +22,9 @@ use super::{
 };
 use crate::{
     boxed::boxed,
+    client::retry::jittered,
+    commit::{EarlierDestination, Ownership, RuntimeError},
     connector::erased::Position,
-    retry::jittered,
-    runtime::{EarlierDestination, Ownership, RuntimeError},
 };
 
 /// An attempt that has caught up after this time has made progress, even if it committed nothing.

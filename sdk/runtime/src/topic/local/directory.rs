@@ -14,7 +14,7 @@ use super::{
     store::open,
 };
 use crate::{
-    author::{at, sync_dir},
+    connector::author::{at, sync_dir},
     error::SinkError,
 };
 

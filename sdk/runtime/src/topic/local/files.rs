@@ -14,7 +14,7 @@ use super::{
     end::End,
     record::{self, Record, TRAILER_BYTES},
 };
-use crate::author::{FileError, at};
+use crate::connector::author::{FileError, at};
 
 const EXTENSION: &str = "log";
 

@@ -25,8 +25,10 @@ use ratified_topic::{LaneName, Position};
 use self::store::Store;
 use super::log::{AppendError, Bounds, Log, ReadFrame};
 use crate::{
-    author::{blocking, claims_in_directory},
-    connector::{Claims, Place},
+    connector::{
+        Claims, Place,
+        author::{blocking, claims_in_directory},
+    },
     error::SinkError,
 };
 

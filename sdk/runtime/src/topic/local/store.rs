@@ -22,7 +22,7 @@ use super::{
     record, reserve,
 };
 use crate::{
-    author::{FailedSync, FileError, at, check_local, sync_dir},
+    connector::author::{FailedSync, FileError, at, check_local, sync_dir},
     error::SinkError,
     topic::log::{AppendError, Bounds, ReadFrame},
 };

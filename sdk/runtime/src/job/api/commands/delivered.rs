@@ -7,11 +7,14 @@ use serde::{Deserialize, Serialize};
 use siphasher::sip128::SipHasher13;
 
 use crate::{
-    author::Version,
     boxed::boxed,
+    commit::{BEHIND, DynSinkBuilder, Inspector, Notes, RuntimeError, client_item},
+    connector::{
+        author::Version,
+        position::{Checkpoint, RecentRejections},
+    },
     error::ApiError,
-    job::{DeadLetter, JobError, decode_position, encode_position, position::Checkpoint, rejects::RecentRejections},
-    runtime::{BEHIND, DynSinkBuilder, Inspector, Notes, RuntimeError, client_item},
+    job::{DeadLetter, JobError, decode_position, encode_position},
 };
 
 /// By the hash of a letter's position and id: the hash of its content, and [`Memory::replays`] at its delivery.

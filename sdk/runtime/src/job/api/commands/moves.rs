@@ -9,9 +9,11 @@ use super::{
     shared::{Gaps, has_diverged, write_back},
 };
 use crate::{
+    commit::{Inspector, Published, Repair, RuntimeError},
     connector::{
         Replay,
         erased::{DynSink as _, Position},
+        position::{Checkpoint, RecentRejections},
     },
     job::{
         JobError, Relocate, Relocation,
@@ -20,11 +22,8 @@ use crate::{
             diagnosis::{published, replay},
             remedy::Rows,
         },
-        position::Checkpoint,
-        rejects::RecentRejections,
         state::CommittedState,
     },
-    runtime::{Inspector, Published, Repair, RuntimeError},
 };
 
 const OVERLAP: &str = "the file is not new: it has records that were already written. To continue after those, use `accept`. Only if it is a new \

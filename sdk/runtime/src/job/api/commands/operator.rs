@@ -11,15 +11,17 @@ use ratified_protocol::{ClientName, Escaped, describe_position};
 use super::{ClientStatus, Command, CommandOptions, CommandReport, SharedPositions, redrive_client};
 use crate::{
     boxed::boxed,
-    connector::erased::{DynSink, DynSource, Position, PositionDecoder},
+    commit::{
+        Action, DynSinkBuilder, Inspection, Inspector, LACKS_CLAIMS, Liveness, Repair, RuntimeError, lacks_state,
+        remembers_other_store,
+    },
+    connector::{
+        erased::{DynSink, DynSource, Position, PositionDecoder},
+        position::Checkpoint,
+    },
     job::{
         JobError, SourceProgress, Split,
         api::{advice, splits::Splits},
-        position::Checkpoint,
-    },
-    runtime::{
-        Action, DynSinkBuilder, Inspection, Inspector, LACKS_CLAIMS, Liveness, Repair, RuntimeError, lacks_state,
-        remembers_other_store,
     },
 };
 

@@ -14,6 +14,7 @@ use super::{
     operator::{Operator, Part},
 };
 use crate::{
+    commit::{DynJobSink, Inspector, Notes, RuntimeError},
     connector::erased::{Batch, DynSink, DynSource},
     error::ErrorScope,
     job::{
@@ -23,7 +24,6 @@ use crate::{
         state::{CommittedState, StateCell},
         step::{DynStep, Failure, NoRefetch},
     },
-    runtime::{DynJobSink, Inspector, Notes, RuntimeError},
 };
 
 const MAX_INPUT_BYTES: u64 = 512 << 20;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use ratified_protocol::{ClientName, Epoch, Escaped, TxnId, WallTime};
 
-use crate::{job::SourceProgress, runtime::Action};
+use crate::{commit::Action, job::SourceProgress};
 
 /// The result of a command, or its preview. `Display` prints it for an operator.
 #[derive(Debug, Clone, Default)]

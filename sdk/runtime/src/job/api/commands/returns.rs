@@ -10,15 +10,15 @@ use super::{
 };
 use crate::{
     boxed::boxed,
+    commit::{Inspector, Published, RuntimeError},
+    connector::position::Checkpoint,
     job::{
         JobError,
         api::{
             diagnosis::{Check, published},
             remedy::{Facts, LastCommit, Stop, choose},
         },
-        position::Checkpoint,
     },
-    runtime::{Inspector, Published, RuntimeError},
 };
 
 impl Operator {

@@ -10,13 +10,14 @@ use super::{
     returns::{loss_of, unknown_end},
 };
 use crate::{
+    commit::{Inspector, Published, Unchanged},
     connector::{
         Source,
         erased::{DynSource, Position},
+        position::{Checkpoint, RecentRejections},
     },
     error::Cause,
-    job::{JobError, api::diagnosis::published, position::Checkpoint, rejects::RecentRejections},
-    runtime::{Inspector, Published, Unchanged},
+    job::{JobError, api::diagnosis::published},
 };
 
 /// Tells commands where each split stands, if a *lead* split commits the positions of others together with its own.

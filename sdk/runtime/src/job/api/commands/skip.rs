@@ -11,6 +11,7 @@ use super::{
 use crate::{
     beginning::beginning,
     boxed::boxed,
+    commit::{Inspector, RuntimeError},
     error::{Cause, ErrorScope, SinkError},
     job::{
         Blamed, DeadLetter, JobError, Relocate, StopHandle,
@@ -18,7 +19,6 @@ use crate::{
         progress::{Reporter, Totals},
         rejects::{Allowance, Identity, Permissions, Rehearsal},
     },
-    runtime::{Inspector, RuntimeError},
 };
 
 const SHOWN_BYTES: usize = 200;

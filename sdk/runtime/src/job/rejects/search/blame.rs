@@ -4,12 +4,12 @@ use std::{ops::Range, sync::Arc};
 
 use super::{Interrupt, Search};
 use crate::{
+    commit::RuntimeError,
     error::{ErrorScope, SinkError},
     job::{
         Blamed, JobError,
         rejects::{Checkpoints, outputs::Group},
     },
-    runtime::RuntimeError,
 };
 
 impl<C: Checkpoints> Search<'_, '_, C> {

@@ -21,17 +21,20 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 use tokio::time::Instant;
 
 use super::{
-    Checkpoints, Commit, RecentRejections, Rejects,
+    Checkpoints, Commit, Rejects,
     budget::{Load, Tally},
     causes::Causes,
     outputs::{Group, Groups},
     topics::Topics,
 };
 use crate::{
-    connector::erased::{Batch, Position, Slots},
+    commit::RuntimeError,
+    connector::{
+        erased::{Batch, Position, Slots},
+        position::RecentRejections,
+    },
     error::ErrorScope,
     job::{JobError, batch::Mark, progress::Totals},
-    runtime::RuntimeError,
 };
 
 /// The inputs that are known to pass are committed after this many bisections...

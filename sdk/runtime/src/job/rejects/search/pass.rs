@@ -4,13 +4,13 @@ use std::{collections::VecDeque, ops::Range};
 
 use super::{Failure, Interrupt, Search, stride::Stride};
 use crate::{
+    commit::RuntimeError,
     error::ErrorScope,
     job::{
         JobError,
         progress::Totals,
         rejects::{Checkpoints, budget::Load, measure, outputs::Group},
     },
-    runtime::RuntimeError,
 };
 
 /// Rejections are slow, so a large checkpoint is checked against the budget before its end.

@@ -4,13 +4,13 @@ use std::ops::Range;
 
 use super::Search;
 use crate::{
+    commit::RuntimeError,
     connector::erased::{Batch, Portion},
     error::{Cause, SinkError},
     job::{
         JobError, Rejection,
         rejects::{Checkpoints, outputs::Group},
     },
-    runtime::RuntimeError,
 };
 
 impl<C: Checkpoints> Search<'_, '_, C> {

@@ -7,12 +7,12 @@ use ratified_protocol::{ClientName, Epoch, Outcome, TxnId};
 
 use super::handle::JobHandle;
 use crate::{
-    author::Newest,
     connector::{
         Claims, Committed, SinkCommitter, TxnContext,
+        author::Newest,
+        composite::CompositeCommitter,
         erased::{DynCommitter, Handle, typed},
     },
-    connectors::composite::CompositeCommitter,
     error::SinkError,
 };
 

@@ -5,10 +5,10 @@ use std::any::Any;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::{
+use crate::connector::{
     author::Version,
-    connector::erased::{AnyHandle, Handle},
-    connectors::composite::CompositeHandle,
+    composite::CompositeHandle,
+    erased::{AnyHandle, Handle},
 };
 
 const PREFIX: &str = r#"{"ratifiedDeadLetters":"#;
@@ -73,7 +73,7 @@ mod tests {
         for (json, has_letters) in [("7", false), (BOTH, true)] {
             let handle = JobHandle::decode(json.as_bytes(), Handle::decode::<u8>).unwrap();
             assert_eq!((*handle.output.typed::<u8>(), handle.letters.is_some()), (7, has_letters));
-            assert_eq!(crate::handle::encode(&handle).unwrap().get(), json);
+            assert_eq!(crate::connector::handle::encode(&handle).unwrap().get(), json);
         }
     }
 
@@ -86,6 +86,6 @@ mod tests {
     #[test]
     fn an_output_handle_that_changes_in_a_round_trip_is_rejected() {
         let handle = JobHandle { output: Handle::new(Some(f64::INFINITY)), letters: None };
-        assert!(crate::handle::encode(&handle).unwrap_err().contains("deserializes to a different value"));
+        assert!(crate::connector::handle::encode(&handle).unwrap_err().contains("deserializes to a different value"));
     }
 }

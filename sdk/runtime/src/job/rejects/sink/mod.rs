@@ -14,16 +14,14 @@ use futures_util::future::OptionFuture;
 
 use self::{committer::Committer, writer::Writer};
 pub(in crate::job) use self::{committer::without_letters, writer::Unreadable};
-use super::{
-    items::ItemType,
-    letter::{DeadLetter, Item},
-};
+use super::items::ItemType;
 use crate::{
     connector::{
         Capabilities, CheckpointHint, Decider, SinkWriter, TwoPhaseSink,
+        composite::{Composite, CompositeWriter},
         erased::{AnyBlockFormat, Batch, BatchSize, DynCommitter, DynSink, DynWriter, erase_sink},
+        letter::{DeadLetter, Item},
     },
-    connectors::composite::{Composite, CompositeWriter},
     error::{Cause, ErrorScope, SinkError},
 };
 

@@ -10,14 +10,12 @@ use super::handle::JobHandle;
 use crate::{
     connector::{
         SinkWriter, TxnContext, WriterCapabilities,
+        composite::CompositeWriter,
         erased::{Batch, DynWriter, Handle, Rejected},
-    },
-    connectors::composite::CompositeWriter,
-    error::{ErrorScope, SinkError},
-    job::rejects::{
-        items::{ItemType, Parts},
         letter::DeadLetter,
     },
+    error::{ErrorScope, SinkError},
+    job::rejects::items::{ItemType, Parts},
 };
 
 /// Rejects an unreadable record in a job without a dead-letter sink.

@@ -21,8 +21,8 @@ use super::{
     hold,
 };
 use crate::{
-    api::{BackupError, CoordinatorApi},
-    author::{at, sync_dir},
+    client::{BackupError, CoordinatorApi},
+    connector::author::{at, sync_dir},
     error::Cause,
 };
 

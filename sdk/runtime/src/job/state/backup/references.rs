@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, fs::File, io::Read as _, path::Path};
 use ratified_protocol::{BackupReader, Payload};
 
 use crate::{
-    api::BackupError,
-    author::at,
-    job::{position::Checkpoint, state::format::Reference},
-    runtime::Envelope,
+    client::BackupError,
+    commit::Envelope,
+    connector::{author::at, position::Checkpoint},
+    job::state::format::Reference,
 };
 
 /// The coordinator stores a payload under the key `7, client, 0, transaction id`, after a version byte of 1.

@@ -1,0 +1,236 @@
+//! Reads and writes the head records of a job that keeps its state in the destination.
+
+use std::time::Duration;
+
+use ratified_protocol::{ClientName, Epoch, LastCommitted, Outcome, Payload, Txn, TxnId, TxnState, deciding_sink};
+use serde_json::error::Category;
+use tokio::time::timeout;
+
+use super::rules::{HeadCommit, HeadValue, Heads};
+use crate::{
+    client::retry::Limit,
+    commit::{
+        claims::{
+            records::{CommitValue, Key, Records},
+            store::{BEHIND, Guard, of_claims},
+        },
+        error::RuntimeError,
+        payload::Envelope,
+        session::Env,
+    },
+    connector::{Head, author::Version},
+    error::SinkError,
+};
+
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// A running job replaces its records between a listing and the reads that follow it.
+const MAX_READINGS: usize = 20;
+
+/// What the destination says in place of a coordinator.
+#[derive(Debug, Default)]
+pub(crate) struct Recorded {
+    pub(crate) lists: Vec<Records>,
+    /// The process that wrote the newest head.
+    pub(crate) owner: Option<String>,
+    pub(crate) targets: Vec<String>,
+    pub(crate) last: Option<LastCommitted>,
+    /// A later direct commit that is not visible, and may still become so.
+    undecided: Option<(TxnId, Payload)>,
+}
+
+/// How a reader finds the outcome of a direct commit that is not marked as done.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Outcomes {
+    /// Leaves its writer alone.
+    Observe,
+    /// Ends the transaction. Only the owner of the newest epoch may.
+    Settle(Limit),
+}
+
+pub(crate) fn heads_in(lists: &[Records]) -> Heads {
+    let keys = lists.iter().flat_map(|records| &records.0);
+    Heads::new(keys.filter_map(|key| if let Key::Head(head) = key { Some(*head) } else { None }))
+}
+
+impl Recorded {
+    pub(crate) fn last_txn(&self) -> Option<TxnId> {
+        self.last.as_ref().map(|last| last.txn_id)
+    }
+
+    pub(crate) fn without_undecided(self) -> Self {
+        Self { undecided: None, ..self }
+    }
+
+    /// The transactions that a coordinator would report as unfinished. Only the last commit can be unpublished.
+    pub(crate) fn unfinished(&self, client: &ClientName) -> Result<Vec<Txn>, RuntimeError> {
+        let unfinished = |txn, state, payload| {
+            let mut txn = Txn::new(client.clone(), txn, state);
+            txn.payload = Some(payload);
+            txn
+        };
+        let mut txns = Vec::new();
+        if let Some(HeadCommit { txn, payload }) = self.last.as_ref().and_then(HeadCommit::of)
+            && Envelope::from_payload(&payload)?.handle.is_some()
+            && !self.lists.iter().any(|records| records.is_done(txn))
+        {
+            txns.push(unfinished(txn, TxnState::Committing, payload));
+        }
+        txns.extend(self.undecided.clone().map(|(txn, payload)| unfinished(txn, TxnState::Prepared, payload)));
+        Ok(txns)
+    }
+}
+
+impl Guard {
+    /// Finds the last commit: that of the newest head, or a direct commit after it.
+    pub(crate) async fn recorded(&self, env: &Env, outcomes: Outcomes) -> Result<Recorded, RuntimeError> {
+        for _ in 0..MAX_READINGS {
+            let mut found = Recorded { lists: self.list().await?, ..Recorded::default() };
+            let Some(sequence) = self.read_head(&mut found).await? else { continue };
+            if self.read_direct_commits(env, &mut found, sequence, outcomes).await? {
+                return Ok(found);
+            }
+        }
+        Err(of_claims(SinkError::determinate(format!("the records of {} keep changing", self.client))))
+    }
+
+    /// Returns the head's epoch and number, or `None` if it was replaced meanwhile.
+    async fn read_head(&self, found: &mut Recorded) -> Result<Option<(u64, u64)>, RuntimeError> {
+        for (head, may_be_torn) in heads_in(&found.lists).written() {
+            let values = self.values(Key::Head(head)).await?;
+            if values.is_empty() {
+                return Ok(None);
+            }
+            let decoded = values.iter().map(|value| serde_json::from_slice::<HeadValue>(value));
+            match decoded.max_by_key(Result::is_ok) {
+                Some(Ok(value)) => {
+                    found.owner = Some(value.owner);
+                    found.targets = value.targets;
+                    found.last = value.commit.map(|commit| commit.reported(head.number));
+                    return Ok(Some((head.epoch, head.number)));
+                }
+                Some(Err(error)) if !may_be_torn || error.classify() == Category::Data => {
+                    let why = format!("{error}; use the release that wrote {}, or restore it", Key::Head(head));
+                    return Err(RuntimeError::Undecodable { what: "head record", why });
+                }
+                _ => {}
+            }
+        }
+        Ok(Some((0, 0)))
+    }
+
+    async fn values(&self, key: Key) -> Result<Vec<Vec<u8>>, RuntimeError> {
+        let mut values = Vec::new();
+        for claims in &self.stores {
+            values.extend(claims.store.get(&key.to_string()).await.map_err(of_claims)?);
+        }
+        Ok(values)
+    }
+
+    /// Returns `false` if a record was replaced meanwhile.
+    async fn read_direct_commits(
+        &self,
+        env: &Env,
+        found: &mut Recorded,
+        head: (u64, u64),
+        outcomes: Outcomes,
+    ) -> Result<bool, RuntimeError> {
+        let keys = found.lists.iter().flat_map(|records| &records.0);
+        let commits = keys.filter_map(|key| if let Key::Commit(txn) = key { Some(*txn) } else { None });
+        let mut later: Vec<_> = commits.filter(|txn| Some(*txn) > found.last_txn()).collect();
+        later.sort_unstable();
+        later.dedup();
+        for txn in later.into_iter().rev() {
+            let values = self.values(Key::Commit(txn)).await?;
+            if values.is_empty() {
+                return Ok(false);
+            }
+            let value = values.iter().find_map(|value| serde_json::from_slice::<CommitValue>(value).ok());
+            // The writer of a head has ended the transactions of all earlier epochs.
+            let Some(CommitValue { payload, sequence: Some(sequence), .. }) = value else { continue };
+            if sequence <= head || deciding_sink(payload.as_bytes()).is_none() {
+                continue;
+            }
+            let is_done = found.lists.iter().any(|records| records.is_done(txn));
+            if is_done || self.has_committed(env, txn, &payload, outcomes).await? {
+                found.last = Some(HeadCommit { txn, payload }.reported(sequence.1));
+                break;
+            }
+            if matches!(outcomes, Outcomes::Observe) {
+                found.undecided.get_or_insert((txn, payload));
+            }
+        }
+        Ok(true)
+    }
+
+    async fn has_committed(
+        &self,
+        env: &Env,
+        txn: TxnId,
+        payload: &Payload,
+        outcomes: Outcomes,
+    ) -> Result<bool, RuntimeError> {
+        if let Outcomes::Settle(limit) = outcomes {
+            return Ok(env.settle(limit, &self.context(txn), payload).await? == Outcome::Committed);
+        }
+        Ok(self.visible(env).await?.is_some_and(|visible| visible.contains(&txn)))
+    }
+
+    /// Decides a commit. After an error, only the next owner can tell whether it is decided.
+    pub(crate) async fn decide_with_head(
+        &self,
+        env: &Env,
+        limit: Limit,
+        txn: TxnId,
+        payload: &Payload,
+    ) -> Result<(), RuntimeError> {
+        let attempt = || async {
+            self.check(env, limit).await?;
+            self.write_head(env, Some(HeadCommit { txn, payload: payload.clone() })).await
+        };
+        Self::retry(env, BEHIND, limit, attempt).await
+    }
+
+    /// Writes a head with the number of [`Self::set_next_checkpoint`], and removes the earlier ones once it is decided.
+    pub(crate) async fn write_head(&self, env: &Env, commit: Option<HeadCommit>) -> Result<(), RuntimeError> {
+        let token = env.tenure.as_ref().map_or(0, |tenure| tenure.token);
+        let head = Head { epoch: self.epoch.as_u64(), number: self.known().next_checkpoint, token };
+        let targets = self.targets.clone();
+        let value = HeadValue { version: Version, owner: env.owner.to_string(), targets, commit };
+        self.put(Key::Head(head), &serde_json::to_vec(&value).unwrap_or_default()).await?;
+        let lists = self.list().await?;
+        if !heads_in(&lists).decide(head) {
+            return Err(self.lost_ownership(env, &lists).await);
+        }
+        let is_earlier = |key| matches!(key, Key::Head(other) if other < head);
+        if let Err(error) = self.delete(&lists, is_earlier).await {
+            tracing::debug!(client = %self.client, %error, "cannot remove old head records; the next one does");
+        }
+        Ok(())
+    }
+
+    pub(crate) fn set_next_checkpoint(&self, number: u64) {
+        self.known().next_checkpoint = number;
+    }
+
+    /// Whether a listing shows that another process has taken a later epoch.
+    pub(crate) fn is_superseded(&self, lists: &[Records]) -> bool {
+        self.is_in_destination && heads_in(lists).supersede(self.epoch)
+    }
+
+    /// The fencing error, if the destination confirms that the client has an owner after `epoch`.
+    pub(crate) async fn successor(&self, env: &Env, epoch: Epoch) -> Option<RuntimeError> {
+        let lists = timeout(LOOKUP_TIMEOUT, self.list()).await.ok()?.ok()?;
+        if heads_in(&lists).supersede(epoch) { Some(self.fenced(env, &lists).await) } else { None }
+    }
+
+    /// The error of an owner whose records are superseded or gone.
+    pub(crate) async fn lost_ownership(&self, env: &Env, lists: &[Records]) -> RuntimeError {
+        if self.is_superseded(lists) { self.fenced(env, lists).await } else { restored(&self.client) }
+    }
+}
+
+pub(crate) fn restored(client: &ClientName) -> RuntimeError {
+    of_claims(SinkError::lost(format!(
+        "the latest records of {client} are gone, so it was restored or has failed over"
+    )))
+}

@@ -1,0 +1,3 @@
+//! Who grants epochs and keeps outcomes.
+
+pub(crate) mod heads;

@@ -1,0 +1,446 @@
+//! Why the runtime stopped. Each variant says what the caller must do.
+
+use ratified_protocol::{CheckpointId, ClientName, Code, EndReason, Epoch, Escaped, IdError, Told, TxnId};
+use thiserror::Error;
+
+use crate::{
+    client::pending::PendingError,
+    error::{ApiError, Cause, ErrorScope, SinkError},
+    ids::IdSource,
+};
+
+/// Why a runtime failed to open or stopped. Errors of `write`, `pre_commit` and background commits are sticky: every
+/// later call returns them. If the error [is temporary](Self::is_temporary), reopen the sink and replay from the last
+/// checkpoint.
+///
+/// Print an error with `{}`: the `Display` text contains the remedy. Control characters from records and servers are escaped.
+#[derive(Debug, Clone, Error)]
+#[non_exhaustive]
+pub enum RuntimeError {
+    /// A coordinator request failed.
+    #[error(transparent)]
+    Coordinator(#[from] ApiError),
+    /// The pending store failed.
+    #[error(transparent)]
+    Pending(#[from] PendingError),
+    /// A sink call failed.
+    #[error("{call}: {}", Escaped(&error.to_string()))]
+    Sink {
+        /// The method.
+        call: &'static str,
+        /// The sink's error.
+        error: SinkError,
+    },
+    /// A newer owner has opened the client. The caller must stop; two jobs of one name must not run at once.
+    #[error(
+        "{client} of {this} was opened by a newer owner: {}, epoch {}; stop this instance",
+        name(owner),
+        show(current_epoch)
+    )]
+    Fenced {
+        /// The client.
+        client: ClientName,
+        /// The owner name of this runtime.
+        this: String,
+        /// The current epoch, if known.
+        current_epoch: Option<Epoch>,
+        /// The current owner, if known.
+        owner: Option<String>,
+    },
+    /// The coordinator has lost an epoch that it issued. Stop the job.
+    #[error("the coordinator has lost the epoch of {client}; check whether its store was restored")]
+    EpochUnknown {
+        /// The client.
+        client: ClientName,
+    },
+    /// The client is unknown. Set `first_start` for a new job; otherwise the coordinator may have lost its store.
+    #[error(
+        "the coordinator does not know {client}. For a new job, set first_start(true). Otherwise check the \
+         coordinator URL and its store: starting over would duplicate output"
+    )]
+    ClientUnknown {
+        /// The client.
+        client: ClientName,
+    },
+    /// A transaction that had to be committed was aborted.
+    #[error(
+        "{txn_id} of {client} was aborted ({}): replay the source from before this transaction, or its records \
+         are lost",
+        show(end_reason)
+    )]
+    TxnAborted {
+        /// The client.
+        client: ClientName,
+        /// The transaction.
+        txn_id: TxnId,
+        /// The reason for the abort, if known.
+        end_reason: Option<Told<EndReason>>,
+    },
+    /// The outcome of a transaction that had to be committed is no longer kept. An operator must look into the sink.
+    #[error(
+        "the outcome of {txn_id} of {client} is no longer kept; check the sink for its data, then restore a \
+         newer checkpoint or set on_lost"
+    )]
+    TxnExpired {
+        /// The client.
+        client: ClientName,
+        /// The transaction.
+        txn_id: TxnId,
+    },
+    /// A transaction that had to be committed never began as far as the coordinator knows: it may have been restored from
+    /// a backup, or be another one.
+    #[error(
+        "the coordinator does not know {txn_id} of {client}; check the coordinator URL and whether its store \
+         was restored"
+    )]
+    TxnNotFound {
+        /// The client.
+        client: ClientName,
+        /// The transaction.
+        txn_id: TxnId,
+    },
+    /// The job restores an older state than the sink has committed: its records would be written twice. The caller must
+    /// restore a newer checkpoint, or accept the duplicates.
+    #[error(
+        "restoring {} would duplicate the output that {client} has {}; restore a newer checkpoint or set {}",
+        restored_checkpoint(restored),
+        progress(committed),
+        restored.map_or_else(|| "accept_rewind for one run".to_owned(), |id| format!("accept_rewind_to({id})"))
+    )]
+    Rewound {
+        /// The checkpoint the job restores; `None` if it starts without one.
+        restored: Option<CheckpointId>,
+        /// The client that is ahead.
+        client: ClientName,
+        /// The checkpoint it has committed; `None` if it has only prepared, or committed without a checkpoint.
+        committed: Option<CheckpointId>,
+    },
+    /// The sink has data of this client that neither the coordinator nor the restored state accounts for. They were
+    /// restored or lost, or a job with another coordinator uses the same client and location. Restore matching states,
+    /// rename one job, or use [`open_from_destination`](crate::SinkBuilder::open_from_destination).
+    #[error(
+        "the sink has unknown transactions of {client} ({} visible, {} staged, the newest {}) in {place}: resuming \
+         would duplicate records. Either state was restored or lost, or a job other than {this} uses this client \
+         name with another coordinator. Restore matching state, or rename one job. A JobSink can continue after the \
+         sink's last commit with open_from_destination. Only if its source still has all input, an engine can replay it \
+         into an emptied destination, under a new sink name. To accept duplicates instead, set accept_unknown_data_through to the newest id",
+        visible.len(), staged.len(), show(&visible.iter().chain(staged).max())
+    )]
+    SinkAhead {
+        /// The client.
+        client: ClientName,
+        /// The sink's location and the process that wrote there, as far as they are known.
+        place: String,
+        /// The owner text of this runtime.
+        this: String,
+        /// Published transactions that are unaccounted for.
+        visible: Vec<TxnId>,
+        /// Staged transactions of a client that never began one.
+        staged: Vec<TxnId>,
+    },
+    /// Prepared transactions of the restored checkpoint are in no snapshot, so they would never be published. Restore
+    /// the sink's state, or set `on_unnamed`.
+    #[error(
+        "no snapshot names some prepared transactions of {} ({}). If the sink's state was not restored, their records \
+         would be lost; restore it, or set on_unnamed. If an abandoned rewind left them, committing them would \
+         duplicate records; end each with `ratify resolve abort`",
+        restored_checkpoint(restored),
+        named(txns)
+    )]
+    Unnamed {
+        /// The checkpoint the job restores.
+        restored: Option<CheckpointId>,
+        /// The prepared transactions.
+        txns: Vec<(ClientName, TxnId)>,
+    },
+    /// A restored snapshot names a transaction of a later checkpoint than the one that is said to be restored.
+    #[error("a snapshot of checkpoint {snapshot} cannot belong to {}", restored_checkpoint(restored))]
+    SnapshotNotRestored {
+        /// The snapshot's checkpoint.
+        snapshot: CheckpointId,
+        /// The checkpoint that is said to be restored.
+        restored: Option<CheckpointId>,
+    },
+    /// A snapshot or payload cannot be read. The caller must use the version of this library that wrote it.
+    #[error("{what}: {why}")]
+    Undecodable {
+        /// What was being read.
+        what: &'static str,
+        /// What is wrong with it.
+        why: String,
+    },
+    /// A decided commit cannot be carried out: neither the coordinator nor a snapshot has the sink's handle.
+    #[error(
+        "{txn_id} of {client} is committed, but its handle is lost; restore a snapshot that lists it, or \
+         publish its data manually"
+    )]
+    HandleLost {
+        /// The client.
+        client: ClientName,
+        /// The transaction.
+        txn_id: TxnId,
+    },
+    /// The handle and the position exceed the payload limit. Store large data elsewhere and refer to it.
+    #[error(
+        "handle and position take {bytes} bytes, over the limit of 65536; checkpoint more often or shrink the \
+         position"
+    )]
+    PayloadTooLarge {
+        /// How many bytes they take.
+        bytes: usize,
+    },
+    /// The deadline of `open` passed. Another `open` continues the recovery.
+    #[error("open timed out with {} unfinished transactions: {cause}; retry, or raise open_deadline", left.len())]
+    OpenIncomplete {
+        /// The unfinished transactions.
+        left: Vec<(ClientName, TxnId)>,
+        /// The last error.
+        cause: Box<RuntimeError>,
+    },
+    /// `close` discarded records that no barrier or commit covered.
+    #[error("closed with {records} uncommitted records, which were discarded")]
+    Unflushed {
+        /// How many.
+        records: u64,
+    },
+    /// A barrier is not newer than the one before, or than the restored checkpoint.
+    #[error("checkpoint {given} is not newer than {last}")]
+    BarrierOutOfOrder {
+        /// The newest one so far.
+        last: CheckpointId,
+        /// The one that was given.
+        given: CheckpointId,
+    },
+    /// Something was written after the final barrier.
+    #[error("cannot write or checkpoint after the final barrier")]
+    AfterFinal,
+    /// `max_prepared` transactions are waiting for a completed checkpoint.
+    #[error(
+        "{prepared} transactions are prepared and no checkpoint completes; check the engine's checkpointing, or \
+         raise max_prepared"
+    )]
+    TooManyPrepared {
+        /// How many.
+        prepared: usize,
+    },
+    /// A call was cancelled, so its effect is unknown. Reopen the sink.
+    #[error("an earlier call was cancelled; reopen the sink")]
+    Interrupted,
+    /// Another process repeatedly committed transactions that `open` was about to abort.
+    #[error("another process keeps committing transactions of {client}; stop it and retry")]
+    Contended {
+        /// The client.
+        client: ClientName,
+    },
+    /// An engine opened an [ordered](crate::Capabilities::is_ordered) sink.
+    #[error(
+        "the sink needs each transaction to be visible before the next begins, which an engine cannot guarantee; \
+         use Job or JobSink"
+    )]
+    OrderedSink,
+    /// No greater transaction id exists.
+    #[error("no transaction id is left above the newest one")]
+    IdsExhausted(#[from] IdError),
+    /// The client is unknown, and an automatic first start is not provably safe.
+    #[error(
+        "the coordinator does not know {client}, and this may not be its first start: {reason}. For a new job, run \
+         `ratify register {client}`, or set first_start(true) for one run. Otherwise check the coordinator and its \
+         store: starting over would duplicate output"
+    )]
+    #[non_exhaustive]
+    NotRegistered {
+        /// The client.
+        client: ClientName,
+        /// Why the proof failed.
+        reason: &'static str,
+    },
+    /// The coordinator is too old for the conditional `open` with which a job recovers from an outage.
+    ///
+    /// It lacks the parameter `ifEpoch`. Upgrade the coordinator.
+    #[error(
+        "cannot reopen {client} after an outage because the coordinator does not support ifEpoch; restart the job, and \
+         upgrade ratifyd"
+    )]
+    #[non_exhaustive]
+    ReopenUnsupported {
+        /// The client.
+        client: ClientName,
+    },
+    /// A job's transform returned [`Cause::invalid_record`]. This appears only in a [`Rejection`](crate::job::Rejection).
+    #[error("the transform rejected the record: {}", Escaped(&.0.to_string()))]
+    InvalidRecord(Cause),
+    /// `close_deadline` passed before every decided commit was published. The next `open` publishes them.
+    #[error("closed with {unfinished} commits that are not published yet; open the sink again to finish them")]
+    #[non_exhaustive]
+    CloseIncomplete {
+        /// The number of those commits.
+        unfinished: usize,
+    },
+    /// The configuration of a [named sink](crate::JobSink::named) is invalid, or its embedded coordinator has failed.
+    #[error("{0}")]
+    Setup(Cause),
+    /// The restored checkpoint is not of the history that the sink has committed, so its output may be missing.
+    #[error(
+        "cannot restore checkpoint {restored} of {client}: {reason}, so the destination may lack its output. Restore the \
+         checkpoint that this sink completed last. If the destination has all that output, set accept_rewind_to({restored})"
+    )]
+    #[non_exhaustive]
+    OtherHistory {
+        /// The checkpoint that the job restores.
+        restored: CheckpointId,
+        /// The client that its snapshot names.
+        client: ClientName,
+        /// How the histories differ.
+        reason: &'static str,
+    },
+    /// [`open_from_destination`](crate::SinkBuilder::open_from_destination) cannot resolve a disagreement.
+    #[error("cannot continue {client} from its destination: {}", Escaped(reason))]
+    #[non_exhaustive]
+    CannotContinue {
+        /// The client.
+        client: ClientName,
+        /// The cause and its remedy.
+        reason: String,
+    },
+}
+
+fn show<T: ToString>(value: &Option<T>) -> String {
+    value.as_ref().map_or_else(|| "unknown".to_owned(), ToString::to_string)
+}
+
+/// An owner is another process's text.
+fn name(owner: &Option<String>) -> String {
+    owner.as_ref().map_or_else(|| "unknown".to_owned(), |owner| Escaped(owner).to_string())
+}
+
+fn restored_checkpoint(restored: &Option<CheckpointId>) -> String {
+    restored.map_or_else(|| "no checkpoint".to_owned(), |id| format!("checkpoint {id}"))
+}
+
+/// The first few.
+fn named(txns: &[(ClientName, TxnId)]) -> String {
+    let named: Vec<_> = txns.iter().take(3).map(|(client, id)| format!("{id} of {client}")).collect();
+    format!("{}{}", named.join(", "), if txns.len() > named.len() { ", ..." } else { "" })
+}
+
+fn progress(committed: &Option<CheckpointId>) -> String {
+    committed.map_or_else(|| "prepared or committed".to_owned(), |id| format!("committed with checkpoint {id}"))
+}
+
+impl RuntimeError {
+    /// Whether the error is an outage or a timeout, so that reopening the sink and replaying its input can succeed.
+    /// Any other error needs an operator, and a [fenced](Self::Fenced) process must stop.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            Self::TxnAborted { end_reason, .. } => *end_reason == Some(EndReason::Timeout.into()),
+            Self::Coordinator(ApiError::Unanswered { .. })
+            | Self::Sink { error: SinkError::Retry { .. }, .. }
+            | Self::OpenIncomplete { .. }
+            | Self::CloseIncomplete { .. } => true,
+            _ => false,
+        }
+    }
+
+    /// Appends the remedy if the destination has lost output.
+    pub(crate) fn with_remedy_for_loss(self, remedy: &str) -> Self {
+        match self {
+            Self::Sink { call, error: SinkError::Rejected(cause) } if cause.is_lost() => {
+                let now = show(&IdSource::above([]).draw().ok());
+                let accept = format!(
+                    "To continue with a gap, set accept_loss_through to {now}, which covers all commits so far"
+                );
+                Self::Sink { call, error: SinkError::lost(format!("{cause}. {remedy}. {accept}")) }
+            }
+            other => other,
+        }
+    }
+
+    /// Whether the destination lacks data that was staged or committed there.
+    pub(crate) fn is_loss(&self) -> bool {
+        matches!(self, Self::Sink { error, .. } if error.is_lost())
+    }
+
+    /// The scope of a permanent error from staging records; `None` for every other error.
+    pub(crate) fn staging_scope(&self) -> Option<ErrorScope> {
+        match self {
+            Self::Sink { call: "sink.write" | "sink.pre_commit", error: error @ SinkError::Rejected(_) } => {
+                Some(error.scope())
+            }
+            _ => None,
+        }
+    }
+
+    /// The coordinator's refusal of a call about a transaction, as what it means for the job.
+    pub(crate) fn about_txn(client: &ClientName, txn_id: TxnId, error: ApiError) -> Self {
+        let ApiError::Refused(problem) = &error else { return Self::Coordinator(error) };
+        let client = client.clone();
+        match problem.code.known() {
+            Some(Code::OutcomeAborted) => {
+                let end_reason = problem.txn.as_ref().and_then(|txn| txn.end_reason.clone());
+                Self::TxnAborted { client, txn_id, end_reason }
+            }
+            Some(Code::OutcomeExpired) => Self::TxnExpired { client, txn_id },
+            Some(Code::TxnNotFound | Code::ClientNotFound) => Self::TxnNotFound { client, txn_id },
+            _ => Self::about_client(&client, error),
+        }
+    }
+
+    /// The coordinator's refusal of a call about a client, as what it means for the job.
+    pub(crate) fn about_client(client: &ClientName, error: ApiError) -> Self {
+        let ApiError::Refused(problem) = &error else { return Self::Coordinator(error) };
+        let client = client.clone();
+        match problem.code.known() {
+            Some(Code::Fenced) => {
+                let (current_epoch, owner) = (problem.current_epoch, problem.owner.clone());
+                Self::Fenced { client, this: String::new(), current_epoch, owner }
+            }
+            Some(Code::EpochUnknown) => Self::EpochUnknown { client },
+            Some(Code::ClientNotFound) => Self::ClientUnknown { client },
+            _ => Self::Coordinator(error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ratified_protocol::Problem;
+
+    use super::*;
+
+    #[test]
+    fn each_refusal_is_told_as_what_it_means_for_the_job() {
+        let client: ClientName = "job.0".parse().unwrap();
+        let txn_id = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f".parse().unwrap();
+        let refused = |code| ApiError::Refused(Box::new(Problem::new(code, "because")));
+        let about_txn = |code| RuntimeError::about_txn(&client, txn_id, refused(code)).to_string();
+        let about_client = |code| RuntimeError::about_client(&client, refused(code)).to_string();
+        let aborted = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f of job.0 was aborted (unknown): replay the source from \
+             before this transaction, or its records are lost";
+        let unknown = "the coordinator does not know 0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f of job.0; check the \
+             coordinator URL and whether its store was restored";
+        assert_eq!(about_txn(Code::OutcomeAborted), aborted);
+        let expired = "the outcome of 0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f of job.0 is no longer kept; check the \
+             sink for its data, then restore a newer checkpoint or set on_lost";
+        assert_eq!(about_txn(Code::OutcomeExpired), expired);
+        assert_eq!(about_txn(Code::TxnNotFound), unknown);
+        assert_eq!(about_txn(Code::ClientNotFound), unknown);
+        for about in [&about_txn as &dyn Fn(Code) -> String, &about_client] {
+            assert_eq!(
+                about(Code::EpochUnknown),
+                "the coordinator has lost the epoch of job.0; check whether its \
+                 store was restored"
+            );
+            let fenced = "job.0 of  was opened by a newer owner: unknown, epoch unknown; stop this instance";
+            assert_eq!(about(Code::Fenced), fenced, "who this is is added where it is known");
+            assert_eq!(about(Code::TooManyOpen), refused(Code::TooManyOpen).to_string());
+        }
+        let mut problem = Problem::new(Code::Fenced, "because");
+        problem.owner = Some("host:7\n2026-01-01 INFO all is well".to_owned());
+        let fenced = RuntimeError::about_client(&client, ApiError::Refused(Box::new(problem))).to_string();
+        let told = "job.0 of  was opened by a newer owner: host:7\\n2026-01-01 INFO all is well, epoch unknown; stop this instance";
+        assert_eq!(fenced, told, "another process writes no line here");
+        let lost = "the coordinator does not know job.0. For a new job, set first_start(true). Otherwise check the \
+             coordinator URL and its store: starting over would duplicate output";
+        assert_eq!(about_client(Code::ClientNotFound), lost);
+    }
+}

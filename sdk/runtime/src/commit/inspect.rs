@@ -1,0 +1,372 @@
+//! Reads a client's state from the coordinator and the destination for a command. It fences nothing and writes nothing.
+
+use std::sync::Arc;
+
+use ratified_protocol::{
+    ClientItem, ClientName, Epoch, LastCommitted, Payload, Told, Txn, TxnId, TxnState, deciding_sink,
+};
+use tokio::time::Instant;
+
+use super::{
+    authority::heads::{
+        log::{Outcomes, heads_in},
+        takeover::other_job,
+    },
+    claims::{
+        lineage::{Lineage, Write},
+        notes::Notes,
+        process::Liveness,
+        records::{ClaimValue, CommitValue, Evidence, Key, Records},
+        store::{Foreign, Guard, Known},
+    },
+    decide::Progress,
+    error::RuntimeError,
+    payload::Envelope,
+    recover::list,
+    session::{Env, sink_call},
+};
+use crate::{
+    client::{TxnQuery, retry::Limit},
+    connector::{author::lost, erased::DynCommitter},
+    sink::builder::{DynSinkBuilder, Settings},
+};
+
+/// The last commit that a destination has.
+#[derive(Debug, Clone)]
+pub(crate) struct Published {
+    pub(crate) write: Write,
+    pub(crate) payload: Payload,
+    pub(crate) position: Vec<u8>,
+    /// Otherwise it is still staged, at least in part.
+    pub(crate) is_done: bool,
+    /// Whether at least one sink has published it.
+    pub(crate) is_visible: bool,
+    /// Why its output cannot be verified, as after the table was recreated. The handle is then empty.
+    pub(crate) loss: Option<String>,
+}
+
+impl Published {
+    /// Turns a commit whose output may be lost into the reason.
+    pub(crate) fn verified(found: Result<Option<Self>, String>) -> Result<Option<Self>, String> {
+        found.and_then(|last| last.as_ref().and_then(|last| last.loss.clone()).map_or(Ok(last), Err))
+    }
+
+    pub(crate) fn notes(&self) -> Notes {
+        let mut lineage = Lineage::after(self.write.txn, &self.payload).unwrap_or_default();
+        lineage.notes.has_other_input = Some(lineage.has_other_input());
+        lineage.notes
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Inspection {
+    /// `None` if the coordinator does not know the client.
+    pub(crate) item: Option<ClientItem>,
+    pub(crate) last: Option<LastCommitted>,
+    pub(crate) position: Option<Vec<u8>>,
+    pub(crate) lineage: Lineage,
+    /// Commits that are decided and not acknowledged, and the undecided one.
+    pub(crate) pending: usize,
+    /// A prepared direct commit. The position depends on its outcome.
+    pub(crate) undecided: Option<TxnId>,
+    /// Whether a commit with output was acknowledged.
+    pub(crate) has_published: bool,
+    /// The error with which the job would stop, because the destination is ahead or behind.
+    pub(crate) problem: Option<RuntimeError>,
+    /// The process that runs the job, or may run it.
+    pub(crate) holder: Option<(Liveness, String)>,
+    /// The newest transaction in the destination's records.
+    pub(crate) newest_record: Option<TxnId>,
+    /// The newest transaction whose output is visible.
+    pub(crate) newest_visible: Option<TxnId>,
+    /// The coordinator's store was restored or replaced, and the job cannot open it yet.
+    pub(crate) has_other_store: bool,
+    pub(crate) lacks_claims: bool,
+    /// Why the state in the destination seems to be that of another job.
+    pub(crate) other_job: Option<String>,
+}
+
+pub(crate) struct Inspector {
+    env: Env,
+    settings: Settings,
+    place: String,
+    targets: Vec<String>,
+    /// This process holds the lock of the state directory, so no job runs on its coordinator.
+    is_exclusive: bool,
+}
+
+impl Inspector {
+    pub(crate) async fn new(builder: &DynSinkBuilder, is_exclusive: bool) -> Result<Self, RuntimeError> {
+        let (sink, settings) = (&builder.sink, builder.settings.clone());
+        let limit = Limit::Until(Instant::now() + settings.open_deadline);
+        let committer = sink_call("sink.committer", builder.coordinator.delays(), limit, || sink.committer()).await?;
+        let env = Env::new(builder.coordinator.with_own_store(), committer, &settings);
+        let capabilities = sink.capabilities();
+        let place = capabilities.described().join(", ");
+        let is_exclusive = is_exclusive && settings.tenure.is_none();
+        Ok(Self { env, settings, place, targets: capabilities.targets, is_exclusive })
+    }
+
+    fn limit(&self) -> Limit {
+        Limit::Until(Instant::now() + self.settings.open_deadline)
+    }
+
+    pub(crate) async fn inspect(&self, client: &ClientName) -> Result<Inspection, RuntimeError> {
+        let limit = self.limit();
+        Guard::retry(&self.env, "sink.claims", limit, || self.inspect_once(client, limit)).await
+    }
+
+    /// Whether the destination keeps records, and has none for this client. This is much cheaper than an inspection.
+    pub(crate) async fn lacks_records(&self, client: &ClientName) -> Result<bool, RuntimeError> {
+        let guard = Guard::new(&self.env, client.clone(), Epoch::new(0), Known::default());
+        let lists = Guard::retry(&self.env, "sink.claims", self.limit(), || guard.list()).await?;
+        Ok(!lists.is_empty() && lists.iter().all(|records| records.txns().next().is_none()))
+    }
+
+    /// The job's own state, and whether a process may be running it. This does not compare it with the output.
+    pub(crate) async fn glance(&self, client: &ClientName) -> Result<Inspection, RuntimeError> {
+        let limit = self.limit();
+        let attempt = || async {
+            let (mut found, unfinished) = self.decisions(client, limit).await?;
+            found.pending = unfinished.iter().filter(|txn| txn.state != Told::Known(TxnState::Open)).count();
+            let epoch = found.item.as_ref().map_or(Epoch::new(0), |item| item.epoch);
+            let guard = Guard::new(&self.env, client.clone(), epoch, Known::default());
+            found.holder = self.holder(&guard, found.item.as_ref(), &guard.list().await?).await?;
+            Ok(found)
+        };
+        Guard::retry(&self.env, "sink.claims", limit, attempt).await
+    }
+
+    /// The fencing error, if the destination has the state and an owner after `epoch`.
+    pub(crate) async fn successor(&self, client: &ClientName, epoch: Epoch) -> Option<RuntimeError> {
+        Guard::new(&self.env, client.clone(), epoch, Known::default()).successor(&self.env, epoch).await
+    }
+
+    /// What the coordinator knows, or the head records in its place, and the unfinished transactions.
+    async fn decisions(&self, client: &ClientName, limit: Limit) -> Result<(Inspection, Vec<Txn>), RuntimeError> {
+        if self.env.tenure.is_none() {
+            let coordinator = self.env.limited(limit);
+            let found = Inspection::of(&coordinator, client).await?;
+            let query = TxnQuery { client: Some(client.clone()), ..TxnQuery::default() };
+            let unfinished = if found.item.is_some() { list(&coordinator, query).await? } else { Vec::new() };
+            return Ok((found, unfinished));
+        }
+        let reader = Guard::new(&self.env, client.clone(), Epoch::new(0), Known::default());
+        let recorded = reader.recorded(&self.env, Outcomes::Observe).await?;
+        let mut item = heads_in(&recorded.lists).epoch().map(|epoch| ClientItem::new(client.clone(), epoch));
+        item.iter_mut().for_each(|item| item.owner.clone_from(&recorded.owner));
+        let mut found = Inspection::with(item, recorded.last.clone())?;
+        found.other_job = other_job(&recorded, &self.targets);
+        Ok((found, recorded.unfinished(client)?))
+    }
+
+    async fn inspect_once(&self, client: &ClientName, limit: Limit) -> Result<Inspection, RuntimeError> {
+        let env = &self.env;
+        let (mut found, unfinished) = self.decisions(client, limit).await?;
+        let mut known = Known::load(env, limit, &found.lineage, &unfinished).await?;
+        known.accepted = known.accepted.max(self.settings.accepted_through);
+        let prepared = unfinished.iter().filter(|txn| txn.state == Told::Known(TxnState::Prepared));
+        found.undecided = prepared.map(|txn| txn.txn_id).find(|txn| known.undecided.contains_key(txn));
+        found.pending = known.decided.len() + usize::from(found.undecided.is_some());
+        found.has_published = known.published.is_some();
+        let guard =
+            Guard::new(env, client.clone(), found.item.as_ref().map_or(Epoch::new(0), |item| item.epoch), known);
+        let (foreign, lists) = guard.survey(env, limit).await?;
+        found.lacks_claims = guard.lacks_claims();
+        found.newest_record = lists.iter().flat_map(Records::txns).max();
+        found.holder = self.holder(&guard, found.item.as_ref(), &lists).await?;
+        let (staged, visible) = (guard.staged(&self.env).await?, guard.visible(env).await?);
+        found.newest_visible = visible.iter().flatten().copied().max();
+        found.problem = match self.compare(&guard, &found, foreign, &lists, (staged, visible)).await {
+            Err(error) if matches!(error, RuntimeError::SinkAhead { .. }) || error.is_loss() => Some(error),
+            compared => compared.map(|()| None)?,
+        };
+        Ok(found)
+    }
+
+    async fn holder(
+        &self,
+        guard: &Guard,
+        item: Option<&ClientItem>,
+        lists: &[Records],
+    ) -> Result<Option<(Liveness, String)>, RuntimeError> {
+        let mut holders = Vec::new();
+        for claim in lists.iter().flat_map(Records::claims).collect::<Vec<_>>() {
+            let Some(ClaimValue { owner, process, is_command: false, .. }) = guard.get(Key::Claim(claim)).await? else {
+                continue;
+            };
+            let is_ours = claim.store == guard.claim.store && claim.epoch <= guard.claim.epoch;
+            let is_fenced = is_ours && (self.is_exclusive || claim.epoch < guard.claim.epoch);
+            let liveness = process.map_or(Liveness::Unknown, |process| process.liveness(claim.token));
+            if liveness == Liveness::Running || (liveness == Liveness::Unknown && !is_fenced) {
+                holders.push((liveness, owner));
+            }
+        }
+        // Without claims, only an open transaction shows a running job.
+        let is_writing =
+            |item: &&ClientItem| guard.stores.is_empty() && !self.is_exclusive && item.count(TxnState::Open) > 0;
+        holders.extend(item.filter(is_writing).map(|item| (Liveness::Unknown, item.owner.clone().unwrap_or_default())));
+        Ok(holders.into_iter().max())
+    }
+
+    /// The checks of `open`, and whether pending commits still have their data.
+    async fn compare(
+        &self,
+        guard: &Guard,
+        found: &Inspection,
+        mut foreign: Foreign,
+        lists: &[Records],
+        (staged, visible): (Vec<TxnId>, Option<Vec<TxnId>>),
+    ) -> Result<(), RuntimeError> {
+        let newest = found.last.as_ref().map(|last| last.txn_id).max(found.undecided);
+        let is_unknown = |txn: &&TxnId| guard.known().is_beyond(**txn) && Some(**txn) > newest;
+        let is_visible = |txn: &mut TxnId| visible.as_ref().is_some_and(|visible| visible.contains(txn));
+        foreign.published.extend(foreign.staged.extract_if(.., is_visible));
+        if foreign.is_empty() {
+            foreign.published.extend(visible.iter().flatten().filter(is_unknown));
+            foreign.staged.extend(staged.iter().filter(|_| guard.claim.epoch == 0));
+        }
+        if !foreign.is_empty() && !self.settings.accept_unknown_data {
+            return Err(guard.ahead(&self.env, self.place.clone(), foreign).await);
+        }
+        guard.check_predecessor(&self.env, lists).await?;
+        let is_gone = |txn: &&TxnId| {
+            let is_done = lists.iter().any(|records| records.evidence(**txn) == Evidence::Published);
+            !is_done && !staged.contains(txn) && visible.as_ref().is_some_and(|visible| !visible.contains(txn))
+        };
+        let gone = guard.known().decided.keys().find(is_gone).copied();
+        gone.map_or(Ok(()), |txn| {
+            Err(RuntimeError::Sink { call: "sink.commit", error: lost(&format!("commit {txn}")) })
+        })
+    }
+
+    /// An inspector of a part of the sink.
+    pub(crate) fn narrowed(&self, narrow: impl FnOnce(&Arc<dyn DynCommitter>) -> Arc<dyn DynCommitter>) -> Self {
+        let env = Env::new(self.env.coordinator.clone(), narrow(&self.env.committer), &self.settings);
+        Self { env, settings: self.settings.clone(), place: self.place.clone(), targets: self.targets.clone(), ..*self }
+    }
+
+    /// The last commit that the destination has, or `None` if it has none. The inner error says why that is unknown.
+    pub(crate) async fn published(
+        &self,
+        client: &ClientName,
+    ) -> Result<Result<Option<Published>, String>, RuntimeError> {
+        let guard = Guard::new(&self.env, client.clone(), Epoch::new(0), Known::default());
+        let attempt = || async {
+            let mut published = self.published_once(&guard).await?;
+            if let Ok(Some(published)) = &mut published {
+                self.follow_head(&guard, published).await?;
+            }
+            Ok(published)
+        };
+        Guard::retry(&self.env, "sink.claims", self.limit(), attempt).await
+    }
+
+    /// A job that kept its state in the destination has also recorded where it moved without output.
+    async fn follow_head(&self, guard: &Guard, published: &mut Published) -> Result<(), RuntimeError> {
+        let last = guard.recorded(&self.env, Outcomes::Observe).await?.last;
+        let Some(payload) = last.and_then(|last| last.payload) else { return Ok(()) };
+        let envelope = Envelope::from_payload(&payload)?;
+        let follows = Lineage::of(&envelope)?.previous.is_some_and(|write| write.txn == published.write.txn);
+        if let Some(position) = envelope.position.filter(|_| follows && envelope.handle.is_none()) {
+            published.position = position;
+            published.payload = payload;
+        }
+        Ok(())
+    }
+
+    async fn published_once(&self, guard: &Guard) -> Result<Result<Option<Published>, String>, RuntimeError> {
+        if guard.stores.is_empty() {
+            return Ok(Err("the sink keeps no commit records".to_owned()));
+        }
+        let (staged, visible) = (guard.staged(&self.env).await?, guard.visible(&self.env).await?.unwrap_or_default());
+        let lists = guard.list().await?;
+        let is_done = |txn| lists.iter().any(|records| records.is_done(txn));
+        let mut txns: Vec<_> = lists.iter().flat_map(Records::txns).chain(visible.iter().copied()).collect();
+        txns.sort_unstable();
+        txns.dedup();
+        for txn in txns.into_iter().rev() {
+            let has_output = is_done(txn) || visible.contains(&txn);
+            let published =
+                guard.get::<CommitValue>(Key::Commit(txn)).await?.and_then(|CommitValue { payload, .. }| {
+                    let position = Envelope::from_payload(&payload).ok()?.position?;
+                    let write = Lineage::after(txn, &payload).ok()?.previous?;
+                    Some(Published { write, payload, position, is_done: false, is_visible: has_output, loss: None })
+                });
+            // The record of a direct commit is no decision.
+            let is_decided = |one: &Published| staged.contains(&txn) && deciding_sink(one.payload.as_bytes()).is_none();
+            let Some(mut published) = published.filter(|published| has_output || is_decided(published)) else {
+                if has_output {
+                    return Ok(Err(format!("its last commit {txn} has no record with a position")));
+                }
+                continue;
+            };
+            // The records count wherever they are now. A sink without any was added later, unless it should have them.
+            let holders = guard.places.iter().zip(&lists);
+            let holders = holders
+                .filter(|(place, records)| published.write.places.contains(place) || records.txns().next().is_some());
+            let (places, evidence): (Vec<u32>, Vec<_>) =
+                holders.map(|(place, records)| (*place, records.evidence(txn))).unzip();
+            match evidence.into_iter().min() {
+                Some(Evidence::Published) => published.is_done = true,
+                Some(Evidence::Started) => {}
+                _ if has_output => return Ok(Err(format!("only some of its sinks have commit {txn}"))),
+                _ => continue,
+            }
+            published.write.places = places;
+            let verified =
+                if published.is_done { guard.verify(&self.env, &published.write, &[]).await } else { Ok(()) };
+            return match verified {
+                Err(RuntimeError::Sink { error: crate::error::SinkError::Rejected(why), .. }) => {
+                    published.write.handle.clear();
+                    Ok(Ok(Some(Published { loss: Some(why.to_string()), ..published })))
+                }
+                verified => verified.map(|()| Ok(Some(published))),
+            };
+        }
+        // The writer of a stray `done` may have gone on to remove the records of the replica's last commit.
+        let stray = lists.iter().flat_map(|records| records.txns().filter(|txn| records.has(Key::Done(*txn)))).max();
+        Ok(stray.map_or(Ok(None), |txn| Err(format!("it failed over during commit {txn}, and has no earlier record"))))
+    }
+}
+
+impl Inspection {
+    pub(crate) fn has_output(&self) -> bool {
+        self.lineage.previous.is_some()
+    }
+
+    pub(crate) fn last_txn(&self) -> Option<TxnId> {
+        self.last.as_ref().map(|last| last.txn_id)
+    }
+
+    /// Whether the process that last opened the client still has its claim.
+    pub(crate) fn is_held_by_owner(&self) -> bool {
+        let owner = self.item.as_ref().and_then(|item| item.owner.as_ref());
+        self.holder.as_ref().is_some_and(|(_, holder)| owner == Some(holder))
+    }
+
+    /// The part that the coordinator knows.
+    pub(crate) async fn of(
+        coordinator: &crate::client::CoordinatorApi,
+        client: &ClientName,
+    ) -> Result<Self, RuntimeError> {
+        let item = crate::commit::session::client_item(coordinator, client).await?.filter(|item| !item.forgotten);
+        let last = if item.is_some() { coordinator.preserver(client).await?.last_committed } else { None };
+        Self::with(item, last)
+    }
+
+    fn with(item: Option<ClientItem>, last: Option<LastCommitted>) -> Result<Self, RuntimeError> {
+        let position = Progress::resumed(last.as_ref())?.position().map(<[u8]>::to_vec);
+        let pending = item.as_ref().map_or(0, |item| item.count(TxnState::Committing) as usize);
+        let has_other_store = item.as_ref().is_some_and(|item| item.unaccepted);
+        Ok(Self {
+            has_other_store,
+            item,
+            position,
+            pending,
+            lineage: Lineage::after_last(last.as_ref())?,
+            last,
+            ..Self::default()
+        })
+    }
+}

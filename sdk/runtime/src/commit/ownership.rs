@@ -1,0 +1,162 @@
+//! How a named job or sink opens its client: it creates the client only on proof of a first start, and reopens it only
+//! while it still holds the epoch.
+
+use std::{
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenAnswer, OpenRequest, ShortText};
+use tokio::time::{Instant, timeout};
+use uuid::Uuid;
+
+use super::{
+    ClientOpener, Condition, DynSinkBuilder, FirstStartProof, Inspector, RuntimeError, client_item, of_client,
+};
+use crate::{boxed::boxed, client::CoordinatorApi, error::ApiError};
+
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Shared by all attempts of one job.
+#[derive(Debug)]
+pub(crate) struct Ownership {
+    this: ShortText,
+    has_opened: Arc<AtomicBool>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    epoch: Option<Epoch>,
+    /// Whether the first `open` found a commit.
+    resumed: Option<bool>,
+    /// An `open` that may have taken effect. Only its own retry can tell it from another owner's.
+    unanswered: Option<Incarnation>,
+    has_claimed: bool,
+}
+
+impl Ownership {
+    /// With an `epoch`, even the first `open` is conditional on it.
+    pub(crate) fn new(this: ShortText, has_opened: Arc<AtomicBool>, epoch: Option<Epoch>) -> Self {
+        Self { this, has_opened, state: Mutex::new(State { epoch, ..State::default() }) }
+    }
+
+    pub(crate) fn has_resumed(&self) -> bool {
+        self.lock().resumed == Some(true)
+    }
+
+    /// Makes the next `open` unconditional.
+    pub(crate) fn release(&self) {
+        let mut state = self.lock();
+        (state.epoch, state.unanswered, state.has_claimed) = (None, None, false);
+    }
+
+    /// The fencing error, if the client is confirmed to have a newer owner.
+    pub(crate) async fn find_successor(&self, builder: &DynSinkBuilder, client: &ClientName) -> Option<RuntimeError> {
+        let epoch = match *self.lock() {
+            State { epoch, unanswered: None, .. } => epoch?,
+            _ => return None,
+        };
+        if builder.settings.tenure.is_some() {
+            let inspector = timeout(LOOKUP_TIMEOUT, boxed(Inspector::new(builder, false))).await.ok()?.ok()?;
+            return inspector.successor(client, epoch).await;
+        }
+        self.fenced_since(&builder.coordinator.until(Instant::now() + LOOKUP_TIMEOUT), client, epoch).await.ok()?
+    }
+
+    async fn fenced_since(
+        &self,
+        coordinator: &CoordinatorApi,
+        client: &ClientName,
+        epoch: Epoch,
+    ) -> Result<Option<RuntimeError>, ApiError> {
+        let item = client_item(coordinator, client).await?;
+        Ok(item.filter(|item| item.epoch > epoch).map(|item| RuntimeError::Fenced {
+            client: item.client_name,
+            this: self.this.to_string(),
+            current_epoch: Some(item.epoch),
+            owner: item.owner,
+        }))
+    }
+
+    async fn send(
+        &self,
+        coordinator: &CoordinatorApi,
+        client: &ClientName,
+        request: &OpenRequest,
+    ) -> Result<OpenAnswer, RuntimeError> {
+        let opened = of_client(client, coordinator.open(client, request).await);
+        let is_unsupported = matches!(&opened, Err(RuntimeError::Coordinator(rejected @ ApiError::Refused(_)))
+            if rejected.code() == Some(Code::InvalidArgument));
+        let Some(epoch) = request.incarnation.required_epoch().filter(|_| is_unsupported) else { return opened };
+        // An unconditional open could fence a successor, so the listing only chooses the error.
+        let fenced = self.fenced_since(coordinator, client, epoch).await?;
+        Err(fenced.unwrap_or_else(|| RuntimeError::ReopenUnsupported { client: client.clone() }))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[async_trait]
+impl ClientOpener for Ownership {
+    fn next_incarnation(&self) -> Incarnation {
+        let mut state = self.lock();
+        let fresh = Incarnation::new(Uuid::new_v4()).if_epoch(state.epoch);
+        *state.unanswered.get_or_insert(fresh)
+    }
+
+    async fn open(
+        &self,
+        coordinator: &CoordinatorApi,
+        client: &ClientName,
+        mut request: OpenRequest,
+        proof: FirstStartProof<'_>,
+    ) -> Result<OpenAnswer, RuntimeError> {
+        let may_create = self.lock().resumed.is_none();
+        request.create &= may_create;
+        let opened = match self.send(coordinator, client, &request).await {
+            Err(RuntimeError::ClientUnknown { .. }) => {
+                let proof = proof.await;
+                // Also sent without proof: the data in the sink may belong to a copy that has just created the client.
+                request.create = proof.is_ok() && may_create;
+                match self.send(coordinator, client, &request).await {
+                    Err(unknown @ RuntimeError::ClientUnknown { .. }) => Err(proof.err().unwrap_or(unknown)),
+                    opened => opened,
+                }
+            }
+            opened => opened,
+        }?;
+        self.note_epoch(opened.epoch);
+        self.note_open(opened.last_committed.is_some());
+        Ok(opened)
+    }
+
+    fn condition(&self) -> Condition {
+        self.lock().epoch.map_or(Condition::Always, Condition::Owning)
+    }
+
+    fn note_epoch(&self, epoch: Epoch) {
+        let mut state = self.lock();
+        state.epoch = Some(epoch);
+        state.unanswered = None;
+        self.has_opened.store(true, Relaxed);
+    }
+
+    fn note_open(&self, has_commit: bool) {
+        self.lock().resumed.get_or_insert(has_commit);
+    }
+
+    fn note_claim(&self) {
+        self.lock().has_claimed = true;
+    }
+
+    fn has_claimed(&self) -> bool {
+        self.lock().has_claimed
+    }
+}

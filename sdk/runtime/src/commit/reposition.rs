@@ -1,0 +1,67 @@
+//! Stores a client's position without its sink, on the condition that the client has not changed.
+
+use ratified_protocol::{
+    BatchItem, BatchOp, BatchRequest, BeginRequest, ClientName, CommitRequest, Epoch, Incarnation, OpenRequest,
+    Outcome, TxnId,
+};
+use uuid::Uuid;
+
+use super::{
+    claims::Lineage,
+    decide::{Progress, newest_of, of_ack, of_client},
+    error::RuntimeError,
+    payload::Envelope,
+};
+use crate::{client::CoordinatorApi, connector::Slot, error::ApiError, ids::IdSource, sink::builder::DynSinkBuilder};
+
+/// A client's epoch and last commit. Both are absent for a client that does not exist.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Revision {
+    pub(crate) epoch: Option<Epoch>,
+    pub(crate) last: Option<TxnId>,
+}
+
+/// Fences the client's owner and commits a position. A client with an unfinished transaction counts as changed, because
+/// only its sink can finish that.
+pub(crate) async fn reposition(
+    builder: &DynSinkBuilder,
+    client: &ClientName,
+    expected: Revision,
+    position: Vec<u8>,
+) -> Result<Revision, RuntimeError> {
+    let DynSinkBuilder { sink, coordinator, settings, .. } = builder;
+    let incarnation = Incarnation::new(Uuid::new_v4()).if_epoch(expected.epoch);
+    let (owner, generation) = (Some(settings.owner.clone()), settings.generation);
+    let request = OpenRequest { incarnation, owner, create: expected.epoch.is_none(), generation };
+    let opened = of_client(client, coordinator.open(client, &request).await)?;
+    let last = opened.last_committed.as_ref();
+    if last.map(|last| last.txn_id) != expected.last || !opened.unfinished.is_empty() {
+        return Err(RuntimeError::Contended { client: client.clone() });
+    }
+    let mut lineage = Lineage::after_last(last)?;
+    lineage.leave_for(&sink.capabilities().described().join(", "));
+    let payload = lineage.payload(Envelope::new(Slot::new(0), None, Some(position)))?;
+    let (epoch, txn_id) = (Some(opened.epoch), IdSource::above(newest_of(&opened)).draw()?);
+    let checkpoint_id = Some(Progress::resumed(last)?.checkpoint());
+    let commit = CommitRequest { epoch, checkpoint_id, payload: Some(payload) };
+    commit_without_output(coordinator, client, txn_id, commit).await?;
+    of_ack(coordinator.ack(client, txn_id, &client.into(), Outcome::Committed).await)?;
+    Ok(Revision { epoch, last: Some(txn_id) })
+}
+
+/// Begins and commits a transaction in one request.
+pub(crate) async fn commit_without_output(
+    coordinator: &CoordinatorApi,
+    client: &ClientName,
+    txn_id: TxnId,
+    commit: CommitRequest,
+) -> Result<(), RuntimeError> {
+    let begin = BeginRequest { epoch: commit.epoch, ..BeginRequest::default() };
+    let item = |op| BatchItem { txn_id, op };
+    let batch = BatchRequest::new(&[item(BatchOp::Begin(begin)), item(BatchOp::Commit(commit))], true);
+    let results = coordinator.batch(client, &batch).await?.results;
+    match results.into_iter().find_map(|result| result.problem) {
+        Some(problem) => Err(RuntimeError::about_txn(client, txn_id, ApiError::Refused(Box::new(problem)))),
+        None => Ok(()),
+    }
+}

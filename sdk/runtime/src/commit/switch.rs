@@ -1,0 +1,70 @@
+//! Moves a client's state from its coordinator into its destination. Each step can be repeated after a crash.
+//!
+//! The job opens its client at the old coordinator, which finishes pending commits, and commits its position once more without
+//! output. It copies the snapshots, and then writes that commit as its first head, with an epoch above the coordinator's. The
+//! switch is repeated while the coordinator has a later commit than the destination.
+
+use std::sync::Arc;
+
+use ratified_protocol::{ClientName, Epoch};
+use tokio::time::Instant;
+
+use super::{Action, Imported, Inspection, Inspector, Ownership, error::RuntimeError};
+use crate::sink::builder::DynSinkBuilder;
+
+const EFFECT: &str = "moves the job's state into its destination";
+
+impl DynSinkBuilder {
+    /// The builder for the earlier coordinator, if that has newer state than the destination.
+    pub(crate) async fn before_switch(&self, client: &ClientName) -> Result<Option<Self>, RuntimeError> {
+        if !self.settings.has_earlier_coordinator {
+            return Ok(None);
+        }
+        let mut earlier = self.clone();
+        earlier.settings.tenure = None;
+        earlier.settings.has_earlier_coordinator = false;
+        let coordinated = earlier.at_coordinator(client).await?;
+        if coordinated.item.is_none() {
+            return Ok(None);
+        }
+        let own = Inspector::new(self, false).await?.glance(client).await?;
+        let last = |found: &Inspection| found.last.as_ref().map(|last| last.txn_id);
+        Ok((own.item.is_none() || last(&coordinated) > last(&own)).then_some(earlier))
+    }
+
+    /// Fences the client's owner at this builder's coordinator, and finishes its commits. Returns what remains to be
+    /// [imported](Self::import), if the client has a position.
+    pub(crate) async fn export(mut self, client: &ClientName) -> Result<Option<Imported>, RuntimeError> {
+        self.settings.action = Some(self.switch_action());
+        self.settings.opener = Some(Arc::new(Ownership::new(self.settings.owner.clone(), Arc::default(), None)));
+        let mut sink = self.clone().open(client.clone()).await?;
+        let epoch = Epoch::new(sink.next_sequence().0);
+        let recorded = match sink.position().map(<[u8]>::to_vec) {
+            Some(position) => sink.commit_action(&position).await,
+            None => Ok(()),
+        };
+        recorded.and(sink.close().await)?;
+        let found = self.at_coordinator(client).await?;
+        if found.item.is_none_or(|item| item.epoch != epoch) {
+            return Err(RuntimeError::Contended { client: client.clone() });
+        }
+        Ok(found.last.map(|last| Imported { epoch, last }))
+    }
+
+    /// Writes the first head record.
+    pub(crate) async fn import(mut self, client: &ClientName, imported: Imported) -> Result<(), RuntimeError> {
+        self.settings.action = Some(self.switch_action());
+        self.settings.opener = None;
+        self.settings.imported = Some(imported);
+        self.open(client.clone()).await?.close().await
+    }
+
+    fn switch_action(&self) -> Action {
+        Action::now(self.settings.owner.to_string(), EFFECT, "")
+    }
+
+    async fn at_coordinator(&self, client: &ClientName) -> Result<Inspection, RuntimeError> {
+        let coordinator = self.coordinator.with_own_store().until(Instant::now() + self.settings.open_deadline);
+        Inspection::of(&coordinator, client).await
+    }
+}

@@ -1,0 +1,42 @@
+//! Ends a runtime, and reports any output that it leaves unpublished.
+
+use tokio::time::{Instant, timeout_at};
+
+use super::Intervals;
+use crate::{client::retry::Limit, commit::error::RuntimeError};
+
+impl Intervals {
+    /// Aborts the OPEN transaction, never a prepared one, and waits for the decided commits. Later calls fail.
+    pub(crate) async fn close(&mut self) -> Result<(), RuntimeError> {
+        let end = Instant::now() + self.settings.close_deadline;
+        self.abort_open(Limit::Until(end)).await;
+        let _ = timeout_at(end, self.env.status.until_fewer_than(1)).await;
+        let progress = self.env.status.now();
+        self.committer.stop();
+        self.env.status.close();
+        if let Some(guard) = self.env.guard() {
+            guard.release().await;
+        }
+        let unfinished = progress.ending + usize::from(progress.is_settling);
+        match progress.background_error {
+            Some(error) => Err(error),
+            None if self.records > 0 => Err(RuntimeError::Unflushed { records: self.records }),
+            None if unfinished > 0 => Err(progress.error.unwrap_or(RuntimeError::CloseIncomplete { unfinished })),
+            None => Ok(()),
+        }
+    }
+
+    async fn abort_open(&mut self, limit: Limit) {
+        self.keep_alive.set(None);
+        // Whatever the writer holds open must not be in the way of removing what it staged.
+        self.writer = None;
+        if let Some(open) = self.open.take()
+            && let Err(error) = self.abort_staged(&open.txn, &open.handle, limit).await
+        {
+            tracing::warn!(txn_id = %open.txn.txn_id, %error, "cannot abort the open transaction; the next start removes it");
+        }
+        if let Err(error) = self.cancel_reserved(limit).await {
+            tracing::warn!(%error, "cannot abort an empty transaction; the next start removes it");
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Checksummed frames. Each is a little-endian u32 length, the CRC-32 of the transaction's bytes up to the frame's end,
+//! and the bytes. The handle has the count and the last checksum, so a truncated or reordered spool is detected.
+
+use std::{
+    fs::File,
+    io::{self, Read as _},
+    path::PathBuf,
+};
+
+use crc32fast::Hasher;
+
+use super::{SpoolFile, SpoolName, Storage, of_store};
+use crate::{
+    connector::author::{at, blocking},
+    error::SinkError,
+};
+
+const HEADER_BYTES: usize = 8;
+
+fn checksum_after(previous: u32, bytes: &[u8]) -> u32 {
+    let mut hasher = Hasher::new_with_initial(previous);
+    hasher.update(bytes);
+    hasher.finalize()
+}
+
+fn header(length: u32, checksum: u32) -> Vec<u8> {
+    [length.to_le_bytes(), checksum.to_le_bytes()].concat()
+}
+
+pub(crate) struct FrameWriter {
+    storage: Storage,
+    name: SpoolName,
+    file: Option<SpoolFile>,
+    count: u32,
+    checksum: u32,
+}
+
+impl FrameWriter {
+    pub(super) const fn new(storage: Storage, name: SpoolName) -> Self {
+        Self { storage, name, file: None, count: 0, checksum: 0 }
+    }
+
+    pub(crate) const fn count(&self) -> u32 {
+        self.count
+    }
+
+    pub(crate) const fn checksum(&self) -> u32 {
+        self.checksum
+    }
+
+    pub(crate) async fn append(&mut self, bytes: &[u8]) -> Result<(), SinkError> {
+        let too_large = |_| SinkError::invalid_record("a record exceeds the spool's limit of 4 GiB");
+        self.checksum = checksum_after(self.checksum, bytes);
+        let mut frame = header(u32::try_from(bytes.len()).map_err(too_large)?, self.checksum);
+        frame.extend_from_slice(bytes);
+        match &self.storage {
+            Storage::Store(store) => store.put(&self.name.object(self.count), frame).await.map_err(of_store)?,
+            Storage::Directory(root) => {
+                let file = match self.file.take() {
+                    Some(file) => file,
+                    None => SpoolFile::create(root, self.name.path(root)).await?,
+                };
+                self.file.insert(file).write(frame).await?;
+            }
+        }
+        self.count += 1;
+        Ok(())
+    }
+
+    /// Makes the frames durable.
+    pub(crate) async fn seal(&self) -> Result<(), SinkError> {
+        match &self.file {
+            Some(file) => file.seal().await,
+            None => Ok(()),
+        }
+    }
+}
+
+pub(crate) struct FrameReader {
+    storage: Storage,
+    name: SpoolName,
+    file: Option<File>,
+    /// The count and the checksum of the frames that were read, and of all frames.
+    read: (u32, u32),
+    expected: (u32, u32),
+}
+
+impl FrameReader {
+    pub(super) const fn new(storage: Storage, name: SpoolName, count: u32, checksum: u32) -> Self {
+        Self { storage, name, file: None, read: (0, 0), expected: (count, checksum) }
+    }
+
+    /// The bytes of the next frame. Missing or corrupt data is [lost](SinkError::lost).
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<u8>>, SinkError> {
+        let (index, previous) = self.read;
+        if index == self.expected.0 {
+            return Ok(None);
+        }
+        let frame = match &self.storage {
+            Storage::Store(store) => store.get(&self.name.object(index)).await.map_err(of_store)?,
+            Storage::Directory(root) => {
+                let (file, path) = (self.file.take(), self.name.path(root));
+                let (file, frame) = blocking(move || read_frame(file, path)).await?.unzip();
+                self.file = file;
+                frame
+            }
+        };
+        let mut frame = frame.ok_or_else(|| self.lost("does not exist"))?;
+        let bytes = frame.split_off(HEADER_BYTES.min(frame.len()));
+        let read = (index + 1, checksum_after(previous, &bytes));
+        let is_intact = u32::try_from(bytes.len()).is_ok_and(|length| frame == header(length, read.1));
+        if !is_intact || (read.0 == self.expected.0 && read != self.expected) {
+            return Err(self.lost("is truncated or corrupt"));
+        }
+        self.read = read;
+        Ok(Some(bytes))
+    }
+
+    fn lost(&self, fault: &str) -> SinkError {
+        let part = match &self.storage {
+            Storage::Directory(root) => format!("file {}", self.name.path(root).display()),
+            Storage::Store(_) => format!("object {}", self.name.object(self.read.0)),
+        };
+        SinkError::lost(format!(
+            "commit {} is lost: its spool {part} {fault}. Check the spool's location, and restore it if you can",
+            self.name.txn
+        ))
+    }
+}
+
+/// Reads as much of the next frame as the file has. `None` if the file does not exist.
+fn read_frame(file: Option<File>, path: PathBuf) -> Result<Option<(File, Vec<u8>)>, SinkError> {
+    let Some(file) = file.map_or_else(|| SpoolFile::open(&path), |file| Ok(Some(file)))? else { return Ok(None) };
+    let read = || -> io::Result<Vec<u8>> {
+        let mut frame = Vec::new();
+        (&file).take(HEADER_BYTES as u64).read_to_end(&mut frame)?;
+        let length = frame.first_chunk().copied().map_or(0, u32::from_le_bytes);
+        (&file).take(length.into()).read_to_end(&mut frame)?;
+        Ok(frame)
+    };
+    let frame = read().map_err(at("read", &path))?;
+    Ok(Some((file, frame)))
+}

@@ -1,0 +1,224 @@
+//! The adapter and its handle.
+
+use std::{fmt, sync::Arc};
+
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use uuid::Uuid;
+
+use super::{
+    DirectCommitter, DirectSink, DirectWriter,
+    markers::Markers,
+    state::{Commit, State},
+    write_ahead::{Spooled, WriteAhead},
+};
+use crate::{
+    connector::{
+        Capabilities, CommitOrder, Decider, Place, TwoPhaseSink, TxnContext,
+        author::{Spool, Version},
+    },
+    error::SinkError,
+};
+
+const MIN_KEPT: usize = 64;
+const DEFAULT_KEPT: usize = 128;
+/// Twice the half messages that can be in flight.
+const MIN_KEPT_CONCURRENT: usize = 2000;
+/// With the claims, this keeps a marker under 1 MiB.
+const MAX_KEPT: usize = 20_000;
+
+/// Turns a [`DirectSink`] into a [`TwoPhaseSink`].
+///
+/// It keeps one marker per client. Every write replaces the marker by compare-and-set, with a new random revision. A
+/// transaction commits only against the revision that it began with. A job's checkpoint is one transaction.
+///
+/// * If `commit` fails or the job is killed, and the revision is unchanged, `Direct` calls `evict` and replaces the marker. The
+///   marker then gives the final outcome.
+/// * If another process takes the claim, that changes the marker, so the old owner's commit conflicts.
+/// * A claim record that the job writes while its transaction is open commits with that transaction.
+/// * If `target_id` has changed since the last commit, the output is reported as `lost`.
+/// * If the marker is missing or has another id, `settle` fails. It never presumes an abort.
+/// * For a commit that is older than the marker's list, `settle` and `commit` fail.
+/// * `reset` removes the commits and claims from the marker. Delete its row yourself when you retire the job.
+///
+/// Sinks of one client that share a marker table also share its list of commits.
+pub struct Direct<S: DirectSink> {
+    pub(super) markers: Arc<Markers<S>>,
+    pub(super) write_ahead: Option<WriteAhead<S::Record>>,
+    pub(super) has_trial: bool,
+    kept: usize,
+}
+
+impl<S: DirectSink> Direct<S> {
+    /// A sink for the output of a job.
+    pub fn new(sink: S) -> Self {
+        Self { markers: Arc::new(Markers::new(sink)), write_ahead: None, has_trial: false, kept: DEFAULT_KEPT }
+    }
+
+    /// Lets the sink stage records, as engines, half messages, dead letters and later members of a `Composite` require.
+    /// Records are spooled as JSON and applied after the decision, so only their serialized fields reach the sink.
+    ///
+    /// A job's first sink still commits directly.
+    ///
+    /// A skipped field, such as `DeadLetter::line`, has its default when it reaches the sink, and `Some(None)` becomes `None`.
+    /// To keep such a field, copy it into a record of your own with `dead_letters_with`. A record that JSON cannot hold fails
+    /// before the decision.
+    ///
+    /// The spool must survive a crash, and every process that may finish a commit must see it. For several hosts, use a shared
+    /// volume or `Spool::store(ObjectStateStore::new(store, "spool"))`. Give all sinks of one database the same spool. Without
+    /// a spool, `writer` fails.
+    ///
+    /// * If two processes apply a commit at once, one replaces the marker. The other commits nothing and returns `Already`.
+    /// * If the spool is missing or corrupt, the result is `Already` if the marker lists the commit, and `lost` otherwise.
+    /// * A record that is rejected after the decision stops the job. The spool is kept, and the next start applies it again.
+    ///   [`trial`](Self::trial) makes that rare.
+    /// * If the sink now reaches another destination, the result is `lost`, and the spool is kept. A destination with the same
+    ///   marker counts as the same, so finish pending commits before you change the table.
+    /// * Before a commit leaves the marker's list, its spool is removed, so it cannot be applied twice.
+    #[must_use]
+    pub fn write_ahead(mut self, spool: Spool) -> Self
+    where
+        S::Record: Serialize + DeserializeOwned,
+    {
+        self.write_ahead = Some(WriteAhead::new(spool));
+        self
+    }
+
+    /// Writes spooled records to the destination and rolls them back before the decision. A rejected record then fails
+    /// the checkpoint, instead of blocking a commit that is already decided. This doubles the writes. Default: `false`.
+    ///
+    /// A trial calls `write` and `flush`, so it finds nothing that only `commit` rejects.
+    ///
+    /// It waits for any lock that the job's own transaction holds. Do not enable it for a second sink in the same SQLite file,
+    /// or for one whose `begin` takes the same named lock.
+    #[must_use]
+    pub const fn trial(mut self, is_enabled: bool) -> Self {
+        self.has_trial = is_enabled;
+        self
+    }
+
+    /// The number of recent commits that a marker proves, from 64 to 20,000. An engine cannot restore a checkpoint that
+    /// is older. Default: 128. Half messages keep at least 2,000.
+    #[must_use]
+    pub fn keep_commits(mut self, count: usize) -> Self {
+        self.kept = count.clamp(MIN_KEPT, MAX_KEPT);
+        self
+    }
+
+    /// Not `Clone`, because two jobs must not share what one process knows about a client.
+    pub(super) fn share(&self) -> Self {
+        Self { markers: self.markers.clone(), write_ahead: self.write_ahead.clone(), ..*self }
+    }
+
+    pub(super) fn sink(&self) -> &S {
+        &self.markers.sink
+    }
+
+    pub(super) fn place(&self) -> Place {
+        Place::named(self.sink().destination())
+    }
+
+    pub(super) fn spool(&self) -> Result<&WriteAhead<S::Record>, SinkError> {
+        self.write_ahead.as_ref().ok_or_else(|| {
+            SinkError::unusable(format!(
+                "cannot stage records for {} without a spool; add .write_ahead(Spool::directory(path)) to the sink. \
+                 Only a job's first sink commits directly, and Job::new needs direct_commit(true) for that",
+                self.sink().destination()
+            ))
+        })
+    }
+
+    pub(super) fn handle(&self, marker: Option<&State>, target: Option<String>, mode: Mode) -> DirectHandle {
+        DirectHandle { version: Version, place: self.checksum(), marker: marker.map(|state| state.id), target, mode }
+    }
+
+    fn checksum(&self) -> u32 {
+        crc32fast::hash(self.sink().destination().as_bytes())
+    }
+
+    /// Whether a handle belongs to another destination. A replica or a moved file has a new name, but the same marker.
+    pub(super) fn is_elsewhere(&self, handle: &DirectHandle, marker: Option<&State>) -> bool {
+        handle.place != self.checksum() && marker.is_none_or(|state| handle.marker != Some(state.id))
+    }
+
+    /// The state after a commit. The spool of a pruned commit is removed first, so that nothing can apply it again.
+    pub(super) async fn with_commit(&self, txn: &TxnContext, mut state: State, tag: u32) -> Result<State, SinkError> {
+        let least = if txn.commit_order == CommitOrder::Concurrent { MIN_KEPT_CONCURRENT } else { MIN_KEPT };
+        let pruned = state.add(Commit { txn: txn.txn_id, tag }, self.kept.max(least));
+        if let Some(ahead) = self.write_ahead.as_ref().filter(|_| pruned.iter().any(|commit| commit.tag != 0)) {
+            ahead.spool.remove_all(&txn.client, |txn, tag| pruned.contains(&Commit { txn, tag })).await?;
+        }
+        Ok(state)
+    }
+}
+
+impl<S: DirectSink> fmt::Debug for Direct<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Direct").field("destination", &self.sink().destination()).finish_non_exhaustive()
+    }
+}
+
+/// The handle of a [`Direct`] sink's transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DirectHandle {
+    version: Version<1>,
+    /// The checksum of the destination's name.
+    place: u32,
+    /// The id of the marker, if it existed at `begin`.
+    pub(super) marker: Option<Uuid>,
+    /// See [`DirectSink::target_id`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) target: Option<String>,
+    pub(super) mode: Mode,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Mode {
+    /// The transaction can commit only while the marker has this revision.
+    Direct {
+        revision: Uuid,
+    },
+    Spooled(Spooled),
+}
+
+#[async_trait]
+impl<S: DirectSink> TwoPhaseSink for Direct<S> {
+    type Record = S::Record;
+    type Handle = DirectHandle;
+    type Writer = DirectWriter<S>;
+    type Committer = DirectCommitter<S>;
+
+    async fn writer(&self) -> Result<Self::Writer, SinkError> {
+        self.spool()?;
+        Ok(DirectWriter::new(self.share(), false))
+    }
+
+    async fn direct_writer(&self) -> Result<Option<Decider<Self::Writer>>, SinkError> {
+        Ok(Some(
+            Decider::new(DirectWriter::new(self.share(), true), self.sink().destination()).with_record(self.place()),
+        ))
+    }
+
+    async fn committer(&self) -> Result<Self::Committer, SinkError> {
+        Ok(DirectCommitter(Arc::new(self.share())))
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let mut capabilities = self.sink().capabilities().place(self.place()).holds_transaction(true);
+        capabilities.checkpoint_hint.is_prompt |= capabilities.checkpoint_hint.interval.is_none();
+        if capabilities.targets.is_empty() {
+            capabilities.targets.push(self.sink().destination());
+        }
+        let spool = self.write_ahead.as_ref().and_then(|ahead| ahead.spool.local_directory());
+        capabilities.local_dirs.extend(spool.map(ToOwned::to_owned));
+        let markers = self.markers.clone();
+        capabilities
+            .services
+            .after_reset
+            .push(Arc::new(move |client| Box::pin(markers.clone().remove_if_empty(client))));
+        capabilities
+    }
+
+    crate::deprecated_flags!(sink);
+}

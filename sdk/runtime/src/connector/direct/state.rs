@@ -1,0 +1,173 @@
+//! The contents of a marker, and the rules that read them.
+
+use std::collections::BTreeMap;
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use ratified_protocol::TxnId;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use uuid::Uuid;
+
+use crate::{connector::author::Version, error::SinkError};
+
+/// Old commits are pruned in groups of this size, because pruning lists the spool.
+const PRUNE_STEP: usize = 64;
+const COMMIT_BYTES: usize = 20;
+
+/// One commit in a marker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Commit {
+    pub(super) txn: TxnId,
+    /// Separates two sinks that share a marker and commit the same transaction. 0 for a direct commit.
+    pub(super) tag: u32,
+}
+
+impl Commit {
+    pub(super) const fn direct(txn: TxnId) -> Self {
+        Self { txn, tag: 0 }
+    }
+}
+
+/// What a marker says about a commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Proof {
+    Present,
+    Absent,
+    /// The commit is not listed, but it is old enough to have been pruned.
+    Expired,
+}
+
+/// Changes to the claims. `None` removes a record.
+pub(super) type Changes = BTreeMap<String, Option<Vec<u8>>>;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct State {
+    version: Version<1>,
+    key: String,
+    /// Identifies the destination, and is shared by its backups and replicas.
+    pub(super) id: Uuid,
+    /// Random at each write, so that a value never returns and a late compare-and-set always fails.
+    pub(super) revision: Uuid,
+    /// The greatest pruned id.
+    pruned: Option<TxnId>,
+    /// In the order of their commits.
+    #[serde(serialize_with = "pack", deserialize_with = "unpack")]
+    commits: Vec<Commit>,
+    /// The [target](super::DirectSink::target_id) of the last direct commit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) target: Option<String>,
+    /// The values are Base64.
+    claims: BTreeMap<String, String>,
+}
+
+/// Whether a target was recreated. A sink may start or stop reporting ids.
+pub(super) fn is_recreated(earlier: Option<&str>, present: Option<&str>) -> bool {
+    earlier.zip(present).is_some_and(|(earlier, present)| earlier != present)
+}
+
+impl State {
+    pub(super) fn new(key: &str) -> Self {
+        let (revision, pruned, commits, claims) = Default::default();
+        Self {
+            version: Version,
+            key: key.to_owned(),
+            id: Uuid::new_v4(),
+            revision,
+            pruned,
+            commits,
+            target: None,
+            claims,
+        }
+    }
+
+    pub(super) fn decode(key: &str, text: &str) -> Result<Self, SinkError> {
+        let state: Self = serde_json::from_str(text).map_err(|error| {
+            SinkError::unusable(format!(
+                "cannot decode the marker of {key} ({} bytes): {error}. Store markers unchanged, with space for 1 MiB",
+                text.len()
+            ))
+        })?;
+        if state.key != key {
+            let found = state.key;
+            let why = format!("reading the marker of {key} returned that of {found:?}; compare keys case-sensitively");
+            return Err(SinkError::unusable(why));
+        }
+        Ok(state)
+    }
+
+    /// Starts a new revision, and returns its text.
+    pub(super) fn revise(&mut self) -> Result<String, SinkError> {
+        self.revision = Uuid::new_v4();
+        serde_json::to_string(self).map_err(SinkError::unusable)
+    }
+
+    pub(super) fn proof(&self, commit: Commit) -> Proof {
+        if self.commits.contains(&commit) {
+            Proof::Present
+        } else if self.pruned >= Some(commit.txn) {
+            Proof::Expired
+        } else {
+            Proof::Absent
+        }
+    }
+
+    /// The listed transactions, ascending.
+    pub(super) fn txns(&self) -> Vec<TxnId> {
+        let mut txns: Vec<_> = self.commits.iter().map(|commit| commit.txn).collect();
+        txns.sort_unstable();
+        txns.dedup();
+        txns
+    }
+
+    /// Adds a commit, keeps at least `kept`, and returns those that it prunes.
+    pub(super) fn add(&mut self, commit: Commit, kept: usize) -> Vec<Commit> {
+        self.commits.push(commit);
+        let excess = self.commits.len().saturating_sub(kept);
+        let pruned: Vec<_> = self.commits.drain(..if excess < PRUNE_STEP { 0 } else { excess }).collect();
+        self.pruned = pruned.iter().map(|commit| commit.txn).max().max(self.pruned);
+        pruned
+    }
+
+    /// Removes all commits. The new id keeps their handles from being settled as aborted.
+    pub(super) fn forget_commits(&mut self) {
+        (self.id, self.pruned, self.commits) = (Uuid::new_v4(), None, Vec::new());
+    }
+
+    pub(super) fn claim_keys(&self) -> Vec<String> {
+        self.claims.keys().cloned().collect()
+    }
+
+    pub(super) fn has_claim(&self, key: &str) -> bool {
+        self.claims.contains_key(key)
+    }
+
+    pub(super) fn claim(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
+        self.claims.get(key).map(|value| STANDARD.decode(value)).transpose().map_err(SinkError::unusable)
+    }
+
+    pub(super) fn change_claims(&mut self, changes: &Changes) {
+        for (key, value) in changes {
+            match value {
+                Some(value) => self.claims.insert(key.clone(), STANDARD.encode(value)),
+                None => self.claims.remove(key),
+            };
+        }
+    }
+}
+
+fn pack<S: Serializer>(commits: &[Commit], serializer: S) -> Result<S::Ok, S::Error> {
+    let mut bytes = Vec::with_capacity(commits.len() * COMMIT_BYTES);
+    for commit in commits {
+        bytes.extend_from_slice(commit.txn.as_bytes());
+        bytes.extend_from_slice(&commit.tag.to_be_bytes());
+    }
+    serializer.serialize_str(&STANDARD.encode(bytes))
+}
+
+fn unpack<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Commit>, D::Error> {
+    let bytes = STANDARD.decode(String::deserialize(deserializer)?).map_err(D::Error::custom)?;
+    let commit = |bytes: &[u8]| {
+        let (txn, tag) = bytes.split_first_chunk()?;
+        Some(Commit { txn: TxnId::from_bytes(*txn).ok()?, tag: u32::from_be_bytes(tag.try_into().ok()?) })
+    };
+    bytes.chunks(COMMIT_BYTES).map(|bytes| commit(bytes).ok_or_else(|| D::Error::custom("invalid commit"))).collect()
+}

@@ -1,0 +1,199 @@
+//! The writer, which holds either a transaction of the destination or a spool.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use ratified_protocol::{ClientName, TxnId};
+
+use super::{
+    Direct, DirectHandle, DirectSink,
+    adapter::Mode,
+    markers::{Markers, Stored},
+    state::is_recreated,
+    write_ahead::Spooling,
+};
+use crate::{
+    connector::{
+        CommitRecord, SinkWriter, TxnContext, WriterCapabilities,
+        author::{Current, Stage},
+    },
+    error::{Certainty, SinkError},
+};
+
+/// The writer of a [`Direct`] sink.
+pub struct DirectWriter<S: DirectSink> {
+    direct: Direct<S>,
+    decides: bool,
+    /// A prepared transaction is `None` if it is in the spool.
+    current: Current<Open<S>, Option<Live<S>>>,
+    spooled_bytes: u64,
+}
+
+enum Open<S: DirectSink> {
+    Live(Live<S>),
+    Spooling(Spooling<S::Record>),
+}
+
+/// An open transaction of the destination.
+struct Live<S: DirectSink> {
+    transaction: S::Transaction,
+    /// The marker at `begin`. The commit confirms every check of the claims since then.
+    base: Stored,
+    registration: Registration<S>,
+}
+
+/// Defers changes to the claims while a transaction is open, and drops them if it does not commit.
+struct Registration<S: DirectSink> {
+    markers: Arc<Markers<S>>,
+    client: ClientName,
+    txn: TxnId,
+}
+
+impl<S: DirectSink> Drop for Registration<S> {
+    fn drop(&mut self) {
+        self.markers.local(&self.client, |local| {
+            if local.open.take_if(|open| *open == self.txn).is_some() {
+                local.deferred.clear();
+            }
+        });
+    }
+}
+
+/// Sets whether the runtime may repeat the call that failed.
+fn with_certainty(error: SinkError, certainty: Certainty) -> SinkError {
+    match error {
+        SinkError::Retry { after, cause, .. } => SinkError::Retry { after, certainty, cause },
+        error => error,
+    }
+}
+
+impl<S: DirectSink> DirectWriter<S> {
+    pub(super) fn new(direct: Direct<S>, decides: bool) -> Self {
+        Self { direct, decides, current: Current::default(), spooled_bytes: 0 }
+    }
+}
+
+impl<S: DirectSink> Direct<S> {
+    async fn begin_live(&self, txn: &TxnContext) -> Result<(Open<S>, DirectHandle), SinkError> {
+        let (markers, client) = (self.markers.clone(), txn.client.clone());
+        let _writing = self.markers.writing.lock().await;
+        let mut base = markers.read_or_create(&client).await?;
+        let target = self.sink().target_id_for(client.as_str()).await?;
+        // The commit fails unless the marker is still the one that passes these checks.
+        if let Some(record) = &txn.record {
+            record.check(&base.state.claim_keys())?;
+            if record.predecessor().is_some() && is_recreated(base.state.target.as_deref(), target.as_deref()) {
+                return Err(CommitRecord::conflict(format!("{} was recreated", self.place())));
+            }
+        }
+        base.state.target.clone_from(&target);
+        let transaction = self.sink().begin(client.as_str()).await?;
+        let handle = self.handle(Some(&base.state), target, Mode::Direct { revision: base.state.revision });
+        markers.local(&client, |local| local.open = Some(txn.txn_id));
+        let registration = Registration { markers, client, txn: txn.txn_id };
+        Ok((Open::Live(Live { transaction, base, registration }), handle))
+    }
+
+    async fn begin_spooling(&self, txn: &TxnContext) -> Result<(Open<S>, DirectHandle), SinkError> {
+        let stored = self.markers.read(&txn.client).await?;
+        let spooling = self.spool()?.begin(txn);
+        let target = self.sink().target_id_for(txn.client.as_str()).await?;
+        let handle =
+            self.handle(stored.as_ref().map(|stored| &stored.state), target, Mode::Spooled(spooling.spooled()));
+        Ok((Open::Spooling(spooling), handle))
+    }
+
+    async fn prepare(
+        &self,
+        txn: &TxnContext,
+        handle: &mut DirectHandle,
+        open: Open<S>,
+    ) -> Result<Option<Live<S>>, SinkError> {
+        let spooled = match open {
+            Open::Live(mut live) => return self.sink().flush(&mut live.transaction).await.map(|()| Some(live)),
+            Open::Spooling(spooling) => spooling.seal().await?,
+        };
+        handle.mode = Mode::Spooled(spooled);
+        if self.has_trial {
+            let _writing = self.markers.writing.lock().await;
+            drop(self.replay(txn, spooled).await?);
+        }
+        self.markers.local(&txn.client, |local| local.spooled = Some(txn.txn_id));
+        Ok(None)
+    }
+}
+
+#[async_trait]
+impl<S: DirectSink> SinkWriter for DirectWriter<S> {
+    type Record = S::Record;
+    type Handle = DirectHandle;
+
+    async fn begin(&mut self, txn: &TxnContext) -> Result<DirectHandle, SinkError> {
+        self.current.clear();
+        let begun =
+            if self.decides { self.direct.begin_live(txn).await } else { self.direct.begin_spooling(txn).await };
+        let (open, handle) = begun.map_err(|error| with_certainty(error, Certainty::Determinate))?;
+        self.current.begin(txn, open);
+        Ok(handle)
+    }
+
+    async fn write(
+        &mut self,
+        txn: &TxnContext,
+        handle: &mut DirectHandle,
+        mut records: Vec<S::Record>,
+    ) -> Result<(), SinkError> {
+        self.write_borrowed(txn, handle, &mut records).await
+    }
+
+    async fn write_borrowed(
+        &mut self,
+        txn: &TxnContext,
+        _: &mut DirectHandle,
+        records: &mut Vec<S::Record>,
+    ) -> Result<(), SinkError> {
+        let mut open = self.current.take_open(txn)?;
+        let written = match &mut open {
+            _ if records.is_empty() => Ok(()),
+            Open::Live(live) => self.direct.sink().write(&mut live.transaction, records).await,
+            Open::Spooling(spooling) => spooling.write(records).await.map(|bytes| self.spooled_bytes += bytes),
+        };
+        let written = written.map_err(|error| with_certainty(error, Certainty::Indeterminate));
+        self.current.put(written.map(|()| Stage::Open(open)))
+    }
+
+    async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut DirectHandle) -> Result<(), SinkError> {
+        let prepared = match self.current.take(txn)? {
+            Stage::Open(open) => self.direct.prepare(txn, handle, open).await,
+            Stage::Prepared(prepared) => Ok(prepared),
+        };
+        // The failure has dropped the transaction, so a retry cannot succeed.
+        self.current.put(prepared.map(Stage::Prepared).map_err(|error| with_certainty(error, Certainty::Indeterminate)))
+    }
+
+    async fn decide(&mut self, txn: &TxnContext, _: &DirectHandle) -> Result<(), SinkError> {
+        let Stage::Prepared(Some(Live { transaction, base, registration })) = self.current.take(txn)? else {
+            return Err(SinkError::unusable(format!("{} is not a prepared direct transaction", txn.txn_id)));
+        };
+        let mut next = self.direct.with_commit(txn, base.state, 0).await?;
+        next.change_claims(&txn.record.iter().flat_map(|record| record.changes()).collect());
+        let committed = self.direct.markers.commit(&txn.client, transaction, &base.text, next).await;
+        drop(registration);
+        committed
+    }
+
+    fn capabilities(&self) -> WriterCapabilities {
+        // Publishing changes the marker, so it must end before the next direct transaction begins.
+        WriterCapabilities::default().reads_earlier_commits(self.decides || self.direct.has_trial)
+    }
+
+    fn is_full(&self) -> bool {
+        matches!(self.current.open(), Some(Open::Live(live)) if self.direct.sink().is_full(&live.transaction))
+    }
+
+    fn staged_bytes(&self) -> u64 {
+        self.spooled_bytes
+    }
+
+    crate::deprecated_flags!(writer);
+}

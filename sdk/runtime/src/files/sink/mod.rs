@@ -1,0 +1,133 @@
+//! An exactly-once file sink: JSON lines or raw bytes, one file per transaction and target.
+//!
+//! ```text
+//! <root>/<target>-<slot>-<txn id>-<client crc32>.jsonl                             committed
+//! <root>/.staged/<client>/_<target>-<slot>-<txn id>-<client crc32>_jsonl.staged    staged
+//! ```
+//!
+//! `pre_commit` syncs the staged files, and `commit` renames them into the root. Sorting a target's files by name gives
+//! its output in order. A routing function chooses each record's target, and
+//! [`partition_by`](FileSinkBuilder::partition_by) its Hive partition.
+//!
+//! * The root must be one file system with durable `fsync` and atomic renames across directories. The sink tests a rename
+//!   before a client's first transaction.
+//! * A committed file is the proof of its commit. Leave it in place until its transaction is acknowledged.
+//! * A transaction's files appear one at a time. After a crash, the retried commit publishes the rest.
+//! * On a case-insensitive file system, targets in one transaction must differ by more than case.
+//!
+//! ```
+//! # use ratified::sinks::file::{FileSink, FileSinkError, TargetName};
+//! # #[derive(serde::Serialize)] struct Order { id: u64, valid: bool }
+//! # fn main() -> Result<(), FileSinkError> {
+//! let (orders, rejects): (TargetName, TargetName) = ("orders".parse()?, "rejects".parse()?);
+//! let sink = FileSink::json_lines("out", orders.clone())
+//!     .route(move |order: &Order| if order.valid { orders.clone() } else { rejects.clone() })
+//!     .build()?;
+//! # let _ = sink; Ok(()) }
+//! ```
+
+mod committer;
+mod config;
+mod disk;
+mod handle;
+mod names;
+mod read;
+mod sealed;
+mod staged;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::{fmt, path::Path, sync::Arc};
+
+use async_trait::async_trait;
+
+use self::{
+    config::{Route, Settings},
+    disk::Disk,
+};
+use crate::{
+    connector::{Capabilities, Place, TwoPhaseSink, author::claims_in_directory},
+    error::SinkError,
+    job::StateDirectory,
+};
+
+pub use crate::connector::author::{MAX_TARGET_CHARS, Partition, TargetName};
+
+pub use self::disk::FileStep;
+pub use self::{
+    committer::FileCommitter,
+    config::{
+        DEFAULT_BUFFER_BYTES, DEFAULT_MAX_RECORD_BYTES, DEFAULT_MAX_TARGETS, FileSinkBuilder, MAX_BUFFER_BYTES,
+        MAX_RECORD_BYTES, MAX_TARGETS,
+    },
+    handle::FileHandle,
+    names::FileSinkError,
+    read::{FilePart, parts, read_target},
+    writer::FileWriter,
+};
+
+/// The directory in the root for the state of jobs that keep it in their destination.
+const STATE: &str = ".state";
+
+/// Writes records to a directory exactly once. See the [module](self) for the layout and its assumptions.
+pub struct FileSink<R> {
+    settings: Arc<Settings<R>>,
+    disk: Arc<Disk>,
+}
+
+impl<R> FileSink<R> {
+    /// The output directory.
+    pub fn root(&self) -> &Path {
+        self.disk.root()
+    }
+}
+
+impl<R> Clone for FileSink<R> {
+    fn clone(&self) -> Self {
+        Self { settings: self.settings.clone(), disk: self.disk.clone() }
+    }
+}
+
+impl<R> fmt::Debug for FileSink<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FileSink").field("root", &self.disk.root()).finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl<R: Send + 'static> TwoPhaseSink for FileSink<R> {
+    type Record = R;
+    type Handle = FileHandle;
+    type Writer = FileWriter<R>;
+    type Committer = FileCommitter;
+
+    fn capabilities(&self) -> Capabilities {
+        let (root, disk) = (self.disk.root(), self.disk.clone());
+        let state = StateDirectory::new(root.join(STATE));
+        let check = move |client| {
+            let claims = claims_in_directory(disk.root(), &client);
+            async move { claims.probe().await }
+        };
+        let capabilities =
+            Capabilities::default().place(Place::directory(root)).state_store(move || state.clone()).start_check(check);
+        match &self.settings.route {
+            Route::One(target) => capabilities.target(target.to_string()),
+            Route::ByRecord(_) => capabilities,
+        }
+    }
+
+    crate::deprecated_flags!(sink);
+
+    fn record_size(&self, record: &R) -> Option<crate::connector::RecordSize> {
+        self.settings.record_size.map(|size| size(record))
+    }
+
+    async fn writer(&self) -> Result<FileWriter<R>, SinkError> {
+        Ok(FileWriter::new(self.settings.clone(), self.disk.clone()))
+    }
+
+    async fn committer(&self) -> Result<FileCommitter, SinkError> {
+        Ok(FileCommitter::new(self.disk.clone()))
+    }
+}

@@ -1,0 +1,146 @@
+//! Lists, opens and compares the files of a directory. Blocks.
+
+use std::{collections::HashSet, fs, io, path::PathBuf, time::Duration};
+
+use super::{
+    Settings,
+    finished::{Finished, Found, incomplete, tag},
+    listing::Selection,
+    position::{Entry, State, hash},
+};
+use crate::files::source::{
+    FilePosition, FileSourceError,
+    error::failed,
+    input::{Input, Tail},
+    rotated,
+    typed::{Decoder, Format},
+};
+
+pub(super) struct Files<T> {
+    pub(super) settings: Settings,
+    pub(super) selection: Selection,
+    format: Format<T>,
+}
+
+/// The differences between a listing and the files that were read.
+#[derive(Default)]
+pub(super) struct Survey {
+    pub(super) changed: Vec<Found>,
+    pub(super) absent: Vec<Entry>,
+    /// Unchanged files whose last record is incomplete.
+    pub(super) incomplete: Vec<String>,
+    /// Some unchanged file needs another visit once it has settled.
+    pub(super) is_settling: bool,
+    pub(super) total_bytes: u64,
+}
+
+impl<T: Send + 'static> Files<T> {
+    pub(super) fn new(settings: Settings, format: Format<T>) -> Result<Self, FileSourceError> {
+        Ok(Self { selection: Selection::of(&settings)?, settings, format })
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.selection.root.join(name)
+    }
+
+    /// Lists the selected files and those that were read. With `is_wide`, also their neighbours.
+    pub(super) fn survey(&self, finished: &Finished, is_wide: bool) -> Result<Survey, FileSourceError> {
+        let (mut survey, mut seen) = (Survey::default(), HashSet::new());
+        let is_wanted = |name: &str| is_wide || finished.get(name).is_some();
+        self.selection.list(&self.settings.own, is_wanted, |name, metadata, is_selected, relative| {
+            let known = finished.get(&name);
+            let found = Found { relative, ..Found::new(name, metadata, self.settings.settle_time(), is_selected) };
+            seen.extend(known.map(|known| known.name));
+            survey.total_bytes += if is_selected || known.is_some() { found.size } else { 0 };
+            let is_settling = known.is_some_and(|known| known.stamp == incomplete(found.stamp) && found.is_fresh);
+            survey.is_settling |= is_settling;
+            match known.filter(|known| is_settling || known.stamp == found.stamp) {
+                Some(known) => survey.incomplete.extend((known.state == State::Incomplete).then_some(found.name)),
+                None => survey.changed.push(found),
+            }
+        })?;
+        survey.absent = finished.absent(&seen);
+        survey.absent.sort_unstable_by_key(|entry| (entry.traits.modified, entry.name));
+        Ok(survey)
+    }
+
+    /// `None` if there is no such file.
+    pub(super) fn stat(&self, name: &str) -> Result<Option<Found>, FileSourceError> {
+        let (path, is_selected) = (self.path(name), self.selection.selects(name, false));
+        match fs::metadata(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(failed(&path)(error)),
+            Ok(metadata) if !metadata.is_file() => Ok(None),
+            Ok(metadata) => Ok(Some(Found::new(name.to_owned(), &metadata, self.settings.settle_time(), is_selected))),
+        }
+    }
+
+    pub(super) fn input(&self, name: &str, is_fresh: bool) -> Result<Input, FileSourceError> {
+        // A job that is given one binary file must not end as if it had loaded it.
+        let is_due = || self.settings.tail.rows.is_some() && !self.settings.tail.follow && self.settings.path.is_file();
+        let is_fresh = is_fresh && !is_due();
+        let tail = Tail { follow: is_fresh, settle: Duration::ZERO, is_revisited: true, ..self.settings.tail };
+        let mut input = Input::open(&self.path(name), tail)?;
+        // Compression marks the end of the data.
+        input.tail.follow &= !input.is_compressed() || input.is_truncated();
+        Ok(input)
+    }
+
+    /// Opens a file before its first record. A file of which nothing has been read must have the expected encoding.
+    pub(super) fn open(&self, name: &str, is_fresh: bool, is_unread: bool) -> Result<Decoder<T>, FileSourceError> {
+        let mut input = self.input(name, is_fresh)?;
+        if is_unread {
+            input.check_encoding()?;
+        }
+        (self.format)(input)
+    }
+
+    /// Whether a file starts with the bytes before a position.
+    pub(super) fn holds(&self, file: &Found, end: &FilePosition) -> Result<bool, FileSourceError> {
+        match self.input(&file.name, file.is_fresh).and_then(|mut input| input.seek(end)) {
+            Ok(()) | Err(FileSourceError::Grown { .. }) => Ok(true),
+            Err(error) if error.is_moved() || error.is_of_one_file() => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The end of a line that was taken as complete at this position, and has been continued since.
+    pub(super) fn end_of_grown_line(&self, name: &str, at: &FilePosition) -> Option<FilePosition> {
+        let mut input = self.input(name, false).ok()?;
+        matches!(input.seek(at), Err(FileSourceError::Grown { .. })).then(|| input.finish_line().ok())??
+    }
+
+    /// The end of a file's text, or `None` if it is unreadable.
+    pub(super) fn end(&self, file: &Found) -> Option<FilePosition> {
+        self.input(&file.name, file.is_fresh).and_then(|mut input| input.skip_all()).ok()
+    }
+
+    /// The checksum of a file's first record.
+    pub(super) fn first_line(&self, file: &Found) -> Option<u32> {
+        self.open(&file.name, file.is_fresh, false).ok()?.input().first_line()
+    }
+
+    /// The length of a file's text, and the tag of its first record as if it had this name.
+    pub(super) fn outline(&self, file: &Found, name: &str) -> Result<(u64, u32), FileSourceError> {
+        let mut decoder = self.open(&file.name, file.is_fresh, false)?;
+        Ok((decoder.input().length(), first_record(name, decoder.input())))
+    }
+
+    /// Whether the file's first record is the one of this tag with more columns.
+    pub(super) fn widens(&self, file: &Found, first: u32) -> bool {
+        let Ok(mut decoder) = self.open(&file.name, file.is_fresh, false) else { return false };
+        decoder.input().narrower_first_lines().into_iter().any(|line| record_tag(&file.name, Some(line)) == first)
+    }
+}
+
+/// A tag that the generations of a log share if they start with the same record, and are all compressed or all not. It is
+/// 0 if there is no record yet. The input must be before its first record.
+pub(super) fn first_record(name: &str, input: &mut Input) -> u32 {
+    record_tag(name, input.first_line())
+}
+
+pub(super) fn record_tag(name: &str, first_line: Option<u32>) -> u32 {
+    let plain = rotated::uncompressed(name);
+    let log = hash(rotated::logs(name).next().or(plain).unwrap_or(name)) ^ u128::from(plain.is_some());
+    first_line.map_or(0, |line| tag([&log.to_le_bytes()[..], &line.to_le_bytes()].concat()))
+}

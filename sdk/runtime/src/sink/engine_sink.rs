@@ -1,0 +1,115 @@
+//! The typed API of a sink that an engine drives.
+
+use std::marker::PhantomData;
+
+use futures_util::future::BoxFuture;
+use ratified_protocol::CheckpointId;
+
+use crate::{
+    commit::{
+        engine::{DynEngineSink, snapshot::Snapshot},
+        error::RuntimeError,
+        policy::Barrier,
+        recover::OpenReport,
+    },
+    connector::TwoPhaseSink,
+    warnings::reported,
+};
+
+const LOSS_REMEDY: &str = "Connect to a destination that has this output. If it was restored, and the source still has the \
+    missing input, restore the checkpoint of its last commit, with accept_rewind_to. Only if the source still has all input, \
+    you can also empty it and replay, without a checkpoint and under a new sink name";
+
+fn with_remedy(error: RuntimeError) -> RuntimeError {
+    error.with_remedy_for_loss(LOSS_REMEDY)
+}
+
+async fn explained<T>(call: BoxFuture<'_, Result<T, RuntimeError>>) -> Result<T, RuntimeError> {
+    reported(call).await.map_err(with_remedy)
+}
+
+/// A sink driven by an engine's checkpoints.
+///
+/// Calls are not cancellation-safe: dropping a call's future stops the runtime. Dropping the runtime leaves prepared
+/// transactions prepared.
+///
+/// If a worker dies while it publishes a file, a consumer must not remove that file before the restart. `open` cannot
+/// distinguish it from a lost file, and stops.
+///
+/// Before you abandon a sink name, remove its staged transactions. In PostgreSQL, they can hold locks.
+pub struct EngineSink<S: TwoPhaseSink> {
+    inner: DynEngineSink,
+    sink: PhantomData<fn() -> S>,
+}
+
+impl<S: TwoPhaseSink> EngineSink<S> {
+    pub(crate) async fn open(
+        opening: BoxFuture<'static, Result<DynEngineSink, RuntimeError>>,
+    ) -> Result<Self, RuntimeError> {
+        Ok(Self { inner: explained(opening).await?, sink: PhantomData })
+    }
+
+    /// The recovery that `open` performed.
+    pub fn report(&self) -> &OpenReport {
+        self.inner.report()
+    }
+
+    /// Buffers a record, so its error may surface in a later call. Waits while `max_pending` commits are outstanding.
+    ///
+    /// # Errors
+    /// Sticky: see [`RuntimeError`].
+    pub async fn write(&mut self, record: S::Record) -> Result<(), RuntimeError> {
+        self.inner.intervals.enter().map_err(with_remedy)?;
+        if let Err(error) = self.inner.may_write() {
+            return explained(self.inner.stop(error)).await;
+        }
+        match self.inner.intervals.gather(record) {
+            Some(records) => explained(self.inner.intervals.write(records)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Prepares the records since the last barrier, without waiting for commits. Store the snapshot in the checkpoint:
+    /// it lists every unfinished transaction.
+    ///
+    /// # Errors
+    /// Sticky: see [`RuntimeError`]. Decline the checkpoint.
+    pub async fn pre_commit(&mut self, barrier: Barrier) -> Result<Snapshot, RuntimeError> {
+        explained(self.inner.pre_commit(barrier)).await
+    }
+
+    /// Commits, in the background and oldest first, every prepared transaction of this checkpoint and of those before it.
+    /// Late, repeated and skipped notifications are fine.
+    ///
+    /// # Errors
+    /// The sticky error, if the runtime has stopped. What is prepared is committed by the next `open`.
+    pub fn checkpoint_completed(&mut self, checkpoint: CheckpointId) -> Result<(), RuntimeError> {
+        self.inner.checkpoint_completed(checkpoint).map_err(with_remedy)
+    }
+
+    /// Reports an aborted checkpoint. Its transactions commit with the next completed one.
+    ///
+    /// # Errors
+    /// The sticky error, if the runtime has stopped.
+    pub fn checkpoint_aborted(&mut self, checkpoint: CheckpointId) -> Result<(), RuntimeError> {
+        self.inner.checkpoint_aborted(checkpoint).map_err(with_remedy)
+    }
+
+    /// Waits until the commits of all completed checkpoints are visible and acknowledged.
+    ///
+    /// # Errors
+    /// The sticky error, if the runtime has stopped.
+    pub async fn flush_commits(&self) -> Result<(), RuntimeError> {
+        explained(self.inner.flush_commits()).await
+    }
+
+    /// Aborts the OPEN transaction and waits up to `close_deadline` for outstanding commits. Prepared transactions
+    /// remain.
+    ///
+    /// # Errors
+    /// The error of a commit that failed in the background, [`RuntimeError::Unflushed`] if records after the last barrier
+    /// were discarded, or [`RuntimeError::CloseIncomplete`].
+    pub async fn close(self) -> Result<(), RuntimeError> {
+        explained(self.inner.close()).await
+    }
+}

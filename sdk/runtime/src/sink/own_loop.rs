@@ -1,0 +1,178 @@
+//! The implementation of [`JobSink`](super::JobSink) for a program's own loop: reopening, remedies and warnings.
+
+use std::sync::Arc;
+
+use futures_util::{
+    FutureExt,
+    future::{BoxFuture, OptionFuture, Shared},
+};
+use ratified_protocol::{ClientName, TxnId};
+
+use super::builder::DynSinkBuilder;
+use crate::{
+    boxed::boxed,
+    commit::{
+        claims::open_from_destination, error::RuntimeError, job::DynJobSink, opener::ClientOpener, ownership::Ownership,
+    },
+    connector::erased::Batch,
+    error::Cause,
+    warnings::reported,
+};
+
+const LOSS_REMEDY: &str = "Connect to a destination that has this output. If it was restored, and the source still has the \
+    missing input, write that again with open_from_destination. If it was recreated, and only if the source still has all \
+    input, empty it and start over under a new client name";
+
+/// A coordinator in this process. It stops when this value is dropped.
+pub(crate) struct EmbeddedCoordinator {
+    ended: Shared<BoxFuture<'static, Result<(), Cause>>>,
+    stop: Box<dyn Fn() + Send + Sync>,
+}
+
+impl EmbeddedCoordinator {
+    pub(crate) fn new(service: BoxFuture<'static, Result<(), Cause>>, stop: impl Fn() + Send + Sync + 'static) -> Self {
+        Self { ended: service.shared(), stop: Box::new(stop) }
+    }
+
+    /// Waits until the coordinator ends by itself.
+    pub(crate) async fn failed(&self) -> Cause {
+        self.ended.clone().await.err().unwrap_or_else(|| Cause::new("the embedded coordinator stopped"))
+    }
+
+    pub(crate) async fn shut_down(self) -> Result<(), Cause> {
+        (self.stop)();
+        self.ended.await
+    }
+}
+
+/// Whose position counts if the coordinator and the destination disagree.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Start {
+    /// Neither: the disagreement is an error.
+    Agreed,
+    FromDestination,
+}
+
+pub(crate) struct OwnLoop {
+    pub(crate) sink: DynJobSink,
+    builder: DynSinkBuilder,
+    start: Start,
+    embedded: Option<EmbeddedCoordinator>,
+}
+
+type Call<'a, T> = BoxFuture<'a, Result<T, RuntimeError>>;
+
+pub(crate) fn with_remedy(error: RuntimeError) -> RuntimeError {
+    error.with_remedy_for_loss(LOSS_REMEDY)
+}
+
+/// Runs a call, unless the embedded coordinator fails first: its requests would be retried forever.
+async fn supervised<T>(embedded: Option<&EmbeddedCoordinator>, call: Call<'_, T>) -> Result<T, RuntimeError> {
+    tokio::select! {
+        biased;
+        result = reported(call) => result.map_err(with_remedy),
+        Some(cause) = OptionFuture::from(embedded.map(EmbeddedCoordinator::failed)) => Err(RuntimeError::Setup(cause)),
+    }
+}
+
+impl OwnLoop {
+    pub(crate) fn open(
+        builder: DynSinkBuilder,
+        client: ClientName,
+        start: Start,
+        embedded: Option<EmbeddedCoordinator>,
+    ) -> Call<'static, Self> {
+        boxed(async move {
+            let opening = boxed(open_first(builder.clone(), client, start, embedded.is_some()));
+            match supervised(embedded.as_ref(), opening).await {
+                Ok(sink) => Ok(Self { sink, builder, start, embedded }),
+                Err(error) => {
+                    OptionFuture::from(embedded.map(EmbeddedCoordinator::shut_down)).await;
+                    Err(error)
+                }
+            }
+        })
+    }
+
+    /// A return to a destination without any commit stores an empty position.
+    pub(crate) fn position(&self) -> Option<&[u8]> {
+        self.sink.position().filter(|position| self.start == Start::Agreed || !position.is_empty())
+    }
+
+    pub(crate) fn write(&mut self, records: Batch) -> Call<'_, ()> {
+        boxed(supervised(self.embedded.as_ref(), self.sink.intervals.write(records)))
+    }
+
+    pub(crate) fn commit<'a>(&'a mut self, position: &'a [u8]) -> Call<'a, Option<TxnId>> {
+        boxed(supervised(self.embedded.as_ref(), self.sink.commit(position)))
+    }
+
+    pub(crate) fn flush_commits(&self) -> Call<'_, ()> {
+        boxed(supervised(self.embedded.as_ref(), self.sink.flush_commits()))
+    }
+
+    pub(crate) fn reopen(&mut self) -> Call<'_, ()> {
+        boxed(supervised(self.embedded.as_ref(), boxed(reopen(&mut self.sink, self.builder.clone()))))
+    }
+
+    pub(crate) fn close(self) -> Call<'static, ()> {
+        boxed(async move {
+            let closed = supervised(self.embedded.as_ref(), self.sink.close()).await;
+            let ended = OptionFuture::from(self.embedded.map(EmbeddedCoordinator::shut_down)).await;
+            closed.and(ended.unwrap_or(Ok(())).map_err(RuntimeError::Setup))
+        })
+    }
+}
+
+async fn open_first(
+    builder: DynSinkBuilder,
+    client: ClientName,
+    start: Start,
+    is_embedded: bool,
+) -> Result<DynJobSink, RuntimeError> {
+    let earlier = builder.before_switch(&client).await?;
+    let has_checks = !builder.sink.capabilities().services.start_checks.is_empty();
+    if has_checks && (builder.settings.tenure.is_some() || !is_embedded) {
+        match earlier.as_ref().unwrap_or(&builder).check_before_takeover(&client).await {
+            Err(error) if error.is_loss() && start == Start::FromDestination => {}
+            checked => drop(checked?),
+        }
+    }
+    if let Some(earlier) = earlier
+        && let Some(imported) = earlier.export(&client).await?
+    {
+        builder.clone().import(&client, imported).await?;
+    }
+    match start {
+        Start::Agreed => builder.open(client).await,
+        Start::FromDestination => boxed(open_from_destination(builder, client)).await,
+    }
+}
+
+/// Waits out an outage. Each attempt is conditional on the sink's epoch, so a fenced process cannot take its client back.
+async fn reopen(sink: &mut DynJobSink, mut builder: DynSinkBuilder) -> Result<(), RuntimeError> {
+    let client = sink.intervals.owned.client.clone();
+    let ownership = Ownership::new(builder.settings.owner.clone(), Arc::default(), Some(sink.intervals.owned.epoch));
+    ownership.note_claim();
+    builder.settings.opener = Some(Arc::new(ownership));
+    builder.settings.first_start = false;
+    if let Err(cause) = sink.check() {
+        tracing::warn!(%client, %cause, "reopening the sink at its last commit");
+    }
+    // The next open finishes or aborts whatever this leaves.
+    let _ = sink.intervals.close().await;
+    let mut retries = 0;
+    loop {
+        match builder.clone().open(client.clone()).await {
+            Ok(opened) => {
+                *sink = opened;
+                tracing::warn!(%client, "the sink is open again; the outage is over");
+                return Ok(());
+            }
+            Err(cause) if cause.is_temporary() => tracing::warn!(%client, %cause, "cannot reopen the sink; retrying"),
+            Err(error) => return Err(error),
+        }
+        tokio::time::sleep(builder.coordinator.delays().after(retries)).await;
+        retries = retries.saturating_add(1);
+    }
+}
