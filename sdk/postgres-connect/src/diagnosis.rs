@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use tokio_postgres::Error;
+use tokio_postgres::{Error, error::SqlState};
 
 const CREDENTIALS: &str = "check the user and the password in the URL, in PGPASSWORD or in the password file";
 /// Permanent connection errors and their remedies. They are matched by text because the driver hides its error kinds, and
@@ -33,6 +33,14 @@ pub struct SetupError {
 }
 
 impl SetupError {
+    /// Recognizes one by its SQLSTATE if that is specific, because the server may translate its messages.
+    pub fn of(error: &Error) -> Option<Self> {
+        if error.code() == Some(&SqlState::INVALID_PASSWORD) {
+            return Some(Self { remedy: CREDENTIALS });
+        }
+        Self::find(&describe(error))
+    }
+
     /// Recognizes one in the text from [`describe`].
     pub fn find(text: &str) -> Option<Self> {
         SETUP_ERRORS.iter().find(|(symptom, _)| text.contains(symptom)).map(|(_, remedy)| Self { remedy })

@@ -61,7 +61,7 @@ impl<S: TwoPhaseSink> EngineSinkBuilder<S> {
 /// Lets a builder declared as `SinkBuilder<S>` be passed to a job. Engine settings do not apply.
 impl<S> From<EngineSinkBuilder<S>> for JobSinkBuilder<S> {
     fn from(builder: EngineSinkBuilder<S>) -> Self {
-        let EngineSinkBuilder { sink, coordinator, pending, settings, driver: _ } = builder;
-        Self { sink, coordinator, pending, settings, driver: SelfCheckpointing::default() }
+        let EngineSinkBuilder { sink, authority, pending, settings, driver: _ } = builder;
+        Self { sink, authority, pending, settings, driver: SelfCheckpointing::default() }
     }
 }

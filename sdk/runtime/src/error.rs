@@ -1,15 +1,11 @@
 //! Errors of sinks and of the coordinator client.
 
-use std::{error::Error, fmt, sync::Arc, time::Duration};
+use std::{any::Any, error::Error, fmt, sync::Arc, time::Duration};
 
 use ratified_protocol::{Code, Problem};
 use thiserror::Error;
 
-use crate::{
-    connector::{DeadLetter, Replacement},
-    job::Blamed,
-    store_identity::MetStore,
-};
+use crate::store_identity::MetStore;
 
 /// Any error. `?` converts standard errors, `anyhow::Error`, strings and [`Cause`] to it.
 pub type BoxError = Box<dyn Error + Send + Sync>;
@@ -30,9 +26,8 @@ struct Details {
     /// The commands that resolve a source's error.
     remedy: Option<&'static str>,
     position: Option<String>,
-    /// The input that `skip` can pass.
-    input: Option<Arc<Blamed>>,
-    replacement: Option<Replacement>,
+    /// Typed facts that other modules add, at most one of each type.
+    attachments: Vec<Arc<dyn Any + Send + Sync>>,
 }
 
 /// A [`Cause`] inside a [`BoxError`].
@@ -100,8 +95,7 @@ impl Cause {
             commits_first: false,
             remedy: None,
             position: None,
-            input: None,
-            replacement: None,
+            attachments: Vec::new(),
         }))
     }
 
@@ -150,30 +144,20 @@ impl Cause {
         self
     }
 
-    /// Names the one input on which [`read`](crate::job::Source::read) fails. The `skip` command then passes it with
-    /// [`pass_unreadable`](crate::job::Source::pass_unreadable).
-    #[must_use]
-    pub fn at_input(self, letter: DeadLetter) -> Self {
-        self.blaming(Some(Arc::new(Blamed::unreadable(letter))))
+    /// Adds a typed fact, in place of an earlier one of that type.
+    pub(crate) fn attach<T: Any + Send + Sync>(self, value: T) -> Self {
+        let mut cause = self.detach::<T>();
+        Arc::make_mut(&mut cause.0).attachments.push(Arc::new(value));
+        cause
     }
 
-    pub(crate) fn blaming(mut self, input: Option<Arc<Blamed>>) -> Self {
-        Arc::make_mut(&mut self.0).input = input;
+    pub(crate) fn detach<T: Any>(mut self) -> Self {
+        Arc::make_mut(&mut self.0).attachments.retain(|value| !value.is::<T>());
         self
     }
 
-    pub(crate) fn input(&self) -> Option<&Arc<Blamed>> {
-        self.0.input.as_ref()
-    }
-
-    pub(crate) fn with_replacement(mut self, replacement: Replacement) -> Self {
-        Arc::make_mut(&mut self.0).replacement = Some(replacement);
-        self
-    }
-
-    /// What has taken the place of the input that was read.
-    pub(crate) fn replacement(&self) -> Option<Replacement> {
-        self.0.replacement
+    pub(crate) fn attached<T: Any>(&self) -> Option<&T> {
+        self.0.attachments.iter().find_map(|value| value.downcast_ref())
     }
 
     pub(crate) fn commits_first(&self) -> bool {
@@ -366,6 +350,21 @@ impl SinkError {
         match self {
             Self::Rejected(cause) => cause.0.scope,
             Self::Retry { .. } => ErrorScope::Sink,
+        }
+    }
+
+    /// See [`Cause::attach`]. A temporary error is returned unchanged.
+    pub(crate) fn attach<T: Any + Send + Sync>(self, value: T) -> Self {
+        match self {
+            Self::Rejected(cause) => Self::Rejected(cause.attach(value)),
+            temporary => temporary,
+        }
+    }
+
+    pub(crate) fn attached<T: Any>(&self) -> Option<&T> {
+        match self {
+            Self::Rejected(cause) => cause.attached(),
+            Self::Retry { .. } => None,
         }
     }
 

@@ -2,6 +2,8 @@
 //!
 //! Jobs depend on the `ratified` crate, which re-exports everything here under the same paths and adds a feature per
 //! connector. The examples in this crate use those paths. Connector crates depend on this crate directly.
+//!
+//! To read the code, start with `commit/mod.rs`. `module_order.rs` lists the modules, each of which uses only earlier ones.
 
 mod beginning;
 mod boxed;
@@ -15,6 +17,8 @@ mod files;
 pub mod half;
 mod ids;
 pub mod job;
+#[cfg(test)]
+mod module_order;
 pub mod participant;
 pub mod runtime;
 mod sink;

@@ -51,8 +51,8 @@ pub use crate::commit::decide;
 pub use crate::deprecated::{SinkRuntime, SplitRuntime};
 pub use crate::{
     commit::{
-        Action, Barrier, BarrierKind, EarlierDestination, Lost, LostPolicy, Mode, OpenReport, Point, RuntimeError,
-        SinkName, Snapshot, SnapshotElement, UnnamedPolicy, Worker, metrics,
+        Action, Barrier, BarrierKind, EarlierDestination, EngineDriven, Lost, LostPolicy, Mode, OpenReport, Point,
+        RuntimeError, SinkName, Snapshot, SnapshotElement, UnnamedPolicy, Worker, metrics,
     },
-    sink::{EngineDriven, EngineSink, EngineSinkBuilder, JobSink, JobSinkBuilder, SelfCheckpointing, SinkBuilder},
+    sink::{EngineSink, EngineSinkBuilder, JobSink, JobSinkBuilder, SelfCheckpointing, SinkBuilder},
 };

@@ -10,6 +10,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod authorities;
 mod backups;
 mod boundaries;
 mod budget;

@@ -111,7 +111,6 @@ impl Way {
 /// All URLs of a coordinator.
 pub(super) struct Endpoints {
     way: Way,
-    /// At least one.
     given: Vec<Arc<Endpoint>>,
     learnt: Mutex<Learnt>,
 }
@@ -168,6 +167,10 @@ impl Endpoints {
         Ok(Self { way, given, learnt: Mutex::default() })
     }
 
+    pub(super) fn none(way: Way) -> Self {
+        Self { way, given: Vec::new(), learnt: Mutex::default() }
+    }
+
     /// Whom a call about this client asks.
     pub(super) fn round(&self, client: Option<&ClientName>) -> Round {
         let learnt = self.lock();
@@ -192,7 +195,9 @@ impl Endpoints {
     pub(super) fn answered(&self, by: &Arc<Endpoint>, client: Option<&ClientName>, reply: &Reply) {
         let mut learnt = self.lock();
         learnt.silent.remove(by.base.as_str());
-        let Some(partition) = reply.store.as_deref().and_then(crate::MetStore::only_partition) else { return };
+        let Some(partition) = reply.store.as_deref().and_then(crate::store_identity::MetStore::only_partition) else {
+            return;
+        };
         if let Some(client) = client.filter(|client| learnt.partitions.get(*client) != Some(&partition)) {
             make_room(&mut learnt.partitions);
             learnt.partitions.insert(client.clone(), partition);

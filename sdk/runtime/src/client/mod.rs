@@ -205,11 +205,18 @@ impl CoordinatorApi {
         Self::by(urls, options, transport, gather)
     }
 
-    /// The client of a job that has no coordinator. Every call fails.
-    pub(crate) fn absent() -> Result<Self, ApiError> {
-        let options = ApiOptions::default();
-        let api = Self::by("http://coordinator.invalid", options, Arc::new(transport::Absent), Gather::Off)?;
-        Ok(api.until(Instant::now()))
+    /// A client without URLs, whose calls fail at once. [`Runner::coordinator`](crate::job::Runner::coordinator) returns
+    /// it for a job that has no coordinator.
+    pub(crate) fn without_urls() -> Self {
+        let way =
+            Way { transport: Arc::new(transport::Absent), gather: Gather::Off, tls: Tls::default(), has_secret: false };
+        Self {
+            endpoints: Arc::new(Endpoints::none(way)),
+            options: ApiOptions::default(),
+            authorization: None,
+            store: StoreTracker::default(),
+            limit: Limit::Until(Instant::now()),
+        }
     }
 
     fn by(
@@ -250,7 +257,11 @@ impl CoordinatorApi {
 
     /// The same calls, each of which ends at this instant, also those that are otherwise repeated for ever.
     pub(crate) fn until(&self, end: Instant) -> Self {
-        Self { limit: self.limit.earlier(Limit::Until(end)), ..self.clone() }
+        self.within(Limit::Until(end))
+    }
+
+    pub(crate) fn within(&self, limit: Limit) -> Self {
+        Self { limit: self.limit.earlier(limit), ..self.clone() }
     }
 
     pub(crate) fn delays(&self) -> RetryDelays {

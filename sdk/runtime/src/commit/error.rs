@@ -1,8 +1,11 @@
 //! Why the runtime stopped. Each variant says what the caller must do.
 
-use ratified_protocol::{CheckpointId, ClientName, Code, EndReason, Epoch, Escaped, IdError, Told, TxnId};
+use ratified_protocol::{
+    CheckpointId, ClientItem, ClientName, Code, EndReason, Epoch, Escaped, IdError, ShortText, Told, TxnId,
+};
 use thiserror::Error;
 
+use super::transaction::WriterCall;
 use crate::{
     client::pending::PendingError,
     error::{ApiError, Cause, ErrorScope, SinkError},
@@ -362,12 +365,14 @@ impl RuntimeError {
 
     /// The scope of a permanent error from staging records; `None` for every other error.
     pub(crate) fn staging_scope(&self) -> Option<ErrorScope> {
-        match self {
-            Self::Sink { call: "sink.write" | "sink.pre_commit", error: error @ SinkError::Rejected(_) } => {
-                Some(error.scope())
-            }
-            _ => None,
-        }
+        let Self::Sink { error, .. } = self else { return None };
+        matches!(error.attached(), Some(WriterCall::Write | WriterCall::PreCommit)).then(|| error.scope())
+    }
+
+    /// The error of `this` process, whose client the coordinator lists with a later epoch.
+    pub(super) fn fenced_by(item: ClientItem, this: &ShortText) -> Self {
+        let this = this.to_string();
+        Self::Fenced { client: item.client_name, this, current_epoch: Some(item.epoch), owner: item.owner }
     }
 
     /// The coordinator's refusal of a call about a transaction, as what it means for the job.

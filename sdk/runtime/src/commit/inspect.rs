@@ -2,33 +2,25 @@
 
 use std::sync::Arc;
 
-use ratified_protocol::{
-    ClientItem, ClientName, Epoch, LastCommitted, Payload, Told, Txn, TxnId, TxnState, deciding_sink,
-};
-use tokio::time::Instant;
+use ratified_protocol::{ClientItem, ClientName, Epoch, LastCommitted, Payload, Told, TxnId, TxnState, deciding_sink};
 
 use super::{
-    authority::heads::{
-        log::{Outcomes, heads_in},
-        takeover::other_job,
-    },
+    authority::{HeadLog, Outcomes, client_item},
     claims::{
-        lineage::{Lineage, Write},
-        notes::Notes,
-        process::Liveness,
-        records::{ClaimValue, CommitValue, Evidence, Key, Records},
-        store::{Foreign, Guard, Known},
+        Chain, ClaimValue, CommitValue, Evidence, Foreign, Key, Ledger, Lineage, Liveness, Notes, Records, Write,
+        WriterClaim, rivals,
     },
     decide::Progress,
     error::RuntimeError,
+    loss::Loss,
     payload::Envelope,
-    recover::list,
-    session::{Env, sink_call},
+    session::Session,
+    settings::{DynSinkBuilder, Settings},
 };
 use crate::{
-    client::{TxnQuery, retry::Limit},
+    client::{CoordinatorApi, retry::Limit},
     connector::{author::lost, erased::DynCommitter},
-    sink::builder::{DynSinkBuilder, Settings},
+    error::SinkError,
 };
 
 /// The last commit that a destination has.
@@ -87,39 +79,38 @@ pub(crate) struct Inspection {
 }
 
 pub(crate) struct Inspector {
-    env: Env,
+    session: Session,
     settings: Settings,
     place: String,
-    targets: Vec<String>,
     /// This process holds the lock of the state directory, so no job runs on its coordinator.
     is_exclusive: bool,
 }
 
 impl Inspector {
-    pub(crate) async fn new(builder: &DynSinkBuilder, is_exclusive: bool) -> Result<Self, RuntimeError> {
-        let (sink, settings) = (&builder.sink, builder.settings.clone());
-        let limit = Limit::Until(Instant::now() + settings.open_deadline);
-        let committer = sink_call("sink.committer", builder.coordinator.delays(), limit, || sink.committer()).await?;
-        let env = Env::new(builder.coordinator.with_own_store(), committer, &settings);
-        let capabilities = sink.capabilities();
-        let place = capabilities.described().join(", ");
-        let is_exclusive = is_exclusive && settings.tenure.is_none();
-        Ok(Self { env, settings, place, targets: capabilities.targets, is_exclusive })
+    pub(crate) async fn new(builder: &DynSinkBuilder) -> Result<Self, RuntimeError> {
+        let session = Session::connect(builder, builder.settings.open_limit()).await?;
+        let place = builder.sink.capabilities().described().join(", ");
+        Ok(Self { session, settings: builder.settings.clone(), place, is_exclusive: false })
+    }
+
+    /// For a command, which knows that no job runs on a coordinator that it has embedded itself.
+    pub(crate) async fn for_command(builder: &DynSinkBuilder) -> Result<Self, RuntimeError> {
+        Ok(Self { is_exclusive: builder.authority.is_exclusive(), ..Self::new(builder).await? })
     }
 
     fn limit(&self) -> Limit {
-        Limit::Until(Instant::now() + self.settings.open_deadline)
+        self.settings.open_limit()
     }
 
     pub(crate) async fn inspect(&self, client: &ClientName) -> Result<Inspection, RuntimeError> {
         let limit = self.limit();
-        Guard::retry(&self.env, "sink.claims", limit, || self.inspect_once(client, limit)).await
+        self.session.retry_claims(limit, || self.inspect_once(client, limit)).await
     }
 
     /// Whether the destination keeps records, and has none for this client. This is much cheaper than an inspection.
     pub(crate) async fn lacks_records(&self, client: &ClientName) -> Result<bool, RuntimeError> {
-        let guard = Guard::new(&self.env, client.clone(), Epoch::new(0), Known::default());
-        let lists = Guard::retry(&self.env, "sink.claims", self.limit(), || guard.list()).await?;
+        let claim = WriterClaim::reader(&self.session, client);
+        let lists = self.session.retry_claims(self.limit(), || claim.records.list()).await?;
         Ok(!lists.is_empty() && lists.iter().all(|records| records.txns().next().is_none()))
     }
 
@@ -127,57 +118,34 @@ impl Inspector {
     pub(crate) async fn glance(&self, client: &ClientName) -> Result<Inspection, RuntimeError> {
         let limit = self.limit();
         let attempt = || async {
-            let (mut found, unfinished) = self.decisions(client, limit).await?;
+            let (mut found, unfinished) = self.session.authority.read(&self.session, limit, client).await?;
             found.pending = unfinished.iter().filter(|txn| txn.state != Told::Known(TxnState::Open)).count();
             let epoch = found.item.as_ref().map_or(Epoch::new(0), |item| item.epoch);
-            let guard = Guard::new(&self.env, client.clone(), epoch, Known::default());
-            found.holder = self.holder(&guard, found.item.as_ref(), &guard.list().await?).await?;
+            let claim = WriterClaim::new(&self.session, client, epoch);
+            found.holder = self.holder(&claim, found.item.as_ref(), &claim.records.list().await?).await?;
             Ok(found)
         };
-        Guard::retry(&self.env, "sink.claims", limit, attempt).await
-    }
-
-    /// The fencing error, if the destination has the state and an owner after `epoch`.
-    pub(crate) async fn successor(&self, client: &ClientName, epoch: Epoch) -> Option<RuntimeError> {
-        Guard::new(&self.env, client.clone(), epoch, Known::default()).successor(&self.env, epoch).await
-    }
-
-    /// What the coordinator knows, or the head records in its place, and the unfinished transactions.
-    async fn decisions(&self, client: &ClientName, limit: Limit) -> Result<(Inspection, Vec<Txn>), RuntimeError> {
-        if self.env.tenure.is_none() {
-            let coordinator = self.env.limited(limit);
-            let found = Inspection::of(&coordinator, client).await?;
-            let query = TxnQuery { client: Some(client.clone()), ..TxnQuery::default() };
-            let unfinished = if found.item.is_some() { list(&coordinator, query).await? } else { Vec::new() };
-            return Ok((found, unfinished));
-        }
-        let reader = Guard::new(&self.env, client.clone(), Epoch::new(0), Known::default());
-        let recorded = reader.recorded(&self.env, Outcomes::Observe).await?;
-        let mut item = heads_in(&recorded.lists).epoch().map(|epoch| ClientItem::new(client.clone(), epoch));
-        item.iter_mut().for_each(|item| item.owner.clone_from(&recorded.owner));
-        let mut found = Inspection::with(item, recorded.last.clone())?;
-        found.other_job = other_job(&recorded, &self.targets);
-        Ok((found, recorded.unfinished(client)?))
+        self.session.retry_claims(limit, attempt).await
     }
 
     async fn inspect_once(&self, client: &ClientName, limit: Limit) -> Result<Inspection, RuntimeError> {
-        let env = &self.env;
-        let (mut found, unfinished) = self.decisions(client, limit).await?;
-        let mut known = Known::load(env, limit, &found.lineage, &unfinished).await?;
-        known.accepted = known.accepted.max(self.settings.accepted_through);
+        let session = &self.session;
+        let (mut found, unfinished) = self.session.authority.read(&self.session, limit, client).await?;
+        let mut ledger = Ledger::load(session, limit, &found.lineage, &unfinished).await?;
+        ledger.accepted = ledger.accepted.max(self.settings.accepted_through);
         let prepared = unfinished.iter().filter(|txn| txn.state == Told::Known(TxnState::Prepared));
-        found.undecided = prepared.map(|txn| txn.txn_id).find(|txn| known.undecided.contains_key(txn));
-        found.pending = known.decided.len() + usize::from(found.undecided.is_some());
-        found.has_published = known.published.is_some();
-        let guard =
-            Guard::new(env, client.clone(), found.item.as_ref().map_or(Epoch::new(0), |item| item.epoch), known);
-        let (foreign, lists) = guard.survey(env, limit).await?;
-        found.lacks_claims = guard.lacks_claims();
+        found.undecided = prepared.map(|txn| txn.txn_id).find(|txn| ledger.undecided.contains_key(txn));
+        found.pending = ledger.decided.len() + usize::from(found.undecided.is_some());
+        found.has_published = ledger.published.is_some();
+        let claim = WriterClaim::new(session, client, found.item.as_ref().map_or(Epoch::new(0), |item| item.epoch));
+        *claim.ledger() = ledger;
+        let (foreign, lists) = rivals::survey(session, &claim, limit).await?;
+        found.lacks_claims = claim.records.is_incomplete();
         found.newest_record = lists.iter().flat_map(Records::txns).max();
-        found.holder = self.holder(&guard, found.item.as_ref(), &lists).await?;
-        let (staged, visible) = (guard.staged(&self.env).await?, guard.visible(env).await?);
+        found.holder = self.holder(&claim, found.item.as_ref(), &lists).await?;
+        let (staged, visible) = (claim.records.staged(&self.session).await?, claim.records.visible(session).await?);
         found.newest_visible = visible.iter().flatten().copied().max();
-        found.problem = match self.compare(&guard, &found, foreign, &lists, (staged, visible)).await {
+        found.problem = match self.compare(&claim, &found, foreign, &lists, (staged, visible)).await {
             Err(error) if matches!(error, RuntimeError::SinkAhead { .. }) || error.is_loss() => Some(error),
             compared => compared.map(|()| None)?,
         };
@@ -186,25 +154,27 @@ impl Inspector {
 
     async fn holder(
         &self,
-        guard: &Guard,
+        claim: &WriterClaim,
         item: Option<&ClientItem>,
         lists: &[Records],
     ) -> Result<Option<(Liveness, String)>, RuntimeError> {
         let mut holders = Vec::new();
-        for claim in lists.iter().flat_map(Records::claims).collect::<Vec<_>>() {
-            let Some(ClaimValue { owner, process, is_command: false, .. }) = guard.get(Key::Claim(claim)).await? else {
+        for other in lists.iter().flat_map(Records::claims).collect::<Vec<_>>() {
+            let Some(ClaimValue { owner, process, is_command: false, .. }) =
+                claim.records.get(Key::Claim(other)).await?
+            else {
                 continue;
             };
-            let is_ours = claim.store == guard.claim.store && claim.epoch <= guard.claim.epoch;
-            let is_fenced = is_ours && (self.is_exclusive || claim.epoch < guard.claim.epoch);
-            let liveness = process.map_or(Liveness::Unknown, |process| process.liveness(claim.token));
+            let is_ours = other.store == claim.id.store && other.epoch <= claim.id.epoch;
+            let is_fenced = is_ours && (self.is_exclusive || other.epoch < claim.id.epoch);
+            let liveness = process.map_or(Liveness::Unknown, |process| process.liveness(other.token));
             if liveness == Liveness::Running || (liveness == Liveness::Unknown && !is_fenced) {
                 holders.push((liveness, owner));
             }
         }
         // Without claims, only an open transaction shows a running job.
         let is_writing =
-            |item: &&ClientItem| guard.stores.is_empty() && !self.is_exclusive && item.count(TxnState::Open) > 0;
+            |item: &&ClientItem| claim.records.is_empty() && !self.is_exclusive && item.count(TxnState::Open) > 0;
         holders.extend(item.filter(is_writing).map(|item| (Liveness::Unknown, item.owner.clone().unwrap_or_default())));
         Ok(holders.into_iter().max())
     }
@@ -212,38 +182,36 @@ impl Inspector {
     /// The checks of `open`, and whether pending commits still have their data.
     async fn compare(
         &self,
-        guard: &Guard,
+        claim: &WriterClaim,
         found: &Inspection,
         mut foreign: Foreign,
         lists: &[Records],
         (staged, visible): (Vec<TxnId>, Option<Vec<TxnId>>),
     ) -> Result<(), RuntimeError> {
         let newest = found.last.as_ref().map(|last| last.txn_id).max(found.undecided);
-        let is_unknown = |txn: &&TxnId| guard.known().is_beyond(**txn) && Some(**txn) > newest;
+        let is_unknown = |txn: &&TxnId| claim.ledger().is_beyond(**txn) && Some(**txn) > newest;
         let is_visible = |txn: &mut TxnId| visible.as_ref().is_some_and(|visible| visible.contains(txn));
         foreign.published.extend(foreign.staged.extract_if(.., is_visible));
         if foreign.is_empty() {
             foreign.published.extend(visible.iter().flatten().filter(is_unknown));
-            foreign.staged.extend(staged.iter().filter(|_| guard.claim.epoch == 0));
+            foreign.staged.extend(staged.iter().filter(|_| claim.id.epoch == 0));
         }
         if !foreign.is_empty() && !self.settings.accept_unknown_data {
-            return Err(guard.ahead(&self.env, self.place.clone(), foreign).await);
+            return Err(rivals::ahead(&self.session, claim, self.place.clone(), foreign).await);
         }
-        guard.check_predecessor(&self.env, lists).await?;
+        Chain::new(&self.session, claim, self.limit()).check_predecessor(lists).await?;
         let is_gone = |txn: &&TxnId| {
             let is_done = lists.iter().any(|records| records.evidence(**txn) == Evidence::Published);
             !is_done && !staged.contains(txn) && visible.as_ref().is_some_and(|visible| !visible.contains(txn))
         };
-        let gone = guard.known().decided.keys().find(is_gone).copied();
-        gone.map_or(Ok(()), |txn| {
-            Err(RuntimeError::Sink { call: "sink.commit", error: lost(&format!("commit {txn}")) })
-        })
+        let gone = claim.ledger().decided.keys().find(is_gone).copied();
+        gone.map_or(Ok(()), |txn| Err(Loss::Unpublishable.error(lost(&format!("commit {txn}")))))
     }
 
     /// An inspector of a part of the sink.
     pub(crate) fn narrowed(&self, narrow: impl FnOnce(&Arc<dyn DynCommitter>) -> Arc<dyn DynCommitter>) -> Self {
-        let env = Env::new(self.env.coordinator.clone(), narrow(&self.env.committer), &self.settings);
-        Self { env, settings: self.settings.clone(), place: self.place.clone(), targets: self.targets.clone(), ..*self }
+        let session = self.session.with_committer(narrow(&self.session.committer));
+        Self { session, settings: self.settings.clone(), place: self.place.clone(), is_exclusive: self.is_exclusive }
     }
 
     /// The last commit that the destination has, or `None` if it has none. The inner error says why that is unknown.
@@ -251,20 +219,20 @@ impl Inspector {
         &self,
         client: &ClientName,
     ) -> Result<Result<Option<Published>, String>, RuntimeError> {
-        let guard = Guard::new(&self.env, client.clone(), Epoch::new(0), Known::default());
+        let claim = WriterClaim::reader(&self.session, client);
         let attempt = || async {
-            let mut published = self.published_once(&guard).await?;
+            let mut published = self.published_once(&claim).await?;
             if let Ok(Some(published)) = &mut published {
-                self.follow_head(&guard, published).await?;
+                self.follow_head(&claim, published).await?;
             }
             Ok(published)
         };
-        Guard::retry(&self.env, "sink.claims", self.limit(), attempt).await
+        self.session.retry_claims(self.limit(), attempt).await
     }
 
     /// A job that kept its state in the destination has also recorded where it moved without output.
-    async fn follow_head(&self, guard: &Guard, published: &mut Published) -> Result<(), RuntimeError> {
-        let last = guard.recorded(&self.env, Outcomes::Observe).await?.last;
+    async fn follow_head(&self, claim: &WriterClaim, published: &mut Published) -> Result<(), RuntimeError> {
+        let last = HeadLog::new(&self.session, claim).read(Outcomes::Observe).await?.last;
         let Some(payload) = last.and_then(|last| last.payload) else { return Ok(()) };
         let envelope = Envelope::from_payload(&payload)?;
         let follows = Lineage::of(&envelope)?.previous.is_some_and(|write| write.txn == published.write.txn);
@@ -275,24 +243,26 @@ impl Inspector {
         Ok(())
     }
 
-    async fn published_once(&self, guard: &Guard) -> Result<Result<Option<Published>, String>, RuntimeError> {
-        if guard.stores.is_empty() {
+    async fn published_once(&self, claim: &WriterClaim) -> Result<Result<Option<Published>, String>, RuntimeError> {
+        if claim.records.is_empty() {
             return Ok(Err("the sink keeps no commit records".to_owned()));
         }
-        let (staged, visible) = (guard.staged(&self.env).await?, guard.visible(&self.env).await?.unwrap_or_default());
-        let lists = guard.list().await?;
+        let (staged, visible) = (
+            claim.records.staged(&self.session).await?,
+            claim.records.visible(&self.session).await?.unwrap_or_default(),
+        );
+        let lists = claim.records.list().await?;
         let is_done = |txn| lists.iter().any(|records| records.is_done(txn));
         let mut txns: Vec<_> = lists.iter().flat_map(Records::txns).chain(visible.iter().copied()).collect();
         txns.sort_unstable();
         txns.dedup();
         for txn in txns.into_iter().rev() {
             let has_output = is_done(txn) || visible.contains(&txn);
-            let published =
-                guard.get::<CommitValue>(Key::Commit(txn)).await?.and_then(|CommitValue { payload, .. }| {
-                    let position = Envelope::from_payload(&payload).ok()?.position?;
-                    let write = Lineage::after(txn, &payload).ok()?.previous?;
-                    Some(Published { write, payload, position, is_done: false, is_visible: has_output, loss: None })
-                });
+            let published = claim.records.commit(txn).await?.and_then(|CommitValue { payload, .. }| {
+                let position = Envelope::from_payload(&payload).ok()?.position?;
+                let write = Lineage::after(txn, &payload).ok()?.previous?;
+                Some(Published { write, payload, position, is_done: false, is_visible: has_output, loss: None })
+            });
             // The record of a direct commit is no decision.
             let is_decided = |one: &Published| staged.contains(&txn) && deciding_sink(one.payload.as_bytes()).is_none();
             let Some(mut published) = published.filter(|published| has_output || is_decided(published)) else {
@@ -302,7 +272,7 @@ impl Inspector {
                 continue;
             };
             // The records count wherever they are now. A sink without any was added later, unless it should have them.
-            let holders = guard.places.iter().zip(&lists);
+            let holders = claim.records.places.iter().zip(&lists);
             let holders = holders
                 .filter(|(place, records)| published.write.places.contains(place) || records.txns().next().is_some());
             let (places, evidence): (Vec<u32>, Vec<_>) =
@@ -314,10 +284,13 @@ impl Inspector {
                 _ => continue,
             }
             published.write.places = places;
-            let verified =
-                if published.is_done { guard.verify(&self.env, &published.write, &[]).await } else { Ok(()) };
+            let verified = if published.is_done {
+                Chain::new(&self.session, claim, self.limit()).verify(&published.write, &[]).await
+            } else {
+                Ok(())
+            };
             return match verified {
-                Err(RuntimeError::Sink { error: crate::error::SinkError::Rejected(why), .. }) => {
+                Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
                     published.write.handle.clear();
                     Ok(Ok(Some(Published { loss: Some(why.to_string()), ..published })))
                 }
@@ -346,16 +319,13 @@ impl Inspection {
     }
 
     /// The part that the coordinator knows.
-    pub(crate) async fn of(
-        coordinator: &crate::client::CoordinatorApi,
-        client: &ClientName,
-    ) -> Result<Self, RuntimeError> {
-        let item = crate::commit::session::client_item(coordinator, client).await?.filter(|item| !item.forgotten);
+    pub(crate) async fn of(coordinator: &CoordinatorApi, client: &ClientName) -> Result<Self, RuntimeError> {
+        let item = client_item(coordinator, client).await?.filter(|item| !item.forgotten);
         let last = if item.is_some() { coordinator.preserver(client).await?.last_committed } else { None };
         Self::with(item, last)
     }
 
-    fn with(item: Option<ClientItem>, last: Option<LastCommitted>) -> Result<Self, RuntimeError> {
+    pub(super) fn with(item: Option<ClientItem>, last: Option<LastCommitted>) -> Result<Self, RuntimeError> {
         let position = Progress::resumed(last.as_ref())?.position().map(<[u8]>::to_vec);
         let pending = item.as_ref().map_or(0, |item| item.count(TxnState::Committing) as usize);
         let has_other_store = item.as_ref().is_some_and(|item| item.unaccepted);

@@ -6,7 +6,12 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use ratified_protocol::{ClientName, Epoch, Incarnation, OpenAnswer, OpenRequest};
 
-use super::{claims::Condition, error::RuntimeError, recover::Opening};
+use super::{
+    authority::Condition,
+    claims::{Foreign, WriterClaim},
+    error::RuntimeError,
+    recover::OpenContext,
+};
 use crate::client::{CoordinatorApi, pending::PendingContents};
 
 /// Succeeds if neither the pending store nor the sink shows an earlier run. It does nothing unless it is awaited.
@@ -43,25 +48,24 @@ pub(crate) trait ClientOpener: Debug + Send + Sync {
     }
 }
 
-impl Opening {
-    pub(crate) async fn prove_first_start(
-        &self,
-        client: &ClientName,
-        pending: &PendingContents,
-    ) -> Result<(), RuntimeError> {
-        let unproven = |reason| RuntimeError::NotRegistered { client: client.clone(), reason };
-        if *pending != PendingContents::default() {
-            return Err(unproven("its pending store shows an earlier run"));
-        }
-        let committer = &self.env.committer;
-        // In this order, a transaction that is published between the two calls is still seen.
-        let mut staged = self.env.sink_call("sink.list_staged", self.limit, || committer.list_staged(client)).await?;
-        let listed = self.env.sink_call("sink.list_visible", self.limit, || committer.list_visible(client)).await?;
-        let mut visible = listed.ok_or_else(|| unproven("the sink cannot list its commits"))?;
-        self.settings.drop_accepted([&mut visible, &mut staged]);
-        if visible.is_empty() && staged.is_empty() {
-            return Ok(());
-        }
-        Err(self.ahead(client, visible, staged).await)
+pub(super) async fn prove_first_start(
+    context: &OpenContext,
+    client: &ClientName,
+    pending: &PendingContents,
+) -> Result<(), RuntimeError> {
+    let OpenContext { session, settings, limit, .. } = context;
+    let unproven = |reason| RuntimeError::NotRegistered { client: client.clone(), reason };
+    if *pending != PendingContents::default() {
+        return Err(unproven("its pending store shows an earlier run"));
     }
+    // In this order, a transaction that is published between the two calls is still seen.
+    let mut staged = session.list_staged(*limit, client).await?;
+    let listed = session.list_visible(*limit, client).await?;
+    let mut published = listed.ok_or_else(|| unproven("the sink cannot list its commits"))?;
+    settings.drop_accepted([&mut published, &mut staged]);
+    let foreign = Foreign { published, staged };
+    if foreign.is_empty() {
+        return Ok(());
+    }
+    Err(context.unknown_data(&WriterClaim::reader(session, client), foreign).await)
 }

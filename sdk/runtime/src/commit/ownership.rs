@@ -1,25 +1,23 @@
 //! How a named job or sink opens its client: it creates the client only on proof of a first start, and reopens it only
 //! while it still holds the epoch.
 
-use std::{
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    time::Duration,
+use std::sync::{
+    Arc, Mutex, MutexGuard, PoisonError,
+    atomic::{AtomicBool, Ordering::Relaxed},
 };
 
 use async_trait::async_trait;
 use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenAnswer, OpenRequest, ShortText};
-use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 use super::{
-    ClientOpener, Condition, DynSinkBuilder, FirstStartProof, Inspector, RuntimeError, client_item, of_client,
+    authority::{Condition, client_item},
+    decide::of_client,
+    error::RuntimeError,
+    opener::{ClientOpener, FirstStartProof},
+    settings::DynSinkBuilder,
 };
-use crate::{boxed::boxed, client::CoordinatorApi, error::ApiError};
-
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::{client::CoordinatorApi, error::ApiError};
 
 /// Shared by all attempts of one job.
 #[derive(Debug)]
@@ -52,7 +50,7 @@ impl Ownership {
     /// Makes the next `open` unconditional.
     pub(crate) fn release(&self) {
         let mut state = self.lock();
-        (state.epoch, state.unanswered, state.has_claimed) = (None, None, false);
+        *state = State { resumed: state.resumed, ..State::default() };
     }
 
     /// The fencing error, if the client is confirmed to have a newer owner.
@@ -61,26 +59,7 @@ impl Ownership {
             State { epoch, unanswered: None, .. } => epoch?,
             _ => return None,
         };
-        if builder.settings.tenure.is_some() {
-            let inspector = timeout(LOOKUP_TIMEOUT, boxed(Inspector::new(builder, false))).await.ok()?.ok()?;
-            return inspector.successor(client, epoch).await;
-        }
-        self.fenced_since(&builder.coordinator.until(Instant::now() + LOOKUP_TIMEOUT), client, epoch).await.ok()?
-    }
-
-    async fn fenced_since(
-        &self,
-        coordinator: &CoordinatorApi,
-        client: &ClientName,
-        epoch: Epoch,
-    ) -> Result<Option<RuntimeError>, ApiError> {
-        let item = client_item(coordinator, client).await?;
-        Ok(item.filter(|item| item.epoch > epoch).map(|item| RuntimeError::Fenced {
-            client: item.client_name,
-            this: self.this.to_string(),
-            current_epoch: Some(item.epoch),
-            owner: item.owner,
-        }))
+        builder.authority.find_successor(builder, client, epoch).await
     }
 
     async fn send(
@@ -94,8 +73,10 @@ impl Ownership {
             if rejected.code() == Some(Code::InvalidArgument));
         let Some(epoch) = request.incarnation.required_epoch().filter(|_| is_unsupported) else { return opened };
         // An unconditional open could fence a successor, so the listing only chooses the error.
-        let fenced = self.fenced_since(coordinator, client, epoch).await?;
-        Err(fenced.unwrap_or_else(|| RuntimeError::ReopenUnsupported { client: client.clone() }))
+        Err(match client_item(coordinator, client).await? {
+            Some(item) if item.epoch > epoch => RuntimeError::fenced_by(item, &self.this),
+            _ => RuntimeError::ReopenUnsupported { client: client.clone() },
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

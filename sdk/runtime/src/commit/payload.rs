@@ -31,7 +31,7 @@ pub(crate) struct Envelope {
     pub(crate) handle: Option<Vec<u8>>,
     /// Where the source stood, for jobs that checkpoint themselves.
     pub(crate) position: Option<Vec<u8>>,
-    /// A job's encoded [`Lineage`](super::continuity::Lineage). It needs a position.
+    /// A job's encoded [`Lineage`](super::claims::Lineage). It needs a position.
     pub(crate) lineage: Option<Vec<u8>>,
 }
 

@@ -1,28 +1,22 @@
 //! The checks that keep a copy which cannot run from replacing one that does.
 
 use ratified_protocol::ClientName;
-use tokio::time::Instant;
 
-use super::{
-    claims::Inspector,
-    error::RuntimeError,
-    session::{client_item, sink_call},
-};
-use crate::{client::retry::Limit, sink::builder::DynSinkBuilder};
+use super::{error::RuntimeError, inspect::Inspector, settings::DynSinkBuilder, sink_call::sink_call};
 
 impl DynSinkBuilder {
     /// Runs the sink's [start checks](crate::Capabilities::start_check).
     pub(crate) async fn check_start(&self, client: &ClientName) -> Result<(), RuntimeError> {
         let services = self.sink.capabilities().services;
         let check = || services.check_start(client, self.settings.commits_directly);
-        sink_call("sink.start_check", self.coordinator.delays(), self.open_limit(), check).await
+        sink_call("sink.start_check", self.settings.delays, self.settings.open_limit(), check).await
     }
 
     /// The destination by the ids of its systems, if all sinks know them.
     pub(crate) async fn destination_id(&self) -> Result<Option<String>, RuntimeError> {
         let capabilities = self.sink.capabilities();
         let identify = || capabilities.services.identify();
-        let ids = sink_call("sink.system_id", self.coordinator.delays(), self.open_limit(), identify).await?;
+        let ids = sink_call("sink.system_id", self.settings.delays, self.settings.open_limit(), identify).await?;
         Ok(ids.map(|ids| format!("{} in {}", capabilities.targets.join(", "), ids.join(", "))))
     }
 
@@ -38,13 +32,10 @@ impl DynSinkBuilder {
     }
 
     async fn running_copy(&self, client: &ClientName) -> Result<Option<Inspector>, RuntimeError> {
-        if self.settings.tenure.is_none() {
-            let coordinator = self.coordinator.with_own_store().until(Instant::now() + self.settings.open_deadline);
-            if client_item(&coordinator, client).await?.is_none() {
-                return Ok(None);
-            }
+        if !self.authority.may_have_owner(self, client).await? {
+            return Ok(None);
         }
-        let inspector = Inspector::new(self, false).await?;
+        let inspector = Inspector::new(self).await?;
         let found = inspector.glance(client).await?;
         // A copy that is configured with the wrong database finds neither the running copy's claim nor its commits.
         if found.lineage.previous.is_some()
@@ -59,9 +50,5 @@ impl DynSinkBuilder {
             return self.check_start(client).await.map(|()| None);
         }
         Ok(found.holder.is_some().then_some(inspector))
-    }
-
-    fn open_limit(&self) -> Limit {
-        Limit::Until(Instant::now() + self.settings.open_deadline)
     }
 }

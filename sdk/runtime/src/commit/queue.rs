@@ -1,4 +1,4 @@
-//! Finishing decided transactions in the background: oldest first, each to the end.
+//! The background task that publishes decided transactions, oldest first.
 
 use std::{
     convert::Infallible,
@@ -8,41 +8,42 @@ use std::{
 };
 
 use futures_util::FutureExt;
-use ratified_protocol::{Outcome, TxnId};
+use ratified_protocol::TxnId;
 use tokio::{sync::Notify, task::JoinHandle};
 
 use super::{
-    claims::WATCH_PERIOD,
+    claims::{WATCH_PERIOD, watch},
     decide::{Course, Endings},
     error::RuntimeError,
     metrics::{self, PendingTimer},
-    policy::Point,
-    session::{Env, Status},
+    session::Session,
+    staged,
+    status::Status,
 };
 use crate::{
     boxed::boxed,
-    client::{pending::PendingLog, retry::Limit},
+    client::pending::PendingLog,
     connector::{TxnContext, erased::Handle},
     error::SinkError,
     warnings,
 };
 
-/// How often the age of the oldest pending transaction is told.
+/// How often the age of the oldest pending transaction is reported.
 const REFRESH_PERIOD: Duration = Duration::from_secs(5);
 
 /// A transaction that must be committed.
-pub(crate) struct Ending {
+pub(crate) struct QueuedCommit {
     pub(crate) txn: TxnContext,
     /// The sink's handle; `None`: the sink has nothing to apply.
     pub(crate) handle: Option<Handle>,
-    /// The handle as it stands in snapshots.
+    /// The handle as snapshots store it.
     pub(crate) encoded: Vec<u8>,
-    /// What is next for it.
+    /// Its next step.
     pub(crate) course: Course,
     pub(crate) timer: PendingTimer,
 }
 
-/// A task that ends with its owner. Nothing is aborted by that: what is prepared stays prepared.
+/// A task that ends with its owner. That aborts no transaction.
 pub(crate) struct OwnedTask(JoinHandle<()>);
 
 impl OwnedTask {
@@ -57,23 +58,23 @@ impl Drop for OwnedTask {
     }
 }
 
-/// The transactions to be finished, and the task that does it.
-pub(crate) struct Committer {
+/// The commits to publish, and the task that does it.
+pub(crate) struct CommitQueue {
     queue: Arc<Queue>,
     task: OwnedTask,
 }
 
 struct Queue {
-    endings: Mutex<Endings<Arc<Ending>>>,
+    commits: Mutex<Endings<Arc<QueuedCommit>>>,
     wake: Notify,
     status: Status,
 }
 
-impl Committer {
-    pub(crate) fn start(env: Arc<Env>, log: Arc<dyn PendingLog>) -> Self {
-        let status = env.status.clone();
+impl CommitQueue {
+    pub(crate) fn start(session: Arc<Session>, pending: Arc<dyn PendingLog>) -> Self {
+        let status = session.status.clone();
         let queue = Arc::new(Queue::new(status.clone()));
-        let work = run(queue.clone(), env, log);
+        let work = run(queue.clone(), session, pending);
         let task = OwnedTask::spawn(async move {
             let finished = tokio::select! {
                 biased;
@@ -92,37 +93,36 @@ impl Committer {
         self.task.0.abort();
     }
 
-    /// Hands over transactions to be finished.
-    pub(crate) fn enqueue(&self, endings: impl IntoIterator<Item = Ending>) {
-        self.queue.enqueue(endings);
+    pub(crate) fn enqueue(&self, commits: impl IntoIterator<Item = QueuedCommit>) {
+        self.queue.enqueue(commits);
     }
 
-    /// What is not finished, ascending.
-    pub(crate) fn unfinished(&self) -> Vec<Arc<Ending>> {
+    /// The queued commits, oldest first.
+    pub(crate) fn unfinished(&self) -> Vec<Arc<QueuedCommit>> {
         self.queue.lock().unfinished().cloned().collect()
     }
 }
 
 impl Queue {
     fn new(status: Status) -> Self {
-        Self { endings: Mutex::default(), wake: Notify::new(), status }
+        Self { commits: Mutex::default(), wake: Notify::new(), status }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Endings<Arc<Ending>>> {
-        self.endings.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Endings<Arc<QueuedCommit>>> {
+        self.commits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn first(&self) -> Option<Arc<Ending>> {
+    fn first(&self) -> Option<Arc<QueuedCommit>> {
         self.lock().first().cloned()
     }
 
-    fn enqueue(&self, endings: impl IntoIterator<Item = Ending>) {
+    fn enqueue(&self, commits: impl IntoIterator<Item = QueuedCommit>) {
         let mut queued = self.lock();
-        for ending in endings {
-            queued.enqueue(ending.txn.txn_id, Arc::new(ending));
+        for commit in commits {
+            queued.enqueue(commit.txn.txn_id, Arc::new(commit));
         }
-        // Told under the lock: else a count from before could come last, and a flush would not wait for these.
-        self.status.update(|progress| progress.ending = queued.count());
+        // Under the lock, so that an older count cannot overwrite this one and end a flush early.
+        self.status.update(|progress| progress.queued = queued.count());
         drop(queued);
         self.wake.notify_one();
     }
@@ -131,13 +131,13 @@ impl Queue {
         let mut queued = self.lock();
         queued.finished(id);
         self.status.update(|progress| {
-            progress.ending = queued.count();
+            progress.queued = queued.count();
             progress.finished = Some(id);
         });
     }
 }
 
-/// Ages grow while nothing happens: while a commit is repeated, for example.
+/// The age of a pending transaction also grows while its commit is retried.
 async fn keep_ages_fresh() -> Infallible {
     loop {
         tokio::time::sleep(REFRESH_PERIOD).await;
@@ -145,49 +145,24 @@ async fn keep_ages_fresh() -> Infallible {
     }
 }
 
-/// Runs until something is definitely wrong; returns what.
-async fn run(queue: Arc<Queue>, env: Arc<Env>, log: Arc<dyn PendingLog>) -> RuntimeError {
+/// Runs until a permanent error, and returns it.
+async fn run(queue: Arc<Queue>, session: Arc<Session>, pending: Arc<dyn PendingLog>) -> RuntimeError {
     loop {
-        let Some(ending) = queue.first() else {
+        let Some(commit) = queue.first() else {
             let is_idle = tokio::time::timeout(WATCH_PERIOD, queue.wake.notified()).await.is_err();
-            if let Some(guard) = env.guard().filter(|_| is_idle)
-                && let Err(error) = guard.watch(&env).await
+            if is_idle
+                && let Some(claim) = session.claim()
+                && let Err(error) = watch(&session, &claim).await
             {
                 return error;
             }
             continue;
         };
-        if let Err(error) = finish(&env, &ending, &*log).await {
+        if let Err(error) = staged::publish(&session, &commit, &*pending).await {
             return error;
         }
-        ending.timer.finished();
-        queue.finished(ending.txn.txn_id);
-    }
-}
-
-async fn finish(env: &Env, ending: &Ending, log: &dyn PendingLog) -> Result<(), RuntimeError> {
-    let txn = &ending.txn;
-    let Some(handle) = &ending.handle else { return Ok(()) };
-    let mut course = ending.course;
-    loop {
-        course = match course {
-            Course::Decide => Course::decided(&env.decide_commit(Limit::Never, &txn.client, txn.txn_id).await?.state),
-            Course::Apply(_) => {
-                env.observer.pass(Point::Decided);
-                // Now or Already was counted; either way the data is visible.
-                let _ = env.sink_commit(Limit::Never, txn, handle).await?;
-                env.observer.pass(Point::Applied);
-                course.applied()
-            }
-            Course::Acknowledge => {
-                env.ack(Limit::Never, txn, Outcome::Committed).await?;
-                Course::Done
-            }
-            Course::Done => {
-                env.observer.pass(Point::Acked);
-                return Ok(log.remove(txn.txn_id).await?);
-            }
-        };
+        commit.timer.finished();
+        queue.finished(commit.txn.txn_id);
     }
 }
 
@@ -203,9 +178,9 @@ mod tests {
         format!("01920000-0000-7000-8000-{number:012x}").parse().unwrap()
     }
 
-    fn ending(number: usize) -> Ending {
+    fn commit(number: usize) -> QueuedCommit {
         let txn = TxnContext::new("job.0".parse().unwrap(), id(number), Epoch::new(1));
-        Ending {
+        QueuedCommit {
             txn,
             handle: Some(Handle::new(())),
             encoded: Vec::new(),
@@ -238,7 +213,7 @@ mod tests {
         let queue = Queue::new(Status::default());
         let work = |first: usize| {
             for number in first..first + ROUNDS {
-                queue.enqueue([ending(number)]);
+                queue.enqueue([commit(number)]);
                 queue.finished(id(number));
             }
         };
@@ -247,13 +222,13 @@ mod tests {
             let working = [0, ROUNDS].map(|first| threads.spawn(move || work(first)));
             while !working.iter().all(|thread| thread.is_finished()) {
                 let queued = queue.lock();
-                let told = queue.status.now().ending;
+                let told = queue.status.now().queued;
                 if told != queued.count() {
                     wrong.insert((told, queued.count()));
                 }
             }
         });
         assert_eq!(wrong, BTreeSet::new(), "(told, queued)");
-        assert_eq!(queue.status.now().ending, 0);
+        assert_eq!(queue.status.now().queued, 0);
     }
 }

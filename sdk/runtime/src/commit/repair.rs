@@ -26,12 +26,14 @@ use ratified_protocol::{
 use uuid::Uuid;
 
 use super::{
-    ClientOpener, DynJobSink, DynSinkBuilder, FirstStartProof, RuntimeError,
-    authority::heads::rules::Condition,
-    claims::process::Liveness,
-    client_item,
+    authority::Condition,
+    claims::Liveness,
+    decide::of_client,
+    error::RuntimeError,
     inspect::{Inspection, Inspector, Published},
-    of_client,
+    job::DynJobSink,
+    opener::{ClientOpener, FirstStartProof},
+    settings::DynSinkBuilder,
 };
 use crate::{boxed::boxed, client::CoordinatorApi, error::ApiError};
 
@@ -60,6 +62,16 @@ impl Repair {
             previewed_output: found.newest_visible,
         }
     }
+
+    /// Whether the job continues from this transaction or a later one.
+    pub(super) fn keeps(&self, txn: TxnId) -> bool {
+        self.adopts.as_ref().is_some_and(|adopted| adopted.write.txn >= txn)
+    }
+
+    /// Whether a decided commit is dropped without an attempt to publish it.
+    pub(super) fn discards(&self, txn: TxnId) -> bool {
+        self.discards_pending && !self.keeps(txn)
+    }
 }
 
 impl DynSinkBuilder {
@@ -72,7 +84,7 @@ impl DynSinkBuilder {
     ) -> Result<(), RuntimeError> {
         if found.item.as_ref().is_some_and(|item| item.unaccepted) && repair.is_some() {
             let reason = ShortText::try_from("accepted by a job command".to_owned()).unwrap_or_default();
-            found.item = Some(self.coordinator.accept(client, &AcceptRequest::new(reason)).await?);
+            found.item = Some(self.authority.require_coordinator()?.accept(client, &AcceptRequest::new(reason)).await?);
         }
         self.settings.opener = Some(Arc::new(Unchanged::since(found)));
         self.settings.first_start = true;
@@ -90,9 +102,9 @@ pub(crate) async fn open_from_destination(
         Err(error) if is_disagreement(&error) => error,
         opened => return opened,
     };
-    let inspector = Inspector::new(&builder, false).await?;
+    let inspector = Inspector::new(&builder).await?;
     let mut found = inspector.inspect(&client).await?;
-    let has_other_store = found.has_other_store || remembers_other_store(&builder, &client).await?;
+    let has_other_store = found.has_other_store || builder.authority.was_replaced(&builder, &client).await?;
     let cannot_continue = |reason| RuntimeError::CannotContinue { client: client.clone(), reason };
     if let Some((Liveness::Running, holder)) = &found.holder {
         return Err(cannot_continue(format!("{holder} is running and writes there. Stop it, or rename one program")));
@@ -139,17 +151,6 @@ fn is_disagreement(error: &RuntimeError) -> bool {
     }
 }
 
-/// Whether the pending store has seen a store that the coordinator no longer has.
-pub(crate) async fn remembers_other_store(builder: &DynSinkBuilder, client: &ClientName) -> Result<bool, RuntimeError> {
-    if builder.settings.tenure.is_some() {
-        return Ok(false);
-    }
-    let Some(store) = builder.pending.open(client).await?.contents().store else { return Ok(false) };
-    let coordinator = builder.coordinator.with_own_store();
-    coordinator.expect_store(&store)?;
-    Ok(matches!(client_item(&coordinator, client).await, Err(ApiError::StoreChanged { .. } | ApiError::Refused(_))))
-}
-
 /// Opens a client only if it has this epoch and this last commit.
 #[derive(Debug)]
 pub(crate) struct Unchanged {
@@ -170,7 +171,7 @@ impl Unchanged {
     ) -> Result<OpenAnswer, RuntimeError> {
         let (incarnation, owner) = (self.next_incarnation(), Some(builder.settings.owner.clone()));
         let request = OpenRequest { incarnation, owner, create: false, generation: None };
-        self.open(&builder.coordinator, client, request, boxed(async { Ok(()) })).await
+        self.open(builder.authority.require_coordinator()?, client, request, boxed(async { Ok(()) })).await
     }
 }
 

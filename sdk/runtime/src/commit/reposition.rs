@@ -1,18 +1,17 @@
 //! Stores a client's position without its sink, on the condition that the client has not changed.
 
-use ratified_protocol::{
-    BatchItem, BatchOp, BatchRequest, BeginRequest, ClientName, CommitRequest, Epoch, Incarnation, OpenRequest,
-    Outcome, TxnId,
-};
+use ratified_protocol::{ClientName, CommitRequest, Epoch, Incarnation, OpenRequest, Outcome, TxnId};
 use uuid::Uuid;
 
 use super::{
+    authority::commit_without_output,
     claims::Lineage,
     decide::{Progress, newest_of, of_ack, of_client},
     error::RuntimeError,
     payload::Envelope,
+    settings::DynSinkBuilder,
 };
-use crate::{client::CoordinatorApi, connector::Slot, error::ApiError, ids::IdSource, sink::builder::DynSinkBuilder};
+use crate::{connector::Slot, ids::IdSource};
 
 /// A client's epoch and last commit. Both are absent for a client that does not exist.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -29,7 +28,8 @@ pub(crate) async fn reposition(
     expected: Revision,
     position: Vec<u8>,
 ) -> Result<Revision, RuntimeError> {
-    let DynSinkBuilder { sink, coordinator, settings, .. } = builder;
+    let DynSinkBuilder { sink, authority, settings, .. } = builder;
+    let coordinator = authority.require_coordinator()?;
     let incarnation = Incarnation::new(Uuid::new_v4()).if_epoch(expected.epoch);
     let (owner, generation) = (Some(settings.owner.clone()), settings.generation);
     let request = OpenRequest { incarnation, owner, create: expected.epoch.is_none(), generation };
@@ -47,21 +47,4 @@ pub(crate) async fn reposition(
     commit_without_output(coordinator, client, txn_id, commit).await?;
     of_ack(coordinator.ack(client, txn_id, &client.into(), Outcome::Committed).await)?;
     Ok(Revision { epoch, last: Some(txn_id) })
-}
-
-/// Begins and commits a transaction in one request.
-pub(crate) async fn commit_without_output(
-    coordinator: &CoordinatorApi,
-    client: &ClientName,
-    txn_id: TxnId,
-    commit: CommitRequest,
-) -> Result<(), RuntimeError> {
-    let begin = BeginRequest { epoch: commit.epoch, ..BeginRequest::default() };
-    let item = |op| BatchItem { txn_id, op };
-    let batch = BatchRequest::new(&[item(BatchOp::Begin(begin)), item(BatchOp::Commit(commit))], true);
-    let results = coordinator.batch(client, &batch).await?.results;
-    match results.into_iter().find_map(|result| result.problem) {
-        Some(problem) => Err(RuntimeError::about_txn(client, txn_id, ApiError::Refused(Box::new(problem)))),
-        None => Ok(()),
-    }
 }

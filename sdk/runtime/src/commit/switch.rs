@@ -7,27 +7,29 @@
 use std::sync::Arc;
 
 use ratified_protocol::{ClientName, Epoch};
-use tokio::time::Instant;
 
-use super::{Action, Imported, Inspection, Inspector, Ownership, error::RuntimeError};
-use crate::sink::builder::DynSinkBuilder;
+use super::{
+    authority::Imported,
+    claims::Action,
+    error::RuntimeError,
+    inspect::{Inspection, Inspector},
+    ownership::Ownership,
+    settings::DynSinkBuilder,
+};
 
 const EFFECT: &str = "moves the job's state into its destination";
 
 impl DynSinkBuilder {
     /// The builder for the earlier coordinator, if that has newer state than the destination.
     pub(crate) async fn before_switch(&self, client: &ClientName) -> Result<Option<Self>, RuntimeError> {
-        if !self.settings.has_earlier_coordinator {
-            return Ok(None);
-        }
         let mut earlier = self.clone();
-        earlier.settings.tenure = None;
-        earlier.settings.has_earlier_coordinator = false;
+        let Some(authority) = earlier.settings.earlier_authority.take() else { return Ok(None) };
+        earlier.authority = authority;
         let coordinated = earlier.at_coordinator(client).await?;
         if coordinated.item.is_none() {
             return Ok(None);
         }
-        let own = Inspector::new(self, false).await?.glance(client).await?;
+        let own = Inspector::new(self).await?.glance(client).await?;
         let last = |found: &Inspection| found.last.as_ref().map(|last| last.txn_id);
         Ok((own.item.is_none() || last(&coordinated) > last(&own)).then_some(earlier))
     }
@@ -64,7 +66,7 @@ impl DynSinkBuilder {
     }
 
     async fn at_coordinator(&self, client: &ClientName) -> Result<Inspection, RuntimeError> {
-        let coordinator = self.coordinator.with_own_store().until(Instant::now() + self.settings.open_deadline);
+        let coordinator = self.authority.require_coordinator()?.with_own_store().within(self.settings.open_limit());
         Inspection::of(&coordinator, client).await
     }
 }

@@ -55,6 +55,17 @@ pub(crate) enum Replacement {
     Unknown,
 }
 
+impl Cause {
+    pub(crate) fn with_replacement(self, replacement: Replacement) -> Self {
+        self.attach(replacement)
+    }
+
+    /// What has taken the place of the input that was read.
+    pub(crate) fn replacement(&self) -> Option<Replacement> {
+        self.attached().copied()
+    }
+}
+
 /// A new position, and what moving there means.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]

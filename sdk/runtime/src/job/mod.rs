@@ -20,10 +20,12 @@ mod stop;
 mod supervisor;
 mod witness;
 
-pub(crate) use self::rejects::Blamed;
+use self::rejects::Blamed;
 pub use self::{
     api::*,
+    channel::{ChannelError, ChannelSender, ChannelSource, channel},
     error::JobError,
+    memory::MemorySource,
     progress::{Ended, JobReport, Progress},
     readiness::Readiness,
     rejects::{DeadLetter, DeadLetterBudget, Rejection},
@@ -32,18 +34,16 @@ pub use self::{
     stop::StopHandle,
     supervisor::RetryPolicy,
 };
-pub use self::{
-    channel::{ChannelError, ChannelSender, ChannelSource, channel},
-    memory::MemorySource,
-};
-pub use crate::connector::position::{PositionError, decode_position, encode_position};
-#[cfg(feature = "csv")]
-pub use crate::files::source::csv::*;
 pub use crate::{
     commit::{Action, EarlierDestination},
     connector::{
         LagProbe, LineSample, OwnFiles, PartitionRun, Read, Relocate, Relocation, Replay, Source, SourceCapabilities,
         SourceProgress,
+        position::{PositionError, decode_position, encode_position},
     },
-    files::source::*,
 };
+
+// The file sources have their public path here. The job itself does not use them.
+#[cfg(feature = "csv")]
+pub use crate::files::source::csv::*;
+pub use crate::files::source::*;

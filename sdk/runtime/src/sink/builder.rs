@@ -1,12 +1,7 @@
-//! Setting up a sink: what both drivers take, and what each takes alone.
+//! The builder of both sinks.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::AtomicBool},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use futures_util::future::BoxFuture;
 use ratified_protocol::{CheckpointId, ClientName, Generation, ShortText, TimeoutMs, TxnId};
 
 use super::{
@@ -14,120 +9,16 @@ use super::{
     own_loop::{OwnLoop, Start},
 };
 use crate::{
-    boxed::boxed,
     client::{
         CoordinatorApi,
         pending::{MemoryStore, PendingStore},
     },
     commit::{
-        claims::{Action, Imported, Repair, Tenure},
-        engine::{DynEngineSink, snapshot::Snapshot},
-        error::RuntimeError,
-        job::DynJobSink,
-        opener::ClientOpener,
-        policy::{AcceptedLosses, Lost, LostPolicy, Mode, Observer, SinkName, UnnamedPolicy, Worker},
+        Authority, Coordinator, DynEngineSink, DynSinkBuilder, EngineDriven, Lost, LostPolicy, Mode, Observer,
+        RuntimeError, Settings, SinkName, Snapshot, UnnamedPolicy, Worker,
     },
-    connector::{
-        TwoPhaseSink,
-        erased::{DynSink, erase_sink},
-    },
-    ids::this_process,
+    connector::{TwoPhaseSink, erased::erase_sink},
 };
-
-/// What a runtime is told once.
-#[derive(Debug, Clone)]
-pub(crate) struct Settings {
-    pub(crate) owner: ShortText,
-    pub(crate) generation: Option<Generation>,
-    pub(crate) timeout: TimeoutMs,
-    pub(crate) open_deadline: Duration,
-    pub(crate) close_deadline: Duration,
-    pub(crate) batch_records: usize,
-    pub(crate) max_pending: usize,
-    pub(crate) first_start: bool,
-    pub(crate) commits_directly: bool,
-    pub(crate) accept_unknown_data: bool,
-    pub(crate) accepted_through: Option<TxnId>,
-    pub(crate) accepted_losses: AcceptedLosses,
-    /// Set for a supervised job.
-    pub(crate) opener: Option<Arc<dyn ClientOpener>>,
-    pub(crate) observer: Observer,
-    /// Set if an operator's command opens the client. It is recorded with the next commit.
-    pub(crate) action: Option<Action>,
-    pub(crate) repair: Option<Repair>,
-    /// Set if the job keeps its state in the destination. It then sends no request to a coordinator.
-    pub(crate) tenure: Option<Arc<Tenure>>,
-    /// Such a job also names the coordinator that had its state before.
-    pub(crate) has_earlier_coordinator: bool,
-    /// Set while it moves its state from there.
-    pub(crate) imported: Option<Imported>,
-    /// Shared by all attempts and splits of a job.
-    pub(crate) has_warned_of_claims: Arc<AtomicBool>,
-}
-
-impl Settings {
-    /// Removes the transactions that `accept_unknown_data_through` covers.
-    pub(crate) fn drop_accepted<'a>(&self, lists: impl IntoIterator<Item = &'a mut Vec<TxnId>>) {
-        for ids in lists {
-            ids.retain(|id| Some(*id) > self.accepted_through);
-        }
-    }
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            owner: default_owner(),
-            generation: None,
-            timeout: TimeoutMs::DEFAULT,
-            open_deadline: Duration::from_secs(60),
-            close_deadline: Duration::from_secs(30),
-            batch_records: 512,
-            max_pending: 16,
-            first_start: false,
-            commits_directly: false,
-            accept_unknown_data: false,
-            accepted_through: None,
-            accepted_losses: AcceptedLosses::default(),
-            opener: None,
-            action: None,
-            repair: None,
-            tenure: None,
-            has_earlier_coordinator: false,
-            imported: None,
-            has_warned_of_claims: Arc::default(),
-            observer: Observer::default(),
-        }
-    }
-}
-
-/// The engine-specific settings of an [`EngineSinkBuilder`].
-#[derive(Debug, Clone)]
-pub struct EngineDriven {
-    pub(crate) worker: Worker,
-    pub(crate) mode: Mode,
-    pub(crate) max_prepared: usize,
-    pub(crate) accept_rewind: bool,
-    pub(crate) accepted_rewind: Option<CheckpointId>,
-    pub(crate) lost: BTreeMap<Lost, LostPolicy>,
-    pub(crate) unnamed: UnnamedPolicy,
-    pub(crate) run: Option<ShortText>,
-}
-
-impl Default for EngineDriven {
-    fn default() -> Self {
-        Self {
-            worker: Worker::ONLY,
-            mode: Mode::default(),
-            max_prepared: 1000,
-            accept_rewind: false,
-            accepted_rewind: None,
-            lost: BTreeMap::new(),
-            unnamed: UnnamedPolicy::default(),
-            run: None,
-        }
-    }
-}
 
 /// Marks a [`JobSinkBuilder`], which has none of the engine's options:
 ///
@@ -140,10 +31,6 @@ impl Default for EngineDriven {
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct SelfCheckpointing {}
-
-fn default_owner() -> ShortText {
-    ShortText::try_from(this_process()).unwrap_or_default()
-}
 
 /// Configures an [`EngineSink`], whose checkpoints are taken by a stream engine.
 ///
@@ -162,7 +49,7 @@ pub type JobSinkBuilder<S> = SinkBuilder<S, SelfCheckpointing>;
 /// The options common to both drivers. Create one as an [`EngineSinkBuilder`] or a [`JobSinkBuilder`].
 pub struct SinkBuilder<S, D = EngineDriven> {
     pub(crate) sink: Arc<S>,
-    pub(crate) coordinator: CoordinatorApi,
+    pub(crate) authority: Arc<dyn Authority>,
     pub(crate) pending: Arc<dyn PendingStore>,
     pub(crate) settings: Settings,
     pub(crate) driver: D,
@@ -170,49 +57,33 @@ pub struct SinkBuilder<S, D = EngineDriven> {
 
 impl<S, D: Clone> Clone for SinkBuilder<S, D> {
     fn clone(&self) -> Self {
-        let Self { sink, coordinator, pending, settings, driver } = self;
-        let (sink, pending) = (sink.clone(), pending.clone());
-        Self { sink, coordinator: coordinator.clone(), pending, settings: settings.clone(), driver: driver.clone() }
+        Self {
+            sink: self.sink.clone(),
+            authority: self.authority.clone(),
+            pending: self.pending.clone(),
+            settings: self.settings.clone(),
+            driver: self.driver.clone(),
+        }
     }
 }
 
 impl<S: TwoPhaseSink, D: Default> SinkBuilder<S, D> {
     /// A sink whose transactions this coordinator decides.
     pub fn new(sink: S, coordinator: CoordinatorApi) -> Self {
-        let (sink, pending, settings) = (Arc::new(sink), Arc::new(MemoryStore::new()), Settings::default());
-        Self { sink, coordinator, pending, settings, driver: D::default() }
-    }
-}
-
-/// A [`SinkBuilder`] without its types.
-#[derive(Clone)]
-pub(crate) struct DynSinkBuilder {
-    pub(crate) sink: Arc<dyn DynSink>,
-    pub(crate) coordinator: CoordinatorApi,
-    pub(crate) pending: Arc<dyn PendingStore>,
-    pub(crate) settings: Settings,
-}
-
-impl DynSinkBuilder {
-    pub(crate) fn open(self, client: ClientName) -> BoxFuture<'static, Result<DynJobSink, RuntimeError>> {
-        boxed(DynJobSink::open(self, client))
-    }
-
-    fn open_engine(
-        self,
-        driver: EngineDriven,
-        name: SinkName,
-        restored: Option<CheckpointId>,
-        snapshots: Vec<Snapshot>,
-    ) -> BoxFuture<'static, Result<DynEngineSink, RuntimeError>> {
-        boxed(DynEngineSink::open(self, driver, name, restored, snapshots))
+        Self {
+            sink: Arc::new(sink),
+            settings: Settings { delays: coordinator.delays(), ..Settings::default() },
+            authority: Arc::new(Coordinator::new(coordinator, false)),
+            pending: Arc::new(MemoryStore::new()),
+            driver: D::default(),
+        }
     }
 }
 
 impl<S: TwoPhaseSink, D> SinkBuilder<S, D> {
     pub(crate) fn erase(self) -> (DynSinkBuilder, D) {
-        let Self { sink, coordinator, pending, settings, driver } = self;
-        (DynSinkBuilder { sink: erase_sink(sink), coordinator, pending, settings }, driver)
+        let Self { sink, authority, pending, settings, driver } = self;
+        (DynSinkBuilder { sink: erase_sink(sink), authority, pending, settings }, driver)
     }
 }
 
@@ -436,10 +307,11 @@ impl<S: TwoPhaseSink> SinkBuilder<S, EngineDriven> {
         snapshots: impl IntoIterator<Item = Snapshot>,
     ) -> Result<EngineSink<S>, RuntimeError> {
         if !self.driver.accept_rewind && restored.is_some() && restored == self.driver.accepted_rewind {
-            (self.driver.accept_rewind, self.settings.accepted_losses.after) = (true, restored);
+            self.driver.accept_rewind = true;
+            self.settings.accepted_losses.after = restored;
         }
         let (builder, driver) = self.erase();
-        EngineSink::open(builder.open_engine(driver, name, restored, snapshots.into_iter().collect())).await
+        EngineSink::open(DynEngineSink::open(builder, driver, name, restored, snapshots.into_iter().collect())).await
     }
 }
 
@@ -477,18 +349,5 @@ impl<S: TwoPhaseSink> SinkBuilder<S, SelfCheckpointing> {
     /// program is running on this host.
     pub async fn open_from_destination(self, client: ClientName) -> Result<JobSink<S>, RuntimeError> {
         OwnLoop::open(self.erase().0, client, Start::FromDestination, None).await.map(JobSink::new)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_owner_that_is_not_named_is_host_and_process() {
-        let owner = Settings::default().owner.to_string();
-        let (host, process) = owner.rsplit_once(':').unwrap();
-        assert!(!host.is_empty() && host.trim() == host, "{owner:?}");
-        assert_eq!(process, std::process::id().to_string());
     }
 }

@@ -6,12 +6,7 @@ use futures_util::future::BoxFuture;
 use ratified_protocol::CheckpointId;
 
 use crate::{
-    commit::{
-        engine::{DynEngineSink, snapshot::Snapshot},
-        error::RuntimeError,
-        policy::Barrier,
-        recover::OpenReport,
-    },
+    commit::{Barrier, DynEngineSink, OpenReport, RuntimeError, Snapshot},
     connector::TwoPhaseSink,
     warnings::reported,
 };
@@ -59,12 +54,12 @@ impl<S: TwoPhaseSink> EngineSink<S> {
     /// # Errors
     /// Sticky: see [`RuntimeError`].
     pub async fn write(&mut self, record: S::Record) -> Result<(), RuntimeError> {
-        self.inner.intervals.enter().map_err(with_remedy)?;
+        self.inner.transactions.enter().map_err(with_remedy)?;
         if let Err(error) = self.inner.may_write() {
             return explained(self.inner.stop(error)).await;
         }
-        match self.inner.intervals.gather(record) {
-            Some(records) => explained(self.inner.intervals.write(records)).await,
+        match self.inner.transactions.gather(record) {
+            Some(records) => explained(self.inner.transactions.write(records)).await,
             None => Ok(()),
         }
     }

@@ -7,7 +7,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::own_loop::{OwnLoop, with_remedy};
 use crate::{
-    commit::{error::RuntimeError, recover::OpenReport},
+    commit::{OpenReport, RuntimeError},
     connector::{
         TwoPhaseSink,
         position::{PositionError, decode_position, encode_position},
@@ -62,9 +62,9 @@ impl<S: TwoPhaseSink> JobSink<S> {
     /// # Errors
     /// Sticky: see [`RuntimeError`].
     pub async fn write(&mut self, record: S::Record) -> Result<(), RuntimeError> {
-        let intervals = &mut self.inner.sink.intervals;
-        intervals.enter().map_err(with_remedy)?;
-        match intervals.gather(record) {
+        let transactions = &mut self.inner.sink.transactions;
+        transactions.enter().map_err(with_remedy)?;
+        match transactions.gather(record) {
             Some(records) => self.inner.write(records).await,
             None => Ok(()),
         }

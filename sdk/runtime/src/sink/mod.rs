@@ -1,13 +1,13 @@
 //! `JobSink`, `EngineSink` and their builder. They add the record type to the code in `commit/`, which is compiled once.
 
-pub(crate) mod builder;
+mod builder;
 mod engine_sink;
 mod job_sink;
 mod own_loop;
 
 pub(crate) use self::own_loop::{EmbeddedCoordinator, OwnLoop, Start};
 pub use self::{
-    builder::{EngineDriven, EngineSinkBuilder, JobSinkBuilder, SelfCheckpointing, SinkBuilder},
+    builder::{EngineSinkBuilder, JobSinkBuilder, SelfCheckpointing, SinkBuilder},
     engine_sink::EngineSink,
     job_sink::JobSink,
 };

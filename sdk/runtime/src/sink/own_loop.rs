@@ -8,12 +8,9 @@ use futures_util::{
 };
 use ratified_protocol::{ClientName, TxnId};
 
-use super::builder::DynSinkBuilder;
 use crate::{
     boxed::boxed,
-    commit::{
-        claims::open_from_destination, error::RuntimeError, job::DynJobSink, opener::ClientOpener, ownership::Ownership,
-    },
+    commit::{ClientOpener, DynJobSink, DynSinkBuilder, Ownership, RuntimeError, open_from_destination},
     connector::erased::Batch,
     error::Cause,
     warnings::reported,
@@ -83,7 +80,7 @@ impl OwnLoop {
         embedded: Option<EmbeddedCoordinator>,
     ) -> Call<'static, Self> {
         boxed(async move {
-            let opening = boxed(open_first(builder.clone(), client, start, embedded.is_some()));
+            let opening = boxed(open_first(builder.clone(), client, start));
             match supervised(embedded.as_ref(), opening).await {
                 Ok(sink) => Ok(Self { sink, builder, start, embedded }),
                 Err(error) => {
@@ -100,7 +97,7 @@ impl OwnLoop {
     }
 
     pub(crate) fn write(&mut self, records: Batch) -> Call<'_, ()> {
-        boxed(supervised(self.embedded.as_ref(), self.sink.intervals.write(records)))
+        boxed(supervised(self.embedded.as_ref(), self.sink.transactions.write(records)))
     }
 
     pub(crate) fn commit<'a>(&'a mut self, position: &'a [u8]) -> Call<'a, Option<TxnId>> {
@@ -124,15 +121,10 @@ impl OwnLoop {
     }
 }
 
-async fn open_first(
-    builder: DynSinkBuilder,
-    client: ClientName,
-    start: Start,
-    is_embedded: bool,
-) -> Result<DynJobSink, RuntimeError> {
+async fn open_first(builder: DynSinkBuilder, client: ClientName, start: Start) -> Result<DynJobSink, RuntimeError> {
     let earlier = builder.before_switch(&client).await?;
     let has_checks = !builder.sink.capabilities().services.start_checks.is_empty();
-    if has_checks && (builder.settings.tenure.is_some() || !is_embedded) {
+    if has_checks && !builder.authority.is_exclusive() {
         match earlier.as_ref().unwrap_or(&builder).check_before_takeover(&client).await {
             Err(error) if error.is_loss() && start == Start::FromDestination => {}
             checked => drop(checked?),
@@ -151,8 +143,8 @@ async fn open_first(
 
 /// Waits out an outage. Each attempt is conditional on the sink's epoch, so a fenced process cannot take its client back.
 async fn reopen(sink: &mut DynJobSink, mut builder: DynSinkBuilder) -> Result<(), RuntimeError> {
-    let client = sink.intervals.owned.client.clone();
-    let ownership = Ownership::new(builder.settings.owner.clone(), Arc::default(), Some(sink.intervals.owned.epoch));
+    let client = sink.transactions.owner.client.clone();
+    let ownership = Ownership::new(builder.settings.owner.clone(), Arc::default(), Some(sink.transactions.owner.epoch));
     ownership.note_claim();
     builder.settings.opener = Some(Arc::new(ownership));
     builder.settings.first_start = false;
@@ -160,7 +152,7 @@ async fn reopen(sink: &mut DynJobSink, mut builder: DynSinkBuilder) -> Result<()
         tracing::warn!(%client, %cause, "reopening the sink at its last commit");
     }
     // The next open finishes or aborts whatever this leaves.
-    let _ = sink.intervals.close().await;
+    let _ = sink.transactions.close().await;
     let mut retries = 0;
     loop {
         match builder.clone().open(client.clone()).await {
@@ -172,7 +164,7 @@ async fn reopen(sink: &mut DynJobSink, mut builder: DynSinkBuilder) -> Result<()
             Err(cause) if cause.is_temporary() => tracing::warn!(%client, %cause, "cannot reopen the sink; retrying"),
             Err(error) => return Err(error),
         }
-        tokio::time::sleep(builder.coordinator.delays().after(retries)).await;
+        tokio::time::sleep(builder.settings.delays.after(retries)).await;
         retries = retries.saturating_add(1);
     }
 }

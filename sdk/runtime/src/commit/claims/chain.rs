@@ -1,19 +1,22 @@
-//! No gap: a commit is published only onto its predecessor.
+//! Publishes each commit only onto its predecessor, so that a restored destination cannot get a gap.
 
 use std::time::Duration;
 
-use ratified_protocol::{Payload, TxnId};
-use tokio::time::Instant;
+use ratified_protocol::{Escaped, Payload, TxnId};
+use tokio::time::{Instant, timeout_at};
 
 use super::{
+    claim::WriterClaim,
+    direct::direct_record,
+    engine::catch_up,
     lineage::{Lineage, Write},
     records::{CommitValue, Evidence, Key, Records},
-    store::{BEHIND, Guard, of_claims},
+    store::RecordStore,
 };
 use crate::{
     boxed::boxed,
     client::retry::Limit,
-    commit::{error::RuntimeError, session::Env},
+    commit::{error::RuntimeError, loss::Loss, payload::Envelope, session::Session},
     connector::{Committed, TxnContext, erased::Handle},
     error::SinkError,
 };
@@ -21,160 +24,199 @@ use crate::{
 /// How often an idle job checks its destination.
 pub(crate) const WATCH_PERIOD: Duration = Duration::from_secs(30);
 
-impl Guard {
+/// The commits of a claim's client in the destination.
+pub(crate) struct Chain<'a> {
+    session: &'a Session,
+    claim: &'a WriterClaim,
+    records: &'a RecordStore,
+    limit: Limit,
+}
+
+impl<'a> Chain<'a> {
+    pub(crate) fn new(session: &'a Session, claim: &'a WriterClaim, limit: Limit) -> Self {
+        Self { session, claim, records: &claim.records, limit }
+    }
+
     /// Confirms that this process is the only writer, and that the destination has the last published commit. Call it
     /// between staging a transaction and deciding it, so that nothing is decided that was staged in a replaced table.
-    pub(crate) async fn confirm(&self, env: &Env, limit: Limit) -> Result<(), RuntimeError> {
-        let published = || self.known().published.as_ref().map(|write| write.txn);
+    pub(crate) async fn confirm(&self) -> Result<(), RuntimeError> {
+        let published = || self.claim.ledger().published_txn();
         let attempt = || async {
             loop {
                 let before = published();
-                match self.check(env, limit).await {
-                    // The background committer has replaced the records during the check.
+                match self.check().await {
+                    // The background task has replaced the records during the check.
                     Err(error) if error.is_loss() && published() != before => {}
                     checked => return checked.map(drop),
                 }
             }
         };
-        Self::retry(env, "sink.claims", limit, attempt).await
+        self.session.retry_claims(self.limit, attempt).await
     }
 
     /// Publishes a decided transaction.
-    pub(crate) async fn publish(
-        &self,
-        env: &Env,
-        limit: Limit,
-        txn: &TxnContext,
-        handle: &Handle,
-    ) -> Result<Committed, RuntimeError> {
-        let is_recorded = self.known().recorded.contains(&txn.txn_id);
-        if is_recorded && env.committer.commit(txn, handle).await.is_ok() {
+    pub(crate) async fn publish(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed, RuntimeError> {
+        let is_recorded = self.claim.ledger().recorded.contains(&txn.txn_id);
+        if is_recorded && self.session.committer.commit(txn, handle).await.is_ok() {
             self.advance(txn)?;
             return Ok(Committed::Now);
         }
         let txn = &TxnContext { record: None, ..txn.clone() };
-        let how = Self::retry(env, "sink.commit", limit, || self.publish_once(env, limit, txn, handle)).await?;
+        let how = self.session.retry("sink.commit", self.limit, || self.publish_once(txn, handle)).await?;
         if is_recorded {
             // The sink's own check of this commit has failed.
-            Self::retry(env, "sink.verify_committed", limit, || self.check(env, limit)).await?;
+            self.session.retry("sink.verify_committed", self.limit, || self.check()).await?;
         }
         // The sink only confirms a direct commit, which is no replay in the process that made it.
-        Ok(if self.known().committed_here == Some(txn.txn_id) { Committed::Now } else { how })
+        Ok(if self.claim.ledger().committed_here == Some(txn.txn_id) { Committed::Now } else { how })
     }
 
-    async fn publish_once(
-        &self,
-        env: &Env,
-        limit: Limit,
-        txn: &TxnContext,
-        handle: &Handle,
-    ) -> Result<Committed, RuntimeError> {
-        let (id, lists) = (txn.txn_id, self.check(env, limit).await?);
-        self.start(&lists, id, &self.commit_value(env, self.payload_of(txn)?)).await?;
+    async fn publish_once(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed, RuntimeError> {
+        let id = txn.txn_id;
+        let lists = self.check().await?;
+        let value = self.claim.commit_value(self.session, self.payload_of(txn)?);
+        self.records.put_commit(&lists, id, &value).await?;
         let was_done = !lists.is_empty() && lists.iter().all(|records| records.is_done(id));
-        let how = match env.committer.commit(txn, handle).await {
+        let how = match self.session.committer.commit(txn, handle).await {
             // Consumers have removed the output since.
             Err(error) if error.is_lost() && was_done => Committed::Already,
-            result => result.map_err(|error| RuntimeError::Sink { call: "sink.commit", error })?,
+            result => result.map_err(|error| Loss::Unpublishable.error(error))?,
         };
         // A proxy can hide a failover, so the predecessor's records are checked again before they are replaced.
-        let lists = self.list().await?;
-        let previous = self.known().published.clone();
-        if let Some(previous) = previous.filter(|previous| self.evidence(previous, &lists) != Evidence::Published) {
-            return Err(self.behind(&previous, &lists));
+        let lists = self.records.list().await?;
+        let previous = self.claim.ledger().published.clone();
+        if let Some(previous) = previous
+            && self.records.evidence(&previous, &lists) != Evidence::Published
+        {
+            return Err(self.missing(&previous, &lists));
         }
-        self.put(Key::Done(id), &[]).await?;
+        self.records.put(Key::Done(id), &[]).await?;
         self.advance(txn)?;
-        if let Err(error) = self.delete(&lists, |key| key.txn().is_some_and(|txn| txn < id)).await {
-            tracing::warn!(client = %self.client, %error, "cannot remove old commit records; retrying after the next commit");
+        if let Err(error) = self.claim.delete(&lists, |key| key.txn().is_some_and(|txn| txn < id)).await {
+            tracing::warn!(client = %self.claim.client(), %error, "cannot remove old commit records; retrying after the next commit");
         }
         Ok(how)
     }
 
     fn payload_of(&self, txn: &TxnContext) -> Result<Payload, RuntimeError> {
         let lost = || RuntimeError::HandleLost { client: txn.client.clone(), txn_id: txn.txn_id };
-        self.known().decided.get(&txn.txn_id).cloned().ok_or_else(lost)
+        self.claim.ledger().decided.get(&txn.txn_id).cloned().ok_or_else(lost)
     }
 
     /// Makes a published commit the predecessor of the next.
     fn advance(&self, txn: &TxnContext) -> Result<(), RuntimeError> {
         let write = Lineage::after(txn.txn_id, &self.payload_of(txn)?)?.previous;
-        let mut known = self.known();
-        known.decided.remove(&txn.txn_id);
-        known.recorded.remove(&txn.txn_id);
-        known.awaited = None;
-        known.published = write.map(|write| Write { places: self.places.clone(), ..write });
-        Ok(())
-    }
-
-    /// Writes a commit's record. A complete one is left alone, since a crash could cut the new one short.
-    async fn start(&self, lists: &[Records], id: TxnId, value: &[u8]) -> Result<(), RuntimeError> {
-        let key = Key::Commit(id).to_string();
-        for (claims, records) in self.stores.iter().zip(lists) {
-            if records.has(Key::Done(id)) && !records.is_done(id) {
-                claims.store.delete(&Key::Done(id).to_string()).await.map_err(of_claims)?;
-            }
-            let stored =
-                if records.has(Key::Commit(id)) { claims.store.get(&key).await.map_err(of_claims)? } else { None };
-            if stored.is_none_or(|stored| serde_json::from_slice::<CommitValue>(&stored).is_err()) {
-                claims.store.put(&key, value).await.map_err(of_claims)?;
-            }
-        }
+        let mut ledger = self.claim.ledger();
+        ledger.decided.remove(&txn.txn_id);
+        ledger.recorded.remove(&txn.txn_id);
+        ledger.awaited = None;
+        ledger.published = write.map(|write| Write { places: self.records.places.clone(), ..write });
         Ok(())
     }
 
     /// Checks the last published commit and the claim, and returns the records.
-    pub(crate) async fn check(&self, env: &Env, limit: Limit) -> Result<Vec<Records>, RuntimeError> {
-        self.catch_up(env, limit).await?;
-        let lists = self.list().await?;
-        let evidence = self.check_predecessor(env, &lists).await?;
-        self.hold(env, limit, &lists).await?;
+    pub(crate) async fn check(&self) -> Result<Vec<Records>, RuntimeError> {
+        catch_up(self.session, self.claim, self.limit).await?;
+        let lists = self.records.list().await?;
+        let evidence = self.check_predecessor(&lists).await?;
+        self.claim.hold(self.session, self.limit, &lists).await?;
         if evidence == Evidence::Started {
-            self.complete_predecessor(env).await?;
+            self.complete_predecessor().await?;
         }
         Ok(lists)
     }
 
     /// Fails if the destination has lost the last published commit. This changes nothing.
-    pub(crate) async fn check_predecessor(&self, env: &Env, lists: &[Records]) -> Result<Evidence, RuntimeError> {
-        let Some(previous) = self.known().published.clone() else { return Ok(Evidence::Published) };
-        match self.evidence(&previous, lists) {
-            Evidence::Missing => Err(self.behind(&previous, lists)),
-            Evidence::Started if self.direct_record(previous.txn).await?.is_none() => Ok(Evidence::Started),
+    pub(crate) async fn check_predecessor(&self, lists: &[Records]) -> Result<Evidence, RuntimeError> {
+        let Some(previous) = self.claim.ledger().published.clone() else { return Ok(Evidence::Published) };
+        match self.records.evidence(&previous, lists) {
+            Evidence::Missing => Err(self.missing(&previous, lists)),
+            Evidence::Started if direct_record(self.records, previous.txn).await?.is_none() => Ok(Evidence::Started),
             // A direct commit writes its record before the decision, and cannot be repeated.
-            Evidence::Started => match self.verify(env, &previous, lists).await {
-                Err(RuntimeError::Sink { error, .. }) => Err(RuntimeError::Sink { call: BEHIND, error }),
+            Evidence::Started => match self.verify(&previous, lists).await {
+                Err(RuntimeError::Sink { error, .. }) => Err(Loss::DestinationBehind.error(error)),
                 verified => verified.map(|()| Evidence::Started),
             },
-            Evidence::Published => self.verify(env, &previous, lists).await.map(|()| Evidence::Published),
+            Evidence::Published => self.verify(&previous, lists).await.map(|()| Evidence::Published),
         }
     }
 
-    /// The destination is as it was in the middle of the last commit. That commit can be repeated.
-    pub(crate) async fn complete_predecessor(&self, env: &Env) -> Result<(), RuntimeError> {
-        let Some(mut previous) = self.known().published.clone() else { return Ok(()) };
+    /// Repeats the last commit, for a destination that was copied in the middle of it.
+    pub(crate) async fn complete_predecessor(&self) -> Result<(), RuntimeError> {
+        let Some(mut previous) = self.claim.ledger().published.clone() else { return Ok(()) };
         if previous.handle.is_empty()
-            && let Some(CommitValue { payload, .. }) = self.get(Key::Commit(previous.txn)).await?
+            && let Some(CommitValue { payload, .. }) = self.records.commit(previous.txn).await?
         {
             previous = Lineage::after(previous.txn, &payload)?.previous.unwrap_or(previous);
         }
-        let Ok(handle) = env.decode_handle(previous.handle.as_bytes()) else {
-            return Err(self.behind(&previous, &self.list().await?));
+        let Ok(handle) = self.session.decode_handle(previous.handle.as_bytes()) else {
+            return Err(self.missing(&previous, &self.records.list().await?));
         };
-        let committed = env.committer.commit(&self.context(previous.txn), &handle).await;
-        let _ = committed.map_err(|error| RuntimeError::Sink { call: "sink.commit", error })?;
-        self.verify(env, &previous, &[]).await?;
-        self.put(Key::Done(previous.txn), &[]).await
+        let committed = self.session.committer.commit(&self.claim.context(previous.txn), &handle).await;
+        let _ = committed.map_err(|error| Loss::Unpublishable.error(error))?;
+        self.verify(&previous, &[]).await?;
+        self.records.put(Key::Done(previous.txn), &[]).await
     }
 
-    /// The check of an idle job. An outage is left for the next commit to report.
-    pub(crate) async fn watch(&self, env: &Env) -> Result<(), RuntimeError> {
-        let end = Instant::now() + WATCH_PERIOD;
-        match tokio::time::timeout_at(end, boxed(self.check(env, Limit::Until(end)))).await {
-            Ok(Err(
-                error @ (RuntimeError::Fenced { .. } | RuntimeError::Sink { error: SinkError::Rejected(_), .. }),
-            )) => Err(error),
-            _ => Ok(()),
+    /// Asks the sink for its own evidence of a commit.
+    pub(crate) async fn verify(&self, write: &Write, lists: &[Records]) -> Result<(), RuntimeError> {
+        let handle = self.session.decode_handle(write.handle.as_bytes()).ok();
+        let is_of_another_sink = handle.is_none() && !write.handle.is_empty();
+        if is_of_another_sink {
+            return Ok(());
         }
+        let verified = self.session.committer.verify_committed(&self.claim.context(write.txn), handle.as_ref()).await;
+        // A replica under another address is a new place, but its records show how far it has come.
+        let is_older = |records: &Records| records.txns().max().is_some_and(|newest| newest < write.txn);
+        let loss = if lists.iter().any(is_older) { Loss::DestinationBehind } else { Loss::OutputMissing };
+        verified.map_err(|error| loss.error(error))
+    }
+
+    /// The error for a commit whose records are gone.
+    fn missing(&self, write: &Write, lists: &[Records]) -> RuntimeError {
+        let mut stores = self.records.stores.iter().zip(lists);
+        let lacking = stores.find(|(_, records)| records.evidence(write.txn) != Evidence::Published);
+        let place = lacking.map(|(claims, _)| claims.place.to_string()).unwrap_or_default();
+        let newest: Option<TxnId> =
+            lacking.and_then(|(_, records)| records.txns().filter(|txn| *txn < write.txn).max());
+        let (loss, happened) = match newest {
+            Some(newest) => {
+                (Loss::DestinationBehind, format!("its last one is {newest}, so it was restored or has failed over"))
+            }
+            None => {
+                (Loss::OutputMissing, "it has no earlier one either, so it was deleted, recreated or restored".into())
+            }
+        };
+        let (txn, client, place) = (write.txn, self.claim.client(), Escaped(&place));
+        let fact = format!("commit {txn} of {client} is missing from {place}: {happened}. Resuming would leave a gap");
+        loss.error(SinkError::lost(fact))
+    }
+
+    /// The position in the record of the last published commit.
+    pub(crate) async fn published_position(&self) -> Result<Option<Vec<u8>>, RuntimeError> {
+        let Some(txn) = self.claim.ledger().published_txn() else { return Ok(None) };
+        let record = self.session.retry_claims(self.limit, || self.records.commit(txn)).await?;
+        Ok(record.and_then(|record| Envelope::from_payload(&record.payload).ok()?.position))
+    }
+
+    /// Explains a writer's failure if the destination shows the reason: another owner, or a lost commit. Otherwise the
+    /// claim is held afterwards, unless the destination is down.
+    pub(crate) async fn diagnose(&self) -> Result<(), RuntimeError> {
+        self.session.status.until_fewer_than(1).await?;
+        match self.check().await {
+            Ok(_) | Err(RuntimeError::Sink { error: SinkError::Retry { .. }, .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// The check of an idle job. An outage is left for the next commit to report.
+pub(crate) async fn watch(session: &Session, claim: &WriterClaim) -> Result<(), RuntimeError> {
+    let end = Instant::now() + WATCH_PERIOD;
+    match timeout_at(end, boxed(Chain::new(session, claim, Limit::Until(end)).check())).await {
+        Ok(Err(error @ (RuntimeError::Fenced { .. } | RuntimeError::Sink { error: SinkError::Rejected(_), .. }))) => {
+            Err(error)
+        }
+        _ => Ok(()),
     }
 }

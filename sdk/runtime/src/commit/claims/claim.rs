@@ -1,75 +1,166 @@
-//! One writer per destination.
+//! The claim that makes this process the destination's only writer.
 //!
 //! A newcomer writes its claim, deletes all others, and then looks for their data. A writer checks its claim after its data
 //! is staged, and before the decision. So either the writer misses its claim, or the newcomer sees the data.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
-use ratified_protocol::Epoch;
+use ratified_protocol::{ClientName, Epoch, Payload, TxnId};
 use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
 
 use super::{
-    process::Process,
-    records::{ClaimValue, Key, Records},
-    store::{Foreign, Guard, of_claims},
+    ledger::Ledger,
+    process::{Process, tokens},
+    records::{Claim, ClaimValue, CommitValue, Key, Records},
+    rivals::{self, Foreign},
+    store::{RecordStore, store_error},
 };
 use crate::{
     client::retry::{Limit, jittered},
-    commit::{authority::heads::log::heads_in, error::RuntimeError, session::Env},
-    connector::author::Version,
-    error::{ErrorScope, SinkError},
+    commit::{authority::Authority, error::RuntimeError, session::Session},
+    connector::{TxnContext, author::Version},
 };
 
 /// How long a writer that has lost its claim waits for the newcomer to find its data and withdraw.
-const GRACE: Duration = Duration::from_secs(2);
+pub(super) const GRACE: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(100);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Guard {
+pub(crate) struct WriterClaim {
+    pub(crate) records: RecordStore,
+    pub(crate) epoch: Epoch,
+    pub(crate) id: Claim,
+    /// A command's claim does not make the job count as running.
+    pub(crate) is_command: bool,
+    /// `false` for a worker that only finishes and checks the commits of earlier owners.
+    pub(crate) is_required: bool,
+    authority: Arc<dyn Authority>,
+    ledger: Mutex<Ledger>,
+    /// `false` while the claim is being taken, so that a cancelled attempt does not count.
+    is_held: AtomicBool,
+    /// Serializes taking and releasing the claim. `true` once it is released.
+    is_released: tokio::sync::Mutex<bool>,
+}
+
+impl Drop for WriterClaim {
+    fn drop(&mut self) {
+        tokens().remove(&self.id.token);
+    }
+}
+
+impl WriterClaim {
+    /// Writes nothing yet.
+    pub(crate) fn new(session: &Session, client: &ClientName, epoch: Epoch) -> Self {
+        let records = RecordStore::new(session, client);
+        let token = if records.is_empty() { 0 } else { Uuid::new_v4().as_u64_pair().1 };
+        tokens().insert(token);
+        Self {
+            records,
+            epoch,
+            id: Claim { store: session.authority.store_id(), epoch: epoch.as_u64(), token },
+            is_command: false,
+            is_required: true,
+            authority: session.authority.clone(),
+            ledger: Mutex::default(),
+            is_held: AtomicBool::default(),
+            is_released: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// For a process that has no epoch, and only compares the records of others with its own.
+    pub(crate) fn reader(session: &Session, client: &ClientName) -> Self {
+        Self::new(session, client, Epoch::new(0))
+    }
+
+    pub(crate) fn client(&self) -> &ClientName {
+        &self.records.client
+    }
+
+    pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn context(&self, txn: TxnId) -> TxnContext {
+        TxnContext::new(self.client().clone(), txn, self.epoch)
+    }
+
+    /// The value of a `commit` record of this writer.
+    pub(crate) fn commit_value(&self, session: &Session, payload: Payload) -> Vec<u8> {
+        let sequence = self.authority.sequence(self.epoch, self.ledger().next_checkpoint);
+        let owner = session.owner.to_string();
+        let value = CommitValue { version: Version, store: self.id.store, owner, payload, sequence };
+        serde_json::to_vec(&value).unwrap_or_default()
+    }
+
     /// Takes the claim, unless there is foreign data, which it returns.
-    pub(crate) async fn take(&self, env: &Env, limit: Limit) -> Result<Foreign, RuntimeError> {
-        let own = Key::Claim(self.claim);
-        while !self.stores.is_empty() {
-            self.yield_to_successor(env).await?;
-            self.evict_others(env).await?;
-            let (foreign, lists) = self.look(env, limit).await?;
+    pub(crate) async fn take(&self, session: &Session, limit: Limit) -> Result<Foreign, RuntimeError> {
+        let own = Key::Claim(self.id);
+        if self.records.is_empty() {
+            self.mark_held();
+            return Ok(Foreign::default());
+        }
+        loop {
+            self.yield_to_successor(session).await?;
+            self.evict_others(session).await?;
+            let (foreign, lists) = rivals::look(session, self, limit).await?;
             if !foreign.is_empty() {
                 self.delete(&lists, |key| key == own).await?;
                 return Ok(foreign);
             }
             if lists.iter().all(|records| records.has(own)) {
-                self.known().listed = lists.iter().flat_map(Records::txns).collect();
-                break;
+                self.mark_taken(&lists);
+                return Ok(Foreign::default());
             }
             // Two newcomers have deleted each other's claims.
             sleep(jittered(PAUSE)).await;
         }
-        self.set_held(true);
-        Ok(Foreign::default())
     }
 
     /// An owner that is slow to open must not cost its successor the claim.
-    async fn yield_to_successor(&self, env: &Env) -> Result<(), RuntimeError> {
-        let is_outranked = self.list().await?.iter().flat_map(Records::claims).any(|claim| claim.outranks(self.claim));
-        let successor = if is_outranked { env.successor(&self.client, self.epoch).await } else { None };
+    async fn yield_to_successor(&self, session: &Session) -> Result<(), RuntimeError> {
+        let lists = self.records.list().await?;
+        let is_outranked = lists.iter().flat_map(Records::claims).any(|other| other.outranks(self.id));
+        let successor = if is_outranked { session.successor(self.client(), self.epoch).await } else { None };
         successor.map_or(Ok(()), Err)
     }
 
-    /// Returns the listing that followed the new claim.
-    pub(crate) async fn evict_others(&self, env: &Env) -> Result<Vec<Records>, RuntimeError> {
-        let (owner, process, own) = (env.owner.to_string(), Process::this(), Key::Claim(self.claim));
-        let value = ClaimValue { version: Version, owner, process, is_command: self.is_command };
-        self.set_held(false);
-        self.known().late.clear();
-        self.put(own, &serde_json::to_vec(&value).unwrap_or_default()).await?;
-        let lists = self.list().await?;
+    /// Writes the claim and deletes all others. Returns the listing that followed the write.
+    pub(crate) async fn evict_others(&self, session: &Session) -> Result<Vec<Records>, RuntimeError> {
+        let own = Key::Claim(self.id);
+        let value = ClaimValue {
+            version: Version,
+            owner: session.owner.to_string(),
+            process: Process::this(),
+            is_command: self.is_command,
+        };
+        self.is_held.store(false, Ordering::SeqCst);
+        self.ledger().late.clear();
+        self.records.put(own, &serde_json::to_vec(&value).unwrap_or_default()).await?;
+        let lists = self.records.list().await?;
         self.delete(&lists, |key| matches!(key, Key::Claim(_)) && key != own).await?;
         Ok(lists)
     }
 
+    /// Notes that the claim is written, and that this listing shows no other writer.
+    pub(crate) fn mark_taken(&self, lists: &[Records]) {
+        self.ledger().listed = lists.iter().flat_map(Records::txns).collect();
+        self.mark_held();
+    }
+
+    pub(crate) fn mark_held(&self) {
+        self.is_held.store(true, Ordering::SeqCst);
+    }
+
     /// Checks the claim in a fresh listing, and takes it back from a newcomer that has withdrawn.
-    pub(crate) async fn hold(&self, env: &Env, limit: Limit, lists: &[Records]) -> Result<(), RuntimeError> {
-        if !self.needs_claim || self.is_intact(lists) {
+    pub(crate) async fn hold(&self, session: &Session, limit: Limit, lists: &[Records]) -> Result<(), RuntimeError> {
+        if !self.is_required || self.is_intact(lists) {
             return Ok(());
         }
         let is_released = self.is_released.lock().await;
@@ -79,78 +170,78 @@ impl Guard {
         // The jitter lets one of two contenders give up and remove its data before the other does.
         let deadline = Instant::now() + GRACE + jittered(GRACE);
         loop {
-            if let Some(fenced) = env.successor(&self.client, self.epoch).await {
+            if let Some(fenced) = session.successor(self.client(), self.epoch).await {
                 return Err(fenced);
             }
-            let (foreign, lists) = self.look(env, limit).await?;
-            let rival = lists.iter().flat_map(Records::claims).find(|claim| claim.rivals(self.claim));
+            let (foreign, lists) = rivals::look(session, self, limit).await?;
             if self.is_intact(&lists) {
                 return Ok(());
             }
-            let is_vacant = rival.is_none() && foreign.is_empty();
-            // Without a coordinator, a claim is valid only if it was taken together with its epoch.
-            if self.is_in_destination && (is_vacant || self.is_superseded(&lists)) {
-                return Err(self.lost_ownership(env, &lists).await);
+            if self.is_superseded(&lists) {
+                return Err(rivals::fenced(session, self, &lists).await);
             }
-            if is_vacant && self.take(env, limit).await?.is_empty() {
-                return Ok(());
+            if self.rival(&lists).is_none() && foreign.is_empty() {
+                self.authority.check_reclaim(self.client())?;
+                if self.take(session, limit).await?.is_empty() {
+                    return Ok(());
+                }
             }
             if !foreign.published.is_empty() || Instant::now() > deadline {
-                return Err(self.fenced(env, &lists).await);
+                return Err(rivals::fenced(session, self, &lists).await);
             }
             sleep(PAUSE).await;
         }
     }
 
-    pub(crate) async fn fenced(&self, env: &Env, lists: &[Records]) -> RuntimeError {
-        let rival = lists.iter().flat_map(Records::claims).find(|claim| claim.rivals(self.claim));
-        RuntimeError::Fenced {
-            client: self.client.clone(),
-            this: env.owner.to_string(),
-            current_epoch: heads_in(lists)
-                .epoch()
-                .filter(|_| self.is_superseded(lists))
-                .or(rival.map(|claim| Epoch::new(claim.epoch))),
-            owner: self.other_writer(lists).await,
-        }
-    }
-
-    /// A copy with another coordinator fences this owner in the sink too, whose error cannot name that copy.
-    pub(crate) async fn unless_displaced(&self, env: &Env, error: RuntimeError) -> RuntimeError {
-        let blames_rows = matches!(error.staging_scope(), Some(ErrorScope::Record | ErrorScope::Capacity));
-        if blames_rows || !matches!(error, RuntimeError::Sink { error: SinkError::Rejected(_), .. }) {
-            return error;
-        }
-        self.displacement(env).await.unwrap_or(error)
-    }
-
-    /// The error that names another copy of the job, if one is writing to the destination.
-    pub(crate) async fn displacement(&self, env: &Env) -> Option<RuntimeError> {
-        let lists = timeout(GRACE, self.list()).await.ok()?.ok()?;
-        let has_rival = lists.iter().flat_map(Records::claims).any(|claim| claim.rivals(self.claim));
-        let is_displaced = has_rival || self.is_superseded(&lists) || !self.foreign_commits(&lists).is_empty();
-        if is_displaced { Some(self.fenced(env, &lists).await) } else { None }
-    }
-
     fn is_intact(&self, lists: &[Records]) -> bool {
-        self.has_claim(lists) && !self.is_superseded(lists) && self.foreign_commits(lists).is_empty()
+        self.is_listed(lists) && !self.is_superseded(lists) && self.ledger().foreign_commits(lists).is_empty()
     }
 
-    pub(crate) fn has_claim(&self, lists: &[Records]) -> bool {
-        self.is_held() && lists.iter().all(|records| records.has(Key::Claim(self.claim)))
+    /// Whether the claim was taken, and every store still has it.
+    pub(super) fn is_listed(&self, lists: &[Records]) -> bool {
+        self.is_held.load(Ordering::SeqCst) && lists.iter().all(|records| records.has(Key::Claim(self.id)))
+    }
+
+    pub(super) fn rival(&self, lists: &[Records]) -> Option<Claim> {
+        lists.iter().flat_map(Records::claims).find(|other| other.rivals(self.id))
+    }
+
+    /// Whether a listing shows that another process has taken a later epoch.
+    pub(crate) fn is_superseded(&self, lists: &[Records]) -> bool {
+        self.authority.later_epoch(lists, self.epoch).is_some()
+    }
+
+    /// Removes records of a listing, unless that shows a successor, whose records it may include.
+    pub(crate) async fn delete(
+        &self,
+        lists: &[Records],
+        is_obsolete: impl Fn(Key) -> bool + Send,
+    ) -> Result<(), RuntimeError> {
+        if self.is_superseded(lists) {
+            return Ok(());
+        }
+        self.records.delete_listed(lists, is_obsolete).await
+    }
+
+    /// Removes the client's records and markers from all sinks. This claim stays until it is released. A head record
+    /// stays, so that epochs keep growing.
+    pub(crate) async fn forget_commits(&self, session: &Session) -> Result<(), RuntimeError> {
+        for claims in session.committer.claims(self.client()) {
+            claims.store.forget_commits().await.map_err(store_error)?;
+            claims.store.forget_epoch().await.map_err(store_error)?;
+        }
+        let is_obsolete = |key| key != Key::Claim(self.id) && !matches!(key, Key::Head(_));
+        self.delete(&self.records.list().await?, is_obsolete).await
     }
 
     /// Removes the claim, which shows commands that the job has stopped. A failure is harmless.
     pub(crate) async fn release(&self) {
         let removal = async {
             *self.is_released.lock().await = true;
-            for claims in &self.stores {
-                claims.store.delete(&Key::Claim(self.claim).to_string()).await.map_err(of_claims)?;
-            }
-            Ok::<_, RuntimeError>(())
+            self.records.delete(Key::Claim(self.id)).await
         };
-        if !self.stores.is_empty() && !matches!(timeout(RELEASE_TIMEOUT, removal).await, Ok(Ok(()))) {
-            tracing::debug!(client = %self.client, "cannot remove the claim; the next start replaces it");
+        if !self.records.is_empty() && !matches!(timeout(RELEASE_TIMEOUT, removal).await, Ok(Ok(()))) {
+            tracing::debug!(client = %self.client(), "cannot remove the claim; the next start replaces it");
         }
     }
 }

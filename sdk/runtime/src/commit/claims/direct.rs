@@ -1,106 +1,116 @@
-//! The `commit` record of a direct writer that does not maintain it itself. Others cannot see an open transaction,
-//! so the record stands in for staged data: it is written before the decision, and removed if the transaction aborts.
+//! The `commit` record of a direct commit.
 //!
-//! A job whose sinks keep claims in several places uses these separate calls too. Before it prepares, the job checks the
-//! predecessor, writes the record, and checks its claim.
+//! If the job's only claim store is in the deciding sink, the writer checks and replaces the records inside its own
+//! transaction ([`record_for`]).
 //!
-//! Such a record without `done` is not a decision:
+//! Otherwise the job uses separate calls ([`announce`]). Others cannot see an open transaction, so the record stands in for
+//! staged data: it is written before the decision, and removed if the transaction aborts. Such a record without `done` is
+//! not a decision:
 //!
-//! * `open` settles it if the job's coordinator knows the transaction. Otherwise it belongs to another copy.
+//! * `open` settles it if it was begun under the job's authority. Otherwise it belongs to another copy.
 //! * A running job ignores a late record of a replaced owner, but only while it keeps its claim.
 //! * `seek --to destination` adopts it only if its output is visible. It then settles the records of all writers, and fails if
 //!   one of them has committed since the preview.
 //!
 //! A backup holds the state of both the undecided transaction and its predecessor.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use ratified_protocol::{Payload, TxnId, deciding_sink};
 use tokio::time::timeout;
 
 use super::{
-    records::{CommitValue, Key, Records},
-    store::{Guard, of_claims},
+    chain::Chain,
+    claim::WriterClaim,
+    records::{Key, Records},
+    store::RecordStore,
 };
 use crate::{
     client::retry::Limit,
-    commit::{error::RuntimeError, session::Env},
+    commit::{error::RuntimeError, session::Session},
+    connector::{CommitRecord, Place},
 };
 
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Guard {
-    /// Checks the predecessor, writes the record, and then checks the claim.
-    pub(crate) async fn announce(
-        &self,
-        env: &Env,
-        limit: Limit,
-        txn: TxnId,
-        payload: &Payload,
-    ) -> Result<(), RuntimeError> {
-        let value = self.commit_value(env, payload.clone());
-        let announce = || async {
-            self.check(env, limit).await?;
-            self.known().undecided.insert(txn, payload.clone());
-            self.put(Key::Commit(txn), &value).await?;
-            self.hold(env, limit, &self.list().await?).await
-        };
-        Self::retry(env, "sink.claims", limit, announce).await
+/// The record that a writer maintains in a new transaction. `None` if the job must check the destination itself: it has
+/// other claim stores than the one in `place`, or that one does not have its last commit.
+pub(crate) async fn record_for(
+    session: &Session,
+    claim: &WriterClaim,
+    place: &Place,
+    txn: TxnId,
+) -> Result<Option<CommitRecord>, RuntimeError> {
+    if !matches!(&claim.records.stores[..], [only] if only.place == *place) {
+        return Ok(None);
     }
+    let is_publishing = {
+        let ledger = claim.ledger();
+        ledger.decided.keys().any(|txn| !ledger.recorded.contains(txn))
+    };
+    if is_publishing {
+        // Publishing changes the records.
+        session.status.until_fewer_than(1).await?;
+    }
+    let ledger = claim.ledger();
+    let predecessor = match (ledger.recorded.last(), &ledger.published) {
+        (Some(txn), _) => Some(*txn),
+        (None, Some(write)) if write.places != claim.records.places || write.handle.is_empty() => return Ok(None),
+        (None, _) => ledger.published_txn(),
+    };
+    let earlier = ledger.listed.iter().chain(&ledger.late).chain(ledger.undecided.keys()).copied();
+    let record = CommitRecord::new(Key::Claim(claim.id).to_string(), txn, predecessor);
+    Ok(Some(record.superseding(earlier, ledger.accepted)))
+}
 
-    /// Removes the record of a transaction that can no longer commit. After a failure, the next `open` does it.
-    pub(crate) async fn withdraw(&self, txn: TxnId) {
-        let removal = async {
-            for claims in &self.stores {
-                claims.store.delete(&Key::Commit(txn).to_string()).await.map_err(of_claims)?;
-            }
-            Ok::<_, RuntimeError>(())
-        };
-        let is_announced = self.known().undecided.contains_key(&txn);
-        if is_announced && !matches!(timeout(WITHDRAW_TIMEOUT, removal).await, Ok(Ok(()))) {
-            tracing::debug!(client = %self.client, txn_id = %txn, "cannot remove the record of an aborted transaction");
+/// Checks the predecessor, writes the record, and then checks the claim.
+pub(crate) async fn announce(
+    session: &Session,
+    claim: &WriterClaim,
+    limit: Limit,
+    txn: TxnId,
+    payload: &Payload,
+) -> Result<(), RuntimeError> {
+    let value = claim.commit_value(session, payload.clone());
+    let attempt = || async {
+        Chain::new(session, claim, limit).check().await?;
+        claim.ledger().undecided.insert(txn, payload.clone());
+        claim.records.put(Key::Commit(txn), &value).await?;
+        claim.hold(session, limit, &claim.records.list().await?).await
+    };
+    session.retry_claims(limit, attempt).await
+}
+
+/// Removes the record of a transaction that can no longer commit. After a failure, the next `open` does it.
+pub(crate) async fn withdraw(claim: &WriterClaim, txn: TxnId) {
+    let is_announced = claim.ledger().undecided.contains_key(&txn);
+    if is_announced && !matches!(timeout(WITHDRAW_TIMEOUT, claim.records.delete(Key::Commit(txn))).await, Ok(Ok(()))) {
+        tracing::debug!(client = %claim.client(), txn_id = %txn, "cannot remove the record of an aborted transaction");
+    }
+}
+
+/// Lets a repair settle the direct commits of any writer.
+pub(crate) async fn adopt_all(claim: &WriterClaim, lists: &[Records]) -> Result<(), RuntimeError> {
+    for txn in lists.iter().flat_map(Records::txns).collect::<Vec<_>>() {
+        if let Some(payload) = announced(&claim.records, txn, lists).await? {
+            claim.ledger().undecided.insert(txn, payload);
         }
     }
+    Ok(())
+}
 
-    /// Accounts for the record of a transaction that this coordinator began. Returns `false` if its writer may still
-    /// commit: a copy of the state directory knows the same transaction, and may have taken the claim.
-    pub(crate) fn adopt(&self, txn: TxnId, payload: Payload, lists: &[Records]) -> bool {
-        let mut known = self.known();
-        if !known.is_settled {
-            known.undecided.insert(txn, payload);
-        } else if self.has_claim(lists) {
-            known.late.insert(txn);
-        } else {
-            return false;
-        }
-        true
-    }
+/// The payload in a transaction's record, if that is a direct commit which may still abort.
+pub(super) async fn announced(
+    records: &RecordStore,
+    txn: TxnId,
+    lists: &[Records],
+) -> Result<Option<Payload>, RuntimeError> {
+    let is_done = lists.iter().any(|records| records.has(Key::Done(txn)));
+    if is_done { Ok(None) } else { direct_record(records, txn).await }
+}
 
-    /// Lets a repair settle the direct commits of any writer.
-    pub(crate) async fn adopt_all(&self, lists: &[Records]) -> Result<(), RuntimeError> {
-        for txn in lists.iter().flat_map(Records::txns).collect::<Vec<_>>() {
-            let payload = self.announced(txn, lists).await?;
-            self.known().undecided.extend(payload.map(|payload| (txn, payload)));
-        }
-        Ok(())
-    }
-
-    /// The direct commits that `open` must settle, whether the coordinator has an outcome for them or not.
-    pub(crate) fn take_unsettled(&self) -> BTreeMap<TxnId, Payload> {
-        let mut known = self.known();
-        known.is_settled = true;
-        let direct = known.decided.iter().filter(|(_, payload)| deciding_sink(payload.as_bytes()).is_some());
-        direct.chain(&known.undecided).map(|(txn, payload)| (*txn, payload.clone())).collect()
-    }
-
-    /// The payload in a transaction's record, if that is a direct commit which may still abort.
-    pub(crate) async fn announced(&self, txn: TxnId, lists: &[Records]) -> Result<Option<Payload>, RuntimeError> {
-        let is_done = lists.iter().any(|records| records.has(Key::Done(txn)));
-        if is_done { Ok(None) } else { self.direct_record(txn).await }
-    }
-
-    pub(crate) async fn direct_record(&self, txn: TxnId) -> Result<Option<Payload>, RuntimeError> {
-        let payload = self.get::<CommitValue>(Key::Commit(txn)).await?.map(|value| value.payload);
-        Ok(payload.filter(|payload| deciding_sink(payload.as_bytes()).is_some()))
-    }
+/// The payload in a transaction's record, if that is a direct commit.
+pub(super) async fn direct_record(records: &RecordStore, txn: TxnId) -> Result<Option<Payload>, RuntimeError> {
+    let payload = records.commit(txn).await?.map(|value| value.payload);
+    Ok(payload.filter(|payload| deciding_sink(payload.as_bytes()).is_some()))
 }

@@ -1,5 +1,7 @@
 //! What a commit says about the commits before it. It is stored as JSON at the end of the payload.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use ratified_protocol::{CheckpointId, LastCommitted, Payload, TxnId, WallTime};
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +13,7 @@ use crate::{
 };
 
 const MAX_ACTIONS: usize = 5;
+const MAX_EFFECT_BYTES: usize = 300;
 pub(crate) const MAX_DESTINATION_BYTES: usize = 1000;
 
 /// A commit that wrote to the sink.
@@ -37,6 +40,14 @@ pub struct Action {
     pub effect: String,
     /// The operator's reason; may be empty.
     pub reason: String,
+}
+
+impl Action {
+    pub(crate) fn now(owner: String, effect: &str, reason: &str) -> Self {
+        let millis = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
+        let [effect, reason] = [effect, reason].map(|text| beginning(text, MAX_EFFECT_BYTES).to_owned());
+        Self { time: WallTime::from_unix_millis(millis.try_into().unwrap_or_default()), owner, effect, reason }
+    }
 }
 
 /// Where a job wrote before its program named another destination.
@@ -110,8 +121,9 @@ impl Lineage {
     /// Notes that later output goes elsewhere. The tables of the last commit may then be dropped, so its handle is too.
     pub(crate) fn leave_for(&mut self, destination: &str) {
         let destination = beginning(destination, MAX_DESTINATION_BYTES);
-        if !self.destination.is_empty() && !destination.is_empty() && self.destination != destination {
-            self.previous.iter_mut().for_each(|write| write.handle.clear());
+        let is_other = !self.destination.is_empty() && !destination.is_empty() && self.destination != destination;
+        if is_other && let Some(write) = &mut self.previous {
+            write.handle.clear();
         }
     }
 

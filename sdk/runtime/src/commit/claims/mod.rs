@@ -26,7 +26,7 @@
 //!
 //! A dead-letter sink has no records. The output's records protect it, and users may delete it.
 //!
-//! # One writer
+//! # One writer (`claim.rs`, `rivals.rs`)
 //!
 //! Epochs cannot order two coordinators, or two copies of one. So a starting job takes a claim:
 //!
@@ -41,7 +41,7 @@
 //! claims with a lower epoch of its own store, so a fenced owner cannot stop its successor. If the other claim stays, the
 //! writer is fenced.
 //!
-//! # No gap
+//! # No gap (`chain.rs`)
 //!
 //! Each payload ends with the id and handle of its predecessor, and the places that hold the predecessor's records. To publish
 //! a commit, the runtime:
@@ -59,31 +59,28 @@
 //! A `commit` record without `done` means that the destination was copied in the middle of that commit, so the runtime repeats
 //! it. Missing records in a place that never had them are a move, not a loss. A commit that lists no places is adopted.
 
-pub(crate) mod chain;
-pub(crate) mod claim;
-pub(crate) mod direct;
-pub(crate) mod engine;
-pub(crate) mod lineage;
-pub(crate) mod notes;
-pub(crate) mod process;
-pub(crate) mod record;
-pub(crate) mod records;
-pub(crate) mod store;
+mod chain;
+mod claim;
+pub(super) mod direct;
+mod engine;
+mod ledger;
+mod lineage;
+mod notes;
+mod process;
+mod records;
+pub(super) mod rivals;
+mod store;
 
 pub use self::lineage::{Action, EarlierDestination};
 pub(crate) use self::{
-    chain::WATCH_PERIOD,
-    lineage::Lineage,
+    chain::{Chain, WATCH_PERIOD, watch},
+    claim::WriterClaim,
+    engine::{catch_up, finisher, replay},
+    ledger::Ledger,
+    lineage::{Lineage, MAX_DESTINATION_BYTES, Write},
     notes::Notes,
     process::Liveness,
-    store::{BEHIND, Guard},
-};
-pub(crate) use super::{
-    authority::heads::{
-        rules::{Condition, Tenure},
-        takeover::{Imported, lacks_state},
-    },
-    inspect::{Inspection, Inspector, Published},
-    recover::destination::LACKS_CLAIMS,
-    repair::{Repair, Unchanged, open_from_destination, remembers_other_store},
+    records::{ClaimValue, CommitValue, Evidence, Key, Records},
+    rivals::Foreign,
+    store::{RecordStore, store_error},
 };

@@ -1,5 +1,5 @@
-//! What no snapshot of this worker names although the restored checkpoint covers it. Another worker may have restored its
-//! handle; once a checkpoint completes every worker has opened, and what is still prepared belongs to nobody.
+//! Settles the prepared transactions of the restored checkpoint that no snapshot of this worker names. Another worker may
+//! have restored them. Once a checkpoint completes, every worker has opened, so those still prepared have no owner.
 
 use std::sync::Arc;
 
@@ -9,17 +9,19 @@ use tokio::sync::Notify;
 use crate::{
     client::retry::Limit,
     commit::{
+        claims::replay,
         decide::{Course, Unclaimed, of_txn, unclaimed},
         error::RuntimeError,
         payload::Envelope,
         policy::UnnamedPolicy,
         queue::OwnedTask,
-        session::{Env, Status},
+        session::Session,
+        status::Status,
     },
     connector::TxnContext,
 };
 
-/// Waits for the first completed checkpoint, then looks.
+/// A task that waits for the first completed checkpoint.
 pub(crate) struct Unnamed {
     wake: Option<Arc<Notify>>,
     status: Status,
@@ -27,9 +29,9 @@ pub(crate) struct Unnamed {
 }
 
 impl Unnamed {
-    /// `None`: there is nothing to look at.
+    /// Returns `None` if there is nothing to settle.
     pub(crate) fn watch(
-        env: Arc<Env>,
+        session: Arc<Session>,
         policy: UnnamedPolicy,
         restored: Option<CheckpointId>,
         left: Vec<TxnContext>,
@@ -37,19 +39,19 @@ impl Unnamed {
         if left.is_empty() || policy == UnnamedPolicy::LeaveAlone {
             return None;
         }
-        let (woken, status) = (Arc::new(Notify::new()), env.status.clone());
+        let (woken, status) = (Arc::new(Notify::new()), session.status.clone());
         let wake = Some(woken.clone());
         let task = OwnedTask::spawn(async move {
             woken.notified().await;
-            let _settling = Settling(env.status.clone());
-            if let Err(error) = settle(&env, policy, restored, left).await {
-                env.status.fail_in_background(error);
+            let _settling = Settling(session.status.clone());
+            if let Err(error) = settle(&session, policy, restored, left).await {
+                session.status.fail_in_background(error);
             }
         });
         Some(Self { wake, status, _task: task })
     }
 
-    /// A checkpoint has completed. `flush_commits` waits for what is done about it.
+    /// Starts the settling, for which `flush_commits` then waits.
     pub(crate) fn completed(&mut self) {
         if let Some(wake) = self.wake.take() {
             self.status.update(|progress| progress.is_settling = true);
@@ -58,7 +60,7 @@ impl Unnamed {
     }
 }
 
-/// Says that it is done, also when the task ends otherwise.
+/// Reports the end of the settling, also if the task is cancelled.
 struct Settling(Status);
 
 impl Drop for Settling {
@@ -68,20 +70,20 @@ impl Drop for Settling {
 }
 
 async fn settle(
-    env: &Env,
+    session: &Session,
     policy: UnnamedPolicy,
     restored: Option<CheckpointId>,
     left: Vec<TxnContext>,
 ) -> Result<(), RuntimeError> {
     let mut unnamed = Vec::new();
     for txn in left {
-        let looked_up = env.limited(Limit::Never).get(&txn.client, txn.txn_id, None).await;
-        let told = match of_txn(&txn.client, txn.txn_id, looked_up) {
-            Ok(told) => Some(told),
+        let looked_up = session.authority.require_coordinator()?.get(&txn.client, txn.txn_id, None).await;
+        let found = match of_txn(&txn.client, txn.txn_id, looked_up) {
+            Ok(found) => Some(found),
             Err(RuntimeError::TxnExpired { .. } | RuntimeError::TxnNotFound { .. }) => None,
             Err(error) => return Err(error),
         };
-        match unclaimed(policy, told.as_ref().map(|told| &told.state)) {
+        match unclaimed(policy, found.as_ref().map(|found| &found.state)) {
             Unclaimed::Ended | Unclaimed::LeaveAlone => continue,
             Unclaimed::Fail => {
                 unnamed.push((txn.client, txn.txn_id));
@@ -90,12 +92,12 @@ async fn settle(
             Unclaimed::Commit => {}
         }
         let lost = || RuntimeError::HandleLost { client: txn.client.clone(), txn_id: txn.txn_id };
-        let payload = told.and_then(|told| told.payload).ok_or_else(lost)?;
-        let handle = env.decode_handle(&Envelope::from_payload(&payload)?.handle.ok_or_else(lost)?)?;
-        let decided = env.decide_commit(Limit::Never, &txn.client, txn.txn_id).await?;
+        let payload = found.and_then(|found| found.payload).ok_or_else(lost)?;
+        let handle = session.decode_handle(&Envelope::from_payload(&payload)?.handle.ok_or_else(lost)?)?;
+        let decided = session.authority.commit_prepared(Limit::Never, &txn.client, txn.txn_id, None).await?;
         if Course::decided(&decided.state).applied() == Course::Acknowledge {
-            let _ = env.replay(Limit::Never, &txn, &handle, Some(payload)).await?;
-            env.ack(Limit::Never, &txn, Outcome::Committed).await?;
+            let _ = replay(session, Limit::Never, &txn, &handle, Some(payload)).await?;
+            session.authority.ack(Limit::Never, &txn, Outcome::Committed).await?;
         }
     }
     if unnamed.is_empty() { Ok(()) } else { Err(RuntimeError::Unnamed { restored, txns: unnamed }) }

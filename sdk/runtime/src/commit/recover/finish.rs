@@ -1,209 +1,281 @@
-//! Finishing what earlier owners left behind, as [`plan`](super::decide::plan) says.
+//! Finishes the transactions of earlier owners, as [`plan`](crate::commit::decide::plan) says.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ratified_protocol::{ClientName, Outcome, Payload, Txn, TxnId};
 
-use super::{Opening, Raised};
+use super::{OpenContext, leftovers::Leftovers};
 use crate::{
     boxed::boxed,
     commit::{
+        authority::Opened,
+        claims::{EarlierDestination, replay},
         decide::{Command, Course, Key, Rules, given_up},
-        engine::snapshot::SnapshotElement,
+        engine::SnapshotElement,
         error::RuntimeError,
         metrics,
         payload::Envelope,
-        policy::Lost,
+        policy::{Lost, LostPolicy},
     },
     connector::{Committed, TxnContext},
+    error::{ApiError, SinkError},
 };
 
-/// Whether finishing came to its end.
+/// The recovery that `open` performed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OpenReport {
+    /// The clients this worker took over, its own first.
+    pub clients: Vec<ClientName>,
+    /// Transactions committed, whether now or before.
+    pub committed: u64,
+    /// How many of them the sink had committed before.
+    pub already_committed: u64,
+    /// Transactions whose staged data was removed.
+    pub aborted: u64,
+    /// Prepared transactions that another worker's snapshots must name.
+    pub left_alone: Vec<(ClientName, TxnId)>,
+    /// Lost transactions that were skipped by policy.
+    pub skipped: Vec<(ClientName, TxnId, Lost)>,
+    /// Ids of the pending store that the coordinator does not know (any longer), and commits that a command gave up.
+    pub dropped: Vec<(ClientName, TxnId)>,
+    /// Staged data that matches no known transaction. It is left in place.
+    pub unaccounted: Vec<(ClientName, TxnId)>,
+    /// Set if a job's last commit went to another destination.
+    pub earlier_destination: Option<EarlierDestination>,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Finished {
-    /// It did.
     Done,
-    /// A prepared transaction turned out to be committed, so everything must be read again.
+    /// A prepared transaction turned out to be committed, so the clients must be opened and read again.
     LookAgain,
 }
 
-/// What is known of the transactions to be finished.
-pub(crate) struct Known<'a> {
-    pub(crate) raised: &'a [Raised],
-    pub(crate) named: &'a [SnapshotElement],
-    pub(crate) last_committed: BTreeMap<ClientName, TxnId>,
+/// What is known about the transactions to finish.
+pub(super) struct Unfinished<'a> {
+    pub(super) context: &'a OpenContext,
+    pub(super) rules: &'a Rules,
+    pub(super) clients: &'a [Opened],
+    pub(super) named: &'a [SnapshotElement],
+    pub(super) last_committed: BTreeMap<ClientName, TxnId>,
 }
 
-impl Known<'_> {
-    fn told(&self, (id, client): &Key) -> Option<(&Raised, &Txn)> {
-        let one = self.raised.iter().find(|one| one.owned.client == *client)?;
-        Some((one, one.unfinished.iter().find(|txn| txn.txn_id == *id)?))
-    }
-
-    fn element(&self, (id, client): &Key) -> Option<&SnapshotElement> {
-        self.named.iter().find(|element| element.txn_id == *id && element.client == *client)
-    }
-
-    fn context(&self, key: &Key) -> Result<TxnContext, RuntimeError> {
-        let (id, client) = key;
-        if let Some(element) = self.element(key) {
-            // A worker may be given what another one's client began; its epoch is then the one it was begun with.
-            let epoch = self.raised.iter().find(|one| one.owned.client == *client).map(|one| one.owned.epoch);
-            let txn = TxnContext::new(client.clone(), *id, epoch.unwrap_or(element.epoch));
-            return Ok(txn.with_slot(element.slot).with_checkpoint(Some(element.checkpoint)));
-        }
-        let told = self.told(key).map(|(one, txn)| one.owned.context(*id).with_checkpoint(txn.checkpoint_id));
-        told.ok_or_else(|| RuntimeError::TxnNotFound { client: client.clone(), txn_id: *id })
+impl Unfinished<'_> {
+    async fn fetch_payload(&self, txn: &TxnContext) -> Result<Option<Payload>, RuntimeError> {
+        let found = self.context.session.authority.look_up(self.context.limit, &txn.client, txn.txn_id).await?;
+        Ok(found.and_then(|txn| txn.payload))
     }
 }
 
-impl Opening {
-    /// Carries out the plan, then settles what only the pending store or the sink remembers.
-    pub(crate) async fn finish(&mut self, known: &Known<'_>, commands: &[Command]) -> Result<Finished, RuntimeError> {
+/// A transaction as its authority has listed it.
+fn listed<'a>(clients: &'a [Opened], (id, client): &Key) -> Option<(&'a Opened, &'a Txn)> {
+    let opened = clients.iter().find(|opened| opened.owner.client == *client)?;
+    Some((opened, opened.unfinished.iter().find(|txn| txn.txn_id == *id)?))
+}
+
+fn in_snapshot<'a>(named: &'a [SnapshotElement], (id, client): &Key) -> Option<&'a SnapshotElement> {
+    named.iter().find(|element| element.txn_id == *id && element.client == *client)
+}
+
+fn context_of(clients: &[Opened], named: &[SnapshotElement], key: &Key) -> Result<TxnContext, RuntimeError> {
+    let (id, client) = key;
+    if let Some(element) = in_snapshot(named, key) {
+        // The transaction of another worker's client keeps the epoch that it was begun with.
+        let epoch = clients.iter().find(|opened| opened.owner.client == *client).map(|opened| opened.owner.epoch);
+        let txn = TxnContext::new(client.clone(), *id, epoch.unwrap_or(element.epoch));
+        return Ok(txn.with_slot(element.slot).with_checkpoint(Some(element.checkpoint)));
+    }
+    match listed(clients, key) {
+        Some((opened, txn)) => Ok(opened.owner.context(*id).with_checkpoint(txn.checkpoint_id)),
+        None => Err(RuntimeError::TxnNotFound { client: client.clone(), txn_id: *id }),
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Finisher {
+    pub(crate) on_lost: BTreeMap<Lost, LostPolicy>,
+    pub(crate) report: OpenReport,
+    /// The prepared transactions that the snapshots of other workers may name.
+    pub(crate) left_alone: Vec<TxnContext>,
+    /// The decided transactions that are not finished yet.
+    remaining: BTreeSet<(ClientName, TxnId)>,
+}
+
+impl Finisher {
+    /// Carries out the plan, and then cleans up what only the pending store or the sink remembers.
+    pub(super) async fn finish(
+        &mut self,
+        all: &Unfinished<'_>,
+        commands: &[Command],
+    ) -> Result<Finished, RuntimeError> {
+        let clients = all.clients.iter().map(|opened| opened.owner.client.clone()).collect();
+        self.report = OpenReport { clients, ..OpenReport::default() };
+        self.left_alone.clear();
         let is_decided = |command: &&Command| !matches!(command, Command::Abort(_) | Command::LeaveAlone(_));
-        self.left = commands.iter().filter(is_decided).map(|command| left(key_of(command))).collect();
+        self.remaining = commands.iter().filter(is_decided).map(|command| reported(key_of(command))).collect();
         for command in commands {
-            if self.carry_out(known, command).await? == Finished::LookAgain {
+            if self.carry_out(all, command).await? == Finished::LookAgain {
                 return Ok(Finished::LookAgain);
             }
         }
-        for one in known.raised {
-            self.settle_pending(one, known.named).await?;
-            self.clean_up_repaired(one).await?;
-            self.clean_up_staged(one).await?;
+        for opened in all.clients {
+            Leftovers { context: all.context, opened, report: &mut self.report }.clean_up(all.named).await?;
         }
         Ok(Finished::Done)
     }
 
-    async fn carry_out(&mut self, known: &Known<'_>, command: &Command) -> Result<Finished, RuntimeError> {
+    /// Adds the remaining transactions to an error that is due to the deadline.
+    pub(crate) fn explain(&self, error: RuntimeError) -> RuntimeError {
+        let is_late = matches!(
+            error,
+            RuntimeError::Coordinator(ApiError::Unanswered { .. })
+                | RuntimeError::Sink { error: SinkError::Retry { .. }, .. }
+        );
+        if !is_late || self.remaining.is_empty() {
+            return error;
+        }
+        RuntimeError::OpenIncomplete { left: self.remaining.iter().cloned().collect(), cause: Box::new(error) }
+    }
+
+    async fn carry_out(&mut self, all: &Unfinished<'_>, command: &Command) -> Result<Finished, RuntimeError> {
         let key = key_of(command);
-        let txn = known.context(key)?;
+        let txn = context_of(all.clients, all.named, key)?;
         match command {
-            Command::Commit(_) | Command::Apply(_) => self.commit_one(known, command, &txn).await?,
-            Command::Remove(_) => self.apply_abort(known, key, &txn).await?,
+            Command::Commit(_) | Command::Apply(_) => self.commit(all, command, &txn).await?,
+            Command::Remove(_) => self.apply_abort(all, key, &txn).await?,
             Command::Abort(_) => {
-                self.left.insert(left(key));
-                if !self.env.decide_abort(self.limit, &txn).await? {
+                self.remaining.insert(reported(key));
+                if !all.context.session.authority.abort(all.context.limit, &txn).await? {
                     return Ok(Finished::LookAgain);
                 }
-                self.apply_abort(known, key, &txn).await?;
+                self.apply_abort(all, key, &txn).await?;
             }
             Command::LeaveAlone(_) => {
-                self.report.left_alone.push(left(key));
+                self.report.left_alone.push(reported(key));
                 self.left_alone.push(txn);
             }
         }
+        self.remaining.remove(&reported(key));
         Ok(Finished::Done)
     }
 
-    fn done(&mut self, txn: &TxnContext) {
-        self.left.remove(&(txn.client.clone(), txn.txn_id));
-    }
-
-    async fn commit_one(&mut self, known: &Known<'_>, command: &Command, txn: &TxnContext) -> Result<(), RuntimeError> {
+    async fn commit(&mut self, all: &Unfinished<'_>, command: &Command, txn: &TxnContext) -> Result<(), RuntimeError> {
+        let OpenContext { session, settings, limit, .. } = all.context;
         let key = key_of(command);
-        let told = known.told(key).map(|(_, txn)| txn);
-        let decided = match (command, told) {
-            (Command::Apply(_), Some(told)) => told.clone(),
-            _ => match self.env.decide_commit(self.limit, &txn.client, txn.txn_id).await {
+        let listed = listed(all.clients, key).map(|(_, txn)| txn);
+        let decided = match (command, listed) {
+            (Command::Apply(_), Some(listed)) => listed.clone(),
+            _ => match session.authority.commit_prepared(*limit, &txn.client, txn.txn_id, None).await {
                 Ok(decided) => decided,
-                Err(error) => return self.skip_lost(txn, error, known).await,
+                Err(error) => return self.skip_lost(all, txn, error).await,
             },
         };
-        let encoded = match known.element(key) {
+        let encoded = match in_snapshot(all.named, key) {
             Some(element) => element.handle.clone(),
-            None => self.told_handle(txn, told.and_then(|told| told.payload.clone())).await?,
+            None => stored_handle(all, txn, listed.and_then(|listed| listed.payload.clone())).await?,
         };
-        if !self.discards(txn.txn_id) {
-            let accepts_loss = self.settings.repair.is_some() || self.settings.accepted_losses.covers(txn.txn_id);
-            match self.apply_commit(txn, &encoded, &decided).await {
+        if !all.context.repair().is_some_and(|repair| repair.discards(txn.txn_id)) {
+            let accepts_loss = settings.repair.is_some() || settings.accepted_losses.covers(txn.txn_id);
+            match self.apply_commit(all, txn, &encoded, &decided).await {
                 Err(error) if error.is_loss() && accepts_loss => {}
                 applied => return applied,
             }
         }
-        self.drop_commit(txn).await.map(|()| self.done(txn))
-    }
-
-    async fn apply_commit(&mut self, txn: &TxnContext, encoded: &[u8], decided: &Txn) -> Result<(), RuntimeError> {
-        let handle = self.env.decode_handle(encoded)?;
-        let needs_ack = Course::decided(&decided.state).applied() == Course::Acknowledge;
-        let how = if matches!(self.rules, Rules::LastCommit) {
-            self.env.sink_commit(self.limit, txn, &handle).await?
-        } else {
-            let payload = if needs_ack { self.payload_of(decided).await? } else { None };
-            boxed(self.env.replay(self.limit, txn, &handle, payload)).await?
-        };
-        if needs_ack {
-            self.env.ack(self.limit, txn, Outcome::Committed).await?;
-        }
-        self.report.committed += 1;
-        self.report.already_committed += u64::from(how == Committed::Already);
-        self.done(txn);
+        // The commit ends without its output.
+        all.context.try_remove_staged(txn).await?;
+        session.authority.ack(*limit, txn, Outcome::Committed).await?;
+        self.report.dropped.push(reported(key));
         Ok(())
     }
 
-    /// `None` if another worker has finished the transaction meanwhile.
-    async fn payload_of(&self, txn: &Txn) -> Result<Option<Payload>, RuntimeError> {
-        if txn.payload.is_some() {
-            return Ok(txn.payload.clone());
-        }
-        Ok(self.look_up(&txn.client_name, txn.txn_id).await?.and_then(|txn| txn.payload))
-    }
-
-    /// The handle of a decided transaction, asked for if it was left out of the answer.
-    async fn told_handle(&self, txn: &TxnContext, told: Option<Payload>) -> Result<Vec<u8>, RuntimeError> {
-        let payload = match told {
-            Some(payload) => Some(payload),
-            None => self.look_up(&txn.client, txn.txn_id).await?.and_then(|txn| txn.payload),
+    async fn apply_commit(
+        &mut self,
+        all: &Unfinished<'_>,
+        txn: &TxnContext,
+        encoded: &[u8],
+        decided: &Txn,
+    ) -> Result<(), RuntimeError> {
+        let OpenContext { session, limit, .. } = all.context;
+        let handle = session.decode_handle(encoded)?;
+        let needs_ack = Course::decided(&decided.state).applied() == Course::Acknowledge;
+        let how = if matches!(all.rules, Rules::LastCommit) {
+            session.publish(*limit, txn, &handle).await?
+        } else {
+            let payload = match &decided.payload {
+                _ if !needs_ack => None,
+                Some(payload) => Some(payload.clone()),
+                // This finds none if another worker has finished the transaction meanwhile.
+                None => all.fetch_payload(txn).await?,
+            };
+            boxed(replay(session, *limit, txn, &handle, payload)).await?
         };
-        let lost = || RuntimeError::HandleLost { client: txn.client.clone(), txn_id: txn.txn_id };
-        Envelope::from_payload(&payload.ok_or_else(lost)?)?.handle.ok_or_else(lost)
+        if needs_ack {
+            session.authority.ack(*limit, txn, Outcome::Committed).await?;
+        }
+        self.report.committed += 1;
+        self.report.already_committed += u64::from(how == Committed::Already);
+        Ok(())
     }
 
-    /// Goes on without a lost transaction, if the job has decided so.
+    /// Continues without a lost transaction, if the program allows that.
     async fn skip_lost(
         &mut self,
+        all: &Unfinished<'_>,
         txn: &TxnContext,
         error: RuntimeError,
-        known: &Known<'_>,
     ) -> Result<(), RuntimeError> {
-        let last = known.last_committed.get(&txn.client).copied();
-        let accepted = Lost::from_error(&error).filter(|_| self.settings.accepted_losses.named.contains(&txn.txn_id));
-        let Some(lost) = accepted.or_else(|| given_up(&self.rules, &self.lost, &error, txn.txn_id, last)) else {
+        let OpenContext { session, settings, limit, .. } = all.context;
+        let last = all.last_committed.get(&txn.client).copied();
+        let accepted = Lost::from_error(&error).filter(|_| settings.accepted_losses.named.contains(&txn.txn_id));
+        let Some(lost) = accepted.or_else(|| given_up(all.rules, &self.on_lost, &error, txn.txn_id, last)) else {
             return Err(error);
         };
         tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %error, "skipped a lost transaction as configured");
         metrics::skipped();
         if matches!(error, RuntimeError::TxnAborted { .. }) {
-            self.env.sink_abort(self.limit, txn, None).await?;
+            session.remove_staged(*limit, txn, None).await?;
         }
         self.report.skipped.push((txn.client.clone(), txn.txn_id, lost));
-        self.done(txn);
         Ok(())
     }
 
-    /// Removes what an aborted transaction has staged, and says so.
-    async fn apply_abort(&mut self, known: &Known<'_>, key: &Key, txn: &TxnContext) -> Result<(), RuntimeError> {
-        let told = known.told(key);
-        let payload = told.and_then(|(_, txn)| txn.payload.as_ref());
-        if self.settings.repair.is_some() {
-            // A repair may meet a direct commit that the coordinator has aborted.
-            if !self.keeps(txn.txn_id) {
-                self.remove_staged(txn).await?;
+    /// Removes the staged data of an aborted transaction, and acknowledges that.
+    async fn apply_abort(&mut self, all: &Unfinished<'_>, key: &Key, txn: &TxnContext) -> Result<(), RuntimeError> {
+        let OpenContext { session, limit, .. } = all.context;
+        let listed = listed(all.clients, key);
+        if all.context.repair().is_some() {
+            // A repair may adopt a direct commit that the coordinator has aborted.
+            if !all.context.is_adopted(txn.txn_id) {
+                all.context.try_remove_staged(txn).await?;
             }
         } else {
+            let payload = listed.and_then(|(_, txn)| txn.payload.as_ref());
             let handle = payload.map(Envelope::from_payload).transpose()?.and_then(|envelope| envelope.handle);
-            let handle = handle.map(|handle| self.env.decode_handle(&handle)).transpose()?;
-            self.env.sink_abort(self.limit, txn, handle.as_ref()).await?;
+            let handle = handle.map(|handle| session.decode_handle(&handle)).transpose()?;
+            session.remove_staged(*limit, txn, handle.as_ref()).await?;
         }
-        self.env.ack(self.limit, txn, Outcome::Aborted).await?;
-        if let Some((one, _)) = told {
-            one.owned.log.remove(txn.txn_id).await?;
+        session.authority.ack(*limit, txn, Outcome::Aborted).await?;
+        if let Some((opened, _)) = listed {
+            opened.owner.pending.remove(txn.txn_id).await?;
         }
         self.report.aborted += 1;
-        self.done(txn);
         Ok(())
     }
+}
+
+/// The handle in a decided transaction's payload, which is fetched if the listing has left it out.
+async fn stored_handle(
+    all: &Unfinished<'_>,
+    txn: &TxnContext,
+    listed: Option<Payload>,
+) -> Result<Vec<u8>, RuntimeError> {
+    let payload = match listed {
+        Some(payload) => Some(payload),
+        None => all.fetch_payload(txn).await?,
+    };
+    let lost = || RuntimeError::HandleLost { client: txn.client.clone(), txn_id: txn.txn_id };
+    Envelope::from_payload(&payload.ok_or_else(lost)?)?.handle.ok_or_else(lost)
 }
 
 fn key_of(command: &Command) -> &Key {
@@ -216,7 +288,7 @@ fn key_of(command: &Command) -> &Key {
     }
 }
 
-fn left((id, client): &Key) -> (ClientName, TxnId) {
+fn reported((id, client): &Key) -> (ClientName, TxnId) {
     (client.clone(), *id)
 }
 
@@ -227,7 +299,7 @@ mod tests {
     use super::*;
     use crate::{
         client::pending::{MemoryStore, PendingStore},
-        commit::transaction::Owned,
+        commit::authority::Owner,
         connector::Slot,
     };
 
@@ -247,10 +319,10 @@ mod tests {
     #[tokio::test]
     async fn what_a_snapshot_names_is_committed_with_the_raised_epoch_of_its_client() {
         let client: ClientName = "job.0".parse().unwrap();
-        let log = MemoryStore::new().open(&client).await.unwrap();
-        let owned = Owned { client, slot: Slot::new(0), epoch: Epoch::new(9), log };
-        let raised = [Raised {
-            owned,
+        let pending = MemoryStore::new().open(&client).await.unwrap();
+        let owner = Owner { client, slot: Slot::new(0), epoch: Epoch::new(9), pending };
+        let clients = [Opened {
+            owner,
             unfinished: Vec::new(),
             last_committed: None,
             newest: None,
@@ -258,8 +330,8 @@ mod tests {
             abandoned: Vec::new(),
         }];
         let named = [element("job.1", 1), element("job.0", 2)];
-        let known = Known { raised: &raised, named: &named, last_committed: BTreeMap::new() };
-        let epoch_of = |e: &SnapshotElement| known.context(&(e.txn_id, e.client.clone())).unwrap().epoch.as_u64();
+        let epoch_of =
+            |e: &SnapshotElement| context_of(&clients, &named, &(e.txn_id, e.client.clone())).unwrap().epoch.as_u64();
         assert_eq!(named.each_ref().map(epoch_of), [7, 9]);
     }
 }

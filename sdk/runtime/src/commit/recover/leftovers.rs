@@ -1,127 +1,152 @@
-//! What only the pending store or the sink itself remembers. Both are hints: the coordinator is asked about each id.
+//! Cleans up the transactions that only the pending store or the sink remembers. Both are hints, so the authority is asked
+//! for the outcome of each.
 
 use std::collections::BTreeSet;
 
-use ratified_protocol::{ClientName, Outcome, Told, Txn, TxnId, TxnState};
+use ratified_protocol::{Outcome, Told, Txn, TxnId, TxnState};
 
-use super::{Opening, Raised};
+use super::{OpenContext, OpenReport};
 use crate::{
     commit::{
-        decide::{Staged, of_look_up, staged},
-        engine::snapshot::SnapshotElement,
+        authority::Opened,
+        decide::{Staged, staged},
+        engine::SnapshotElement,
         error::RuntimeError,
         metrics,
-        transaction::Owned,
     },
     connector::erased::Handle,
     error::SinkError,
 };
 
-impl Opening {
-    /// The pending store is only a hint: the coordinator is asked, and its answer followed.
-    pub(crate) async fn settle_pending(&mut self, one: &Raised, named: &[SnapshotElement]) -> Result<(), RuntimeError> {
-        let is_named = |id: TxnId| named.iter().any(|e| e.txn_id == id && e.client == one.owned.client);
-        let seen: BTreeSet<_> = one.unfinished.iter().map(|txn| txn.txn_id).collect();
+pub(super) struct Leftovers<'a> {
+    pub(super) context: &'a OpenContext,
+    pub(super) opened: &'a Opened,
+    pub(super) report: &'a mut OpenReport,
+}
+
+impl Leftovers<'_> {
+    pub(super) async fn clean_up(&mut self, named: &[SnapshotElement]) -> Result<(), RuntimeError> {
+        self.settle_pending(named).await?;
+        self.clean_up_after_repair().await?;
+        for id in self.opened.abandoned.iter().filter(|id| !self.context.is_adopted(**id)) {
+            self.context.try_remove_staged(&self.opened.owner.context(*id)).await?;
+        }
+        self.clean_up_staged().await
+    }
+
+    /// Applies the outcome of each pending id, and removes the id.
+    async fn settle_pending(&mut self, named: &[SnapshotElement]) -> Result<(), RuntimeError> {
+        let owner = &self.opened.owner;
+        let is_named = |id: TxnId| named.iter().any(|element| element.txn_id == id && element.client == owner.client);
+        let finished: BTreeSet<_> = self.opened.unfinished.iter().map(|txn| txn.txn_id).collect();
         let left_alone: BTreeSet<_> = self.report.left_alone.iter().cloned().collect();
-        for (id, handle) in one.owned.log.contents().entries {
-            if left_alone.contains(&(one.owned.client.clone(), id)) {
+        for (id, handle) in owner.pending.contents().entries {
+            if left_alone.contains(&(owner.client.clone(), id)) {
                 continue;
             }
-            if !seen.contains(&id) && !is_named(id) {
-                self.follow_pending(&one.owned, id, handle).await?;
+            if !finished.contains(&id) && !is_named(id) {
+                self.apply_outcome(id, handle).await?;
             }
-            one.owned.log.remove(id).await?;
+            owner.pending.remove(id).await?;
         }
         Ok(())
     }
 
-    async fn follow_pending(&mut self, owned: &Owned, id: TxnId, handle: Option<Vec<u8>>) -> Result<(), RuntimeError> {
-        let Some(txn) = self.look_up(&owned.client, id).await? else {
-            tracing::warn!(client = %owned.client, txn_id = %id, "dropped a pending id that the coordinator does not know; this is normal after a crash just before a transaction began");
+    async fn apply_outcome(&mut self, id: TxnId, handle: Option<Vec<u8>>) -> Result<(), RuntimeError> {
+        let client = &self.opened.owner.client;
+        let Some(txn) = self.look_up(id).await? else {
+            tracing::warn!(%client, txn_id = %id, "dropped a pending id that the coordinator does not know; this is normal after a crash just before a transaction began");
             metrics::dropped();
-            self.report.dropped.push((owned.client.clone(), id));
+            self.report.dropped.push((client.clone(), id));
             return Ok(());
         };
         if txn.state.outcome() == Some(Outcome::Aborted) {
-            // The handle is a hint as well: without it the sink finds by id what is staged.
-            let handle = handle.and_then(|encoded| self.env.decode_handle(&encoded).ok());
-            self.abort_in_sink(owned, id, &txn.state, handle.as_ref()).await?;
+            // Without a handle, the sink finds the staged data by its id.
+            let handle = handle.and_then(|encoded| self.context.session.decode_handle(&encoded).ok());
+            self.apply_abort(id, &txn.state, handle.as_ref()).await?;
         }
         Ok(())
     }
 
-    async fn abort_in_sink(
+    async fn apply_abort(
         &mut self,
-        owned: &Owned,
         id: TxnId,
         state: &Told<TxnState>,
         handle: Option<&Handle>,
     ) -> Result<(), RuntimeError> {
-        let context = owned.context(id);
-        self.env.sink_abort(self.limit, &context, handle).await?;
+        let OpenContext { session, limit, .. } = self.context;
+        let txn = self.opened.owner.context(id);
+        session.remove_staged(*limit, &txn, handle).await?;
         if !state.is_terminal() {
-            self.env.ack(self.limit, &context, Outcome::Aborted).await?;
+            session.authority.ack(*limit, &txn, Outcome::Aborted).await?;
         }
         self.report.aborted += 1;
         Ok(())
     }
 
-    /// What the sink holds staged: removed if it was aborted or written at least once, otherwise left alone, and told if
-    /// nothing accounts for it.
-    pub(crate) async fn clean_up_staged(&mut self, one: &Raised) -> Result<(), RuntimeError> {
-        let owned = &one.owned;
-        if self.env.tenure.is_some() {
-            // A new listing could include the data of a successor.
-            for id in one.abandoned.iter().filter(|id| !self.keeps(**id)) {
-                self.remove_staged(&owned.context(*id)).await?;
-            }
-            return Ok(());
+    /// Removes the staged data and the records of the transactions that a repair has not published.
+    async fn clean_up_after_repair(&self) -> Result<(), RuntimeError> {
+        let OpenContext { session, limit, .. } = self.context;
+        let (Some(claim), Some(repair)) = (session.claim(), self.context.repair()) else { return Ok(()) };
+        for id in self.list_staged().await? {
+            self.context.try_remove_staged(&self.opened.owner.context(id)).await?;
         }
-        let at_least_once = owned.log.contents().at_least_once;
-        let mut suspects = BTreeSet::new();
-        for id in self.staged_by(owned).await? {
+        let Some(adopted) = &repair.adopts else { return Ok(()) };
+        let remove = || async {
+            let lists = claim.records.list().await?;
+            claim.delete(&lists, |key| key.txn() > Some(adopted.write.txn)).await
+        };
+        session.retry_claims(*limit, remove).await
+    }
+
+    /// Removes staged data that was aborted or written in at-least-once mode. Reports any that is unaccounted for.
+    async fn clean_up_staged(&mut self) -> Result<(), RuntimeError> {
+        let owner = &self.opened.owner;
+        let at_least_once = owner.pending.contents().at_least_once;
+        let mut unaccounted = BTreeSet::new();
+        for id in self.list_staged().await? {
             if at_least_once.contains(&id) {
-                if !self.remove_at_least_once(owned, id).await? {
-                    suspects.insert(id);
+                if !self.remove_at_least_once(id).await? {
+                    unaccounted.insert(id);
                 }
                 continue;
             }
-            let state = self.look_up(&owned.client, id).await?.map(|txn| txn.state);
+            let state = self.look_up(id).await?.map(|txn| txn.state);
             match (staged(state.as_ref()), state) {
-                (Staged::Remove, Some(state)) => self.abort_in_sink(owned, id, &state, None).await?,
+                (Staged::Remove, Some(state)) => self.apply_abort(id, &state, None).await?,
                 (Staged::Keep, _) => {}
-                _ => drop(suspects.insert(id)),
+                _ => {
+                    unaccounted.insert(id);
+                }
             }
         }
-        for id in at_least_once.difference(&suspects) {
-            owned.log.remove(*id).await?;
+        for id in at_least_once.difference(&unaccounted) {
+            owner.pending.remove(*id).await?;
         }
-        if suspects.is_empty() {
+        if unaccounted.is_empty() {
             return Ok(());
         }
-        // Another worker may have made some visible since they were listed.
-        suspects.retain({
-            let staged: BTreeSet<_> = self.staged_by(owned).await?.into_iter().collect();
-            move |id| staged.contains(id)
-        });
-        for id in suspects {
+        // Another worker may have published some since they were listed.
+        let still_staged: BTreeSet<_> = self.list_staged().await?.into_iter().collect();
+        for id in unaccounted.intersection(&still_staged) {
             tracing::warn!(
-                client = %owned.client, txn_id = %id, place = %self.place(),
+                client = %owner.client, txn_id = %id, place = %self.context.place(),
                 "found staged data unknown to both the coordinator and the pending store; it is kept because they may \
                  have been restored from a backup. Delete it manually if no job will commit it"
             );
-            self.report.unaccounted.push((owned.client.clone(), id));
+            self.report.unaccounted.push((owner.client.clone(), *id));
         }
         Ok(())
     }
 
-    /// Its barrier was not drawn to the end: the records are read again. False if the sink refuses to remove it: it may be
-    /// visible in part.
-    async fn remove_at_least_once(&mut self, owned: &Owned, id: TxnId) -> Result<bool, RuntimeError> {
-        match self.env.sink_abort(self.limit, &owned.context(id), None).await {
+    /// The transaction's barrier did not finish, so its records are read again. Returns `false` if the sink refuses to
+    /// remove it.
+    async fn remove_at_least_once(&mut self, id: TxnId) -> Result<bool, RuntimeError> {
+        let owner = &self.opened.owner;
+        match self.context.session.remove_staged(self.context.limit, &owner.context(id), None).await {
             Ok(()) => self.report.aborted += 1,
             Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
-                tracing::warn!(client = %owned.client, txn_id = %id, %why, "cannot remove data staged in at-least-once mode; it may be partly published, so check it before deleting it");
+                tracing::warn!(client = %owner.client, txn_id = %id, %why, "cannot remove data staged in at-least-once mode; it may be partly published, so check it before deleting it");
                 return Ok(false);
             }
             Err(error) => return Err(error),
@@ -129,13 +154,11 @@ impl Opening {
         Ok(true)
     }
 
-    pub(crate) async fn staged_by(&self, owned: &Owned) -> Result<Vec<TxnId>, RuntimeError> {
-        let committer = &self.env.committer;
-        self.env.sink_call("sink.list_staged", self.limit, || committer.list_staged(&owned.client)).await
+    async fn list_staged(&self) -> Result<Vec<TxnId>, RuntimeError> {
+        self.context.session.authority.staged_leftovers(self.context, &self.opened.owner).await
     }
 
-    /// Where a transaction stands; `None` if the coordinator does not know it (any longer).
-    pub(crate) async fn look_up(&self, client: &ClientName, id: TxnId) -> Result<Option<Txn>, RuntimeError> {
-        of_look_up(client, self.env.limited(self.limit).get(client, id, None).await)
+    async fn look_up(&self, id: TxnId) -> Result<Option<Txn>, RuntimeError> {
+        self.context.session.authority.look_up(self.context.limit, &self.opened.owner.client, id).await
     }
 }

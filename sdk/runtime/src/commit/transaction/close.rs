@@ -2,22 +2,22 @@
 
 use tokio::time::{Instant, timeout_at};
 
-use super::Intervals;
+use super::Transactions;
 use crate::{client::retry::Limit, commit::error::RuntimeError};
 
-impl Intervals {
+impl Transactions {
     /// Aborts the OPEN transaction, never a prepared one, and waits for the decided commits. Later calls fail.
     pub(crate) async fn close(&mut self) -> Result<(), RuntimeError> {
         let end = Instant::now() + self.settings.close_deadline;
         self.abort_open(Limit::Until(end)).await;
-        let _ = timeout_at(end, self.env.status.until_fewer_than(1)).await;
-        let progress = self.env.status.now();
-        self.committer.stop();
-        self.env.status.close();
-        if let Some(guard) = self.env.guard() {
-            guard.release().await;
+        let _ = timeout_at(end, self.session.status.until_fewer_than(1)).await;
+        let progress = self.session.status.now();
+        self.queue.stop();
+        self.session.status.close();
+        if let Some(claim) = self.session.claim() {
+            claim.release().await;
         }
-        let unfinished = progress.ending + usize::from(progress.is_settling);
+        let unfinished = progress.queued + usize::from(progress.is_settling);
         match progress.background_error {
             Some(error) => Err(error),
             None if self.records > 0 => Err(RuntimeError::Unflushed { records: self.records }),

@@ -1,4 +1,4 @@
-//! Renewing the OPEN transaction's deadline, and learning early that somebody else ended it.
+//! Extends the timeout of the open transaction, and stops the writer early if another process has ended it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,7 +8,7 @@ use tokio::{sync::watch, time::Instant};
 use crate::commit::{
     decide::{KeptAlive, of_keep_alive},
     queue::OwnedTask,
-    session::Env,
+    session::Session,
 };
 
 /// Renews the current transaction at a third of its timeout.
@@ -21,17 +21,17 @@ struct Renewal {
     client: ClientName,
     epoch: Epoch,
     period: Duration,
-    env: Arc<Env>,
+    session: Arc<Session>,
 }
 
 impl KeepAlive {
-    pub(crate) fn start(env: Arc<Env>, client: ClientName, epoch: Epoch, timeout: TimeoutMs) -> Self {
+    pub(crate) fn start(session: Arc<Session>, client: ClientName, epoch: Epoch, timeout: TimeoutMs) -> Self {
         let (current, receiver) = watch::channel(None);
-        let renewal = Renewal { client, epoch, period: timeout.as_duration() / 3, env };
+        let renewal = Renewal { client, epoch, period: timeout.as_duration() / 3, session };
         Self { current, _task: OwnedTask::spawn(renewal.run(receiver)) }
     }
 
-    /// Says which transaction is OPEN.
+    /// Sets the open transaction.
     pub(crate) fn set(&self, id: Option<TxnId>) {
         self.current.send_replace(id);
     }
@@ -48,7 +48,7 @@ impl Renewal {
                 continue;
             };
             let changed = tokio::select! {
-                // A renewal of what is no longer OPEN tells nothing.
+                // The response means nothing once the transaction is no longer open.
                 biased;
                 changed = current.changed() => Some(changed),
                 () = self.renew_after_a_period(id) => None,
@@ -63,15 +63,15 @@ impl Renewal {
         tokio::time::sleep(self.period).await;
         loop {
             let end = Instant::now() + self.period;
-            let answer = self.env.coordinator.until(end).keep_alive(&self.client, id, self.epoch).await;
-            let cause = answer.as_ref().err().map(ToString::to_string).unwrap_or_default();
-            match of_keep_alive(&self.client, id, answer) {
+            let response = self.session.authority.keep_alive(end, &self.client, id, self.epoch).await;
+            let cause = response.as_ref().err().map(ToString::to_string).unwrap_or_default();
+            match of_keep_alive(&self.client, id, response) {
                 Ok(KeptAlive::Renewed) => return,
                 Ok(KeptAlive::AskAgain) => {
                     tracing::warn!(%cause, "keep-alive request to the coordinator failed; the open transaction may time out");
                     tokio::time::sleep_until(end).await;
                 }
-                Err(error) => return self.env.status.fail(self.env.name_owners(error).await),
+                Err(error) => return self.session.status.fail(self.session.name_owners(error).await),
             }
         }
     }

@@ -1,56 +1,33 @@
-//! The records between two barriers: begun at the first one, staged in batches, flushed at the barrier.
+//! The open transaction: it begins at its first record, is staged in batches, and is sealed at a checkpoint.
 
-pub(crate) mod close;
-pub(crate) mod keep_alive;
-pub(crate) mod reserve;
-pub(crate) mod restage;
-pub(crate) mod writer;
+mod close;
+mod keep_alive;
+mod reserve;
+mod restage;
+mod writer;
 
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use ratified_protocol::{
-    BeginRequest, CheckpointId, ClientName, Epoch, Labels, MAX_PAYLOAD_BYTES, Outcome, ParticipantName, TxnId,
-};
+use ratified_protocol::{BeginRequest, CheckpointId, Labels, MAX_PAYLOAD_BYTES, Outcome, ParticipantName};
 use sync_wrapper::SyncWrapper;
-use tokio::time::Instant;
 
 use self::keep_alive::KeepAlive;
-pub(crate) use self::writer::Writer;
 use super::{
-    decide::of_txn, error::RuntimeError, metrics, payload::encode_handle, policy::Point, queue::Committer, session::Env,
+    authority::Owner, claims::rivals, error::RuntimeError, metrics, payload::encode_handle, policy::Point,
+    queue::CommitQueue, session::Session, settings::Settings,
 };
 use crate::{
     boxed::boxed,
-    client::{
-        pending::PendingLog,
-        retry::{Limit, Retrier},
-    },
+    client::retry::{Limit, Retrier},
     connector::{
-        CommitOrder, Decider, Slot, TxnContext,
-        author::of_writer,
+        CommitOrder, Decider, TxnContext,
         erased::{Batch, DynSink, DynWriter, Handle},
     },
-    error::SinkError,
     ids::IdSource,
-    sink::builder::Settings,
-    store_identity::MetStore,
 };
 
-/// A client this runtime has opened.
-#[derive(Clone)]
-pub(crate) struct Owned {
-    pub(crate) client: ClientName,
-    pub(crate) slot: Slot,
-    pub(crate) epoch: Epoch,
-    pub(crate) log: Arc<dyn PendingLog>,
-}
-
-impl Owned {
-    pub(crate) fn context(&self, id: TxnId) -> TxnContext {
-        TxnContext::new(self.client.clone(), id, self.epoch).with_slot(self.slot)
-    }
-}
+pub(crate) use self::writer::{Writer, WriterCall};
 
 /// How the transactions of a driver are decided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,23 +36,23 @@ pub(crate) enum Deciding {
     WhenPrepared,
     /// By the job, straight from OPEN.
     FromOpen,
-    /// Not at all: the coordinator never hears of them.
+    /// Not at all, in at-least-once mode.
     Never,
 }
 
-/// How the driver's transactions look to the coordinator.
+/// How the driver's transactions look to the authority.
 pub(crate) struct Drive {
     pub(crate) deciding: Deciding,
     pub(crate) labels: Labels,
 }
 
-/// The writing half of a runtime, common to both ways to drive it.
-pub(crate) struct Intervals {
-    pub(crate) env: Arc<Env>,
-    pub(crate) owned: Owned,
+/// Writes a client's transactions, one at a time. Jobs and engines share it.
+pub(crate) struct Transactions {
+    pub(crate) session: Arc<Session>,
+    pub(crate) owner: Owner,
     pub(crate) settings: Settings,
     drive: Drive,
-    pub(crate) committer: Committer,
+    pub(crate) queue: CommitQueue,
     pub(crate) sink: Arc<dyn DynSink>,
     /// The wrapper keeps `JobSink` and `EngineSink` `Sync`, here and for `buffer`.
     writer: Option<SyncWrapper<Box<dyn DynWriter>>>,
@@ -83,9 +60,8 @@ pub(crate) struct Intervals {
     pub(crate) decider: Option<Decider<()>>,
     keep_alive: KeepAlive,
     ids: IdSource,
-    noted_store: Option<MetStore>,
     open: Option<OpenTxn>,
-    /// The next transaction, if it has begun at the coordinator but not in the sink.
+    /// The next transaction, if it has begun at the authority but not in the sink.
     reserved: Option<TxnContext>,
     buffer: SyncWrapper<Batch>,
     records: u64,
@@ -109,32 +85,30 @@ pub(crate) struct Sealed {
     pub(crate) encoded: Vec<u8>,
 }
 
-impl Intervals {
+impl Transactions {
     pub(crate) fn new(
-        env: Arc<Env>,
-        owned: Owned,
+        session: Arc<Session>,
+        owner: Owner,
         settings: Settings,
         drive: Drive,
         sink: Arc<dyn DynSink>,
         writer: Option<Writer>,
         ids: IdSource,
     ) -> Self {
-        let committer = Committer::start(env.clone(), owned.log.clone());
-        let keep_alive = KeepAlive::start(env.clone(), owned.client.clone(), owned.epoch, settings.timeout);
-        let noted_store = owned.log.contents().store;
+        let queue = CommitQueue::start(session.clone(), owner.pending.clone());
+        let keep_alive = KeepAlive::start(session.clone(), owner.client.clone(), owner.epoch, settings.timeout);
         let (writer, decider) = writer.map_or((None, None), |Writer { inner, decider }| (Some(inner), decider));
         Self {
-            env,
-            owned,
+            session,
+            owner,
             settings,
             drive,
-            committer,
+            queue,
             sink,
             writer,
             decider,
             keep_alive,
             ids,
-            noted_store,
             open: None,
             reserved: None,
             buffer: SyncWrapper::default(),
@@ -146,34 +120,41 @@ impl Intervals {
         }
     }
 
-    /// Starts a call: refuses if the runtime has stopped, also by a call whose future was dropped.
+    /// Starts a call. Fails if the runtime has stopped, or if the future of an earlier call was dropped.
     pub(crate) fn enter(&mut self) -> Result<(), RuntimeError> {
         if std::mem::replace(&mut self.is_busy, true) {
-            self.env.status.fail(RuntimeError::Interrupted);
+            self.session.status.fail(RuntimeError::Interrupted);
         }
-        self.env.status.check()
+        self.session.status.check()
     }
 
-    /// Ends a call; an error stays.
+    /// Ends a call. An error stops the runtime.
     pub(crate) async fn leave<T>(&mut self, result: Result<T, RuntimeError>) -> Result<T, RuntimeError> {
         let result = match result {
             Ok(value) => Ok(value),
             Err(error) => {
-                let error = match (&error, &self.open) {
-                    (RuntimeError::Sink { .. }, Some(open)) => self.env.unless_fenced(&open.txn, error).await,
-                    _ => error,
-                };
-                let error = match self.env.guard() {
-                    Some(guard) => boxed(guard.unless_displaced(&self.env, error)).await,
-                    None => error,
-                };
-                self.env.status.fail(self.env.name_owners(error).await);
-                // What stopped the runtime first is what every call tells.
-                self.env.status.check().and_then(|()| Err(RuntimeError::Interrupted))
+                let error = boxed(self.unless_fenced(error)).await;
+                self.session.status.fail(self.session.name_owners(error).await);
+                // Every call returns the first error.
+                self.session.status.check().and_then(|()| Err(RuntimeError::Interrupted))
             }
         };
         self.is_busy = false;
         result
+    }
+
+    /// A successor removes this owner's staged data and fences it in the sink, whose error does not say so.
+    async fn unless_fenced(&mut self, mut error: RuntimeError) -> RuntimeError {
+        let session = &self.session;
+        if let (RuntimeError::Sink { .. }, Some(open)) = (&error, &self.open)
+            && let Some(fenced) = session.authority.ended_by_successor(session, &open.txn).await
+        {
+            error = fenced;
+        }
+        match session.claim() {
+            Some(claim) => rivals::unless_displaced(session, &claim, error).await,
+            None => error,
+        }
     }
 
     /// Buffers a record and ends the call, unless the call must wait. The record is then returned for [`Self::write`].
@@ -202,7 +183,7 @@ impl Intervals {
         self.records = self.records.saturating_add(records.len() as u64);
         self.buffer.get_mut().append(records);
         if self.buffer.get_mut().len() >= self.settings.batch_records {
-            self.env.status.until_fewer_than(self.settings.max_pending).await?;
+            self.session.status.until_fewer_than(self.settings.max_pending).await?;
             self.flush(false).await?;
         }
         Ok(())
@@ -215,27 +196,27 @@ impl Intervals {
         let is_ordered = self.drive.deciding == Deciding::FromOpen
             && (self.sink.capabilities().is_ordered
                 || self.writer.as_mut().is_none_or(|writer| writer.get_mut().capabilities().reads_earlier_commits));
-        self.env.status.until_fewer_than(if is_ordered { 1 } else { self.settings.max_pending }).await?;
+        self.session.status.until_fewer_than(if is_ordered { 1 } else { self.settings.max_pending }).await?;
         self.begin().await
     }
 
-    /// Makes the id known outwards: own disk, coordinator, sink.
+    /// Begins at the authority, and then in the sink.
     async fn begin(&mut self) -> Result<(), RuntimeError> {
         let mut txn = match self.reserved.take() {
             Some(txn) => txn,
             None => self.register().await?,
         };
         self.bytes = 0;
-        let handle = self.begin_at_the_sink(&mut txn).await?;
+        let handle = self.begin_in_sink(&mut txn).await?;
         if self.drive.deciding != Deciding::Never {
             let encoded = encode_handle(handle.as_dyn())?;
             if encoded.len() > MAX_PAYLOAD_BYTES {
                 return Err(RuntimeError::PayloadTooLarge { bytes: encoded.len() });
             }
-            self.owned.log.attach(txn.txn_id, encoded).await?;
+            self.owner.pending.attach(txn.txn_id, encoded).await?;
         }
         self.open = Some(OpenTxn { txn, handle });
-        self.env.observer.pass(Point::Begun);
+        self.session.observer.pass(Point::Begun);
         Ok(())
     }
 
@@ -245,24 +226,11 @@ impl Intervals {
         if self.drive.deciding == Deciding::FromOpen {
             txn.commit_order = CommitOrder::Sequential;
         }
-        match self.drive.deciding {
-            _ if self.env.tenure.is_some() => {}
-            // What is staged behind this and not yet visible is found by it, and nobody else knows of it.
-            Deciding::Never => self.owned.log.begin_at_least_once(txn.txn_id).await?,
-            Deciding::WhenPrepared | Deciding::FromOpen => self.begin_at_the_coordinator(&txn).await?,
+        if self.drive.deciding == Deciding::Never {
+            // No authority learns of this transaction, so only the pending store can account for its staged data.
+            self.owner.pending.begin_at_least_once(txn.txn_id).await?;
+            return Ok(txn);
         }
-        Ok(txn)
-    }
-
-    async fn begin_at_the_coordinator(&mut self, txn: &TxnContext) -> Result<(), RuntimeError> {
-        let met = self.env.coordinator.known_store();
-        if met != self.noted_store
-            && let Some(store) = met.clone()
-        {
-            self.owned.log.note_store(store).await?;
-            self.noted_store = met;
-        }
-        self.owned.log.begin(txn.txn_id).await?;
         let request = BeginRequest {
             epoch: Some(txn.epoch),
             timeout_ms: self.settings.timeout,
@@ -270,32 +238,33 @@ impl Intervals {
             participants: ParticipantName::from(&txn.client).into(),
             labels: self.drive.labels.clone(),
         };
-        of_txn(&txn.client, txn.txn_id, self.env.coordinator.begin(&txn.client, txn.txn_id, &request).await)?;
+        self.session.authority.begin(&self.owner, txn.txn_id, &request).await?;
         self.keep_alive.set(Some(txn.txn_id));
-        Ok(())
+        Ok(txn)
     }
 
-    async fn begin_at_the_sink(&mut self, txn: &mut TxnContext) -> Result<Handle, RuntimeError> {
+    async fn begin_in_sink(&mut self, txn: &mut TxnContext) -> Result<Handle, RuntimeError> {
         if self.writer.is_none() {
-            // Only now that the coordinator has confirmed the epoch: a new writer may fence other writers of the client.
-            let limit = self.open_limit();
-            let Writer { inner, decider } = Writer::create(&self.env, &*self.sink, &self.settings, limit).await?;
-            (self.writer, self.decider) = (Some(inner), decider);
+            // A new writer may fence other writers of the client, so it is created only after the authority has accepted `begin`.
+            let limit = self.settings.open_limit();
+            let Writer { inner, decider } = Writer::create(&self.session, &*self.sink, &self.settings, limit).await?;
+            self.writer = Some(inner);
+            self.decider = decider;
         }
         self.attach_record(txn).await?;
-        let mut retrier = self.step_retrier("sink.begin");
+        let mut retrier = self.step_retrier(WriterCall::Begin);
         loop {
             match writer_of(&mut self.writer)?.begin(txn).await {
                 Ok(handle) => {
                     retrier.recovered();
                     return Ok(handle);
                 }
-                Err(error) => self.prepare_retry("sink.begin", &mut retrier, txn, error).await?,
+                Err(error) => self.prepare_retry(WriterCall::Begin, &mut retrier, txn, error).await?,
             }
         }
     }
 
-    /// Hands the gathered records to the sink.
+    /// Hands the buffered records to the sink.
     async fn flush(&mut self, is_last: bool) -> Result<(), RuntimeError> {
         let Some(open) = &mut self.open else { return Ok(()) };
         if self.buffer.get_mut().is_empty() {
@@ -308,7 +277,7 @@ impl Intervals {
             self.write_borrowed(&mut records, is_last && count == self.records).await?;
         } else {
             let written = writer_of(&mut self.writer)?.write(&open.txn, &mut open.handle, records).await;
-            written.map_err(|error| failed_send("sink.write", error))?;
+            written.map_err(|error| WriterCall::Write.failed(error))?;
         }
         self.count_written(count);
         Ok(())
@@ -325,18 +294,20 @@ impl Intervals {
     /// Flushes the OPEN transaction, so that it can be prepared or committed; `None` if there is none.
     pub(crate) async fn seal(&mut self, checkpoint: Option<CheckpointId>) -> Result<Option<Sealed>, RuntimeError> {
         self.flush(true).await?;
-        let mut retrier = self.step_retrier("sink.pre_commit");
-        let Some(open) = &self.open else { return self.cancel_reserved(self.open_limit()).await.map(|()| None) };
+        let mut retrier = self.step_retrier(WriterCall::PreCommit);
+        let Some(open) = &self.open else {
+            return self.cancel_reserved(self.settings.open_limit()).await.map(|()| None);
+        };
         let mut txn = open.txn.clone().with_checkpoint(checkpoint);
         let handle = loop {
             let (writer, open) = self.writing()?;
             match writer.pre_commit(&txn, &mut open.handle).await {
                 Ok(()) => break open.handle.clone(),
-                Err(error) => self.prepare_retry("sink.pre_commit", &mut retrier, &mut txn, error).await?,
+                Err(error) => self.prepare_retry(WriterCall::PreCommit, &mut retrier, &mut txn, error).await?,
             }
         };
         retrier.recovered();
-        self.env.observer.pass(Point::PreCommitted);
+        self.session.observer.pass(Point::PreCommitted);
         let encoded = encode_handle(handle.as_dyn())?;
         let sealed = Sealed { txn, handle, encoded };
         // Bytes that the flush staged belong to this transaction, not to the next.
@@ -344,33 +315,33 @@ impl Intervals {
         Ok(Some(sealed))
     }
 
-    /// Notes that the sealed transaction has left the OPEN state.
-    pub(crate) fn sealed_is_safe(&mut self) {
+    /// Notes that the sealed transaction is prepared or may be decided, so that nothing here aborts it any more.
+    pub(crate) fn keep_sealed(&mut self) {
         self.keep_alive.set(None);
         self.open = None;
         self.records = 0;
     }
 
-    /// The next transaction of this client: for one that the sink does not hear of.
+    /// Draws the next transaction id.
     pub(crate) fn draw(&mut self) -> Result<TxnContext, RuntimeError> {
-        Ok(self.owned.context(self.ids.draw()?))
+        Ok(self.owner.context(self.ids.draw()?))
     }
 
-    /// Returns `false` if a commit has won at the coordinator. The next `open` then finishes it.
+    /// Returns `false` if a commit has won at the authority. The next `open` then finishes it.
     pub(crate) async fn abort_staged(
         &self,
         txn: &TxnContext,
         handle: &Handle,
         limit: Limit,
     ) -> Result<bool, RuntimeError> {
-        if self.drive.deciding != Deciding::Never && !self.env.decide_abort(limit, txn).await? {
+        if self.drive.deciding != Deciding::Never && !self.session.authority.abort(limit, txn).await? {
             return Ok(false);
         }
-        self.env.sink_abort(limit, txn, Some(handle)).await?;
+        self.session.remove_staged(limit, txn, Some(handle)).await?;
         if self.drive.deciding != Deciding::Never {
-            self.env.ack(limit, txn, Outcome::Aborted).await?;
+            self.session.authority.ack(limit, txn, Outcome::Aborted).await?;
         }
-        self.owned.log.remove(txn.txn_id).await?;
+        self.owner.pending.remove(txn.txn_id).await?;
         Ok(true)
     }
 
@@ -378,21 +349,12 @@ impl Intervals {
         Ok((writer_of(&mut self.writer)?, self.open.as_mut().ok_or(RuntimeError::Interrupted)?))
     }
 
-    fn step_retrier(&self, call: &'static str) -> Retrier {
-        Retrier::new(call, self.env.coordinator.delays(), self.open_limit())
-    }
-
-    pub(crate) fn open_limit(&self) -> Limit {
-        Limit::Until(Instant::now() + self.settings.open_deadline)
+    fn step_retrier(&self, call: WriterCall) -> Retrier {
+        Retrier::new(call.name(), self.settings.delays, self.settings.open_limit())
     }
 }
 
 /// An open transaction always has a writer.
 fn writer_of<W>(writer: &mut Option<SyncWrapper<W>>) -> Result<&mut W, RuntimeError> {
     writer.as_mut().map(SyncWrapper::get_mut).ok_or(RuntimeError::Interrupted)
-}
-
-fn failed_send(call: &'static str, error: SinkError) -> RuntimeError {
-    metrics::send_error();
-    RuntimeError::Sink { call, error: of_writer(error) }
 }

@@ -1,11 +1,11 @@
-//! Begins a direct commit at the coordinator while its last records are collected. That takes two syncs off their path.
+//! Begins a direct commit at the authority while its last records are collected. That takes two syncs off their path.
 
 use ratified_protocol::Outcome;
 
-use super::Intervals;
+use super::Transactions;
 use crate::{client::retry::Limit, commit::error::RuntimeError};
 
-impl Intervals {
+impl Transactions {
     /// Does the part of the next `begin` that does not involve the sink.
     pub(crate) async fn reserve(&mut self) -> Result<(), RuntimeError> {
         if self.decider.is_some() && self.open.is_none() && self.reserved.is_none() {
@@ -18,9 +18,9 @@ impl Intervals {
     pub(crate) async fn cancel_reserved(&mut self, limit: Limit) -> Result<(), RuntimeError> {
         let Some(txn) = self.reserved.take() else { return Ok(()) };
         self.keep_alive.set(None);
-        if self.env.decide_abort(limit, &txn).await? {
-            self.env.ack(limit, &txn, Outcome::Aborted).await?;
-            self.owned.log.remove(txn.txn_id).await?;
+        if self.session.authority.abort(limit, &txn).await? {
+            self.session.authority.ack(limit, &txn, Outcome::Aborted).await?;
+            self.owner.pending.remove(txn.txn_id).await?;
         }
         Ok(())
     }

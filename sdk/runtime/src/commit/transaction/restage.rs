@@ -1,6 +1,6 @@
 //! Staging for a caller that keeps its records, and can abort a transaction and stage them again.
 
-use super::{Intervals, failed_send};
+use super::{Transactions, WriterCall};
 use crate::{
     client::retry::Retrier,
     commit::error::RuntimeError,
@@ -8,9 +8,7 @@ use crate::{
     error::SinkError,
 };
 
-pub(crate) const WRITE: &str = "sink.write";
-
-impl Intervals {
+impl Transactions {
     /// `is_last`: the transaction is sealed next.
     pub(crate) async fn stage(&mut self, records: &mut Batch, is_last: bool) -> Result<(), RuntimeError> {
         let is_single = is_last && self.open.is_none();
@@ -23,7 +21,7 @@ impl Intervals {
     }
 
     pub(crate) async fn write_borrowed(&mut self, records: &mut Batch, is_single: bool) -> Result<(), RuntimeError> {
-        let mut retrier = self.step_retrier(WRITE);
+        let mut retrier = self.step_retrier(WriterCall::Write);
         let count = records.len();
         loop {
             let (writer, open) = self.writing()?;
@@ -47,10 +45,10 @@ impl Intervals {
         error: SinkError,
     ) -> Result<(), RuntimeError> {
         if !has_records {
-            return Err(failed_send(WRITE, error));
+            return Err(WriterCall::Write.failed(error));
         }
         let mut txn = self.writing()?.1.txn.clone();
-        self.prepare_retry(WRITE, retrier, &mut txn, error).await?;
+        self.prepare_retry(WriterCall::Write, retrier, &mut txn, error).await?;
         self.writing()?.1.txn = txn;
         Ok(())
     }
@@ -68,11 +66,11 @@ impl Intervals {
         let writer = self.writing()?.0;
         while let Some(record) = records.get(*checked) {
             if let Err(error) = writer.check_record(record) {
-                return Ok(Err(RuntimeError::Sink { call: WRITE, error: error.at_record(*checked) }));
+                return Ok(Err(WriterCall::Write.error(error.at_record(*checked))));
             }
             *checked += 1;
         }
-        let mut retrier = self.step_retrier(WRITE);
+        let mut retrier = self.step_retrier(WriterCall::Write);
         let tried = loop {
             let (writer, open) = self.writing()?;
             match writer.try_write(&open.txn, &mut open.handle, records, rejected.as_deref_mut()).await {
@@ -82,7 +80,7 @@ impl Intervals {
         };
         retrier.recovered();
         if let Err(error) = tried {
-            return Ok(Err(RuntimeError::Sink { call: WRITE, error }));
+            return Ok(Err(WriterCall::Write.error(error)));
         }
         let count = count.saturating_sub(rejected.map_or(0, |rejected| rejected.len() as u64));
         self.records += count;
@@ -92,7 +90,7 @@ impl Intervals {
 
     /// Aborts the open transaction and drops the writer. The epoch stays, so a fenced job cannot take its client back.
     pub(crate) async fn discard(&mut self) -> Result<(), RuntimeError> {
-        let limit = self.open_limit();
+        let limit = self.settings.open_limit();
         let Some(open) = self.open.take() else { return self.cancel_reserved(limit).await };
         self.keep_alive.set(None);
         self.drop_writer();

@@ -282,7 +282,7 @@ pub fn is_commit_record(key: &str) -> bool {
 
 /// The keys that record a published commit. A claim store that has lost all its records may list these with empty
 /// values, if the destination itself proves that this is the client's last commit.
-pub fn records_of_commit(txn: crate::TxnId) -> [String; 2] {
+pub fn records_of_commit(txn: ratified_protocol::TxnId) -> [String; 2] {
     use crate::connector::Key;
     [Key::Commit(txn), Key::Done(txn)].map(|key| key.to_string())
 }

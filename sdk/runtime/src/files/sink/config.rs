@@ -87,7 +87,7 @@ pub struct FileSinkBuilder<R> {
     file_bytes: Option<u64>,
     extension: String,
     buffer_bytes: usize,
-    max_record_bytes: usize,
+    max_record_bytes: Option<usize>,
     max_targets: usize,
     watch: Option<Watch>,
 }
@@ -139,7 +139,7 @@ impl<R> FileSinkBuilder<R> {
             file_bytes: None,
             extension: extension.to_owned(),
             buffer_bytes: DEFAULT_BUFFER_BYTES,
-            max_record_bytes: DEFAULT_MAX_RECORD_BYTES,
+            max_record_bytes: None,
             max_targets: DEFAULT_MAX_TARGETS,
             watch: None,
         }
@@ -202,7 +202,7 @@ impl<R> FileSinkBuilder<R> {
     /// sixfold, so raise the limit for very long lines.
     #[must_use]
     pub fn max_record_bytes(mut self, bytes: usize) -> Self {
-        self.max_record_bytes = bytes;
+        self.max_record_bytes = Some(bytes);
         self
     }
 
@@ -240,7 +240,11 @@ impl<R> FileSinkBuilder<R> {
             record_size: self.record_size,
             file_bytes: self.file_bytes.unwrap_or(u64::MAX),
             buffer_bytes: bounded("buffer_bytes", self.buffer_bytes, MAX_BUFFER_BYTES)?,
-            max_record_bytes: bounded("max_record_bytes", self.max_record_bytes, MAX_RECORD_BYTES)?,
+            max_record_bytes: bounded(
+                "max_record_bytes",
+                self.max_record_bytes.unwrap_or(DEFAULT_MAX_RECORD_BYTES),
+                MAX_RECORD_BYTES,
+            )?,
             max_targets: bounded("max_targets", self.max_targets, MAX_TARGETS)?,
         };
         Ok(FileSink { settings: Arc::new(settings), disk: Arc::new(Disk::new(self.root, self.watch)) })
@@ -253,8 +257,8 @@ impl<R: Send + 'static> IntoSink for FileSinkBuilder<R> {
     fn into_sink(mut self, context: &SinkContext) -> Result<FileSink<R>, Cause> {
         // A dead letter holds a record that may have been rejected for its size.
         let is_large = context.is_dead_letters || context.has_large_records;
-        if is_large && self.max_record_bytes == DEFAULT_MAX_RECORD_BYTES {
-            self.max_record_bytes = MAX_RECORD_BYTES;
+        if is_large {
+            self.max_record_bytes.get_or_insert(MAX_RECORD_BYTES);
         }
         self.build().map_err(Cause::new)
     }
@@ -287,6 +291,14 @@ mod tests {
                 assert_eq!(error, (!taken).then_some(FileSinkError::OutOfBounds { key, max }), "{key} {value}");
             }
         }
+    }
+
+    #[test]
+    fn only_an_unset_record_limit_is_raised_for_dead_letters() {
+        let letters = SinkContext::new("job".parse().unwrap(), true);
+        let limit = |builder: FileSinkBuilder<_>| builder.into_sink(&letters).unwrap().settings.max_record_bytes;
+        assert_eq!(limit(raw()), 64 << 20);
+        assert_eq!(limit(raw().max_record_bytes(1 << 20)), 1 << 20);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     boxed::boxed,
-    commit::{BEHIND, Inspection, Inspector, Published, RuntimeError},
+    commit::{Inspection, Inspector, Loss, Published, RuntimeError},
     connector::{
         Replay,
         erased::{DynSink, DynSource, Position},
@@ -49,16 +49,16 @@ pub(super) fn stop_of(error: &JobError) -> Option<Stop> {
     }
 }
 
-fn failed_call(error: &JobError) -> &'static str {
-    if let JobError::Runtime(RuntimeError::Sink { call, .. }) = error { call } else { "" }
+pub(super) fn loss_of(error: &JobError) -> Option<Loss> {
+    if let JobError::Runtime(error) = error { Loss::of(error) } else { None }
 }
 
 /// What an error says by itself.
 pub(super) fn evident(error: &JobError) -> Facts {
-    let last_commit = match failed_call(error) {
-        BEHIND | "sink.commit" => LastCommit::Earlier,
-        "sink.complete" => LastCommit::Same,
-        _ => LastCommit::Unchecked,
+    let last_commit = match loss_of(error) {
+        Some(Loss::DestinationBehind | Loss::Unpublishable) => LastCommit::Earlier,
+        Some(Loss::PartlyPublished) => LastCommit::Same,
+        Some(Loss::OutputMissing) | None => LastCommit::Unchecked,
     };
     Facts { last_commit, ..Facts::default() }
 }
@@ -132,7 +132,7 @@ impl Splits {
     ) -> Result<(), JobError> {
         let mut builder = self.sink_builder(None);
         builder.settings.open_deadline = REQUEST_TIMEOUT;
-        let inspector = boxed(Inspector::new(&builder, false)).await?;
+        let inspector = boxed(Inspector::new(&builder)).await?;
         let found = inspector.inspect(client).await?;
         let published = published(&inspector, client, &found, found.newest_record.is_some()).await?;
         let own = found.lineage.previous.as_ref().map(|write| write.txn);
@@ -144,7 +144,7 @@ impl Splits {
             Err(_) => LastCommit::Unrecorded,
             Ok(_) if is_unverified => LastCommit::Unverified,
             // Redriven rows are missing, or the job's state has gone back with the destination.
-            Ok(_) if failed_call(error) == BEHIND => LastCommit::Earlier,
+            Ok(_) if loss_of(error) == Some(Loss::DestinationBehind) => LastCommit::Earlier,
             Ok(txn) if txn.is_some() && (txn == own || txn == found.undecided) => LastCommit::Same,
             Ok(txn) if txn > own => LastCommit::Later,
             Ok(_) => LastCommit::Earlier,

@@ -19,7 +19,7 @@ use crate::{
         credential::Credential,
         pending::{FileStore, MemoryStore},
     },
-    commit::Tenure,
+    commit::{Authority, Coordinator, HeadRecords, Settings},
     connector::author::check_local,
     error::Cause,
     job::{Readiness, StopHandle},
@@ -90,26 +90,31 @@ impl Process {
         Ok(summary)
     }
 
-    /// Connects to the shared coordinator or starts the embedded one. Returns the options of the sink.
+    /// Chooses the authority, and starts the embedded coordinator if that is needed. Returns the options of the sink.
     pub(super) async fn start(&mut self) -> Result<(JobSinkBuilder<()>, Option<EmbeddedCoordinator>), RunError> {
         let is_local = self.state_dir.as_deref().map_or(Ok(()), check_local);
         is_local.map_err(|error| RunError::setup(format!("cannot use the state directory: {error}")))?;
         if self.is_in_destination && self.coordinator.is_none() {
             self.state_dir.take_if(|dir| !dir.join("coordinator").exists());
         }
-        let has_coordinator = !self.is_in_destination || self.coordinator.is_some() || self.state_dir.is_some();
-        let (coordinator, embedded) = match self.coordinator.take() {
-            Some(shared) => (shared?, None),
-            None if !has_coordinator => (CoordinatorApi::absent().map_err(RunError::setup)?, None),
-            None => self.launch().await.map(|(coordinator, embedded)| (coordinator, Some(embedded)))?,
+        let (api, embedded) = match self.coordinator.take() {
+            Some(shared) => (Some(shared?), None),
+            None if self.is_in_destination && self.state_dir.is_none() => (None, None),
+            None => self.launch().await.map(|(api, embedded)| (Some(api), Some(embedded)))?,
         };
-        let (sink, settings, driver) = Default::default();
-        let mut options = JobSinkBuilder { sink, coordinator, pending: Arc::new(MemoryStore::new()), settings, driver }
-            .direct_commit(true);
-        if self.is_in_destination {
-            options.settings.tenure = Some(Arc::new(Tenure::new()));
-            options.settings.has_earlier_coordinator = has_coordinator;
-        }
+        let delays = api.as_ref().map(CoordinatorApi::delays).unwrap_or_default();
+        let mut settings = Settings { delays, commits_directly: true, ..Settings::default() };
+        let coordinator = api.map(|api| -> Arc<dyn Authority> { Arc::new(Coordinator::new(api, embedded.is_some())) });
+        let authority = match coordinator {
+            Some(coordinator) if !self.is_in_destination => coordinator,
+            earlier => {
+                settings.earlier_authority = earlier;
+                Arc::new(HeadRecords::new())
+            }
+        };
+        let pending = Arc::new(MemoryStore::new());
+        let mut options =
+            JobSinkBuilder { sink: Arc::new(()), authority, pending, settings, driver: Default::default() };
         if let Some(dir) = &self.state_dir {
             options = options.pending(FileStore::new(dir.join("pending")));
         }

@@ -119,8 +119,8 @@ fn open(
             check_directories(&sink.capabilities(), None, &process.durable_dirs).map_err(RuntimeError::Setup)?;
         }
         let (options, embedded) = process.start().await.map_err(|error| RuntimeError::Setup(Cause::new(error)))?;
-        let JobSinkBuilder { coordinator, pending, mut settings, .. } = options;
+        let JobSinkBuilder { authority, pending, mut settings, .. } = options;
         settings.opener = Some(Arc::new(Ownership::new(settings.owner.clone(), Arc::default(), None)));
-        OwnLoop::open(DynSinkBuilder { sink, coordinator, pending, settings }, client, start, embedded).await
+        OwnLoop::open(DynSinkBuilder { sink, authority, pending, settings }, client, start, embedded).await
     })
 }

@@ -141,13 +141,13 @@ impl JobStore {
     }
 
     fn read<'a>(&'a self, client: &'a ClientName) -> BoxFuture<'a, Result<Inspection, JobError>> {
-        boxed(async move { Ok(Inspection::of(&self.builder.coordinator, client).await?) })
+        boxed(async move { Ok(Inspection::of(self.builder.authority.require_coordinator()?, client).await?) })
     }
 
     /// Skips the comparison for a client that has never had output.
     fn inspect<'a>(&'a self, client: &'a ClientName) -> BoxFuture<'a, Result<Inspection, JobError>> {
         boxed(async move {
-            let inspector = self.inspector.get_or_try_init(|| Inspector::new(&self.builder, false)).await?;
+            let inspector = self.inspector.get_or_try_init(|| Inspector::new(&self.builder)).await?;
             let mut found = self.read(client).await?;
             if found.lineage.previous.is_some() || !inspector.lacks_records(client).await? {
                 found = inspector.inspect(client).await?;

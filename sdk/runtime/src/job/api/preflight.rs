@@ -27,8 +27,7 @@ impl Splits {
     ) -> Result<(), JobError> {
         let earlier = boxed(builder.before_switch(client)).await?;
         // The lock of a state directory excludes other copies.
-        let is_alone = self.context.is_embedded && builder.settings.tenure.is_none();
-        if *client == self.name && !is_alone {
+        if *client == self.name && !builder.authority.is_exclusive() {
             let store =
                 if earlier.is_some() { self.store_before_switch() } else { self.settings.config.state_store.clone() };
             self.check_takeover(source, earlier.as_ref().unwrap_or(&builder), store).await?;

@@ -3,12 +3,12 @@
 use ratified_protocol::ClientName;
 
 use super::{
-    diagnosis::{position_in, replay},
+    diagnosis::{loss_of, position_in, replay},
     splits::Splits,
 };
 use crate::{
     boxed::boxed,
-    commit::{BEHIND, Inspection, Inspector, RuntimeError},
+    commit::{Inspection, Inspector, Loss, RuntimeError},
     connector::{
         Replay,
         erased::{DynSource, Position},
@@ -19,8 +19,7 @@ use crate::{
 impl Splits {
     /// Notes the restore that this error of a running job shows, if any.
     pub(super) async fn note_restore(&self, error: &JobError) {
-        let is_restore =
-            matches!(error, JobError::Runtime(RuntimeError::Sink { call: BEHIND, error }) if error.is_lost());
+        let is_restore = loss_of(error) == Some(Loss::DestinationBehind);
         if let Some(witness) = self.witness.get().filter(|_| is_restore) {
             witness.record_restore().await;
         }
@@ -56,7 +55,7 @@ impl Splits {
         if self.witness.get().is_none() {
             return Ok(());
         }
-        let inspector = boxed(Inspector::new(&self.sink_builder(None), false)).await?;
+        let inspector = boxed(Inspector::new(&self.sink_builder(None))).await?;
         let found = inspector.glance(client).await?;
         let Some(input) = self.gone_since_restore(source, &found).await? else { return Ok(()) };
         // A running copy notes commits after the one that was just read.

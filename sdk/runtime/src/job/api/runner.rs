@@ -2,7 +2,7 @@
 
 use std::{
     path::{Path, PathBuf},
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{Arc, OnceLock, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -50,12 +50,15 @@ impl<Src> Runner<Src> {
 
     /// The job's coordinator. All calls fail unless the job [has one](Self::has_coordinator).
     pub fn coordinator(&self) -> &CoordinatorApi {
-        &self.inner.splits.context.options.coordinator
+        match self.inner.splits.context.options.authority.coordinator() {
+            Some(coordinator) => coordinator,
+            None => self.inner.no_coordinator.get_or_init(CoordinatorApi::without_urls),
+        }
     }
 
     /// `false` if the job [keeps its state in the destination](super::JobBuilder::state_in_destination).
     pub fn has_coordinator(&self) -> bool {
-        self.inner.splits.context.options.settings.tenure.is_none()
+        self.inner.splits.has_coordinator()
     }
 
     /// Whether other copies of the job cannot share its coordinator: it runs in this process, or there is none.
@@ -198,13 +201,14 @@ pub(super) struct DynRunner {
     request: Option<Arc<Request>>,
     destination: String,
     is_stateful: bool,
+    no_coordinator: OnceLock<CoordinatorApi>,
 }
 
 impl DynRunner {
     pub(super) fn new(splits: Arc<Splits>, request: Option<Arc<Request>>) -> Self {
         let destination = splits.sinks.capabilities().described().join(", ");
         let is_stateful = splits.transformation().step.properties.is_stateful;
-        Self { splits, request, destination, is_stateful }
+        Self { splits, request, destination, is_stateful, no_coordinator: OnceLock::new() }
     }
 
     fn check_sinks(&self) -> BoxFuture<'_, Result<(), JobError>> {

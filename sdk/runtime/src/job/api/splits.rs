@@ -190,6 +190,11 @@ impl Splits {
         Ok(())
     }
 
+    /// `false` if the job keeps its state in the destination.
+    pub(super) fn has_coordinator(&self) -> bool {
+        self.context.options.authority.coordinator().is_some()
+    }
+
     pub(super) fn own_files(&self) -> OwnFiles {
         let clients: Vec<_> = redrive_client(&self.name).into_iter().chain([self.name.clone()]).collect();
         let capabilities = self.sinks.capabilities();
@@ -199,7 +204,7 @@ impl Splits {
             prefix: state::prefix(self.name.as_str()),
             durable_dirs: self.context.durable_dirs.clone(),
         };
-        if self.context.options.settings.tenure.is_some() {
+        if !self.has_coordinator() {
             own.index = Some(storage(self.settings.config.state_store.clone()));
         } else {
             let configured = self.settings.config.state_store.clone().filter(|store| store.local_directory().is_none());
@@ -209,7 +214,7 @@ impl Splits {
     }
 
     pub(super) fn sink_builder(&self, split: Option<&Split>) -> DynSinkBuilder {
-        let JobSinkBuilder { coordinator, mut pending, mut settings, .. } = self.context.options.clone();
+        let JobSinkBuilder { authority, mut pending, mut settings, .. } = self.context.options.clone();
         if let Some(split) = split {
             // A partition moves between processes, so it must hold no file lock.
             pending = Arc::new(MemoryStore::new());
@@ -217,7 +222,7 @@ impl Splits {
             settings.generation = split.generation.or(settings.generation);
             settings.owner = split.owner.clone().unwrap_or(settings.owner);
         }
-        DynSinkBuilder { sink: self.sinks.clone(), coordinator, pending, settings }
+        DynSinkBuilder { sink: self.sinks.clone(), authority, pending, settings }
     }
 
     fn supervisor(&self, source: Box<dyn DynSource>, split: Option<Split>) -> Supervisor {

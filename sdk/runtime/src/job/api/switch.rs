@@ -22,6 +22,7 @@ impl Splits {
     pub(super) async fn postpone_switch(&mut self) -> Result<(), JobError> {
         if let Some(earlier) = boxed(self.sink_builder(None).before_switch(&self.name)).await? {
             self.settings.config.state_store = self.store_before_switch();
+            self.context.options.authority = earlier.authority;
             self.context.options.settings = earlier.settings;
         }
         Ok(())

@@ -9,7 +9,7 @@ use std::{
 use tokio::time::Instant;
 
 use super::DeadLetter;
-use crate::job::batch::Mark;
+use crate::{error::Cause, job::batch::Mark};
 
 /// How long a source must be idle to count as caught up: without lag, with an unknown or small lag, and with a large one.
 const IDLE_TIMES: [Duration; 3] = [Duration::from_millis(100), Duration::from_secs(3), Duration::from_secs(10)];
@@ -37,6 +37,27 @@ pub(in crate::job) enum Identity {
     /// The source could not return the record.
     Position,
     Ordinal,
+}
+
+impl Cause {
+    /// Names the one input on which [`read`](crate::job::Source::read) fails. The `skip` command then passes it with
+    /// [`pass_unreadable`](crate::job::Source::pass_unreadable).
+    #[must_use]
+    pub fn at_input(self, letter: DeadLetter) -> Self {
+        self.blaming(Some(Arc::new(Blamed::unreadable(letter))))
+    }
+
+    pub(crate) fn blaming(self, input: Option<Arc<Blamed>>) -> Self {
+        match input {
+            Some(input) => self.attach(input),
+            None => self.detach::<Arc<Blamed>>(),
+        }
+    }
+
+    /// The input that `skip` can pass.
+    pub(crate) fn input(&self) -> Option<&Arc<Blamed>> {
+        self.attached()
+    }
 }
 
 impl Blamed {

@@ -24,12 +24,12 @@ const STATE: &str = "active_pid, (wal_status = 'lost' OR to_jsonb(slot) ->> 'con
      (to_jsonb(slot) ->> 'failover' = 'false') IS TRUE AS lacks_failover, \
      current_setting('synchronous_standby_names') AS synchronous_names, coalesce(confirmed_flush_lsn - '0/0', 0) AS confirmed, \
      wal_end - '0/0' AS wal_end, coalesce(wal_end - restart_lsn, 0) AS retained_bytes";
-const PREPARED: &str = "prepared transaction";
-const OLDEST_WRITER: &str = "SELECT to_json(name)::text FROM ( \
-       SELECT format('prepared transaction %L in database %I, which may belong to a stopped job', gid, database), transaction \
+/// Its description, and whether it is prepared.
+const OLDEST_WRITER: &str = "SELECT json_build_array(name, is_prepared)::text FROM ( \
+       SELECT format('prepared transaction %L in database %I, which may belong to a stopped job', gid, database), true, transaction \
        FROM pg_prepared_xacts UNION ALL \
-       SELECT format('the transaction of process %s (%L) in database %L', pid, application_name, datname), backend_xid \
-       FROM pg_stat_activity WHERE backend_xid IS NOT NULL) AS open (name, id) ORDER BY age(id) DESC LIMIT 1";
+       SELECT format('the transaction of process %s (%L) in database %L', pid, application_name, datname), false, backend_xid \
+       FROM pg_stat_activity WHERE backend_xid IS NOT NULL) AS open (name, is_prepared, id) ORDER BY age(id) DESC LIMIT 1";
 
 /// No slot can be created before the transaction with this id has ended.
 #[derive(Debug, thiserror::Error)]
@@ -156,14 +156,13 @@ pub(super) async fn create(
         if !control.is_true(&format!("EXISTS (SELECT FROM pg_stat_activity WHERE pid = {pid})")).await? {
             return Err(Cause::temporary("the source ended the connection that was creating a replication slot"));
         }
-        let blocker: Option<String> = query_json(&control.session, OLDEST_WRITER, &[]).await?;
+        let oldest: Option<(String, bool)> = query_json(&control.session, OLDEST_WRITER, &[]).await?;
+        let (blocker, is_prepared) = oldest.unzip();
         if blocked.0.is_some() && blocked.0 != blocker {
             blocked.1 = Instant::now();
         }
         // Nothing ends a prepared transaction by itself.
-        if let Some(blocker) =
-            blocker.as_ref().filter(|blocker| blocker.starts_with(PREPARED) && blocked.1.elapsed() >= limit)
-        {
+        if let Some(blocker) = blocker.as_ref().filter(|_| is_prepared == Some(true) && blocked.1.elapsed() >= limit) {
             control.is_true(&format!("pg_terminate_backend({pid})")).await?;
             return Err(Cause::temporary(format!(
                 "creating a replication slot timed out waiting for {blocker}; start its job, or commit or roll it back"

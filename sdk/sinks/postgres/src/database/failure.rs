@@ -39,7 +39,7 @@ impl Failure {
     /// A failed connection attempt. `missing` says why the password file supplied no password.
     pub(super) fn of_connect(doing: &str, error: Error, missing: Option<&str>, may_be_rotating: bool) -> Self {
         let text = describe(&error);
-        match SetupError::find(&text) {
+        match SetupError::of(&error) {
             Some(setup) if setup.is_of_credentials() => {
                 let why = format!("{text}; {}", missing.unwrap_or(setup.remedy()));
                 if may_be_rotating { Self::temporary(doing, why) } else { Self::permanent(doing, why) }

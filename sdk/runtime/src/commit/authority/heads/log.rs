@@ -1,28 +1,23 @@
 //! Reads and writes the head records of a job that keeps its state in the destination.
 
-use std::time::Duration;
-
-use ratified_protocol::{ClientName, Epoch, LastCommitted, Outcome, Payload, Txn, TxnId, TxnState, deciding_sink};
+use ratified_protocol::{ClientName, LastCommitted, Outcome, Payload, Txn, TxnId, TxnState, deciding_sink};
 use serde_json::error::Category;
-use tokio::time::timeout;
 
 use super::rules::{HeadCommit, HeadValue, Heads};
 use crate::{
     client::retry::Limit,
     commit::{
-        claims::{
-            records::{CommitValue, Key, Records},
-            store::{BEHIND, Guard, of_claims},
-        },
+        claims::{CommitValue, Key, Records, WriterClaim, rivals, store_error},
+        direct::settle,
         error::RuntimeError,
+        loss::Loss,
         payload::Envelope,
-        session::Env,
+        session::Session,
     },
     connector::{Head, author::Version},
     error::SinkError,
 };
 
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// A running job replaces its records between a listing and the reads that follow it.
 const MAX_READINGS: usize = 20;
 
@@ -80,23 +75,32 @@ impl Recorded {
     }
 }
 
-impl Guard {
+pub(crate) struct HeadLog<'a> {
+    session: &'a Session,
+    claim: &'a WriterClaim,
+}
+
+impl<'a> HeadLog<'a> {
+    pub(crate) fn new(session: &'a Session, claim: &'a WriterClaim) -> Self {
+        Self { session, claim }
+    }
+
     /// Finds the last commit: that of the newest head, or a direct commit after it.
-    pub(crate) async fn recorded(&self, env: &Env, outcomes: Outcomes) -> Result<Recorded, RuntimeError> {
+    pub(crate) async fn read(&self, outcomes: Outcomes) -> Result<Recorded, RuntimeError> {
         for _ in 0..MAX_READINGS {
-            let mut found = Recorded { lists: self.list().await?, ..Recorded::default() };
+            let mut found = Recorded { lists: self.claim.records.list().await?, ..Recorded::default() };
             let Some(sequence) = self.read_head(&mut found).await? else { continue };
-            if self.read_direct_commits(env, &mut found, sequence, outcomes).await? {
+            if self.read_direct_commits(&mut found, sequence, outcomes).await? {
                 return Ok(found);
             }
         }
-        Err(of_claims(SinkError::determinate(format!("the records of {} keep changing", self.client))))
+        Err(store_error(SinkError::determinate(format!("the records of {} keep changing", self.claim.client()))))
     }
 
     /// Returns the head's epoch and number, or `None` if it was replaced meanwhile.
     async fn read_head(&self, found: &mut Recorded) -> Result<Option<(u64, u64)>, RuntimeError> {
         for (head, may_be_torn) in heads_in(&found.lists).written() {
-            let values = self.values(Key::Head(head)).await?;
+            let values = self.claim.records.values(Key::Head(head)).await?;
             if values.is_empty() {
                 return Ok(None);
             }
@@ -118,18 +122,9 @@ impl Guard {
         Ok(Some((0, 0)))
     }
 
-    async fn values(&self, key: Key) -> Result<Vec<Vec<u8>>, RuntimeError> {
-        let mut values = Vec::new();
-        for claims in &self.stores {
-            values.extend(claims.store.get(&key.to_string()).await.map_err(of_claims)?);
-        }
-        Ok(values)
-    }
-
     /// Returns `false` if a record was replaced meanwhile.
     async fn read_direct_commits(
         &self,
-        env: &Env,
         found: &mut Recorded,
         head: (u64, u64),
         outcomes: Outcomes,
@@ -140,7 +135,7 @@ impl Guard {
         later.sort_unstable();
         later.dedup();
         for txn in later.into_iter().rev() {
-            let values = self.values(Key::Commit(txn)).await?;
+            let values = self.claim.records.values(Key::Commit(txn)).await?;
             if values.is_empty() {
                 return Ok(false);
             }
@@ -151,7 +146,7 @@ impl Guard {
                 continue;
             }
             let is_done = found.lists.iter().any(|records| records.is_done(txn));
-            if is_done || self.has_committed(env, txn, &payload, outcomes).await? {
+            if is_done || self.has_committed(txn, &payload, outcomes).await? {
                 found.last = Some(HeadCommit { txn, payload }.reported(sequence.1));
                 break;
             }
@@ -162,75 +157,38 @@ impl Guard {
         Ok(true)
     }
 
-    async fn has_committed(
-        &self,
-        env: &Env,
-        txn: TxnId,
-        payload: &Payload,
-        outcomes: Outcomes,
-    ) -> Result<bool, RuntimeError> {
+    async fn has_committed(&self, txn: TxnId, payload: &Payload, outcomes: Outcomes) -> Result<bool, RuntimeError> {
         if let Outcomes::Settle(limit) = outcomes {
-            return Ok(env.settle(limit, &self.context(txn), payload).await? == Outcome::Committed);
+            return Ok(settle(self.session, limit, &self.claim.context(txn), payload).await? == Outcome::Committed);
         }
-        Ok(self.visible(env).await?.is_some_and(|visible| visible.contains(&txn)))
+        Ok(self.claim.records.visible(self.session).await?.is_some_and(|visible| visible.contains(&txn)))
     }
 
-    /// Decides a commit. After an error, only the next owner can tell whether it is decided.
-    pub(crate) async fn decide_with_head(
-        &self,
-        env: &Env,
-        limit: Limit,
-        txn: TxnId,
-        payload: &Payload,
-    ) -> Result<(), RuntimeError> {
-        let attempt = || async {
-            self.check(env, limit).await?;
-            self.write_head(env, Some(HeadCommit { txn, payload: payload.clone() })).await
-        };
-        Self::retry(env, BEHIND, limit, attempt).await
-    }
-
-    /// Writes a head with the number of [`Self::set_next_checkpoint`], and removes the earlier ones once it is decided.
-    pub(crate) async fn write_head(&self, env: &Env, commit: Option<HeadCommit>) -> Result<(), RuntimeError> {
-        let token = env.tenure.as_ref().map_or(0, |tenure| tenure.token);
-        let head = Head { epoch: self.epoch.as_u64(), number: self.known().next_checkpoint, token };
-        let targets = self.targets.clone();
-        let value = HeadValue { version: Version, owner: env.owner.to_string(), targets, commit };
-        self.put(Key::Head(head), &serde_json::to_vec(&value).unwrap_or_default()).await?;
-        let lists = self.list().await?;
+    /// Writes a head with the ledger's next checkpoint, and removes the earlier ones once it is decided. It is decided
+    /// unless the listing that follows has a later epoch.
+    pub(super) async fn write_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<(), RuntimeError> {
+        let Self { session, claim } = self;
+        let head = Head { epoch: claim.epoch.as_u64(), number: claim.ledger().next_checkpoint, token };
+        let owner = session.owner.to_string();
+        let value = HeadValue { version: Version, owner, targets: session.targets.clone(), commit };
+        claim.records.put(Key::Head(head), &serde_json::to_vec(&value).unwrap_or_default()).await?;
+        let lists = claim.records.list().await?;
         if !heads_in(&lists).decide(head) {
-            return Err(self.lost_ownership(env, &lists).await);
+            if claim.is_superseded(&lists) {
+                return Err(rivals::fenced(session, claim, &lists).await);
+            }
+            return Err(restored(claim.client()));
         }
         let is_earlier = |key| matches!(key, Key::Head(other) if other < head);
-        if let Err(error) = self.delete(&lists, is_earlier).await {
-            tracing::debug!(client = %self.client, %error, "cannot remove old head records; the next one does");
+        if let Err(error) = claim.delete(&lists, is_earlier).await {
+            tracing::debug!(client = %claim.client(), %error, "cannot remove old head records; the next one does");
         }
         Ok(())
     }
-
-    pub(crate) fn set_next_checkpoint(&self, number: u64) {
-        self.known().next_checkpoint = number;
-    }
-
-    /// Whether a listing shows that another process has taken a later epoch.
-    pub(crate) fn is_superseded(&self, lists: &[Records]) -> bool {
-        self.is_in_destination && heads_in(lists).supersede(self.epoch)
-    }
-
-    /// The fencing error, if the destination confirms that the client has an owner after `epoch`.
-    pub(crate) async fn successor(&self, env: &Env, epoch: Epoch) -> Option<RuntimeError> {
-        let lists = timeout(LOOKUP_TIMEOUT, self.list()).await.ok()?.ok()?;
-        if heads_in(&lists).supersede(epoch) { Some(self.fenced(env, &lists).await) } else { None }
-    }
-
-    /// The error of an owner whose records are superseded or gone.
-    pub(crate) async fn lost_ownership(&self, env: &Env, lists: &[Records]) -> RuntimeError {
-        if self.is_superseded(lists) { self.fenced(env, lists).await } else { restored(&self.client) }
-    }
 }
 
-pub(crate) fn restored(client: &ClientName) -> RuntimeError {
-    of_claims(SinkError::lost(format!(
-        "the latest records of {client} are gone, so it was restored or has failed over"
-    )))
+/// The error of an owner whose own records are gone.
+pub(super) fn restored(client: &ClientName) -> RuntimeError {
+    let fact = format!("the latest records of {client} are gone, so it was restored or has failed over");
+    Loss::DestinationBehind.error(SinkError::lost(fact))
 }

@@ -37,12 +37,7 @@
 //! * **A copy that has tried to write a head aborts nothing.** Its successor may adopt that head, even if the copy saw the
 //!   later epoch.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-};
-
-use ratified_protocol::{CheckpointId, ClientName, EndReason, Epoch, LastCommitted, Payload, TxnId, WallTime};
+use ratified_protocol::{CheckpointId, EndReason, Epoch, LastCommitted, Payload, TxnId, WallTime};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -50,27 +45,6 @@ use crate::connector::{Head, author::Version};
 
 /// Takes the place of the coordinator's store id in claims and commit records.
 pub(crate) const NO_STORE: Uuid = Uuid::max();
-
-/// What one process knows across its attempts.
-#[derive(Debug)]
-pub(crate) struct Tenure {
-    pub(crate) token: u64,
-    commits: Mutex<BTreeMap<ClientName, TxnId>>,
-}
-
-impl Tenure {
-    pub(crate) fn new() -> Self {
-        Self { token: Uuid::new_v4().as_u64_pair().1, commits: Mutex::default() }
-    }
-
-    pub(crate) fn note_commit(&self, client: &ClientName, txn: TxnId) {
-        self.commits.lock().unwrap_or_else(PoisonError::into_inner).insert(client.clone(), txn);
-    }
-
-    pub(crate) fn last_commit(&self, client: &ClientName) -> Option<TxnId> {
-        self.commits.lock().unwrap_or_else(PoisonError::into_inner).get(client).copied()
-    }
-}
 
 /// When a process may take the next epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

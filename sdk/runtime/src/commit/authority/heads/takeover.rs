@@ -1,30 +1,29 @@
 //! Opens a client whose state is in its destination. This replaces the coordinator's `open` request.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use ratified_protocol::{ClientName, Epoch, LastCommitted, TxnId, describe_position};
 use tokio::time::sleep;
 
 use super::{
-    log::{Outcomes, Recorded, heads_in, restored},
-    rules::{Condition, HeadCommit, NO_STORE, Obstacle, Tenure, are_disjoint},
+    HeadRecords,
+    log::{HeadLog, Outcomes, Recorded, heads_in, restored},
+    rules::{Condition, HeadCommit, NO_STORE, Obstacle, are_disjoint},
 };
 use crate::{
+    boxed::boxed,
     client::{
         pending::{MemoryStore, PendingStore as _},
-        retry::jittered,
+        retry::{Limit, jittered},
     },
     commit::{
-        claims::{
-            lineage::Lineage,
-            process::Liveness,
-            records::{ClaimValue, CommitValue, Key, Records},
-            store::{BEHIND, Guard, Known, of_claims},
-        },
+        authority::{Opened, Owner},
+        claims::{ClaimValue, Key, Lineage, Liveness, Records, WriterClaim, rivals, store_error},
         decide::Progress,
         error::RuntimeError,
-        recover::{Opening, Raised},
-        transaction::Owned,
+        recover::{OpenContext, fence_sink},
+        session::Session,
+        settings::Settings,
     },
     connector::Slot,
     error::Cause,
@@ -63,91 +62,113 @@ pub(crate) fn lacks_state(place: &str) -> String {
     )
 }
 
-impl Opening {
+pub(super) struct Takeover<'a> {
+    heads: &'a HeadRecords,
+    context: &'a OpenContext,
+    session: &'a Session,
+    settings: &'a Settings,
+    limit: Limit,
+}
+
+impl<'a> Takeover<'a> {
+    pub(super) fn new(heads: &'a HeadRecords, context: &'a OpenContext) -> Self {
+        Self { heads, context, session: &context.session, settings: &context.settings, limit: context.limit }
+    }
+
     /// Takes the next epoch, fences earlier owners, and records their last commit again.
-    pub(crate) async fn take_over(&self, tenure: &Tenure, client: ClientName) -> Result<Raised, RuntimeError> {
-        let (env, limit) = (&*self.env, self.limit);
-        let condition = self.settings.opener.as_ref().map_or(Condition::Always, |opener| opener.condition());
-        let reader = Guard::new(env, client.clone(), Epoch::new(0), Known::default());
-        if reader.lacks_claims() {
+    pub(super) async fn run(&self, client: ClientName) -> Result<Opened, RuntimeError> {
+        let Self { session, limit, .. } = *self;
+        let opener = self.settings.opener.as_ref();
+        let condition = opener.map_or(Condition::Always, |opener| opener.condition());
+        let reader = WriterClaim::reader(session, &client);
+        if reader.records.is_incomplete() {
             let why = "the sink stores no claims, so it cannot keep a job's state; use state_dir or a coordinator";
             return Err(RuntimeError::Setup(Cause::new(why)));
         }
-        Guard::retry(env, BEHIND, limit, || self.check_origin(&reader)).await?;
-        let epoch = Guard::retry(env, BEHIND, limit, || self.win_epoch(&reader, tenure, condition)).await?;
-        self.settings.opener.iter().for_each(|opener| opener.note_epoch(epoch));
+        session.retry_claims(limit, || self.check_origin(&reader)).await?;
+        let epoch = session.retry_claims(limit, || self.win_epoch(&reader, condition)).await?;
+        if let Some(opener) = opener {
+            opener.note_epoch(epoch);
+        }
 
-        let mut guard = Guard::new(env, client.clone(), epoch, Known::default());
-        guard.is_command = self.settings.action.is_some();
-        guard.targets = self.sink().capabilities().targets;
-        let guard = Arc::new(guard);
-        env.set_guard(guard.clone());
-        Guard::retry(env, BEHIND, limit, || self.claim_epoch(&guard)).await?;
-        self.fence_claimed(&client, epoch).await?;
-        let (found, staged) = Guard::retry(env, BEHIND, limit, || self.adopt_last_commit(&guard)).await?;
+        let claim = self.context.new_claim(&client, epoch);
+        session.set_claim(claim.clone());
+        session.retry_claims(limit, || self.claim_epoch(&claim)).await?;
+        let is_owner = async {
+            let lists = session.retry_claims(limit, || claim.records.list()).await?;
+            self.check_not_superseded(&claim, &lists).await.map(|()| true)
+        };
+        fence_sink(self.context, &client, epoch, boxed(is_owner)).await?;
+        let (found, staged) = session.retry_claims(limit, || self.adopt_last_commit(&claim)).await?;
 
+        let last = found.last_txn();
         match condition {
-            Condition::Owning(_) if found.last_txn() < tenure.last_commit(&client) => return Err(restored(&client)),
-            Condition::Unchanged { last, .. } if last != found.last_txn() => {
+            Condition::Owning(_) if last < self.heads.last_commit(&client) => return Err(restored(&client)),
+            Condition::Unchanged { last: previewed, .. } if previewed != last => {
                 return Err(RuntimeError::Contended { client });
             }
-            _ => found.last_txn().into_iter().for_each(|txn| tenure.note_commit(&client, txn)),
+            _ => {}
         }
-        self.settings.opener.iter().for_each(|opener| opener.note_open(found.last.is_some()));
-        let log = MemoryStore::new().open(&client).await?;
-        Ok(Raised {
+        if let Some(last) = last {
+            self.heads.note_commit(&client, last);
+        }
+        if let Some(opener) = opener {
+            opener.note_open(last.is_some());
+        }
+        let pending = MemoryStore::new().open(&client).await?;
+        Ok(Opened {
             unfinished: found.unfinished(&client)?,
-            owned: Owned { client, slot: Slot::new(0), epoch, log },
-            newest: found.last_txn(),
-            floors: staged.iter().copied().chain(found.last_txn()).collect(),
-            abandoned: staged.into_iter().filter(|txn| Some(*txn) != found.last_txn()).collect(),
+            owner: Owner { client, slot: Slot::new(0), epoch, pending },
+            newest: last,
+            floors: staged.iter().copied().chain(last).collect(),
+            abandoned: staged.into_iter().filter(|txn| Some(*txn) != last).collect(),
             last_committed: found.last,
         })
     }
 
     /// Fails, before anything is written, if the records are not this job's to adopt. A command has checked that itself.
-    async fn check_origin(&self, reader: &Guard) -> Result<(), RuntimeError> {
+    async fn check_origin(&self, reader: &WriterClaim) -> Result<(), RuntimeError> {
         if self.settings.action.is_some() || self.settings.repair.is_some() || self.settings.accept_unknown_data {
             return Ok(());
         }
-        let found = reader.recorded(&self.env, Outcomes::Observe).await?;
-        let reason = match other_job(&found, &self.sink().capabilities().targets) {
+        let found = HeadLog::new(self.session, reader).read(Outcomes::Observe).await?;
+        let reason = match other_job(&found, &self.session.targets) {
             None if self.has_coordinated_writer(reader, &found).await? => format!(
                 "a job with a state directory or a coordinator has written to {}. To move its state there, keep its \
                  state_dir or coordinator call beside state_in_destination for one run. If that state is lost, use \
                  `seek --to destination`. If that is another job, give this one another name",
-                self.place()
+                self.context.place()
             ),
-            None if self.may_have_lost_state(reader, &found).await? => lacks_state(&self.place()),
+            None if self.may_have_lost_state(reader, &found).await? => lacks_state(&self.context.place()),
             None => return Ok(()),
             Some(reason) => reason,
         };
-        Err(RuntimeError::CannotContinue { client: reader.client.clone(), reason })
+        Err(RuntimeError::CannotContinue { client: reader.client().clone(), reason })
     }
 
-    async fn may_have_lost_state(&self, reader: &Guard, found: &Recorded) -> Result<bool, RuntimeError> {
+    async fn may_have_lost_state(&self, reader: &WriterClaim, found: &Recorded) -> Result<bool, RuntimeError> {
         let has_state = |lists: &[Records]| heads_in(lists).epoch().is_some();
         if has_state(&found.lists) || self.settings.first_start || self.settings.imported.is_some() {
             return Ok(false);
         }
-        let services = self.sink().capabilities().services;
+        let services = self.context.sink.capabilities().services;
         // Another copy may have started meanwhile.
-        Ok(services.has_output().await.map_err(of_claims)? && !has_state(&reader.list().await?))
+        Ok(services.has_output().await.map_err(store_error)? && !has_state(&reader.records.list().await?))
     }
 
     /// Such a writer's position may have moved without a record, and its staged data may be decided.
-    async fn has_coordinated_writer(&self, reader: &Guard, found: &Recorded) -> Result<bool, RuntimeError> {
+    async fn has_coordinated_writer(&self, reader: &WriterClaim, found: &Recorded) -> Result<bool, RuntimeError> {
         let accepted = Lineage::after_last(found.last.as_ref())?.accepted.max(self.settings.accepted_through);
         let known = found.last_txn().max(accepted);
         for key in found.lists.iter().flat_map(|records| &records.0) {
             let is_coordinated = match *key {
                 Key::Commit(txn) if Some(txn) > known => {
-                    reader.get::<CommitValue>(*key).await?.is_some_and(|value| value.store != NO_STORE)
+                    reader.records.commit(txn).await?.is_some_and(|value| value.store != NO_STORE)
                 }
                 Key::Claim(claim) if claim.store != NO_STORE => {
-                    let process = reader.get::<ClaimValue>(*key).await?.and_then(|value| value.process);
+                    let process = reader.records.get::<ClaimValue>(*key).await?.and_then(|value| value.process);
                     process.is_none_or(|process| process.liveness(claim.token) != Liveness::Ended)
-                        && !reader.staged(&self.env).await?.is_empty()
+                        && !reader.records.staged(self.session).await?.is_empty()
                 }
                 _ => false,
             };
@@ -158,21 +179,22 @@ impl Opening {
         Ok(false)
     }
 
-    async fn win_epoch(&self, reader: &Guard, tenure: &Tenure, condition: Condition) -> Result<Epoch, RuntimeError> {
-        let client = reader.client.clone();
+    /// Writes a request for the next epoch, and wins it if the listing that follows has no competitor.
+    async fn win_epoch(&self, reader: &WriterClaim, condition: Condition) -> Result<Epoch, RuntimeError> {
+        let client = reader.client().clone();
         let floor = self.settings.imported.as_ref().map(|imported| imported.epoch);
         for _ in 0..MAX_REQUESTS {
-            let lists = reader.list().await?;
-            let request = match heads_in(&lists).request(tenure.token, condition, floor) {
+            let lists = reader.records.list().await?;
+            let request = match heads_in(&lists).request(self.heads.token, condition, floor) {
                 Ok(request) => request,
                 Err(Obstacle::Restored) => return Err(restored(&client)),
                 Err(Obstacle::Successor) if matches!(condition, Condition::Owning(_)) => {
-                    return Err(reader.fenced(&self.env, &lists).await);
+                    return Err(rivals::fenced(self.session, reader, &lists).await);
                 }
                 Err(Obstacle::Successor) => break,
             };
-            reader.put(Key::Head(request), &[]).await?;
-            if heads_in(&reader.list().await?).grant(request) {
+            reader.records.put(Key::Head(request), &[]).await?;
+            if heads_in(&reader.records.list().await?).grant(request) {
                 return Ok(Epoch::new(request.epoch));
             }
             sleep(jittered(REQUEST_PAUSE)).await;
@@ -181,27 +203,33 @@ impl Opening {
     }
 
     /// A later owner requests its epoch first, so it either shows in this listing or removes this claim.
-    async fn claim_epoch(&self, guard: &Guard) -> Result<(), RuntimeError> {
-        let lists = guard.evict_others(&self.env).await?;
-        if guard.is_superseded(&lists) { Err(guard.fenced(&self.env, &lists).await) } else { Ok(()) }
+    async fn claim_epoch(&self, claim: &WriterClaim) -> Result<(), RuntimeError> {
+        let lists = claim.evict_others(self.session).await?;
+        self.check_not_superseded(claim, &lists).await
+    }
+
+    async fn check_not_superseded(&self, claim: &WriterClaim, lists: &[Records]) -> Result<(), RuntimeError> {
+        if claim.is_superseded(lists) { Err(rivals::fenced(self.session, claim, lists).await) } else { Ok(()) }
     }
 
     /// Also returns the staged transactions. They were listed before the new head was decided, so no later owner has
     /// staged them, and only the last commit among them can ever be published.
-    async fn adopt_last_commit(&self, guard: &Guard) -> Result<(Recorded, Vec<TxnId>), RuntimeError> {
-        let staged = guard.staged(&self.env).await?;
-        let mut found = match guard.recorded(&self.env, Outcomes::Settle(self.limit)).await {
+    async fn adopt_last_commit(&self, claim: &WriterClaim) -> Result<(Recorded, Vec<TxnId>), RuntimeError> {
+        let staged = claim.records.staged(self.session).await?;
+        let mut found = match HeadLog::new(self.session, claim).read(Outcomes::Settle(self.limit)).await {
             // The operator has confirmed a repair from what the destination has now.
             Err(error @ RuntimeError::Sink { .. }) if !error.is_temporary() && self.settings.repair.is_some() => {
-                guard.recorded(&self.env, Outcomes::Observe).await?.without_undecided()
+                HeadLog::new(self.session, claim).read(Outcomes::Observe).await?.without_undecided()
             }
             found => found?,
         };
         if let Some(imported) = self.settings.imported.as_ref().filter(|one| Some(one.last.txn_id) > found.last_txn()) {
             found.last = Some(imported.last.clone());
         }
-        guard.set_next_checkpoint(Progress::resumed(found.last.as_ref())?.checkpoint().as_u64());
-        guard.write_head(&self.env, found.last.as_ref().and_then(HeadCommit::of)).await?;
+        claim.ledger().next_checkpoint = Progress::resumed(found.last.as_ref())?.checkpoint().as_u64();
+        HeadLog::new(self.session, claim)
+            .write_head(self.heads.token, found.last.as_ref().and_then(HeadCommit::of))
+            .await?;
         Ok((found, staged))
     }
 }

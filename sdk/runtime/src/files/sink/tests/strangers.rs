@@ -88,7 +88,7 @@ async fn a_directory_that_may_not_be_written_is_told_before_anything_is_staged()
         let program = room.dir.path().join("program");
         fs::copy(std::env::current_exe().unwrap(), &program).unwrap();
         let mut child = std::process::Command::new(&program);
-        child.args(["connectors::file::sink::tests::strangers::child_of_another_user", "--exact", "--ignored"]);
+        child.args(["files::sink::tests::strangers::child_of_another_user", "--exact", "--ignored"]);
         if let Some(user) = user {
             user.run(&mut child);
         }

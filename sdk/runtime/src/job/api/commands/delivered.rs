@@ -8,7 +8,7 @@ use siphasher::sip128::SipHasher13;
 
 use crate::{
     boxed::boxed,
-    commit::{BEHIND, DynSinkBuilder, Inspector, Notes, RuntimeError, client_item},
+    commit::{DynSinkBuilder, Inspector, Loss, Notes, RuntimeError, client_item},
     connector::{
         author::Version,
         position::{Checkpoint, RecentRejections},
@@ -88,17 +88,15 @@ pub(in crate::job::api) fn redrive_client(job: &ClientName) -> Option<ClientName
 /// Fails if the destination has lost redriven rows, which are not among the job's own commits.
 pub(in crate::job::api) async fn check_redriven(builder: DynSinkBuilder, client: ClientName) -> Result<(), JobError> {
     // A restore of the destination also restores the state in it.
-    if builder.settings.tenure.is_some() {
-        return Ok(());
-    }
-    match boxed(client_item(&builder.coordinator, &client)).await {
+    let Some(coordinator) = builder.authority.coordinator() else { return Ok(()) };
+    match boxed(client_item(coordinator, &client)).await {
         // A token that cannot see the client has not used it.
         Ok(None) | Err(ApiError::Refused(_)) => return Ok(()),
         found => drop(found.map_err(RuntimeError::from)?),
     }
-    match boxed(Inspector::new(&builder, false)).await?.inspect(&client).await?.problem {
+    match boxed(Inspector::new(&builder)).await?.inspect(&client).await?.problem {
         // The job has just found its own records there, so the destination can say which letters it has.
-        Some(RuntimeError::Sink { error, .. }) => Err(RuntimeError::Sink { call: BEHIND, error }.into()),
+        Some(RuntimeError::Sink { error, .. }) => Err(Loss::DestinationBehind.error(error).into()),
         _ => Ok(()),
     }
 }

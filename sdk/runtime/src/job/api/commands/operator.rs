@@ -13,7 +13,6 @@ use crate::{
     boxed::boxed,
     commit::{
         Action, DynSinkBuilder, Inspection, Inspector, LACKS_CLAIMS, Liveness, Repair, RuntimeError, lacks_state,
-        remembers_other_store,
     },
     connector::{
         erased::{DynSink, DynSource, Position, PositionDecoder},
@@ -134,7 +133,7 @@ impl Operator {
     }
 
     async fn change(&mut self, command: &Command, mut parts: Vec<Part>) -> Result<(), JobError> {
-        let inspector = boxed(Inspector::new(&self.splits.sink_builder(None), self.splits.context.is_embedded)).await?;
+        let inspector = boxed(Inspector::for_command(&self.splits.sink_builder(None))).await?;
         for part in &mut parts {
             part.found = inspector.inspect(&part.client).await?;
             let is_move = *command == Command::Accept && self.request.options.is_forced;
@@ -146,8 +145,8 @@ impl Operator {
             }
             self.refuse_running(&part.client, &part.found)?;
             self.settle(&inspector, part).await?;
-            part.found.has_other_store |=
-                remembers_other_store(&self.splits.sink_builder(part.split.as_ref()), &part.client).await?;
+            let builder = self.splits.sink_builder(part.split.as_ref());
+            part.found.has_other_store |= builder.authority.was_replaced(&builder, &part.client).await?;
             if let Some(source) = &mut part.source {
                 source.restore_sample(part.found.lineage.notes.sample.as_ref());
             }
@@ -168,7 +167,7 @@ impl Operator {
     /// Only a command that says where to continue may give state to a job that has output without it.
     async fn check_state(&mut self, part: &mut Part, command: &Command) -> Result<(), JobError> {
         let settings = &self.splits.context.options.settings;
-        if settings.tenure.is_none() || settings.first_start || part.found.item.is_some() || part.source.is_none() {
+        if self.splits.has_coordinator() || settings.first_start || part.found.item.is_some() || part.source.is_none() {
             return Ok(());
         }
         let capabilities = self.splits.sinks.capabilities();
@@ -269,19 +268,19 @@ impl Operator {
     async fn status(&mut self, mut parts: Vec<Part>) -> Result<(), JobError> {
         let mut builder = self.splits.sink_builder(None);
         builder.settings.open_deadline = STATUS_TIMEOUT;
-        let mut inspector = boxed(Inspector::new(&builder, false)).await;
+        let mut inspector = boxed(Inspector::new(&builder)).await;
         for part in &mut parts {
             let inspected = match &inspector {
                 Ok(inspector) => inspector.inspect(&part.client).await,
                 Err(error) => Err(error.clone()),
             };
-            part.found = match inspected {
-                Err(error @ RuntimeError::Sink { .. }) if builder.settings.tenure.is_none() => {
+            part.found = match (inspected, builder.authority.coordinator()) {
+                (Err(error @ RuntimeError::Sink { .. }), Some(coordinator)) => {
                     inspector = Err(error);
-                    let coordinator = builder.coordinator.until(tokio::time::Instant::now() + STATUS_TIMEOUT);
+                    let coordinator = coordinator.until(tokio::time::Instant::now() + STATUS_TIMEOUT);
                     boxed(Inspection::of(&coordinator, &part.client)).await?
                 }
-                inspected => inspected?,
+                (inspected, _) => inspected?,
             };
         }
         if parts.iter().any(|part| part.found.lacks_claims) {

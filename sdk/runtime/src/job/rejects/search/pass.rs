@@ -4,7 +4,7 @@ use std::{collections::VecDeque, ops::Range};
 
 use super::{Failure, Interrupt, Search, stride::Stride};
 use crate::{
-    commit::RuntimeError,
+    commit::{RuntimeError, WriterCall},
     error::ErrorScope,
     job::{
         JobError,
@@ -172,7 +172,7 @@ impl<C: Checkpoints> Search<'_, '_, C> {
                 self.written = self.written + written;
                 let of_input = |(index, error)| {
                     let input = chunk.get(ends.partition_point(|end| *end <= index))?;
-                    Some((*input, RuntimeError::Sink { call: "sink.write", error }))
+                    Some((*input, WriterCall::Write.error(error)))
                 };
                 Ok(Tried::Staged(sifted.into_iter().filter_map(of_input).collect()))
             }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::Search;
 use crate::{
-    commit::RuntimeError,
+    commit::{RuntimeError, WriterCall},
     connector::erased::{Batch, Portion},
     error::{Cause, SinkError},
     job::{
@@ -27,7 +27,7 @@ impl<C: Checkpoints> Search<'_, '_, C> {
                 Some(error) => self.call_handler(input, error).await?,
                 None if self.rejects.traits.step.is_stateful => {
                     let why = "try_write consumed a batch that it rejected; it must leave the records unchanged";
-                    return Err(RuntimeError::Sink { call: "sink.write", error: SinkError::unusable(why) }.into());
+                    return Err(WriterCall::Write.error(SinkError::unusable(why)).into());
                 }
                 None => _ = self.replay(input..end).await?,
             }
@@ -113,6 +113,10 @@ impl<C: Checkpoints> Search<'_, '_, C> {
             "{cause}; the job cannot recover because the source cannot repeat the checkpoint's records ({why}). Fix the \
              cause, or filter such records in the transform, and restart the job"
         );
-        RuntimeError::Sink { call, error: SinkError::rejected(text).with_scope(error.scope()) }.into()
+        let reworded = SinkError::rejected(text).with_scope(error.scope());
+        match error.attached::<WriterCall>() {
+            Some(call) => call.error(reworded).into(),
+            None => RuntimeError::Sink { call, error: reworded }.into(),
+        }
     }
 }

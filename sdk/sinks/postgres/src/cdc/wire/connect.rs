@@ -18,7 +18,7 @@ use tokio::{
 use tokio_postgres::config::{Host, SslMode, SslNegotiation};
 use tokio_rustls::TlsConnector;
 
-use super::{Connection, Socket, disconnected, tcp::BatchingStream};
+use super::{Connection, Socket, disconnected, is_login_refused, tcp::BatchingStream};
 use crate::{
     Database,
     cdc::SESSION_SETTINGS,
@@ -62,7 +62,7 @@ impl Connection {
             if error.to_string().contains("unsupported startup parameter") {
                 return Cause::new(format!("{error}; the URL leads to a pooler, use the database's direct URL"));
             }
-            if database.may_be_rotating() && error.to_string().contains("authentication failed") {
+            if database.may_be_rotating() && is_login_refused(&error) {
                 return Cause::temporary(error.to_string());
             }
             error

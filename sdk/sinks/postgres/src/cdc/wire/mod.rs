@@ -69,6 +69,14 @@ pub(super) fn has_state(error: &Cause, state: &SqlState) -> bool {
     error.as_error().downcast_ref::<ServerError>().is_some_and(|error| error.state == *state)
 }
 
+/// PostgreSQL's own messages may be translated. Poolers, PAM and LDAP have no SQLSTATE that means only this.
+fn is_login_refused(error: &Cause) -> bool {
+    error
+        .as_error()
+        .downcast_ref::<ServerError>()
+        .is_some_and(|error| error.state == SqlState::INVALID_PASSWORD || error.text.contains("authentication failed"))
+}
+
 pub(super) fn malformed(detail: impl Display) -> Cause {
     Cause::new(format!("unexpected message on the replication connection: {detail}; connect directly to PostgreSQL"))
 }
@@ -257,5 +265,19 @@ impl Connection {
                 _ => {}
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_password_is_recognized_in_any_language() {
+        let is_refused =
+            |code, text| is_login_refused(&server_error(format!("SFATAL\0C{code}\0M{text}\0\0").as_bytes()));
+        assert!(is_refused("28P01", "Passwort-Authentifizierung für Benutzer »app« fehlgeschlagen"));
+        assert!(is_refused("28000", "PAM authentication failed for user \"app\""));
+        assert!(!is_refused("28000", "no pg_hba.conf entry for host"));
     }
 }

@@ -1,0 +1,164 @@
+//! Finds another writer's transactions in the destination, and names that writer in errors.
+
+use ratified_protocol::{Epoch, Escaped, Payload, TxnId};
+use tokio::time::timeout;
+
+use super::{
+    claim::{GRACE, WriterClaim},
+    direct::announced,
+    records::{ClaimValue, Key, Records},
+};
+use crate::{
+    client::retry::Limit,
+    commit::{error::RuntimeError, session::Session},
+    error::{ErrorScope, SinkError},
+};
+
+const MAX_LISTINGS: usize = 3;
+
+/// The transactions of another writer.
+#[derive(Debug, Default)]
+pub(crate) struct Foreign {
+    pub(crate) published: Vec<TxnId>,
+    pub(crate) staged: Vec<TxnId>,
+}
+
+impl Foreign {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.published.is_empty() && self.staged.is_empty()
+    }
+}
+
+type Findings = (Foreign, Vec<Records>);
+
+/// Like [`look`], but also finds another job whose last commit is older than this job's. That happens if this job has
+/// written somewhere else so far.
+pub(crate) async fn survey(session: &Session, claim: &WriterClaim, limit: Limit) -> Result<Findings, RuntimeError> {
+    let (mut foreign, lists) = look(session, claim, limit).await?;
+    for newest in lists.iter().filter_map(|records| records.txns().max()) {
+        let is_accounted = {
+            let ledger = claim.ledger();
+            let is_last = ledger.published_txn().max(ledger.inherited) == Some(newest);
+            is_last || ledger.decided.contains_key(&newest) || ledger.accepted >= Some(newest)
+        };
+        if !is_accounted
+            && !foreign.published.contains(&newest)
+            && !foreign.staged.contains(&newest)
+            && claim.records.commit(newest).await?.is_some_and(|value| value.store != claim.id.store)
+        {
+            foreign.published.push(newest);
+        }
+    }
+    Ok((foreign, lists))
+}
+
+/// Finds another writer's transactions without writing, and returns them with the last listing.
+///
+/// A replaced owner may be withdrawing a record, so a finding counts only if a second listing is the same. The records of
+/// a busy writer keep changing, so the last attempt counts in any case.
+pub(crate) async fn look(session: &Session, claim: &WriterClaim, limit: Limit) -> Result<Findings, RuntimeError> {
+    for _ in 1..MAX_LISTINGS {
+        let (foreign, lists) = look_once(session, claim, limit).await?;
+        if foreign.published.is_empty() || claim.records.list().await? == lists {
+            return Ok((foreign, lists));
+        }
+    }
+    look_once(session, claim, limit).await
+}
+
+/// Lists the staged transactions and then the records. In this order, one that is published meanwhile is seen.
+async fn look_once(session: &Session, claim: &WriterClaim, limit: Limit) -> Result<Findings, RuntimeError> {
+    let records = &claim.records;
+    let is_own = |txn| session.authority.has_begun(limit, records, txn);
+    let mut foreign = Foreign::default();
+    let staged = if records.is_empty() { Vec::new() } else { records.staged(session).await? };
+    let lists = records.list().await?;
+    for txn in staged {
+        if claim.ledger().is_beyond(txn) && !is_own(txn).await? {
+            foreign.staged.push(txn);
+        }
+    }
+    let unknown = claim.ledger().foreign_commits(&lists);
+    for txn in unknown {
+        let Some(payload) = announced(records, txn, &lists).await? else {
+            foreign.published.push(txn);
+            continue;
+        };
+        let is_harmless = is_own(txn).await? && adopt(claim, txn, payload, &lists);
+        if !is_harmless && !foreign.staged.contains(&txn) {
+            foreign.staged.push(txn);
+        }
+    }
+    Ok((foreign, lists))
+}
+
+/// Accounts for the record of a direct commit that an earlier owner began. Returns `false` if its writer may still
+/// commit: a copy of the state directory knows the same transaction, and may have taken the claim.
+fn adopt(claim: &WriterClaim, txn: TxnId, payload: Payload, lists: &[Records]) -> bool {
+    let mut ledger = claim.ledger();
+    if !ledger.is_settled {
+        ledger.undecided.insert(txn, payload);
+    } else if claim.is_listed(lists) {
+        ledger.late.insert(txn);
+    } else {
+        return false;
+    }
+    true
+}
+
+/// The owner text of the process that holds another claim, or else of the last one that published.
+async fn other_writer(claim: &WriterClaim, lists: &[Records]) -> Option<String> {
+    let other = lists.iter().flat_map(Records::claims).filter(|other| *other != claim.id).max();
+    if let Some(other) = other
+        && let Ok(Some(ClaimValue { owner, .. })) = claim.records.get(Key::Claim(other)).await
+    {
+        return Some(owner);
+    }
+    let newest = lists.iter().flat_map(Records::txns).max()?;
+    claim.records.commit(newest).await.ok()?.map(|value| value.owner)
+}
+
+/// The error of a writer that another has replaced.
+pub(crate) async fn fenced(session: &Session, claim: &WriterClaim, lists: &[Records]) -> RuntimeError {
+    let rival_epoch = claim.rival(lists).map(|rival| Epoch::new(rival.epoch));
+    RuntimeError::Fenced {
+        client: claim.client().clone(),
+        this: session.owner.to_string(),
+        current_epoch: session.authority.later_epoch(lists, claim.epoch).or(rival_epoch),
+        owner: other_writer(claim, lists).await,
+    }
+}
+
+/// The error of a newcomer that has found another writer's data.
+pub(crate) async fn ahead(session: &Session, claim: &WriterClaim, place: String, foreign: Foreign) -> RuntimeError {
+    let lists = claim.records.list().await.unwrap_or_default();
+    let place = match other_writer(claim, &lists).await {
+        Some(other) => format!("{place}, written by {}", Escaped(&other)),
+        None => place,
+    };
+    RuntimeError::SinkAhead {
+        client: claim.client().clone(),
+        place,
+        this: session.owner.to_string(),
+        visible: foreign.published,
+        staged: foreign.staged,
+    }
+}
+
+/// The error that names another copy of the job, if one is writing to the destination.
+pub(crate) async fn displacement(session: &Session, claim: &WriterClaim) -> Option<RuntimeError> {
+    let lists = timeout(GRACE, claim.records.list()).await.ok()?.ok()?;
+    let is_displaced = claim.rival(&lists).is_some()
+        || claim.is_superseded(&lists)
+        || !claim.ledger().foreign_commits(&lists).is_empty();
+    if is_displaced { Some(fenced(session, claim, &lists).await) } else { None }
+}
+
+/// A copy with another coordinator fences this owner in the sink too, whose error cannot name that copy.
+pub(crate) async fn unless_displaced(session: &Session, claim: &WriterClaim, error: RuntimeError) -> RuntimeError {
+    let blames_rows = matches!(error.staging_scope(), Some(ErrorScope::Record | ErrorScope::Capacity));
+    if blames_rows || !matches!(error, RuntimeError::Sink { error: SinkError::Rejected(_), .. }) {
+        return error;
+    }
+    displacement(session, claim).await.unwrap_or(error)
+}

@@ -1,0 +1,92 @@
+//! What all steps of one `open` share.
+
+use std::sync::Arc;
+
+use ratified_protocol::{ClientName, Epoch, Incarnation, TxnId};
+use uuid::Uuid;
+
+use crate::{
+    client::{pending::PendingStore, retry::Limit},
+    commit::{
+        claims::{Foreign, WriterClaim, rivals},
+        error::RuntimeError,
+        repair::Repair,
+        session::Session,
+        settings::{DynSinkBuilder, Settings},
+    },
+    connector::{TxnContext, erased::DynSink},
+    error::SinkError,
+};
+
+pub(crate) struct OpenContext {
+    pub(crate) session: Arc<Session>,
+    pub(crate) settings: Settings,
+    pub(crate) sink: Arc<dyn DynSink>,
+    pub(crate) pending: Arc<dyn PendingStore>,
+    /// The deadline of the whole `open`.
+    pub(crate) limit: Limit,
+    /// Lets the coordinator recognize a repeated `open` request.
+    pub(crate) incarnation: Incarnation,
+}
+
+impl OpenContext {
+    pub(crate) async fn connect(builder: DynSinkBuilder) -> Result<Self, RuntimeError> {
+        let limit = builder.settings.open_limit();
+        let session = Arc::new(Session::connect(&builder, limit).await?);
+        let DynSinkBuilder { sink, pending, settings, .. } = builder;
+        let incarnation = match &settings.opener {
+            Some(opener) => opener.next_incarnation(),
+            None => Incarnation::new(Uuid::new_v4()),
+        };
+        Ok(Self { session, settings, sink, pending, limit, incarnation })
+    }
+
+    pub(crate) fn new_claim(&self, client: &ClientName, epoch: Epoch) -> Arc<WriterClaim> {
+        let mut claim = WriterClaim::new(&self.session, client, epoch);
+        claim.is_command = self.settings.action.is_some();
+        Arc::new(claim)
+    }
+
+    /// The sink's location, for messages.
+    pub(crate) fn place(&self) -> String {
+        let places: Vec<_> = self.sink.capabilities().places.iter().map(ToString::to_string).collect();
+        if places.is_empty() { "an unknown location".to_owned() } else { places.join(", ") }
+    }
+
+    pub(crate) fn repair(&self) -> Option<&Repair> {
+        self.settings.repair.as_ref()
+    }
+
+    /// Whether a repair continues from this transaction or a later one.
+    pub(crate) fn is_adopted(&self, txn: TxnId) -> bool {
+        self.repair().is_some_and(|repair| repair.keeps(txn))
+    }
+
+    /// Removes a transaction's staged data. If the sink refuses, the data stays and the job continues.
+    pub(crate) async fn try_remove_staged(&self, txn: &TxnContext) -> Result<(), RuntimeError> {
+        let is_published = self.repair().is_some_and(|repair| repair.previewed_output >= Some(txn.txn_id));
+        match self.session.remove_staged(self.limit, txn, None).await {
+            // The sink's remedy would be to delete output that the operator has chosen to keep.
+            Err(RuntimeError::Sink { error: SinkError::Rejected(_), .. }) if is_published => Ok(()),
+            Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
+                tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %why, "cannot remove a transaction; it may be published in part");
+                Ok(())
+            }
+            removed => removed,
+        }
+    }
+
+    /// The error for data in the sink that the authority does not know. It names the other writer if it can.
+    pub(crate) async fn unknown_data(&self, claim: &WriterClaim, foreign: Foreign) -> RuntimeError {
+        // A process that has committed since this one was the writer has taken over, with its own coordinator.
+        let was_writer = self.settings.opener.as_ref().is_some_and(|opener| opener.has_claimed());
+        if was_writer && !foreign.published.is_empty() {
+            let lists = claim.records.list().await.unwrap_or_default();
+            let fenced = rivals::fenced(&self.session, claim, &lists).await;
+            if matches!(&fenced, RuntimeError::Fenced { this, owner: Some(other), .. } if this != other) {
+                return fenced;
+            }
+        }
+        rivals::ahead(&self.session, claim, self.place(), foreign).await
+    }
+}

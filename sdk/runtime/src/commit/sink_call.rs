@@ -1,0 +1,79 @@
+//! Repeats a call of a sink after temporary errors.
+
+use futures_util::future::BoxFuture;
+
+use super::error::RuntimeError;
+use crate::{
+    boxed::boxed,
+    client::retry::{Attempt, Ended, Limit, RetryDelays, until_settled},
+    error::{Cause, Certainty, SinkError},
+};
+
+/// Repeats a call of a sink until it settles or the limit is reached.
+pub(crate) async fn sink_call<T: Send, F, Fut>(
+    call: &'static str,
+    delays: RetryDelays,
+    limit: Limit,
+    f: F,
+) -> Result<T, RuntimeError>
+where
+    F: Fn() -> Fut + Send + Sync,
+    Fut: Future<Output = Result<T, SinkError>> + Send,
+{
+    let settled = until_sink_settles(call, delays, limit, f).await;
+    settled.map_err(|error| RuntimeError::Sink { call, error })
+}
+
+/// As [`sink_call`], for callers with errors of their own.
+pub(crate) async fn until_sink_settles<T: Send, F, Fut>(
+    call: &'static str,
+    delays: RetryDelays,
+    limit: Limit,
+    f: F,
+) -> Result<T, SinkError>
+where
+    F: Fn() -> Fut + Send + Sync,
+    Fut: Future<Output = Result<T, SinkError>> + Send,
+{
+    boxed(repeat(call, delays, limit, &|| boxed(f()))).await
+}
+
+/// Takes a trait object, so that the loop is not compiled again for each call site.
+async fn repeat<'a, T>(
+    call: &'static str,
+    delays: RetryDelays,
+    limit: Limit,
+    f: &(dyn Fn() -> BoxFuture<'a, Result<T, SinkError>> + Sync),
+) -> Result<T, SinkError> {
+    let attempt = || async move {
+        match limited_call(limit, f()).await {
+            Err(SinkError::Retry { after, cause, .. }) => Attempt::Again { after, cause },
+            Err(error @ SinkError::Rejected(_)) => Attempt::Settled(Err(error)),
+            Ok(value) => Attempt::Settled(Ok(value)),
+        }
+    };
+    until_settled(call, delays, limit, attempt).await.map_err(Ended::into_sink_error)
+}
+
+async fn limited_call<T>(limit: Limit, call: impl Future<Output = Result<T, SinkError>>) -> Result<T, SinkError> {
+    match limit {
+        Limit::Never => call.await,
+        Limit::Until(end) => match tokio::time::timeout_at(end, call).await {
+            Ok(result) => result,
+            Err(_) => Err(SinkError::indeterminate("timed out")),
+        },
+    }
+}
+
+impl Ended<SinkError> {
+    pub(crate) fn into_sink_error(self) -> SinkError {
+        match self {
+            Self::Failed(error) => error,
+            Self::GaveUp { attempts, cause } => SinkError::Retry {
+                after: None,
+                certainty: Certainty::Indeterminate,
+                cause: Cause::new(format!("failed after {attempts} attempts: {cause}")),
+            },
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Checks that the crate's modules depend one way.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// A module may use only those before it.
+#[rustfmt::skip]
+const ORDER: &[&str] = &[
+    // Leaves.
+    "beginning", "boxed", "ids", "store_identity", "warnings", "error", "disk", "value",
+    // The coordinator's HTTP client, retries and pending ids.
+    "client",
+    // The traits of sources and sinks, and the helpers and adapters that implement them.
+    "connector",
+    // The commit protocol.
+    "commit",
+    // `JobSink`, `EngineSink`, and the other ways into a transaction.
+    "sink", "participant", "half",
+    "testkit",
+    // The driver, its steps and its commands.
+    "job",
+    // The built-in connectors.
+    "files", "topic",
+    // Public names and paths of earlier releases.
+    "deprecated", "runtime",
+];
+
+/// A macro, which Rust exports at the crate's root.
+const ROOT_MACRO: &str = "deprecated_flags";
+
+fn sources(path: &Path) -> Vec<PathBuf> {
+    match path.file_stem().and_then(|name| name.to_str()) {
+        Some("tests" | "lib" | "module_order") => Vec::new(),
+        _ if path.is_dir() => fs::read_dir(path).unwrap().flat_map(|entry| sources(&entry.unwrap().path())).collect(),
+        _ => vec![path.to_owned()],
+    }
+}
+
+/// A file without its comments and tests, and without public paths: those in macros, and that of the file sources.
+fn code(path: &Path) -> String {
+    let text = fs::read_to_string(path).unwrap();
+    let lines = text.split("\nmod tests {").next().unwrap().lines().map(str::trim);
+    let is_code = |line: &&str| !["//", "pub use crate::files::"].iter().any(|start| line.starts_with(start));
+    Vec::from_iter(lines.filter(is_code)).join(" ").replace("$crate::", "")
+}
+
+fn first_word(text: &str) -> &str {
+    text.trim_start().split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap()
+}
+
+/// The first segment of each path after `root`, as in `crate::a::x` and `crate::{a::{x, y}, b}`.
+fn used_modules<'a>(code: &'a str, root: &str) -> Vec<&'a str> {
+    let mut modules = Vec::new();
+    for path in code.split(root).skip(1) {
+        modules.push(first_word(path));
+        let mut depth = 0;
+        for (at, c) in path.char_indices() {
+            depth += i32::from(c == '{') - i32::from(c == '}');
+            match (depth, c) {
+                (0, _) => break,
+                (1, '{' | ',') => modules.push(first_word(&path[at + 1..])),
+                _ => {}
+            }
+        }
+    }
+    modules.retain(|module| !module.is_empty() && *module != ROOT_MACRO);
+    modules
+}
+
+#[test]
+fn each_module_uses_only_earlier_ones() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let rank = |module: &str| ORDER.iter().position(|listed| *listed == module);
+    let file_connectors = Vec::from_iter(sources(&root.join("files")).iter().map(|path| code(path))).join(" ");
+    let file_types = Vec::from_iter(file_connectors.split("pub struct ").skip(1).map(first_word));
+    let mut wrong = Vec::new();
+    for path in sources(&root) {
+        let relative = path.strip_prefix(&root).unwrap().to_str().unwrap();
+        let own = rank(first_word(relative)).unwrap_or_else(|| panic!("add the module of {relative} to ORDER"));
+        let code = code(&path);
+        let mut used = used_modules(&code, "crate::");
+        let depth = relative.trim_end_matches("/mod.rs").split('/').count();
+        used.extend(used_modules(&code, &"super::".repeat(depth)));
+        // They could also be reached through their public path in `job`.
+        if used_modules(&code, "job::").iter().any(|name| file_types.contains(name)) {
+            used.push("files");
+        }
+        // A name that is not listed is a re-export at the root, which would hide its module.
+        used.retain(|module| rank(module).is_none_or(|other| other > own));
+        wrong.extend(used.iter().map(|module| format!("{relative} uses {module}")));
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn paths_are_found_in_groups_and_expressions() {
+    let code = "use crate::{a::{x, y}, b, }; fn f() { crate::c::g(1, z); }";
+    assert_eq!(used_modules(code, "crate::"), ["a", "b", "c"]);
+}
