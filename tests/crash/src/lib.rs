@@ -21,6 +21,7 @@ mod point;
 pub mod process;
 mod sabotage;
 pub mod scenario;
+mod settings;
 
 pub use self::{
     claims::{LISTED, TracedCommitter},
@@ -31,6 +32,7 @@ pub use self::{
     plan::Draw,
     point::KillPoint,
     sabotage::{DrilledCommitter, DrilledSink, DrilledWriter, Hooks, Lost, Sabotage},
+    settings::Settings,
 };
 
 /// A number from the environment, such as `TEST_SEED`, or the default.

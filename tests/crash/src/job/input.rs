@@ -69,7 +69,7 @@ impl JobSpec {
     }
 
     /// The row of a readable input, which may be one that the sink rejects.
-    pub(super) fn row(&self, n: u64, value: f64) -> Row {
+    pub fn row(&self, n: u64, value: f64) -> Row {
         let is_rejected = self.bad_every.is_some_and(|every| n % every == 7) && self.sink_can_reject();
         Row { n, value: if is_rejected { f64::NAN } else { value } }
     }
@@ -178,7 +178,7 @@ impl Source for Numbers {
 }
 
 /// A topic has no schema, so a NaN becomes a message that exceeds the size limit.
-#[cfg(feature = "connectors")]
+#[cfg(feature = "topics")]
 impl From<Row> for ratified::topic::Message {
     fn from(row: Row) -> Self {
         Self::new(if row.value.is_nan() { vec![0; 32 << 20] } else { serde_json::to_vec(&row).unwrap_or_default() })

@@ -23,7 +23,7 @@ use ratified::{
 use self::input::{Counts, Numbers};
 pub use self::{
     input::Row,
-    spec::{Api, COPY, Connector, JobSpec, KafkaMode, LETTERS, OUT, PostgresMode},
+    spec::{Api, COPY, Connector, INPUT, JobSpec, KafkaMode, LETTERS, OUT, PostgresMode, TABLE, Variant},
 };
 use crate::{Control, DrilledSink};
 
@@ -176,7 +176,8 @@ impl Workload {
         }
     }
 
-    async fn run_named<S: RowSink>(&self, out: S, letters: impl RowSink) -> Result<(), BoxError> {
+    /// Runs a `Job::named` that reads the numbers.
+    pub async fn run_named<S: RowSink>(&self, out: S, letters: impl RowSink) -> Result<(), BoxError> {
         let (parser, spec) = (self.spec.clone(), self.spec.clone());
         let source = CustomSource::new(Numbers::of(&spec));
         let inputs = Job::named(&spec.name).source(source).parse(move |n| Ok(parser.parse(*n)?));
@@ -204,7 +205,7 @@ impl Workload {
         let job = job
             .dead_letters_with(self.drilled(LETTERS, letters), |letter| L::Record::from(Row::of_letter(letter)))
             .checkpoint_records(self.spec.per_txn)
-            .checkpoint_interval(CHECKPOINT_INTERVAL)
+            .checkpoint_interval(self.spec.interval.unwrap_or(CHECKPOINT_INTERVAL))
             .batch_records(self.batch_records());
         let job = self.spec.durable_dir().into_iter().fold(job, JobBuilder::durable_dir);
         let job = if self.spec.has_no_disk { job.state_in_destination() } else { job };

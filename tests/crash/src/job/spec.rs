@@ -1,6 +1,9 @@
 //! The description of a job, which the parent passes to the child as JSON.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +15,10 @@ pub const OUT: &str = "out";
 pub const COPY: &str = "copy";
 /// The dead-letter sink.
 pub const LETTERS: &str = "letters";
+/// The topic that a relay reads.
+pub const INPUT: &str = "input";
+/// The member of a relay's sink that writes to PostgreSQL.
+pub const TABLE: &str = "table";
 
 /// The API that drives the sink.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,6 +120,30 @@ pub enum PostgresMode {
     DirectKeyed,
 }
 
+/// A job with another source or sink than usual. It needs the feature `drills`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Variant {
+    /// Reads the connector's topic [`INPUT`], and writes each row to both [`OUT`] and [`TABLE`].
+    Relay {
+        /// The URL of the database with the table and the dead letters.
+        database: String,
+    },
+    /// Captures pgbench's tables into a mirror and a change log.
+    Capture {
+        /// Whether the job stops after some commits, rather than when it has caught up.
+        follows: bool,
+    },
+    /// Appends to a lake table with lost responses, late requests and a racing committer.
+    Lake {
+        /// The location of a Delta table, or the name of an Iceberg table.
+        table: String,
+        /// The settings of the storage or catalog client.
+        properties: Vec<(String, String)>,
+        /// The seed of the faults.
+        seed: u64,
+    },
+}
+
 /// A job. Any field may change between two of its processes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct JobSpec {
@@ -124,6 +155,8 @@ pub struct JobSpec {
     pub connector: Connector,
     /// Whether the output is a `Composite` of the connector and a [`COPY`].
     pub is_composite: bool,
+    /// Replaces the usual source or sink.
+    pub variant: Option<Variant>,
     /// The coordinator's URL.
     pub url: String,
     /// The job's name.
@@ -140,6 +173,8 @@ pub struct JobSpec {
     pub poison: Option<u64>,
     /// The inputs per transaction.
     pub per_txn: u64,
+    /// The time after which a `Job::named` ends a smaller transaction.
+    pub interval: Option<Duration>,
     /// Of each so many inputs, one is unreadable and one is rejected by the sink. At least 8.
     pub bad_every: Option<u64>,
     /// The transaction timeout, if not the default.
@@ -175,6 +210,7 @@ impl JobSpec {
             api,
             connector: Connector::Files,
             is_composite: false,
+            variant: None,
             url,
             name: name.to_owned(),
             pending: dir.join("pending"),
@@ -183,6 +219,7 @@ impl JobSpec {
             oldest: 0,
             poison: None,
             per_txn: 10,
+            interval: None,
             bad_every: None,
             timeout_ms: None,
             accepts_unknown: false,

@@ -27,7 +27,7 @@ use crate::{
     schedules::passes,
 };
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_crash-job");
+pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_crash-job");
 /// The transactions that are added when a job runs out of input. Any job passes each of its points three times in them.
 const ROUND_TXNS: u64 = 6;
 const FENCED: [&str; 2] = ["was opened by a newer owner", "was superseded by attempt"];
@@ -323,9 +323,14 @@ impl<D: Destination> Case<'_, D> {
         Ok(self.last_trace())
     }
 
-    /// Finishes the job and checks it: every row once, every dead letter once, nothing staged or unfinished.
+    /// Finishes the job and checks it.
     pub(crate) fn verify(&mut self) -> Checked {
         self.finish()?;
+        self.check()
+    }
+
+    /// Checks a finished job: every row once, every dead letter once, nothing staged or unfinished.
+    pub(crate) fn check(&mut self) -> Checked {
         self.check_rows(OUT)?;
         if self.job.is_composite {
             self.check_rows(COPY)?;

@@ -32,12 +32,27 @@ impl Topics {
     pub(crate) fn start(mode: KafkaMode) -> Harness<Self> {
         Harness::new(Self { server: Kafka::shared(), mode })
     }
+}
 
-    fn consumer(&self, isolation: &str) -> BaseConsumer {
+/// The committed rows of a partition, once all of its transactions have ended.
+pub(crate) fn read_committed(brokers: &str, topic: &str, partition: i32) -> Vec<Row> {
+    let [committed, all] = ["read_committed", "read_uncommitted"].map(|isolation| -> BaseConsumer {
         let mut config = ClientConfig::new();
-        config.set("bootstrap.servers", self.server.brokers()).set("group.id", "reader");
+        config.set("bootstrap.servers", brokers).set("group.id", "reader");
         config.set("enable.auto.commit", "false").set("enable.partition.eof", "true").set("fetch.wait.max.ms", "5");
         config.set("isolation.level", isolation).create().unwrap()
+    });
+    let end = |consumer: &BaseConsumer| consumer.fetch_watermarks(topic, partition, PATIENCE).ok();
+    wait_for("Kafka transactions to end", || end(&committed).filter(|stable| Some(*stable) == end(&all)));
+    let mut partitions = TopicPartitionList::new();
+    partitions.add_partition_offset(topic, partition, Offset::Beginning).unwrap();
+    committed.assign(&partitions).unwrap();
+    let mut rows = Vec::new();
+    loop {
+        match committed.poll(PATIENCE).unwrap() {
+            Err(KafkaError::PartitionEOF(_)) => return rows,
+            message => rows.extend(parse_rows(message.unwrap().payload().unwrap())),
+        }
     }
 }
 
@@ -108,20 +123,7 @@ impl Destination for Topics {
     }
 
     fn read(&self, job: &JobSpec, part: &str) -> Vec<Row> {
-        let (topic, committed, all) =
-            (job.location(part), self.consumer("read_committed"), self.consumer("read_uncommitted"));
-        let end = |consumer: &BaseConsumer| consumer.fetch_watermarks(&topic, 0, PATIENCE).ok();
-        wait_for("Kafka transactions to end", || end(&committed).filter(|stable| Some(*stable) == end(&all)));
-        let mut partitions = TopicPartitionList::new();
-        partitions.add_partition_offset(&topic, 0, Offset::Beginning).unwrap();
-        committed.assign(&partitions).unwrap();
-        let mut rows = Vec::new();
-        loop {
-            match committed.poll(PATIENCE).unwrap() {
-                Err(KafkaError::PartitionEOF(_)) => return rows,
-                message => rows.extend(parse_rows(message.unwrap().payload().unwrap())),
-            }
-        }
+        read_committed(&self.server.brokers(), &job.location(part), 0)
     }
 }
 

@@ -41,6 +41,17 @@ impl Lake {
     }
 }
 
+/// Parses the output of a table reader. A table has no order, so the rows are sorted.
+pub(crate) fn parse_lines(lines: &[String]) -> Vec<Row> {
+    let row = |line: &String| {
+        let columns: Vec<_> = line.split(',').collect();
+        Row { n: columns[0].parse().unwrap(), value: columns[1].parse().unwrap() }
+    };
+    let mut rows: Vec<_> = lines.iter().map(row).collect();
+    rows.sort_by_key(|row| row.n);
+    rows
+}
+
 impl Destination for Lake {
     fn connector(&self) -> Connector {
         self.catalog.as_ref().map_or(Connector::Delta, |catalog| Connector::Iceberg(catalog.url()))
@@ -53,14 +64,7 @@ impl Destination for Lake {
     fn read(&self, job: &JobSpec, part: &str) -> Vec<Row> {
         let uri = self.catalog.as_ref().map_or(job.dir.join(part).display().to_string(), IcebergCatalog::url);
         self.tool.call("open", json!([{"uri": uri, "table": format!("crash.{}", job.location(part))}]));
-        let row = |line: &String| {
-            let columns: Vec<_> = line.split(',').collect();
-            Row { n: columns[0].parse().unwrap(), value: columns[1].parse().unwrap() }
-        };
-        // A table has no order.
-        let mut rows: Vec<_> = self.tool.lines().iter().map(row).collect();
-        rows.sort_by_key(|row| row.n);
-        rows
+        parse_lines(&self.tool.lines())
     }
 
     /// The files are newer than the backup.

@@ -14,6 +14,8 @@ mod changes;
 mod commands;
 mod direct;
 mod diskless;
+#[cfg(feature = "drills")]
+mod drills;
 mod main_points;
 mod schedules;
 

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// SIGKILL loses nothing that the kernel has, so syncing would only cost time.
-const NO_FSYNC: (&str, &str) = ("fsync", "off");
+pub(crate) const NO_FSYNC: (&str, &str) = ("fsync", "off");
 
 /// Makes the output tables keyed. A trigger logs every upsert, since a repeated one leaves no trace in the table.
 const KEYED: &str = "
@@ -26,7 +26,7 @@ const KEYED: &str = "
     CREATE TRIGGER log AFTER INSERT OR UPDATE ON out_odd FOR EACH ROW EXECUTE FUNCTION log_upsert();";
 
 pub(crate) struct Tables {
-    server: Postgres,
+    pub(crate) server: Postgres,
     mode: PostgresMode,
 }
 
@@ -51,7 +51,7 @@ fn is_direct(mode: PostgresMode) -> bool {
     matches!(mode, PostgresMode::Direct | PostgresMode::DirectKeyed)
 }
 
-fn in_schema(server: &Postgres, job: &JobSpec, statements: &str) -> String {
+pub(crate) fn in_schema(server: &Postgres, job: &JobSpec, statements: &str) -> String {
     server.sql(&format!("SET search_path = {}; {statements}", job.name))
 }
 

@@ -13,12 +13,16 @@ use crate::{
 };
 
 pub(crate) struct Topics {
-    server: Pulsar,
-    namespace: String,
+    pub(crate) server: Pulsar,
+    pub(crate) namespace: String,
 }
 
 impl Topics {
     pub(crate) fn start(server: Pulsar, deduplicates: bool) -> Harness<Self> {
+        Harness::new(Self::new(server, deduplicates))
+    }
+
+    pub(crate) fn new(server: Pulsar, deduplicates: bool) -> Self {
         let namespace = server.create_namespace();
         server.admin("POST", &format!("v2/namespaces/{namespace}/deduplication"), &deduplicates.to_string());
         server.admin(
@@ -26,10 +30,10 @@ impl Topics {
             &format!("v2/namespaces/{namespace}/retention"),
             r#"{"retentionTimeInMinutes": -1, "retentionSizeInMB": -1}"#,
         );
-        Harness::new(Self { server, namespace })
+        Self { server, namespace }
     }
 
-    fn topic(&self, job: &JobSpec, part: &str) -> String {
+    pub(crate) fn topic(&self, job: &JobSpec, part: &str) -> String {
         format!("{}/{}", self.namespace, job.location(part))
     }
 }

@@ -24,7 +24,7 @@ use crate::{
 pub(crate) struct Logs(pub(crate) Option<Nats>);
 
 impl Logs {
-    async fn open(&self, job: &JobSpec, part: &str) -> Topic {
+    pub(crate) async fn open(&self, job: &JobSpec, part: &str) -> Topic {
         let Some(server) = &self.0 else {
             return Topic::new(LocalLog::open(job.dir.join(part)).await.unwrap()).unwrap();
         };

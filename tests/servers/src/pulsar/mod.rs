@@ -211,6 +211,11 @@ impl Pulsar {
         tally::fault("SIGKILL Pulsar");
     }
 
+    /// The number of brokers.
+    pub fn brokers(&self) -> usize {
+        self.nodes.len()
+    }
+
     /// The service URL of the first broker.
     pub fn url(&self) -> String {
         self.url_of(0)

@@ -28,7 +28,7 @@ impl From<Row> for LakeRow {
     }
 }
 
-fn sink<F: TableFormat>(job: &Workload, part: &'static str, table: F) -> LakeSink<F, LakeRow> {
+pub(super) fn sink<F: TableFormat>(job: &Workload, part: &'static str, table: F) -> LakeSink<F, LakeRow> {
     let columns = [("n", DataType::Int64), ("value", DataType::Float64), ("parity", DataType::Int64)];
     let schema = Schema::new(columns.map(|(name, kind)| Field::new(name, kind, false)).to_vec());
     let pass = job.steps(part);

@@ -3,6 +3,8 @@
 
 #[cfg(feature = "parquet")]
 mod columnar;
+#[cfg(feature = "drills")]
+mod drills;
 #[cfg(feature = "kafka")]
 mod kafka;
 #[cfg(any(feature = "delta", feature = "iceberg"))]
@@ -22,6 +24,10 @@ use ratified::BoxError;
 use ratified_crash::job::{Connector, Workload};
 
 pub(crate) async fn run(job: Workload) -> Result<(), BoxError> {
+    #[cfg(feature = "drills")]
+    if let Some(variant) = &job.spec.variant {
+        return drills::run(&job, variant).await;
+    }
     match &job.spec.connector {
         Connector::Files => job.run(async |job, part| job.files(part)).await,
         #[cfg(feature = "object-store")]
