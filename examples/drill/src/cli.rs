@@ -23,7 +23,7 @@ const EXIT_FAILED: u8 = 3;
 
 /// Options shared by all crash tests.
 #[derive(Args)]
-struct PlanArgs {
+pub(crate) struct PlanArgs {
     /// Number of times to kill the job, coordinator or a server.
     #[arg(long, value_name = "N", default_value_t = 50)]
     kills: usize,
@@ -36,6 +36,14 @@ struct PlanArgs {
     /// Self-test: inject a sink bug that the test must detect.
     #[arg(long, value_enum, hide = true)]
     sabotage: Option<Sabotage>,
+}
+
+impl PlanArgs {
+    pub(crate) fn into_plan(self, name: &str) -> Plan {
+        let Self { kills, seed, dir, sabotage } = self;
+        let seed = seed.unwrap_or_else(|| RandomState::new().hash_one(()) >> 32);
+        Plan { dir: dir.unwrap_or_else(|| Path::new("target/drill").join(name)), kills, seed, sabotage }
+    }
 }
 
 // What `D` says of itself is the help of the program: so it is last, and nothing is said here.
@@ -87,11 +95,8 @@ where
         Some(Child::Job(args)) => exit(job(args).await),
         Some(Child::Serve { data_dir, listen }) => exit(serve(&data_dir, listen).await),
         None => {
-            let PlanArgs { kills, seed, dir, sabotage } = plan;
-            let seed = seed.unwrap_or_else(|| RandomState::new().hash_one(()) >> 32);
-            let dir = dir.unwrap_or_else(|| Path::new("target/drill").join(name));
-            let (plan, runtime) = (Plan { dir, kills, seed, sabotage }, Handle::current());
-            drill(kills, seed, move || {
+            let (plan, runtime) = (plan.into_plan(name), Handle::current());
+            drill(plan.kills, plan.seed, move || {
                 fresh_dir(&plan.dir)?;
                 run(own, plan, runtime)
             })

@@ -5,27 +5,18 @@ use crate::KillPoint;
 const HALF_STAGED: &str = "half-staged";
 const HALF_VISIBLE: &str = "half-visible";
 
-/// The points of a job whose second sink is a topic.
-pub const WITH_TOPIC: [KillPoint; 7] =
-    points("prepared in PostgreSQL, not in the topic", "visible in PostgreSQL, not in the topic");
 /// The points of a job whose second sink is an object store.
-pub const WITH_STORE: [KillPoint; 7] =
-    points("prepared in PostgreSQL, not in the store", "visible in PostgreSQL, not in the store");
-
-const fn points(half_staged: &'static str, half_visible: &'static str) -> [KillPoint; 7] {
-    [
-        KillPoint::BEGUN,
-        KillPoint::new(HALF_STAGED, half_staged),
-        KillPoint::PRE_COMMITTED,
-        KillPoint::DECIDED,
-        KillPoint::new(HALF_VISIBLE, half_visible),
-        KillPoint::APPLIED,
-        KillPoint::ACKED,
-    ]
-}
+pub const WITH_STORE: [KillPoint; 7] = [
+    KillPoint::BEGUN,
+    KillPoint::new(HALF_STAGED, "prepared in PostgreSQL, not in the store"),
+    KillPoint::PRE_COMMITTED,
+    KillPoint::DECIDED,
+    KillPoint::new(HALF_VISIBLE, "visible in PostgreSQL, not in the store"),
+    KillPoint::APPLIED,
+    KillPoint::ACKED,
+];
 
 /// The PostgreSQL sink's `on_step` hook, which passes the points between the two sinks.
-#[cfg(any(feature = "kafka", feature = "orders", feature = "relay"))]
 pub fn postgres_steps(job: &crate::DrilledJob) -> impl Fn(ratified_postgres::PostgresStep) + Send + Sync + use<> {
     use ratified_postgres::PostgresStep;
     let control = job.control.clone();

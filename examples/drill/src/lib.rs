@@ -2,17 +2,17 @@
 //!
 //! The kill schedule, the kill loop and the row comparison are those of the kill matrix, in `ratified-crash`. Each program
 //! implements [`Drill`] for its job, its servers and its reader, and [`Findings`] for its report. In the job's process,
-//! [`DrilledJob`] adds the kill points to the unmodified example.
+//! [`DrilledJob`] adds the kill points to the unmodified example. The programs for connectors only name a scenario of
+//! the kill matrix: see [`matrix`].
 
 pub mod cli;
+#[cfg(feature = "orders")]
 pub mod composite;
 mod drill;
 mod job;
-#[cfg(feature = "lake")]
-pub mod lake;
+pub mod matrix;
 mod passes;
 mod progress;
-pub mod relay;
 mod report;
 mod survived;
 

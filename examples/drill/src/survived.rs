@@ -55,16 +55,6 @@ impl Survived {
         self.took = took;
     }
 
-    /// Adds a later phase, which has the same servers and other points.
-    pub fn append(&mut self, later: Self) {
-        self.points.extend(later.points);
-        self.kills.extend(later.kills);
-        self.replays.extend(later.replays);
-        self.exits += later.exits;
-        self.passes += later.passes;
-        self.took += later.took;
-    }
-
     fn count(&self, is_counted: impl Fn(Option<KillPoint>, Dead) -> bool) -> usize {
         self.kills.iter().filter(|(point, dead)| is_counted(*point, *dead)).count()
     }

@@ -1,0 +1,21 @@
+//! The crash test of change capture.
+
+use ratified_drill::matrix::{self, Scenario};
+
+/// Crash test: mirrors pgbench's tables under load while killing the job, the coordinator and both databases. A third of
+/// the kills target the snapshot. Starts its own PostgreSQL servers (Debian: apt-get install postgresql).
+#[derive(clap::Args)]
+struct Cli {
+    /// Source transactions per second.
+    #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..))]
+    rate: u64,
+}
+
+#[tokio::main]
+async fn main() -> std::process::ExitCode {
+    matrix::start("cdc", |cli: Cli, settings| {
+        settings.inputs = cli.rate;
+        Ok(Scenario { features: "postgres".to_owned(), test: "capture::slow_pgbench".to_owned() })
+    })
+    .await
+}

@@ -1,0 +1,43 @@
+//! The crash test of a relay between Kafka topics.
+
+use ratified_drill::{
+    matrix::{self, Scenario},
+    need,
+};
+use ratified_servers::Kafka;
+
+const NO_KAFKA: &str = "cannot start Kafka without Java, Maven and access to Maven Central: apt-get install \
+                        default-jre-headless maven; or pass --brokers to use an existing cluster";
+
+/// Crash test: relays a Kafka topic to another one and to PostgreSQL while killing the job, the coordinator and both
+/// servers, then verifies both outputs. Starts its own servers.
+#[derive(clap::Args)]
+struct Cli {
+    /// Use these existing brokers. They are not killed, and the ratified_drill_* topics are not deleted afterwards.
+    #[arg(long, value_name = "HOST:PORT")]
+    brokers: Option<String>,
+    /// Start three brokers (3 replicas, min.insync.replicas=2) and force leader changes by killing, stopping or pausing
+    /// them.
+    #[arg(long, conflicts_with = "brokers")]
+    three_brokers: bool,
+    /// Messages per pass. The default is 20000 with --three-brokers.
+    #[arg(long, value_name = "N", default_value_t = 2000, default_value_if("three_brokers", "true", "20000"),
+          value_parser = clap::value_parser!(u64).range(1..=50_000))]
+    purchases: u64,
+    /// Messages per checkpoint.
+    #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=50_000))]
+    checkpoint_records: u64,
+}
+
+#[tokio::main]
+async fn main() -> std::process::ExitCode {
+    matrix::start("kafka", |cli: Cli, settings| {
+        need(cli.brokers.is_some() || Kafka::install(), NO_KAFKA)?;
+        settings.inputs = cli.purchases;
+        settings.per_txn = cli.checkpoint_records;
+        settings.brokers = cli.brokers;
+        let test = if cli.three_brokers { "kafka::slow_three_brokers" } else { "kafka::slow_one_broker" };
+        Ok(Scenario::relay("kafka", test))
+    })
+    .await
+}

@@ -1,0 +1,30 @@
+//! The crash test of a relay between transactional topics.
+
+use ratified_drill::matrix::{self, Scenario};
+
+/// Crash test: relays a topic to another one and to PostgreSQL while killing the job, the coordinator and the servers,
+/// then verifies both outputs. Starts its own PostgreSQL (Debian: apt-get install postgresql).
+#[derive(clap::Args)]
+struct Cli {
+    /// Deprecated and ignored.
+    #[arg(long, value_name = "FILE")]
+    input: Option<std::path::PathBuf>,
+    /// Messages per checkpoint.
+    #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    checkpoint_records: u64,
+    /// Store the topics in a NATS server instead of directories, and kill it too.
+    #[arg(long)]
+    nats_server: bool,
+}
+
+#[tokio::main]
+async fn main() -> std::process::ExitCode {
+    matrix::start("relay", |cli: Cli, settings| {
+        matrix::ignore_input(cli.input.as_deref());
+        settings.inputs = 2000;
+        settings.per_txn = cli.checkpoint_records;
+        let log = if cli.nats_server { "nats" } else { "local" };
+        Ok(Scenario::relay("topics", &format!("relay::topics::slow_{log}")))
+    })
+    .await
+}

@@ -1,0 +1,140 @@
+//! Programs that are names for scenarios of the kill matrix. Each runs a test of `tests/crash/tests/matrix/drills` with Cargo.
+
+use std::{
+    env, fmt, fs, io,
+    path::{Path, PathBuf},
+    process::{Command, ExitCode},
+};
+
+use clap::{Args, Parser, value_parser};
+pub use ratified_crash::Settings;
+
+use crate::{
+    DrillError, Plan,
+    cli::{self, PlanArgs},
+    fresh_dir, of_subject,
+};
+
+const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../Cargo.toml");
+
+/// A test of the matrix.
+pub struct Scenario {
+    /// The features of `ratified-crash` that it needs.
+    pub features: String,
+    /// Its path below the module `drills`.
+    pub test: String,
+}
+
+impl Scenario {
+    /// The test of a relay, which always writes to PostgreSQL too.
+    pub fn relay(feature: &str, test: &str) -> Self {
+        Self { features: format!("postgres,{feature}"), test: test.to_owned() }
+    }
+
+    fn run(self, settings: &Settings) -> Result<Summary, DrillError> {
+        let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+        cargo.args(["test", "--locked", "--manifest-path", WORKSPACE, "--package=ratified-crash", "--test=matrix"]);
+        cargo
+            .arg(format!("--features=drills,{}", self.features))
+            .args((!cfg!(debug_assertions)).then_some("--release"));
+        cargo.args(["--", "--include-ignored", "--nocapture", "--exact", &format!("drills::{}", self.test)]);
+        cargo.env(Settings::VARIABLE, serde_json::to_string(settings).map_err(of_subject)?);
+        // `cargo run` sets these, and build scripts that watch them would run again.
+        for (name, _) in env::vars_os() {
+            if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+                cargo.env_remove(name);
+            }
+        }
+        let status =
+            cargo.stdout(io::stderr()).status().map_err(|source| DrillError::Process { name: "cargo", source })?;
+        let text = fs::read_to_string(settings.summary()).unwrap_or_default();
+        let verdict = if status.success() { Settings::EXACT } else { Settings::NOT_EXACT };
+        if !text.lines().last().is_some_and(|line| line.starts_with(verdict)) {
+            return Err(of_subject(format!("the scenario {} did not finish; see the output above", self.test)));
+        }
+        Ok(Summary { text, is_exact: status.success() })
+    }
+}
+
+struct Summary {
+    text: String,
+    is_exact: bool,
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl cli::Report for Summary {
+    fn is_exact(&self) -> bool {
+        self.is_exact
+    }
+}
+
+// The comment of `D` is the program's help, so this has none.
+#[derive(Parser)]
+#[command(max_term_width = 100)]
+struct Line<D: Args> {
+    #[command(flatten)]
+    plan: PlanArgs,
+    #[command(flatten)]
+    own: D,
+}
+
+/// The whole program. `choose` applies the program's own options to the settings, and selects the scenario.
+pub async fn start<D: Args + Send + 'static>(
+    name: &str,
+    choose: impl FnOnce(D, &mut Settings) -> Result<Scenario, DrillError> + Send + 'static,
+) -> ExitCode {
+    let Line { plan, own } = Line::<D>::parse();
+    let Plan { dir, kills, seed, sabotage } = plan.into_plan(name);
+    cli::drill(kills, seed, move || {
+        fresh_dir(&dir)?;
+        let dir = std::path::absolute(&dir).map_err(DrillError::of_file(&dir))?;
+        let mut settings = Settings { dir, kills, seed, sabotage, ..Settings::default() };
+        choose(own, &mut settings)?.run(&settings)
+    })
+    .await
+}
+
+/// Prints a notice if the deprecated `--input` is set.
+pub fn ignore_input(input: Option<&Path>) {
+    if input.is_some() {
+        eprintln!("--input is ignored: the scenario generates its input");
+    }
+}
+
+/// Crash test: repeatedly kills a job that appends to a lakehouse table, then checks every row with independent readers.
+#[derive(Args)]
+struct Lake {
+    /// Deprecated and ignored.
+    #[arg(long, value_name = "FILE")]
+    input: Option<PathBuf>,
+    /// Rows per pass.
+    #[arg(long, value_name = "N", default_value_t = 2000)]
+    rows: u64,
+    /// Rows per checkpoint.
+    #[arg(long, value_name = "N", default_value_t = 40, value_parser = value_parser!(u64).range(1..))]
+    checkpoint_records: u64,
+    /// Store the tables in SeaweedFS instead of on the local disk.
+    #[arg(long)]
+    s3: bool,
+    /// Also read the tables with Spark, which Maven fetches on first use.
+    #[arg(long, conflicts_with = "s3")]
+    spark: bool,
+}
+
+/// The whole program for `delta` or `iceberg`.
+pub async fn lake(format: &'static str) -> ExitCode {
+    start(format, move |cli: Lake, settings| {
+        ignore_input(cli.input.as_deref());
+        settings.inputs = cli.rows;
+        settings.per_txn = cli.checkpoint_records;
+        settings.spark = cli.spark;
+        let store = if cli.s3 { "s3" } else { "local" };
+        Ok(Scenario { features: format.to_owned(), test: format!("lake::{format}::slow_{store}") })
+    })
+    .await
+}
