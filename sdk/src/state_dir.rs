@@ -44,6 +44,7 @@ async fn start(dir: &Path, done: StopHandle) -> Result<(CoordinatorApi, Service)
     write_credentials(&token, &table)?;
     let mut config = Config::local(dir.join("coordinator"));
     config.token_file = Some(table);
+    config.is_quiet = true;
     let coordinator = start_coordinator(config).await?;
     fs::write(dir.join("url"), coordinator.base_url())?;
     let options = ApiOptions::default().credential(Credential::token_file(token));

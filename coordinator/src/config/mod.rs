@@ -24,6 +24,9 @@ pub use tls::{ClientAuth, TlsVersion};
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Config {
+    /// Logs ordinary transactions at the debug level, for a coordinator inside a job. It is not a key.
+    #[doc(hidden)]
+    pub is_quiet: bool,
     /// `listen`: listen address; port 0 picks a free port.
     pub listen: SocketAddr,
     /// `operator_listen`: additional listen address for operators, with 64 reserved connections and reserved queue
@@ -155,6 +158,7 @@ impl Default for Config {
     #[expect(deprecated, reason = "every field needs a value")]
     fn default() -> Self {
         Self {
+            is_quiet: false,
             listen: SocketAddr::from(([127, 0, 0, 1], 7117)),
             operator_listen: None,
             insecure_allow_remote: false,

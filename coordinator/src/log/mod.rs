@@ -28,7 +28,7 @@ const fn status(state: TxnState) -> &'static str {
 }
 
 /// A transaction changed its state, by a call of this trace.
-pub(crate) fn transition(transition: &Transition, trace: Option<TraceId>) {
+pub(crate) fn transition(transition: &Transition, trace: Option<TraceId>, is_quiet: bool) {
     let Transition { client, txn_id: txn, .. } = transition;
     let (from, to) = (transition.from.map_or("-", |state| state.as_str()), transition.to.as_str());
     let (reason, status) = (transition.reason.map_or("-", |reason| reason.as_str()), status(transition.to));
@@ -37,6 +37,8 @@ pub(crate) fn transition(transition: &Transition, trace: Option<TraceId>) {
     if is_given_up && transition.from == Some(TxnState::Prepared) {
         let what = "transaction discarded: no outcome was reported in time";
         tracing::warn!(%client, %txn, from, to, reason, status, trace, "{what}");
+    } else if is_quiet {
+        tracing::debug!(%client, %txn, from, to, reason, status, trace, "transaction");
     } else {
         tracing::info!(%client, %txn, from, to, reason, status, trace, "transaction");
     }
@@ -50,10 +52,13 @@ pub(crate) fn checked(checked: &Checked) {
 }
 
 /// A client has a new owner, or an old one was refused. Owners are text of callers: shown escaped.
-pub(crate) fn ownership(ownership: &Ownership) {
+pub(crate) fn ownership(ownership: &Ownership, is_quiet: bool) {
     let Ownership { client, epoch, owner, previous_owner, event } = ownership;
     let (owner, previous_owner) = (shown(owner.as_ref()), shown(previous_owner.as_ref()));
     match event {
+        OwnershipEvent::Opened { .. } if is_quiet => {
+            tracing::debug!(%client, %epoch, owner, previous_owner, "client opened by a new owner");
+        }
         OwnershipEvent::Opened { generation } => {
             let generation = generation.map(Generation::as_u64);
             tracing::info!(%client, %epoch, owner, previous_owner, generation, "client opened by a new owner");

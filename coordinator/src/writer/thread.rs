@@ -101,6 +101,7 @@ pub(crate) struct Writer {
     /// Who is waited for before the next batch leaves, where a write costs several machines.
     returning: Option<Returning>,
     storage_timeout: Duration,
+    is_quiet: bool,
     phase: Phase,
 }
 
@@ -130,6 +131,7 @@ impl Writer {
             sync_began: None,
             is_proving: false,
             storage_timeout: Duration::from_millis(config.storage_timeout_ms),
+            is_quiet: config.is_quiet,
             phase: Phase::Serving,
         }
     }
@@ -353,9 +355,9 @@ impl Writer {
         for release in std::mem::take(&mut self.unwritten) {
             match release {
                 Release::Reply(ticket, answer) => self.reply(ticket, Ok(answer)),
-                Release::Transition(transition, trace) => log::transition(&transition, trace),
+                Release::Transition(transition, trace) => log::transition(&transition, trace, self.is_quiet),
                 Release::Checked(checked) => log::checked(&checked),
-                Release::Ownership(ownership) => log::ownership(&ownership),
+                Release::Ownership(ownership) => log::ownership(&ownership, self.is_quiet),
                 Release::Audit(number, act) => {
                     self.metrics.acted(act.act);
                     log::act(number, &act);

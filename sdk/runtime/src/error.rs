@@ -30,6 +30,8 @@ struct Details {
     attachments: Vec<Arc<dyn Any + Send + Sync>>,
 }
 
+struct Summary(String);
+
 /// A [`Cause`] inside a [`BoxError`].
 #[derive(Error)]
 #[error("{0}")]
@@ -142,6 +144,17 @@ impl Cause {
     pub fn after_commit(mut self) -> Self {
         Arc::make_mut(&mut self.0).commits_first = true;
         self
+    }
+
+    /// Sets a version of the message without transaction ids, which a named job prints instead.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_summary(self, summary: String) -> Self {
+        self.attach(Summary(summary))
+    }
+
+    pub(crate) fn summary(&self) -> String {
+        self.attached::<Summary>().map_or_else(|| self.to_string(), |summary| summary.0.clone())
     }
 
     /// Adds a typed fact, in place of an earlier one of that type.
@@ -336,7 +349,7 @@ impl SinkError {
     }
 
     /// Names the record that is invalid, or the first that does not fit, by its index in the batch passed to the failing
-    /// call. The index only shortens the search: a job verifies it.
+    /// call. The index only shortens the search: the runtime verifies it.
     #[must_use]
     pub fn at_record(mut self, index: usize) -> Self {
         if let Self::Rejected(cause) = &mut self {
@@ -368,7 +381,8 @@ impl SinkError {
         }
     }
 
-    /// The index set by [`at_record`](Self::at_record).
+    /// The index set by [`at_record`](Self::at_record). In an error of a [`JobSink`](crate::JobSink), it counts the records
+    /// written since the last commit, from 0.
     pub fn record_index(&self) -> Option<usize> {
         match self {
             Self::Rejected(cause) => cause.0.record_index,

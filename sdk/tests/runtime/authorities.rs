@@ -233,3 +233,23 @@ async fn an_id_is_in_the_pending_store_from_before_the_sink_sees_it_until_it_is_
     result.unwrap();
     assert_eq!((before_begin, pending_ids()), (vec![sink.finished().unwrap()], Vec::new()));
 }
+
+#[tokio::test]
+async fn waiting_for_the_previous_publication_does_not_use_up_a_commits_deadline() {
+    let scene = Scene { coordinator: None, output: MemorySink::new(), gate: Gate::default() };
+    let deadline = std::time::Duration::from_secs(5);
+    let mut sink = scene.named().sink_options(move |options| options.open_deadline(deadline)).open().await.unwrap();
+    let reached = scene.gate.hold(Step::Before(SinkMethod::Commit));
+    sink.write(0).await.unwrap();
+    sink.commit_position(&1).await.unwrap();
+    let held = reached.await.unwrap();
+    tokio::time::pause();
+    let release = async {
+        tokio::time::sleep(2 * deadline).await;
+        // The deadline matters only to a call that is repeated.
+        scene.output.fail_next(SinkMethod::Commit, SinkError::indeterminate("connection reset"));
+        drop(held);
+    };
+    tokio::join!(commit(&mut sink, 1), release).0.unwrap();
+    assert_eq!(scene.output.visible(), [0, 1]);
+}

@@ -148,7 +148,7 @@ async fn a_restored_job_adopts_the_state_of_its_destination_or_names_the_alterna
             fs::remove_dir_all(&store).unwrap();
             fs::rename(world.dir.path().join("backup.rbk.state/state"), &store).unwrap();
         }
-        let error = job(&world, 11).run().await.unwrap_err();
+        let error = job(&world, 11).with_commands().run().await.unwrap_err();
         assert_eq!(error.to_string().contains("`seek --to destination`"), !has_lost_store, "{error}");
         for command in [Command::Seek(SeekTarget::Destination), Command::Accept] {
             let result = job(&world, 11).execute(command, CommandOptions::default()).await;

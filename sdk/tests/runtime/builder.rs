@@ -135,7 +135,7 @@ async fn a_csv_job_resumes_from_its_state_directory_and_notices_its_loss() {
     assert_eq!(job().run().await.unwrap().records_in, 0);
     fs::remove_dir_all(path("state")).unwrap();
     let error = job().run().await.unwrap_err();
-    assert!(error.to_string().contains("would duplicate"), "{error}");
+    assert!(error.to_string().contains("the job's state was lost"), "{error}");
 
     assert_eq!(json_lines(&path("out")), [serde_json::json!({"a": 1.5, "b": 2.0})]);
     let letters = json_lines(&path("rejects"));

@@ -99,7 +99,7 @@ async fn state_is_never_fed_an_input_twice() {
             Ok(())
         };
         let steps = Job::named("sums").source(CsvSource::new(site.path("in.csv"))).stateful(State::version(1), sum);
-        steps.sink(FileSink::json(site.path("out"))).state_dir(site.path("state"))
+        steps.sink(FileSink::json(site.path("out"))).state_dir(site.path("state")).with_commands()
     };
     site.append([1000, 1, 2]);
     job().execute(at("3"), apply()).await.unwrap();
@@ -136,7 +136,11 @@ async fn without_a_dead_letter_sink_skip_drops_an_unreadable_or_rejected_input()
     world.sink.reject("pre_commit", "3");
     let job = || {
         let steps = Job::named("numbers").source(MemorySource::new(["1", "x", "2", "3", "4"]));
-        steps.parse(|text| Ok(text.parse::<u32>()?.to_string())).sink(world.sink.clone()).coordinator_api(world.api())
+        steps
+            .parse(|text| Ok(text.parse::<u32>()?.to_string()))
+            .sink(world.sink.clone())
+            .coordinator_api(world.api())
+            .with_commands()
     };
     for content in ["x", "3"] {
         let error = job().run().await.unwrap_err();
@@ -278,6 +282,7 @@ async fn a_directory_sets_a_bad_file_aside_and_replays_by_time() {
             .map(|row| row.id)
             .sink(FileSink::json(site.path("out")))
             .state_dir(site.path("state"))
+            .with_commands()
     };
     deliver("a.csv", "id\n1\n", 5);
     deliver("b.csv", "wrong,header\n2,2\n", 5);
@@ -307,7 +312,7 @@ async fn the_rest_of_a_removed_file_is_given_up_by_accept() {
     let job = || {
         let source = DirectorySource::new(CsvSource::<Row>::new(site.path("inbox"))).settle_time(Duration::ZERO);
         let steps = Job::named("inbox").source(source).try_map(|row| Ok(u8::try_from(row.id)?));
-        steps.sink(FileSink::json(site.path("out"))).state_dir(site.path("state"))
+        steps.sink(FileSink::json(site.path("out"))).state_dir(site.path("state")).with_commands()
     };
     job().execute(Command::Skip, apply()).await.unwrap();
     fs::remove_file(site.path("inbox/a.csv")).unwrap();

@@ -96,7 +96,7 @@ async fn a_lost_or_outdated_state_continues_from_the_destination() {
             site.copy("backup", "state")
         }
         let error = site.load(4..=4).await.unwrap_err();
-        assert_eq!(advised(&error), [RETURN], "{error}");
+        assert_eq!(advised(&error), [RETURN, Command::Seek(SeekTarget::Start)], "{error}");
         assert!(site.execute(RETURN).await.is_applied);
         assert!(!site.execute(RETURN).await.is_applied);
         site.load(5..=5).await.unwrap();
@@ -219,6 +219,7 @@ async fn a_replaced_file_and_another_kind_of_source_start_over_on_command() {
             .source(MemorySource::new([5]))
             .sink(FileSink::<u64>::json(site.path("out")))
             .state_dir(site.path("state"))
+            .with_commands()
     };
     let error = other().run().await.unwrap_err();
     other().execute(advised(&error).remove(0), CommandOptions::default()).await.unwrap();

@@ -36,7 +36,7 @@ async fn a_scheduler_can_repeat_the_commands_that_load_each_new_file() {
     assert_eq!(advised(&site.job().run().await.unwrap_err()), [NEXT, Command::Seek(SeekTarget::End)]);
     fs::remove_dir_all(site.path("out")).unwrap();
     let error = site.job().execute(NEXT, CommandOptions::default()).await.unwrap_err();
-    assert!(error.to_string().contains("no longer has") && advised(&error)[0] == Command::Accept, "{error}");
+    assert!(error.to_string().contains("no longer has") && advised(&error).contains(&Command::Accept), "{error}");
 }
 
 #[tokio::test]

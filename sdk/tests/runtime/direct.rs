@@ -68,6 +68,7 @@ impl Shop {
             .stateful(State::version(1), add)
             .sink(sink)
             .dead_letters_with(self.letters.clone(), |letter| letter.cause().to_owned())
+            .with_commands()
             .checkpoint_records(10)
             .checkpoint_interval(Duration::from_secs(3600))
             .state_store(self.store())

@@ -38,7 +38,7 @@ macro_rules! orders {
     ($site:expr, $source:expr, $is_fixed:expr) => {{
         let job =
             Job::named("orders").source($source).parse(convert($is_fixed)).sink(FileSink::json($site.path("out")));
-        job.dead_letters(FileSink::json($site.path("rejects"))).state_dir($site.path("state"))
+        job.dead_letters(FileSink::json($site.path("rejects"))).state_dir($site.path("state")).with_commands()
     }};
 }
 
@@ -155,6 +155,7 @@ async fn equal_letters_of_a_custom_source_are_each_redriven() {
                 .sink(FileSink::json(site.path("out")))
                 .dead_letters(FileSink::json(site.path("rejects")))
                 .state_dir(site.path("state"))
+                .with_commands()
         };
         job().run().await.unwrap();
         is_fixed.store(true, SeqCst);
@@ -180,7 +181,7 @@ async fn a_letter_of_an_earlier_release_is_delivered_once() {
     assert_eq!(site.rows("out"), [1, 9]);
     fs::remove_dir_all(site.path("out")).unwrap();
     let error = site.job().run().await.unwrap_err();
-    assert_eq!(advised(&error)[0], Command::Accept, "a reload would lose the redriven row: {error}");
+    assert!(error.to_string().contains("No command is sure"), "a reload would lose the redriven row: {error}");
 }
 
 #[tokio::test]

@@ -44,7 +44,7 @@ async fn a_panic_is_the_failure_of_its_input() {
                 if is_async { rows.map_async(4, move |row| async move { Ok(check(row)) }) } else { rows.map(check) };
             ids.sink(FileSink::json(site.path("out"))).state_dir(site.path("state"))
         };
-        let error = job().run().await.unwrap_err();
+        let error = job().with_commands().run().await.unwrap_err();
         assert_names(&error, "panicked: five (input: ");
         assert_names(&error, "in.csv line 6");
         job().execute(Command::Skip, apply()).await.unwrap();
@@ -63,7 +63,7 @@ async fn an_error_of_the_sink_names_an_input_unless_every_input_causes_it() {
             let steps = Job::named("numbers").source(MemorySource::new(0..10)).map(|number: u8| number.to_string());
             steps.sink(world.sink.clone()).coordinator_api(world.api())
         };
-        let error = job().run().await.unwrap_err();
+        let error = job().with_commands().run().await.unwrap_err();
         let skipped = job().execute(Command::Skip, apply()).await;
         assert_eq!((error.to_string().contains("`skip`"), skipped.is_ok()), (is_named, is_named), "{error}");
         if is_named {
@@ -86,7 +86,7 @@ async fn the_earliest_stop_is_passed_first_although_a_later_one_shows_first() {
         steps.sink(world.sink.clone()).coordinator_api(world.api())
     };
     for content in ["\"2\"", "\"5\""] {
-        assert_names(&job().run().await.unwrap_err(), "five");
+        assert_names(&job().with_commands().run().await.unwrap_err(), "five");
         assert!(job().execute(Command::Skip, apply()).await.unwrap().to_string().contains(content));
     }
     job().run().await.unwrap();
@@ -103,7 +103,7 @@ async fn one_skip_passes_all_checkpoints_that_exceed_the_budget_and_no_later_one
         site.job().checkpoint_records(200).batch_records(50).checkpoint_interval(std::time::Duration::from_secs(600))
     };
     for letters in [600, 1200] {
-        assert_names(&job().run().await.unwrap_err(), "in.csv line");
+        assert_names(&job().with_commands().run().await.unwrap_err(), "in.csv line");
         job().execute(Command::Skip, apply()).await.unwrap();
         assert_eq!(site.letters().len(), letters);
     }
@@ -141,7 +141,7 @@ async fn a_channel_gets_past_a_rejected_record_and_a_failing_one() {
             if has_letters { job.dead_letters(FileSink::json(site.path("rejects"))) } else { job }
         };
         for _ in 0..if has_letters && !is_of_sink { 1 } else { 2 } {
-            job().run().await.unwrap_err();
+            job().with_commands().run().await.unwrap_err();
             job().execute(Command::Skip, apply()).await.unwrap();
         }
         job().run().await.unwrap();
@@ -162,7 +162,7 @@ async fn a_letter_that_its_sink_cannot_hold_is_shortened_and_not_redriven() {
         let job = steps.sink(FileSink::json(site.path("out"))).state_dir(site.path("state"));
         job.dead_letters_with(world.sink.clone(), |letter| serde_json::to_string(letter).unwrap())
     };
-    assert_names(&job().run().await.unwrap_err(), "in.csv line 3");
+    assert_names(&job().with_commands().run().await.unwrap_err(), "in.csv line 3");
     job().execute(Command::Skip, apply()).await.unwrap();
     job().run().await.unwrap();
     fs::write(site.path("letters"), world.sink.visible().concat()).unwrap();

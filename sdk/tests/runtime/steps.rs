@@ -155,13 +155,13 @@ async fn a_lasting_outage_costs_few_calls_and_ends_at_the_restart_limit() {
     let error = run(steps).await.unwrap_err();
     assert!(matches!(error.job_error(), Some(JobError::RestartsExhausted { restarts: 1, .. })), "{error}");
     assert!(
-        error.to_string().ends_with("503 (input: the record that ends at 1101)") && calls.load(SeqCst) < 300,
+        error.to_string().contains("503 (input: the record that ends at 1101)\n") && calls.load(SeqCst) < 300,
         "{error} after {calls:?}"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_step_can_reject_its_input_with_all_its_outputs() {
+async fn any_step_can_reject_its_input_with_all_outputs_that_have_not_reached_the_state() {
     fn check(part: u64, bad: u64) -> Result<u64, Cause> {
         if part == bad { Err(Cause::invalid_record(format!("part {part}"))) } else { Ok(part) }
     }
@@ -175,7 +175,8 @@ async fn any_step_can_reject_its_input_with_all_its_outputs() {
                 check(part, 19).map(drop).map_err(Into::into)
             });
         let (summary, outputs, letters) = run(steps).await.unwrap();
-        assert_eq!(outputs, texts((0..20).filter(|part| ![1, 4, 9].contains(&(part / 2)))), "{kind:?}");
+        // Part 18 has reached the state, so its output stays.
+        assert_eq!(outputs, texts((0..19).filter(|part| ![1, 4].contains(&(part / 2)))), "{kind:?}");
         assert_eq!((letters.join(", ").as_str(), summary.dead_letters), ("1: part 3, 4: part 8, 9: part 19", 3));
     }
 }

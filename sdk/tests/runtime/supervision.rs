@@ -304,7 +304,9 @@ async fn a_lost_store_is_no_first_start_and_accepting_it_covers_one_loss() {
     one_record(&World::start().await, &sink).run().await.unwrap();
     let (world, lost) = (World::start().await, sink.ids(&client)[0]);
     let error = one_record(&world, &sink).run().await.unwrap_err();
-    assert!(error.to_string().contains(&format!("the newest {lost}")), "{error}");
+    assert!(error.to_string().contains("unknown transactions"), "{error}");
+    let status = one_record(&world, &sink).execute(ratified::job::Command::Status, Default::default()).await.unwrap();
+    assert!(status.to_string().contains(&format!("the newest {lost}")), "{status}");
     assert!(world.api().clients(&ClientQuery::default()).await.unwrap().items.is_empty());
 
     one_record(&world, &sink).accept_unknown_data_through(lost).run().await.unwrap();

@@ -76,9 +76,10 @@ async fn rejected_output_of_a_timer_stops_the_job_and_is_not_lost() {
     let world = World::start().await;
     let output = Totals::new();
     let run = || counting(MemorySource::new(0..1), Duration::MAX, output.clone()).coordinator_api(world.api()).run();
-    output.fail_next(SinkMethod::Write, SinkError::invalid_record("too large"));
+    (0..20).for_each(|_| output.fail_next(SinkMethod::Write, SinkError::invalid_record("too large")));
     let error = run().await.unwrap_err().to_string();
     assert!(error.contains("a timer") && error.contains("too large"), "{error}");
+    output.clear_failures();
     run().await.unwrap();
     assert_eq!(output.visible(), [(0, 1)]);
 }

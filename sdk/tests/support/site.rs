@@ -67,6 +67,7 @@ impl Site {
             .dead_letters(FileSink::json(self.path("rejects")))
             .checkpoint_interval(Duration::from_millis(20))
             .stop_on_signals(false)
+            .with_commands()
             .state_dir(self.path(state))
     }
 

@@ -1,4 +1,4 @@
-//! One question to the coordinator: sent, read within bounds, and judged. What is not surely an answer is asked again.
+//! Sends one request to the coordinator, and repeats it until there is a valid response or its deadline has passed.
 
 use std::{any::Any, sync::Arc, time::Duration};
 

@@ -5,7 +5,7 @@ use ratified_protocol::{
 };
 use thiserror::Error;
 
-use super::transaction::WriterCall;
+use super::{loss::Loss, transaction::WriterCall};
 use crate::{
     client::pending::PendingError,
     error::{ApiError, Cause, ErrorScope, SinkError},
@@ -296,6 +296,7 @@ pub enum RuntimeError {
         /// How the histories differ.
         reason: &'static str,
     },
+    /// The client may not continue in its destination, as when its job was renamed, or
     /// [`open_from_destination`](crate::SinkBuilder::open_from_destination) cannot resolve a disagreement.
     #[error("cannot continue {client} from its destination: {}", Escaped(reason))]
     #[non_exhaustive]
@@ -304,7 +305,48 @@ pub enum RuntimeError {
         client: ClientName,
         /// The cause and its remedy.
         reason: String,
+        /// The cause alone, for a job that chooses its own remedies.
+        #[doc(hidden)]
+        fact: Option<Cause>,
     },
+}
+
+/// Why a client may not continue in its destination, although no transaction is unaccounted for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Conflict {
+    /// The state in the destination is that of a job with other targets.
+    OtherTargets,
+    /// The state should be in the destination, but the last writer had a coordinator.
+    CoordinatedWriter,
+    /// The destination has rows, but no state.
+    NoState,
+    /// The destination was restored, and some of the input since is gone.
+    InputGone,
+    /// The state directory has the same job under another name.
+    Renamed,
+}
+
+impl Conflict {
+    pub(crate) fn error(self, client: &ClientName, fact: String) -> RuntimeError {
+        let remedy = match self {
+            Self::OtherTargets => ". If that is another program, give this one another name",
+            Self::CoordinatedWriter => {
+                ". To move its state there, keep its state_dir or coordinator call beside state_in_destination for one run. \
+                 If that is another program, give this one another name"
+            }
+            Self::NoState => {
+                ". If this program wrote that output, restore its state too. Otherwise set first_start(true) for one run"
+            }
+            Self::InputGone | Self::Renamed => "",
+        };
+        let reason = format!("{fact}{remedy}");
+        RuntimeError::CannotContinue { client: client.clone(), reason, fact: Some(Cause::new(fact).attach(self)) }
+    }
+
+    pub(crate) fn of(error: &RuntimeError) -> Option<Self> {
+        let RuntimeError::CannotContinue { fact, .. } = error else { return None };
+        fact.as_ref()?.attached().copied()
+    }
 }
 
 fn show<T: ToString>(value: &Option<T>) -> String {
@@ -352,7 +394,8 @@ impl RuntimeError {
                 let accept = format!(
                     "To continue with a gap, set accept_loss_through to {now}, which covers all commits so far"
                 );
-                Self::Sink { call, error: SinkError::lost(format!("{cause}. {remedy}. {accept}")) }
+                let loss = cause.attached().copied().unwrap_or(Loss::OutputMissing);
+                Self::Sink { call, error: SinkError::lost(format!("{cause}. {remedy}. {accept}")).attach(loss) }
             }
             other => other,
         }
@@ -367,6 +410,17 @@ impl RuntimeError {
     pub(crate) fn staging_scope(&self) -> Option<ErrorScope> {
         let Self::Sink { error, .. } = self else { return None };
         matches!(error.attached(), Some(WriterCall::Write | WriterCall::PreCommit)).then(|| error.scope())
+    }
+
+    /// Whether the sink has rejected a record for its content, or for what it refers to.
+    pub(crate) fn blames_a_record(&self) -> bool {
+        matches!(self.staging_scope(), Some(ErrorScope::Record | ErrorScope::Reference))
+    }
+
+    /// See [`SinkError::record_index`].
+    pub(crate) fn record_index(&self) -> Option<usize> {
+        let Self::Sink { error, .. } = self else { return None };
+        error.record_index()
     }
 
     /// The error of `this` process, whose client the coordinator lists with a later epoch.

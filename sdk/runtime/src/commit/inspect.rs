@@ -1,7 +1,5 @@
 //! Reads a client's state from the coordinator and the destination for a command. It fences nothing and writes nothing.
 
-use std::sync::Arc;
-
 use ratified_protocol::{ClientItem, ClientName, Epoch, LastCommitted, Payload, Told, TxnId, TxnState, deciding_sink};
 
 use super::{
@@ -19,7 +17,7 @@ use super::{
 };
 use crate::{
     client::{CoordinatorApi, retry::Limit},
-    connector::{author::lost, erased::DynCommitter},
+    connector::author::lost,
     error::SinkError,
 };
 
@@ -208,9 +206,14 @@ impl Inspector {
         gone.map_or(Ok(()), |txn| Err(Loss::Unpublishable.error(lost(&format!("commit {txn}")))))
     }
 
-    /// An inspector of a part of the sink.
-    pub(crate) fn narrowed(&self, narrow: impl FnOnce(&Arc<dyn DynCommitter>) -> Arc<dyn DynCommitter>) -> Self {
-        let session = self.session.with_committer(narrow(&self.session.committer));
+    pub(super) async fn has_staged(&self, client: &ClientName) -> Result<bool, RuntimeError> {
+        Ok(!self.session.list_staged(self.limit(), client).await?.is_empty())
+    }
+
+    /// An inspector that ignores the dead-letter sink, which may have outlived the output.
+    pub(crate) fn of_main_sink(&self) -> Self {
+        let committer = &self.session.committer;
+        let session = self.session.with_committer(committer.without_letters().unwrap_or_else(|| committer.clone()));
         Self { session, settings: self.settings.clone(), place: self.place.clone(), is_exclusive: self.is_exclusive }
     }
 

@@ -104,7 +104,7 @@ impl DynJobSink {
         session.status.until_fewer_than(settings.max_pending).await?;
         let txn = self.transactions.draw()?.with_checkpoint(Some(self.progress.checkpoint()));
         let Transactions { session, settings, .. } = &self.transactions;
-        session.authority.commit_position(session, settings.open_limit(), &txn, &payload).await?;
+        session.authority.commit_position(session, settings.open_deadline, &txn, &payload).await?;
         Ok(self.enqueue(txn, None, Vec::new(), position))
     }
 

@@ -2,36 +2,41 @@
 //!
 //! 1. **Open.** The process opens its client by name and gets a new epoch, which fences earlier owners. It learns their
 //!    last commit, and finishes what they left ([`recover`]).
-//! 2. **Begin.** The first record draws a transaction id. The id is recorded before the sink sees it ([`transaction`]).
-//! 3. **Decide.** One durable write decides the transaction, together with the source position. A request whose response
-//!    is lost is repeated with the same id, and gets the outcome of the first.
+//! 2. **Begin.** The first record draws a transaction id, which names everything that the sink stages ([`transaction`]).
+//! 3. **Decide.** One durable write decides the transaction, together with the source position. If the response is lost,
+//!    the outcome is learned by that id, and never guessed.
 //! 4. **Publish.** A background task makes the output visible and acknowledges it ([`queue`]). After a crash, the next
 //!    `open` does that.
 //!
-//! Start reading at [`DynJobSink::commit`](job::DynJobSink::commit), which is `JobSink::commit`. Two choices are made at
-//! open: what decides a transaction, and which [`Authority`] grants epochs and keeps outcomes.
+//! Start reading at [`DynJobSink::commit`](job::DynJobSink::commit), which `JobSink::commit` calls. The sink's writer
+//! determines the protocol. The program's configuration determines the [`Authority`], which grants epochs and keeps
+//! outcomes.
 //!
-//! | Protocol | What decides | File |
+//! | Protocol | What decides | After a lost response | File |
+//! |---|---|---|---|
+//! | Staged commit | The authority, after the sinks have staged | The decision is repeated | `staged.rs` |
+//! | Direct commit | One sink's own transaction | `settle` asks that sink | `direct.rs` |
+//! | Engine commit | The engine's completed checkpoint, recorded at the coordinator | The request is repeated | `engine/mod.rs` |
+//!
+//! | | Coordinator: files in `authority/coordinator/` | Head records: files in `authority/heads/` |
 //! |---|---|---|
-//! | Staged commit | The authority, after the sinks have staged | `staged.rs` |
-//! | Direct commit | One sink's own transaction, whose outcome the authority then records | `direct.rs` |
-//! | Engine commit | The engine's completed checkpoint, recorded at the coordinator | `engine/mod.rs` |
+//! | Chosen by | `.coordinator(url)`, `.state_dir(path)` or a `SinkBuilder` | `.state_in_destination()` |
+//! | A pending id | `Coordinator::begin` writes it to the pending store, which may be in memory, and then to the coordinator | Only the sink has it: in its staged data, or in the record of a direct commit |
+//! | An outcome | The coordinator's preserver, its table of finished transactions | The newest head record, or the record of a later direct commit (`log.rs`) |
+//! | A repeated decision | `Coordinator::commit` sends the request until it has the outcome | `HeadRecords::decide` writes the same head again, until its deadline |
+//! | After a crash | `Coordinator::open` receives the unfinished transactions | `adopt_last_commit` in `takeover.rs` reads the records and lists the staged data |
+//! | A second copy | `Coordinator::open` raises the epoch, and the coordinator rejects the old one | `win_epoch` in `takeover.rs` writes a later epoch. The old copy sees it before or in `write_head` in `log.rs` |
 //!
-//! | | Coordinator: `authority/coordinator/` | Head records: `authority/heads/` |
-//! |---|---|---|
-//! | Chosen by | `.coordinator(url)`, `.state_dir(path)`, the builders | `.state_in_destination()` |
-//! | A pending id is kept | `begin` in `mod.rs`: in the pending store, which may be in memory, and then at the coordinator | Nowhere before the decision. The sink lists staged data by id, and `adopt_last_commit` in `takeover.rs` reads that list |
-//! | An outcome is kept | By the coordinator's preserver | In the newest head record, or the commit record of a later direct commit: `log.rs` |
-//! | A lost response to a staged commit | `commit` in `mod.rs`: `client/exchange.rs` repeats the request until it has the outcome | `decide` in `mod.rs` writes the same head again. If that times out, the next `open` reads it |
-//! | A lost response to a direct commit | `settle` in `direct.rs` asks the sink | The same |
-//! | A second copy is fenced | `open` in `mod.rs` raises the epoch, and the coordinator rejects the old one | `win_epoch` in `takeover.rs` writes a later epoch, and the old copy sees it in `write_head` in `log.rs` |
+//! Under both, `open` also takes a claim in the destination ([`claims`]) and fences the sink (`recover/fence.rs`). That
+//! fence ends an old copy's direct commit. The claim stops a copy that has another authority, and the commit records beside
+//! it reveal a restored destination (`claims/chain.rs`).
 //!
-//! Under both, `open` also fences the sink (`recover/fence.rs`) and takes a claim in the destination ([`claims`]). The
-//! claim stops a copy that has another authority, and the commit records beside it reveal a restored destination
-//! ([`loss`]).
-//!
-//! The other modules serve commands ([`inspect`], [`repair`], [`reposition`], [`switch`]) or hold rules without I/O
-//! ([`decide`]).
+//! | Other modules | Job |
+//! |---|---|
+//! | [`ownership`], [`opener`], [`preflight`], [`start_over`], [`switch`] | Decide whether and how a client may be opened |
+//! | [`inspect`], [`repair`], [`reposition`] | Read or change a client that is not running |
+//! | [`session`], [`status`] | Hold what an open client shares with its background tasks |
+//! | [`decide`] | Rules without I/O |
 
 mod authority;
 mod bytes;
@@ -58,14 +63,16 @@ mod session;
 mod settings;
 mod sink_call;
 mod staged;
+mod start_over;
 mod status;
 mod switch;
 mod transaction;
 
 pub(crate) use self::{
     authority::{Authority, Coordinator, HeadRecords, client_item, lacks_state},
-    claims::{Liveness, Notes},
+    claims::{Liveness, MAX_DESTINATION_BYTES, Notes},
     engine::DynEngineSink,
+    error::Conflict,
     inspect::{Inspection, Inspector, Published},
     job::DynJobSink,
     loss::Loss,

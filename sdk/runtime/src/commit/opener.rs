@@ -37,13 +37,18 @@ pub(crate) trait ClientOpener: Debug + Send + Sync {
     fn note_epoch(&self, _: Epoch) {}
 
     /// Notes that the state in the destination was adopted.
-    fn note_open(&self, _has_commit: bool) {}
+    fn note_open(&self) {}
 
     /// Notes that this process has become the destination's only writer.
     fn note_claim(&self) {}
 
     /// Whether an earlier `open` has done so.
     fn has_claimed(&self) -> bool {
+        false
+    }
+
+    /// Whether this may be the client's first start.
+    fn may_be_first(&self) -> bool {
         false
     }
 }

@@ -24,14 +24,16 @@ use crate::{client::CoordinatorApi, error::ApiError};
 pub(crate) struct Ownership {
     this: ShortText,
     has_opened: Arc<AtomicBool>,
+    /// The client had an epoch before this value was created.
+    is_continuing: bool,
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     epoch: Option<Epoch>,
-    /// Whether the first `open` found a commit.
-    resumed: Option<bool>,
+    /// An `open` has succeeded, so the client must exist from now on.
+    is_known: bool,
     /// An `open` that may have taken effect. Only its own retry can tell it from another owner's.
     unanswered: Option<Incarnation>,
     has_claimed: bool,
@@ -40,17 +42,18 @@ struct State {
 impl Ownership {
     /// With an `epoch`, even the first `open` is conditional on it.
     pub(crate) fn new(this: ShortText, has_opened: Arc<AtomicBool>, epoch: Option<Epoch>) -> Self {
-        Self { this, has_opened, state: Mutex::new(State { epoch, ..State::default() }) }
-    }
-
-    pub(crate) fn has_resumed(&self) -> bool {
-        self.lock().resumed == Some(true)
+        Self {
+            this,
+            has_opened,
+            is_continuing: epoch.is_some(),
+            state: Mutex::new(State { epoch, ..State::default() }),
+        }
     }
 
     /// Makes the next `open` unconditional.
     pub(crate) fn release(&self) {
         let mut state = self.lock();
-        *state = State { resumed: state.resumed, ..State::default() };
+        *state = State { is_known: state.is_known, ..State::default() };
     }
 
     /// The fencing error, if the client is confirmed to have a newer owner.
@@ -99,7 +102,7 @@ impl ClientOpener for Ownership {
         mut request: OpenRequest,
         proof: FirstStartProof<'_>,
     ) -> Result<OpenAnswer, RuntimeError> {
-        let may_create = self.lock().resumed.is_none();
+        let may_create = !self.lock().is_known;
         request.create &= may_create;
         let opened = match self.send(coordinator, client, &request).await {
             Err(RuntimeError::ClientUnknown { .. }) => {
@@ -114,7 +117,7 @@ impl ClientOpener for Ownership {
             opened => opened,
         }?;
         self.note_epoch(opened.epoch);
-        self.note_open(opened.last_committed.is_some());
+        self.note_open();
         Ok(opened)
     }
 
@@ -129,8 +132,8 @@ impl ClientOpener for Ownership {
         self.has_opened.store(true, Relaxed);
     }
 
-    fn note_open(&self, has_commit: bool) {
-        self.lock().resumed.get_or_insert(has_commit);
+    fn note_open(&self) {
+        self.lock().is_known = true;
     }
 
     fn note_claim(&self) {
@@ -139,5 +142,9 @@ impl ClientOpener for Ownership {
 
     fn has_claimed(&self) -> bool {
         self.lock().has_claimed
+    }
+
+    fn may_be_first(&self) -> bool {
+        !self.is_continuing && !self.has_claimed()
     }
 }

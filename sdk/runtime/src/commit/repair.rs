@@ -7,6 +7,8 @@
 //! `seek --to destination` takes the position and the predecessor from the newest `commit` record instead. `JobSink`'s
 //! `open_from_destination` runs the same repair if a normal `open` finds a disagreement.
 //!
+//! A client without state repairs itself if its destination is new; see [`super::start_over`].
+//!
 //! `job/api/diagnosis.rs` collects the facts about a stop: how the destination's last commit compares with the job's, whether
 //! it has rows, and whether the source can repeat its input. The pure function in `job/api/remedy.rs` chooses the remedies from
 //! them.
@@ -105,7 +107,7 @@ pub(crate) async fn open_from_destination(
     let inspector = Inspector::new(&builder).await?;
     let mut found = inspector.inspect(&client).await?;
     let has_other_store = found.has_other_store || builder.authority.was_replaced(&builder, &client).await?;
-    let cannot_continue = |reason| RuntimeError::CannotContinue { client: client.clone(), reason };
+    let cannot_continue = |reason| RuntimeError::CannotContinue { client: client.clone(), reason, fact: None };
     if let Some((Liveness::Running, holder)) = &found.holder {
         return Err(cannot_continue(format!("{holder} is running and writes there. Stop it, or rename one program")));
     }

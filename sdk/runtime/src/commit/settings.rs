@@ -17,6 +17,7 @@ use super::{
     opener::ClientOpener,
     policy::{AcceptedLosses, Observer},
     repair::Repair,
+    start_over,
 };
 use crate::{
     boxed::boxed,
@@ -39,7 +40,7 @@ pub(crate) struct DynSinkBuilder {
 
 impl DynSinkBuilder {
     pub(crate) fn open(self, client: ClientName) -> BoxFuture<'static, Result<DynJobSink, RuntimeError>> {
-        boxed(DynJobSink::open(self, client))
+        boxed(start_over::open(self, client))
     }
 }
 
@@ -55,6 +56,8 @@ pub(crate) struct Settings {
     pub(crate) max_pending: usize,
     pub(crate) first_start: bool,
     pub(crate) commits_directly: bool,
+    /// Keeps the open transaction's records, to name the one that the sink rejects. A job does that itself.
+    pub(crate) keeps_records: bool,
     pub(crate) accept_unknown_data: bool,
     pub(crate) accepted_through: Option<TxnId>,
     pub(crate) accepted_losses: AcceptedLosses,
@@ -99,6 +102,7 @@ impl Default for Settings {
             max_pending: 16,
             first_start: false,
             commits_directly: false,
+            keeps_records: false,
             accept_unknown_data: false,
             accepted_through: None,
             accepted_losses: AcceptedLosses::default(),

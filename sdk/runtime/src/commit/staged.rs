@@ -19,15 +19,15 @@ use crate::{
     connector::TxnContext,
 };
 
-/// Steps 3 and 4.
+/// Steps 3 and 4, which each authority performs in its own way.
 pub(super) async fn commit(
     transactions: &mut Transactions,
     txn: &TxnContext,
     payload: &Payload,
 ) -> Result<(), RuntimeError> {
     let session = transactions.session.clone();
-    let limit = transactions.settings.open_limit();
-    session.authority.commit(&session, limit, txn, payload, &mut || transactions.keep_sealed()).await
+    let timeout = transactions.settings.open_deadline;
+    session.authority.commit(&session, timeout, txn, payload, &mut || transactions.keep_sealed()).await
 }
 
 /// Step 5, without a deadline. It also publishes the other sinks of a direct commit, and it first records the decision of

@@ -1,7 +1,7 @@
 //! The properties that a connector declares to the runtime. Every default is safe for a connector that only implements
 //! the required methods.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use ratified_protocol::ClientName;
 
@@ -150,6 +150,15 @@ impl Capabilities {
         self
     }
 
+    /// Shows one of the sink's records as the content of a dead letter, for example with
+    /// [`json_content`](crate::author::json_content). A job needs this if the sink rejects an output of a
+    /// [stateful](crate::job::Pipeline::stateful) transform. Without it, that letter holds the input instead.
+    #[must_use]
+    pub fn record_content<R: 'static>(mut self, show: impl Fn(&R) -> Option<Vec<u8>> + Send + Sync + 'static) -> Self {
+        self.services.contents.push(Arc::new(move |record| show(record.downcast_ref()?)));
+        self
+    }
+
     /// Reports whether the sink writes a string in a `serde_json::Value` as the text of a document, as for Avro's `Json`.
     #[doc(hidden)]
     #[must_use]
@@ -277,6 +286,9 @@ pub struct SourceCapabilities {
     pub splits_records: bool,
     /// Whether a process gets each record only once, and cannot copy it.
     pub(crate) is_read_once: bool,
+    /// The time between a [`read`](super::Source::read) that finds nothing and the next. A stop interrupts that wait.
+    /// Default: at most 50 ms.
+    pub poll_interval: Option<Duration>,
 }
 
 impl SourceCapabilities {
@@ -305,6 +317,13 @@ impl SourceCapabilities {
     #[must_use]
     pub const fn has_boundaries(mut self, has_boundaries: bool) -> Self {
         self.has_boundaries = has_boundaries;
+        self
+    }
+
+    /// Sets `poll_interval`.
+    #[must_use]
+    pub const fn poll_interval(mut self, interval: Duration) -> Self {
+        self.poll_interval = Some(interval);
         self
     }
 

@@ -79,6 +79,9 @@ pub(crate) struct Details {
     /// Distinguishes the files that have had one name.
     #[serde(skip)]
     pub(crate) origin: u32,
+    /// `skip` drops this output, because the job has no dead-letter sink.
+    #[serde(skip)]
+    pub(crate) is_dropped: bool,
     /// The length of the reason without its metadata.
     #[serde(skip)]
     cause_bytes: usize,

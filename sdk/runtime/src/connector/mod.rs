@@ -45,5 +45,6 @@ pub use self::{
 pub(crate) use self::{
     own_files::{IndexStorage, is_durable},
     record_keys::{Claim, Head, Key},
-    relocation::Replacement,
+    relocation::{InputName, Replacement},
+    services::{Rows, Services},
 };

@@ -55,6 +55,9 @@ pub(crate) enum Replacement {
     Unknown,
 }
 
+/// The name of the input that an error is about.
+pub(crate) struct InputName(pub(crate) String);
+
 impl Cause {
     pub(crate) fn with_replacement(self, replacement: Replacement) -> Self {
         self.attach(replacement)

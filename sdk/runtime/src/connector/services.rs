@@ -2,6 +2,7 @@
 //! wrapper forwards.
 
 use std::{
+    any::Any,
     fmt,
     panic::{RefUnwindSafe, UnwindSafe},
     sync::Arc,
@@ -17,6 +18,18 @@ type ClientCall = Arc<dyn Fn(ClientName) -> BoxFuture<'static, Result<(), SinkEr
 type Probe = Arc<dyn Fn() -> BoxFuture<'static, Result<bool, SinkError>> + Send + Sync>;
 type Describe = Arc<dyn Fn(ClientName) -> BoxFuture<'static, Result<Vec<String>, SinkError>> + Send + Sync>;
 type SystemId = Arc<dyn Fn() -> BoxFuture<'static, Result<Option<String>, SinkError>> + Send + Sync>;
+type Content = Arc<dyn Fn(&dyn Any) -> Option<Vec<u8>> + Send + Sync>;
+
+/// The rows in a destination.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Rows {
+    None,
+    /// A replay overwrites them.
+    Keyed,
+    /// A replay would duplicate any that it has.
+    #[default]
+    Appended,
+}
 
 #[derive(Clone, Default)]
 pub(crate) struct Services {
@@ -27,6 +40,9 @@ pub(crate) struct Services {
     /// Called once a client has been reset and closed.
     pub(crate) after_reset: Vec<ClientCall>,
     pub(super) output_probes: Vec<Probe>,
+    /// Like the output probes, for a directory. Jobs share directories, so its files do not hinder a first start.
+    pub(crate) file_probes: Vec<Probe>,
+    pub(super) contents: Vec<Content>,
     /// A member of a composite sink has no output probe.
     lacks_output_probe: bool,
     pub(super) keyed_probes: Vec<Probe>,
@@ -41,6 +57,8 @@ impl Services {
     pub(super) fn merge(self, other: Self) -> Self {
         Self {
             lacks_output_probe: !(self.can_probe_output() && other.can_probe_output()),
+            file_probes: [self.file_probes, other.file_probes].concat(),
+            contents: [self.contents, other.contents].concat(),
             keyed_probes: [self.keyed_probes, other.keyed_probes].concat(),
             overwrite_probes: [self.overwrite_probes, other.overwrite_probes].concat(),
             json_text_probes: [self.json_text_probes, other.json_text_probes].concat(),
@@ -76,23 +94,39 @@ impl Services {
     /// Describes only this sink's output, and not that of a sink that was merged with it.
     pub(crate) fn take_probes(&mut self, output: &Self) {
         self.output_probes.clone_from(&output.output_probes);
+        self.file_probes.clone_from(&output.file_probes);
+        self.contents.clone_from(&output.contents);
         self.lacks_output_probe = output.lacks_output_probe;
         self.keyed_probes.clone_from(&output.keyed_probes);
         self.overwrite_probes.clone_from(&output.overwrite_probes);
         self.json_text_probes.clone_from(&output.json_text_probes);
     }
 
-    /// Whether [`has_output`](Self::has_output) covers every target.
-    pub(crate) fn can_probe_output(&self) -> bool {
-        !self.output_probes.is_empty() && !self.lacks_output_probe
+    /// Whether the probes cover every target.
+    fn can_probe_output(&self) -> bool {
+        !(self.lacks_output_probe || (self.output_probes.is_empty() && self.file_probes.is_empty()))
+    }
+
+    /// `None` if the probes find no rows, but do not cover every target. A failed probe counts as rows.
+    pub(crate) async fn rows(&self) -> Option<Rows> {
+        if self.has_output().await.unwrap_or(true) || any(&self.file_probes).await.unwrap_or(true) {
+            return Some(Rows::Appended);
+        }
+        let has_keyed_rows = any(&self.keyed_probes).await.unwrap_or(true);
+        match (self.can_probe_output(), has_keyed_rows) {
+            (true, true) => Some(Rows::Keyed),
+            (true, false) => Some(Rows::None),
+            (false, _) => has_keyed_rows.then_some(Rows::Appended),
+        }
+    }
+
+    /// An output as the content of a dead letter, if the sink can show it.
+    pub(crate) fn content_of(&self, record: &dyn Any) -> Option<Vec<u8>> {
+        self.contents.iter().find_map(|content| content(record))
     }
 
     pub(crate) async fn has_output(&self) -> Result<bool, SinkError> {
         any(&self.output_probes).await
-    }
-
-    pub(crate) async fn has_keyed_output(&self) -> Result<bool, SinkError> {
-        any(&self.keyed_probes).await
     }
 
     /// `None` if the sink does not say.

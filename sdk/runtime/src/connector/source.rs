@@ -196,7 +196,8 @@ pub trait Source: Send + 'static {
     }
 
     /// Reads up to `max_records` records. Return [`Read::Idle`] instead of waiting long, so that the job can
-    /// checkpoint.
+    /// checkpoint. To be polled less often, declare a [`poll_interval`](SourceCapabilities::poll_interval). A job that is
+    /// stopped cancels a call that has not returned after two seconds.
     ///
     /// # Errors
     /// A [temporary](Cause::temporary) error for an outage. Any other error stops the job.
@@ -350,6 +351,11 @@ pub trait Source: Send + 'static {
     fn restore_choices(&mut self, _committed: Option<&Self::Position>) -> Vec<String> {
         Vec::new()
     }
+
+    /// Reports that a record has a dead letter, before its position is acknowledged. `index` counts from the last `seek`.
+    /// Only a channel gets this call.
+    #[doc(hidden)]
+    fn note_dead_letter(&mut self, _index: u64, _reason: String) {}
 
     /// The job stores this with each commit, and restores it before `seek`.
     #[doc(hidden)]

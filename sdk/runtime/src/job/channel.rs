@@ -1,11 +1,11 @@
 //! Records from a producer in the same process, which learns what is durable.
 
-use std::{fmt, time::Duration};
+use std::{collections::BTreeMap, fmt, time::Duration};
 
 use async_trait::async_trait;
 use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
     connector::{Read, Source, SourceCapabilities},
@@ -18,7 +18,12 @@ const READ_WAIT: Duration = Duration::from_millis(20);
 /// Creates a channel that feeds a job from the same process. It buffers up to `capacity` records (at least 1).
 ///
 /// The producer gives each record an increasing position, and retains the record until that position is durable, which
-/// means visible in the sink. After a restart, resend everything after [`ChannelSender::resume_after`].
+/// means visible in the sink. After a restart, resend everything after [`ChannelSender::resume_after`]. A record
+/// that has become a dead letter is durable too; [`send_tracked`](ChannelSender::send_tracked) tells the two apart.
+///
+/// During an outage of the sink, a named job keeps its open checkpoint in memory, up to
+/// [`replay_buffer_bytes`](super::JobBuilder::replay_buffer_bytes). It reads no more, so `send` waits. That needs a sink with
+/// [`write_borrowed`](crate::SinkWriter::write_borrowed), which the built-in sinks have. With any other, the job ends.
 ///
 /// ```
 /// # use ratified::{Cause, CoordinatorApi, JobSinkBuilder, job::{Job, channel}, sinks::file::FileSink};
@@ -54,7 +59,7 @@ where
     let (started, start) = watch::channel(None);
     let (acknowledged, durable) = watch::channel(None);
     let sender = ChannelSender { records, start, durable, last: None };
-    (sender, ChannelSource { waiting, started, acknowledged, position: None })
+    (sender, ChannelSource { waiting, started, acknowledged, position: None, read: 0, tracked: BTreeMap::new() })
 }
 
 /// An error returned by a [`ChannelSender`].
@@ -69,10 +74,43 @@ pub enum ChannelError {
     OutOfOrder,
 }
 
+/// What has become of a record that was sent to a [`channel`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Delivery {
+    /// Its output, if it has any, is visible in the sink.
+    Written,
+    /// It, or one of its outputs, was rejected for this reason.
+    DeadLetter(String),
+}
+
+/// Returned by [`ChannelSender::send_tracked`].
+#[derive(Debug)]
+pub struct Receipt(oneshot::Receiver<Delivery>);
+
+impl Receipt {
+    /// Waits until the record is durable.
+    ///
+    /// # Errors
+    /// [`ChannelError::Ended`] if the job ends before it knows. The record may be durable all the same.
+    pub async fn delivery(self) -> Result<Delivery, ChannelError> {
+        self.0.await.map_err(|_| ChannelError::Ended)
+    }
+}
+
+type Sent<P, R> = (P, R, Option<oneshot::Sender<Delivery>>);
+
+/// A record with a receipt, until it is durable.
+struct Tracked<P> {
+    position: P,
+    delivery: Delivery,
+    receipt: oneshot::Sender<Delivery>,
+}
+
 /// The producer's end of a [`channel`]. Dropping it ends the input.
 #[derive(Debug)]
 pub struct ChannelSender<R, P> {
-    records: mpsc::Sender<(P, R)>,
+    records: mpsc::Sender<Sent<P, R>>,
     /// Where the job resumed, once it has: `Some(None)` is the beginning.
     start: watch::Receiver<Option<Option<P>>>,
     durable: watch::Receiver<Option<P>>,
@@ -95,11 +133,29 @@ impl<R, P: Ord + Clone> ChannelSender<R, P> {
     /// # Errors
     /// See [`ChannelError`]. The record was not accepted.
     pub async fn send(&mut self, position: P, record: R) -> Result<(), ChannelError> {
+        self.enqueue(position, record, None).await
+    }
+
+    /// Like [`send`](Self::send). The receipt tells whether the record was written or has become a dead letter.
+    ///
+    /// # Errors
+    /// As for `send`.
+    pub async fn send_tracked(&mut self, position: P, record: R) -> Result<Receipt, ChannelError> {
+        let (sender, receiver) = oneshot::channel();
+        self.enqueue(position, record, Some(sender)).await.map(|()| Receipt(receiver))
+    }
+
+    async fn enqueue(
+        &mut self,
+        position: P,
+        record: R,
+        receipt: Option<oneshot::Sender<Delivery>>,
+    ) -> Result<(), ChannelError> {
         let last = self.last.clone().max(self.resume_after().await?);
         if last.is_some_and(|last| position <= last) {
             return Err(ChannelError::OutOfOrder);
         }
-        self.records.send((position.clone(), record)).await.map_err(|_| ChannelError::Ended)?;
+        self.records.send((position.clone(), record, receipt)).await.map_err(|_| ChannelError::Ended)?;
         self.last = Some(position);
         Ok(())
     }
@@ -121,10 +177,14 @@ impl<R, P: Ord + Clone> ChannelSender<R, P> {
 
 /// The job's end of a [`channel`].
 pub struct ChannelSource<R, P> {
-    waiting: mpsc::Receiver<(P, R)>,
+    waiting: mpsc::Receiver<Sent<P, R>>,
     started: watch::Sender<Option<Option<P>>>,
     acknowledged: watch::Sender<Option<P>>,
     position: Option<P>,
+    /// The records read since the last `seek`.
+    read: u64,
+    /// By their index among those.
+    tracked: BTreeMap<u64, Tracked<P>>,
 }
 
 impl<R, P: fmt::Debug> fmt::Debug for ChannelSource<R, P> {
@@ -146,6 +206,8 @@ where
         if self.started.borrow().is_some() {
             // After an outage, the job can continue if it has committed all that it has received.
             if position.and_then(Option::as_ref) == self.position.as_ref() {
+                // The attempt that knew their dead letters has ended.
+                (self.read, self.tracked) = Default::default();
                 return Ok(());
             }
             return Err(Cause::new(
@@ -165,10 +227,15 @@ where
             Ok(0) => return Ok(Read::End),
             Ok(_) => {}
         }
-        if let Some((position, _)) = taken.last() {
-            self.position = Some(position.clone());
+        self.position = taken.last().map(|(position, ..)| position.clone());
+        let mut records = Vec::with_capacity(taken.len());
+        for (position, record, receipt) in taken {
+            let tracked = receipt.map(|receipt| Tracked { position, delivery: Delivery::Written, receipt });
+            self.tracked.extend(tracked.map(|tracked| (self.read, tracked)));
+            self.read += 1;
+            records.push(record);
         }
-        Ok(Read::Records(taken.into_iter().map(|(_, record)| record).collect()))
+        Ok(Read::Records(records))
     }
 
     fn position(&self) -> Option<P> {
@@ -185,6 +252,19 @@ where
 
     async fn acknowledge(&mut self, position: &Option<P>) -> Result<(), Cause> {
         self.acknowledged.send_replace(position.clone());
+        while let Some(first) =
+            self.tracked.first_entry().filter(|first| Some(&first.get().position) <= position.as_ref())
+        {
+            let Tracked { delivery, receipt, .. } = first.remove();
+            // The sender need not keep its receipt.
+            let _ = receipt.send(delivery);
+        }
         Ok(())
+    }
+
+    fn note_dead_letter(&mut self, index: u64, reason: String) {
+        if let Some(tracked) = self.tracked.get_mut(&index) {
+            tracked.delivery = Delivery::DeadLetter(reason);
+        }
     }
 }

@@ -21,6 +21,9 @@ const MAX_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Clone)]
 pub(super) struct JobConfig {
+    /// For messages.
+    pub(super) client: String,
+    pub(super) letter_destination: Option<String>,
     pub(super) checkpoint_records: u64,
     pub(super) checkpoint_bytes: u64,
     pub(super) checkpoint_interval: Duration,
@@ -56,6 +59,8 @@ impl JobConfig {
     /// The preset of `Job::new`.
     pub(super) fn basic() -> Self {
         Self {
+            client: String::new(),
+            letter_destination: None,
             checkpoint_records: 10_000,
             checkpoint_bytes: u64::MAX,
             checkpoint_interval: Duration::from_secs(10),

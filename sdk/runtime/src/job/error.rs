@@ -13,7 +13,7 @@ use crate::{commit::RuntimeError, error::Cause};
 /// | `TooManyRejected` | Fix the input or the sink, raise the budget, or run `skip` |
 /// | `RestartsExhausted` | Fix the last error that it names |
 /// | `Transform` | Fix the step, let it reject the input, or run `skip`. In a named job, this also reports a panic |
-/// | `Timer` | Fix the timer or the destination |
+/// | `Timer` | Fix the timer or the destination. For a rejected output, add a dead-letter sink or run `skip` |
 /// | `Source`, with `is_lost()` | Restore the expired input, or run `accept` |
 /// | `State` | Migrate the stored state |
 #[derive(Debug, Clone, Error)]

@@ -23,7 +23,7 @@ mod witness;
 use self::rejects::Blamed;
 pub use self::{
     api::*,
-    channel::{ChannelError, ChannelSender, ChannelSource, channel},
+    channel::{ChannelError, ChannelSender, ChannelSource, Delivery, Receipt, channel},
     error::JobError,
     memory::MemorySource,
     progress::{Ended, JobReport, Progress},

@@ -2,18 +2,19 @@
 
 use std::{ops::Add, sync::Arc, time::Duration};
 
-use tokio::time::Instant;
+use tokio::{sync::Notify, time::Instant};
 
-use super::SourceProgress;
+use super::{JobError, SourceProgress, rejects::FailedAfter};
 use crate::{
     commit::{
-        OpenReport,
+        DynJobSink, OpenReport, RuntimeError,
         metrics::{self, JobGauges},
     },
     connector::erased::Position,
 };
 
 const REPORT_PERIOD: Duration = Duration::from_millis(100);
+const LOG_PERIOD: Duration = Duration::from_secs(300);
 
 /// The argument of [`Job::on_progress`](super::Job::on_progress). Counts cover this run and include the open checkpoint,
 /// so they decrease if that checkpoint is read again.
@@ -128,6 +129,10 @@ impl Add for Totals {
     }
 }
 
+pub(super) fn restarts_counter(client: &str) -> ::metrics::Counter {
+    ::metrics::counter!(description: "Temporary failures after which the job reopened.", "ratified_job_restarts_total", "client" => client.to_owned())
+}
+
 type Hook = Box<dyn FnMut(&Progress) + Send>;
 
 /// Outlives the attempts of a supervised job.
@@ -139,8 +144,20 @@ pub(super) struct Reporter {
     pub(super) checkpoints: u64,
     /// When the source was last idle while everything read was committed.
     pub(super) caught_up_at: Option<Instant>,
+    /// Temporary failures after which the job has reopened.
+    pub(super) restarts: u64,
+    /// Notified if a job with earlier output is idle before it has read anything.
+    pub(super) found_nothing: Arc<Notify>,
     /// The first of the failures since the job last made progress.
-    pub(super) failed_at: Option<Instant>,
+    failed_at: Option<Instant>,
+    /// The outage lasts until this many inputs are committed, the last of which is the failing one.
+    recovered_at: u64,
+    /// The inputs that were committed before the present attempt.
+    attempt_start: u64,
+    /// Whether the first `open` found a position, and whether it found output.
+    resumed: Option<(bool, bool)>,
+    client: String,
+    logged_at: Option<Instant>,
     pub(super) gauges: Arc<JobGauges>,
     started_at: Option<Instant>,
     reported_at: Option<Instant>,
@@ -153,9 +170,57 @@ impl Reporter {
         self.commit(Totals::default());
     }
 
+    /// Notes the start of an attempt.
+    pub(super) fn opened(&mut self, client: &str, sink: &DynJobSink) {
+        self.attempt_start = self.committed.records_in;
+        if self.resumed.is_some() {
+            return;
+        }
+        let is_resumed = sink.position().is_some_and(|position| !position.is_empty());
+        self.resumed = Some((is_resumed, sink.has_written()));
+        (self.client, self.logged_at) = (client.to_owned(), Some(Instant::now()));
+        let destination = sink.sink().capabilities().described().join(", ");
+        tracing::info!(%client, ?destination, is_resumed, "the job has started");
+    }
+
+    pub(super) fn has_resumed(&self) -> bool {
+        self.resumed.is_some_and(|(has_position, _)| has_position)
+    }
+
+    /// Whether only earlier runs have read and written something.
+    pub(super) fn has_nothing_new(&self) -> bool {
+        self.resumed == Some((true, true)) && self.committed.records_in == 0
+    }
+
+    /// Reports a temporary failure, after which the job reopens.
+    pub(super) fn restarting(&mut self, client: &str, error: &JobError, delay: Duration) {
+        let cause = match error {
+            JobError::Runtime(RuntimeError::TxnAborted { txn_id, .. }) => format!("transaction {txn_id} timed out"),
+            other => other.to_string(),
+        };
+        tracing::warn!(%client, %cause, "temporary failure; resuming from the last commit in {delay:.1?}");
+        restarts_counter(client).increment(1);
+        self.restarts += 1;
+        self.failed_at.get_or_insert_with(Instant::now);
+        if let JobError::Transform(cause) = error
+            && let Some(FailedAfter(inputs)) = cause.attached()
+        {
+            self.recovered_at = self.attempt_start + inputs + 1;
+        }
+    }
+
+    /// Notes that everything read is committed, and the source is idle.
+    pub(super) fn caught_up(&mut self) {
+        if self.caught_up_at.replace(Instant::now()).is_none() && self.has_nothing_new() {
+            self.found_nothing.notify_one();
+        }
+        self.end_outage();
+    }
+
     pub(super) fn end_outage(&mut self) {
-        if let Some(failed_at) = self.failed_at.take() {
-            tracing::warn!("the job has resumed; the outage is over after {:.1?}", failed_at.elapsed());
+        if let Some(failed_at) = self.failed_at.take_if(|_| self.committed.records_in >= self.recovered_at) {
+            let client = &self.client;
+            tracing::warn!(%client, "the job has resumed; the outage is over after {:.1?}", failed_at.elapsed());
         }
     }
 
@@ -163,6 +228,11 @@ impl Reporter {
         self.committed = self.committed + totals;
         metrics::job_committed(totals.rows_in, totals.rows_out, totals.bytes_in);
         metrics::rejected(totals.rejected);
+        if let Some(logged_at) = self.logged_at.as_mut().filter(|at| at.elapsed() >= LOG_PERIOD) {
+            *logged_at = Instant::now();
+            let Totals { rows_in: read, rows_out: written, rejected: dead_letters, commits, .. } = self.committed;
+            tracing::info!(client = %self.client, read, written, dead_letters, commits, "totals since the start");
+        }
     }
 
     pub(super) fn report(&mut self, open: Totals, source: SourceProgress, state_bytes: u64, is_final: bool) {

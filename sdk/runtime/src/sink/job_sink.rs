@@ -28,6 +28,15 @@ use crate::{
 /// partition can move to another host if the sinks use a shared coordinator. The process that opens a name last owns it. If a
 /// former owner might open late, pass the assignment's number as `generation`.
 ///
+/// # A rejected record
+/// If the sink rejects a record, the error is a [`RuntimeError::Sink`]. Its
+/// [`record_index`](crate::SinkError::record_index) counts the records written since the last commit, from 0. Call
+/// [`reopen`](Self::reopen), and write the others again.
+///
+/// To find the record, the sink keeps up to 100,000 records or 20 MiB of the open transaction, and stages them again. The
+/// index may be absent for a larger transaction, or for a sink without [`write_borrowed`](crate::SinkWriter::write_borrowed).
+///
+/// # Logging
 /// The SDK logs the start and the end of an outage through `tracing`. Without a subscriber, it prints them to stderr.
 pub struct JobSink<S: TwoPhaseSink> {
     inner: OwnLoop,
@@ -91,9 +100,9 @@ impl<S: TwoPhaseSink> JobSink<S> {
         self.commit(&encode_position(position).map_err(invalid_position)?).await
     }
 
-    /// Recovers from a [temporary](RuntimeError::is_temporary) error: discards the uncommitted records, waits out the
-    /// outage and finishes pending commits. Afterwards, read the input again from the [position](Self::position), which
-    /// may be that of the commit that failed.
+    /// Recovers from a [temporary](RuntimeError::is_temporary) error or a rejected record: discards the uncommitted
+    /// records, waits out the outage and finishes pending commits. Afterwards, read the input again from the
+    /// [position](Self::position), which may be that of the commit that failed.
     ///
     /// It never takes the client back from a newer process. Unlike the first `open`, which fails after `open_deadline`, it
     /// waits without limit.

@@ -53,7 +53,6 @@ pub(crate) enum Start {
 pub(crate) struct OwnLoop {
     pub(crate) sink: DynJobSink,
     builder: DynSinkBuilder,
-    start: Start,
     embedded: Option<EmbeddedCoordinator>,
 }
 
@@ -74,15 +73,16 @@ async fn supervised<T>(embedded: Option<&EmbeddedCoordinator>, call: Call<'_, T>
 
 impl OwnLoop {
     pub(crate) fn open(
-        builder: DynSinkBuilder,
+        mut builder: DynSinkBuilder,
         client: ClientName,
         start: Start,
         embedded: Option<EmbeddedCoordinator>,
     ) -> Call<'static, Self> {
+        builder.settings.keeps_records = true;
         boxed(async move {
             let opening = boxed(open_first(builder.clone(), client, start));
             match supervised(embedded.as_ref(), opening).await {
-                Ok(sink) => Ok(Self { sink, builder, start, embedded }),
+                Ok(sink) => Ok(Self { sink, builder, embedded }),
                 Err(error) => {
                     OptionFuture::from(embedded.map(EmbeddedCoordinator::shut_down)).await;
                     Err(error)
@@ -91,9 +91,9 @@ impl OwnLoop {
         })
     }
 
-    /// A return to a destination without any commit stores an empty position.
+    /// A client that starts over has an empty position, and no output.
     pub(crate) fn position(&self) -> Option<&[u8]> {
-        self.sink.position().filter(|position| self.start == Start::Agreed || !position.is_empty())
+        self.sink.position().filter(|position| !position.is_empty() || self.sink.has_written())
     }
 
     pub(crate) fn write(&mut self, records: Batch) -> Call<'_, ()> {
@@ -148,7 +148,8 @@ async fn reopen(sink: &mut DynJobSink, mut builder: DynSinkBuilder) -> Result<()
     ownership.note_claim();
     builder.settings.opener = Some(Arc::new(ownership));
     builder.settings.first_start = false;
-    if let Err(cause) = sink.check() {
+    let outage = sink.check().err().filter(RuntimeError::is_temporary);
+    if let Some(cause) = &outage {
         tracing::warn!(%client, %cause, "reopening the sink at its last commit");
     }
     // The next open finishes or aborts whatever this leaves.
@@ -158,7 +159,9 @@ async fn reopen(sink: &mut DynJobSink, mut builder: DynSinkBuilder) -> Result<()
         match builder.clone().open(client.clone()).await {
             Ok(opened) => {
                 *sink = opened;
-                tracing::warn!(%client, "the sink is open again; the outage is over");
+                if outage.is_some() || retries > 0 {
+                    tracing::warn!(%client, "the sink is open again; the outage is over");
+                }
                 return Ok(());
             }
             Err(cause) if cause.is_temporary() => tracing::warn!(%client, %cause, "cannot reopen the sink; retrying"),

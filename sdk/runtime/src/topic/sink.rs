@@ -65,6 +65,7 @@ impl TwoPhaseSink for TopicSink {
         let name = format!("topic {}", log.id());
         let destination = log.location().map_or_else(|| name.clone(), |location| format!("topic in {location}"));
         let capabilities = Capabilities::default().place(Place::named(name)).destination(destination);
+        let capabilities = capabilities.record_content(|message: &Message| Some(message.payload.to_vec()));
         log.local_directory().into_iter().fold(capabilities, Capabilities::local_dir)
     }
 

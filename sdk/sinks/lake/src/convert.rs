@@ -16,6 +16,8 @@ type ToBatches<R> = fn(&SchemaRef, &Settings, &[R]) -> Result<Vec<RecordBatch>, 
 pub(crate) struct Converter<R> {
     pub(crate) to_batches: ToBatches<R>,
     note_unknown: fn(&R, &Schema, &mut Unknown),
+    /// Shows a record in a dead letter.
+    pub(crate) content: fn(&R) -> Option<Vec<u8>>,
     /// Whether each record becomes one batch instead of one row.
     pub(crate) is_batch: bool,
 }
@@ -41,6 +43,7 @@ impl<R: Serialize> Converter<R> {
                 }])
             },
             note_unknown: |record, table, unknown| unknown.add_record(Shape::of(record), table.fields()),
+            content: ratified_runtime::author::json_content,
             is_batch: false,
         }
     }
@@ -57,6 +60,7 @@ impl Converter<RecordBatch> {
                 batches.iter().enumerate().map(cast).collect()
             },
             note_unknown: |batch, table, unknown| unknown.add_batch(batch.schema_ref().fields(), table.fields()),
+            content: |_| None,
             is_batch: true,
         }
     }

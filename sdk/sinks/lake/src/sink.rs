@@ -283,6 +283,7 @@ impl<F: TableFormat, R: Send + 'static> TwoPhaseSink for LakeSink<F, R> {
             .place(self.target.place())
             .destination(table)
             .checkpoint_hint(hint)
+            .record_content(self.convert.content)
             .state_store(move || LakeState(target.clone()))
             .start_check(check);
         self.target.local_dirs().into_iter().fold(capabilities, Capabilities::local_dir)

@@ -73,6 +73,8 @@ struct Schemas {
 ///
 /// `Job::named` checkpoints Parquet output after 128 MiB of uncompressed data or 10 seconds.
 pub struct Parquet<R> {
+    /// Shows a record in a dead letter.
+    content: fn(&R) -> Option<Vec<u8>>,
     as_batch: AsBatch<R>,
     omitted: Vec<String>,
     schema: Schemas,
@@ -122,7 +124,11 @@ impl<R: Serialize> Parquet<R> {
     pub fn with_schema(schema: SchemaRef) -> Self {
         let format = Self::new(schema.clone(), move |records| to_record_batch(&schema, records));
         let Schemas { declared, stored } = format.schema.clone();
-        Self { block_format: Some(blocks::format(declared, stored)), ..format }
+        Self {
+            block_format: Some(blocks::format(declared, stored)),
+            content: ratified_runtime::author::json_content,
+            ..format
+        }
     }
 }
 
@@ -154,6 +160,7 @@ impl<R> Parquet<R> {
             WriterProperties::builder().set_compression(Compression::SNAPPY).set_dictionary_enabled(has_dictionaries);
         Self {
             as_batch: None,
+            content: |_| None,
             omitted: Vec::new(),
             schema: Schemas { stored: Arc::new(annotated::schema(&schema)), declared: schema },
             to_batch: Arc::new(to_batch),
@@ -219,6 +226,10 @@ impl<R: Send + 'static> Format<R> for Parquet<R> {
 
     fn content_type(&self) -> &'static str {
         "application/vnd.apache.parquet"
+    }
+
+    fn record_content(&self, record: &R) -> Option<Vec<u8>> {
+        (self.content)(record)
     }
 
     fn encoder(&self) -> Result<Box<dyn Encoder<R>>, Cause> {

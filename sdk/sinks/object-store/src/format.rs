@@ -53,6 +53,12 @@ pub trait Format<R>: Send + Sync + 'static {
         None
     }
 
+    /// See [`Capabilities::record_content`](ratified_runtime::Capabilities::record_content). Default: `None`.
+    fn record_content(&self, record: &R) -> Option<Vec<u8>> {
+        let _ = record;
+        None
+    }
+
     /// Validates one record. A job calls this after a rejection, to find all invalid records in one pass.
     ///
     /// # Errors
@@ -163,6 +169,10 @@ impl<R: Serialize + Send + 'static> Format<R> for JsonLines<R> {
 
     fn borrowed_rows(&self) -> usize {
         1
+    }
+
+    fn record_content(&self, record: &R) -> Option<Vec<u8>> {
+        ratified_runtime::author::json_content(record)
     }
 
     fn check_record(&self, record: &R) -> Result<(), Cause> {

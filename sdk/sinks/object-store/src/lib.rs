@@ -143,7 +143,8 @@ impl<R: Send + 'static> TwoPhaseSink for ObjectStoreSink<R> {
         let mut capabilities =
             Capabilities::default().place(place).destination(destination).checkpoint_hint(hint).start_check(check);
         capabilities.targets.extend(self.settings.route.only_target().map(ToString::to_string));
-        self.backend.with_state_store(capabilities)
+        let format = self.settings.format.clone();
+        self.backend.with_state_store(capabilities.record_content(move |record| format.record_content(record)))
     }
 
     ratified_runtime::deprecated_flags!(sink);

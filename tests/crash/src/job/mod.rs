@@ -222,7 +222,7 @@ impl Workload {
                 .sink_options(move |options| this.options(options))
                 .state_store(StateDirectory::new(self.spec.dir.join("state"))),
         };
-        let Some(arguments) = &self.spec.arguments else { return Ok(job.run().await.map(drop)?) };
+        let Some(arguments) = &self.spec.arguments else { return Ok(job.with_commands().run().await.map(drop)?) };
         let command = Arguments::try_parse_from(arguments.split(' '))?.command;
         Err(Exited(job.run_command(command).await).into())
     }

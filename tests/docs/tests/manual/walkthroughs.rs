@@ -71,7 +71,7 @@ fn records_read(printed: &str, prefix: &str) -> Vec<u32> {
 }
 
 #[test]
-fn the_tutorial_kills_resumes_and_resets_a_job() {
+fn the_tutorial_kills_resumes_and_starts_over_a_job() {
     // On a busy machine, the job can finish before the shell kills it. Such a pass must still be right, but tests no recovery.
     let mut passes = Vec::new();
     for _ in 0..5 {

@@ -5,7 +5,7 @@
 mod coordinator;
 mod heads;
 
-use std::{fmt::Debug, sync::Arc};
+use std::{fmt::Debug, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use ratified_protocol::{BeginRequest, ClientName, Epoch, LastCommitted, Outcome, Payload, Txn, TxnId};
@@ -59,7 +59,7 @@ pub(crate) struct Opened {
     pub(crate) abandoned: Vec<TxnId>,
 }
 
-/// The life of a transaction. Every method can be repeated with the same result.
+/// The life of a transaction. Every method is safe to repeat.
 #[async_trait]
 pub(crate) trait Authority: Fencing {
     /// The instance for one `open`.
@@ -71,17 +71,18 @@ pub(crate) trait Authority: Fencing {
     /// Takes the client's next epoch, after which no earlier owner can decide a commit.
     async fn open(&self, context: &OpenContext, client: ToRaise) -> Result<Opened, RuntimeError>;
 
-    /// Records a new id, before the sink sees it.
+    /// Records a new id before the sink sees it, if this authority keeps undecided transactions.
     async fn begin(&self, owner: &Owner, id: TxnId, request: &BeginRequest) -> Result<(), RuntimeError>;
 
     /// Extends the timeout of an open transaction. The request ends at `end`.
     async fn keep_alive(&self, end: Instant, client: &ClientName, id: TxnId, epoch: Epoch) -> Result<(), ApiError>;
 
     /// Decides a staged transaction. Calls `keep_staged` once the caller must no longer abort it, even after an error.
+    /// `timeout` limits the calls to the destination, but not the wait for earlier commits.
     async fn commit(
         &self,
         session: &Session,
-        limit: Limit,
+        timeout: Duration,
         txn: &TxnContext,
         payload: &Payload,
         keep_staged: &mut (dyn FnMut() + Send),
@@ -91,7 +92,7 @@ pub(crate) trait Authority: Fencing {
     async fn commit_position(
         &self,
         session: &Session,
-        limit: Limit,
+        timeout: Duration,
         txn: &TxnContext,
         payload: &Payload,
     ) -> Result<(), RuntimeError>;

@@ -18,7 +18,7 @@ use crate::{
     client::retry::Limit,
     commit::{error::RuntimeError, loss::Loss, payload::Envelope, session::Session},
     connector::{Committed, TxnContext, erased::Handle},
-    error::SinkError,
+    error::{Cause, SinkError},
 };
 
 /// How often an idle job checks its destination.
@@ -179,17 +179,18 @@ impl<'a> Chain<'a> {
         let place = lacking.map(|(claims, _)| claims.place.to_string()).unwrap_or_default();
         let newest: Option<TxnId> =
             lacking.and_then(|(_, records)| records.txns().filter(|txn| *txn < write.txn).max());
-        let (loss, happened) = match newest {
+        let (loss, found, happened) = match newest {
             Some(newest) => {
-                (Loss::DestinationBehind, format!("its last one is {newest}, so it was restored or has failed over"))
+                (Loss::DestinationBehind, format!("its last one is {newest}"), "restored or has failed over")
             }
-            None => {
-                (Loss::OutputMissing, "it has no earlier one either, so it was deleted, recreated or restored".into())
-            }
+            None => (Loss::OutputMissing, "it has no earlier one either".to_owned(), "deleted, recreated or restored"),
         };
         let (txn, client, place) = (write.txn, self.claim.client(), Escaped(&place));
-        let fact = format!("commit {txn} of {client} is missing from {place}: {happened}. Resuming would leave a gap");
-        loss.error(SinkError::lost(fact))
+        let fact = format!(
+            "commit {txn} of {client} is missing from {place}: {found}, so it was {happened}. Resuming would leave a gap"
+        );
+        let summary = format!("the last commit of {client} is missing from {place}, so it was {happened}");
+        loss.error(SinkError::Rejected(Cause::lost(fact).with_summary(summary)))
     }
 
     /// The position in the record of the last published commit.

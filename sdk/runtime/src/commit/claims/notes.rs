@@ -1,6 +1,6 @@
 //! What a named job remembers besides its position. Each commit passes it on to the next.
 
-use ratified_protocol::TxnId;
+use ratified_protocol::{ClientName, TxnId};
 use serde::{Deserialize, Serialize};
 
 use crate::connector::LineSample;
@@ -17,6 +17,12 @@ pub(crate) struct Notes {
     /// Whether the output has rows that the position does not account for. Set by a first start or a command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) has_other_input: Option<bool>,
+    /// The input at which the job is blocked by a temporary error, and that error.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) failing_input: Option<String>,
+    /// The names under which the job ran before, the newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) earlier_names: Vec<ClientName>,
     /// The commits whose input a command has made the job read again, ascending.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     replayed: Vec<Commits>,

@@ -27,6 +27,7 @@ use super::{
     queue::QueuedCommit,
     recover::{OpenContext, OpenReport, Recovery},
     settings::DynSinkBuilder,
+    start_over::newest_trace,
     transaction::{Deciding, Drive, Sealed, Transactions},
 };
 use crate::boxed::boxed;
@@ -89,10 +90,22 @@ impl DynEngineSink {
             }
             // The coordinator does not know the output of this mode.
             builder.settings.accept_unknown_data |= driver.mode == Mode::AtLeastOnce;
-            let rules = rules(&driver, restored, &named);
-            let context = OpenContext::connect(builder).await?;
-            Recovery::run(context, rules, |recovery| boxed(Self::recover(recovery, driver, name, restored, named)))
-                .await
+            let attempt = |builder| {
+                let (driver, name, named) = (driver.clone(), name.clone(), named.clone());
+                boxed(async move {
+                    let (context, rules) = (OpenContext::connect(builder).await?, rules(&driver, restored, &named));
+                    let recover = |recovery| boxed(Self::recover(recovery, driver, name, restored, named));
+                    Recovery::run(context, rules, recover).await
+                })
+            };
+            let error = match attempt(builder.clone()).await {
+                Err(error) if named.is_empty() => error,
+                opened => return opened,
+            };
+            let client = name.client(driver.worker.slot())?;
+            let Some(found) = boxed(builder.only_traces(&client, &error)).await? else { return Err(error) };
+            builder.settings.accepted_through = builder.settings.accepted_through.max(newest_trace(&found));
+            attempt(builder).await
         })
     }
 

@@ -2,6 +2,7 @@
 //! transactions of earlier owners.
 //!
 //! In this order, nothing is aborted before it is known that the job may continue, and no earlier owner can interfere.
+//! With head records, granting the epoch has already fenced the sink.
 //! [`crate::runtime`] lists what becomes of a transaction in each state.
 
 mod context;

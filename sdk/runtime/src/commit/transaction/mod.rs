@@ -1,5 +1,6 @@
 //! The open transaction: it begins at its first record, is staged in batches, and is sealed at a checkpoint.
 
+mod blame;
 mod close;
 mod keep_alive;
 mod reserve;
@@ -64,6 +65,8 @@ pub(crate) struct Transactions {
     /// The next transaction, if it has begun at the authority but not in the sink.
     reserved: Option<TxnContext>,
     buffer: SyncWrapper<Batch>,
+    /// The records that the sink has seen of the open transaction, if they are kept and all fit.
+    kept: SyncWrapper<Batch>,
     records: u64,
     counted_bytes: u64,
     /// Bytes staged in the open transaction.
@@ -112,6 +115,7 @@ impl Transactions {
             open: None,
             reserved: None,
             buffer: SyncWrapper::default(),
+            kept: SyncWrapper::default(),
             records: 0,
             counted_bytes: 0,
             bytes: 0,
@@ -133,6 +137,7 @@ impl Transactions {
         let result = match result {
             Ok(value) => Ok(value),
             Err(error) => {
+                let error = boxed(self.name_record(error)).await;
                 let error = boxed(self.unless_fenced(error)).await;
                 self.session.status.fail(self.session.name_owners(error).await);
                 // Every call returns the first error.
@@ -220,7 +225,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// Draws an id and records it, before the sink learns of it.
+    /// Draws an id and passes it to the authority, before the sink learns of it.
     async fn register(&mut self) -> Result<TxnContext, RuntimeError> {
         let mut txn = self.draw()?;
         if self.drive.deciding == Deciding::FromOpen {
@@ -271,10 +276,11 @@ impl Transactions {
             return Ok(());
         }
         // The buffer keeps its capacity.
-        let mut records = self.buffer.get_mut().split_off(0);
+        let records = self.buffer.get_mut().split_off(0);
         let count = records.len() as u64;
-        if open.txn.record.is_some() {
-            self.write_borrowed(&mut records, is_last && count == self.records).await?;
+        if self.settings.keeps_records {
+            let is_single = is_last && count == self.records && open.txn.record.is_some();
+            self.write_and_keep(records, is_single).await?;
         } else {
             let written = writer_of(&mut self.writer)?.write(&open.txn, &mut open.handle, records).await;
             written.map_err(|error| WriterCall::Write.failed(error))?;
@@ -320,6 +326,7 @@ impl Transactions {
         self.keep_alive.set(None);
         self.open = None;
         self.records = 0;
+        self.kept.get_mut().clear();
     }
 
     /// Draws the next transaction id.

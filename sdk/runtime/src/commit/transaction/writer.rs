@@ -37,7 +37,7 @@ pub(crate) enum WriterCall {
 }
 
 impl WriterCall {
-    pub(super) const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Begin => "sink.begin",
             Self::Write => "sink.write",

@@ -23,6 +23,11 @@ pub fn json_line<T: Serialize + ?Sized>(record: &T, out: &mut Vec<u8>) -> Result
     Ok(())
 }
 
+/// A record as JSON, for [`Capabilities::record_content`](crate::Capabilities::record_content).
+pub fn json_content<T: Serialize>(record: &T) -> Option<Vec<u8>> {
+    serde_json::to_vec(record).ok()
+}
+
 /// A value, or a serializer, in the field of this name.
 struct Finite<'f, T> {
     value: T,

@@ -227,7 +227,7 @@ use std::fmt::Display;
 pub use self::{
     claim_directory::claims_in_directory,
     current::{Current, Stage},
-    json::json_line,
+    json::{json_content, json_line},
     names::{Extension, MAX_EXTENSION_CHARS, MAX_TARGET_CHARS, NameError, TargetName, client_checksum},
     newest::Newest,
     partition::Partition,

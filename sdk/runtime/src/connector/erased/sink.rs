@@ -61,7 +61,9 @@ pub(crate) trait DynWriter: Send {
 
 /// See [`SinkCommitter`].
 #[async_trait]
-pub(crate) trait DynCommitter: Any + Send + Sync {
+pub(crate) trait DynCommitter: Send + Sync {
+    /// The committer of the main destination, if this one also has a dead-letter sink.
+    fn without_letters(&self) -> Option<Arc<dyn DynCommitter>>;
     fn decode_handle(&self, json: &[u8]) -> serde_json::Result<Handle>;
     async fn commit(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed, SinkError>;
     async fn abort(&self, txn: &TxnContext, handle: Option<&Handle>) -> Result<(), SinkError>;
@@ -179,6 +181,10 @@ impl<W: SinkWriter<Handle: AnyHandle>> DynWriter for Erased<W> {
 
 #[async_trait]
 impl<C: SinkCommitter<Handle: AnyHandle + DeserializeOwned>> DynCommitter for Erased<C> {
+    fn without_letters(&self) -> Option<Arc<dyn DynCommitter>> {
+        None
+    }
+
     fn decode_handle(&self, json: &[u8]) -> serde_json::Result<Handle> {
         Handle::decode::<C::Handle>(json)
     }

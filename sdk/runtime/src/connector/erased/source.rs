@@ -66,6 +66,7 @@ pub(crate) trait DynSource: Send {
     fn pass_unreadable(&mut self, letter: &DeadLetter);
     fn partition_runs(&self, records: &Batch) -> Vec<PartitionRun>;
     fn restore_choices(&mut self, committed: Option<&Position>) -> Vec<String>;
+    fn note_dead_letter(&mut self, index: u64, reason: String);
     fn line_sample(&mut self) -> Option<&mut LineSample>;
     /// Returns a batch of one record.
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<Batch, Cause>;
@@ -191,6 +192,10 @@ impl<Src: Source> DynSource for Erased<Src> {
 
     fn restore_choices(&mut self, committed: Option<&Position>) -> Vec<String> {
         self.0.restore_choices(committed.map(Position::typed))
+    }
+
+    fn note_dead_letter(&mut self, index: u64, reason: String) {
+        self.0.note_dead_letter(index, reason);
     }
 
     fn line_sample(&mut self) -> Option<&mut LineSample> {

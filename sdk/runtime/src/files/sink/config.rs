@@ -59,6 +59,13 @@ pub(super) struct Settings<R> {
 }
 
 impl<R> Settings<R> {
+    pub(super) fn content_of(&self, record: &R) -> Option<Vec<u8>> {
+        let mut content = Vec::new();
+        (self.encode)(record, &mut content).ok()?;
+        content.pop_if(|last| *last == b'\n');
+        Some(content)
+    }
+
     pub(super) fn partition_of(&self, record: &R) -> Partition {
         self.partition.as_ref().map(|partition| partition(record)).unwrap_or_default()
     }

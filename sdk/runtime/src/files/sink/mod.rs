@@ -109,8 +109,13 @@ impl<R: Send + 'static> TwoPhaseSink for FileSink<R> {
             let claims = claims_in_directory(disk.root(), &client);
             async move { claims.probe().await }
         };
-        let capabilities =
-            Capabilities::default().place(Place::directory(root)).state_store(move || state.clone()).start_check(check);
+        let (settings, probed) = (self.settings.clone(), root.to_owned());
+        let mut capabilities = Capabilities::default()
+            .place(Place::directory(root))
+            .state_store(move || state.clone())
+            .start_check(check)
+            .record_content(move |record| settings.content_of(record));
+        capabilities.services.file_probes.push(Arc::new(move || Box::pin(read::has_files(probed.clone()))));
         match &self.settings.route {
             Route::One(target) => capabilities.target(target.to_string()),
             Route::ByRecord(_) => capabilities,

@@ -8,7 +8,11 @@ use std::{
 use ratified_protocol::TxnId;
 
 use super::{disk::read_parts, names::PartName};
-use crate::connector::{Slot, author::TargetName};
+use crate::{
+    connector::{Slot, author::TargetName},
+    disk::blocking,
+    error::SinkError,
+};
 
 /// A committed file of a target.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,4 +48,27 @@ pub fn read_target(root: &Path, target: &TargetName) -> io::Result<Vec<u8>> {
         content.append(&mut fs::read(part.path)?);
     }
     Ok(content)
+}
+
+/// Whether a directory has output of any job. Hidden entries and folders such as `_state` do not count.
+pub(super) async fn has_files(root: PathBuf) -> Result<bool, SinkError> {
+    blocking(move || {
+        let mut dirs = vec![root];
+        while let Some(dir) = dirs.pop() {
+            let entries = match fs::read_dir(dir) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                entries => entries?,
+            };
+            for entry in entries {
+                let entry = entry?;
+                match (entry.file_name().as_encoded_bytes().first(), entry.file_type()?.is_dir()) {
+                    (Some(b'.'), _) | (Some(b'_'), true) => {}
+                    (_, true) => dirs.push(entry.path()),
+                    (_, false) => return Ok(true),
+                }
+            }
+        }
+        Ok(false)
+    })
+    .await
 }

@@ -23,7 +23,7 @@ use super::{
     thread::FileThread,
 };
 use crate::{
-    connector::{BlockFormat, BlockRead, Replacement},
+    connector::{BlockFormat, BlockRead, InputName, Replacement},
     error::Cause,
     job::{
         DeadLetter, JobError, JobSource, LineSample, Read, Relocate, Relocation, Replay, Runner, Source,
@@ -240,6 +240,7 @@ impl<T: Send + 'static> FileSource<T> {
             Some(FileSourceError::Changed { .. }) => {
                 let file = self.located();
                 let compared = FileThread::default().run(move || file.compare(&at)).await;
+                let error = error.attach(InputName(self.cursor.path.display().to_string()));
                 error.with_replacement(compared.map_or(Replacement::Unknown, |compared| compared.replacement))
             }
             Some(FileSourceError::StrayQuote { path, line }) => {

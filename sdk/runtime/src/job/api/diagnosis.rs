@@ -2,24 +2,25 @@
 
 use std::time::Duration;
 
-use ratified_protocol::{ClientName, Code};
+use ratified_protocol::{ClientName, Code, describe_position};
 use tokio::time::timeout;
 
 use super::{
     commands::redrive_client,
-    remedy::{Facts, LastCommit, Rows, Stop},
+    remedy::{Facts, LastCommit, Stop},
     splits::Splits,
 };
 use crate::{
+    beginning::beginning,
     boxed::boxed,
-    commit::{Inspection, Inspector, Loss, Published, RuntimeError},
+    commit::{Conflict, Inspection, Inspector, Loss, Published, RuntimeError},
     connector::{
-        Replay,
-        erased::{DynSink, DynSource, Position},
+        Replay, Rows,
+        erased::{DynSource, Position},
         position::Checkpoint,
     },
     error::ApiError,
-    job::{JobError, rejects::without_letters, state::CommittedState},
+    job::{JobError, state::CommittedState},
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,6 +45,7 @@ pub(super) fn stop_of(error: &JobError) -> Option<Stop> {
                 matches!(cause, ApiError::StoreChanged { .. }) || cause.code() == Some(Code::StoreRestored);
             is_restored.then_some(Stop::UnknownOutput)
         }
+        JobError::Runtime(error) if Conflict::of(error) == Some(Conflict::Renamed) => Some(Stop::Renamed),
         JobError::Runtime(error) => error.is_loss().then_some(Stop::LostOutput),
         _ => None,
     }
@@ -72,7 +74,7 @@ pub(super) async fn published(
     has_records: bool,
 ) -> Result<Result<Option<Published>, String>, JobError> {
     // Dead letters may be elsewhere, and then survive a restore of the output.
-    Ok(match inspector.narrowed(without_letters).published(client).await? {
+    Ok(match inspector.of_main_sink().published(client).await? {
         // The rows may have been restored without the records.
         Ok(None) if !has_records && found.has_published => Err("it has no record of any commit".to_owned()),
         published => published,
@@ -81,6 +83,17 @@ pub(super) async fn published(
 
 pub(super) fn position_in(source: &dyn DynSource, checkpoint: Option<&[u8]>) -> Result<Option<Position>, JobError> {
     Ok(Checkpoint::of_commit(checkpoint)?.map(|stored| source.position_decoder()(stored.position)).transpose()?)
+}
+
+/// The position of the last commit, as its source described it.
+pub(super) fn described(found: &Inspection) -> Option<String> {
+    describe_position(found.last.as_ref()?.payload.as_ref()?.as_bytes())
+}
+
+/// A stored description is shortened after about 256 bytes.
+pub(super) fn is_same_text(stored: &str, present: &str) -> bool {
+    const COMPARED_BYTES: usize = 240;
+    beginning(stored, COMPARED_BYTES) == beginning(present, COMPARED_BYTES)
 }
 
 /// Whether the source still has the committed input between two positions.
@@ -102,11 +115,14 @@ impl Splits {
         facts.needs_reset = source.as_ref().is_some_and(|source| source.capabilities().has_boundaries);
         facts.is_stateful = self.transformation().step.properties.is_stateful;
         let collect = async {
-            facts.rows = self.rows().await;
-            if matches!(stop, Stop::ChangedInput(_)) {
-                return Ok(());
+            let rows = self.sink_builder(None).rows().await;
+            (facts.rows, facts.may_be_empty) = (rows.unwrap_or_default(), rows.is_none());
+            match (stop, source) {
+                (Stop::ChangedInput(_), Some(source)) => facts.earlier_input = self.other_input(client, source).await?,
+                (Stop::ChangedInput(_) | Stop::Renamed, _) => {}
+                (_, source) => Box::pin(self.compare(error, client, source, &mut facts)).await?,
             }
-            Box::pin(self.compare(error, client, source, &mut facts)).await
+            Ok::<_, JobError>(())
         };
         if let Ok(Err(error)) = timeout(TIMEOUT, collect).await {
             tracing::debug!(%error, "cannot check all facts for the remedy");
@@ -115,12 +131,16 @@ impl Splits {
     }
 
     pub(super) async fn rows(&self) -> Rows {
-        let services = self.sinks.capabilities().services;
-        let is_duplicated = !services.can_probe_output() || services.has_output().await.unwrap_or(true);
-        if is_duplicated {
-            return Rows::Appended;
-        }
-        if services.has_keyed_output().await.unwrap_or(true) { Rows::Keyed } else { Rows::None }
+        self.sink_builder(None).rows().await.unwrap_or_default()
+    }
+
+    /// The committed position as it was described then, if the source describes it differently now.
+    async fn other_input(&self, client: &ClientName, source: &mut dyn DynSource) -> Result<Option<String>, JobError> {
+        let mut builder = self.sink_builder(None);
+        builder.settings.open_deadline = REQUEST_TIMEOUT;
+        let found = boxed(Inspector::new(&builder)).await?.glance(client).await?;
+        let present = position_in(source, found.position.as_deref())?.map(|position| source.describe(&position));
+        Ok(described(&found).filter(|stored| present.is_some_and(|present| !is_same_text(stored, &present))))
     }
 
     async fn compare(

@@ -14,6 +14,7 @@ use super::{
     connectors::{JobSource, SinkContext},
     diskless::{check_directories, check_state},
     launch::Process,
+    message::Usage,
     outcome::{RunError, Summary},
     runner::{DynRunner, Runner},
     splits::{Settings, Splits},
@@ -110,6 +111,7 @@ impl DynJob {
             on_progress: None,
             shows_progress: false,
             earlier_store: None,
+            usage: Usage::default(),
         };
         Self { source, steps, configured, settings, process: Process::default() }
     }
@@ -124,6 +126,12 @@ impl DynJob {
             Ok((context.job, sinks.with_letters(letters).map_err(invalid)?))
         });
         self
+    }
+
+    /// `None` if the configuration is invalid.
+    #[cfg(feature = "cli")]
+    pub(super) fn name(&self) -> Option<ClientName> {
+        self.configured.as_ref().ok().map(|(name, _)| name.clone())
     }
 
     pub(super) fn run(self) -> BoxFuture<'static, Result<Summary, RunError>> {
@@ -156,7 +164,16 @@ impl DynJob {
         if let Some(hint) = sinks.letter_hint() {
             settings.config.set_letter_hint(hint);
         }
-        let has_commands = process.has_commands;
+        let usage = Usage {
+            has_commands: process.has_commands || request.is_some(),
+            job: None,
+            state_dir: process
+                .state_dir
+                .clone()
+                .filter(|_| process.coordinator.is_none() && !process.is_in_destination),
+        };
+        settings.usage = usage.clone();
+        settings.config.letter_destination = sinks.letter_destination();
         let in_state_dir = |dir: &PathBuf| -> Arc<dyn StateStore> { Arc::new(StateDirectory::new(dir.join("state"))) };
         let configured_store = settings.config.state_store.clone();
         settings.config.state_store = configured_store.clone().or(process.state_dir.as_ref().map(in_state_dir));
@@ -180,6 +197,6 @@ impl DynJob {
                 None => Box::pin(splits.run(source)),
             }
         };
-        process.run(Box::new(job)).await.map_err(|error| error.with_usage(has_commands))
+        process.run(Box::new(job)).await.map_err(|error| error.with_usage(&usage))
     }
 }

@@ -5,8 +5,9 @@ use std::{any::Any, fmt, process::ExitCode, sync::Arc, time::Duration};
 use ratified_protocol::{ClientName, Escaped};
 
 use super::{
-    advice::{Explained, explain},
+    advice::explain,
     diagnosis::evident,
+    message::{Message, Usage},
     remedy::Facts,
 };
 use crate::{
@@ -25,7 +26,7 @@ pub struct Summary {
     pub records_in: u64,
     /// Records written, excluding dead letters.
     pub records_out: u64,
-    /// Inputs that were unreadable or rejected.
+    /// Inputs that were unreadable or rejected, and rejected outputs of a stateful transform.
     pub dead_letters: u64,
     /// Transactions that wrote something.
     pub commits: u64,
@@ -41,6 +42,8 @@ pub struct Summary {
     pub elapsed: Duration,
     /// Set if the previous run wrote to another destination. A partitioned job reports one of its partitions.
     pub earlier_destination: Option<EarlierDestination>,
+    /// How to load the input again, if the run had nothing to do although the destination is empty.
+    pub(super) reload_hint: Option<String>,
     /// A bounded source was stopped before its end.
     pub(super) has_unread_input: bool,
     /// How the last attempt ended, and its `JobReport`.
@@ -63,6 +66,7 @@ impl Summary {
             ended,
             elapsed,
             earlier_destination: None,
+            reload_hint: None,
             has_unread_input: false,
             report: None,
         }
@@ -96,7 +100,7 @@ impl fmt::Display for Summary {
         if self.ended == Ended::Stopped {
             f.write_str("; stopped on request, run it again to continue")?;
         }
-        Ok(())
+        self.reload_hint.iter().try_for_each(|hint| write!(f, "; {}", Escaped(hint)))
     }
 }
 
@@ -104,7 +108,8 @@ impl fmt::Display for Summary {
 #[derive(Clone)]
 pub struct RunError {
     message: String,
-    names_commands: bool,
+    /// The parts of `message`, if it has remedies.
+    parts: Option<Box<Message>>,
     job_error: Option<Box<JobError>>,
     summary: Option<Box<Summary>>,
 }
@@ -113,12 +118,12 @@ impl RunError {
     pub(super) fn setup(message: impl fmt::Display) -> Self {
         // The message may quote a record.
         let message = Escaped(&message.to_string()).to_string();
-        Self { message, names_commands: false, job_error: None, summary: None }
+        Self { message, parts: None, job_error: None, summary: None }
     }
 
     pub(super) fn of(error: JobError, facts: &Facts) -> Self {
-        let Explained { text, names_commands } = explain(&error, facts);
-        Self { names_commands, job_error: Some(Box::new(error)), ..Self::setup(text) }
+        let parts = Some(Box::new(explain(&error, facts)));
+        Self { parts, job_error: Some(Box::new(error)), ..Self::setup("") }.with_usage(&Usage::default())
     }
 
     pub(super) fn interruption(summary: Summary) -> Self {
@@ -126,14 +131,10 @@ impl RunError {
         Self { summary: Some(Box::new(summary)), ..Self::setup(message) }
     }
 
-    /// Says how to run the commands that the message names.
-    pub(super) fn with_usage(mut self, has_commands: bool) -> Self {
-        if std::mem::take(&mut self.names_commands) {
-            self.message += if has_commands {
-                ". Append the command to the job's command line"
-            } else {
-                ". A program has these commands if it calls run_cli() instead of run()"
-            };
+    /// Restricts the remedies to those that the program has.
+    pub(super) fn with_usage(mut self, usage: &Usage) -> Self {
+        if let Some(parts) = &self.parts {
+            self.message = parts.render(usage);
         }
         self
     }

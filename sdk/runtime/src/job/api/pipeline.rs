@@ -175,7 +175,8 @@ impl<J: JobSource, V: Send + 'static, const IS_SOURCE: bool, E: Into<BoxError> +
         self.try_flat_map(move |value| Ok(keep(&value)?.then_some(value)))
     }
 
-    /// Replaces each value with any number of values. If one of them is rejected, none is written.
+    /// Replaces each value with any number of values. If one of them is rejected, none is written, unless the job has a
+    /// [`stateful`](Self::stateful) transform.
     pub fn flat_map<I>(self, map: impl Fn(V) -> I + Send + Sync + 'static) -> Pipeline<J, I::Item, false, E>
     where
         I: IntoIterator<Item: Send + 'static>,
@@ -218,6 +219,12 @@ impl<J: JobSource, V: Send + 'static, const IS_SOURCE: bool, E: Into<BoxError> +
 
     /// Transforms each value with a state that commits atomically with the output and the source position. Changes to
     /// the state remain if the input is then rejected, and a temporary error restarts the job from its last commit.
+    ///
+    /// An output may stem from many inputs, so the job passes or rejects each output by itself:
+    ///
+    /// * If the sink rejects one, its dead letter holds that output, [as the sink shows it](crate::Capabilities::record_content).
+    ///   A sink without [`write_borrowed`](crate::SinkWriter::write_borrowed) stops the job if the call had other outputs.
+    /// * If a later step rejects one, that step has consumed it. The letter holds the step's error and the input, if any.
     pub fn stateful<St, U>(
         self,
         state: State<St>,

@@ -32,6 +32,11 @@ impl Splits {
                 if earlier.is_some() { self.store_before_switch() } else { self.settings.config.state_store.clone() };
             self.check_takeover(source, earlier.as_ref().unwrap_or(&builder), store).await?;
         }
+        if *client == self.name
+            && let Some(other) = boxed(self.other_name(source)).await?
+        {
+            return Err(other.error(client).into());
+        }
         if earlier.is_none() {
             self.check_restore(source, client).await?;
         }

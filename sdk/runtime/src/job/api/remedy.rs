@@ -5,7 +5,8 @@
 
 use std::fmt;
 
-use crate::connector::{Replacement, Replay};
+use super::message::Line;
+use crate::connector::{Replacement, Replay, Rows};
 
 /// A difference between a job and its destination or its input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,6 +15,8 @@ pub(super) enum Stop {
     UnknownOutput,
     LostOutput,
     ChangedInput(Replacement),
+    /// The state directory has this job under another name.
+    Renamed,
 }
 
 /// The destination's last commit, compared with the job's.
@@ -30,21 +33,14 @@ pub(super) enum LastCommit {
     Unchecked,
 }
 
-/// The rows in the destination.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Rows {
-    None,
-    /// A replay overwrites them.
-    Keyed,
-    /// A replay would duplicate any that it has.
-    #[default]
-    Appended,
-}
-
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Facts {
     pub(super) last_commit: LastCommit,
     pub(super) rows: Rows,
+    /// The sink cannot tell whether it has rows.
+    pub(super) may_be_empty: bool,
+    /// Where the job had read, if the program now names another file.
+    pub(super) earlier_input: Option<String>,
     /// The committed input after the destination's last commit.
     pub(super) since_commit: Replay,
     /// All committed input.
@@ -80,17 +76,17 @@ const MAY_RELOAD: (&str, Remedy) =
     ("Only if the source has all input and this job wrote all the rows there", Remedy::Reload);
 const RELOAD: (&str, Remedy) = ("The source still has all input. If this job wrote all the rows there", Remedy::Reload);
 const RESTART: (&str, Remedy) = ("To load all input again", Remedy::Restart);
+const REFILL: (&str, Remedy) = ("If you emptied the destination to load the input again", Remedy::Restart);
 
 type Choice = (Option<String>, Vec<(&'static str, Remedy)>);
 
 pub(super) fn choose(stop: Stop, facts: &Facts) -> Advice {
     let (caveat, remedies) = match (stop, facts.last_commit) {
         (Stop::ChangedInput(replacement), _) => changed_input(replacement, facts),
+        (Stop::Renamed, _) => (None, renamed(facts)),
         (Stop::UnknownOutput, LastCommit::Unrecorded) => unknown_end(facts),
         (Stop::UnknownOutput, LastCommit::Unverified) => unknown_loss(facts),
-        (Stop::UnknownOutput, _) if facts.rows == Rows::None => {
-            (None, vec![CATCH_UP, ("If it was emptied to load the input again", Remedy::Restart)])
-        }
+        (Stop::UnknownOutput, _) if facts.rows == Rows::None || facts.may_be_empty => (None, vec![CATCH_UP, REFILL]),
         (Stop::UnknownOutput, _) => (None, vec![CATCH_UP]),
         (Stop::LostOutput, LastCommit::Same) => (
             Some("a part of the last commit, such as its dead letters, is lost".to_owned()),
@@ -100,6 +96,14 @@ pub(super) fn choose(stop: Stop, facts: &Facts) -> Advice {
         (Stop::LostOutput, _) => unknown_loss(facts),
     };
     Advice { caveat, remedies, needs_reset: facts.needs_reset }
+}
+
+fn renamed(facts: &Facts) -> Vec<(&'static str, Remedy)> {
+    let take_over = ("To continue from its position under the new name", Remedy::Accept);
+    match facts.rows {
+        Rows::None => vec![REFILL, take_over],
+        _ => vec![take_over, ("If this is another job, which should write all input too", Remedy::Restart)],
+    }
 }
 
 /// Why the source may not be able to repeat some input.
@@ -169,6 +173,13 @@ fn changed_input(replacement: Replacement, facts: &Facts) -> Choice {
             Some("the earlier file was not read to its end"),
             vec![("Restore it, or to give up its rest and read the new one", Remedy::Accept)],
         ),
+        _ if facts.rows == Rows::None => (
+            None,
+            vec![
+                REFILL,
+                ("If consumers took the output, to continue after the records that were read", Remedy::Accept),
+            ],
+        ),
         Replacement::Shortened => (
             Some("it ends before the records that were read, and has no new ones"),
             vec![(
@@ -197,11 +208,11 @@ fn changed_input(replacement: Replacement, facts: &Facts) -> Choice {
     (caveat.map(str::to_owned), remedies)
 }
 
-impl fmt::Display for Advice {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut sentences =
-            Vec::from_iter(self.caveat.iter().map(|why| format!("No command is sure to give exact output: {why}")));
-        for (purpose, remedy) in &self.remedies {
+impl Advice {
+    pub(super) fn lines(&self) -> Vec<Line> {
+        let caveat =
+            self.caveat.iter().map(|why| Line::Commands(format!("No command is sure to give exact output: {why}")));
+        let remedies = self.remedies.iter().map(|(purpose, remedy)| {
             let command = match remedy {
                 Remedy::Return => "seek --to destination",
                 Remedy::Restart | Remedy::Reload if self.needs_reset => "reset",
@@ -210,10 +221,16 @@ impl fmt::Display for Advice {
                 Remedy::End => "seek --to end",
                 Remedy::Accept => "accept",
             };
-            let first = if *remedy == Remedy::Reload { "empty the destination and " } else { "" };
-            sentences.push(format!("{purpose}, {first}use `{command}`"));
-        }
-        f.write_str(&sentences.join(". "))
+            let first = if *remedy == Remedy::Reload { " empty the destination and" } else { "" };
+            Line::Command(format!("{purpose},{first}"), command)
+        });
+        caveat.chain(remedies).collect()
+    }
+}
+
+impl fmt::Display for Advice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&Vec::from_iter(self.lines().iter().map(|line| line.text(None))).join(". "))
     }
 }
 
@@ -236,6 +253,7 @@ mod tests {
                         since_start: replays[number / 9 % 3].clone(),
                         needs_reset: number / 27 % 2 == 1,
                         is_stateful: number / 54 == 1,
+                        ..Facts::default()
                     };
                     cases.push((stop, facts));
                 }
@@ -252,6 +270,7 @@ mod tests {
             let is_complete = facts.since_start == Replay::Complete;
             let is_right = match remedies[0] {
                 Remedy::Reload => is_complete && advice.caveat.is_none(),
+                Remedy::Restart if matches!(stop, Stop::ChangedInput(_)) => facts.rows == Rows::None,
                 Remedy::Restart if advice.caveat.is_none() => is_complete && facts.rows != Rows::Appended,
                 Remedy::Restart => facts.rows == Rows::None || facts.needs_reset,
                 Remedy::Return if stop == Stop::LostOutput => {

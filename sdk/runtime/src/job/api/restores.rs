@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     boxed::boxed,
-    commit::{Inspection, Inspector, Loss, RuntimeError},
+    commit::{Conflict, Inspection, Inspector, Loss},
     connector::{
         Replay,
         erased::{DynSource, Position},
@@ -62,10 +62,7 @@ impl Splits {
         if inspector.glance(client).await?.last_txn() != found.last_txn() {
             return Ok(());
         }
-        let reason = format!(
-            "the destination was restored to an earlier commit, and the source no longer has {input}. Restore those \
-             files and use `seek --to destination`. To continue without them, use `accept`"
-        );
-        Err(RuntimeError::CannotContinue { client: client.clone(), reason }.into())
+        let fact = format!("the destination was restored to an earlier commit, and the source no longer has {input}");
+        Err(Conflict::InputGone.error(client, fact).into())
     }
 }

@@ -50,7 +50,8 @@ impl<Src> Runner<Src> {
 
     /// The job's coordinator. All calls fail unless the job [has one](Self::has_coordinator).
     pub fn coordinator(&self) -> &CoordinatorApi {
-        match self.inner.splits.context.options.authority.coordinator() {
+        let options = &self.inner.splits.context.options;
+        match options.settings.earlier_authority.as_ref().unwrap_or(&options.authority).coordinator() {
             Some(coordinator) => coordinator,
             None => self.inner.no_coordinator.get_or_init(CoordinatorApi::without_urls),
         }

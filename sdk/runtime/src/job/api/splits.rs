@@ -9,6 +9,7 @@ use super::{
     commands::{Request, check_redriven, redrive_client},
     diagnosis::stop_of,
     launch::Context,
+    message::{Line, Usage},
     named::{DynJobSource, DynSteps, SourceType},
     outcome::{RunError, Summary},
     progress_line::ProgressLine,
@@ -20,7 +21,7 @@ use crate::{
     client::pending::MemoryStore,
     commit::DynSinkBuilder,
     connector::{
-        IndexStorage,
+        IndexStorage, Rows, SourceCapabilities,
         erased::{DynSink, DynSource},
     },
     job::{
@@ -46,6 +47,7 @@ pub(super) struct Settings {
     pub(super) shows_progress: bool,
     /// The snapshots in the state directory of a job that now keeps them in its destination.
     pub(super) earlier_store: Option<Arc<dyn StateStore>>,
+    pub(super) usage: Usage,
 }
 
 pub(super) struct Splits {
@@ -109,7 +111,9 @@ impl Splits {
             None if this.context.stop.is_stopped() => Ended::Stopped,
             None => Ended::EndOfInput,
         };
-        Ok(Summary { ended, elapsed: started.elapsed(), ..summary })
+        let summary = Summary { ended, elapsed: started.elapsed(), ..summary };
+        tracing::info!("{summary}");
+        Ok(summary)
     }
 
     /// Carries out a command. Its result is in the request.
@@ -156,7 +160,7 @@ impl Splits {
 
     pub(super) async fn run_split(&self, mut source: Box<dyn DynSource>, split: Option<Split>) -> Result<(), JobError> {
         source.exclude(&self.own_files());
-        let (is_bounded, is_whole_job) = (source.capabilities().is_bounded, split.is_none());
+        let (capabilities, is_whole_job) = (source.capabilities(), split.is_none());
         let has_resumed = split.as_ref().and_then(|split| split.has_resumed);
         let (client, stop) =
             split.as_ref().map_or((&self.name, &self.context.stop), |split| (&split.client, &split.stop));
@@ -171,7 +175,20 @@ impl Splits {
             return Err(self.examine(error, &client, is_alone.then_some(&mut *source as _)).await);
         }
         let mut counted = Counted { supervisor: self.supervisor(source, split), splits: self, has_resumed };
-        let report = match boxed(counted.supervisor.run()).await {
+        let found_nothing = counted.supervisor.driver.reporter.found_nothing.clone();
+        let warn_if_empty = async {
+            found_nothing.notified().await;
+            if is_whole_job && let Some(hint) = self.reload_hint(capabilities).await {
+                tracing::warn!(job = %self.name, "there is no new input, and {hint}");
+            }
+            std::future::pending().await
+        };
+        let result = tokio::select! {
+            biased;
+            result = boxed(counted.supervisor.run()) => result,
+            never = boxed(warn_if_empty) => never,
+        };
+        let report = match result {
             Ok(report) => report,
             Err(error) => {
                 self.note_restore(&error).await;
@@ -179,15 +196,32 @@ impl Splits {
                 return Err(self.examine(error, &client, is_alone.then_some(&mut **source as _)).await);
             }
         };
+        let has_ended = report.as_ref().is_some_and(|report| report.ended == Ended::EndOfInput);
+        if is_whole_job && has_ended && counted.supervisor.driver.reporter.has_nothing_new() {
+            let hint = boxed(self.reload_hint(capabilities)).await;
+            self.update(|summary| summary.reload_hint = hint);
+        }
         self.update(|summary| {
             summary.has_unread_input |=
-                is_bounded && report.as_ref().is_none_or(|report| report.ended == Ended::Stopped);
+                capabilities.is_bounded && report.as_ref().is_none_or(|report| report.ended == Ended::Stopped);
             summary.waiting_files += report.as_ref().map_or(0, |report| report.waiting_files);
             if let Some(report) = report.filter(|_| is_whole_job) {
                 summary.report = Some((report.ended, (self.source_type.typed_report)(report)));
             }
         });
         Ok(())
+    }
+
+    /// For a job that has nothing to do: how to load its input again, if the destination is empty.
+    async fn reload_hint(&self, source: SourceCapabilities) -> Option<String> {
+        if source.is_read_once || self.rows().await != Rows::None {
+            return None;
+        }
+        let command = if source.has_boundaries { "reset" } else { "seek --to start" };
+        let remedies = [Line::command("To load the input again", command), Line::DeleteAll];
+        let remedy = remedies.iter().find_map(|line| line.shown(&self.settings.usage));
+        let remedy = remedy.unwrap_or_else(|| "Loading the input again needs the commands of run_cli()".to_owned());
+        Some(format!("the destination is empty. {remedy}"))
     }
 
     /// `false` if the job keeps its state in the destination.
@@ -261,8 +295,7 @@ impl Splits {
     }
 
     pub(super) fn transformation(&self) -> Transformation {
-        let letters = self.sinks.has_letters().then_some(self.sinks.items);
-        Transformation::named((self.steps)(), self.source_type.dead_letter, letters)
+        Transformation::named((self.steps)(), self.source_type.dead_letter, self.sinks.items, self.sinks.has_letters())
     }
 }
 
@@ -282,9 +315,9 @@ impl Drop for Counted<'_> {
             summary.records_out += totals.rows_out;
             summary.dead_letters += totals.rejected;
             summary.commits += totals.commits;
-            summary.restarts += self.supervisor.restarts;
+            summary.restarts += self.supervisor.driver.reporter.restarts;
             summary.earlier_destination = summary.earlier_destination.take().or(self.supervisor.earlier_destination());
-            summary.resumed |= self.has_resumed.unwrap_or_else(|| self.supervisor.has_resumed());
+            summary.resumed |= self.has_resumed.unwrap_or_else(|| self.supervisor.driver.reporter.has_resumed());
         });
     }
 }

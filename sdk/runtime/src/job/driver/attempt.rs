@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use ratified_protocol::ClientName;
 use tokio::{sync::watch, time::Instant};
 
-use super::{Driver, cadence::Cadence, checkpoint::Checkpointer, feed::Feed, history::History};
+use super::{Driver, cadence::Cadence, checkpoint::Checkpointer, feed::Feed, history::History, outage::Reopener};
 use crate::{
     boxed::boxed,
     commit::DynJobSink,
@@ -18,7 +19,7 @@ use crate::{
         batch::Mark,
         config::JobConfig,
         progress::Totals,
-        rejects::{Checkpoints, Inputs, Rejects},
+        rejects::{Checkpoints, Inputs, Rejects, Transformation},
         state::{Clock, CommittedState},
         step::Period,
         witness::Witness,
@@ -42,6 +43,8 @@ pub(in crate::job) struct Attempt<'d> {
     pub(super) timers: Vec<Period>,
     published: &'d watch::Sender<Option<Position>>,
     witness: Option<&'d Witness>,
+    is_supervised: bool,
+    has_input_ended: bool,
     stop: StopHandle,
     close_deadline: Duration,
     resumed_from: Option<Position>,
@@ -61,7 +64,7 @@ impl<'d> Attempt<'d> {
             history,
             published,
             witness,
-            is_whole_job,
+            retry,
             ..
         } = driver;
         let start = config.rehearsal().and_then(|rehearsal| rehearsal.start.as_deref());
@@ -70,20 +73,14 @@ impl<'d> Attempt<'d> {
         let resumed_from = stored.as_ref().map(|stored| decode_position(stored.position)).transpose()?;
         published.send_replace(resumed_from.clone());
         let recent = stored.as_ref().map_or_else(RecentRejections::default, |stored| stored.recent);
-        let state =
-            CommittedState::load(client.to_string(), config.state_store.clone(), stored.map(|stored| stored.state));
-        let (mut state, mut transform) = (state.await.map_err(JobError::State)?, transformation.lock().await);
-        state.spares = config.spare_snapshots;
-        state.restore(transform.step.states()).await.map_err(JobError::State)?;
+        let mut transform = transformation.lock().await;
+        let (mut state, timers) = restore(client, config, &mut transform, stored.map(|stored| stored.state)).await?;
         let traits = transform.traits();
-        // A command leaves the timers to the job's next run.
-        let timers = if config.allowance.is_some() { Vec::new() } else { transform.step.timers() };
-        state.clock = (!timers.is_empty()).then(|| state.clock.unwrap_or_else(Clock::starting_now));
         if traits.step.is_stateful {
             remove_old_snapshots(&mut state, &mut runtime).await?;
         }
         let is_first_load = !runtime.has_written();
-        if *is_whole_job && resumed_from.is_none() && is_first_load {
+        if driver.is_whole_job && resumed_from.is_none() && is_first_load {
             runtime.note_other_rows().await;
         }
         let mut source = shared.lock().await;
@@ -101,9 +98,14 @@ impl<'d> Attempt<'d> {
         witness.iter().for_each(|witness| witness.identify(runtime.notes()));
         let stateful = traits.step.is_stateful.then(|| transformation.clone());
         let max_inputs = if *starts_slowly || rejects.skips_without_replay() { 1 } else { u64::MAX };
+        let mut checkpoints = Checkpointer::new(runtime, state, stateful, history.clone(), reporter, config);
+        let policy = retry.filter(|_| capabilities.is_read_once);
+        checkpoints.reopener = policy.map(|policy| Reopener::new(client.clone(), sink.clone(), policy, stop.clone()));
         Ok(Self {
             rejects,
-            checkpoints: Checkpointer::new(runtime, state, stateful, history.clone(), reporter, config),
+            checkpoints,
+            is_supervised: retry.is_some(),
+            has_input_ended: false,
             feed: None,
             mark: Mark::of(&mut **source, config.describes_positions),
             unsent: Batch::default(),
@@ -145,12 +147,38 @@ impl<'d> Attempt<'d> {
     }
 
     async fn run_to_end(&mut self) -> Result<Ended, JobError> {
-        let result = self.write_all().await;
+        let result = self.write_through_outages().await;
         self.close_feed().await;
+        if let Err(JobError::Transform(cause)) = &result
+            && cause.is_temporary()
+            && self.is_supervised
+        {
+            boxed(self.checkpoints.note_failing_input(cause)).await;
+        }
         let ended = result?;
         self.checkpoints.sink().flush_commits().await?;
         self.acknowledge().await?;
         Ok(ended)
+    }
+
+    /// See [`super::outage`].
+    async fn write_through_outages(&mut self) -> Result<Ended, JobError> {
+        loop {
+            let mut error = match self.write_all().await {
+                Err(error) if self.checkpoints.reopener.is_some() && self.rejects.has_all_outputs() => error,
+                result => return result,
+            };
+            loop {
+                self.checkpoints.wait_out(error).await?;
+                if self.checkpoints.open.records_in > 0 {
+                    self.rejects.restage();
+                    break;
+                }
+                // A timer may have changed the state.
+                let Err(failure) = self.checkpoints.restore_state().await else { break };
+                error = failure;
+            }
+        }
     }
 
     async fn write_all(&mut self) -> Result<Ended, JobError> {
@@ -208,6 +236,9 @@ impl<'d> Attempt<'d> {
 
     /// Writes the next batch. Returns how the attempt ends, if it does, and the source's error that ends it.
     async fn receive(&mut self) -> Result<(Option<Ended>, Option<Cause>), JobError> {
+        if self.has_input_ended {
+            return Ok((Some(Ended::EndOfInput), None));
+        }
         if let Some(allowance) = self.config.allowance.as_ref().filter(|_| self.mark.is_boundary) {
             let inputs = self.rejects.inputs.ordinal(0) + self.checkpoints.open.records_in;
             if allowance.is_used_up(
@@ -221,6 +252,7 @@ impl<'d> Attempt<'d> {
         match self.feed()?.next().await {
             Ok(Some((read, emitted))) => {
                 let ended = read.is_last.then_some(Ended::EndOfInput);
+                self.has_input_ended = read.is_last;
                 self.write(read, emitted).await?;
                 Ok((ended, None))
             }
@@ -260,7 +292,7 @@ impl<'d> Attempt<'d> {
         self.rejects.rewind(self.checkpoints.open).await?;
         self.checkpoints.rewind().await?;
         self.mark = Mark::of(&mut **self.rejects.inputs.source.lock().await, self.config.describes_positions);
-        self.unsent = Batch::default();
+        (self.unsent, self.has_input_ended) = Default::default();
         self.cadence.restart(Instant::now());
         Ok(())
     }
@@ -270,11 +302,13 @@ impl<'d> Attempt<'d> {
         let Some((txn, position)) = self.checkpoints.take_visible() else { return Ok(()) };
         // A file that only grows keeps all its input.
         let may_forget = self.mark.sample.as_ref().is_none_or(|sample| sample.has_earlier_files);
-        if let Some(witness) = self.witness.filter(|_| may_forget) {
+        if let Some((witness, txn)) = self.witness.filter(|_| may_forget).zip(txn) {
             witness.record(txn, &position).await;
         }
         self.published.send_replace(Some(position.clone()));
-        self.rejects.inputs.source.lock().await.acknowledge(&position).await.map_err(JobError::Source)
+        let mut source = self.rejects.inputs.source.lock().await;
+        self.rejects.unreported.drain(..).for_each(|(index, reason)| source.note_dead_letter(index, reason));
+        source.acknowledge(&position).await.map_err(JobError::Source)
     }
 }
 
@@ -297,6 +331,23 @@ async fn resume_source(
     // Opening has applied every commit, and the previous run may have ended before it acknowledged the last.
     let Some(position) = from else { return Ok(()) };
     source.acknowledge(position).await
+}
+
+/// Restores the transform's state, and returns it with the timers that this attempt fires.
+async fn restore(
+    client: &ClientName,
+    config: &JobConfig,
+    transform: &mut Transformation,
+    stored: Option<&[u8]>,
+) -> Result<(CommittedState, Vec<Period>), JobError> {
+    let loaded = CommittedState::load(client.to_string(), config.state_store.clone(), stored).await;
+    let mut state = loaded.map_err(JobError::State)?;
+    state.spares = config.spare_snapshots;
+    state.restore(transform.step.states()).await.map_err(JobError::State)?;
+    let has_timers = config.allowance.as_ref().is_none_or(|allowance| allowance.fires_timers());
+    let timers = if has_timers { transform.step.timers() } else { Vec::new() };
+    state.clock = (!timers.is_empty()).then(|| state.clock.unwrap_or_else(Clock::starting_now));
+    Ok((state, timers))
 }
 
 /// Keeps the snapshots of the last commit, and of the last one that the destination has.

@@ -1,12 +1,13 @@
 //! Commits the output, the position and the state together, or returns all three to the last commit.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
 use ratified_protocol::TxnId;
-use tokio::time::Instant;
 
-use super::history::History;
+use super::{history::History, outage::Reopener};
 use crate::{
+    beginning::beginning,
+    boxed::boxed,
     commit::{DynJobSink, RuntimeError},
     connector::{erased::Position, position::Checkpoint},
     error::Cause,
@@ -20,6 +21,18 @@ use crate::{
     },
 };
 
+/// The sink may be down too, and the restart must not wait for it.
+const NOTE_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_NOTE_BYTES: usize = 500;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Connection {
+    Open,
+    /// A failed commit has already waited out its outage.
+    Reopened,
+    Closed,
+}
+
 pub(super) struct Checkpointer<'d> {
     runtime: DynJobSink,
     pub(super) state: CommittedState,
@@ -30,7 +43,11 @@ pub(super) struct Checkpointer<'d> {
     /// The counts since the last commit.
     pub(super) open: Totals,
     committed: Totals,
-    unacknowledged: VecDeque<(TxnId, Position)>,
+    /// A commit without an id is known to be visible.
+    unacknowledged: VecDeque<(Option<TxnId>, Position)>,
+    /// Set if the source cannot repeat its input.
+    pub(super) reopener: Option<Reopener>,
+    connection: Connection,
     /// Set in a rehearsal, which aborts every checkpoint.
     rehearsing: Option<&'d Allowance>,
     /// The state after the last aborted checkpoint.
@@ -59,8 +76,13 @@ impl Checkpoints for Checkpointer<'_> {
         let state = saved.as_ref().map(|saved| saved.encode()).unwrap_or_default();
         totals.commits = u64::from(self.runtime.has_staged());
         self.history.lock().await.committing(next.1, totals.records_in as usize);
-        let committed =
-            self.runtime.commit(&Checkpoint { position: &encoded, recent, state: &state }.encode(&description)).await?;
+        self.runtime.notes().failing_input.take_if(|_| totals.records_in > 0);
+        let checkpoint = Checkpoint { position: &encoded, recent, state: &state }.encode(&description);
+        let committed = match self.runtime.commit(&checkpoint).await {
+            Ok(txn_id) => txn_id.map(Some),
+            Err(error) => self.settle(error.into(), next.1).await.map(|()| Some(None))?,
+        };
+        self.reopener.iter_mut().for_each(|reopener| reopener.restarts = 0);
         self.history.lock().await.committed();
         self.unacknowledged.extend(committed.map(|txn_id| (txn_id, position)));
         self.open.records_in -= totals.records_in;
@@ -76,6 +98,18 @@ impl Checkpoints for Checkpointer<'_> {
             }
             self.state.committed(saved, self.runtime.next_sequence()).await;
         }
+        Ok(())
+    }
+
+    async fn wait_out(&mut self, error: JobError) -> Result<(), JobError> {
+        let Some(reopener) = self.reopener.as_mut().filter(|reopener| reopener.handles(&error)) else {
+            return Err(error);
+        };
+        if std::mem::replace(&mut self.connection, Connection::Closed) != Connection::Reopened {
+            boxed(reopener.reopen(&mut self.runtime, error, self.reporter)).await?;
+        }
+        self.connection = Connection::Open;
+        self.unacknowledged.iter_mut().for_each(|(txn_id, _)| *txn_id = None);
         Ok(())
     }
 
@@ -109,8 +143,38 @@ impl<'d> Checkpointer<'d> {
             open: Totals::default(),
             committed: Totals::default(),
             unacknowledged: VecDeque::new(),
+            reopener: None,
+            connection: Connection::Open,
             rehearsing: config.allowance.as_deref().filter(|allowance| allowance.rehearsal.is_some()),
             rehearsed_state: None,
+        }
+    }
+
+    /// Succeeds if the commit with this number has taken effect despite its error.
+    async fn settle(&mut self, error: JobError, number: u64) -> Result<(), JobError> {
+        self.wait_out(error.clone()).await?;
+        if self.runtime.next_sequence().1 > number {
+            return Ok(());
+        }
+        self.connection = Connection::Reopened;
+        Err(error)
+    }
+
+    /// Records for `status` that the job is blocked at an input. This is a commit of the unchanged position.
+    pub(super) async fn note_failing_input(&mut self, cause: &Cause) {
+        let Some(position) = cause.position() else { return };
+        let note = format!("a step keeps failing temporarily at {position}: {cause}");
+        let note = Some(beginning(&note, MAX_NOTE_BYTES).to_owned());
+        if std::mem::replace(&mut self.runtime.notes().failing_input, note.clone()) == note {
+            return;
+        }
+        let unchanged = self.runtime.position().unwrap_or_default().to_vec();
+        let record = async {
+            self.runtime.discard().await?;
+            self.runtime.commit_action(&unchanged).await
+        };
+        if !matches!(tokio::time::timeout(NOTE_TIMEOUT, record).await, Ok(Ok(()))) {
+            tracing::debug!("cannot record the failing input");
         }
     }
 
@@ -136,22 +200,24 @@ impl<'d> Checkpointer<'d> {
     }
 
     /// The newest commit whose output has become visible since the last call.
-    pub(super) fn take_visible(&mut self) -> Option<(TxnId, Position)> {
+    pub(super) fn take_visible(&mut self) -> Option<(Option<TxnId>, Position)> {
         let finished = self.runtime.finished();
-        let visible = self.unacknowledged.partition_point(|(txn_id, _)| Some(*txn_id) <= finished);
+        let visible = self.unacknowledged.partition_point(|(txn_id, _)| *txn_id <= finished);
         self.unacknowledged.drain(..visible).next_back()
     }
 
     pub(super) fn report(&mut self, mark: &Mark) {
         if mark.is_idle && self.open.records_in == 0 {
-            self.reporter.caught_up_at = Some(Instant::now());
-            self.reporter.end_outage();
+            self.reporter.caught_up();
         }
         self.reporter.report(self.open, mark.progress, self.state.bytes(), false);
     }
 
     /// Aborts the open checkpoint after an error.
     pub(super) async fn abandon(mut self, error: JobError) -> JobError {
+        if self.connection == Connection::Closed {
+            return error;
+        }
         // A successor's rows conflict with these, and its cleanup removes this job's snapshot.
         let may_be_displaced =
             matches!(error, JobError::Rejected(_) | JobError::TooManyRejected { .. } | JobError::State(_));

@@ -103,6 +103,7 @@ impl Feed {
         let mut reader = Reader::new(inputs.source.clone(), config.clone(), pace.clone(), stop.clone());
         reader.base = inputs.ordinal(0);
         reader.counts_partitions = rejects.traits.has_handler;
+        reader.poll_interval = rejects.source.poll_interval;
         reader.blocks = block_format.map(BlockReads::new);
         let (reader, reading) = Stage::start("ratified-read", reader, config.reads_ahead)?;
         let transformer = Transformer {

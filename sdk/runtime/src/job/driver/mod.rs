@@ -9,14 +9,11 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `connector/` | The sink and source traits, their capabilities, and the forwarding wrapper |
-//! | `connector/erased/` | The same traits without type parameters |
 //! | `job/api/` | The two builders, signals, and the process around a job |
 //! | `job/supervisor/` | Restarts and `RetryPolicy` |
 //! | `job/driver/` | Reads, transforms, writes and commits |
 //! | `job/rejects/` | The replay buffer, the search for rejected records, the budget and the dead-letter sink |
 //! | `job/step/`, `job/state/` | Transforms, their retries and their state |
-//! | `runtime/` | Transactions: begin, stage, decide, publish and recover; ownership of the client |
 //!
 //! Dependencies point one way: `api -> supervisor -> driver -> rejects -> step -> state`. The search needs the driver only to
 //! stage, discard, commit a prefix and restore state, which is the trait `Checkpoints`.
@@ -26,8 +23,8 @@
 //! 1. Open the client. This fences older owners, settles a direct commit and publishes every decided commit.
 //! 2. Restore the position, the state and the budget's counts from the last commit.
 //! 3. Read, transform and write batches. Each batch carries the position after it, so a checkpoint can follow any batch.
-//! 4. At a checkpoint, check the budget, flush the sink, and commit the handle, position and state in one coordinator write. A
-//!    direct commit prepares them there instead, and then commits in the destination.
+//! 4. At a checkpoint, check the budget, flush the sink, and commit its output with the position and the state. See
+//!    `commit/mod.rs` for the protocol.
 //! 5. Acknowledge a position to the source once its output is visible.
 //!
 //! An error ends the attempt and aborts the open transaction. After a temporary error of the source, the attempt first commits
@@ -42,6 +39,7 @@ mod checkpoint;
 mod feed;
 mod history;
 mod lag;
+mod outage;
 mod pace;
 mod read;
 mod timers;
@@ -56,7 +54,7 @@ use tokio::sync::{Mutex, watch};
 pub(super) use self::attempt::Attempt;
 use self::history::History;
 use super::{
-    JobError, StopHandle,
+    JobError, RetryPolicy, StopHandle,
     batch::{Shared, SharedSource},
     config::JobConfig,
     progress::Reporter,
@@ -79,6 +77,8 @@ pub(super) struct Driver {
     pub(super) witness: Option<Arc<Witness>>,
     /// Set for a named job that has no other splits.
     pub(super) is_whole_job: bool,
+    /// Set for a supervised job.
+    pub(super) retry: Option<RetryPolicy>,
     config: JobConfig,
     /// The newest position whose output is visible.
     published: watch::Sender<Option<Position>>,
@@ -101,6 +101,7 @@ impl Driver {
         let (published, receiver) = watch::channel(None);
         let lag = source.lag_probe().map(|probe| lag::start(probe, receiver, reporter.gauges.clone()));
         let (source, transformation) = (Arc::new(Mutex::new(source)), Arc::new(Mutex::new(transformation)));
+        let config = JobConfig { client: client.to_string(), ..config };
         Self {
             client,
             sink,
@@ -110,6 +111,7 @@ impl Driver {
             earlier_destination: None,
             witness: None,
             is_whole_job: false,
+            retry: None,
             published,
             _lag: lag,
             config,
@@ -123,6 +125,7 @@ impl Driver {
     pub(super) async fn open(&mut self) -> Result<Attempt<'_>, JobError> {
         self.reporter.start();
         let runtime = self.sink.clone().open(self.client.clone()).await?;
+        self.reporter.opened(self.client.as_str(), &runtime);
         self.earlier_destination = self.earlier_destination.take().or(runtime.report().earlier_destination.clone());
         Attempt::resume(self, runtime).await
     }

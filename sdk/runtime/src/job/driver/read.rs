@@ -21,6 +21,8 @@ use crate::{
 
 /// How long short reads are combined into one batch for an async transform.
 const COMBINE_TIME: Duration = Duration::from_millis(50);
+/// How long a stop waits for a read. A source may sleep in it between polls.
+const STOP_GRACE: Duration = Duration::from_secs(2);
 /// Keeps a configured pause from overflowing an `Instant`.
 const LONGEST_PAUSE: Duration = Duration::from_secs(u32::MAX as u64);
 
@@ -42,13 +44,14 @@ pub(super) struct Reader {
     /// The inputs of the attempt before this reader's first.
     pub(super) base: u64,
     pub(super) counts_partitions: bool,
+    pub(super) poll_interval: Option<Duration>,
     /// Set if the sink has a block format.
     pub(super) blocks: Option<BlockReads>,
     has_ended: bool,
     /// Set while reads find nothing.
     idle: Option<Idle>,
     /// The result that ended a combined batch.
-    deferred: Option<Result<Inputs, JobError>>,
+    deferred: Option<Result<Option<Inputs>, JobError>>,
 }
 
 impl Reader {
@@ -61,6 +64,7 @@ impl Reader {
             records_read: 0,
             base: 0,
             counts_partitions: false,
+            poll_interval: None,
             blocks: None,
             has_ended: false,
             idle: None,
@@ -82,13 +86,26 @@ impl Reader {
 
     fn idle_at(&self, read_at: Instant) -> Idle {
         let since = self.idle.map_or(read_at, |idle| idle.since);
-        Idle { since, next_read: read_at + self.config.pause_after(read_at - since).min(LONGEST_PAUSE) }
+        let pause = self.poll_interval.unwrap_or_else(|| self.config.pause_after(read_at - since));
+        Idle { since, next_read: read_at + pause.min(LONGEST_PAUSE) }
+    }
+
+    /// `None` if a stop has interrupted the read. Its records were never part of a checkpoint.
+    async fn read_until_stopped(&mut self) -> Result<Option<Inputs>, JobError> {
+        let stop = self.stop.clone();
+        if let Some(idle) = self.idle.filter(|idle| idle.next_read >= Instant::now())
+            && tokio::time::timeout_at(idle.next_read, stop.stopped()).await.is_ok()
+        {
+            return Ok(None);
+        }
+        tokio::select! {
+            biased;
+            read = self.read() => read.map(Some),
+            () = stop.overdue(STOP_GRACE) => Ok(None),
+        }
     }
 
     async fn read(&mut self) -> Result<Inputs, JobError> {
-        if let Some(idle) = self.idle.filter(|idle| idle.next_read >= Instant::now()) {
-            let _ = tokio::time::timeout_at(idle.next_read, self.stop.stopped()).await;
-        }
         let requested = self.pace.next_read(self.records_read).min(self.max_read());
         let mut source = self.source.lock().await;
         let bytes_before = source.progress().bytes_read.unwrap_or(0);
@@ -157,20 +174,21 @@ impl Producer for Reader {
     type Item = Inputs;
 
     async fn next(&mut self) -> Result<Option<Inputs>, JobError> {
-        let (mut info, mut records) = match self.deferred.take() {
+        let first = match self.deferred.take() {
             Some(result) => result?,
-            None if self.has_ended || self.stop.is_stopped() => return Ok(None),
-            None => self.read().await?,
+            None if self.has_ended || self.stop.is_stopped() => None,
+            None => self.read_until_stopped().await?,
         };
+        let Some((mut info, mut records)) = first else { return Ok(None) };
         let deadline = Instant::now() + COMBINE_TIME;
         while (1..self.pace.min_records()).contains(&info.count)
             && self.deferred.is_none()
             && Instant::now() < deadline
             && self.max_read() > 1
         {
-            match self.read().await {
+            match self.read_until_stopped().await {
                 // A batch that contains a boundary must end at one.
-                Ok((more, more_records)) if more.count > 0 && more.end.is_boundary == info.end.is_boundary => {
+                Ok(Some((more, more_records))) if more.count > 0 && more.end.is_boundary == info.end.is_boundary => {
                     info.batches.extend(more.batches.iter().map(|index| index + records.len()));
                     info.memory += more.memory;
                     records.append(more_records);
@@ -229,7 +247,7 @@ mod tests {
         let mut read_at_ms = Vec::new();
         for commit_ms in [0, 0, 20, 70] {
             tokio::time::advance(Duration::from_millis(commit_ms)).await;
-            read_at_ms.push((reader.read().await.unwrap().0.read_at - start).as_millis());
+            read_at_ms.push((reader.read_until_stopped().await.unwrap().unwrap().0.read_at - start).as_millis());
         }
         assert_eq!(read_at_ms, [0, 50, 100, 170]);
     }

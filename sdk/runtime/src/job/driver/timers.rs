@@ -5,8 +5,8 @@
 //! 2. The job calls the due timers, and passes their outputs through the later steps.
 //! 3. It commits those outputs and the new state in a transaction of their own, at the unchanged position.
 //!
-//! That transaction has no inputs, so the search for rejected records never has to repeat a timer. For the same reason, a
-//! rejected output stops the job.
+//! If the sink rejects an output, a named job restores the state and repeats the call in a search, which treats it as a
+//! checkpoint of one input.
 //!
 //! Each commit stores a clock before the state. It holds the time of the last call, and whether the final call was made. A
 //! timer is due once the wall clock passes the next multiple of its period after that time. A restart therefore fires a missed
@@ -14,18 +14,21 @@
 //!
 //! An idle job reads the wall clock at least once a second, because the clock may be set while it waits.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use ratified_protocol::WallTime;
 use tokio::time::Instant;
 
 use super::Attempt;
 use crate::{
+    boxed::boxed,
     commit::RuntimeError,
     connector::erased::Batch,
     error::{Cause, ErrorScope},
     job::{
         Ended, JobError, Tick,
-        rejects::{Checkpoints, measure},
+        progress::Totals,
+        rejects::{Checkpoints, Firing, measure},
         state::Clock,
     },
 };
@@ -66,13 +69,35 @@ impl Attempt<'_> {
             return Ok(());
         }
         let tick = Tick { now: SystemTime::now(), is_final: ended.is_some() };
-        let fired = self.rejects.transformation.lock().await.step.tick(clock.last_tick, tick).await;
-        let records = fired.map_err(failed_timer)?;
-        let (totals, _) = measure(self.checkpoints.sink().sink(), self.rejects.traits.find_letters, &records);
-        self.stage_timer_output(records).await.map_err(rejected_output)?;
+        let time =
+            WallTime::from_unix_millis(tick.now.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64);
+        let position = format!("the timer's call at {time}, after {}", self.mark.description);
         let has_ended = clock.has_ended || tick.is_final;
         self.checkpoints.state.clock = Some(Clock { last_tick: tick.now.max(clock.last_tick), has_ended });
-        self.commit(totals, self.rejects.recent()).await
+        let fired = self.fire(Firing { last: clock.last_tick, tick, position }).await;
+        if fired.is_err() {
+            self.checkpoints.state.clock = Some(clock);
+        }
+        fired
+    }
+
+    async fn fire(&mut self, firing: Firing) -> Result<(), JobError> {
+        let records = self.rejects.transformation.lock().await.fire(&firing).await?;
+        let (count, find_letters) = (records.len(), self.rejects.traits.find_letters);
+        let (written, _) = measure(self.checkpoints.sink().sink(), find_letters, &records);
+        let letter = find_letters(&records).pop().map(|(_, letter)| letter.clone());
+        let error = match self.stage_timer_output(records).await {
+            Ok(()) => {
+                let rejected = count as u64 - written.records_out;
+                self.commit(Totals { rejected, ..written }, self.rejects.recent()).await?;
+                self.rejects.committed_timer(letter, rejected);
+                return Ok(());
+            }
+            Err(error) if self.rejects.can_search_timer(&error) => error,
+            Err(error) => return Err(rejected_output(error.into())),
+        };
+        let search = self.rejects.search_timer(&mut self.checkpoints, &self.mark, (firing, count), error);
+        boxed(search).await.map_err(rejected_output)
     }
 
     pub(super) fn is_committed(&self) -> bool {
@@ -94,13 +119,14 @@ impl Attempt<'_> {
     }
 }
 
-fn failed_timer(cause: Cause) -> JobError {
-    if cause.is_temporary() { JobError::Transform(cause) } else { JobError::Timer(cause) }
-}
-
-fn rejected_output(error: RuntimeError) -> JobError {
-    match error.staging_scope() {
-        Some(ErrorScope::Record | ErrorScope::Capacity) => JobError::Timer(Cause::new(error)),
-        _ => error.into(),
+fn rejected_output(error: JobError) -> JobError {
+    match error {
+        JobError::Rejected(rejection) => JobError::Timer(Cause::new(rejection.error).blaming(rejection.input)),
+        JobError::Runtime(error)
+            if matches!(error.staging_scope(), Some(ErrorScope::Record | ErrorScope::Capacity)) =>
+        {
+            JobError::Timer(Cause::new(error))
+        }
+        other => other,
     }
 }

@@ -85,8 +85,14 @@ impl Attempt<'_> {
     /// Sends the full batches among the unsent records.
     async fn send_chunks(&mut self) -> Result<(), JobError> {
         let size = self.chunk_records();
-        for mut chunk in self.unsent.take_chunks(size) {
-            self.rejects.stage(self.checkpoints.sink(), &mut chunk, false).await?;
+        let mut chunks = self.unsent.take_chunks(size).into_iter();
+        while let Some(mut chunk) = chunks.next() {
+            if let Err(error) = self.rejects.stage(self.checkpoints.sink(), &mut chunk, false).await {
+                // The checkpoint may outlive an outage.
+                let remainder = std::mem::take(&mut self.unsent);
+                chunks.chain([remainder]).for_each(|chunk| self.unsent.append(chunk));
+                return Err(error);
+            }
         }
         Ok(())
     }

@@ -27,7 +27,12 @@ pub(crate) struct Blamed {
     pub(in crate::job) identity: Identity,
     /// The failure was that of its dead letter.
     pub(in crate::job) is_letter_rejected: bool,
+    /// The failure was that of an output of a stateful transform. The input must still reach the state.
+    pub(in crate::job) is_output: bool,
 }
+
+/// The ordinal of a timer's call.
+pub(in crate::job) const TIMER: u64 = u64::MAX;
 
 /// How an input is recognized when it is read again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,7 +67,11 @@ impl Cause {
 
 impl Blamed {
     pub(crate) fn unreadable(letter: DeadLetter) -> Self {
-        Self { letter, ordinal: 0, identity: Identity::Position, is_letter_rejected: false }
+        Self { letter, ordinal: 0, identity: Identity::Position, is_letter_rejected: false, is_output: false }
+    }
+
+    pub(in crate::job) fn timer(letter: DeadLetter) -> Self {
+        Self { letter, ordinal: TIMER, identity: Identity::Ordinal, is_letter_rejected: false, is_output: true }
     }
 
     pub(in crate::job) fn is(&self, ordinal: u64, letter: &DeadLetter) -> bool {
@@ -77,10 +86,12 @@ impl Blamed {
 
 #[derive(Debug, Clone, Default)]
 pub(in crate::job) struct Permissions {
-    /// These inputs bypass the transform.
+    /// These inputs bypass the transform, or lose their rejected outputs.
     pub(in crate::job) inputs: Vec<Arc<Blamed>>,
     /// From this input on, the first that fails is passed, with all others that fail before the next boundary.
     pub(in crate::job) failures_from: Option<u64>,
+    /// A temporary error counts as such a failure.
+    pub(in crate::job) passes_temporary: bool,
     /// The first run of checkpoints that exceed the dead-letter budget is committed.
     pub(in crate::job) exceeds_budget: bool,
 }
@@ -109,12 +120,30 @@ pub(in crate::job) struct Allowance {
 
 #[derive(Debug, Default)]
 struct Progress {
-    /// By ordinal, each with whether it is one of the listed inputs.
-    passed: BTreeMap<u64, (DeadLetter, bool)>,
+    /// By ordinal.
+    passed: BTreeMap<u64, Passed>,
     has_exceeded_budget: bool,
     is_within_budget_again: bool,
     aborted_checkpoints: u64,
     idle_since: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Passed {
+    letters: Vec<DeadLetter>,
+    is_listed: bool,
+    /// The letters are those of its rejected outputs.
+    is_by_output: bool,
+}
+
+impl Passed {
+    fn input(letter: DeadLetter, is_listed: bool) -> Self {
+        Self { letters: vec![letter], is_listed, is_by_output: false }
+    }
+
+    fn outputs(is_listed: bool) -> Self {
+        Self { letters: Vec::new(), is_listed, is_by_output: true }
+    }
 }
 
 impl Allowance {
@@ -145,15 +174,44 @@ impl Allowance {
     /// The letter that replaces this input, if it is listed.
     pub(super) fn bypass(&self, ordinal: u64, letter: &DeadLetter) -> Option<DeadLetter> {
         let listed = self.permissions.inputs.iter().find(|input| input.is(ordinal, letter))?;
+        if listed.is_output {
+            self.progress().passed.entry(ordinal).or_insert(Passed::outputs(true));
+            return None;
+        }
         let mut letter = letter.clone().or_position(&listed.letter.position);
         letter.reason.clone_from(&listed.letter.reason);
         while listed.is_letter_rejected && letter.shorten() {}
-        self.progress().passed.insert(ordinal, (letter.clone(), true));
+        self.progress().passed.insert(ordinal, Passed::input(letter.clone(), true));
         Some(letter)
     }
 
     pub(super) fn pass(&self, ordinal: u64, letter: DeadLetter) {
-        self.progress().passed.insert(ordinal, (letter, false));
+        self.progress().passed.insert(ordinal, Passed::input(letter, false));
+    }
+
+    /// A first rehearsal fires timers to see whether they stop the job. Otherwise they are left to the job's next run.
+    pub(in crate::job) fn fires_timers(&self) -> bool {
+        self.permissions.is_empty() || self.permissions.inputs.iter().any(|input| input.ordinal == TIMER)
+    }
+
+    pub(super) fn may_pass_outputs(&self, ordinal: u64) -> bool {
+        let passed = &self.progress().passed;
+        match passed.get(&ordinal) {
+            Some(passed) => passed.is_by_output,
+            None if ordinal == TIMER => self.fires_timers() && !self.permissions.is_empty(),
+            None => self.rehearsal.is_none() && self.may_fail(ordinal) && passed.is_empty(),
+        }
+    }
+
+    pub(super) fn pass_output(&self, ordinal: u64, letter: DeadLetter) {
+        self.progress().passed.entry(ordinal).or_insert(Passed::outputs(ordinal == TIMER)).letters.push(letter);
+    }
+
+    /// For a call that is made again.
+    pub(super) fn forget_outputs(&self, ordinal: u64) {
+        if let Some(passed) = self.progress().passed.get_mut(&ordinal).filter(|passed| passed.is_by_output) {
+            passed.letters.clear();
+        }
     }
 
     pub(super) fn may_pass_rejected(&self, ordinal: u64) -> bool {
@@ -166,13 +224,13 @@ impl Allowance {
     }
 
     pub(in crate::job) fn passed(&self) -> Vec<DeadLetter> {
-        self.progress().passed.values().map(|(letter, _)| letter.clone()).collect()
+        self.progress().passed.values().flat_map(|passed| passed.letters.clone()).collect()
     }
 
     fn has_passed(&self) -> bool {
         let passed = &self.progress().passed;
         let listed = self.permissions.inputs.len();
-        !passed.is_empty() && passed.values().filter(|(_, is_listed)| *is_listed).take(listed).count() == listed
+        !passed.is_empty() && passed.values().filter(|passed| passed.is_listed).take(listed).count() == listed
     }
 
     pub(super) fn note_budget(&self, is_exceeded: bool) {

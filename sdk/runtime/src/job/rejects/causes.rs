@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use ratified_protocol::Escaped;
 use tokio::time::Instant;
 
-use crate::commit::RuntimeError;
+use crate::{commit::RuntimeError, job::config::JobConfig};
 
 const WARNING_PERIOD: Duration = Duration::from_secs(10);
 const MAX_CAUSES: usize = 1000;
@@ -41,12 +42,15 @@ pub(super) struct DeadLetterLog {
 }
 
 impl DeadLetterLog {
-    pub(super) fn committed(&mut self, count: u64, causes: &Causes) {
+    /// `last` is the position of the newest letter, if it is known.
+    pub(super) fn committed(&mut self, config: &JobConfig, count: u64, last: &str, causes: &Causes) {
         self.total += count;
         if count > 0 && self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_PERIOD) {
             self.warned_at = Some(Instant::now());
-            let error = causes.most_common();
-            tracing::warn!(total = self.total, %error, "rejected records were passed to the dead-letter handler");
+            let (job, total, error) = (&config.client, self.total, causes.most_common());
+            let destination = config.letter_destination.as_deref().unwrap_or("the dead-letter handler");
+            let last = (!last.is_empty()).then_some(tracing::field::display(Escaped(last)));
+            tracing::warn!(%job, total, last, %error, "rejected records were passed to {destination}");
         }
     }
 }

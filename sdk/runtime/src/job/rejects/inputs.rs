@@ -240,6 +240,7 @@ impl Inputs {
                 ordinal: self.ordinal(input),
                 identity,
                 is_letter_rejected: false,
+                is_output: false,
             }
         };
         let letter =

@@ -29,14 +29,15 @@ pub(super) use self::{
     inputs::Inputs,
     items::{FindLetters, rejected_inputs},
     siblings::Siblings,
-    sink::{JobSinks, Unreadable, without_letters},
-    transformation::Transformation,
+    sink::{JobSinks, Unreadable},
+    transformation::{FailedAfter, Firing, Transformation},
 };
 pub use self::{budget::DeadLetterBudget, transformation::Rejection};
 use self::{
     budget::{Load, Tally, Verdict},
     buffer::{ReplayBuffer, Retention},
     causes::{Causes, DeadLetterLog},
+    outputs::{Group, Groups},
     search::Search,
     splitting::Splitting,
     topics::{Finding, Topics},
@@ -70,6 +71,9 @@ pub(super) trait Checkpoints: Send {
 
     /// Commits what is staged. The transform's state must be that at the commit's position.
     fn commit(&mut self, commit: Commit) -> impl Future<Output = Result<(), JobError>> + Send;
+
+    /// Reopens the sink if the error is an outage, and the source cannot repeat its input. Otherwise returns the error.
+    fn wait_out(&mut self, error: JobError) -> impl Future<Output = Result<(), JobError>> + Send;
 
     /// Returns the transform's state to the last commit.
     fn restore_state(&mut self) -> impl Future<Output = Result<(), JobError>> + Send;
@@ -107,6 +111,10 @@ pub(super) struct Rejects<'d> {
     is_fatal: bool,
     /// The checkpoint's inputs that were replaced before they reached the sink, and why.
     diverted: (BTreeSet<usize>, Causes),
+    /// The rejected outputs of a stateful transform, by input. Their dead letters have taken their places.
+    rejected_outputs: BTreeMap<usize, Vec<RuntimeError>>,
+    /// For a channel: the ordinals of the inputs with dead letters that it has yet to learn of, and the reasons.
+    pub(super) unreported: Vec<(u64, String)>,
     /// The partitions of the checkpoint's inputs, if the source has any.
     runs: Vec<PartitionRun>,
     /// The position of the newest dead letter, for the budget's error.
@@ -150,6 +158,8 @@ impl<'d> Rejects<'d> {
             is_fatal: false,
             error,
             diverted,
+            rejected_outputs: BTreeMap::new(),
+            unreported: Vec::new(),
             runs: Vec::new(),
             last_rejected,
             recent,
@@ -190,6 +200,11 @@ impl<'d> Rejects<'d> {
 
     pub(super) fn has_all_outputs(&self) -> bool {
         self.buffer.outputs.is_complete()
+    }
+
+    /// Makes a search stage the checkpoint again, after an outage has ended its transaction.
+    pub(super) fn restage(&mut self) {
+        self.error.get_or_insert(RuntimeError::Interrupted);
     }
 
     pub(super) fn is_batched(&self) -> bool {
@@ -242,7 +257,7 @@ impl<'d> Rejects<'d> {
     /// Whether a full buffer ends the checkpoint, instead of being dropped.
     fn needs_outputs(&self) -> bool {
         match self.buffer.retention {
-            Retention::Keep => self.can_divert(),
+            Retention::Keep => self.can_divert() || self.source.is_read_once,
             Retention::Rewind => false,
             Retention::KeepFor(_) => true,
         }
@@ -250,7 +265,7 @@ impl<'d> Rejects<'d> {
 
     fn is_error_urgent(&self) -> bool {
         self.error.as_ref().is_some_and(|error| {
-            !self.can_divert() || matches!(error.staging_scope(), Some(ErrorScope::Sink | ErrorScope::Capacity))
+            !self.can_divert() || matches!(error.staging_scope(), None | Some(ErrorScope::Sink | ErrorScope::Capacity))
         })
     }
 
@@ -275,7 +290,7 @@ impl<'d> Rejects<'d> {
     /// that the rejected one refers to.
     pub(super) fn needs_evidence(&self, inputs: u64) -> bool {
         let is_in_doubt = |error: &RuntimeError| match error.staging_scope() {
-            Some(ErrorScope::Capacity) => false,
+            None | Some(ErrorScope::Capacity) => false,
             Some(ErrorScope::Record) => self.first_load.is_some(),
             _ => true,
         };
@@ -316,6 +331,9 @@ impl<'d> Rejects<'d> {
             input.letter.iter().for_each(|letter| self.last_rejected.clone_from(&letter.position));
             inputs.insert(first as usize + input.index);
             causes.note(&input.reason);
+            if self.source.is_read_once {
+                self.unreported.push((self.inputs.ordinal(first as usize + input.index), input.reason));
+            }
             self.is_batch_diverted |= read.batches.binary_search(&input.index).is_ok();
         }
         let rejected = (inputs.len() - before) as u64;
@@ -464,6 +482,38 @@ impl<'d> Rejects<'d> {
         Ok(false)
     }
 
+    /// Whether a search can find the outputs of a timer that cause this error.
+    pub(super) fn can_search_timer(&self, error: &RuntimeError) -> bool {
+        self.traits.output_type.is_some() && error.staging_scope().is_some()
+    }
+
+    /// Commits a call of the timers whose `count` outputs the sink has rejected. The call is made again.
+    pub(super) async fn search_timer(
+        &mut self,
+        checkpoints: &mut impl Checkpoints,
+        end: &Mark,
+        (firing, count): (Firing, usize),
+        error: RuntimeError,
+    ) -> Result<(), JobError> {
+        let is_only_output = firing.tick.is_final && !checkpoints.sink().has_written();
+        let load = if is_only_output { Load::FirstAndComplete } else { Load::Established };
+        let groups =
+            Groups { by_input: vec![Group { is_present: false, ..Group::new(0, count) }], ..Groups::default() };
+        self.is_fatal = false;
+        Search::new(self, checkpoints, groups, end, Totals::default(), error).of_timer(firing).run(load).await?;
+        self.error = None;
+        self.rejected_outputs.clear();
+        Ok(())
+    }
+
+    /// Records the commit of a timer's outputs, some of which may be dead letters of a later step.
+    pub(super) fn committed_timer(&mut self, letter: Option<DeadLetter>, count: u64) {
+        let Some(letter) = letter.filter(|_| self.config.rehearsal().is_none()) else { return };
+        let mut causes = Causes::default();
+        causes.note(&letter.reason);
+        self.log.committed(self.config, count, &letter.position, &causes);
+    }
+
     /// Records the commit of a checkpoint that the sink accepted whole.
     pub(super) fn committed_clean(&mut self, totals: Totals, recent: RecentRejections) {
         if !self.is_batched() {
@@ -482,7 +532,7 @@ impl<'d> Rejects<'d> {
         self.config.siblings.topics().commit(topics, self.config.budget);
         self.first_load = self.first_load.filter(|_| totals.rejected == totals.records_in).map(|_| 0);
         if self.config.rehearsal().is_none() {
-            self.log.committed(totals.rejected, causes);
+            self.log.committed(self.config, totals.rejected, &self.last_rejected, causes);
         }
     }
 
@@ -492,6 +542,7 @@ impl<'d> Rejects<'d> {
         self.runs.clear();
         self.config.siblings.start_checkpoint();
         self.diverted = Default::default();
+        self.rejected_outputs.clear();
         self.inputs.restart(position, inputs).await.map_err(JobError::Source)
     }
 
@@ -511,7 +562,7 @@ impl<'d> Rejects<'d> {
         }
         let keep = Retention::KeepFor(inputs.saturating_mul(2));
         self.buffer = ReplayBuffer::new(if self.is_batched() { Retention::Rewind } else { keep });
-        (self.diverted, self.is_batch_diverted) = Default::default();
+        (self.diverted, self.is_batch_diverted, self.rejected_outputs) = Default::default();
         self.runs.clear();
         self.rewind_allowance();
         Ok(())

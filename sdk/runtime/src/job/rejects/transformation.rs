@@ -1,11 +1,12 @@
 //! A job's transform together with its dead-letter handler.
 
-use std::{ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc, time::SystemTime};
 
 use async_trait::async_trait;
 
 use super::{
     Allowance, Blamed, DeadLetter, Identity, Inputs,
+    allowance::TIMER,
     inputs::LetterOf,
     items::{FindLetters, ItemType},
 };
@@ -14,7 +15,7 @@ use crate::{
     connector::erased::Batch,
     error::Cause,
     job::{
-        JobError,
+        JobError, Tick,
         step::{DynStep, EmittedBatch, Failure, Properties, RefetchBatch, resume_panic},
     },
 };
@@ -42,6 +43,8 @@ pub(in crate::job) struct Transformation {
     /// `Some` if the job has a dead-letter sink.
     letters: Option<ItemType>,
     /// `Some` in a named job.
+    items: Option<ItemType>,
+    /// `Some` in a named job.
     pub(in crate::job) letter_of: Option<LetterOf>,
     pub(in crate::job) allowance: Option<Arc<Allowance>>,
 }
@@ -52,27 +55,64 @@ pub(in crate::job) struct Traits {
     pub(in crate::job) step: Properties,
     pub(in crate::job) has_handler: bool,
     pub(in crate::job) find_letters: FindLetters,
+    /// Set for a named job with state, which rejects outputs instead of inputs.
+    pub(super) output_type: Option<ItemType>,
 }
+
+/// A call of the timers.
+#[derive(Debug, Clone)]
+pub(in crate::job) struct Firing {
+    pub(in crate::job) last: SystemTime,
+    pub(in crate::job) tick: Tick,
+    /// For its dead letters.
+    pub(in crate::job) position: String,
+}
+
+/// The inputs that an attempt has read before the one on which a step has failed.
+pub(in crate::job) struct FailedAfter(pub(in crate::job) u64);
 
 impl Transformation {
     pub(in crate::job) fn new(step: DynStep) -> Self {
-        Self { step, handler: None, letters: None, letter_of: None, allowance: None }
+        Self { step, handler: None, letters: None, items: None, letter_of: None, allowance: None }
     }
 
-    /// The transformation of a named job. `letters` is the type of its outputs, if it has a dead-letter sink.
-    pub(in crate::job) fn named(step: DynStep, letter_of: LetterOf, letters: Option<ItemType>) -> Self {
+    /// The transformation of a named job. `items` is the type of its outputs.
+    pub(in crate::job) fn named(step: DynStep, letter_of: LetterOf, items: ItemType, has_letters: bool) -> Self {
+        let letters = has_letters.then_some(items);
         let handler = letters.map(|items| -> Handler {
             Box::new(move |_, rejection| {
                 let input = rejection.input.as_ref().ok_or_else(|| Cause::new("the rejected input is missing"))?;
                 Ok((items.from_letter)(input.letter.clone()))
             })
         });
-        Self { step, handler, letters, letter_of: Some(letter_of), allowance: None }
+        Self { step, handler, letters, items: Some(items), letter_of: Some(letter_of), allowance: None }
     }
 
     pub(in crate::job) fn traits(&self) -> Traits {
         let find_letters = self.letters.map_or::<FindLetters, _>(|_| Vec::new(), |items| items.find_letters);
-        Traits { step: self.step.properties, has_handler: self.handler.is_some(), find_letters }
+        let output_type = self.items.filter(|_| self.step.properties.is_stateful);
+        Traits { step: self.step.properties, has_handler: self.handler.is_some(), find_letters, output_type }
+    }
+
+    /// Calls the timers that are due. Dead letters stand in for the outputs that a later step rejects.
+    pub(in crate::job) async fn fire(&mut self, firing: &Firing) -> Result<Batch, JobError> {
+        let failed =
+            |cause: Cause| if cause.is_temporary() { JobError::Transform(cause) } else { JobError::Timer(cause) };
+        let mut rejected = Vec::new();
+        let mut outputs = self.step.tick(firing.last, firing.tick, &mut rejected).await.map_err(failed)?;
+        self.allowance.iter().for_each(|allowance| allowance.forget_outputs(TIMER));
+        for (number, cause) in (1..).zip(rejected) {
+            let letter = DeadLetter::new(format!("rejection {number} of {}", firing.position), "", cause.to_string());
+            match self.allowance.as_ref().filter(|allowance| allowance.may_pass_outputs(TIMER)) {
+                Some(allowance) => allowance.pass_output(TIMER, letter.clone()),
+                None if self.letters.is_some() => {}
+                None => {
+                    return Err(JobError::Timer(cause.blaming(self.items.map(|_| Arc::new(Blamed::timer(letter))))));
+                }
+            }
+            outputs.append(self.replacement(letter));
+        }
+        Ok(outputs)
     }
 
     /// Transforms the inputs from `first` on. The handler's outputs stand in for those that a step rejects.
@@ -109,7 +149,7 @@ impl Transformation {
         input: usize,
     ) -> Result<EmittedBatch, JobError> {
         let cause = match self.transform(record, inputs, input).await {
-            Err(JobError::Transform(cause)) if !cause.is_temporary() => cause,
+            Err(JobError::Transform(cause)) if !cause.is_temporary() || allowance.permissions.passes_temporary => cause,
             result => return result,
         };
         let letter = cause.input().map_or(letter, |blamed| blamed.letter.clone());
@@ -159,7 +199,9 @@ impl Transformation {
         let (rejected, mut letters) = (std::mem::take(&mut emitted.failures), EmittedBatch::default());
         for (input, cause) in rejected.iter().map(|(input, cause)| (first + input, cause.clone())) {
             if self.handler.is_none() {
-                return Err(self.failed(inputs, input, cause).await);
+                self.drop_output(inputs, input, cause).await?;
+                letters.push(Batch::default());
+                continue;
             }
             let (record, rejection) = match inputs.rejection(input, RuntimeError::InvalidRecord(cause.clone())).await {
                 Ok(fetched) => fetched,
@@ -176,7 +218,26 @@ impl Transformation {
             letters.push(self.handle(record, &rejection)?);
         }
         let indexes: Vec<_> = rejected.keys().copied().collect();
-        Ok(EmittedBatch { failures: rejected, ..emitted.replace(&indexes, letters) })
+        let keeps_outputs = self.traits().output_type.is_some();
+        let emitted =
+            if keeps_outputs { emitted.extend(&indexes, letters) } else { emitted.replace(&indexes, letters) };
+        Ok(EmittedBatch { failures: rejected, ..emitted })
+    }
+
+    /// Handles a step's rejection in a job without a handler. It stops the job, unless `skip` drops that output.
+    async fn drop_output(&mut self, inputs: &mut Inputs, input: usize, cause: Cause) -> Result<(), JobError> {
+        let error = self.failed(inputs, input, cause).await;
+        let JobError::Transform(cause) = &error else { return Err(error) };
+        let Some(blamed) = cause.input().filter(|_| self.step.properties.is_stateful && inputs.may_seek) else {
+            return Err(error);
+        };
+        let Some(allowance) = self.allowance.as_ref().filter(|allowance| allowance.may_pass_outputs(blamed.ordinal))
+        else {
+            let blamed = Blamed { is_output: true, ..Blamed::clone(blamed) };
+            return Err(JobError::Transform(cause.clone().blaming(Some(Arc::new(blamed)))));
+        };
+        allowance.pass_output(blamed.ordinal, blamed.letter.clone());
+        Ok(())
     }
 
     /// The outputs that replace a rejected input.
@@ -191,7 +252,8 @@ impl Transformation {
             // The caller of `Job::new` handles failures itself.
             resume_panic(&cause);
         }
-        if cause.position().is_some() && cause.is_temporary() {
+        let cause = cause.attach(FailedAfter(inputs.ordinal(input)));
+        if cause.position().is_some() && cause.is_temporary() && self.allowance.is_none() {
             return JobError::Transform(cause);
         }
         JobError::Transform(match inputs.rejection(input, RuntimeError::InvalidRecord(cause.clone())).await {

@@ -52,8 +52,9 @@ impl<I: Send + 'static, M: Send + 'static, O: Send + 'static> Apply<I, O> for Th
         for (index, cause) in second.failures {
             failures.entry(owner(&ends, index)).or_insert(cause);
         }
-        // A rejected input loses all its outputs.
-        let rejected: Vec<_> = failures.keys().copied().collect();
+        // A rejected input loses all its outputs, unless they may stem from other inputs too.
+        let is_stateful = self.first.properties.is_stateful || self.second.properties.is_stateful;
+        let rejected: Vec<_> = failures.keys().copied().filter(|_| !is_stateful).collect();
         let mut nothing = Emitted::with_capacity(0);
         nothing.counts.push(0, rejected.len());
         let emitted =
@@ -69,14 +70,12 @@ impl<I: Send + 'static, M: Send + 'static, O: Send + 'static> Apply<I, O> for Th
         [self.first.inner.timers(), self.second.inner.timers()].concat()
     }
 
-    async fn tick(&mut self, last: SystemTime, tick: Tick) -> Result<Vec<O>, Cause> {
-        let fired = self.first.inner.tick(last, tick).await?;
+    async fn tick(&mut self, last: SystemTime, tick: Tick, rejected: &mut Vec<Cause>) -> Result<Vec<O>, Cause> {
+        let fired = self.first.inner.tick(last, tick, rejected).await?;
         let applied = self.second.apply(fired, &mut NoRefetch).await.map_err(|failure| failure.cause)?;
-        let Emitted { mut records, mut failures, .. } = applied;
-        if let Some((_, cause)) = failures.pop_first() {
-            return Err(cause);
-        }
-        records.extend(self.second.inner.tick(last, tick).await?);
+        let Emitted { mut records, failures, .. } = applied;
+        rejected.extend(failures.into_values());
+        records.extend(self.second.inner.tick(last, tick, rejected).await?);
         Ok(records)
     }
 }
@@ -192,8 +191,13 @@ impl<I: Send + 'static, O: Send + 'static, E: Send + 'static> Apply<Result<I, E>
         self.0.inner.timers()
     }
 
-    async fn tick(&mut self, last: SystemTime, tick: Tick) -> Result<Vec<Result<O, E>>, Cause> {
-        Ok(self.0.inner.tick(last, tick).await?.into_iter().map(Ok).collect())
+    async fn tick(
+        &mut self,
+        last: SystemTime,
+        tick: Tick,
+        rejected: &mut Vec<Cause>,
+    ) -> Result<Vec<Result<O, E>>, Cause> {
+        Ok(self.0.inner.tick(last, tick, rejected).await?.into_iter().map(Ok).collect())
     }
 }
 

@@ -64,6 +64,21 @@ impl EmittedBatch {
         self.failures.extend(later.failures.into_iter().map(|(input, cause)| (first + input, cause)));
     }
 
+    /// Adds the outputs of `new` to those of these ascending inputs.
+    pub(in crate::job) fn extend(mut self, inputs: &[usize], mut new: Self) -> Self {
+        let (mut own, mut added) = (Slots::default(), Slots::default());
+        let portion = |(input, count)| Portion { slot: Some(input), count };
+        own.put(self.counts.iter().enumerate().map(portion), vec![std::mem::take(&mut self.records)]);
+        added.put(inputs.iter().copied().zip(new.counts.iter()).map(portion), vec![std::mem::take(&mut new.records)]);
+        let mut extended = Self { failures: self.failures, ..Self::default() };
+        for input in 0..self.counts.inputs() {
+            let mut outputs = own.take([input]);
+            outputs.append(added.take([input]));
+            extended.push(outputs);
+        }
+        extended
+    }
+
     /// Replaces the results of these ascending inputs with those of `new`, which has one for each.
     pub(in crate::job) fn replace(self, inputs: &[usize], new: Self) -> Self {
         let mut failures = self.failures;

@@ -20,7 +20,7 @@ pub(super) trait ApplyBatch: Send {
 
     fn timers(&self) -> Vec<Period>;
 
-    async fn tick(&mut self, last: SystemTime, tick: Tick) -> Result<Batch, Cause>;
+    async fn tick(&mut self, last: SystemTime, tick: Tick, rejected: &mut Vec<Cause>) -> Result<Batch, Cause>;
 }
 
 /// The source's side of a retry.
@@ -60,8 +60,13 @@ impl DynStep {
     }
 
     /// Fires the timers that have become due since `last`, and returns their outputs.
-    pub(in crate::job) async fn tick(&mut self, last: SystemTime, tick: Tick) -> Result<Batch, Cause> {
-        self.inner.tick(last, tick).await
+    pub(in crate::job) async fn tick(
+        &mut self,
+        last: SystemTime,
+        tick: Tick,
+        rejected: &mut Vec<Cause>,
+    ) -> Result<Batch, Cause> {
+        self.inner.tick(last, tick, rejected).await
     }
 }
 
@@ -79,8 +84,8 @@ impl<I: Send + 'static, O: Send + 'static> ApplyBatch for Step<I, O> {
         self.inner.timers()
     }
 
-    async fn tick(&mut self, last: SystemTime, tick: Tick) -> Result<Batch, Cause> {
-        self.inner.tick(last, tick).await.map(Batch::new)
+    async fn tick(&mut self, last: SystemTime, tick: Tick, rejected: &mut Vec<Cause>) -> Result<Batch, Cause> {
+        self.inner.tick(last, tick, rejected).await.map(Batch::new)
     }
 }
 

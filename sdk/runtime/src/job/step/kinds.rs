@@ -141,7 +141,7 @@ where
         vec![self.period]
     }
 
-    async fn tick(&mut self, last: SystemTime, tick: Tick) -> Result<Vec<O>, Cause> {
+    async fn tick(&mut self, last: SystemTime, tick: Tick, _: &mut Vec<Cause>) -> Result<Vec<O>, Cause> {
         let mut emit = Vec::new();
         if self.period.fires(last, tick) {
             (self.on_timer)(&mut self.step.cell.value, tick, &mut emit).map_err(Cause::new)?;

@@ -76,8 +76,9 @@ trait Apply<I, O>: Send {
         Vec::new()
     }
 
-    /// Fires the timers that have become due since `last`, and returns their outputs.
-    async fn tick(&mut self, _last: SystemTime, _tick: Tick) -> Result<Vec<O>, Cause> {
+    /// Fires the timers that have become due since `last`, and returns their outputs. Adds to `rejected` why later steps
+    /// have rejected any.
+    async fn tick(&mut self, _last: SystemTime, _tick: Tick, _rejected: &mut Vec<Cause>) -> Result<Vec<O>, Cause> {
         Ok(Vec::new())
     }
 }
@@ -155,7 +156,7 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
     /// while the source is idle, and once at the end of the input. Its outputs and its changes to the state commit
     /// together, exactly once. Pass [`Duration::MAX`] for the final call alone.
     ///
-    /// Its outputs belong to no input, so they cannot become dead letters. If one is rejected, the job stops.
+    /// If one of its outputs is rejected, a named job makes that output a dead letter. Any other job stops.
     ///
     /// The timer fires in these cases:
     ///

@@ -18,7 +18,7 @@ pub use self::policy::RetryPolicy;
 use super::{
     JobError, JobReport, Readiness,
     driver::{Attempt, Driver},
-    progress::Totals,
+    progress::{Totals, restarts_counter},
 };
 use crate::{
     boxed::boxed,
@@ -40,7 +40,6 @@ pub(super) struct Supervisor {
     ownership: Arc<Ownership>,
     /// Shared by all splits. Until one has opened, an unreachable server is more likely a wrong address than an outage.
     has_opened: Arc<AtomicBool>,
-    pub(super) restarts: u64,
     pub(super) readiness: Readiness,
     pub(super) start_check: Option<StartCheck>,
 }
@@ -59,8 +58,9 @@ impl Supervisor {
         let ownership = Arc::new(Ownership::new(driver.sink.settings.owner.clone(), has_opened.clone(), epoch));
         driver.sink.settings.opener = Some(ownership.clone());
         let is_continuing = epoch.is_some();
-        let (restarts, readiness, start_check) = Default::default();
-        Self { driver, policy, reclaim_after, is_continuing, ownership, has_opened, restarts, readiness, start_check }
+        driver.retry = Some(policy);
+        let (readiness, start_check) = Default::default();
+        Self { driver, policy, reclaim_after, is_continuing, ownership, has_opened, readiness, start_check }
     }
 
     /// The committed counts of all attempts.
@@ -72,14 +72,11 @@ impl Supervisor {
         self.driver.earlier_destination.clone()
     }
 
-    pub(super) fn has_resumed(&self) -> bool {
-        self.ownership.has_resumed()
-    }
-
     /// Returns the report of the last attempt, or `None` if a stop left it nothing to report.
     pub(super) async fn run(&mut self) -> Result<Option<JobReport<Position>>, JobError> {
         let (client, stop) = (self.driver.client.clone(), self.driver.stop.clone());
-        let counter = metrics::counter!(description: "Temporary failures after which the job reopened.", "ratified_job_restarts_total", "client" => client.to_string());
+        // An alert on an increase needs the series to exist before its first event.
+        restarts_counter(client.as_str()).increment(0);
         // `outage` is the failure that the next `open` recovers from. Commits may be unpublished until it has.
         let (mut restarts, mut outage) = (0, None);
         loop {
@@ -102,13 +99,11 @@ impl Supervisor {
                 let Some(delay) = self.policy.delay(restarts) else {
                     return Err(JobError::RestartsExhausted { restarts, last: Box::new(error) });
                 };
-                tracing::warn!(%client, cause = %describe(&error), "temporary failure; resuming from the last commit in {delay:.1?}");
-                counter.increment(1);
-                self.driver.reporter.failed_at.get_or_insert_with(Instant::now);
+                self.driver.reporter.restarting(client.as_str(), &error, delay);
                 // A step that cannot be retried by itself may fail too often for a whole checkpoint ever to commit.
                 self.driver.starts_slowly =
                     matches!(error, JobError::Transform(_)) && (restarts > 0 || self.driver.starts_slowly);
-                (restarts, self.restarts, outage) = (restarts + 1, self.restarts + 1, Some(error));
+                (restarts, outage) = (restarts + 1, Some(error));
                 delay
             } else {
                 outage = None;
@@ -119,9 +114,10 @@ impl Supervisor {
     }
 
     async fn open(&mut self) -> Result<Attempt<'_>, JobError> {
+        let follows_outage = self.driver.reporter.restarts > 0;
         let attempt = self.driver.open().await?;
         if let Some(check) = &self.start_check
-            && let Err(error) = check(self.restarts > 0).await
+            && let Err(error) = check(follows_outage).await
         {
             return Err(attempt.abandon(error).await);
         }
@@ -148,12 +144,5 @@ impl Supervisor {
             }
             _ => Err(error),
         }
-    }
-}
-
-fn describe(error: &JobError) -> String {
-    match error {
-        JobError::Runtime(RuntimeError::TxnAborted { txn_id, .. }) => format!("transaction {txn_id} timed out"),
-        other => other.to_string(),
     }
 }

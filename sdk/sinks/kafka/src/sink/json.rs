@@ -137,7 +137,7 @@ impl<T: Serialize + Send + 'static> TwoPhaseSink for KafkaJsonSink<T> {
     type Committer = KafkaCommitter;
 
     fn capabilities(&self) -> Capabilities {
-        let capabilities = self.sink.capabilities();
+        let capabilities = self.sink.capabilities().record_content(ratified_runtime::author::json_content::<T>);
         #[cfg(feature = "avro")]
         let capabilities = self.format.framings.iter().cloned().fold(capabilities, |capabilities, framing| {
             let probed = framing.clone();

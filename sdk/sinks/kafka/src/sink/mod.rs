@@ -208,6 +208,7 @@ impl TwoPhaseSink for KafkaSink {
         let compacted = self.clone();
         let mut capabilities = Capabilities::default()
             .has_output(move || probed.clone().has_output())
+            .record_content(|record: &KafkaRecord| record.value.as_deref().map(<[u8]>::to_vec))
             .overwrites(move || compacted.clone().overwrites())
             .start_check(move |client| checked.clone().check_start(client))
             .system_id(move || identified.clone().cluster_id())

@@ -85,7 +85,7 @@ impl Running {
         let writer = log.clone();
         let logger = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_ansi(false);
         let logger = logger.with_writer(move || writer.clone()).finish();
-        Self { stop, task: tokio::spawn(job.run().with_subscriber(logger)), log }
+        Self { stop, task: tokio::spawn(job.with_commands().run().with_subscriber(logger)), log }
     }
 
     pub(crate) fn log(&self) -> String {
@@ -110,7 +110,7 @@ impl Running {
 
 /// The error of a job that must not run.
 pub(crate) async fn stop_of<J: JobSource>(job: Numbers<J>) -> String {
-    tokio::time::timeout(PATIENCE * 2, job.run()).await.unwrap().unwrap_err().to_string()
+    tokio::time::timeout(PATIENCE * 2, job.with_commands().run()).await.unwrap().unwrap_err().to_string()
 }
 
 pub(crate) async fn apply<J: JobSource>(job: Numbers<J>, command: Command) -> CommandReport {

@@ -100,7 +100,7 @@ async fn a_job_without_a_disk_stops_if_its_markers_are_gone_and_its_output_is_no
             .stop_on_signals(false)
     };
     job("first").run().await.unwrap();
-    let error = job("empty").run().await.unwrap_err().to_string();
+    let error = job("empty").with_commands().run().await.unwrap_err().to_string();
     assert!(error.contains("has no state"), "{error}");
     job("empty").execute(Command::Accept, CommandOptions::default()).await.unwrap_err();
     site.expect_output(2);

@@ -250,7 +250,7 @@ async fn a_failover_and_a_lost_coordinator_return_every_partition_to_the_destina
         assert!(has_numbers(server, numbers.end));
     };
     let recover = async |site: &Fixture, server: &Postgres| {
-        let error = site.to_table(server).run().await.unwrap_err().to_string();
+        let error = site.to_table(server).with_commands().run().await.unwrap_err().to_string();
         assert!(error.contains("`seek --to destination`"), "{error}");
         let report = site.to_table(server).execute(Command::Seek(SeekTarget::Destination), CommandOptions::default());
         assert!(report.await.unwrap().is_applied);

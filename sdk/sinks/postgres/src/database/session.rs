@@ -50,7 +50,7 @@ impl Session {
     /// Connects as this application.
     pub(crate) fn connect<'a>(database: &'a Database, application: &'a str) -> BoxFuture<'a, Result<Self, Failure>> {
         Box::pin(async move {
-            let doing = "connect to the database";
+            let doing = &format!("connect to the database {}", database.address());
             let (mut config, missing) = database.current_config().await?;
             config.application_name(application);
             if config.get_connect_timeout().is_none() {

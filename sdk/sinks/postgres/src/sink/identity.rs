@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use ratified_runtime::{ClientName, SinkError, TxnContext};
+use ratified_runtime::{Cause, ClientName, SinkError, TxnContext};
 use tokio_postgres::{Row, types::Type};
 
 use super::{
@@ -189,12 +189,10 @@ pub(super) async fn check(
     } else {
         ""
     };
-    Err(SinkError::lost(format!(
-        "{} after commit {} of {}, so the destination lacks the rows up to that commit{remedy}",
-        displaced.iter().map(Displaced::describe).collect::<Vec<_>>().join(" and "),
-        txn.txn_id,
-        txn.client
-    )))
+    let fact = displaced.iter().map(Displaced::describe).collect::<Vec<_>>().join(" and ");
+    let TxnContext { txn_id, client, .. } = txn;
+    let text = format!("{fact} after commit {txn_id} of {client}, so the destination lacks the rows up to that commit");
+    Err(SinkError::Rejected(Cause::lost(text + remedy).with_summary(fact + remedy)))
 }
 
 /// Removes the records that this published transaction has outdated.

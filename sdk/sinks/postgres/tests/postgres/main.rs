@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
 mod administrator;
+mod bad_input;
 mod claims;
 mod connections;
 mod contract;

@@ -1,4 +1,5 @@
-//! Plays an operator who meets one incident after another, and runs the first printed remedy literally.
+//! Plays an operator who meets one incident after another, and runs the first printed remedy literally. Also plays a
+//! developer, who deletes, edits and renames at will.
 //!
 //! `OPERATOR_SEED` repeats a run.
 
@@ -61,6 +62,7 @@ const LOSSES: [&str; 3] = ["no longer has", "not written again", "is not read ag
 
 struct Site<'a> {
     dir: TempDir,
+    name: String,
     input: Input,
     /// Without it, the output is a directory.
     server: Option<&'a Postgres>,
@@ -85,7 +87,7 @@ fn start<J: JobSource, S: TwoPhaseSink>(
     job: JobBuilder<J, S>,
     command: Option<Command>,
 ) -> BoxFuture<'static, Result<String, String>> {
-    let job = job.stop_on_signals(false);
+    let job = job.stop_on_signals(false).with_commands();
     Box::pin(async move {
         let result = match command {
             Some(command) => job.execute(command, CommandOptions::default()).await.map(|report| report.to_string()),
@@ -108,7 +110,7 @@ impl Site<'_> {
         };
         macro_rules! from {
             ($source:expr) => {{
-                let steps = Job::named("orders").source($source).try_flat_map(check);
+                let steps = Job::named(&self.name).source($source).try_flat_map(check);
                 match self.server.map(|server| Database::new(&server.url()).unwrap()) {
                     Some(database) => from!(steps, PostgresSink::table(&database, "orders")),
                     None => from!(steps, FileSink::json(self.path("out"))),
@@ -192,6 +194,42 @@ impl Site<'_> {
         });
     }
 
+    fn empty_output(&self) {
+        self.change("TRUNCATE orders", |site| {
+            site.output_files().iter().for_each(|file| fs::remove_file(file).unwrap())
+        });
+    }
+
+    fn recreate_output(&self) {
+        self.change("DROP TABLE orders; CREATE TABLE orders (id bigint, note text)", |site| {
+            fs::remove_dir_all(site.path("out")).unwrap()
+        });
+    }
+
+    /// Prepares the first remedy of a text, and returns its command.
+    fn follow(&self, advice: &str) -> Option<Command> {
+        let mut parts = advice.split('`');
+        if parts.next()?.ends_with("empty the destination and use ") {
+            self.empty_output();
+        }
+        Some(match parts.next()? {
+            "seek --to destination" => Command::Seek(SeekTarget::Destination),
+            "seek --to start" => Command::Seek(SeekTarget::Start),
+            "seek --to next" => Command::Seek(SeekTarget::Next),
+            "seek --to end" => Command::Seek(SeekTarget::End),
+            "accept" => Command::Accept,
+            "skip" => Command::Skip,
+            "reset" => Command::Reset,
+            _ => return None,
+        })
+    }
+
+    fn edit_input(&self, row: i64) {
+        let path = self.path("orders.csv");
+        let edited = fs::read_to_string(&path).unwrap().replace(&format!("\n{row},new"), &format!("\n{row},corrected"));
+        fs::write(path, edited).unwrap();
+    }
+
     /// Runs the job, and the first remedy of each error. Returns all that was printed.
     async fn operate(&mut self, state: &str) -> String {
         let (mut printed, mut command) = (String::new(), None);
@@ -202,22 +240,10 @@ impl Site<'_> {
                 result = self.job(state, None).await;
             }
             let Err(error) = result else { return printed };
-            let mut parts = error.split('`');
-            if parts.next().unwrap().ends_with("empty the destination and use ") {
-                self.change("TRUNCATE orders", |site| {
-                    site.output_files().iter().for_each(|file| fs::remove_file(file).unwrap())
-                });
+            command = self.follow(&error);
+            if command.is_none() {
+                break;
             }
-            command = Some(match parts.next().unwrap_or_default() {
-                "seek --to destination" => Command::Seek(SeekTarget::Destination),
-                "seek --to start" => Command::Seek(SeekTarget::Start),
-                "seek --to next" => Command::Seek(SeekTarget::Next),
-                "seek --to end" => Command::Seek(SeekTarget::End),
-                "accept" => Command::Accept,
-                "skip" => Command::Skip,
-                "reset" => Command::Reset,
-                _ => break,
-            });
             printed += &error;
         }
         panic!("the job does not run after two commands\n{}", self.history.join("\n"));
@@ -242,11 +268,7 @@ impl Site<'_> {
                     copy(&backup, &out)
                 });
             }
-            Incident::Recreate => {
-                self.change("DROP TABLE orders; CREATE TABLE orders (id bigint, note text)", |_| {
-                    fs::remove_dir_all(&out).unwrap()
-                });
-            }
+            Incident::Recreate => self.recreate_output(),
             Incident::Rebuild => {
                 self.change("CREATE TABLE t AS TABLE orders; DROP TABLE orders; ALTER TABLE t RENAME TO orders", |_| {
                     fs::remove_dir_all(out.join(".claims")).unwrap();
@@ -269,10 +291,7 @@ impl Site<'_> {
             }
             Incident::EditedFile if self.input == Input::Inbox => {}
             Incident::EditedFile => {
-                let (path, row) = (self.path("orders.csv"), self.delivered - 1);
-                let edited =
-                    fs::read_to_string(&path).unwrap().replace(&format!("\n{row},new"), &format!("\n{row},corrected"));
-                fs::write(path, edited).unwrap();
+                self.edit_input(self.delivered - 1);
                 self.operate("state").await;
             }
         }
@@ -304,26 +323,37 @@ impl Site<'_> {
     }
 }
 
-async fn play(server: Option<&Postgres>) {
+fn seed() -> u64 {
     let seed = std::env::var("OPERATOR_SEED").map_or(1, |seed| seed.parse().unwrap());
     tally::seed("operator", seed);
+    seed
+}
+
+fn fresh_site(server: Option<&Postgres>, input: Input, seed: u64) -> Site<'_> {
+    let site = Site {
+        dir: tempfile::tempdir().unwrap(),
+        name: "orders".to_owned(),
+        input,
+        server,
+        random: StdRng::seed_from_u64(seed),
+        delivered: 0,
+        available: BTreeSet::new(),
+        expected: BTreeSet::new(),
+        poison: 0,
+        is_poison_known: true,
+        history: vec![format!("{input:?}")],
+    };
+    fs::create_dir(site.path("inbox")).unwrap();
+    let fresh = "DROP SCHEMA IF EXISTS ratified, backup CASCADE; DROP TABLE IF EXISTS orders; CREATE SCHEMA backup; \
+         CREATE TABLE orders (id bigint, note text)";
+    site.change(fresh, |_| {});
+    site
+}
+
+async fn play(server: Option<&Postgres>) {
+    let seed = seed();
     for (input, offset) in [Input::Log, Input::Daily, Input::Inbox].into_iter().zip(0..) {
-        let mut site = Site {
-            dir: tempfile::tempdir().unwrap(),
-            input,
-            server,
-            random: StdRng::seed_from_u64(3 * seed + offset),
-            delivered: 0,
-            available: BTreeSet::new(),
-            expected: BTreeSet::new(),
-            poison: 0,
-            is_poison_known: true,
-            history: vec![format!("{input:?}")],
-        };
-        fs::create_dir(site.path("inbox")).unwrap();
-        let fresh = "DROP SCHEMA IF EXISTS ratified, backup CASCADE; DROP TABLE IF EXISTS orders; CREATE SCHEMA backup; \
-             CREATE TABLE orders (id bigint, note text)";
-        site.change(fresh, |_| {});
+        let mut site = fresh_site(server, input, 3 * seed + offset);
         site.load("state").await;
         let mut incidents = INCIDENTS;
         incidents.shuffle(&mut site.random);
@@ -331,6 +361,90 @@ async fn play(server: Option<&Postgres>) {
             site.survive(incident).await;
         }
     }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Edit {
+    EmptyOutput,
+    RecreateOutput,
+    DeleteLetters,
+    DeleteState,
+    CorrectSample,
+    Rename,
+}
+
+/// Every combination of deletions, alone and with one of the other edits.
+fn developer_edits() -> Vec<Vec<Edit>> {
+    use Edit::*;
+    let choices: [&[Edit]; 4] =
+        [&[EmptyOutput, RecreateOutput], &[DeleteLetters], &[DeleteState], &[CorrectSample, Rename]];
+    let mut all = choices.into_iter().fold(vec![Vec::new()], |all, choice| {
+        let longer = all.iter().flat_map(|edits| choice.iter().map(|edit| [edits.as_slice(), &[*edit]].concat()));
+        all.iter().cloned().chain(longer).collect()
+    });
+    // Beside real output, a new name without state is another job, and an edit without state is two separate stops.
+    all.retain(|edits| match edits.as_slice() {
+        [EmptyOutput | RecreateOutput, ..] => true,
+        [.., DeleteState, CorrectSample | Rename] => false,
+        _ => true,
+    });
+    all
+}
+
+impl Site<'_> {
+    async fn develop(&mut self, edits: &[Edit]) {
+        self.history.push(format!("{edits:?}"));
+        for edit in edits {
+            match edit {
+                Edit::EmptyOutput => self.empty_output(),
+                Edit::RecreateOutput => self.recreate_output(),
+                Edit::DeleteLetters => fs::remove_dir_all(self.path("rejects")).unwrap(),
+                Edit::DeleteState => fs::remove_dir_all(self.path("state")).unwrap(),
+                Edit::CorrectSample => self.edit_input(self.expected.len() as i64 / 2),
+                Edit::Rename => self.name.push('2'),
+            }
+        }
+        let is_empty = self.rows().is_empty();
+        let (Ok(printed) | Err(printed)) = self.job("state", None).await;
+        // The developer knows that no consumer has taken the output.
+        let reload = printed.lines().find(|line| line.contains("you emptied the destination"));
+        if let Some(command) = self.follow(reload.filter(|_| is_empty).unwrap_or(&printed)) {
+            let starts_over = edits.contains(&Edit::RecreateOutput) && edits.contains(&Edit::DeleteState);
+            assert!(!starts_over, "{}", self.history.join("\n"));
+            let _ = self.job("state", Some(command)).await;
+        }
+        let is_running = self.job("state", None).await.is_ok();
+        assert!(
+            is_running && self.rows() == Vec::from_iter(self.expected.clone()),
+            "{:?}\n{}",
+            self.rows(),
+            self.history.join("\n")
+        );
+    }
+}
+
+async fn play_developer(server: Option<&Postgres>) {
+    let seed = seed();
+    for (edits, offset) in developer_edits().into_iter().zip(0..) {
+        let mut site = fresh_site(server, Input::Log, 100 * seed + offset);
+        site.deliver();
+        // One row is a dead letter.
+        fs::File::options().append(true).open(site.path("orders.csv")).unwrap().write_all(b"x,new\n").unwrap();
+        site.job("state", None).await.unwrap();
+        site.develop(&edits).await;
+        site.deliver();
+        site.develop(&[]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_developer_gets_an_exact_table_with_at_most_one_command() {
+    Box::pin(play_developer(Some(&Postgres::start_with(&[("fsync", "off")])))).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_developer_gets_an_exact_directory_with_at_most_one_command() {
+    Box::pin(play_developer(None)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

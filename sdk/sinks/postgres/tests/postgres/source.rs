@@ -112,7 +112,7 @@ async fn a_source_that_follows_waits_for_rows_and_outlives_its_server_between_tw
     assert_eq!(source.read(5).await.unwrap(), Read::Records(vec!["y".to_owned()]));
     assert_eq!(source.read(5).await.unwrap(), Read::Idle);
     server.kill();
-    assert!(source.read(5).await.unwrap_err().to_string().starts_with("connect to the database: "));
+    assert!(source.read(5).await.unwrap_err().to_string().starts_with("connect to the database 127.0.0.1:"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -95,6 +95,23 @@ pub(super) enum Format<R> {
     Serde(Serde<R>),
 }
 
+impl<R> Format<R> {
+    /// Shows a record in a dead letter.
+    pub(super) fn content(&self) -> impl Fn(&R) -> Option<Vec<u8>> + Send + Sync + use<R> {
+        let (message, json) = match self {
+            Self::Raw(message) => (Some(*message), None),
+            Self::Serde(serde) => (None, Some(serde.json)),
+        };
+        move |record| {
+            let mut content = Vec::new();
+            match json {
+                Some(json) => json(record, &mut content).ok().map(|()| content),
+                None => message?(record).value.as_deref().map(<[u8]>::to_vec),
+            }
+        }
+    }
+}
+
 impl<R: Serialize> Serde<R> {
     pub(super) fn new(keeps_json: bool) -> Self {
         Self {

@@ -173,6 +173,7 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
             .checkpoint_hint(hint.max_interval(self.settings.transaction_timeout / TIMEOUT_DIVISOR))
             .target(self.settings.topic.to_string())
             .start_check(move |_| open().map_ok(drop))
+            .record_content(self.format.content())
             .takes_json_text(takes_json_text)
     }
 

@@ -109,7 +109,7 @@ async fn the_subscription_retains_unread_messages_and_a_skipped_backlog_stops_th
     trim(&broker, &topic);
     broker.produce(&topic, 1, [2100]);
     for _ in 0..2 {
-        let error = job().run().await.unwrap_err().to_string();
+        let error = job().with_commands().run().await.unwrap_err().to_string();
         assert!(error.contains("may be gone") && error.contains("accept"), "{error}");
     }
     job().execute(Command::Accept, CommandOptions::default()).await.unwrap();
@@ -131,7 +131,7 @@ async fn before_the_first_message_a_cleared_backlog_stops_the_job_and_a_new_ledg
         broker.produce(&topic, 1, 50..53);
         broker.topic_admin("POST", &topic, "/subscription/ratified-copy/skip_all", "");
         delete_acknowledged(&broker, &topic);
-        let error = job().run().await.unwrap_err().to_string();
+        let error = job().with_commands().run().await.unwrap_err().to_string();
         assert!(error.contains("may be gone"), "{error}");
         job().execute(Command::Accept, CommandOptions::default()).await.unwrap();
         job().run().await.unwrap();
@@ -181,7 +181,7 @@ async fn messages_that_expire_without_a_trace_stop_the_job() {
         expire(&broker, &topic);
         delete_acknowledged(&broker, &topic);
         broker.produce(&topic, 1, read..5);
-        let error = job().run().await.unwrap_err().to_string();
+        let error = job().with_commands().run().await.unwrap_err().to_string();
         assert!(error.contains("may be gone") && error.contains("accept"), "{error}");
         job().execute(Command::Accept, CommandOptions::default()).await.unwrap();
         job().run().await.unwrap();
@@ -296,7 +296,7 @@ async fn a_recreated_topic_stops_the_job_whether_or_not_it_has_read_anything() {
         broker.delete_topic(&topic);
         broker.create_named_topic(&topic, partitions);
         broker.produce(&topic, 1, read..10);
-        let error = job().run().await.unwrap_err().to_string();
+        let error = job().with_commands().run().await.unwrap_err().to_string();
         assert!(error.contains("recreated"), "{error}");
         job().execute(Command::Accept, CommandOptions::default()).await.unwrap();
         job().run().await.unwrap();
@@ -426,7 +426,7 @@ async fn a_deployment_of_the_same_name_leaves_the_subscription_alone() {
     // It has not read a message yet.
     job(&real).run().await.unwrap();
     broker.produce(&topic, 1, 0..50);
-    let error = job(&trial).run().await.unwrap_err().to_string();
+    let error = job(&trial).with_commands().run().await.unwrap_err().to_string();
     assert!(error.contains("retains the input of another job") && error.contains("`accept`"), "{error}");
     assert!(job(&trial).execute(Command::Seek(SeekTarget::End), CommandOptions::default()).await.is_err());
     job(&trial).execute(Command::Reset, CommandOptions::default()).await.unwrap();

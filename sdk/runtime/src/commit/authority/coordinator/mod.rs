@@ -1,4 +1,4 @@
-//! A coordinator as the authority. Each method is one request, which the client repeats after a lost response.
+//! A coordinator as the authority. The client repeats each request after a lost response.
 //!
 //! The coordinator keeps a transaction's payload until the sink has acknowledged the outcome. Its preserver keeps the
 //! outcome beyond that, so a repeated commit gets the true result.
@@ -9,6 +9,7 @@ mod requests;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use async_trait::async_trait;
@@ -144,13 +145,13 @@ impl Authority for Coordinator {
     async fn commit(
         &self,
         session: &Session,
-        limit: Limit,
+        timeout: Duration,
         txn: &TxnContext,
         payload: &Payload,
         keep_staged: &mut (dyn FnMut() + Send),
     ) -> Result<(), RuntimeError> {
         let claim = session.required_claim()?;
-        boxed(Chain::new(session, &claim, limit).confirm()).await?;
+        boxed(Chain::new(session, &claim, Limit::Until(Instant::now() + timeout)).confirm()).await?;
         let response = self.api.commit(&txn.client, txn.txn_id, &commit_request(txn, payload), None).await;
         of_txn(&txn.client, txn.txn_id, response)?;
         // Until here an abort is safe, because the coordinator rejects it if the commit has won.
@@ -161,7 +162,7 @@ impl Authority for Coordinator {
     async fn commit_position(
         &self,
         _: &Session,
-        _: Limit,
+        _: Duration,
         txn: &TxnContext,
         payload: &Payload,
     ) -> Result<(), RuntimeError> {

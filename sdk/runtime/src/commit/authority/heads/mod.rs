@@ -1,7 +1,8 @@
 //! Head records in the destination as the authority. `rules.rs` describes the records, and why they are safe.
 //!
-//! Only the decision is written. An undecided transaction needs no record, because the next owner lists the staged data
-//! and aborts everything but the last commit. So `begin`, `prepare`, `abort` and `ack` have nothing to do.
+//! A staged transaction has no record before its decision, because the next owner lists the staged data and aborts
+//! everything but the last commit. A direct commit writes its own record. So `begin`, `prepare`, `abort` and `ack` have
+//! nothing to do.
 
 mod fencing;
 mod log;
@@ -11,6 +12,7 @@ mod takeover;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
+    time::Duration,
 };
 
 use async_trait::async_trait;
@@ -112,7 +114,7 @@ impl Authority for HeadRecords {
     async fn commit(
         &self,
         session: &Session,
-        limit: Limit,
+        timeout: Duration,
         txn: &TxnContext,
         payload: &Payload,
         keep_staged: &mut (dyn FnMut() + Send),
@@ -121,17 +123,17 @@ impl Authority for HeadRecords {
         session.status.until_fewer_than(1).await?;
         // The next owner may adopt the head even if writing it fails here.
         keep_staged();
-        self.decide(session, limit, txn, payload).await
+        self.decide(session, Limit::Until(Instant::now() + timeout), txn, payload).await
     }
 
     async fn commit_position(
         &self,
         session: &Session,
-        limit: Limit,
+        timeout: Duration,
         txn: &TxnContext,
         payload: &Payload,
     ) -> Result<(), RuntimeError> {
-        self.commit(session, limit, txn, payload, &mut || {}).await
+        self.commit(session, timeout, txn, payload, &mut || {}).await
     }
 
     async fn prepare(&self, _: &TxnContext, _: &Payload) -> Result<(), RuntimeError> {

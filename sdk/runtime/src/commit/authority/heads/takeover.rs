@@ -20,7 +20,7 @@ use crate::{
         authority::{Opened, Owner},
         claims::{ClaimValue, Key, Lineage, Liveness, Records, WriterClaim, rivals, store_error},
         decide::Progress,
-        error::RuntimeError,
+        error::{Conflict, RuntimeError},
         recover::{OpenContext, fence_sink},
         session::Session,
         settings::Settings,
@@ -45,21 +45,13 @@ pub(crate) fn other_job(found: &Recorded, own: &[String]) -> Option<String> {
     let payload = found.last.as_ref()?.payload.as_ref()?;
     let position = describe_position(payload.as_bytes()).map(|text| format!(" up to {text}")).unwrap_or_default();
     let (stored, wanted) = (found.targets.join(", "), own.join(", "));
-    are_disjoint(&found.targets, own).then(|| {
-        format!(
-            "a job of this name has written to {stored}{position}, and this one writes to {wanted}. If that is another \
-             job, give this one another name. To move that job's later output here, use `accept --force`"
-        )
-    })
+    are_disjoint(&found.targets, own)
+        .then(|| format!("a job of this name has written to {stored}{position}, and this one writes to {wanted}"))
 }
 
-/// Says that a job without a disk has found output, but no state.
-pub(crate) fn lacks_state(place: &str) -> String {
-    format!(
-        "the job has no state in {place}, but its output is not empty. If the job wrote that output, restore its state too, \
-         or give the seek command the position of the first missing record. If it is a new job, use `seek --to start`, \
-         or call .first_start(true) for one run"
-    )
+/// The error of a job without a disk that has found output, but no state.
+pub(crate) fn lacks_state(client: &ClientName, place: &str) -> RuntimeError {
+    Conflict::NoState.error(client, format!("the job has no state in {place}, but its output is not empty"))
 }
 
 pub(super) struct Takeover<'a> {
@@ -113,7 +105,7 @@ impl<'a> Takeover<'a> {
             self.heads.note_commit(&client, last);
         }
         if let Some(opener) = opener {
-            opener.note_open(last.is_some());
+            opener.note_open();
         }
         let pending = MemoryStore::new().open(&client).await?;
         Ok(Opened {
@@ -132,18 +124,17 @@ impl<'a> Takeover<'a> {
             return Ok(());
         }
         let found = HeadLog::new(self.session, reader).read(Outcomes::Observe).await?;
-        let reason = match other_job(&found, &self.session.targets) {
-            None if self.has_coordinated_writer(reader, &found).await? => format!(
-                "a job with a state directory or a coordinator has written to {}. To move its state there, keep its \
-                 state_dir or coordinator call beside state_in_destination for one run. If that state is lost, use \
-                 `seek --to destination`. If that is another job, give this one another name",
-                self.context.place()
-            ),
-            None if self.may_have_lost_state(reader, &found).await? => lacks_state(&self.context.place()),
+        let client = reader.client();
+        Err(match other_job(&found, &self.session.targets) {
+            Some(fact) => Conflict::OtherTargets.error(client, fact),
+            None if self.has_coordinated_writer(reader, &found).await? => {
+                let fact =
+                    format!("a job with a state directory or a coordinator has written to {}", self.context.place());
+                Conflict::CoordinatedWriter.error(client, fact)
+            }
+            None if self.may_have_lost_state(reader, &found).await? => lacks_state(client, &self.context.place()),
             None => return Ok(()),
-            Some(reason) => reason,
-        };
-        Err(RuntimeError::CannotContinue { client: reader.client().clone(), reason })
+        })
     }
 
     async fn may_have_lost_state(&self, reader: &WriterClaim, found: &Recorded) -> Result<bool, RuntimeError> {

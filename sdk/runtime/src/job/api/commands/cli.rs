@@ -5,7 +5,7 @@ use std::{
     path::PathBuf,
     process::ExitCode,
     sync::{
-        Arc,
+        Arc, LazyLock,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -13,12 +13,15 @@ use std::{
 use clap::{Args, Parser, Subcommand};
 use futures_util::future::BoxFuture;
 
-use super::{Command, CommandOptions, CommandReport, SeekTarget};
+use super::{Command, CommandOptions, CommandReport, SeekTarget, recipients::Recipients};
 use crate::{
     connector::TwoPhaseSink,
-    job::api::named::DynJob,
+    job::api::{message::Usage, named::DynJob},
     job::{JobBuilder, JobSource, RunError},
 };
+
+/// The jobs of this process that have commands. If there are several, errors name the job in their commands.
+static IN_PROCESS: Recipients = Recipients::new();
 
 /// A job's subcommands, for a program that parses its own arguments with clap. See
 /// [`run_command`](JobBuilder::run_command).
@@ -53,7 +56,7 @@ pub enum JobCommand {
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Continue despite the loss or the edit that stopped the job
+    /// Continue despite the loss, the edit or the new name that stopped the job
     Accept(ChangeFlags),
     /// Remove the job's position, state, claims, markers and slots, but not its output
     Reset(ChangeFlags),
@@ -75,14 +78,22 @@ pub struct ChangeFlags {
     /// Override the claim of a crashed process on another host
     #[arg(long)]
     force: bool,
+    /// The job that the command is for, if the program runs several
+    #[arg(long, value_name = "NAME")]
+    job: Option<String>,
+    #[arg(skip)]
+    recipients: Arc<Recipients>,
     /// Send the letters although they may replace newer rows
     #[arg(long, hide = true)]
     overwrite: bool,
 }
 
 /// Runs an exactly-once job, or inspects or repairs it.
-#[derive(Parser)]
+#[derive(Clone, Parser)]
 struct CommandLine {
+    /// The job that the command is for, if the program runs several
+    #[arg(long, value_name = "NAME", global = true)]
+    job: Option<String>,
     #[command(subcommand)]
     command: Option<JobCommand>,
 }
@@ -110,8 +121,10 @@ fn parse_target(text: &str) -> Result<SeekTarget, String> {
 impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// Runs the job or one of its [commands](JobCommand), as the process's arguments say, and prints the result. A run
     /// shows its progress on a terminal. Return the [exit code](RunError::exit_code) from `main`.
+    ///
+    /// A command changes one job. If several jobs of a process call this, it needs `--job NAME`, and the others do nothing.
     pub async fn run_cli(self) -> ExitCode {
-        self.run_command(CommandLine::parse().command).await
+        run_cli(self.with_commands().job).await
     }
 
     /// Like [`run_cli`](Self::run_cli), for a program with arguments of its own. Add
@@ -121,17 +134,54 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     }
 }
 
-fn run_command(job: DynJob, command: Option<JobCommand>) -> BoxFuture<'static, ExitCode> {
-    Box::pin(dispatch(job, command))
+fn run_cli(job: DynJob) -> BoxFuture<'static, ExitCode> {
+    // All jobs get clones of one command, which share its recipients.
+    static PARSED: LazyLock<CommandLine> = LazyLock::new(CommandLine::parse);
+    let CommandLine { job: addressee, command } = PARSED.clone();
+    Box::pin(dispatch(job, command, addressee))
 }
 
-async fn dispatch(mut job: DynJob, command: Option<JobCommand>) -> ExitCode {
+fn run_command(job: DynJob, command: Option<JobCommand>) -> BoxFuture<'static, ExitCode> {
+    Box::pin(dispatch(job, command, None))
+}
+
+impl JobCommand {
+    fn flags(&self) -> Option<&ChangeFlags> {
+        match self {
+            Self::Run | Self::Status => None,
+            Self::Seek { flags, .. } | Self::Redrive { flags, .. } => Some(flags),
+            Self::Skip(flags) | Self::Accept(flags) | Self::Reset(flags) => Some(flags),
+        }
+    }
+}
+
+async fn dispatch(job: DynJob, command: Option<JobCommand>, addressee: Option<String>) -> ExitCode {
+    let Some(name) = job.name() else { return exit(execute(job, command).await) };
+    IN_PROCESS.add(&name);
+    let flags = command.as_ref().and_then(JobCommand::flags);
+    match (addressee.as_ref().or_else(|| flags?.job.as_ref()), flags) {
+        (Some(addressee), _) if addressee != name.as_str() => {
+            print(&format!("{name}: left alone, because --job names {addressee:?}\n"));
+            return ExitCode::SUCCESS;
+        }
+        (None, Some(flags)) => {
+            if let Err(why) = flags.recipients.claim(&name).await {
+                return exit(Err(RunError::setup(why)));
+            }
+        }
+        _ => {}
+    }
+    let result = execute(job, command).await;
+    let job = Some(name).filter(|_| IN_PROCESS.are_several());
+    exit(result.map_err(|error| error.with_usage(&Usage { has_commands: true, job, state_dir: None })))
+}
+
+async fn execute(mut job: DynJob, command: Option<JobCommand>) -> Result<(), RunError> {
     let sends_again = matches!(command, Some(JobCommand::Redrive { again: true, .. }));
     let (command, flags) = match command.unwrap_or(JobCommand::Run) {
         JobCommand::Run => {
             job.settings.shows_progress = true;
-            let result = job.run().await;
-            return exit(result.map(|summary| print(&format!("{summary}\n"))));
+            return job.run().await.map(|summary| print(&format!("{summary}\n")));
         }
         JobCommand::Status => (Command::Status, ChangeFlags::default()),
         JobCommand::Seek { to, flags } => (Command::Seek(to), flags),
@@ -153,7 +203,7 @@ async fn dispatch(mut job: DynJob, command: Option<JobCommand>) -> ExitCode {
         flags.yes || ask()
     });
     let result = job.execute(command, options).await;
-    exit(result.and_then(|mut report| {
+    result.and_then(|mut report| {
         let was_asked = is_shown.load(Ordering::Relaxed);
         if was_asked {
             report.changes.clear();
@@ -170,7 +220,7 @@ async fn dispatch(mut job: DynJob, command: Option<JobCommand>) -> ExitCode {
             }
             count => Err(RunError::setup(format!("{count} dead letters were not delivered; the lines above say why"))),
         }
-    }))
+    })
 }
 
 fn ask() -> bool {

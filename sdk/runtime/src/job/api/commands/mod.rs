@@ -5,7 +5,10 @@ mod cli;
 mod delivered;
 mod moves;
 mod operator;
+#[cfg(feature = "cli")]
+mod recipients;
 mod redrive;
+mod renamed;
 mod report;
 mod returns;
 mod shared;
@@ -40,6 +43,8 @@ pub enum Command {
     /// | The job stopped at | This passes |
     /// |---|---|
     /// | An input that is unreadable, makes a step fail or panic, or makes the sink fail | That input, one per partition |
+    /// | An input on which a step keeps failing temporarily | That input, once its retries have failed again |
+    /// | An output of a stateful step or a timer that the sink rejects | Only the rejected outputs of that call |
     /// | A captured change | The failing changes of its source transaction |
     /// | An exceeded dead-letter budget | The rejected inputs, until the job is within its budget again |
     /// | A file that a directory source cannot read | The file, until it changes |
@@ -61,7 +66,7 @@ pub enum Command {
     ///
     /// The command commits as the client `NAME.redrive`, which a restricted token must cover.
     Redrive(PathBuf),
-    /// Continues despite the lost or edited input, or the lost output, that stopped the job. It repeats no input.
+    /// Continues despite the lost or edited input, the lost output or the new name that stopped the job. It repeats no input.
     Accept,
     /// Finishes pending commits, and then removes the job's position, state, claims, markers and slots. The output stays.
     Reset,

@@ -9,9 +9,9 @@ use super::{
     shared::{Gaps, has_diverged, write_back},
 };
 use crate::{
-    commit::{Inspector, Published, Repair, RuntimeError},
+    commit::{Inspector, Notes, Published, Repair, RuntimeError},
     connector::{
-        Replay,
+        Replay, Rows,
         erased::{DynSink as _, Position},
         position::{Checkpoint, RecentRejections},
     },
@@ -20,7 +20,6 @@ use crate::{
         api::{
             advice,
             diagnosis::{published, replay},
-            remedy::Rows,
         },
         state::CommittedState,
     },
@@ -43,11 +42,14 @@ pub(super) struct Move {
     pub(super) replays_after: Option<Option<TxnId>>,
     /// Whether the old position accounts for input that may be gone. The new one need not.
     forgets_input: bool,
+    /// The notes of the job under its other name.
+    pub(super) notes: Option<Box<Notes>>,
 }
 
 impl Move {
     pub(super) fn new(position: Vec<u8>, effect: impl Into<String>, repair: Option<Repair>) -> Self {
-        Self { position, effect: effect.into(), repair, repeats: false, replays_after: None, forgets_input: false }
+        let effect = effect.into();
+        Self { position, effect, repair, repeats: false, replays_after: None, forgets_input: false, notes: None }
     }
 }
 
@@ -76,7 +78,11 @@ impl Operator {
         let (is_shared_return, mut shared) = (shared.is_some(), shared.into_iter().flatten());
         for part in &mut parts {
             self.prepare_move(inspector, part, command).await?;
+            let takes_over = matches!(command, Command::Accept | Command::Seek(SeekTarget::Destination));
             let planned = match command {
+                _ if let Some(other) = part.other_name.take_if(|_| takes_over) => {
+                    self.plan_rename(inspector, part, other).await?
+                }
                 _ if is_shared_return && part.source.is_some() => shared.next().flatten(),
                 Command::Seek(SeekTarget::Destination) => self.plan_return(inspector, part, has_records).await?,
                 Command::Reset => Some(plan_reset(part).await),
@@ -158,6 +164,8 @@ impl Operator {
             return Err(JobError::Source(error));
         }
         let notes = sink.notes();
+        planned.notes.into_iter().for_each(|other| notes.adopt(*other));
+        notes.failing_input = None;
         notes.sample = part.source.as_mut().and_then(|source| source.line_sample().cloned());
         notes.has_other_input = notes.has_other_input.max(Some(planned.forgets_input));
         let newest = part.found.last_txn().max(part.found.newest_record).max(part.found.newest_visible);
@@ -202,8 +210,8 @@ impl Operator {
             }
             None => None,
         };
-        if is_start && relocation.is_none() && (committed.is_none() || part.found.problem.is_some() || part.lacks_state)
-        {
+        let is_stopped = part.found.problem.is_some() || part.lacks_state || part.other_name.is_some();
+        if is_start && relocation.is_none() && (committed.is_none() || is_stopped) {
             relocation = Some(Relocation::back(None, "starts from the beginning"));
         }
         if committed.is_none() {
@@ -213,8 +221,15 @@ impl Operator {
         if is_overlap && self.splits.rows().await != Rows::Keyed {
             return Err(JobError::Command(OVERLAP.to_owned()));
         }
+        let repeats = relocation.as_ref().is_some_and(|relocation| relocation.repeats);
         let planned = self.plan_move(part, "seek", relocation, is_start).await?;
-        Ok(resolving(part, planned, is_start))
+        let mut planned = resolving(part, planned, is_start);
+        if let Some(planned) = planned.as_mut().filter(|_| repeats)
+            && self.splits.rows().await == Rows::Appended
+        {
+            planned.effect += "; output that the destination still has is written a second time";
+        }
+        Ok(planned)
     }
 
     async fn plan_accept(&mut self, inspector: &Inspector, part: &mut Part) -> Result<Option<Move>, JobError> {
@@ -330,12 +345,12 @@ pub(super) fn resolving(part: &Part, planned: Option<Move>, starts_over: bool) -
         return Some(Move { repair: repair(part, false, None), ..planned });
     };
     let consequence = match problem {
-        _ if starts_over => "output that the destination still has is written a second time",
-        RuntimeError::SinkAhead { .. } => "they stay as they are",
-        _ => "the lost output is not written again",
+        _ if starts_over => "",
+        RuntimeError::SinkAhead { .. } => "; they stay as they are",
+        _ => "; the lost output is not written again",
     };
     let planned = planned.unwrap_or_else(|| Move::new(unchanged(part), "accept", None));
-    let effect = format!("{}: {}; {consequence}", planned.effect, advice::fact(problem));
+    let effect = format!("{}: {}{consequence}", planned.effect, advice::fact(problem));
     Some(Move { effect, repair: repair(part, starts_over, None), ..planned })
 }
 

@@ -6,9 +6,9 @@ use std::{
     time::Duration,
 };
 
-use ratified_protocol::{ClientName, Escaped, describe_position};
+use ratified_protocol::{ClientName, Escaped};
 
-use super::{ClientStatus, Command, CommandOptions, CommandReport, SharedPositions, redrive_client};
+use super::{ClientStatus, Command, CommandOptions, CommandReport, SeekTarget, SharedPositions, redrive_client};
 use crate::{
     boxed::boxed,
     commit::{
@@ -20,7 +20,7 @@ use crate::{
     },
     job::{
         JobError, SourceProgress, Split,
-        api::{advice, splits::Splits},
+        api::{advice, diagnosis::described, renames::OtherName, splits::Splits},
     },
 };
 
@@ -47,6 +47,8 @@ pub(super) struct Part {
     pub(super) is_lead: bool,
     /// The job keeps its state in the destination, which has output and no state.
     pub(super) lacks_state: bool,
+    /// The state directory has the job's latest position under this other name.
+    pub(super) other_name: Option<OtherName>,
     /// The position of the destination's last commit, if only the destination knows it.
     pub(super) reached: Option<Position>,
     decode_position: PositionDecoder,
@@ -67,6 +69,7 @@ impl Part {
             resolved: None,
             is_lead: false,
             lacks_state: false,
+            other_name: None,
             reached: None,
             decode_position,
         }
@@ -138,7 +141,7 @@ impl Operator {
             part.found = inspector.inspect(&part.client).await?;
             let is_move = *command == Command::Accept && self.request.options.is_forced;
             if let Some(reason) = part.found.other_job.clone().filter(|_| !is_move) {
-                return Err(JobError::Command(format!("nothing was changed: {reason}")));
+                return Err(JobError::Command(format!("nothing was changed: {}", advice::other_targets(&reason))));
             }
             if part.found.other_job.is_some() {
                 self.splits.sink_builder(None).check_start(&part.client).await?;
@@ -147,6 +150,7 @@ impl Operator {
             self.settle(&inspector, part).await?;
             let builder = self.splits.sink_builder(part.split.as_ref());
             part.found.has_other_store |= builder.authority.was_replaced(&builder, &part.client).await?;
+            self.check_name(part, command).await?;
             if let Some(source) = &mut part.source {
                 source.restore_sample(part.found.lineage.notes.sample.as_ref());
             }
@@ -164,6 +168,20 @@ impl Operator {
         }
     }
 
+    /// Only a command that says where to continue may give state to a renamed job.
+    async fn check_name(&mut self, part: &mut Part, command: &Command) -> Result<(), JobError> {
+        let Some(source) = part.source.as_deref_mut().filter(|_| part.client == self.splits.name) else {
+            return Ok(());
+        };
+        part.other_name = boxed(self.splits.other_name(source)).await?;
+        match (&part.other_name, command) {
+            (Some(other), Command::Skip | Command::Redrive(_) | Command::Seek(SeekTarget::Next)) => {
+                Err(other.error(&part.client).into())
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Only a command that says where to continue may give state to a job that has output without it.
     async fn check_state(&mut self, part: &mut Part, command: &Command) -> Result<(), JobError> {
         let settings = &self.splits.context.options.settings;
@@ -174,7 +192,7 @@ impl Operator {
         let has_output = capabilities.services.has_output().await;
         part.lacks_state = has_output.map_err(|error| RuntimeError::Sink { call: "sink.has_output", error })?;
         if part.lacks_state && part.found.problem.is_none() && !matches!(command, Command::Seek(_) | Command::Reset) {
-            return Err(JobError::Command(lacks_state(&capabilities.described().join(", "))));
+            return Err(lacks_state(&part.client, &capabilities.described().join(", ")).into());
         }
         Ok(())
     }
@@ -286,13 +304,15 @@ impl Operator {
         if parts.iter().any(|part| part.found.lacks_claims) {
             self.report.notes.push(LACKS_CLAIMS.to_owned());
         }
-        self.report.notes.extend(parts.iter().find_map(|part| part.found.other_job.clone()));
+        self.report
+            .notes
+            .extend(parts.iter().find_map(|part| part.found.other_job.as_deref().map(advice::other_targets)));
         let unresolved = self.resolve_shared(&mut parts).err();
         self.report.notes.extend(unresolved.map(|error| error.to_string()));
         parts.retain(|part| part.source.is_some() || part.found.item.is_some());
         self.note_choices(&mut parts, inspector.is_ok()).await;
         for part in parts {
-            let status = self.status_of(part).await;
+            let status = self.status_of(inspector.as_ref().ok(), part).await;
             self.report.clients.push(status);
         }
         self.report.notes.extend(inspector.err().map(|error| format!("cannot check the destination: {error}")));
@@ -316,20 +336,37 @@ impl Operator {
         self.report.notes.extend(choices);
     }
 
-    async fn problem_of(&mut self, part: &mut Part) -> Option<String> {
+    async fn problem_of(&mut self, inspector: Option<&Inspector>, part: &mut Part) -> Option<String> {
+        let Part { client, found, source, .. } = part;
+        let mut source = source.as_deref_mut().filter(|_| *client == self.splits.name);
         // While the job runs, its commits move between the reads of an inspection.
-        let problem = JobError::from(part.found.problem.clone().filter(|_| !part.found.is_held_by_owner())?);
-        let source = part.source.as_deref_mut().filter(|_| part.client == self.splits.name);
-        let facts = boxed(self.splits.diagnose(&problem, &part.client, source.map(|source| source as _))).await;
-        Some(advice::explain(&problem, &facts).text)
+        let mut problem = found.problem.clone().filter(|_| !found.is_held_by_owner());
+        if let Some(inspector) = inspector.filter(|_| problem.is_some() && source.is_some()) {
+            let builder = self.splits.sink_builder(None);
+            let starts_over = boxed(builder.starts_over(inspector, client, found)).await;
+            problem.take_if(|_| starts_over.unwrap_or(false));
+        }
+        if let Some(source) = source.as_deref_mut().filter(|_| inspector.is_some())
+            && let Ok(Some(other)) = boxed(self.splits.other_name(source)).await
+        {
+            problem = Some(other.error(client));
+        }
+        let Some(problem) = problem else {
+            let input = found.lineage.notes.failing_input.as_ref()?;
+            return Some(format!("{input}. If only this input is at fault, stop the job and use `skip`"));
+        };
+        let has_ids = matches!(problem, RuntimeError::SinkAhead { .. }) || problem.is_loss();
+        let details = if has_ids { format!(". Details: {}", advice::fact(&problem)) } else { String::new() };
+        let problem = JobError::from(problem);
+        let facts = boxed(self.splits.diagnose(&problem, client, source.map(|source| source as _))).await;
+        Some(advice::explain(&problem, &facts).on_one_line() + &details)
     }
 
-    async fn status_of(&mut self, mut part: Part) -> ClientStatus {
-        let problem = self.problem_of(&mut part).await;
+    async fn status_of(&mut self, inspector: Option<&Inspector>, mut part: Part) -> ClientStatus {
+        let problem = self.problem_of(inspector, &mut part).await;
         let (position, Part { client, source, found, .. }) = (part.position().ok(), part);
-        let described =
+        let present =
             source.as_ref().zip(position.as_ref().and_then(Option::as_ref)).map(|(source, at)| source.describe(at));
-        let stored = found.last.as_ref().and_then(|last| describe_position(last.payload.as_ref()?.as_bytes()));
         let mut lag = SourceProgress::default();
         if let Some((probe, position)) = source.and_then(|source| source.lag_probe()).zip(position) {
             match tokio::time::timeout(STATUS_TIMEOUT, probe.lag(position.as_ref())).await {
@@ -342,7 +379,7 @@ impl Operator {
         }
         ClientStatus {
             client,
-            position: described.or(stored),
+            position: present.or_else(|| described(&found)),
             lag,
             last_commit: found.last.map(|last| (last.txn_id, last.end_time)),
             pending: found.pending,

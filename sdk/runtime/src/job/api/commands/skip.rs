@@ -128,6 +128,7 @@ impl Operator {
                 Some(input) if !source.has_boundaries => permissions.inputs = vec![input],
                 Some(input) if matches!(error, JobError::Transform(_)) && permissions.failures_from.is_none() => {
                     permissions.failures_from = Some(input.ordinal);
+                    permissions.passes_temporary = error.is_temporary();
                 }
                 Some(input) => permissions.inputs.push(input),
                 None if source.has_boundaries && !was_searching && scope_of(&error).is_some() => {
@@ -155,7 +156,7 @@ impl Operator {
         let mut effect =
             format!("skip: {position} {}: {reason}. Its content is {:?}", self.fate(), beginning(content, SHOWN_BYTES));
         if let Some(last) = others.last() {
-            effect += &format!(". So do {} more inputs of its transaction, up to {}", others.len(), last.position);
+            effect += &format!(". So do {} more, up to {}", others.len(), last.position);
         }
         Some(effect)
     }
@@ -239,11 +240,13 @@ fn scope_of(error: &JobError) -> Option<ErrorScope> {
 
 fn blamed(error: &JobError) -> Option<Arc<Blamed>> {
     match error {
+        // The step has been retried for several seconds.
+        JobError::Transform(cause) | JobError::Timer(cause) => cause.input().cloned(),
         _ if error.is_temporary() => None,
         JobError::Rejected(rejection) => rejection.input.clone(),
-        JobError::Source(cause)
-        | JobError::Transform(cause)
-        | JobError::Runtime(RuntimeError::Sink { error: SinkError::Rejected(cause), .. }) => cause.input().cloned(),
+        JobError::Source(cause) | JobError::Runtime(RuntimeError::Sink { error: SinkError::Rejected(cause), .. }) => {
+            cause.input().cloned()
+        }
         _ => None,
     }
 }

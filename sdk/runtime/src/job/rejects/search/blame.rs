@@ -56,7 +56,11 @@ impl<C: Checkpoints> Search<'_, '_, C> {
             return Err(error);
         }
         let Some((input, JobError::Runtime(found))) = self.first_failing().await else { return Err(error) };
-        let ordinal = self.rejects.inputs.ordinal(input);
+        if self.is_passed_by_output(input) {
+            let divided = self.divide(input, found).await;
+            return self.handle(divided).await;
+        }
+        let ordinal = self.ordinal(input);
         if self.rejects.config.allowance.as_ref().is_some_and(|allowance| allowance.may_pass_rejected(ordinal)) {
             return self.stop_at(input, found).await;
         }
@@ -68,11 +72,15 @@ impl<C: Checkpoints> Search<'_, '_, C> {
             return Err(error);
         };
         let cause = cause.or_position(blamed.letter.position.clone());
-        let blamed = Blamed { is_letter_rejected, ..Arc::unwrap_or_clone(blamed) };
+        let blamed = Blamed {
+            is_letter_rejected,
+            is_output: blamed.is_output && !is_letter_rejected,
+            ..Arc::unwrap_or_clone(blamed)
+        };
         Err(RuntimeError::Sink { call, error: SinkError::Rejected(cause.blaming(Some(Arc::new(blamed)))) }.into())
     }
 
-    fn is_letter(&self, input: usize) -> bool {
+    pub(super) fn is_letter(&self, input: usize) -> bool {
         self.rejected.contains_key(&input) || self.rejects.diverted.0.contains(&input)
     }
 
@@ -107,6 +115,6 @@ impl<C: Checkpoints> Search<'_, '_, C> {
     }
 }
 
-fn is_of_sink(error: &JobError) -> bool {
+pub(super) fn is_of_sink(error: &JobError) -> bool {
     matches!(error, JobError::Runtime(error) if error.staging_scope() == Some(ErrorScope::Sink))
 }

@@ -10,8 +10,11 @@
 //!
 //! One pass suffices if the sink implements `try_write` or `check_record`. Otherwise the search bisects, and commits the inputs
 //! that are known to pass once they were sent eight times on average.
+//!
+//! The outputs of a stateful transform are rejected one by one instead; see `outputs.rs`.
 
 mod blame;
+mod outputs;
 mod pass;
 mod replay;
 mod stride;
@@ -21,7 +24,7 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 use tokio::time::Instant;
 
 use super::{
-    Checkpoints, Commit, Rejects,
+    Checkpoints, Commit, Firing, Rejects,
     budget::{Load, Tally},
     causes::Causes,
     outputs::{Group, Groups},
@@ -30,11 +33,12 @@ use super::{
 use crate::{
     commit::RuntimeError,
     connector::{
+        Services,
         erased::{Batch, Position, Slots},
         position::RecentRejections,
     },
     error::ErrorScope,
-    job::{JobError, batch::Mark, progress::Totals},
+    job::{JobError, api::reason, batch::Mark, progress::Totals},
 };
 
 /// The inputs that are known to pass are committed after this many bisections...
@@ -125,6 +129,12 @@ pub(super) struct Search<'a, 'd, C> {
     recent: RecentRejections,
     /// How many inputs after the passing ones to try next, after a bisection. `None` tries all.
     window: Option<usize>,
+    /// Set if the only input stands for this call of the timers.
+    firing: Option<Firing>,
+    /// A pass ends with this many outputs of this input.
+    partial: Option<(usize, usize)>,
+    /// Shows the sink's records.
+    services: Services,
     last_error: RuntimeError,
     reported_at: Instant,
 }
@@ -148,6 +158,9 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
             written: Totals::default(),
             committed_letters: 0,
             window: None,
+            firing: None,
+            partial: None,
+            services: checkpoints.sink().sink().capabilities().services,
             reported_at: Instant::now(),
             rejects,
             checkpoints,
@@ -159,31 +172,54 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
         }
     }
 
+    pub(super) fn of_timer(self, firing: Firing) -> Self {
+        Self { firing: Some(firing), ..self }
+    }
+
     /// Commits every input. If the budget postpones the checkpoint, it commits nothing and returns the outputs.
     pub(super) async fn run(mut self, load: Load) -> Result<Option<Groups>, JobError> {
         // No record may be blamed for a commit that is not visible yet.
-        self.checkpoints.sink().flush_commits().await?;
+        self.flush_commits().await?;
         self.blame_without_retry().await?;
         loop {
-            while let Err(error) = self.stage_piece().await {
-                self.blame(error).await?;
+            match self.stage_and_commit(load).await {
+                Ok(true) => {}
+                Ok(false) => return Ok(Some(Groups { by_input: self.groups, slots: self.slots })),
+                Err(error) => {
+                    self.checkpoints.wait_out(error).await?;
+                    continue;
+                }
             }
-            let load = if self.piece.inputs.len() == self.groups.len() { load } else { Load::Established };
-            let Some(recent) = self.check_budget(self.piece.inputs.end, load)? else {
-                self.checkpoints.sink().discard().await?;
-                return Ok(Some(Groups { by_input: self.groups, slots: self.slots }));
-            };
-            self.commit_piece(recent).await?;
             if self.piece.stop.is_none() && self.piece.inputs.end == self.groups.len() {
                 self.rejects.error = self.rejected.into_values().next();
                 return Ok(None);
             }
-            self.checkpoints.sink().flush_commits().await?;
+            self.flush_commits().await?;
             if let Some(error) = self.piece.stop.take() {
                 return Err(error);
             }
             self.piece = Piece::new(self.piece.inputs.end..self.groups.len(), self.end.position.clone());
         }
+    }
+
+    async fn flush_commits(&mut self) -> Result<(), JobError> {
+        match self.checkpoints.sink().flush_commits().await {
+            Ok(()) => Ok(()),
+            Err(error) => self.checkpoints.wait_out(error.into()).await,
+        }
+    }
+
+    /// Returns `false` if the budget postpones the piece.
+    async fn stage_and_commit(&mut self, load: Load) -> Result<bool, JobError> {
+        while let Err(error) = self.stage_piece().await {
+            self.blame(error).await?;
+        }
+        let load = if self.piece.inputs.len() == self.groups.len() { load } else { Load::Established };
+        let Some(recent) = self.check_budget(self.piece.inputs.end, load)? else {
+            self.checkpoints.sink().discard().await?;
+            return Ok(false);
+        };
+        self.commit_piece(recent).await.map(|()| true)
     }
 
     /// Rejects inputs of the piece, or shortens it, until it is staged.
@@ -281,7 +317,9 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
     }
 
     async fn reject_bisected(&mut self, input: usize, error: RuntimeError) -> Result<(), Interrupt> {
-        if !self.rejects.traits.has_handler {
+        if self.is_divisible(input) {
+            return self.divide(input, error).await;
+        } else if !self.rejects.traits.has_handler {
             return Err(Interrupt::Unhandled(input, error));
         }
         let previous = self.piece.bisected.range(..input).next_back().map(|(previous, _)| previous + 1);
@@ -325,7 +363,7 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
     /// The inputs of the piece before `end` whose outputs the sink has accepted.
     fn accepted_before(&self, end: usize) -> impl Iterator<Item = usize> {
         let groups = self.groups.iter().enumerate().take(end).skip(self.piece.inputs.start);
-        let is_rejected = |input| self.rejected.contains_key(&input) || self.rejects.diverted.0.contains(&input);
+        let is_rejected = |input| self.is_letter(input) || self.has_only_letters(input);
         groups.filter(move |(input, group)| group.count > 0 && !is_rejected(*input)).map(|(input, _)| input)
     }
 
@@ -371,6 +409,10 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
     fn cut(&mut self, (end, position): (usize, Position)) {
         (self.piece.inputs.end, self.piece.position, self.piece.stop) = (end, position, None);
         self.piece.bisected.retain(|input, _| *input < end);
+        if self.rejected_outputs(end).next().is_some() {
+            // The transform runs again, and its rejected outputs must be found again.
+            (self.piece.passing, self.piece.is_final) = (self.piece.inputs.start, false);
+        }
     }
 
     /// The dead letters of the piece before `end`: those of the current pass, and those that never reached the sink.
@@ -380,16 +422,19 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
     }
 
     fn causes(&self) -> Causes {
-        self.rejects.diverted.1.clone().with(self.rejected.values())
+        let of_outputs = self.rejected_outputs(self.piece.inputs.end).flat_map(|(_, errors)| errors);
+        self.rejects.diverted.1.clone().with(self.rejected.values().chain(of_outputs))
     }
 
     /// The share covers the checkpoint so far, since its pieces are arbitrary. The sink is judged by this piece.
     fn tally(&self, end: usize) -> Tally {
+        let errors = || self.rejected.values().chain(self.rejected_outputs(end).flat_map(|(_, errors)| errors));
+        let without_output = self.rejected_outputs(end).filter(|(input, _)| self.has_only_letters(**input));
         Tally {
             inputs: end as u64,
-            rejected: self.committed_letters + self.letters_before(end),
-            rejected_by_sink: self.rejected.len() as u64,
-            is_explained: self.rejected.values().any(|error| error.staging_scope() != Some(ErrorScope::Unknown)),
+            rejected: self.committed_letters + self.letters_before(end) + without_output.count() as u64,
+            rejected_by_sink: errors().count() as u64,
+            is_explained: errors().any(|error| error.staging_scope() != Some(ErrorScope::Unknown)),
             has_accepted_output: self.accepted_before(end).next().is_some(),
             is_burst: false,
         }
@@ -415,14 +460,33 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
             }
             false => (records_in, 0, String::new()),
         };
-        let totals = Totals { records_in, rows_in, bytes_in, rejected, ..self.written };
+        let of_outputs = self.rejected_outputs(end).map(|(_, errors)| errors.len() as u64).sum::<u64>();
+        let totals = match (&self.firing, self.groups.first()) {
+            (Some(_), Some(group)) => {
+                Totals { rejected: group.count as u64 - self.written.records_out, ..self.written }
+            }
+            _ => Totals { records_in, rows_in, bytes_in, rejected: rejected + of_outputs, ..self.written },
+        };
         self.checkpoints.commit(Commit { position, description, totals, recent }).await?;
+        self.note_unreported(end);
         (self.committed_letters, self.open.rows_in) =
             (self.committed_letters + rejected, self.open.rows_in.saturating_sub(rows_in));
         let causes = self.causes();
         let topics = self.topics(end);
         self.rejects.committed(totals, recent, &causes, topics);
         Ok(())
+    }
+
+    /// A channel's sender can ask whether its record has become a dead letter.
+    fn note_unreported(&mut self, end: usize) {
+        if !self.rejects.source.is_read_once || self.firing.is_some() {
+            return;
+        }
+        let of_outputs = self.rejected_outputs(end).filter_map(|(input, errors)| Some((input, errors.first()?)));
+        let letters = self.rejected.iter().chain(of_outputs);
+        let letters =
+            Vec::from_iter(letters.map(|(input, error)| (self.rejects.inputs.ordinal(*input), reason(error))));
+        self.rejects.unreported.extend(letters);
     }
 
     fn report_progress(&mut self) {

@@ -41,6 +41,9 @@ impl<C: Checkpoints> Search<'_, '_, C> {
         let may_postpone = !self.checkpoints.sink().sink().capabilities().is_ordered;
         let postponed = self.stage_in_order(&queue, may_postpone).await?;
         self.stage_postponed(postponed).await?;
+        if let Some((input, count)) = self.partial {
+            self.stage_outputs(input, count).await?;
+        }
         let sealed = self.checkpoints.sink().seal().await;
         sealed.map_err(|error| self.interrupt(error, None))
     }
@@ -87,6 +90,9 @@ impl<C: Checkpoints> Search<'_, '_, C> {
             let &[input] = chunk.as_slice() else { continue };
             if may_postpone && error.staging_scope() == Some(ErrorScope::Reference) {
                 postponed.extend(queue.pop_front());
+            } else if self.is_divisible(input) {
+                self.stage_outputs(input, usize::MAX).await?;
+                queue.pop_front();
             } else {
                 self.reject(input, error).await?;
             }
@@ -145,7 +151,8 @@ impl<C: Checkpoints> Search<'_, '_, C> {
             return Ok(Tried::Staged(Vec::new()));
         }
         // The sink can leave out a record only if that is all of an input, and its replacement goes to another sink.
-        let may_sift = self.rejects.traits.has_handler && self.rejects.inputs.has_letters() && sent == portions.len();
+        let has_letter_sink = self.rejects.traits.has_handler && self.rejects.inputs.has_letters();
+        let may_sift = has_letter_sink && sent == portions.len() && self.firing.is_none();
         let mut sifted = Vec::new();
         let mut records = self.slots.take(portions.iter().filter_map(|portion| portion.slot));
         let find_letters = self.rejects.traits.find_letters;
@@ -176,7 +183,7 @@ impl<C: Checkpoints> Search<'_, '_, C> {
                 };
                 Ok(Tried::Staged(sifted.into_iter().filter_map(of_input).collect()))
             }
-            Ok(Err(error)) if matches!(error.staging_scope(), Some(ErrorScope::Record | ErrorScope::Reference)) => {
+            Ok(Err(error)) if error.blames_a_record() => {
                 Ok(Tried::Declined { suspect: named_offset(&error, &ends), error })
             }
             Ok(Err(error)) | Err(error) => {
@@ -186,7 +193,7 @@ impl<C: Checkpoints> Search<'_, '_, C> {
         }
     }
 
-    fn interrupt(&mut self, error: RuntimeError, suspect: Option<usize>) -> Interrupt {
+    pub(super) fn interrupt(&mut self, error: RuntimeError, suspect: Option<usize>) -> Interrupt {
         if matches!(error.staging_scope(), None | Some(ErrorScope::Sink)) {
             return Interrupt::Fatal(error.into());
         }
@@ -197,7 +204,6 @@ impl<C: Checkpoints> Search<'_, '_, C> {
 
 /// The input that holds the record which the error names, given where each input's records end.
 fn named_offset(error: &RuntimeError, ends: &[usize]) -> Option<usize> {
-    let RuntimeError::Sink { error, .. } = error else { return None };
     let index = error.record_index()?;
     ends.iter().position(|end| index < *end)
 }

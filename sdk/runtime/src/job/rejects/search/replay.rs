@@ -1,6 +1,6 @@
 //! Produces outputs that are not in memory: dead letters, and outputs that the sink has consumed.
 
-use std::ops::Range;
+use std::{ops::Range, sync::Arc};
 
 use super::Search;
 use crate::{
@@ -8,8 +8,10 @@ use crate::{
     connector::erased::{Batch, Portion},
     error::{Cause, SinkError},
     job::{
-        JobError, Rejection,
-        rejects::{Checkpoints, outputs::Group},
+        Blamed, DeadLetter, JobError, Rejection,
+        api::reason,
+        rejects::{Checkpoints, Firing, outputs::Group},
+        step::EmittedBatch,
     },
 };
 
@@ -36,7 +38,8 @@ impl<C: Checkpoints> Search<'_, '_, C> {
     }
 
     async fn call_handler(&mut self, input: usize, error: RuntimeError) -> Result<(), JobError> {
-        let (record, rejection) = self.rejection(input, error).await?;
+        let (record, mut rejection) = self.rejection(input, error).await?;
+        self.show_only_output(input, &mut rejection);
         let emitted = self.rejects.transformation.lock().await.handle(record, &rejection)?;
         let count = emitted.len();
         let slot = self.letters.get(&input).map_or(self.groups.len() + self.letters.len(), |group| group.slot);
@@ -65,10 +68,7 @@ impl<C: Checkpoints> Search<'_, '_, C> {
     /// Runs the transform again, up to the end of one source batch. Returns the number of inputs.
     async fn replay(&mut self, inputs: Range<usize>) -> Result<usize, JobError> {
         self.rejects.warn_of_replay(&self.last_error);
-        let fetched = self.rejects.inputs.fetch(inputs.clone()).await;
-        let (records, _) = fetched.map_err(|cause| self.cannot_reread(&cause))?;
-        let emitted =
-            self.rejects.transformation.lock().await.apply(records, &mut self.rejects.inputs, inputs.start).await?;
+        let emitted = self.transform(inputs.clone()).await?;
         let mut portions = Vec::new();
         for (input, count) in inputs.zip(emitted.counts.iter()) {
             let Some(group) = self.groups.get_mut(input) else { break };
@@ -84,6 +84,19 @@ impl<C: Checkpoints> Search<'_, '_, C> {
         Ok(emitted.counts.inputs())
     }
 
+    async fn transform(&mut self, inputs: Range<usize>) -> Result<EmittedBatch, JobError> {
+        if let Some(firing) = self.firing.clone() {
+            self.forget_outputs(inputs);
+            let mut emitted = EmittedBatch::default();
+            emitted.push(self.rejects.transformation.lock().await.fire(&firing).await?);
+            return Ok(emitted);
+        }
+        let fetched = self.rejects.inputs.fetch(inputs.clone()).await;
+        let (records, _) = fetched.map_err(|cause| self.cannot_reread(&cause))?;
+        self.forget_outputs(inputs.start..inputs.start + records.len());
+        self.rejects.transformation.lock().await.apply(records, &mut self.rejects.inputs, inputs.start).await
+    }
+
     fn check_repeated(&self, first: usize, second: usize) -> Result<(), JobError> {
         if first == second {
             return Ok(());
@@ -97,8 +110,17 @@ impl<C: Checkpoints> Search<'_, '_, C> {
         error: RuntimeError,
     ) -> Result<(Batch, Rejection), JobError> {
         self.last_error = error.clone();
+        if let Some(Firing { position, .. }) = &self.firing {
+            let input = Some(Arc::new(Blamed::timer(DeadLetter::new(position, "", reason(&error)))));
+            return Ok((
+                Batch::default(),
+                Rejection { behind: String::new(), position: position.clone(), error, input },
+            ));
+        }
         let fetched = self.rejects.inputs.rejection(input, error).await;
-        fetched.map_err(|cause| self.cannot_reread(&cause))
+        let (record, mut rejection) = fetched.map_err(|cause| self.cannot_reread(&cause))?;
+        rejection.input.iter_mut().for_each(|blamed| Arc::make_mut(blamed).is_output = self.has_own_outputs(input));
+        Ok((record, rejection))
     }
 
     /// The sink's error, extended by why the job cannot recover from it.

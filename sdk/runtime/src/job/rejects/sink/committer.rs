@@ -1,6 +1,6 @@
 //! Applies a decision to both sinks.
 
-use std::{any::Any, sync::Arc};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use ratified_protocol::{ClientName, Epoch, Outcome, TxnId};
@@ -11,7 +11,7 @@ use crate::{
         Claims, Committed, SinkCommitter, TxnContext,
         author::Newest,
         composite::CompositeCommitter,
-        erased::{DynCommitter, Handle, typed},
+        erased::{DynCommitter, Handle},
     },
     error::SinkError,
 };
@@ -21,14 +21,12 @@ pub(super) struct Committer {
     pub(super) letters: Option<CompositeCommitter>,
 }
 
-/// Restricts the committer of a [`JobSinks`](super::JobSinks) to the output sink.
-pub(in crate::job) fn without_letters(committer: &Arc<dyn DynCommitter>) -> Arc<dyn DynCommitter> {
-    let both: &Committer = typed(&**committer as &dyn Any);
-    Arc::new(Committer { output: both.output.clone(), letters: None })
-}
-
 #[async_trait]
 impl DynCommitter for Committer {
+    fn without_letters(&self) -> Option<Arc<dyn DynCommitter>> {
+        self.letters.is_some().then(|| Arc::new(Self { output: self.output.clone(), letters: None }) as _)
+    }
+
     fn decode_handle(&self, json: &[u8]) -> serde_json::Result<Handle> {
         JobHandle::decode(json, |output| self.output.decode_handle(output)).map(Handle::new)
     }

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures_util::future::OptionFuture;
 
+pub(in crate::job) use self::writer::Unreadable;
 use self::{committer::Committer, writer::Writer};
-pub(in crate::job) use self::{committer::without_letters, writer::Unreadable};
 use super::items::ItemType;
 use crate::{
     connector::{
@@ -56,6 +56,11 @@ impl JobSinks {
 
     pub(in crate::job) fn has_letters(&self) -> bool {
         self.letters.is_some()
+    }
+
+    /// Where the dead letters go.
+    pub(in crate::job) fn letter_destination(&self) -> Option<String> {
+        self.letters.as_ref().map(|letters| letters.capabilities().described().join(", "))
     }
 
     /// The checkpoint limits that suit the dead-letter sink.

@@ -114,8 +114,9 @@ impl Writer {
     ) -> Result<Result<(), SinkError>, SinkError> {
         let batch = &mut self.batch;
         let first_letter = batch.indexes.first().copied();
-        if let (None, Some(letter), Some(index)) = (&self.letters, batch.letters.first(), first_letter) {
-            return Ok(Err(unreadable(letter).at_record(index)));
+        let mut kept = batch.letters.iter().zip(&batch.indexes).filter(|(letter, _)| !letter.details.is_dropped);
+        if let (None, Some((letter, index))) = (&self.letters, kept.next()) {
+            return Ok(Err(unreadable(letter).at_record(*index)));
         }
         let written = if batch.outputs.is_empty() && first_letter.is_some() {
             Ok(Ok(()))
@@ -173,7 +174,7 @@ impl DynWriter for Writer {
     fn check_record(&mut self, record: &dyn Any) -> Result<(), SinkError> {
         match (self.items.view)(record) {
             Ok(output) => self.output.check_record(output),
-            Err(letter) if self.letters.is_none() => Err(unreadable(letter)),
+            Err(letter) if self.letters.is_none() && !letter.details.is_dropped => Err(unreadable(letter)),
             Err(_) => Ok(()),
         }
     }

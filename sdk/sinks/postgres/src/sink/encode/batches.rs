@@ -14,6 +14,7 @@ impl Mapping<RecordBatch> {
             route: None,
             is_delete: None,
             batches: Some((RecordBatch::num_rows, size)),
+            content: |_| None,
         }
     }
 }

@@ -10,7 +10,7 @@ mod value;
 
 use std::{any::Any, sync::Arc};
 
-use ratified_runtime::{Cause, ErrorScope, RecordSize, SinkError, job::DeadLetter};
+use ratified_runtime::{Cause, ErrorScope, RecordSize, SinkError, author::json_content, job::DeadLetter};
 use serde::Serialize;
 
 use self::{fields::Fields, layouts::Layouts, value::Problem};
@@ -48,11 +48,17 @@ pub(super) struct Mapping<R> {
     pub(super) is_delete: Option<Predicate<R>>,
     /// `None` if each record is one row.
     pub(super) batches: Option<Batches<R>>,
+    /// Shows a record in a dead letter.
+    pub(super) content: fn(&R) -> Option<Vec<u8>>,
 }
 
 impl<R: PgRecord> Mapping<R> {
     pub(super) fn by_position() -> Self {
-        Self { format: Format::ByPosition(R::table, R::fill), route: None, is_delete: None, batches: None }
+        let content = |record: &R| {
+            let mut row = Vec::new();
+            record.fill(&mut CopyRow::new(&mut row)).ok().map(|()| row)
+        };
+        Self { format: Format::ByPosition(R::table, R::fill), route: None, is_delete: None, batches: None, content }
     }
 }
 
@@ -63,6 +69,7 @@ impl<R: Serialize> Mapping<R> {
             route: None,
             is_delete: None,
             batches: None,
+            content: json_content,
         }
     }
 

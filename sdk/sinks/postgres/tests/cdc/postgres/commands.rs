@@ -84,7 +84,10 @@ fn log(source: CdcSource, dir: &Path) -> JobBuilder<CdcSource, FileSink<String>>
     };
     let job =
         Job::named("log").source(source.until_caught_up(true)).try_map(line).sink(FileSink::json(dir.join("out")));
-    job.dead_letters(FileSink::json(dir.join("rejects"))).state_dir(dir.join("state")).stop_on_signals(false)
+    job.dead_letters(FileSink::json(dir.join("rejects")))
+        .state_dir(dir.join("state"))
+        .stop_on_signals(false)
+        .with_commands()
 }
 
 fn lines(dir: &Path) -> Vec<String> {

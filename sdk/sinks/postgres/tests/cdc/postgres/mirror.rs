@@ -56,7 +56,7 @@ impl Mirror {
     fn job(&self) -> JobBuilder<CdcSource, MirrorSink> {
         let (source, sink) = self.connectors();
         let job = Job::named("mirror").source(source).sink(sink).coordinator(self.coordinator.base_url());
-        job.checkpoint_interval(Duration::from_millis(200)).stop_on_signals(false)
+        job.checkpoint_interval(Duration::from_millis(200)).stop_on_signals(false).with_commands()
     }
 
     pub(super) async fn run(&self) -> Result<(), String> {

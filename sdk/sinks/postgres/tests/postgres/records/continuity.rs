@@ -31,7 +31,7 @@ fn job(
         _ => sink,
     };
     let job = Job::named(mode).source(source.follow(follows)).sink(sink).coordinator(shop.coordinator.base_url());
-    job.checkpoint_interval(Duration::from_millis(100)).stop_on_signals(false)
+    job.checkpoint_interval(Duration::from_millis(100)).stop_on_signals(false).with_commands()
 }
 
 fn create_tables() -> String {

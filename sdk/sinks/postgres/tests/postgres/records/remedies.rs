@@ -18,7 +18,7 @@ fn job(shop: &Shop, name: &str, sink: impl Fn(PostgresSinkBuilder<Value>) -> Pos
     let steps = Job::named(name).source(JsonLinesSource::<Value>::new(path("jsonl")));
     let job =
         steps.sink(sink(PostgresSink::table(&shop.database(), name))).dead_letters(FileSink::json(path("rejects")));
-    job.coordinator(shop.coordinator.base_url()).stop_on_signals(false)
+    job.coordinator(shop.coordinator.base_url()).stop_on_signals(false).with_commands()
 }
 
 fn deliver(shop: &Shop, name: &str, rows: impl IntoIterator<Item = Value>) {
@@ -46,7 +46,7 @@ async fn skip_passes_a_row_that_looks_like_a_fault_of_the_table() {
         let job = || job(&shop, name, |sink| sink);
         assert_fails(
             job().run().await,
-            &format!("{name}.jsonl line 20); fix the cause. If only this input is at fault, use `skip`"),
+            &format!("{name}.jsonl line 20); fix the cause\n  If only this input is at fault, use `skip`"),
         );
         job().execute(Command::Skip, CommandOptions::default()).await.unwrap();
         job().run().await.unwrap();
