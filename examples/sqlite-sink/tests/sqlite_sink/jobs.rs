@@ -26,6 +26,7 @@ fn job<S: TwoPhaseSink<Record = i64>>(
         .batch_records(2)
         .checkpoint_interval(Duration::from_secs(3600))
         .stop_on_signals(false)
+        .with_commands()
 }
 
 fn plain(db: &Database, state: &str, last: i64) -> JobBuilder<MemorySource<i64>, impl TwoPhaseSink<Record = i64>> {

@@ -17,7 +17,7 @@ use super::is_diskless;
 /// Runs the job, or the command that `COMMAND` names.
 pub(super) async fn launch<J: JobSource, S: TwoPhaseSink>(job: JobBuilder<J, S>) {
     let job = if is_diskless() { since_f88eb99::without_disk(job) } else { job.coordinator_api(kill::coordinator()) };
-    let Ok(command) = env::var("COMMAND") else { return drop(job.run().await.unwrap()) };
+    let Ok(command) = env::var("COMMAND") else { return drop(job.with_commands().run().await.unwrap()) };
     let command = match command.split(' ').collect::<Vec<_>>()[..] {
         ["recover"] => Command::Seek(SeekTarget::Destination),
         ["redrive", path] => Command::Redrive(path.into()),

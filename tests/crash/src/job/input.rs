@@ -41,7 +41,12 @@ impl Row {
         let number = |text: &str| text.trim().split(|c: char| !c.is_ascii_digit()).next()?.parse().ok();
         match letter.reason.split_once(UNREADABLE) {
             Some((_, n)) => Self::unreadable(number(n).unwrap_or(0)),
-            None => Self::rejected(number(&letter.content).unwrap_or(0)),
+            None => {
+                // The letter of a stateful job holds the output: a JSON object, or a table's key, input and value.
+                let content = &letter.content;
+                let input = content.split_once("\"n\":").or_else(|| content.split_once('\t'));
+                Self::rejected(number(input.map_or(content, |(_, rest)| rest)).unwrap_or(0))
+            }
         }
     }
 }

@@ -81,7 +81,7 @@ fn of_conflict(conflict: Conflict) -> Vec<Line> {
             OTHER_JOB,
         ],
         Conflict::NoState => vec![
-            Line::Plain("If the job wrote that output, restore its state too"),
+            Line::Plain("If the job wrote that output, restore its state too. If it was renamed, change the name back"),
             Line::Commands(
                 "If that state is lost, give the seek command the position of the first missing record".into(),
             ),

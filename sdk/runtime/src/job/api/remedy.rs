@@ -181,7 +181,7 @@ fn changed_input(replacement: Replacement, facts: &Facts) -> Choice {
             ],
         ),
         Replacement::Shortened => (
-            Some("it ends before the records that were read, and has no new ones"),
+            Some("the file ends before the records that were read, and has no new ones"),
             vec![(
                 "Run the job again once the file is complete or replaced. Only if those records were removed on purpose",
                 Remedy::Accept,

@@ -142,8 +142,13 @@ mod tests {
             origin\x0f\n\x05topic\n\x01t\n\x08topic_id\r\n\x02id\n\ncluster_id\x0c\n\x05split\x0f\n\x06\
             number\x03\0\n\x02of\x03\x01\x10\x10\n\npartitions\x0f\x04\x02\x04\x0e\x10\n\x07anchors\x0f\
             \x10\x10\x10";
+        // Earlier releases wrote no `schemas`.
+        let mut earlier = plan.clone();
+        earlier.start.schemas = ReaderIds::unrecorded();
+        assert_eq!(decode_position::<Plan>(stored).unwrap(), earlier);
+        let stored = [&stored[..stored.len() - 2], b"\n\x07schemas\x0c\x10\x10"].concat();
         assert_eq!(encode_position(&plan).unwrap(), stored);
-        assert_eq!(decode_position::<Plan>(stored).unwrap(), plan);
+        assert_eq!(decode_position::<Plan>(&stored).unwrap(), plan);
         let newer = encode_position(&BTreeMap::from([("version".to_owned(), 2_u8)])).unwrap();
         assert!(decode_position::<Plan>(&newer).unwrap_err().to_string().contains("version 2"));
         assert_eq!(client_name("shop", "orders", PLAN_SUFFIX), "shop.orders-start");

@@ -1,10 +1,10 @@
-//! One rejected record, or one outage, costs no valid record.
+//! Ordinary trouble, such as a rejected record, an outage or a lost state, costs no valid record and repeats none.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use ratified::{
     RuntimeError, TwoPhaseSink,
-    job::{Command, CommandOptions, Delivery, JobBuilder, JobSource, Tick, channel},
+    job::{Command, CommandOptions, Delivery, JobBuilder, JobSource, SeekTarget, Tick, channel},
     prelude::*,
 };
 use ratified_postgres::{Database, PostgresSink};
@@ -259,4 +259,17 @@ async fn a_channel_waits_out_an_outage_and_reports_its_dead_letters() {
         assert!(running.await.unwrap().unwrap().restarts > 0);
         site.assert_rows(end);
     }
+}
+
+#[tokio::test]
+async fn a_renamed_job_without_a_disk_stops_and_cannot_return_to_the_other_names_commits() {
+    let mut site = Site::new();
+    site.clear(false);
+    let job = |name| {
+        site.finish(Job::named(name).source(MemorySource::new(0..3)).map(total).sink(site.table("totals")), true)
+    };
+    job("old").run().await.unwrap();
+    assert!(job("new").run().await.unwrap_err().to_string().contains("change the name back"));
+    job("new").execute(Command::Seek(SeekTarget::Destination), CommandOptions::default()).await.unwrap_err();
+    site.assert_rows(3);
 }

@@ -97,6 +97,12 @@ impl Operator {
             moves.push(planned);
         }
         if self.report.changes.is_empty() {
+            if let Some(part) =
+                parts.iter().find(|part| part.lacks_state && *command == Command::Seek(SeekTarget::Destination))
+            {
+                let why = format!("the destination has no commit of {}, so give seek a position", part.client);
+                return Err(JobError::Command(why));
+            }
             let why = if *command == Command::Accept { "nothing is lost" } else { "the job is already there" };
             self.report.notes.push(why.to_owned());
         }

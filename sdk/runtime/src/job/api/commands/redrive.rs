@@ -51,7 +51,8 @@ impl Operator {
     ) -> Result<(), JobError> {
         let step = self.splits.transformation().step;
         if step.properties.is_stateful {
-            let why = "a stateful transform would see the dead letters out of order; add them to the input instead";
+            let why = "a stateful transform would see the dead letters out of order; add them to the input instead. The \
+                state already has the input of a rejected output, so write such a row to the destination yourself";
             return Err(JobError::Command(why.to_owned()));
         }
         for part in &mut parts {

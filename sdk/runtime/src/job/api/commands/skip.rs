@@ -22,6 +22,7 @@ use crate::{
 };
 
 const SHOWN_BYTES: usize = 200;
+const SHOWN_OTHERS: usize = 20;
 /// Each rehearsal finds one more input: an earlier one, or another of the same source transaction.
 const MAX_REHEARSALS: usize = 100;
 
@@ -157,6 +158,10 @@ impl Operator {
             format!("skip: {position} {}: {reason}. Its content is {:?}", self.fate(), beginning(content, SHOWN_BYTES));
         if let Some(last) = others.last() {
             effect += &format!(". So do {} more, up to {}", others.len(), last.position);
+            // Without a dead-letter sink, this is their only trace.
+            for other in others.iter().take(SHOWN_OTHERS).filter(|_| !self.splits.sinks.has_letters()) {
+                effect += &format!("; {:?}", beginning(&other.content, SHOWN_BYTES));
+            }
         }
         Some(effect)
     }
