@@ -143,9 +143,9 @@ mod tests {
             number\x03\0\n\x02of\x03\x01\x10\x10\n\npartitions\x0f\x04\x02\x04\x0e\x10\n\x07anchors\x0f\
             \x10\x10\x10";
         // Earlier releases wrote no `schemas`.
-        let mut earlier = plan.clone();
-        earlier.start.schemas = ReaderIds::unrecorded();
-        assert_eq!(decode_position::<Plan>(stored).unwrap(), earlier);
+        let mut earlier = decode_position::<Plan>(stored).unwrap();
+        assert!(earlier.start.schemas.take().is_some());
+        assert_eq!(earlier, plan);
         let stored = [&stored[..stored.len() - 2], b"\n\x07schemas\x0c\x10\x10"].concat();
         assert_eq!(encode_position(&plan).unwrap(), stored);
         assert_eq!(decode_position::<Plan>(&stored).unwrap(), plan);
