@@ -191,7 +191,7 @@ async fn a_recreated_output_stops_the_job_and_reset_removes_the_marker_topic() {
     job(3).run().await.unwrap();
     broker.delete_topic(&topic);
     create();
-    let error = job(5).run().await.unwrap_err().to_string();
+    let error = job(5).with_commands().run().await.unwrap_err().to_string();
     assert!(error.contains("accept") && broker.count(&topic) == 0, "{error}");
     job(5).execute(Command::Accept, CommandOptions::default()).await.unwrap();
     job(5).run().await.unwrap();
