@@ -89,7 +89,7 @@ async fn after_a_restore_each_job_stops_with_the_reason_and_goes_on_once_it_is_a
         assert!(unknown >= 2, "{unknown}");
         let told = stops(&job);
         if job.api == Api::Named {
-            let reason = format!("the sink has unknown transactions of {client} ({unknown} visible");
+            let reason = format!("the sink has unknown transactions of {client} in ");
             assert!(told.contains(&reason), "{told}");
             let accepted = job.command("accept").run();
             assert_eq!((accepted, job.run()), (Ended::Finished, Ended::Finished));

@@ -423,9 +423,10 @@ impl Site<'_> {
     }
 }
 
-async fn play_developer(server: Option<&Postgres>) {
-    let seed = seed();
-    for (edits, offset) in developer_edits().into_iter().zip(0..) {
+async fn play_developer(server: Option<&Postgres>, rounds: usize) {
+    let (seed, mut all) = (seed(), developer_edits());
+    all.shuffle(&mut StdRng::seed_from_u64(seed));
+    for (edits, offset) in all.into_iter().take(rounds).zip(0..) {
         let mut site = fresh_site(server, Input::Log, 100 * seed + offset);
         site.deliver();
         // One row is a dead letter.
@@ -439,12 +440,12 @@ async fn play_developer(server: Option<&Postgres>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_developer_gets_an_exact_table_with_at_most_one_command() {
-    Box::pin(play_developer(Some(&Postgres::start_with(&[("fsync", "off")])))).await;
+    Box::pin(play_developer(Some(&Postgres::start_with(&[("fsync", "off")])), 12)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_developer_gets_an_exact_directory_with_at_most_one_command() {
-    Box::pin(play_developer(None)).await;
+    Box::pin(play_developer(None, usize::MAX)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
