@@ -76,7 +76,7 @@ pub enum PositionError {
     },
 }
 
-/// Encodes a position and verifies that it decodes to an equal value. [`Job`](super::Job) calls this at each
+/// Encodes a position and verifies that it decodes to an equal value. [`Job`](crate::job::Job) calls this at each
 /// checkpoint. Call it yourself if you drive a [`JobSink`](crate::JobSink) or store positions in your own checkpoints.
 ///
 /// # Errors
