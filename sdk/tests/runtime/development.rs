@@ -174,3 +174,13 @@ async fn another_input_file_is_not_reported_as_a_change() {
     let error = job.run().await.unwrap_err().to_string();
     assert!(error.contains("names another file") && error.contains("in.csv") && !error.contains("changed"), "{error}");
 }
+
+#[tokio::test]
+async fn a_program_without_commands_is_not_told_to_delete_the_output_of_a_replaced_file() {
+    let site = Site::new();
+    site.append([1, 2]);
+    sums(&site, "sums", "out").run().await.unwrap();
+    fs::write(site.path("in.csv"), "note,id\nn,30\nn,40\n").unwrap();
+    let error = sums(&site, "sums", "out").run().await.unwrap_err().to_string();
+    assert!(error.contains("run_cli") && !error.contains("delete"), "{error}");
+}

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     commit::{Conflict, RuntimeError},
-    connector::{InputName, Replay},
+    connector::{InputName, Replacement, Replay, Rows},
     error::{Cause, SinkError},
     job::{JobError, PositionError, Rejection, rejects::Unreadable},
 };
@@ -58,7 +58,9 @@ fn of_stop(error: &JobError, stop: Stop, facts: &Facts) -> Message {
         JobError::Source(cause) => (other_file(cause, facts).unwrap_or_else(|| error.to_string()), None),
         _ => (error.to_string(), None),
     };
-    let can_reload = !matches!(facts.since_start, Replay::Gone(_)) && !facts.needs_reset;
+    // The output of a replaced file cannot be written again.
+    let is_replaced = stop == Stop::ChangedInput(Replacement::New) && facts.rows != Rows::None;
+    let can_reload = !matches!(facts.since_start, Replay::Gone(_)) && !facts.needs_reset && !is_replaced;
     let remedies = first.map(Line::Plain).into_iter().chain(choose(stop, facts).lines());
     Message::new(cause, remedies.chain(can_reload.then_some(Line::DeleteAll)))
 }
