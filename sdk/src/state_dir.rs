@@ -19,6 +19,8 @@ use ratified_runtime::{
 };
 
 const PERMISSIONS: &str = "write = [\"*\"]\noperate = [\"*\"]\nmetrics = true\nadmin = true\n";
+/// The log takes about three segments beyond twice its live data, and a job has little of that.
+const SEGMENT_BYTES: u64 = 2 << 20;
 /// A killed process holds its lock until the kernel has finished its I/O.
 const LOCK_ATTEMPTS: u32 = 40;
 const STORE_ATTEMPTS: u32 = 200;
@@ -45,6 +47,7 @@ async fn start(dir: &Path, done: StopHandle) -> Result<(CoordinatorApi, Service)
     let mut config = Config::local(dir.join("coordinator"));
     config.token_file = Some(table);
     config.is_quiet = true;
+    config.log_segment_bytes = SEGMENT_BYTES;
     let coordinator = start_coordinator(config).await?;
     fs::write(dir.join("url"), coordinator.base_url())?;
     let options = ApiOptions::default().credential(Credential::token_file(token));

@@ -358,6 +358,13 @@ impl SinkError {
         self
     }
 
+    pub(crate) fn without_record(mut self) -> Self {
+        if let Self::Rejected(cause) = &mut self {
+            Arc::make_mut(&mut cause.0).record_index = None;
+        }
+        self
+    }
+
     /// The scope of the error. A temporary error always concerns the sink.
     pub fn scope(&self) -> ErrorScope {
         match self {

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     client::{CoordinatorApi, retry::Limit},
-    connector::author::lost,
+    connector::{Services, author::lost},
     error::SinkError,
 };
 
@@ -79,6 +79,7 @@ pub(crate) struct Inspection {
 pub(crate) struct Inspector {
     session: Session,
     settings: Settings,
+    services: Services,
     place: String,
     /// This process holds the lock of the state directory, so no job runs on its coordinator.
     is_exclusive: bool,
@@ -87,8 +88,15 @@ pub(crate) struct Inspector {
 impl Inspector {
     pub(crate) async fn new(builder: &DynSinkBuilder) -> Result<Self, RuntimeError> {
         let session = Session::connect(builder, builder.settings.open_limit()).await?;
-        let place = builder.sink.capabilities().described().join(", ");
-        Ok(Self { session, settings: builder.settings.clone(), place, is_exclusive: false })
+        let capabilities = builder.sink.capabilities();
+        let place = capabilities.described().join(", ");
+        Ok(Self {
+            session,
+            settings: builder.settings.clone(),
+            services: capabilities.services,
+            place,
+            is_exclusive: false,
+        })
     }
 
     /// For a command, which knows that no job runs on a coordinator that it has embedded itself.
@@ -100,8 +108,14 @@ impl Inspector {
         self.settings.open_limit()
     }
 
+    /// The limit of the first call for a client, which starts once the sink has read its records.
+    async fn limit_for(&self, client: &ClientName) -> Limit {
+        self.services.catch_up(client).await;
+        self.limit()
+    }
+
     pub(crate) async fn inspect(&self, client: &ClientName) -> Result<Inspection, RuntimeError> {
-        let limit = self.limit();
+        let limit = self.limit_for(client).await;
         self.session.retry_claims(limit, || self.inspect_once(client, limit)).await
     }
 
@@ -114,7 +128,7 @@ impl Inspector {
 
     /// The job's own state, and whether a process may be running it. This does not compare it with the output.
     pub(crate) async fn glance(&self, client: &ClientName) -> Result<Inspection, RuntimeError> {
-        let limit = self.limit();
+        let limit = self.limit_for(client).await;
         let attempt = || async {
             let (mut found, unfinished) = self.session.authority.read(&self.session, limit, client).await?;
             found.pending = unfinished.iter().filter(|txn| txn.state != Told::Known(TxnState::Open)).count();
@@ -214,7 +228,13 @@ impl Inspector {
     pub(crate) fn of_main_sink(&self) -> Self {
         let committer = &self.session.committer;
         let session = self.session.with_committer(committer.without_letters().unwrap_or_else(|| committer.clone()));
-        Self { session, settings: self.settings.clone(), place: self.place.clone(), is_exclusive: self.is_exclusive }
+        Self {
+            session,
+            settings: self.settings.clone(),
+            services: self.services.clone(),
+            place: self.place.clone(),
+            is_exclusive: self.is_exclusive,
+        }
     }
 
     /// The last commit that the destination has, or `None` if it has none. The inner error says why that is unknown.
@@ -230,7 +250,7 @@ impl Inspector {
             }
             Ok(published)
         };
-        self.session.retry_claims(self.limit(), attempt).await
+        self.session.retry_claims(self.limit_for(client).await, attempt).await
     }
 
     /// A job that kept its state in the destination has also recorded where it moved without output.

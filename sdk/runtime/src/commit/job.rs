@@ -41,7 +41,7 @@ pub(crate) struct DynJobSink {
 
 impl DynJobSink {
     pub(super) async fn open(builder: DynSinkBuilder, client: ClientName) -> Result<Self, RuntimeError> {
-        let context = OpenContext::connect(builder).await?;
+        let context = OpenContext::connect(builder, &client).await?;
         Recovery::run(context, Rules::LastCommit, |recovery| boxed(Self::recover(recovery, client))).await
     }
 
@@ -248,6 +248,11 @@ impl DynJobSink {
 
     pub(crate) fn is_open(&self) -> bool {
         self.transactions.is_open()
+    }
+
+    /// Whether the sink's own transaction decides each commit.
+    pub(crate) fn is_direct(&self) -> bool {
+        self.transactions.decider.is_some()
     }
 
     /// `is_last`: `seal` follows.

@@ -170,6 +170,18 @@ impl Capabilities {
         self
     }
 
+    /// Adds a read of a client's records that may take long, and that speeds up the committer's calls. It precedes `open` and
+    /// every command. It has no deadline, so it must log its progress, and fail once it makes none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn catch_up<F>(mut self, read: impl Fn(ClientName) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<(), SinkError>> + Send + 'static,
+    {
+        self.services.catch_ups.push(Arc::new(move |client| Box::pin(read(client))));
+        self
+    }
+
     /// Describes, for `status`, the behaviour that a client keeps from its earlier runs.
     #[doc(hidden)]
     #[must_use]

@@ -60,12 +60,21 @@ pub struct Claims {
     pub(crate) is_guarded: bool,
     /// Another member of the same composite has no claims.
     pub(crate) is_partial: bool,
+    pub(crate) is_checked_by_commit: bool,
 }
 
 impl Claims {
     /// `place` identifies the store. Missing records are a loss in the place of the last commit, and a move anywhere else.
     pub fn new(place: Place, store: impl ClaimStore) -> Self {
-        Self { place, store: Arc::new(store), is_guarded: true, is_partial: false }
+        Self { place, store: Arc::new(store), is_guarded: true, is_partial: false, is_checked_by_commit: false }
+    }
+
+    /// Declares that the sink's `commit` fails with a loss if the destination lacks the previous commit. A job that has
+    /// checked the records before its decision then publishes without listing them again.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn checked_by_commit(self) -> Self {
+        Self { is_checked_by_commit: true, ..self }
     }
 
     /// The records.

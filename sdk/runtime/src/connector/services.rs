@@ -37,6 +37,8 @@ pub(crate) struct Services {
     pub(crate) start_checks: Vec<ClientCall>,
     /// The start checks that apply unless the sink commits directly.
     pub(crate) staging_checks: Vec<ClientCall>,
+    /// Reads that may outlast the deadline of `open`.
+    pub(crate) catch_ups: Vec<ClientCall>,
     /// Called once a client has been reset and closed.
     pub(crate) after_reset: Vec<ClientCall>,
     pub(super) output_probes: Vec<Probe>,
@@ -66,6 +68,7 @@ impl Services {
             state_store: self.state_store.or(other.state_store),
             start_checks: [self.start_checks, other.start_checks].concat(),
             staging_checks: [self.staging_checks, other.staging_checks].concat(),
+            catch_ups: [self.catch_ups, other.catch_ups].concat(),
             after_reset: [self.after_reset, other.after_reset].concat(),
             output_probes: [self.output_probes, other.output_probes].concat(),
             system_ids: self.system_ids.zip(other.system_ids).map(|(first, second)| [first, second].concat()),
@@ -82,6 +85,15 @@ impl Services {
             check(client.clone()).await?;
         }
         Ok(())
+    }
+
+    /// The calls that follow meet any error again, and retry or report it.
+    pub(crate) async fn catch_up(&self, client: &ClientName) {
+        for read in &self.catch_ups {
+            if let Err(error) = read(client.clone()).await {
+                tracing::debug!(%client, %error, "cannot read the sink's records ahead");
+            }
+        }
     }
 
     /// Adds the answer that is assumed of an ordered sink without a probe.

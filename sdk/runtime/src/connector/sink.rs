@@ -399,6 +399,13 @@ pub trait SinkWriter: Send + 'static {
         Ok(())
     }
 
+    /// Whether all records pass `check_record`, for a sink that checks a batch faster than its records. The default, `false`,
+    /// makes a job check each.
+    #[doc(hidden)]
+    fn accepts_all(&mut self, _records: &[Self::Record]) -> bool {
+        false
+    }
+
     /// Like [`write_borrowed`](Self::write_borrowed), but validates the batch fully and stages all of it or none. After a
     /// rejection, a job stages a whole transaction through this method. A batch never splits one input's outputs.
     ///

@@ -27,6 +27,8 @@ pub(super) struct JobConfig {
     pub(super) checkpoint_records: u64,
     pub(super) checkpoint_bytes: u64,
     pub(super) checkpoint_interval: Duration,
+    /// The program has set no interval, so it may grow with the state.
+    pub(super) has_default_interval: bool,
     /// A checkpoint also ends when the source has no more input.
     pub(super) is_prompt: bool,
     /// The time between commits that suits the dead-letter sink.
@@ -51,8 +53,8 @@ pub(super) struct JobConfig {
     /// Otherwise timers fire only at the end of the input, so that a test does not depend on the time.
     pub(super) has_periodic_ticks: bool,
     pub(super) state_store: Option<Arc<dyn StateStore>>,
-    /// The superseded snapshots that a cleanup leaves.
-    pub(super) spare_snapshots: usize,
+    /// The state store does not go back in time with the destination, so a cleanup leaves some superseded snapshots.
+    pub(super) keeps_spare_snapshots: bool,
 }
 
 impl JobConfig {
@@ -64,6 +66,7 @@ impl JobConfig {
             checkpoint_records: 10_000,
             checkpoint_bytes: u64::MAX,
             checkpoint_interval: Duration::from_secs(10),
+            has_default_interval: true,
             is_prompt: false,
             letter_interval: Duration::ZERO,
             sizes_checkpoints: false,
@@ -78,7 +81,7 @@ impl JobConfig {
             describes_positions: false,
             has_periodic_ticks: true,
             state_store: None,
-            spare_snapshots: 0,
+            keeps_spare_snapshots: false,
         }
     }
 
@@ -116,6 +119,7 @@ impl JobConfig {
 
     pub(super) fn set_checkpoint_interval(&mut self, interval: Duration) {
         self.checkpoint_interval = interval;
+        self.has_default_interval = false;
         self.is_prompt = false;
     }
 

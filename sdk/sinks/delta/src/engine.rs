@@ -22,19 +22,24 @@ use crate::actions::unix_millis;
 static EXECUTOR: LazyLock<KernelResult<Arc<TokioMultiThreadExecutor>>> =
     LazyLock::new(|| TokioMultiThreadExecutor::new_owned_runtime(Some(1), None).map(Arc::new));
 
-/// The head is usually in one of the newest log files, so reading far ahead wastes requests.
+/// A checkpoint usually precedes only a few log files.
 const READ_AHEAD_FILES: NonZero<usize> = NonZero::new(4).unwrap();
 
 pub(crate) struct Kernel {
     pub(crate) storage: Storage,
     engine: DefaultEngine<TokioMultiThreadExecutor>,
+    /// A head is usually in the newest log file.
+    pub(crate) without_read_ahead: DefaultEngine<TokioMultiThreadExecutor>,
 }
 
 impl Kernel {
     pub(crate) fn new(storage: Storage) -> Result<Self, SinkError> {
         let executor = EXECUTOR.as_ref().map_err(|error| SinkError::unusable(error.to_string()))?.clone();
-        let engine = DefaultEngineBuilder::new(storage.store().clone()).with_task_executor(executor);
-        Ok(Self { storage, engine: engine.with_buffer_size(READ_AHEAD_FILES).build() })
+        let engine = |files| {
+            let builder = DefaultEngineBuilder::new(storage.store().clone()).with_task_executor(executor.clone());
+            builder.with_buffer_size(files).build()
+        };
+        Ok(Self { engine: engine(READ_AHEAD_FILES), without_read_ahead: engine(NonZero::<usize>::MIN), storage })
     }
 
     pub(crate) async fn run<T: Send + 'static>(

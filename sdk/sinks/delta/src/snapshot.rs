@@ -1,6 +1,10 @@
 //! One version of a table, and the attempt to append to it.
 
-use std::{collections::HashMap, num::NonZero, sync::Arc};
+use std::{
+    collections::HashMap,
+    num::NonZero,
+    sync::{Arc, OnceLock},
+};
 
 use async_trait::async_trait;
 use delta_kernel::{
@@ -30,12 +34,30 @@ const DEFAULT_CHECKPOINT_INTERVAL: u64 = 10;
 pub(crate) struct DeltaSnapshot {
     kernel: Arc<Kernel>,
     pub(crate) snapshot: SnapshotRef,
-    heads: Mutex<HashMap<String, Option<TxnId>>>,
+    heads: Mutex<Heads>,
+    /// The key and the head of the append that has created the next version.
+    appended: OnceLock<(String, TxnId)>,
 }
 
+type Heads = HashMap<String, Option<TxnId>>;
+
 impl DeltaSnapshot {
-    pub(crate) fn new(kernel: Arc<Kernel>, snapshot: SnapshotRef) -> Self {
-        Self { kernel, snapshot, heads: Mutex::default() }
+    /// `earlier` is a state that the log continues. Its heads need not be read again, unless others have committed since.
+    pub(crate) fn new(kernel: Arc<Kernel>, snapshot: SnapshotRef, earlier: Option<&Self>) -> Self {
+        // A committer that slept through log cleanup can create a version that a checkpoint has already passed.
+        let is_checkpointed = snapshot.log_segment().checkpoint_version == Some(snapshot.version());
+        let earlier = earlier.filter(|earlier| earlier.version() == snapshot.version() || !is_checkpointed);
+        let heads = earlier.and_then(|earlier| earlier.heads_at(snapshot.version())).unwrap_or_default();
+        Self { kernel, snapshot, heads: Mutex::new(heads), appended: OnceLock::new() }
+    }
+
+    fn heads_at(&self, version: u64) -> Option<Heads> {
+        let mut heads = self.heads.try_lock().ok()?.clone();
+        if version != self.version() {
+            let (key, head) = self.appended.get().filter(|_| version == self.version() + 1)?;
+            heads.insert(key.clone(), Some(*head));
+        }
+        Some(heads)
     }
 
     fn writable_layout(&self) -> Result<DeltaLayout, SinkError> {
@@ -68,7 +90,9 @@ impl Table for DeltaSnapshot {
             return Ok(*head);
         }
         let (snapshot, [high, low]) = (self.snapshot.clone(), actions::application_ids(key));
-        let read = move |engine: &dyn Engine| {
+        let kernel = self.kernel.clone();
+        let read = move |_: &dyn Engine| {
+            let engine = &kernel.without_read_ahead;
             Ok((snapshot.get_app_id_version(&high, engine)?, snapshot.get_app_id_version(&low, engine)?))
         };
         let head = match self.kernel.run("read", read).await? {
@@ -100,6 +124,7 @@ impl Table for DeltaSnapshot {
     }
 
     async fn append(&self, append: &Append) -> Result<Attempt, SinkError> {
+        let head = (append.key.clone(), append.txn_id);
         let (snapshot, append) = (self.snapshot.clone(), append.clone());
         let commit = move |engine: &dyn Engine| {
             let mut builder = for_writing(&snapshot)?
@@ -114,7 +139,11 @@ impl Table for DeltaSnapshot {
             }
             attempt(transaction, engine)
         };
-        self.kernel.run("commit to", commit).await
+        let attempt = self.kernel.run("commit to", commit).await?;
+        if attempt == Attempt::Applied {
+            self.appended.get_or_init(|| head);
+        }
+        Ok(attempt)
     }
 
     async fn add_columns(&self, columns: &[NewColumn]) -> Result<Attempt, SinkError> {

@@ -8,7 +8,7 @@ use std::{
 
 use arrow_schema::Schema;
 use async_trait::async_trait;
-use delta_kernel::{Engine, KernelError, KernelResult, Snapshot, SnapshotRef};
+use delta_kernel::{Engine, FileMeta, KernelError, KernelResult, Snapshot, SnapshotRef};
 use object_store::{ObjectStoreExt as _, PutMode};
 use ratified_lake::{
     Storage,
@@ -144,13 +144,13 @@ impl TableFormat for DeltaTable {
         let mut latest = self.cache.latest.lock().await;
         let (url, previous) = (kernel.storage.url().clone(), latest.as_ref().map(|latest| latest.snapshot.clone()));
         let load = move |engine: &dyn Engine| match previous.and_then(|previous| update(engine, previous)) {
-            Some(updated) => Ok(Some(updated)),
-            None => read(engine, &url),
+            Some(updated) => Ok(Some((updated, true))),
+            None => Ok(read(engine, &url)?.map(|snapshot| (snapshot, false))),
         };
         let loaded = kernel.run("read", load).await?;
-        *latest = loaded.map(|snapshot| match latest.take() {
+        *latest = loaded.map(|(snapshot, continues)| match latest.take().filter(|_| continues) {
             Some(same) if Arc::ptr_eq(&same.snapshot, &snapshot) => same,
-            _ => Arc::new(DeltaSnapshot::new(kernel, snapshot)),
+            earlier => Arc::new(DeltaSnapshot::new(kernel, snapshot, earlier.as_deref())),
         });
         Ok(latest.clone().map(|latest| latest as _))
     }
@@ -191,12 +191,25 @@ async fn create_file(storage: &Storage, name: &str, content: String) -> Result<b
 
 /// Reads only the log files after `previous`. Returns `None` if the log may no longer continue that state.
 fn update(engine: &dyn Engine, previous: SnapshotRef) -> Option<SnapshotRef> {
-    let anchor = previous.log_segment().listed.latest_commit_file.as_ref()?.location.clone();
-    let updated = Snapshot::builder_from(previous).build(engine).ok()?;
-    let found = engine.storage_handler().head(&anchor.location).ok()?;
+    let (log, version) = (previous.log_segment(), previous.version());
+    let anchor = log.listed.latest_commit_file.as_ref()?.location.clone();
+    // One listing shows the last known commit, and whatever follows it.
+    let from = anchor.location.join(&format!("{version:020}")).ok()?;
+    let listed: Vec<_> = engine.storage_handler().list_from(&from).ok()?.collect::<KernelResult<_>>().ok()?;
+    let found = listed.iter().find(|file| file.location == anchor.location)?;
     // HTTP headers have whole seconds, while listings may have fractions.
     let resolution_ms = if anchor.location.scheme() == "file" { 1 } else { 1000 };
-    (found.size == anchor.size && found.last_modified.abs_diff(anchor.last_modified) < resolution_ms).then_some(updated)
+    if found.size != anchor.size || found.last_modified.abs_diff(anchor.last_modified) >= resolution_ms {
+        return None;
+    }
+    let is_new = |file: &FileMeta| {
+        let name = file.location.path().rsplit('/').next().unwrap_or_default();
+        let Some((Ok(number), kind)) = name.split_once('.').map(|(number, kind)| (number.parse::<u64>(), kind)) else {
+            return false;
+        };
+        number > version || (kind.starts_with("checkpoint") && log.checkpoint_version != Some(number))
+    };
+    if listed.iter().any(is_new) { Snapshot::builder_from(previous).build(engine).ok() } else { Some(previous) }
 }
 
 fn read(engine: &dyn Engine, url: &Url) -> KernelResult<Option<SnapshotRef>> {

@@ -58,7 +58,7 @@ impl Encoder {
         &self.0
     }
 
-    /// A container file of one block, which is in the header's codec. The header must contain `avro.schema`.
+    /// A container file of at most one block, which is in the header's codec. The header must contain `avro.schema`.
     pub(crate) fn container(header: &[(&str, String)], records: usize, block: &[u8]) -> Vec<u8> {
         let sync_marker = uuid::Uuid::new_v4().into_bytes();
         let mut file = Self(MAGIC.to_vec());
@@ -67,9 +67,11 @@ impl Encoder {
             file.bytes(value);
         });
         file.fixed(&sync_marker);
-        file.count(records as u64);
-        file.bytes(block);
-        file.fixed(&sync_marker);
+        if records > 0 {
+            file.count(records as u64);
+            file.bytes(block);
+            file.fixed(&sync_marker);
+        }
         file.0
     }
 }

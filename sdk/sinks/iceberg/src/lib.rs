@@ -28,6 +28,7 @@ mod manifest;
 mod merge;
 mod metadata;
 mod metrics;
+mod pins;
 mod schema;
 mod snapshot;
 mod storage;

@@ -34,13 +34,24 @@ pub(crate) fn encode(
     spec: &PartitionSpec,
     files: &[DataFile],
 ) -> Result<(Vec<u8>, ManifestFile), SinkError> {
+    encode_with(snapshot, schema, spec, files, None)
+}
+
+/// Like [`encode`], with one more entry in the file's header.
+pub(crate) fn encode_with(
+    snapshot: &NewSnapshot<'_>,
+    schema: &Schema,
+    spec: &PartitionSpec,
+    files: &[DataFile],
+    extra: Option<(&str, String)>,
+) -> Result<(Vec<u8>, ManifestFile), SinkError> {
     let types = partition_types(spec, schema)?;
     let partitions = files.iter().map(|file| partition(file, &types)).collect::<Result<Vec<_>, _>>()?;
     let mut entries = Encoder::default();
     for (file, partition) in files.iter().zip(&partitions) {
         entry(&mut entries, snapshot, file, partition)?;
     }
-    let header = [
+    let mut header = vec![
         ("avro.schema", entry_schema(spec.fields(), &types, snapshot.version).to_string()),
         ("avro.codec", "null".to_owned()),
         ("schema", json!(schema).to_string()),
@@ -50,6 +61,7 @@ pub(crate) fn encode(
         ("format-version", if snapshot.version == FormatVersion::V1 { "1" } else { "2" }.to_owned()),
         ("content", "data".to_owned()),
     ];
+    header.extend(extra);
     let bytes = Encoder::container(&header, files.len(), entries.as_bytes());
     let summaries = (0..types.len()).map(|index| summary(partitions.iter().filter_map(|values| values.get(index))));
     let listed = ManifestFile {

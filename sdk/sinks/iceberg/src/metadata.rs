@@ -152,6 +152,11 @@ impl Metadata {
         self.refs.get("main")
     }
 
+    pub(crate) fn tagged(&self, tag: &str) -> Option<&Snapshot> {
+        let id = self.refs.get(tag)?.get("snapshot-id")?.as_i64()?;
+        self.snapshots.iter().find(|snapshot| snapshot.snapshot_id == id)
+    }
+
     pub(crate) fn current_snapshot(&self) -> Result<Option<&Snapshot>, SinkError> {
         let main = self.main_branch().and_then(|branch| branch.get("snapshot-id")?.as_i64());
         let Some(id) = main.or(self.current_snapshot_id.filter(|id| *id != -1)) else { return Ok(None) };

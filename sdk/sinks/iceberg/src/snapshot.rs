@@ -18,6 +18,9 @@ use crate::{
     metadata::{APPENDS, Metadata, Snapshot},
 };
 
+/// A century, which overrides the table's `history.expire.max-ref-age-ms`.
+const TAG_AGE_MS: i64 = 100 * 365 * 24 * 60 * 60 * 1000;
+
 /// The catalog applies all updates if all requirements hold, and otherwise none.
 pub(crate) struct Commit {
     pub(crate) requirements: Value,
@@ -78,16 +81,8 @@ impl<'a> NewSnapshot<'a> {
 
     /// The parent's data and delete manifests that have live files.
     pub(crate) fn decode_list(&self, bytes: &[u8]) -> iceberg::Result<Vec<ManifestFile>> {
-        // The library's reader for version 1 loses the counts of lists that use the newer field names.
-        let list = match ManifestList::parse_with_version(bytes, self.version.max(FormatVersion::V2)) {
-            Err(_) if self.version == FormatVersion::V1 => ManifestList::parse_with_version(bytes, self.version),
-            parsed => parsed,
-        };
-        Ok(list?
-            .consume_entries()
-            .into_iter()
-            .filter(|each| each.has_added_files() || each.has_existing_files())
-            .collect())
+        let manifests = parse_list(bytes, self.version)?.into_iter();
+        Ok(manifests.filter(|each| each.has_added_files() || each.has_existing_files()).collect())
     }
 
     pub(crate) async fn encode_list(&self, manifests: Vec<ManifestFile>) -> iceberg::Result<EncodedList> {
@@ -104,13 +99,8 @@ impl<'a> NewSnapshot<'a> {
         Ok(EncodedList { bytes: output.to_input_file().read().await?, assigned_rows })
     }
 
-    /// No requirement can guard a property. The head is safe because it changes only together with `main`.
-    pub(crate) fn commit(&self, append: &Append, assigned_rows: Option<u64>, now_ms: i64) -> Commit {
-        let mut summary = summary(&append.files, self.parent);
-        summary.extend([(TXN_ID.to_owned(), append.txn_id.to_string()), (HEAD_KEY.to_owned(), append.key.clone())]);
+    fn describe(&self, summary: &Properties, assigned_rows: Option<u64>, now_ms: i64) -> Value {
         let is_v1 = self.version == FormatVersion::V1;
-        let mut properties = Properties::from([(append.key.clone(), append.txn_id.to_string())]);
-        properties.extend(is_v1.then(|| (APPENDS.to_owned(), self.table.appends().saturating_add(1).to_string())));
         let mut snapshot = json!({
             "snapshot-id": self.id,
             "parent-snapshot-id": self.parent_id(),
@@ -126,6 +116,36 @@ impl<'a> NewSnapshot<'a> {
         if let Some(members) = snapshot.as_object_mut() {
             members.retain(|_, value| !value.is_null());
         }
+        snapshot
+    }
+
+    /// Moves a tag to this snapshot, which has no rows.
+    pub(crate) fn tag(&self, name: &str, assigned_rows: Option<u64>, now_ms: i64) -> Commit {
+        let earlier = self.table.tagged(name).map(|snapshot| snapshot.snapshot_id);
+        Commit {
+            requirements: json!([
+                {"type": "assert-table-uuid", "uuid": self.table.table_uuid},
+                {"type": "assert-ref-snapshot-id", "ref": name, "snapshot-id": earlier},
+            ]),
+            updates: json!([
+                {"action": "add-snapshot", "snapshot": self.describe(&summary(&[], None), assigned_rows, now_ms)},
+                {
+                    "action": "set-snapshot-ref", "ref-name": name, "type": "tag", "snapshot-id": self.id,
+                    "max-ref-age-ms": TAG_AGE_MS,
+                },
+            ]),
+        }
+    }
+
+    /// No requirement can guard a property. The head is safe because it changes only together with `main`.
+    pub(crate) fn commit(&self, append: &Append, assigned_rows: Option<u64>, now_ms: i64) -> Commit {
+        let mut summary = summary(&append.files, self.parent);
+        summary.extend([(TXN_ID.to_owned(), append.txn_id.to_string()), (HEAD_KEY.to_owned(), append.key.clone())]);
+        let is_v1 = self.version == FormatVersion::V1;
+        let mut properties = Properties::from([(append.key.clone(), append.txn_id.to_string())]);
+        properties.extend(is_v1.then(|| (APPENDS.to_owned(), self.table.appends().saturating_add(1).to_string())));
+        properties.extend(append.record.clone());
+        let snapshot = self.describe(&summary, assigned_rows, now_ms);
         let mut branch = self.table.main_branch().cloned().unwrap_or_default();
         let fixed = [("action", "set-snapshot-ref"), ("ref-name", "main"), ("type", "branch")];
         branch.extend(fixed.map(|(key, value)| (key.to_owned(), json!(value))));
@@ -143,6 +163,15 @@ impl<'a> NewSnapshot<'a> {
             ]),
         }
     }
+}
+
+pub(crate) fn parse_list(bytes: &[u8], version: FormatVersion) -> iceberg::Result<Vec<ManifestFile>> {
+    // The library's reader for version 1 loses the counts of lists that use the newer field names.
+    let list = match ManifestList::parse_with_version(bytes, version.max(FormatVersion::V2)) {
+        Err(_) if version == FormatVersion::V1 => ManifestList::parse_with_version(bytes, version),
+        parsed => parsed,
+    };
+    Ok(list?.consume_entries().into_iter().collect())
 }
 
 /// A total that the parent lacks stays absent: engines answer `COUNT(*)` from the totals.

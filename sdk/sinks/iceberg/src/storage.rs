@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use bytes::Bytes;
 use object_store::aws::AmazonS3ConfigKey;
 use ratified_lake::Storage;
 use ratified_runtime::SinkError;
@@ -81,7 +82,22 @@ const CACHED_CLIENTS: usize = 8;
 
 /// Keeps clients and their connections until the catalog returns new credentials.
 #[derive(Default)]
-pub(crate) struct StorageCache(Mutex<Vec<(String, Options, Storage)>>);
+pub(crate) struct StorageCache {
+    clients: Mutex<Vec<(String, Options, Storage)>>,
+    /// The manifest list that this process wrote last, by location. The next append usually extends it.
+    list: Mutex<(String, Bytes)>,
+}
+
+impl StorageCache {
+    pub(crate) fn keep_list(&self, location: &str, bytes: Bytes) {
+        *self.list.lock().unwrap_or_else(PoisonError::into_inner) = (location.to_owned(), bytes);
+    }
+
+    pub(crate) fn own_list(&self, location: &str) -> Option<Bytes> {
+        let list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+        (list.0 == location).then(|| list.1.clone())
+    }
+}
 
 /// The way to a table's files, as of one response of the catalog.
 pub(crate) struct Access {
@@ -101,7 +117,7 @@ impl Access {
         let mut catalog = self.catalog.clone();
         catalog.extend(vended.into_iter().flat_map(|vended| vended.config.clone()));
         let options = options(catalog, &self.user, &self.explicit)?;
-        let mut cached = self.cache.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.cache.clients.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((.., storage)) = cached.iter().find(|(at, with, _)| at == directory && *with == options) {
             return Ok(storage.clone());
         }

@@ -12,7 +12,7 @@ use iceberg::spec::{ManifestFile, PrimitiveType};
 use object_store::{ObjectStoreExt, path::Path};
 use ratified_lake::{
     Storage,
-    format::{Append, Attempt, Layout, NewColumn, Table},
+    format::{Append, Attempt, Layout, NewColumn, Pins, Table},
     store_error,
 };
 use ratified_runtime::{SinkError, TxnId};
@@ -55,7 +55,7 @@ impl LoadedTable {
         self.access.open(directory).map(|storage| (storage.path(name), storage))
     }
 
-    async fn read(&self, location: &str) -> Result<Bytes, SinkError> {
+    pub(crate) async fn read(&self, location: &str) -> Result<Bytes, SinkError> {
         let (path, storage) = self.resolve(location)?;
         match async { storage.store().get(&path).await?.bytes().await }.await {
             // If snapshot expiry removed it, the table has changed, and the commit protocol retries.
@@ -95,11 +95,11 @@ impl LoadedTable {
         try_join_all(writes).await.map(|_| manifests)
     }
 
-    async fn commit(&self, commit: &Commit) -> Result<Attempt, SinkError> {
+    pub(crate) async fn commit(&self, commit: &Commit) -> Result<Attempt, SinkError> {
         self.catalog.commit(commit, self.token.as_deref()).await
     }
 
-    async fn write(&self, location: &str, bytes: Bytes) -> Result<(), SinkError> {
+    pub(crate) async fn write(&self, location: &str, bytes: Bytes) -> Result<(), SinkError> {
         let (path, storage) = self.resolve(location)?;
         storage.store().put(&path, bytes.into()).await.map(drop).map_err(store_error("write", &path))
     }
@@ -135,6 +135,10 @@ impl Table for LoadedTable {
 
     async fn add_columns(&self, columns: &[NewColumn]) -> Result<Attempt, SinkError> {
         self.commit(&add_columns::commit(&self.metadata, columns)?).await
+    }
+
+    fn pins(&self) -> Option<&dyn Pins> {
+        Some(self)
     }
 
     async fn head(&self, key: &str) -> Result<Option<TxnId>, SinkError> {
@@ -177,12 +181,19 @@ impl Table for LoadedTable {
             let failed =
                 |error| invalid(format!("cannot extend the manifest list {:?}: {error}", parent.unwrap_or_default()));
             let inherited = match parent {
-                Some(location) => snapshot.decode_list(&self.read(location).await?).map_err(failed)?,
+                Some(location) => {
+                    let list = match self.access.cache.own_list(location) {
+                        Some(list) => list,
+                        None => self.read(location).await?,
+                    };
+                    snapshot.decode_list(&list).map_err(failed)?
+                }
                 None => Vec::new(),
             };
             let mut manifests = self.merge(&snapshot, inherited, (spec.spec_id(), &types)).await?;
             manifests.insert(0, listed);
             let list = snapshot.encode_list(manifests).await.map_err(failed)?;
+            self.access.cache.keep_list(&snapshot.manifest_list, list.bytes.clone());
             self.write(&snapshot.manifest_list, list.bytes).await.map(|()| list.assigned_rows)
         };
         let location = snapshot.manifest(0);

@@ -6,7 +6,8 @@
 //!
 //! A cleaner can also remove the directory from an intact table. The table's head then stands in for the records.
 //!
-//! Such inferred records prove the commit, but hold no position.
+//! Such inferred records prove the commit, but hold no position. A job that keeps its state here finds that in the table's
+//! [copy](crate::pins) of its last decision. If the job is running, it writes its records again.
 //!
 //! # Restored and recreated tables
 //!
@@ -28,12 +29,14 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    ClaimStore, ClientName, SinkError,
+    ClaimStore, Claims, ClientName, SinkError,
     author::{is_commit_record, records_of_commit},
 };
 use tokio::sync::Mutex;
 
 use crate::{
+    memory::Memory,
+    pins,
     settings::Target,
     staging::Staging,
     stored::{ClaimCopies, Receipt},
@@ -46,7 +49,7 @@ pub(crate) struct LakeClaims {
     /// Checked only until the table is first found intact. After that, `verify_committed` and `commit` report a loss.
     is_intact: Mutex<bool>,
     /// The records that the last listing has inferred from the head. The next write stores them.
-    inferred: Mutex<Vec<String>>,
+    inferred: Mutex<Vec<(String, Vec<u8>)>>,
 }
 
 enum Records {
@@ -66,7 +69,7 @@ impl LakeClaims {
             let Some(table) = self.target.recent().await? else { return Ok(Records::NoTable) };
             return Staging::new(table.storage(), &self.target.settings, &self.client).map(Records::Current);
         }
-        let Some(Inspected { view, contradiction }) = View::inspect(&self.target, &self.client, None).await? else {
+        let Some(Inspected { view, contradiction }) = View::inspect_recent(&self.target, &self.client).await? else {
             return Ok(Records::NoTable);
         };
         *is_intact = contradiction.is_none();
@@ -91,15 +94,47 @@ impl LakeClaims {
         })
     }
 
+    fn remember<T>(&self, call: impl FnOnce(&mut Memory) -> T) -> T {
+        self.target.memories.with(&self.client, call)
+    }
+
+    /// Lists the records, with those that a cleaner has removed.
+    async fn list_current(&self, staging: &Staging) -> Result<Vec<String>, SinkError> {
+        let _turn = self.remember(|memory| memory.turn.clone()).lock_owned().await;
+        let mut keys = staging.claim_keys().await?;
+        let table = self.target.recent().await?;
+        let has_pins = table.as_ref().is_some_and(|table| pins::of(&**table, &self.target.settings).is_some());
+        let pinned = table.as_ref().and_then(|table| pins::decision(&**table, &self.target.settings, &self.client));
+        let cleaned = self.remember(|memory| {
+            let is_newest = memory.own_decision().is_some_and(|(own, _)| pinned.is_none_or(|(key, _)| key <= own));
+            if has_pins && is_newest { memory.cleaned_away(&keys) } else { Vec::new() }
+        });
+        if !cleaned.is_empty() {
+            for (key, value) in &cleaned {
+                staging.write_claim(key, value).await?;
+            }
+            // A listing must follow the writes that it confirms.
+            keys = staging.claim_keys().await?;
+        }
+        self.remember(|memory| memory.listed(&keys));
+        let mut inferred: Vec<_> = self.infer(&keys).await?.into_iter().map(|key| (key, Vec::new())).collect();
+        if let Some((key, value)) = pinned.filter(|_| !keys.iter().any(|key| Claims::is_decision(key))) {
+            inferred.push((key.to_owned(), value.to_vec()));
+        }
+        keys.extend(inferred.iter().map(|(key, _)| key.clone()));
+        *self.inferred.lock().await = inferred;
+        Ok(keys)
+    }
+
     /// `None` if the table does not exist.
     async fn writable(&self) -> Result<Option<Staging>, SinkError> {
         match self.records().await? {
             Records::NoTable => Ok(None),
             Records::Current(staging) => {
                 let mut inferred = self.inferred.lock().await;
-                for key in inferred.iter() {
+                for (key, value) in inferred.iter() {
                     if staging.claim(key).await?.is_none() {
-                        staging.write_claim(key, &[]).await?;
+                        staging.write_claim(key, value).await?;
                     }
                 }
                 inferred.clear();
@@ -132,12 +167,7 @@ impl ClaimStore for LakeClaims {
     async fn list(&self) -> Result<Vec<String>, SinkError> {
         match self.records().await? {
             Records::NoTable => Ok(Vec::new()),
-            Records::Current(staging) => {
-                let keys = staging.claim_keys().await?;
-                let inferred = self.infer(&keys).await?;
-                self.inferred.lock().await.clone_from(&inferred);
-                Ok([keys, inferred].concat())
-            }
+            Records::Current(staging) => self.list_current(&staging).await,
             Records::RolledBack(_, copies) => Ok(copies.into_keys().collect()),
         }
     }
@@ -146,8 +176,16 @@ impl ClaimStore for LakeClaims {
         match self.records().await? {
             Records::NoTable => Ok(None),
             Records::Current(staging) => {
-                let is_inferred = self.inferred.lock().await.iter().any(|inferred| inferred == key);
-                Ok(staging.claim(key).await?.or(is_inferred.then(Vec::new)))
+                let known = self.remember(|memory| memory.claims()?.get(key)?.value.clone());
+                if known.is_some() && Claims::is_decision(key) {
+                    return Ok(known);
+                }
+                let stored = staging.claim(key).await?;
+                if let Some(value) = &stored {
+                    self.remember(|memory| memory.read(key, value));
+                }
+                let inferred = self.inferred.lock().await;
+                Ok(stored.or_else(|| inferred.iter().find(|(other, _)| other == key).map(|(_, value)| value.clone())))
             }
             Records::RolledBack(_, mut copies) => Ok(copies.remove(key).map(|value| value.0)),
         }
@@ -155,11 +193,21 @@ impl ClaimStore for LakeClaims {
 
     async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
         self.target.prepare().await?;
-        self.writable().await?.ok_or_else(|| self.target.missing())?.write_claim(key, value).await
+        let staging = self.writable().await?.ok_or_else(|| self.target.missing())?;
+        let turn = self.remember(|memory| memory.turn.clone()).lock_owned().await;
+        staging.write_claim(key, value).await?;
+        self.remember(|memory| memory.wrote(key, value));
+        drop(turn);
+        if Claims::is_decision(key) && !value.is_empty() {
+            pins::save(&self.target, &self.client, key, value).await?;
+        }
+        Ok(())
     }
 
     async fn delete(&self, key: &str) -> Result<(), SinkError> {
         let Some(staging) = self.writable().await? else { return Ok(()) };
+        let _turn = self.remember(|memory| memory.turn.clone()).lock_owned().await;
+        self.remember(|memory| memory.deleted(key));
         staging.delete_claim(key).await
     }
 

@@ -16,6 +16,9 @@
 //! 5. Try once to add the files and set the head, conditional on the state from step 1.
 //! 6. Return to step 1, whatever the response.
 //!
+//! The first attempt of the process that staged the files skips the reads of steps 3 and 4. It [knows](crate::memory) the note,
+//! and an unchanged head shows that nobody has appended the transaction.
+//!
 //! The condition admits one of any racing or late attempts. A transaction loses its note before it stops being the head, so
 //! a committer that loads a later state cannot append it again. Deleting receipts can cause a rejection, but no duplicate.
 //!
@@ -40,9 +43,10 @@ use crate::{
     claims::LakeClaims,
     format::{Append, Attempt},
     hooks::Step,
+    pins,
     settings::{Target, loss},
     staging::{Proof, Staging},
-    stored::{Content, LakeHandle, Receipt},
+    stored::{ClaimCopies, Content, LakeHandle, Note, Receipt},
     view::{Inspected, View},
 };
 
@@ -62,6 +66,8 @@ struct ClientState {
     settled: Option<Receipt>,
     /// The last state that `verify_committed` accepted. It saves listing the receipts again.
     verified: Option<Receipt>,
+    /// The transaction that this committer has just appended at its first attempt, and the number of its files.
+    appended: Option<(TxnId, usize)>,
     commits: u64,
 }
 
@@ -87,16 +93,23 @@ impl LakeCommitter {
         &self,
         view: &View,
         client: &mut ClientState,
-        txn: TxnId,
+        txn: &TxnContext,
         handle: &LakeHandle,
     ) -> Result<Round, SinkError> {
-        let View { table, staging, state } = view;
+        let (name, txn) = (&txn.client, txn.txn_id);
+        let View { staging, state, .. } = view;
         if let Err(error) = self.check_handle(view, handle) {
             return if is_waived(view, txn).await? { Ok(Round::Proven) } else { Err(error) };
         }
-        self.settle(view, client).await?;
+        self.settle(view, name, client).await?;
+        let own_note = self.target.memories.with(name, |memory| memory.take_unappended(txn, state.head));
         if state.head == Some(txn) {
             return Ok(Round::Proven);
+        }
+        if let Some(note) = own_note {
+            let attempt = self.append(view, name, txn, &note, true).await?;
+            client.appended = (attempt == Attempt::Applied).then_some((txn, note.files.len()));
+            return Ok(Round::Attempted(attempt));
         }
         let note = match handle.content {
             Content::Note { crc32 } => staging.note(txn, crc32).await?,
@@ -111,23 +124,47 @@ impl LakeCommitter {
             return Ok(Round::Recorded);
         }
         let note = note.ok_or_else(|| lost(&staging.storage.display(&staging.note_path(txn))))?;
+        self.append(view, name, txn, &note, false).await.map(Round::Attempted)
+    }
+
+    async fn append(
+        &self,
+        view: &View,
+        client: &ClientName,
+        txn: TxnId,
+        note: &Note,
+        is_first: bool,
+    ) -> Result<Attempt, SinkError> {
+        let View { table, staging, state } = view;
         table.check(&note.layout)?;
         self.target.prepare().await?;
-        if staging.publish(&**table, txn, &note.files).await? {
+        if staging.publish(&**table, txn, &note.files, is_first).await? {
             table.check_not_appended(&staging.key, txn).await?;
         }
 
         let (table, hooks) = (table.clone(), &self.target.settings.hooks);
-        let append = Append { key: staging.key.clone(), txn_id: txn, layout: note.layout, files: note.files };
+        let record = pins::for_append(&self.target, &*table, client, txn);
+        let (layout, files) = (note.layout.clone(), note.files.clone());
+        let append = Append { key: staging.key.clone(), txn_id: txn, layout, files, record };
         hooks.step(Step::Copied);
         let response = hooks.intercept(Box::pin(async move { table.append(&append).await })).await;
         hooks.step(Step::Attempted);
-        response.map(Round::Attempted)
+        if matches!(response, Ok(Attempt::Applied)) {
+            self.target.memories.with(client, |memory| memory.appended(state.head, txn));
+        }
+        response
     }
 
     /// Gives the head a receipt and deletes its staged data, whichever transaction it names.
-    async fn settle(&self, view: &View, client: &mut ClientState) -> Result<(), SinkError> {
+    async fn settle(&self, view: &View, name: &ClientName, client: &mut ClientState) -> Result<(), SinkError> {
         let View { staging, state, .. } = view;
+        if let Some((head, files)) = client.appended.take().filter(|(txn, _)| state.head == Some(*txn)) {
+            let known = self.target.memories.with(name, |memory| memory.claims().cloned());
+            self.write_receipt(view, head, staging.copy_claims(known).await?).await?;
+            staging.remove_published(head, files).await?;
+            client.settled = Some(state.clone());
+            return Ok(());
+        }
         let known = match &client.settled {
             Some(settled) => Some(settled.clone()),
             None => staging.latest_receipt().await?,
@@ -137,12 +174,17 @@ impl LakeCommitter {
             && client.settled.as_ref().is_none_or(|settled| settled.head != state.head)
         {
             if staging.proof(head).await?.is_none() {
-                staging.write_receipt(head, &Receipt { claims: staging.copy_claims().await?, ..state.clone() }).await?;
-                self.target.settings.hooks.step(Step::ReceiptWritten);
+                self.write_receipt(view, head, staging.copy_claims(None).await?).await?;
             }
             staging.remove(head).await?;
         }
         client.settled = Some(state.clone());
+        Ok(())
+    }
+
+    async fn write_receipt(&self, view: &View, head: TxnId, claims: ClaimCopies) -> Result<(), SinkError> {
+        view.staging.write_receipt(head, &Receipt { claims, ..view.state.clone() }).await?;
+        self.target.settings.hooks.step(Step::ReceiptWritten);
         Ok(())
     }
 
@@ -217,7 +259,7 @@ impl SinkCommitter for LakeCommitter {
             if let Some((_, error)) = failure.take_if(|(failed_at, _)| *failed_at == revision) {
                 return Err(error.or_scope(ErrorScope::Sink));
             }
-            match self.round(&view, client, txn.txn_id, handle).await {
+            match self.round(&view, client, txn, handle).await {
                 Ok(done @ (Round::Proven | Round::Recorded)) => {
                     self.maintain(&view, client).await;
                     return Ok(if matches!(done, Round::Recorded) { Committed::Now } else { outcome });
@@ -235,6 +277,7 @@ impl SinkCommitter for LakeCommitter {
     }
 
     async fn abort(&self, txn: &TxnContext, _: Option<&LakeHandle>) -> Result<(), SinkError> {
+        self.target.memories.with(&txn.client, |memory| memory.take_unappended(txn.txn_id, None));
         let Some(table) = self.target.find().await? else { return Ok(()) };
         Staging::new(table.storage(), &self.target.settings, &txn.client)?.remove(txn.txn_id).await
     }
@@ -295,7 +338,7 @@ impl SinkCommitter for LakeCommitter {
             Some(location) => Place::named(format!("{}, staged in {location}", self.target.place())),
             None => self.target.place(),
         };
-        vec![Claims::new(place, LakeClaims::new(self.target.clone(), client.clone()))]
+        vec![Claims::new(place, LakeClaims::new(self.target.clone(), client.clone())).checked_by_commit()]
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow_array::{ArrayRef, RecordBatch};
 use arrow_schema::{Field, Schema, SchemaRef};
 use async_trait::async_trait;
+use bytes::Bytes;
 use object_store::path::Path;
 use parquet::basic::Compression;
 use ratified_runtime::{Place, SinkError, TxnId};
@@ -125,6 +126,35 @@ pub trait Table: Send + Sync {
     async fn maintain(&self) -> Result<(), SinkError> {
         Ok(())
     }
+
+    /// `None` if the format's cleaners leave `_ratified` alone.
+    #[doc(hidden)]
+    fn pins(&self) -> Option<&dyn Pins> {
+        None
+    }
+}
+
+/// Data that a table refers to without showing it to readers. Each change is one attempt, as for [`Table::append`].
+#[doc(hidden)]
+#[async_trait]
+pub trait Pins: Send + Sync {
+    /// A small text in the table's metadata.
+    fn record(&self, key: &str) -> Option<&str>;
+
+    async fn set_record(&self, key: &str, value: &str) -> Result<Attempt, SinkError>;
+
+    /// The names of a group's objects.
+    async fn objects(&self, group: &str) -> Result<Vec<String>, SinkError>;
+
+    async fn read_object(&self, group: &str, name: &str) -> Result<Option<Vec<u8>>, SinkError>;
+
+    /// Changes a group, on the condition that it is still as in this state.
+    async fn replace_objects(
+        &self,
+        group: &str,
+        removed: &[String],
+        added: Vec<(String, Bytes)>,
+    ) -> Result<Attempt, SinkError>;
 }
 
 /// A table's schema and partitioning at one time.
@@ -261,6 +291,9 @@ pub struct Append {
     pub layout: Value,
     /// At least one file.
     pub files: Arc<[DataFile]>,
+    /// The key and the value of a record of the table's [`Pins`], which is set with the head.
+    #[doc(hidden)]
+    pub record: Option<(String, String)>,
 }
 
 /// The known outcome of [`Table::append`].

@@ -35,8 +35,10 @@ pub mod hooks;
 #[cfg(not(feature = "drill"))]
 #[allow(unreachable_pub, reason = "public only under the `drill` feature")]
 mod hooks;
+mod memory;
 mod open;
 mod partitions;
+mod pins;
 mod settings;
 mod sink;
 mod spill;

@@ -77,16 +77,21 @@ impl Open {
         Ok(self)
     }
 
-    pub(crate) async fn finish(mut self, layout: &dyn Layout, memory_bytes: usize) -> Result<Content, SinkError> {
+    /// Also returns the note, if there are files.
+    pub(crate) async fn finish(
+        mut self,
+        layout: &dyn Layout,
+        memory_bytes: usize,
+    ) -> Result<(Content, Option<Note>), SinkError> {
         self.start_encoding(memory_bytes, true).await?;
         let Encoder { files, closed, .. } = self.idle_encoder(memory_bytes).await?;
         if files.is_empty() {
-            return Ok(Content::Empty);
+            return Ok((Content::Empty, None));
         }
         let note = Note { version: Version, layout: layout.stored(), files: files.into() };
         // The note need not wait for the files: nobody reads it before the handle has its checksum.
         let (uploaded, crc32) =
             future::join(self.staging.write_files(self.txn, closed), self.staging.write_note(self.txn, &note)).await;
-        uploaded.and(crc32).map(|crc32| Content::Note { crc32 })
+        uploaded.and(crc32).map(|crc32| (Content::Note { crc32 }, Some(note)))
     }
 }

@@ -17,6 +17,8 @@ use crate::{
     columns::Declared,
     format::{Table, TableFormat},
     hooks::Hooks,
+    memory::Memories,
+    pins::Changes,
     storage::Storage,
 };
 
@@ -148,12 +150,14 @@ pub(crate) struct Target {
     last_load: Arc<Mutex<Option<Loaded>>>,
     /// Commits of one sink take turns, because all but one of them would conflict.
     pub(crate) commit_lock: Arc<Mutex<()>>,
+    pub(crate) memories: Arc<Memories>,
+    pub(crate) unpinned: Arc<Changes>,
 }
 
 impl Target {
     pub(crate) fn new(format: Arc<dyn TableFormat>) -> Self {
-        let (settings, opened_id, prepared, last_load, commit_lock) = Default::default();
-        Self { format, settings, opened_id, prepared, last_load, commit_lock }
+        let (settings, opened_id, prepared, last_load, commit_lock, memories, unpinned) = Default::default();
+        Self { format, settings, opened_id, prepared, last_load, commit_lock, memories, unpinned }
     }
 
     /// Sinks with different names can share a table.
@@ -203,10 +207,13 @@ impl Target {
         let prepare = || async {
             let missing = self.check().await?;
             self.format.probe().await?;
-            if let Some(schema) = missing {
-                self.format.create(&schema, &self.settings.partition_by).await?;
-            }
-            let table = self.load().await?;
+            let table = match missing {
+                Some(schema) => {
+                    self.format.create(&schema, &self.settings.partition_by).await?;
+                    self.load().await?
+                }
+                None => self.recent().await?.ok_or_else(|| self.missing())?,
+            };
             self.check_table(&*table)?;
             self.warn_of_ignored_partitioning(&*table)
         };

@@ -61,7 +61,8 @@ const CHECKPOINT_BYTES: u64 = 1 << 30;
 /// - A column is renamed and another takes its name. The open checkpoint fails, and its rows are written again under the new
 ///   names. This takes a restart if the job cannot replay them. Prepared rows stay in the renamed column.
 /// - A rollback, `RESTORE`, `DELETE` or an overwrite removes rows. They are not written again.
-/// - A cleaner removes `_ratified` while no commit is pending. The table records the job's last commit.
+/// - A cleaner removes `_ratified` while no commit is pending. The table records the job's last commit. An Iceberg table also
+///   refers to the state of a job that keeps it in the destination.
 /// - The program names another table. The job reports the earlier table and position.
 ///
 /// The job stops in these cases:

@@ -1,7 +1,11 @@
 //! One client's staging directory: `staged/<txn>/` holds files and their note, `receipts/` the proof of commits, and
 //! `claims/` a job's claim records.
 
-use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, future, stream};
 use object_store::{ObjectMeta, PutPayload, path::Path};
@@ -11,6 +15,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{
     format::{DataFile, Table},
+    memory::Known,
     settings::Settings,
     storage::{Storage, age},
     stored::{Base64, ClaimCopies, Note, Receipt},
@@ -47,7 +52,7 @@ pub(crate) struct Staging {
 
 impl Staging {
     pub(crate) fn new(storage: &Storage, settings: &Settings, client: &ClientName) -> Result<Self, SinkError> {
-        let key = format!("ratified.{}.{client}", settings.name);
+        let key = head_key(settings, client);
         // Hadoop rejects some characters of client names, and some file systems ignore case.
         let own = format!("{}/{}-{}", settings.name, client.as_str().replace([':', '@', '~'], "_"), digest(&key));
         Self::at(storage, settings, key, &own)
@@ -106,13 +111,24 @@ impl Staging {
         stream::iter(files).map(Ok).try_for_each_concurrent(CONCURRENT_REQUESTS, write).await
     }
 
-    /// Copies the staged files to their final names. Returns whether an earlier attempt may have done so.
-    pub(crate) async fn publish(&self, table: &dyn Table, txn: TxnId, files: &[DataFile]) -> Result<bool, SinkError> {
+    /// Copies the staged files to their final names. Returns whether an earlier attempt may have done so. `is_first` says
+    /// that this process has just staged them, and that there was no such attempt.
+    pub(crate) async fn publish(
+        &self,
+        table: &dyn Table,
+        txn: TxnId,
+        files: &[DataFile],
+        is_first: bool,
+    ) -> Result<bool, SinkError> {
         let targets = files.iter().map(|file| table.locate(&file.path).map(|(storage, to)| (storage, to, file.bytes)));
         let targets = targets.collect::<Result<Vec<_>, _>>()?;
         let is_within_store = targets.iter().all(|(storage, ..)| storage.is_same_store(&self.storage));
         let copy = |(index, (storage, to, bytes)): (usize, (Storage, Path, u64))| async move {
-            self.storage.publish(&self.file_path(txn, index), &storage, &to, bytes).await
+            let from = self.file_path(txn, index);
+            if is_first && self.storage.copy_in_bucket(&from, &storage, &to).await {
+                return Ok(false);
+            }
+            self.storage.publish(&from, &storage, &to, bytes).await
         };
         let limit = if is_within_store { CONCURRENT_REQUESTS } else { CONCURRENT_TRANSFERS };
         let copies = stream::iter(targets).enumerate().map(copy).buffer_unordered(limit);
@@ -140,6 +156,15 @@ impl Staging {
     pub(crate) async fn remove(&self, txn: TxnId) -> Result<(), SinkError> {
         self.storage.delete(vec![self.note_path(txn)]).await?;
         self.storage.delete_directory(&self.directory(txn)).await
+    }
+
+    /// Like [`remove`](Self::remove), for a transaction that has its receipt and this many files.
+    pub(crate) async fn remove_published(&self, txn: TxnId, files: usize) -> Result<(), SinkError> {
+        let files = (0..files).map(|index| self.file_path(txn, index));
+        if self.storage.delete_in_bulk([self.note_path(txn)].into_iter().chain(files).collect()).await {
+            return Ok(());
+        }
+        self.remove(txn).await
     }
 
     pub(crate) async fn staged(&self) -> Result<BTreeSet<TxnId>, SinkError> {
@@ -227,11 +252,22 @@ impl Staging {
         self.storage.delete(vec![self.claims_path().join(key)]).await
     }
 
-    pub(crate) async fn copy_claims(&self) -> Result<ClaimCopies, SinkError> {
-        let keys = self.claim_keys().await?;
-        let values = future::try_join_all(keys.iter().map(|key| self.claim(key))).await?;
-        Ok(keys.into_iter().zip(values).filter_map(|(key, value)| Some((key, Base64(value?)))).collect())
+    /// Reads only what is not `known`.
+    pub(crate) async fn copy_claims(&self, known: Option<BTreeMap<String, Known>>) -> Result<ClaimCopies, SinkError> {
+        let known = match known {
+            Some(known) => known,
+            None => self.claim_keys().await?.into_iter().map(|key| (key, Known::default())).collect(),
+        };
+        let copy = |(key, known): (String, Known)| async move {
+            let value = if known.value.is_some() { known.value } else { self.claim(&key).await? };
+            Ok::<_, SinkError>(value.map(|value| (key, Base64(value))))
+        };
+        Ok(future::try_join_all(known.into_iter().map(copy)).await?.into_iter().flatten().collect())
     }
+}
+
+pub(crate) fn head_key(settings: &Settings, client: &ClientName) -> String {
+    format!("ratified.{}.{client}", settings.name)
 }
 
 /// No client's directory has this name, because those end with a digest.

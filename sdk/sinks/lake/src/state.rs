@@ -1,41 +1,72 @@
-//! The large state of jobs that keep it in their destination, as files beside the staging directories.
+//! The large state of jobs that keep it in their destination, as files beside the staging directories. The table
+//! may have [copies](crate::pins).
+
+use std::{collections::BTreeSet, sync::Arc};
 
 use async_trait::async_trait;
 use object_store::path::Path;
 use ratified_runtime::{Cause, job::StateStore};
 
-use crate::{settings::Target, staging, storage::Storage};
+use crate::{format::Table, pins, settings::Target, staging, storage::Storage};
 
 pub(crate) struct LakeState(pub(crate) Target);
 
 impl LakeState {
     /// `None` if the table does not exist.
-    async fn directory(&self) -> Result<Option<(Storage, Path)>, Cause> {
+    async fn directory(&self) -> Result<Option<Directory>, Cause> {
         let Some(table) = self.0.recent().await.map_err(Cause::new)? else { return Ok(None) };
-        staging::state_directory(table.storage(), &self.0.settings).map(Some).map_err(Cause::new)
+        let (storage, path) = staging::state_directory(table.storage(), &self.0.settings).map_err(Cause::new)?;
+        Ok(Some(Directory { table, storage, path }))
     }
+}
+
+struct Directory {
+    table: Arc<dyn Table>,
+    storage: Storage,
+    path: Path,
 }
 
 #[async_trait]
 impl StateStore for LakeState {
     async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<(), Cause> {
-        let (storage, directory) = self.directory().await?.ok_or_else(|| Cause::new(self.0.missing()))?;
-        storage.write(&directory.join(name), bytes.into()).await.map_err(Cause::new)
+        let Directory { storage, path, .. } = self.directory().await?.ok_or_else(|| Cause::new(self.0.missing()))?;
+        storage.write(&path.join(name), bytes.into()).await.map_err(Cause::new)?;
+        let mut unpinned = self.0.unpinned.lock();
+        unpinned.is_pinned = false;
+        unpinned.deleted.remove(name);
+        Ok(())
     }
 
     async fn get(&self, name: &str) -> Result<Option<Vec<u8>>, Cause> {
-        let Some((storage, directory)) = self.directory().await? else { return Ok(None) };
-        Ok(storage.read(&directory.join(name)).await.map_err(Cause::new)?.map(Vec::from))
+        let Some(Directory { table, storage, path }) = self.directory().await? else { return Ok(None) };
+        let found = storage.read(&path.join(name)).await.map_err(Cause::new)?.map(Vec::from);
+        match pins::of(&*table, &self.0.settings) {
+            Some(pins) if found.is_none() && !self.0.unpinned.lock().deleted.contains(name) => {
+                pins.read_object(&self.0.settings.name, name).await.map_err(Cause::new)
+            }
+            _ => Ok(found),
+        }
     }
 
     async fn list(&self) -> Result<Vec<String>, Cause> {
-        let Some((storage, directory)) = self.directory().await? else { return Ok(Vec::new()) };
-        let objects = storage.list(&directory).await.map_err(Cause::new)?;
-        Ok(objects.iter().filter_map(|object| object.location.filename()).map(str::to_owned).collect())
+        let Some(Directory { table, storage, path }) = self.directory().await? else { return Ok(Vec::new()) };
+        let objects = storage.list(&path).await.map_err(Cause::new)?;
+        let mut names: BTreeSet<_> =
+            objects.iter().filter_map(|object| object.location.filename()).map(str::to_owned).collect();
+        if let Some(pins) = pins::of(&*table, &self.0.settings) {
+            let pinned = pins.objects(&self.0.settings.name).await.map_err(Cause::new)?;
+            let unpinned = self.0.unpinned.lock();
+            names.extend(pinned.into_iter().filter(|name| !unpinned.deleted.contains(name)));
+        }
+        Ok(names.into_iter().collect())
     }
 
     async fn delete(&self, name: &str) -> Result<(), Cause> {
-        let Some((storage, directory)) = self.directory().await? else { return Ok(()) };
-        storage.delete(vec![directory.join(name)]).await.map_err(Cause::new)
+        let Some(Directory { table, storage, path }) = self.directory().await? else { return Ok(()) };
+        storage.delete(vec![path.join(name)]).await.map_err(Cause::new)?;
+        if pins::of(&*table, &self.0.settings).is_some() {
+            self.0.unpinned.lock().deleted.insert(name.to_owned());
+        }
+        Ok(())
     }
 }

@@ -3,7 +3,10 @@
 use std::{
     env, fmt, fs, io,
     path::{Component, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, SystemTime},
 };
 
@@ -36,6 +39,14 @@ pub struct Storage {
     root: Path,
     url: Url,
     options: Arc<[(String, String)]>,
+    bulk: Arc<BulkDeletes>,
+}
+
+/// A client that uses DeleteObjects, until that fails. Some compatible stores lack it.
+#[derive(Default)]
+struct BulkDeletes {
+    store: OnceLock<Option<AmazonS3>>,
+    has_failed: AtomicBool,
 }
 
 impl fmt::Debug for Storage {
@@ -62,10 +73,18 @@ impl Storage {
         match (url.scheme(), url.host_str()) {
             ("file", None) => {
                 let local = Arc::new(LocalFileSystem::new().with_fsync(true));
-                Ok(Self { store: local.clone(), local: Some(local), root, url, options: Arc::default() })
+                Ok(Self {
+                    store: local.clone(),
+                    local: Some(local),
+                    root,
+                    url,
+                    options: Arc::default(),
+                    bulk: Arc::default(),
+                })
             }
             ("s3" | "s3a", Some(bucket)) => {
-                Ok(Self { store: Arc::new(s3(bucket, options)?), local: None, root, url, options: options.into() })
+                let store = Arc::new(s3(bucket, options)?);
+                Ok(Self { store, local: None, root, url, options: options.into(), bulk: Arc::default() })
             }
             _ => Err(invalid(format!("{url} is not supported"))),
         }
@@ -138,6 +157,24 @@ impl Storage {
             optional(result).map_err(store_error("delete", &first))?;
         }
         Ok(())
+    }
+
+    /// Returns whether S3 has deleted them all.
+    pub(crate) async fn delete_in_bulk(&self, paths: Vec<Path>) -> bool {
+        let open = || {
+            let enabled = ("aws_disable_bulk_delete".to_owned(), "false".to_owned());
+            s3(self.url.host_str()?, &[&[enabled], &*self.options].concat()).ok()
+        };
+        let store = self.bulk.store.get_or_init(open).as_ref();
+        let Some(store) = store.filter(|_| !self.bulk.has_failed.load(Ordering::Relaxed)) else { return false };
+        let deleted: Result<Vec<_>, _> = store.delete_stream(stream::iter(paths).map(Ok).boxed()).try_collect().await;
+        self.bulk.has_failed.store(deleted.is_err(), Ordering::Relaxed);
+        deleted.is_ok()
+    }
+
+    /// Copies an object without the checks of [`publish`](Self::publish). Returns whether S3 has done so.
+    pub(crate) async fn copy_in_bucket(&self, from: &Path, target: &Self, to: &Path) -> bool {
+        self.local.is_none() && self.is_same_store(target) && self.store.copy(from, to).await.is_ok()
     }
 
     pub(crate) async fn delete_directory(&self, directory: &Path) -> Result<(), SinkError> {

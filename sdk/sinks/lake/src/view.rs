@@ -28,10 +28,26 @@ impl View {
     /// `None` if the table does not exist.
     pub(crate) async fn find(target: &Target, client: &ClientName) -> Result<Option<Self>, SinkError> {
         let Some(table) = target.find().await? else { return Ok(None) };
+        Self::of(target, client, table).await.map(Some)
+    }
+
+    async fn of(target: &Target, client: &ClientName, table: Arc<dyn Table>) -> Result<Self, SinkError> {
         let staging = Staging::new(table.storage(), &target.settings, client)?;
         let (head, table_version) = (table.head(&staging.key).await?, table.version());
         let state = Receipt { version: Version, table: table.id(), table_version, head, claims: BTreeMap::new() };
-        Ok(Some(Self { table, staging, state }))
+        Ok(Self { table, staging, state })
+    }
+
+    /// Like [`inspect`](Self::inspect), but may use a state that was just loaded and found intact.
+    pub(crate) async fn inspect_recent(target: &Target, client: &ClientName) -> Result<Option<Inspected>, SinkError> {
+        if let Some(intact) = target.memories.with(client, |memory| memory.intact())
+            && let Some(table) = target.recent().await?
+            && let view = Self::of(target, client, table).await?
+            && view.state == intact
+        {
+            return Ok(Some(Inspected { view, contradiction: None }));
+        }
+        Self::inspect(target, client, None).await
     }
 
     /// Compares the table with `known`, or else with the latest receipt. `None` if the table does not exist.
@@ -41,12 +57,21 @@ impl View {
         mut known: Option<Receipt>,
     ) -> Result<Option<Inspected>, SinkError> {
         if known.is_none() {
+            if let Some(intact) = target.memories.with(client, |memory| memory.intact())
+                && let Some(view) = Self::find(target, client).await?.filter(|view| view.state == intact)
+            {
+                return Ok(Some(Inspected { view, contradiction: None }));
+            }
             let Some(table) = target.recent().await? else { return Ok(None) };
             known = Staging::new(table.storage(), &target.settings, client)?.latest_receipt().await?;
         }
         // Loaded after the receipts, which a concurrent commit could otherwise make look newer than the table.
         let Some(view) = Self::find(target, client).await? else { return Ok(None) };
-        Ok(Some(Inspected { contradiction: view.contradiction(known).await?, view }))
+        let contradiction = view.contradiction(known).await?;
+        if contradiction.is_none() {
+            target.memories.with(client, |memory| memory.found_intact(&view.state));
+        }
+        Ok(Some(Inspected { view, contradiction }))
     }
 
     /// Explains why this state cannot descend from `known`.

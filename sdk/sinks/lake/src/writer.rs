@@ -30,7 +30,7 @@ use crate::{
     open::Open,
     partitions::{Partitions, Rows},
     settings::{MAX_TABLE_AGE, MIN_MEMORY_BYTES, Target},
-    staging::Staging,
+    staging::{Staging, head_key},
     stored::{Content, LakeHandle},
     unknown::with_column,
     worker::Worker,
@@ -293,6 +293,11 @@ impl<R: Send + 'static> SinkWriter for LakeWriter<R> {
         }
     }
 
+    #[doc(hidden)]
+    fn accepts_all(&mut self, records: &[R]) -> bool {
+        self.validate(&mut Partitions::default(), records).is_ok()
+    }
+
     async fn try_write(
         &mut self,
         txn: &TxnContext,
@@ -332,15 +337,21 @@ impl<R: Send + 'static> SinkWriter for LakeWriter<R> {
         let finish = async move {
             match stage {
                 Stage::Open(open) => open.finish(layout, memory_bytes).await,
-                Stage::Prepared(content) => Ok(content),
+                Stage::Prepared(content) => Ok((content, None)),
             }
         };
-        let (content, table) = future::join(finish, self.target.load()).await;
+        let (finished, table) = future::join(finish, self.target.load()).await;
+        let content = finished.as_ref().map(|(content, _)| *content).map_err(Clone::clone);
         self.current.put(content.clone().map(Stage::Prepared))?;
         self.is_full = false;
         self.set_table(table)?;
         self.check_table().map_err(|error| error.with_scope(ErrorScope::Sink))?;
         handle.content = content?;
+        if let Ok((_, Some(note))) = finished
+            && let Ok(head) = self.table.head(&head_key(&self.target.settings, &txn.client)).await
+        {
+            self.target.memories.with(&txn.client, |memory| memory.prepared(txn.txn_id, head, Arc::new(note)));
+        }
         Ok(())
     }
 

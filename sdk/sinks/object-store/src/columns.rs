@@ -282,6 +282,10 @@ impl<R: Send + 'static> Format<R> for Parquet<R> {
     fn check_record(&self, record: &R) -> Result<(), Cause> {
         convert(&self.to_batch, self.as_batch, &self.schema, std::slice::from_ref(record)).map(drop)
     }
+
+    fn accepts_all(&self, records: &[R]) -> bool {
+        self.as_batch.is_none() && convert(&self.to_batch, None, &self.schema, records).is_ok()
+    }
 }
 
 /// The writer panics on a codec that is not compiled in. A page reader for the same codec returns an error.

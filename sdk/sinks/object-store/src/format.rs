@@ -67,6 +67,12 @@ pub trait Format<R>: Send + Sync + 'static {
         let _ = record;
         Ok(())
     }
+
+    /// Whether all records pass `check_record`, for a format that checks a batch faster than its records.
+    #[doc(hidden)]
+    fn accepts_all(&self, _records: &[R]) -> bool {
+        false
+    }
 }
 
 /// Encodes the records of one file. Bytes appended to `out` are uploaded and cannot be changed later.

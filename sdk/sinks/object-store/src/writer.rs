@@ -96,6 +96,14 @@ impl<R: Send + 'static> SinkWriter for ObjectWriter<R> {
             .map_err(|cause| SinkError::Rejected(cause).or_scope(ErrorScope::Record))
     }
 
+    #[doc(hidden)]
+    fn accepts_all(&mut self, records: &[R]) -> bool {
+        let route = &self.settings.route;
+        self.settings.format.accepts_all(records)
+            && (route.partition.is_none() || records.iter().all(|record| route.folder(record).is_ok()))
+            && route.pieces(records).is_ok()
+    }
+
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut ObjectHandle) -> Result<(), SinkError> {
         let prepared = match self.current.take(txn)? {
             Stage::Open(mut staging) => {

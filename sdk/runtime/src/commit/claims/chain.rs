@@ -17,7 +17,7 @@ use crate::{
     boxed::boxed,
     client::retry::Limit,
     commit::{error::RuntimeError, loss::Loss, payload::Envelope, session::Session},
-    connector::{Committed, TxnContext, erased::Handle},
+    connector::{CommitOrder, Committed, TxnContext, erased::Handle},
     error::{Cause, SinkError},
 };
 
@@ -47,7 +47,7 @@ impl<'a> Chain<'a> {
                 match self.check().await {
                     // The background task has replaced the records during the check.
                     Err(error) if error.is_loss() && published() != before => {}
-                    checked => return checked.map(drop),
+                    checked => return checked.map(|lists| self.claim.ledger().checked = Some(lists)),
                 }
             }
         };
@@ -62,6 +62,11 @@ impl<'a> Chain<'a> {
             return Ok(Committed::Now);
         }
         let txn = &TxnContext { record: None, ..txn.clone() };
+        if let Some(lists) = self.take_checked(txn)
+            && let Ok(how) = boxed(self.publish_after_check(txn, handle, &lists)).await
+        {
+            return Ok(how);
+        }
         let how = self.session.retry("sink.commit", self.limit, || self.publish_once(txn, handle)).await?;
         if is_recorded {
             // The sink's own check of this commit has failed.
@@ -69,6 +74,34 @@ impl<'a> Chain<'a> {
         }
         // The sink only confirms a direct commit, which is no replay in the process that made it.
         Ok(if self.claim.ledger().committed_here == Some(txn.txn_id) { Committed::Now } else { how })
+    }
+
+    /// The listing that preceded a job's decision, if the sink's own check makes further ones unnecessary.
+    fn take_checked(&self, txn: &TxnContext) -> Option<Vec<Records>> {
+        let stores = &self.records.stores;
+        let is_checked =
+            !stores.is_empty() && stores.iter().all(|claims| claims.is_checked_by_commit && !claims.is_partial);
+        let lists = self.claim.ledger().checked.take()?;
+        let is_new = !lists.iter().flat_map(Records::txns).any(|listed| listed >= txn.txn_id);
+        (is_checked && is_new && txn.commit_order == CommitOrder::Sequential).then_some(lists)
+    }
+
+    /// After an error, [`publish_once`](Self::publish_once) finds the cause.
+    async fn publish_after_check(
+        &self,
+        txn: &TxnContext,
+        handle: &Handle,
+        lists: &[Records],
+    ) -> Result<Committed, RuntimeError> {
+        let key = Key::Commit(txn.txn_id);
+        self.records.put(key, &self.claim.commit_value(self.session, self.payload_of(txn)?)).await?;
+        let committed = self.session.committer.commit(txn, handle).await;
+        if committed.as_ref().is_err_and(SinkError::is_lost) {
+            // The record would claim that the destination has the predecessor.
+            self.records.delete(key).await?;
+        }
+        let how = committed.map_err(|error| Loss::Unpublishable.error(error))?;
+        self.replace_predecessor(txn, lists).await.map(|()| how)
     }
 
     async fn publish_once(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed, RuntimeError> {
@@ -90,12 +123,18 @@ impl<'a> Chain<'a> {
         {
             return Err(self.missing(&previous, &lists));
         }
+        self.replace_predecessor(txn, &lists).await.map(|()| how)
+    }
+
+    /// Marks a published commit as done, and removes the earlier ones in this listing.
+    async fn replace_predecessor(&self, txn: &TxnContext, lists: &[Records]) -> Result<(), RuntimeError> {
+        let id = txn.txn_id;
         self.records.put(Key::Done(id), &[]).await?;
         self.advance(txn)?;
-        if let Err(error) = self.claim.delete(&lists, |key| key.txn().is_some_and(|txn| txn < id)).await {
+        if let Err(error) = self.claim.delete(lists, |key| key.txn().is_some_and(|txn| txn < id)).await {
             tracing::warn!(client = %self.claim.client(), %error, "cannot remove old commit records; retrying after the next commit");
         }
-        Ok(how)
+        Ok(())
     }
 
     fn payload_of(&self, txn: &TxnContext) -> Result<Payload, RuntimeError> {

@@ -30,6 +30,8 @@ pub(crate) struct Ledger {
     pub(crate) recorded: BTreeSet<TxnId>,
     /// The transactions that had records when the claim was taken. The next commit removes them.
     pub(crate) listed: BTreeSet<TxnId>,
+    /// The listing that preceded the last decision, until a commit has used it.
+    pub(crate) checked: Option<Vec<Records>>,
     /// The newest direct commit of this process.
     pub(crate) committed_here: Option<TxnId>,
     /// An operator has accepted all transactions up to this one.

@@ -93,7 +93,8 @@ impl DynEngineSink {
             let attempt = |builder| {
                 let (driver, name, named) = (driver.clone(), name.clone(), named.clone());
                 boxed(async move {
-                    let (context, rules) = (OpenContext::connect(builder).await?, rules(&driver, restored, &named));
+                    let context = OpenContext::connect(builder, &name.client(driver.worker.slot())?).await?;
+                    let rules = rules(&driver, restored, &named);
                     let recover = |recovery| boxed(Self::recover(recovery, driver, name, restored, named));
                     Recovery::run(context, rules, recover).await
                 })

@@ -23,16 +23,17 @@ pub(crate) struct OpenContext {
     pub(crate) settings: Settings,
     pub(crate) sink: Arc<dyn DynSink>,
     pub(crate) pending: Arc<dyn PendingStore>,
-    /// The deadline of the whole `open`.
+    /// The deadline of the whole `open`, once the sink is connected.
     pub(crate) limit: Limit,
     /// Lets the coordinator recognize a repeated `open` request.
     pub(crate) incarnation: Incarnation,
 }
 
 impl OpenContext {
-    pub(crate) async fn connect(builder: DynSinkBuilder) -> Result<Self, RuntimeError> {
+    pub(crate) async fn connect(builder: DynSinkBuilder, client: &ClientName) -> Result<Self, RuntimeError> {
+        let session = Arc::new(Session::connect(&builder, builder.settings.open_limit()).await?);
+        builder.sink.capabilities().services.catch_up(client).await;
         let limit = builder.settings.open_limit();
-        let session = Arc::new(Session::connect(&builder, limit).await?);
         let DynSinkBuilder { sink, pending, settings, .. } = builder;
         let incarnation = match &settings.opener {
             Some(opener) => opener.next_incarnation(),

@@ -64,6 +64,9 @@ impl Transactions {
         self.ensure_open().await?;
         let count = records.len() as u64;
         let writer = self.writing()?.0;
+        if *checked == 0 && records.len() > 1 && writer.accepts_all(records) {
+            *checked = records.len();
+        }
         while let Some(record) = records.get(*checked) {
             if let Err(error) = writer.check_record(record) {
                 return Ok(Err(WriterCall::Write.error(error.at_record(*checked))));

@@ -287,6 +287,12 @@ pub fn records_of_commit(txn: ratified_protocol::TxnId) -> [String; 2] {
     [Key::Commit(txn), Key::Done(txn)].map(|key| key.to_string())
 }
 
+/// The commit that the value of a [decision](crate::Claims::is_decision) names, if any.
+#[doc(hidden)]
+pub fn commit_of_decision(value: &[u8]) -> Option<ratified_protocol::TxnId> {
+    serde_json::from_slice::<serde_json::Value>(value).ok()?.pointer("/commit/txn")?.as_str()?.parse().ok()
+}
+
 /// The permanent error of a commit whose data is neither staged nor published.
 pub fn lost(what: &impl Display) -> SinkError {
     SinkError::lost(format!(

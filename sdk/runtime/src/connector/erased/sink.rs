@@ -43,6 +43,8 @@ pub(crate) trait DynWriter: Send {
         records: &mut Batch,
     ) -> Result<(), SinkError>;
     fn check_record(&mut self, record: &dyn Any) -> Result<(), SinkError>;
+    /// Leaves `records` unchanged.
+    fn accepts_all(&mut self, records: &mut Batch) -> bool;
     async fn try_write(
         &mut self,
         txn: &TxnContext,
@@ -139,6 +141,10 @@ impl<W: SinkWriter<Handle: AnyHandle>> DynWriter for Erased<W> {
 
     fn check_record(&mut self, record: &dyn Any) -> Result<(), SinkError> {
         self.0.check_record(typed(record))
+    }
+
+    fn accepts_all(&mut self, records: &mut Batch) -> bool {
+        self.0.accepts_all(records.as_slice())
     }
 
     async fn try_write(

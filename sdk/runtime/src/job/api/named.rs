@@ -32,9 +32,6 @@ use crate::{
     },
 };
 
-/// A failover of the destination can bring back a record whose snapshot is superseded in a separate store.
-const SPARE_SNAPSHOTS: usize = 8;
-
 /// Creates the transform, once per split.
 pub(super) type DynSteps = Box<dyn Fn() -> DynStep + Send + Sync>;
 
@@ -177,13 +174,12 @@ impl DynJob {
         let in_state_dir = |dir: &PathBuf| -> Arc<dyn StateStore> { Arc::new(StateDirectory::new(dir.join("state"))) };
         let configured_store = settings.config.state_store.clone();
         settings.config.state_store = configured_store.clone().or(process.state_dir.as_ref().map(in_state_dir));
+        settings.config.keeps_spare_snapshots = configured_store.is_some() || !process.is_in_destination;
         if process.is_in_destination {
             let capabilities = sinks.capabilities();
             check_directories(&capabilities, configured_store.as_ref(), &process.durable_dirs)
                 .map_err(RunError::setup)?;
-            if configured_store.is_some() {
-                settings.config.spare_snapshots = SPARE_SNAPSHOTS;
-            } else {
+            if configured_store.is_none() {
                 let beside_output = capabilities.services.state_store.map(|create| create());
                 settings.earlier_store = std::mem::replace(&mut settings.config.state_store, beside_output);
             }

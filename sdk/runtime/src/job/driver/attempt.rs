@@ -183,7 +183,7 @@ impl<'d> Attempt<'d> {
 
     async fn write_all(&mut self) -> Result<Ended, JobError> {
         if self.rejects.source.commits_start {
-            self.commit(Totals::default(), self.rejects.recent()).await?;
+            self.commit(Totals::default(), self.rejects.recent(), None).await?;
             self.rejects.restart(self.mark.position.clone(), 0).await?;
         }
         // A checkpoint that was postponed waits for another batch.
@@ -342,7 +342,7 @@ async fn restore(
 ) -> Result<(CommittedState, Vec<Period>), JobError> {
     let loaded = CommittedState::load(client.to_string(), config.state_store.clone(), stored).await;
     let mut state = loaded.map_err(JobError::State)?;
-    state.spares = config.spare_snapshots;
+    state.keeps_spares = config.keeps_spare_snapshots;
     state.restore(transform.step.states()).await.map_err(JobError::State)?;
     let has_timers = config.allowance.as_ref().is_none_or(|allowance| allowance.fires_timers());
     let timers = if has_timers { transform.step.timers() } else { Vec::new() };

@@ -8,6 +8,8 @@
 //!   state.
 //! * If commits are slow, the job works twice as long as a commit takes, up to 10 s. This applies between prompt commits and
 //!   under a backlog.
+//! * Without a configured interval, the job also waits a second for each 64 KiB of state that its last commit wrote, up to
+//!   1.5 s. Above 768 KiB, it waits a second for each 512 KiB, up to 10 s.
 //! * If the sink holds a transaction, the job collects the output first. It begins the transaction at 256 KiB under a backlog,
 //!   and at 8 MiB in any case. It then commits as soon as the source has caught up.
 //! * If a direct commit is due within 3 ms, the job begins it at the coordinator and keeps collecting. The commit takes every
@@ -30,6 +32,11 @@ const PROMPT_GAP: Duration = Duration::from_millis(100);
 /// A job works this many times as long as a commit takes before it commits again, up to `MAX_COST_GAP`.
 const COST_FACTOR: u32 = 2;
 const MAX_COST_GAP: Duration = Duration::from_secs(10);
+/// The bytes of state that a job writes per second, as long as that delays its output by no more than `SMALL_STATE_GAP`.
+const SMALL_STATE_RATE: f64 = (64 << 10) as f64;
+const SMALL_STATE_GAP: Duration = Duration::from_millis(1500);
+/// The same for larger states.
+const LARGE_STATE_RATE: f64 = (512 << 10) as f64;
 /// A source that should have more input counts as caught up after this time without any.
 const QUIET: Duration = Duration::from_millis(200);
 const QUIET_BOUNDED: Duration = Duration::from_secs(1);
@@ -77,6 +84,8 @@ pub(super) struct Cadence {
     started_at: Instant,
     /// The durations of the last two commits. The shorter counts, so that an outage does not.
     costs: [Duration; 2],
+    /// The pause that pays for the state of the last commit. `None` if the program has set the interval.
+    state_gap: Option<Duration>,
     /// When the dead-letter sink would have had its commits at its own interval.
     letters_paid_at: Instant,
     input_at: Instant,
@@ -97,6 +106,7 @@ impl Cadence {
             is_bounded,
             started_at: now,
             costs: [Duration::ZERO; 2],
+            state_gap: config.has_default_interval.then_some(Duration::ZERO),
             letters_paid_at: now,
             input_at: now,
             batch_at: now,
@@ -153,7 +163,8 @@ impl Cadence {
     }
 
     fn cost_gap(&self) -> Duration {
-        self.costs[0].min(self.costs[1]).saturating_mul(COST_FACTOR).min(MAX_COST_GAP)
+        let by_duration = self.costs[0].min(self.costs[1]).saturating_mul(COST_FACTOR);
+        by_duration.max(self.state_gap.unwrap_or_default()).min(MAX_COST_GAP)
     }
 
     fn prompt_at(&self, has_letters: bool) -> Instant {
@@ -177,6 +188,14 @@ impl Cadence {
             self.letters_paid_at = self.letters_paid_at.max(now) + self.letter_interval;
         }
         self.restart(now);
+    }
+
+    /// Notes the bytes of state that the last commit wrote.
+    pub(super) fn wrote_state(&mut self, bytes: u64) {
+        let at_rate = |rate: f64| Duration::from_secs_f64(bytes as f64 / rate);
+        if let Some(gap) = &mut self.state_gap {
+            *gap = at_rate(SMALL_STATE_RATE).min(SMALL_STATE_GAP).max(at_rate(LARGE_STATE_RATE));
+        }
     }
 
     pub(super) fn restart(&mut self, now: Instant) {
@@ -223,6 +242,23 @@ mod tests {
         assert_eq!([5, 400, 60_000].map(|cost| gap(&prompt(), cost, row, ROWS)), [100, 800, 10_000]);
         assert_eq!(gap(&prompt(), 5, row, Open::default()), 10_000);
         assert_eq!(gap(&JobConfig::for_sink(CheckpointHint::default()), 5, row, ROWS), 10_000);
+    }
+
+    #[test]
+    fn the_default_gap_grows_with_the_state_that_a_commit_writes() {
+        let gap_after = |config: &JobConfig, kib: u64| {
+            let now = Instant::now();
+            let mut cadence = Cadence::new(config, false, now);
+            cadence.committed(now, ms(5), false);
+            cadence.wrote_state(kib << 10);
+            cadence.received(now, row(now));
+            (cadence.due_at(ROWS) - now).as_millis()
+        };
+        let sizes = [0, 6, 16, 96, 768, 2048, 1 << 20];
+        assert_eq!(sizes.map(|kib| gap_after(&prompt(), kib)), [100, 100, 250, 1500, 1500, 4000, 10_000]);
+        assert_eq!(sizes.map(|kib| gap_after(&every(20), kib)), [20; 7]);
+        let every_second = JobConfig::for_sink(CheckpointHint::default().interval(ms(1000)));
+        assert_eq!([16, 2048].map(|kib| gap_after(&every_second, kib)), [1000, 4000]);
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::{
         config::JobConfig,
         progress::{Reporter, Totals},
         rejects::{Allowance, Checkpoints, Commit, Transformation},
-        state::{self, CommittedState},
+        state::{self, CommittedState, Saved},
     },
 };
 
@@ -60,20 +60,20 @@ impl Checkpoints for Checkpointer<'_> {
     }
 
     async fn commit(&mut self, commit: Commit) -> Result<(), JobError> {
-        let Commit { position, description, mut totals, recent } = commit;
+        let Commit { position, description, mut totals, recent, saved } = commit;
         if let Some(allowance) = self.rehearsing {
             allowance.note_aborted_checkpoint();
             return self.abort_rehearsed(totals.records_in).await;
         }
-        let (encoded, next, mut saved) = (position.encode()?, self.runtime.next_sequence(), None);
+        let (encoded, next) = (position.encode()?, self.runtime.next_sequence());
         if let Some(clock) = &mut self.state.clock {
             clock.has_ended &= totals.records_in == 0;
         }
-        if let Some(transformation) = &self.stateful {
-            let mut transformation = transformation.lock().await;
-            saved = Some(self.state.save(transformation.step.states(), next).await.map_err(JobError::State)?);
+        let mut saved = if saved.is_some() { saved } else { self.save_state().await? };
+        if let Some(saved) = &mut saved {
+            saved.clock = self.state.clock;
         }
-        let state = saved.as_ref().map(|saved| saved.encode()).unwrap_or_default();
+        let state = saved.as_ref().map(Saved::encode).unwrap_or_default();
         totals.commits = u64::from(self.runtime.has_staged());
         self.history.lock().await.committing(next.1, totals.records_in as usize);
         self.runtime.notes().failing_input.take_if(|_| totals.records_in > 0);
@@ -148,6 +148,23 @@ impl<'d> Checkpointer<'d> {
             rehearsing: config.allowance.as_deref().filter(|allowance| allowance.rehearsal.is_some()),
             rehearsed_state: None,
         }
+    }
+
+    /// Takes the snapshot for the next commit, and stores it if it is large.
+    async fn save_state(&mut self) -> Result<Option<Saved>, JobError> {
+        let Some(transformation) = self.stateful.as_ref().filter(|_| self.rehearsing.is_none()) else {
+            return Ok(None);
+        };
+        let mut transformation = transformation.lock().await;
+        let next = self.runtime.next_sequence();
+        self.state.save(transformation.step.states(), next).await.map(Some).map_err(JobError::State)
+    }
+
+    /// Saves the state now if the sink is about to begin a transaction. That would otherwise stay open meanwhile, and
+    /// the store may need a second connection to the same database.
+    pub(super) async fn save_state_first(&mut self) -> Result<Option<Saved>, JobError> {
+        let is_first = self.stateful.is_some() && !self.runtime.is_open() && self.runtime.is_direct();
+        if is_first { self.save_state().await } else { Ok(None) }
     }
 
     /// Succeeds if the commit with this number has taken effect despite its error.

@@ -86,10 +86,11 @@ impl Attempt<'_> {
         let (count, find_letters) = (records.len(), self.rejects.traits.find_letters);
         let (written, _) = measure(self.checkpoints.sink().sink(), find_letters, &records);
         let letter = find_letters(&records).pop().map(|(_, letter)| letter.clone());
+        let saved = self.checkpoints.save_state_first().await?;
         let error = match self.stage_timer_output(records).await {
             Ok(()) => {
                 let rejected = count as u64 - written.records_out;
-                self.commit(Totals { rejected, ..written }, self.rejects.recent()).await?;
+                self.commit(Totals { rejected, ..written }, self.rejects.recent(), saved).await?;
                 self.rejects.committed_timer(letter, rejected);
                 return Ok(());
             }

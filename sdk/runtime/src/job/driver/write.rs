@@ -16,6 +16,7 @@ use crate::{
         batch::ReadInfo,
         progress::Totals,
         rejects::{Checkpoints, Commit, Timing, measure},
+        state::Saved,
         step::EmittedBatch,
     },
 };
@@ -149,6 +150,8 @@ impl Attempt<'_> {
         }
         let timing = Timing { ended, is_idle: self.mark.is_idle, is_full: self.checkpoints.sink().is_full() };
         let Some(recent) = self.rejects.check_budget(open, timing)? else { return Ok(()) };
+        let saved = if self.rejects.is_rejecting() { None } else { self.checkpoints.save_state_first().await? };
+        let saving = started.elapsed();
         if self.unsent.len() > self.chunk_records() {
             self.send_chunks().await?;
         }
@@ -171,7 +174,7 @@ impl Attempt<'_> {
                 return Ok(());
             }
         } else {
-            self.commit(open, recent).await?;
+            self.commit(open, recent, saved).await?;
             self.rejects.committed_clean(open, recent);
             let needs_copies = self.rejects.needs_copies();
             let takes_blocks = self.rejects.takes_blocks();
@@ -179,15 +182,21 @@ impl Attempt<'_> {
             pace.set_needs_copies(needs_copies);
             pace.set_takes_blocks(takes_blocks);
         }
-        self.cadence.committed(Instant::now(), written_at.elapsed(), has_letters);
+        self.cadence.committed(Instant::now(), saving + written_at.elapsed(), has_letters);
+        self.cadence.wrote_state(self.checkpoints.state.written_bytes);
         metrics::checkpoint(started.elapsed());
         (self.checkpoints.open, self.max_inputs) =
             (Totals::default(), self.max_inputs.saturating_mul(1 + u64::from(may_grow)));
         self.rejects.restart(self.mark.position.clone(), open.records_in).await
     }
 
-    pub(super) async fn commit(&mut self, totals: Totals, recent: RecentRejections) -> Result<(), JobError> {
+    pub(super) async fn commit(
+        &mut self,
+        totals: Totals,
+        recent: RecentRejections,
+        saved: Option<Saved>,
+    ) -> Result<(), JobError> {
         let (position, description) = (self.mark.position.clone(), self.mark.description.clone());
-        self.checkpoints.commit(Commit { position, description, totals, recent }).await
+        self.checkpoints.commit(Commit { position, description, totals, recent, saved }).await
     }
 }

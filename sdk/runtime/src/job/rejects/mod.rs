@@ -48,6 +48,7 @@ use super::{
     batch::{Mark, ReadInfo, Shared},
     config::JobConfig,
     progress::Totals,
+    state::Saved,
     step::EmittedBatch,
 };
 pub use crate::connector::DeadLetter;
@@ -84,6 +85,8 @@ pub(super) struct Commit {
     pub(super) description: String,
     pub(super) totals: Totals,
     pub(super) recent: RecentRejections,
+    /// The state, if it was saved before the outputs were staged.
+    pub(super) saved: Option<Saved>,
 }
 
 /// The circumstances of a checkpoint, which decide whether it can wait for more input.

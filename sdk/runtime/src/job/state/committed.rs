@@ -10,6 +10,7 @@
 use std::{
     collections::{BTreeSet, VecDeque},
     hash::{DefaultHasher, Hasher as _},
+    ops::RangeInclusive,
     sync::Arc,
     time::SystemTime,
 };
@@ -27,6 +28,9 @@ const MAX_INLINE_BYTES: usize = 16 << 10;
 pub(in crate::job) const MAX_INLINE_LIMIT: usize = 16_000;
 /// A larger snapshot is not kept in memory. A job that returns to its commit reads it from the store.
 const MAX_KEPT_BYTES: usize = 4 << 20;
+/// The superseded snapshots that a job keeps: as many as fit in `SPARE_BYTES`, within this range.
+const SPARES: RangeInclusive<u64> = 2..=32;
+const SPARE_BYTES: u64 = 64 << 20;
 
 /// A snapshot that a commit can carry or refer to.
 pub(in crate::job) struct Saved {
@@ -35,7 +39,7 @@ pub(in crate::job) struct Saved {
     /// Shows whether the next snapshot is the same.
     hash: u64,
     reference: Option<Reference>,
-    clock: Option<Clock>,
+    pub(in crate::job) clock: Option<Clock>,
 }
 
 impl Saved {
@@ -59,6 +63,10 @@ fn hash_of(snapshot: &[u8]) -> u64 {
     hasher.finish()
 }
 
+fn spare_count(snapshot_bytes: u64) -> usize {
+    (SPARE_BYTES / snapshot_bytes.max(1)).clamp(*SPARES.start(), *SPARES.end()) as usize
+}
+
 struct Tracked {
     has_output: bool,
     reference: Option<Reference>,
@@ -76,8 +84,10 @@ pub(in crate::job) struct CommittedState {
     recent: VecDeque<Tracked>,
     /// The snapshots that the last cleanup kept.
     kept: BTreeSet<String>,
-    /// The superseded snapshots that a cleanup leaves.
-    pub(in crate::job) spares: usize,
+    /// Whether a cleanup leaves some superseded snapshots. A failover of the destination can bring their commits back.
+    pub(in crate::job) keeps_spares: bool,
+    /// The bytes of state that the last commit carried or stored.
+    pub(in crate::job) written_bytes: u64,
 }
 
 impl CommittedState {
@@ -94,7 +104,8 @@ impl CommittedState {
             clock: None,
             recent: VecDeque::new(),
             kept: BTreeSet::new(),
-            spares: 0,
+            keeps_spares: false,
+            written_bytes: 0,
         };
         if let Some(stored) = stored {
             let (clock, stored) = Clock::split(stored).map_err(Cause::new)?;
@@ -185,6 +196,12 @@ impl CommittedState {
 
     /// Records that a commit with this snapshot is decided.
     pub(in crate::job) async fn committed(&mut self, saved: Saved, next: Sequence) {
+        let earlier = self.last.as_ref().and_then(|last| last.reference);
+        self.written_bytes = match saved.reference {
+            Some(reference) if Some(reference) == earlier => 0,
+            Some(reference) => reference.length(),
+            None => saved.snapshot.len() as u64,
+        };
         self.last = Some(saved);
         self.clean_up_if_changed(next).await;
     }
@@ -213,6 +230,7 @@ impl CommittedState {
     /// successor starts from this job's last commit, and writes under a greater epoch.
     pub(in crate::job) async fn clean_up(&self, next: Sequence) {
         let (Some(store), Some(_)) = (&self.store, &self.last) else { return };
+        let spares = if self.keeps_spares { spare_count(self.bytes()) } else { 0 };
         let removal = async {
             let (names, needed, now) = (store.list().await?, self.needed(), SystemTime::now());
             if names.iter().filter_map(|name| hold::expiry(name)).any(|expires| expires > now) {
@@ -221,7 +239,7 @@ impl CommittedState {
             let holds = names.iter().filter(|name| hold::expiry(name).is_some());
             let unneeded = names.iter().filter(|name| !needed.contains(*name));
             let obsolete: Vec<_> =
-                holds.chain(format::written_before(unneeded, &self.client, next).skip(self.spares)).collect();
+                holds.chain(format::written_before(unneeded, &self.client, next).skip(spares)).collect();
             for name in obsolete {
                 store.delete(name).await?;
             }
@@ -234,5 +252,15 @@ impl CommittedState {
 
     pub(in crate::job) fn bytes(&self) -> u64 {
         self.last.as_ref().map_or(0, |last| last.reference.map_or(last.snapshot.len() as u64, Reference::length))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spare_snapshots_fill_64_mib_and_number_2_to_32() {
+        assert_eq!([0, 2 << 20, 8 << 20, 1 << 30].map(spare_count), [32, 32, 8, 2]);
     }
 }

@@ -16,7 +16,7 @@ pub use self::{
     directory::StateDirectory,
 };
 pub(super) use self::{
-    committed::{CommittedState, MAX_INLINE_LIMIT},
+    committed::{CommittedState, MAX_INLINE_LIMIT, Saved},
     format::{Clock, is_same, is_snapshot, prefix, restore, snapshot},
 };
 pub use crate::connector::StateStore;
@@ -33,7 +33,9 @@ type Migration<St> = Arc<dyn Fn(&[u8]) -> Result<St, String> + Send + Sync>;
 
 /// The version and size limit of a [stateful transform](super::Step::stateful)'s state.
 ///
-/// Every checkpoint stores the whole state. Up to 16 KiB travel in the commit; more needs a [`StateStore`].
+/// Up to 16 KiB travel in every commit. A larger state needs a [`StateStore`], which receives all of it whenever it has
+/// changed. Unless the program sets an interval, the job then waits up to 1.5 s between commits. Above 768 KiB, it waits a
+/// second for each 512 KiB, up to 10 s.
 ///
 /// The job holds one encoded copy in memory until it is stored. `ratified_sdk_state_bytes` reports that size. The job warns
 /// when it reaches 50%, 75% and 90% of the limit.

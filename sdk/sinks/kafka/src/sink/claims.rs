@@ -1,9 +1,10 @@
 //! A client's claims, as records `<owner>#<key>` in its partition of the marker topic. Earlier releases ignore such keys.
 //!
-//! Claims are read uncommitted, so an open transaction never delays them.
+//! Claims are read uncommitted, so an open transaction never delays them. The records of direct commits are in
+//! [slots](super::slots).
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     mem,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -14,7 +15,10 @@ use std::{
 };
 
 use async_trait::async_trait;
-use ratified_runtime::{ClaimStore, ClientName, SinkError, author::blocking};
+use ratified_runtime::{
+    ClaimStore, ClientName, RecordChange, SinkError,
+    author::{blocking, is_commit_record},
+};
 use rdkafka::message::Message as _;
 
 use super::{
@@ -24,6 +28,7 @@ use super::{
     marker_log::MAX_READ_GAP,
     markers::Owner,
     reader::Stop,
+    slots,
 };
 
 const SEPARATOR: char = '#';
@@ -42,9 +47,10 @@ fn stored_key(owner: &Owner, key: &str) -> String {
     format!("{owner}{SEPARATOR}{key}")
 }
 
-/// The Kafka record that stores a claim, or removes it.
-pub(super) fn encode(owner: &Owner, key: &str, value: Option<&[u8]>) -> (String, Option<Vec<u8>>) {
-    (stored_key(owner, key), value.map(|value| [&[VERSION], value].concat()))
+/// The Kafka record that stores a record of a direct commit.
+pub(super) fn in_slot(settings: &Settings, owner: &Owner, key: &str, value: &[u8]) -> RecordChange {
+    let slot = settings.slots.with(owner, |slots| slots.assign(key));
+    (stored_key(owner, &slot), Some(slots::encode(key, value)))
 }
 
 /// One [`ClaimLog`] for each marker partition, shared by all clients of a sink.
@@ -78,6 +84,19 @@ struct Records {
 }
 
 impl Records {
+    /// An owner's claims, each with its Kafka key and its stored value.
+    fn of<'a>(&'a self, owner: &Owner) -> impl Iterator<Item = (&'a str, &'a str, &'a [u8])> + use<'a> {
+        let prefix = stored_key(owner, "");
+        self.values.range(prefix.clone()..).map_while(move |(stored_key, value)| {
+            let key = stored_key.strip_prefix(&prefix)?;
+            Some((slots::split(value).map_or(key, |(name, _)| name), stored_key.as_str(), value.as_slice()))
+        })
+    }
+
+    fn stored_keys(&self, owner: &Owner, key: &str) -> Vec<String> {
+        self.of(owner).filter(|(name, ..)| *name == key).map(|(_, stored_key, _)| stored_key.to_owned()).collect()
+    }
+
     fn take(&mut self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>) {
         self.read_to = offset.saturating_add(1);
         let Some(key) = key.and_then(|key| str::from_utf8(key).ok()).filter(|key| key.contains(SEPARATOR)) else {
@@ -112,6 +131,17 @@ impl ClaimLog {
         Ok(Some(reader.ends((&topic, self.partition))?.1))
     }
 
+    pub(super) fn catch_up(&self, settings: &Settings) -> Result<(), SinkError> {
+        self.current(settings).map(drop)
+    }
+
+    /// The Kafka keys that had this claim at the last read. A caller deletes only what it has listed or written.
+    fn stored_keys(&self, settings: &Settings, owner: &Owner, key: &str) -> Result<Vec<String>, SinkError> {
+        let has_read = lock(&self.records).read_at.is_some();
+        let records = if has_read { lock(&self.records) } else { self.current(settings)? };
+        Ok(records.stored_keys(owner, key))
+    }
+
     fn current(&self, settings: &Settings) -> Result<MutexGuard<'_, Records>, SinkError> {
         let mut records = lock(&self.records);
         let end = self.end(settings)?.unwrap_or(0);
@@ -134,6 +164,7 @@ impl ClaimLog {
                 Ok(())
             })
         });
+        records.read_at = Some(Instant::now());
         if matches!(read, Err(Stop::Gone(_))) {
             *records = Records::default();
         }
@@ -177,9 +208,26 @@ impl MarkerClaims {
         .await
     }
 
-    async fn write(&self, key: &str, value: Option<&[u8]>) -> Result<(), SinkError> {
+    /// The Kafka records that remove a claim. Call [`removed`](Self::removed) once they are acknowledged.
+    pub(super) async fn tombstones(&self, key: &str) -> Result<Vec<RecordChange>, SinkError> {
+        let (settings, owner) = (self.committer.settings.clone(), self.owner.clone());
+        let mut keys = Vec::from_iter(settings.slots.with(&owner, |slots| slots.find(key)).map(|slot| self.key(&slot)));
+        if keys.is_empty() && is_commit_record(key) {
+            let key = key.to_owned();
+            keys = blocking(move || settings.claim_logs.of(&owner).stored_keys(&settings, &owner, &key)).await?;
+        }
+        if keys.is_empty() {
+            keys.push(self.key(key));
+        }
+        Ok(keys.into_iter().map(|key| (key, None)).collect())
+    }
+
+    pub(super) fn removed(&self, key: &str) {
+        self.committer.settings.slots.with(&self.owner, |slots| slots.free(key));
+    }
+
+    async fn write(&self, (key, value): RecordChange) -> Result<(), SinkError> {
         let settings = &self.committer.settings;
-        let (key, value) = encode(&self.owner, key, value);
         let offset = self.committer.note(&self.owner, &key, value.as_deref()).await?;
         settings.claim_logs.of(&self.owner).written(offset, &key, value.as_deref());
         Ok(())
@@ -189,37 +237,51 @@ impl MarkerClaims {
 #[async_trait]
 impl ClaimStore for MarkerClaims {
     async fn list(&self) -> Result<Vec<String>, SinkError> {
-        let prefix = self.key("");
-        self.read(move |records| {
-            let keys = records.values.range(prefix.clone()..).map_while(|(key, _)| key.strip_prefix(&prefix));
-            keys.map(str::to_owned).collect()
-        })
-        .await
+        let owner = self.owner.clone();
+        let keys: BTreeSet<_> =
+            self.read(move |records| records.of(&owner).map(|(key, ..)| key.to_owned()).collect()).await?;
+        Ok(keys.into_iter().collect())
     }
 
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
-        let full_key = self.key(key);
-        match self.read(move |records| records.values.get(&full_key).cloned()).await?.as_deref() {
-            None => Ok(None),
-            Some([VERSION, value @ ..]) => Ok(Some(value.to_vec())),
-            Some(_) => Err(SinkError::unusable(format!(
+        let (owner, wanted) = (self.owner.clone(), key.to_owned());
+        let find = move |records: &Records| {
+            records.of(&owner).find(|(key, ..)| *key == wanted).map(|(.., value)| value.to_vec())
+        };
+        let Some(stored) = self.read(find).await? else { return Ok(None) };
+        let value = match stored.as_slice() {
+            [VERSION, value @ ..] => Some(value.to_vec()),
+            other => slots::split(other).and_then(|(_, packed)| slots::unpack(packed)),
+        };
+        value.map(Some).ok_or_else(|| {
+            SinkError::unusable(format!(
                 "the record {} in Kafka topic {} has an unknown version; use the release that wrote it",
                 self.key(key),
                 self.committer.settings.markers()
-            ))),
-        }
+            ))
+        })
     }
 
     async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
         self.committer.create_topics().await?;
-        self.write(key, Some(value)).await
+        let (settings, owner) = (&self.committer.settings, &self.owner);
+        // A direct commit with dead letters gets its `done` record here.
+        let commit = key.replacen("done_", "commit_", 1);
+        if settings.slots.with(owner, |slots| slots.find(&commit)).is_some() {
+            return self.write(in_slot(settings, owner, key, value)).await;
+        }
+        self.write((self.key(key), Some([&[VERSION], value].concat()))).await
     }
 
     async fn delete(&self, key: &str) -> Result<(), SinkError> {
         if !self.committer.settings.has_marker_topic.load(Ordering::Relaxed) && self.get(key).await?.is_none() {
             return Ok(());
         }
-        self.write(key, None).await
+        for tombstone in self.tombstones(key).await? {
+            self.write(tombstone).await?;
+        }
+        self.removed(key);
+        Ok(())
     }
 
     // `forget_epoch` has nothing to remove: the sink fences through the brokers, and stores no epoch.

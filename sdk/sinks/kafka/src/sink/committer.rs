@@ -193,7 +193,7 @@ impl SinkCommitter for KafkaCommitter {
         Ok(self.look(client).await?.log.known.open_ids())
     }
 
-    /// Lists the newest [`KEPT_COMMITS`](crate::KEPT_COMMITS) commits.
+    /// Lists the newest commits, up to [`KEPT_COMMITS`](crate::KEPT_COMMITS).
     async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
         Ok(Some(self.look(client).await?.log.known.committed_ids()))
     }
@@ -398,7 +398,7 @@ impl KafkaCommitter {
             if links.len() >= MAX_LINKS && !links.contains_key(client) {
                 links.retain(|_, link| Arc::strong_count(link) > 1);
             }
-            let new = || Arc::new(AsyncMutex::new(Link::new(self.settings.owner(client))));
+            let new = || Arc::new(AsyncMutex::new(Link::new(&self.settings, self.settings.owner(client))));
             links.entry(client.clone()).or_insert_with(new).clone()
         };
         link.lock_owned().await

@@ -17,6 +17,7 @@ use ratified_runtime::{
 
 use super::{
     KafkaSink,
+    backlog::Backlogs,
     claims::ClaimLogs,
     cluster::Layout,
     limits::Pace,
@@ -25,6 +26,7 @@ use super::{
     readers::Readers,
     session::Owners,
     shared,
+    slots::AllSlots,
     sweep::Ends,
 };
 use crate::connection::{Brokers, KafkaError};
@@ -109,6 +111,8 @@ pub(super) struct Settings {
     pub(super) has_staging_topic: AtomicBool,
     pub(super) owners: Owners,
     pub(super) claim_logs: ClaimLogs,
+    pub(super) slots: AllSlots,
+    pub(super) backlogs: Backlogs,
     pub(super) readers: Arc<Readers>,
     /// Users may recreate a topic of dead letters, so that is no loss.
     pub(super) is_dead_letters: bool,
@@ -217,6 +221,8 @@ impl KafkaSink {
             has_staging_topic: AtomicBool::new(false),
             owners: Owners::default(),
             claim_logs: ClaimLogs::default(),
+            slots: AllSlots::default(),
+            backlogs: Backlogs::default(),
             is_dead_letters: false,
             layout: Mutex::default(),
             watch: None,

@@ -45,10 +45,9 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn new(owner: Owner) -> Self {
-        let log = MarkerLog::new(owner.clone());
+    pub(super) fn new(settings: &Settings, owner: Owner) -> Self {
         Self {
-            log,
+            log: settings.backlogs.log_of(&owner),
             owner,
             verified: Outputs::default(),
             lease: Weak::new(),

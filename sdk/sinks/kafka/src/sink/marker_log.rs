@@ -53,6 +53,7 @@ pub(super) enum Reached {
     Undecided,
 }
 
+#[derive(Clone)]
 pub(super) struct MarkerLog {
     owner: Owner,
     pub(super) known: Known,
@@ -84,6 +85,7 @@ impl MarkerLog {
         }
         if let Until::End(end) = until {
             let reached = self.read_to_end(settings, reader, end)?;
+            self.read_at = Instant::now();
             self.is_undecided = reached == Reached::Undecided;
             return Ok(reached);
         }

@@ -7,7 +7,7 @@
 //! | `<owner> .` | nothing | before reading, so that reading knows where to end |
 //! | `<owner>!<txnId>` | `1`: aborted | by `abort`, before it removes the note; pruned by a commit |
 //! | `<owner>!` | a receipt: the offset of a committed marker | after a direct commit, or if an open Kafka transaction hides that marker |
-//! | `<owner>#<key>` | a [claim](super::claims) | by the runtime |
+//! | `<owner>#<key>` | a [claim](super::claims), or a [slot](super::slots) | by the runtime |
 //!
 //! A direct commit writes no note. Other keys without a space are ignored, also by 35a2bae.
 

@@ -1,5 +1,6 @@
 //! The sink: see the [crate](crate).
 
+mod backlog;
 mod claims;
 mod cluster;
 mod codec;
@@ -29,6 +30,7 @@ mod routing;
 mod session;
 mod settle;
 mod shared;
+mod slots;
 mod spool;
 mod sweep;
 mod topics;
@@ -111,6 +113,8 @@ const PRODUCER_THREADS: usize = 5;
 /// The sink creates its internal topics once the job has passed its startup checks. If a broker policy rejects a setting,
 /// the sink omits it, logs a warning and checks the resulting topic. Only a sink that stages in a topic creates or checks
 /// `<prefix>.staging`.
+///
+/// A start reads the client's partition of the marker topic. That has no deadline while records arrive, and logs its progress.
 ///
 /// A repeated commit is recognised after any number of later commits, until its client has also aborted 1,024 later
 /// transactions.
@@ -206,7 +210,13 @@ impl TwoPhaseSink for KafkaSink {
         let (checked, identified) = (self.clone(), self.clone());
         let probed = self.clone();
         let compacted = self.clone();
+        let settings = self.settings.clone();
+        let catch_up = move |client| {
+            let settings = settings.clone();
+            blocking(move || settings.backlogs.catch_up(&settings, &settings.owner(&client)))
+        };
         let mut capabilities = Capabilities::default()
+            .catch_up(catch_up)
             .has_output(move || probed.clone().has_output())
             .record_content(|record: &KafkaRecord| record.value.as_deref().map(<[u8]>::to_vec))
             .overwrites(move || compacted.clone().overwrites())

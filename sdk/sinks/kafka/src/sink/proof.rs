@@ -2,13 +2,19 @@
 
 use std::collections::VecDeque;
 
-use ratified_runtime::{TxnId, author::Version};
+use ratified_runtime::{
+    TxnId,
+    author::{Version, VersionUpTo},
+};
 use serde::{Deserialize, Serialize};
 
 use super::outputs::Outputs;
 
 /// The number of recent commits that a client's marker lists by id. Older commits are proved by an id range.
+///
+/// A job that commits directly repeats only its last commit, so its marker lists four.
 pub const KEPT_COMMITS: usize = 64;
+const KEPT_BESIDE_SLOTS: usize = 4;
 
 /// The proof of an owner's commits, in constant space.
 ///
@@ -18,7 +24,8 @@ pub const KEPT_COMMITS: usize = 64;
 /// Release 35a2bae writes no abort records, and drops the range when it rewrites the marker.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Marker {
-    version: Version<1>,
+    /// Version 2 says that commit records are in slots. Earlier releases would miss those, and reject it.
+    version: VersionUpTo<2>,
     /// Oldest first.
     pub(super) committed: VecDeque<TxnId>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -41,10 +48,19 @@ impl Marker {
         let mut next = Self { is_direct: false, ..self.clone() };
         next.committed.push_back(txn_id);
         next.lowest = Some(self.lowest.map_or(txn_id, |lowest| lowest.min(txn_id)));
-        while next.committed.len() > KEPT_COMMITS {
-            next.highest_unlisted = next.highest_unlisted.max(next.committed.pop_front());
+        next.listing(KEPT_COMMITS)
+    }
+
+    fn listing(mut self, count: usize) -> Self {
+        while self.committed.len() > count {
+            self.highest_unlisted = self.highest_unlisted.max(self.committed.pop_front());
         }
-        next
+        self
+    }
+
+    /// The marker of a commit whose record is in a [slot](super::slots).
+    pub(super) fn beside_slots(self) -> Self {
+        Self { version: VersionUpTo::LATEST, ..self.listing(KEPT_BESIDE_SLOTS) }
     }
 
     pub(super) fn direct(self) -> Self {
@@ -95,7 +111,8 @@ mod tests {
         let read = |json: &str| serde_json::from_str::<Marker>(json);
         assert_eq!(serde_json::to_string(&read(old).unwrap()).unwrap(), old);
         assert_eq!(read(&old.replace('}', r#","added":1}"#)).unwrap(), read(old).unwrap());
-        assert!(read(&old.replace(":1,", ":2,")).unwrap_err().to_string().contains("version 2"));
+        assert_eq!(serde_json::to_string(&read(old).unwrap().beside_slots()).unwrap(), old.replace(":1,", ":2,"));
+        assert!(read(&old.replace(":1,", ":3,")).unwrap_err().to_string().contains("version 3"));
     }
 
     #[test]

@@ -24,6 +24,7 @@ use crate::{
 };
 
 const POLL: Duration = Duration::from_millis(100);
+const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
 /// After how much silence a reader says that it waits.
 const SILENCE: Duration = Duration::from_secs(5);
 
@@ -176,8 +177,15 @@ impl Reader {
         if offsets.is_empty() {
             return Ok(());
         }
+        let mut reported_at = Instant::now();
         self.read_until(partition, offsets.start, self.timeout, AtEnd::Return, |message| {
             each(message)?;
+            if reported_at.elapsed() >= PROGRESS_PERIOD {
+                reported_at = Instant::now();
+                let (topic, partition) = partition;
+                let end = Some(offsets.end).filter(|end| *end < i64::MAX);
+                tracing::info!(topic, partition, offset = message.offset(), end, "still reading the Kafka topic");
+            }
             Ok(if message.offset() >= offsets.end - 1 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })
     }

@@ -227,6 +227,9 @@ impl Session {
             chain.check(&self.settings, &self.reader)?;
         }
         let mut marker = chain.marker.with(txn.txn_id).pruning(&self.pruned).direct();
+        if txn.record.is_some() {
+            marker = marker.beside_slots();
+        }
         let appended = marker.outputs.record(&self.reader, rows)?;
         if is_checking {
             appended?;
@@ -248,9 +251,12 @@ impl Session {
     /// Commits the transaction. Returns the abort records that may now be deleted.
     pub(super) fn commit(&mut self, txn: &TxnContext) -> Result<Vec<TxnId>, SinkError> {
         // Claims are read uncommitted, so a newcomer sees this one whenever the transaction may have committed.
-        if let Some((key, value)) = txn.record.iter().flat_map(|record| record.changes()).next() {
+        if let Some(record) = &txn.record
+            && let Some((key, Some(value))) = record.changes().first()
+        {
             let producer = &mut self.chain.as_mut().ok_or_else(closed)?.producer;
-            let (key, value) = claims::encode(&self.owner, &key, value.as_deref());
+            self.settings.slots.with(&self.owner, |slots| slots.use_for(record.claim()));
+            let (key, value) = claims::in_slot(&self.settings, &self.owner, key, value);
             let sent = producer.send_marker(self.owner.partition(), &key, value.as_deref());
             sent.and_then(|()| producer.flush()).map_err(|error| self.failure(error))?;
         }

@@ -5,7 +5,13 @@ use std::time::{Duration, Instant};
 use ratified_runtime::{CommitRecord, Committed, Outcome, SinkError, TxnContext, author::blocking};
 use tokio::sync::OwnedMutexGuard;
 
-use super::{KafkaCommitter, claims, committer::GLANCE, handle::DirectMarker, link::Link};
+use super::{
+    KafkaCommitter,
+    claims::{MarkerClaims, in_slot},
+    committer::GLANCE,
+    handle::DirectMarker,
+    link::Link,
+};
 
 /// The brokers end a committed transaction within a few milliseconds of their response.
 const POLL: Duration = Duration::from_millis(2);
@@ -47,8 +53,17 @@ impl KafkaCommitter {
         let owner = self.settings.owner(&txn.client);
         let offset = marker.offset.ok_or_else(|| self.no_marker(txn))?;
         let mut notes = vec![owner.receipt_for(offset)];
-        notes.extend(record.changes().iter().skip(1).map(|(key, value)| claims::encode(&owner, key, value.as_deref())));
+        let (claims, changes) = (MarkerClaims::new(self.clone(), &txn.client), record.changes());
+        for (key, value) in changes.iter().skip(1) {
+            match value {
+                Some(value) => notes.push(in_slot(&self.settings, &owner, key, value)),
+                None => notes.extend(claims.tombstones(key).await?),
+            }
+        }
         let mut end = self.note_all(&owner, &notes).await?.map(|last| last + 1);
+        for (key, _) in changes.iter().filter(|(_, value)| value.is_none()) {
+            claims.removed(key);
+        }
         // The marker, the first change and the brokers' control record take one offset each.
         let expected = offset.saturating_add(3).saturating_add_unsigned(notes.len() as u64);
         let began = Instant::now();

@@ -165,6 +165,8 @@ pub(crate) fn of_state(state: &SqlState) -> Option<Certainty> {
         "08" | "57" | "58" => Some(Certainty::Indeterminate),
         // Rolled back, resources, not now: told by a server that has undone the statement.
         "40" | "53" | "55" => Some(Certainty::Determinate),
+        // The server has ended the session. It may have done so before the statement arrived, or after a lost response.
+        "25" if *state == SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT => Some(Certainty::Indeterminate),
         // A standby, or a primary that has become one.
         "25" if *state == SqlState::READ_ONLY_SQL_TRANSACTION => Some(Certainty::Determinate),
         _ => None,
@@ -182,6 +184,7 @@ mod tests {
             (SqlState::CONNECTION_FAILURE, Some(Certainty::Indeterminate)),
             (SqlState::IO_ERROR, Some(Certainty::Indeterminate)),
             (SqlState::T_R_STATEMENT_COMPLETION_UNKNOWN, Some(Certainty::Indeterminate)),
+            (SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT, Some(Certainty::Indeterminate)),
             (SqlState::DISK_FULL, Some(Certainty::Determinate)),
             (SqlState::T_R_SERIALIZATION_FAILURE, Some(Certainty::Determinate)),
             (SqlState::LOCK_NOT_AVAILABLE, Some(Certainty::Determinate)),

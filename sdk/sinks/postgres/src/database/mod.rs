@@ -120,6 +120,14 @@ impl Database {
         Ok(Self { tls_files, password, query_settings, ..Self::from_config(config) })
     }
 
+    /// The same, but the driver skips read-only hosts. `None` if there is only one host. This is not the default, because
+    /// it also skips a primary whose transactions are read-only by default.
+    pub(crate) fn without_standbys(&self) -> Option<Self> {
+        let mut database = self.clone();
+        database.config.target_session_attrs(tokio_postgres::config::TargetSessionAttrs::ReadWrite);
+        (self.config.get_hosts().len().max(self.config.get_hostaddrs().len()) > 1).then_some(database)
+    }
+
     /// Settings that psql takes from the environment.
     pub(crate) fn query_settings(&self) -> &[(&'static str, String)] {
         &self.query_settings

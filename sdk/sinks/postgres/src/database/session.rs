@@ -13,7 +13,10 @@ use std::{
 
 use bytes::BytesMut;
 use futures_util::future::{BoxFuture, join3, maybe_done};
-use tokio::{task::JoinHandle, time::timeout};
+use tokio::{
+    task::{AbortHandle, JoinHandle},
+    time::timeout,
+};
 use tokio_postgres::{
     Client, Error, Row,
     types::{ToSql, Type},
@@ -85,6 +88,11 @@ impl Session {
     /// The same, for a call that outlives its caller.
     pub(crate) fn shared_client(&self) -> Arc<Client> {
         self.client.clone()
+    }
+
+    /// Closes the connection from another task.
+    pub(crate) fn closer(&self) -> AbortHandle {
+        self.connection.abort_handle()
     }
 
     /// Whether the server may still be there.

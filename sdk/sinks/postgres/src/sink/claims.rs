@@ -1,5 +1,7 @@
 //! The runtime's claims. Each call of a running job is one statement, and one round trip.
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 use async_trait::async_trait;
 use ratified_runtime::{ClaimStore, Claims, ClientName, SinkError};
 use tokio_postgres::{Row, types::Type};
@@ -15,17 +17,27 @@ use crate::database::{Failure, TypedValues};
 /// The next prepare or commit flushes and replicates all earlier WAL, so a claim need not wait for that itself.
 const WITHOUT_FLUSH: &str = "set_config('synchronous_commit', 'off', true)";
 
+/// What precedes a transaction's id in the keys of its records.
+const COMMIT: &str = "commit_";
+const DONE: &str = "done_";
+
+fn txn_of(key: &str) -> Option<&str> {
+    key.strip_prefix(COMMIT).or_else(|| key.strip_prefix(DONE))
+}
+
 pub(super) struct ClaimRows {
     committer: PostgresCommitter,
     client: ClientName,
     table: String,
     sink: String,
+    /// The oldest transaction in the last listing. While a snapshot is held, the keys before it are dead rows.
+    oldest: Mutex<String>,
 }
 
 impl ClaimRows {
     pub(super) fn new(committer: &PostgresCommitter, client: &ClientName) -> Self {
         let (table, sink) = (committer.settings.own("staged"), Kind::Claims.of(&committer.settings, client));
-        Self { committer: committer.clone(), client: client.clone(), table, sink }
+        Self { committer: committer.clone(), client: client.clone(), table, sink, oldest: Mutex::default() }
     }
 
     async fn query(&self, doing: &str, sql: &str, values: TypedValues<'_>) -> Result<Vec<Row>, SinkError> {
@@ -33,6 +45,20 @@ impl ClaimRows {
         let rows = or_empty(lease.session().query_typed(doing, sql, values).await)?;
         lease.release();
         Ok(rows)
+    }
+
+    fn oldest(&self) -> MutexGuard<'_, String> {
+        self.oldest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// All keys, except those of transactions before this one.
+    async fn list_from(&self, txn: &str) -> Result<Vec<String>, SinkError> {
+        let keys = format!("SELECT client FROM {} WHERE sink = $1 AND client", self.table);
+        let sql = format!("{keys} < '{COMMIT}' UNION ALL {keys} >= $2 AND client < '{DONE}' UNION ALL {keys} >= $3");
+        let (doing, commits, dones) = ("list the claims", format!("{COMMIT}{txn}"), format!("{DONE}{txn}"));
+        let rows =
+            self.query(doing, &sql, &[(&self.sink, Type::TEXT), (&commits, Type::TEXT), (&dones, Type::TEXT)]).await?;
+        rows.iter().map(|row| row.try_get(0).map_err(|error| Failure::new(doing, error).into())).collect()
     }
 
     fn removal(&self) -> String {
@@ -43,9 +69,14 @@ impl ClaimRows {
 #[async_trait]
 impl ClaimStore for ClaimRows {
     async fn list(&self) -> Result<Vec<String>, SinkError> {
-        let (doing, sql) = ("list the claims", format!("SELECT client FROM {} WHERE sink = $1", self.table));
-        let rows = self.query(doing, &sql, &[(&self.sink, Type::TEXT)]).await?;
-        rows.iter().map(|row| row.try_get(0).map_err(|error| Failure::new(doing, error).into())).collect()
+        let oldest = self.oldest().clone();
+        let mut keys = self.list_from(&oldest).await?;
+        // A restored database has older records.
+        if !oldest.is_empty() && !keys.iter().any(|key| key.starts_with(COMMIT)) {
+            keys = self.list_from("").await?;
+        }
+        keys.iter().filter_map(|key| txn_of(key)).min().unwrap_or_default().clone_into(&mut self.oldest());
+        Ok(keys)
     }
 
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
@@ -56,6 +87,9 @@ impl ClaimStore for ClaimRows {
     }
 
     async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
+        if txn_of(key).is_some_and(|txn| txn < self.oldest().as_str()) {
+            self.oldest().clear();
+        }
         let durability = if Claims::is_decision(key) { "NULL" } else { WITHOUT_FLUSH };
         // The role may lack UPDATE. The count makes the deletion run first, and a conflict is a concurrent `put`.
         let sql = format!(

@@ -8,7 +8,7 @@ use tokio::sync::OnceCell;
 use tokio_postgres::{Error, Row, types::Oid};
 
 use super::{config::Settings, handle::Staging};
-use crate::database::{Failure, Session};
+use crate::database::{Database, Failure, Session};
 
 /// The name in `pg_stat_activity` of a connection that a committer has opened. In a transaction that writes rows, every
 /// connection has its owner's name instead.
@@ -67,10 +67,16 @@ impl State {
     }
 }
 
-/// Connects to a primary, and checks that it supports the staging that the program has chosen.
+/// Connects to a primary, wherever it stands among the URL's hosts, and checks that it supports the staging that the program has chosen.
 pub(super) fn connect<'a>(settings: &'a Settings, application: &'a str) -> BoxFuture<'a, Result<Connected, SinkError>> {
     Box::pin(async move {
-        let connected = reach(settings, application).await.map_err(Failure::into_determinate)?;
+        let mut connected =
+            reach(&settings.database, settings, application).await.map_err(Failure::into_determinate)?;
+        if connected.is_none()
+            && let Some(database) = settings.database.without_standbys()
+        {
+            connected = reach(&database, settings, application).await.map_err(Failure::into_determinate)?;
+        }
         let connected =
             connected.ok_or_else(|| SinkError::determinate("the server is a standby: connect to the primary"))?;
         connected.configure(settings, application).await
@@ -93,10 +99,10 @@ fn begin(session: &Session, settings: &Settings, application: &str) -> String {
 }
 
 /// Returns `None` for a standby.
-async fn reach(settings: &Settings, application: &str) -> Result<Option<Connected>, Failure> {
+async fn reach(database: &Database, settings: &Settings, application: &str) -> Result<Option<Connected>, Failure> {
     static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
 
-    let mut session = Session::connect(&settings.database, application).await?;
+    let mut session = Session::connect(database, application).await?;
     session.extend_prelude(&begin(&session, settings, application));
     let read = |error| Failure::new(DOING, error);
     let state =

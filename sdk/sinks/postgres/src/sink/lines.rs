@@ -11,13 +11,14 @@ use super::{
     direct, fence,
     markers::Pruner,
     pool::Pool,
+    stall::StallWatch,
 };
 
 pub(super) struct Lines {
     settings: Arc<Settings>,
     pool: Arc<Pool>,
     /// The open transaction of a direct writer, between `pre_commit` and `decide`.
-    marked: Option<Line>,
+    marked: Option<(Line, StallWatch)>,
     last_staged: Option<TxnId>,
     /// The server may still have a transaction whose connection was lost, and with it the lock on the commit record.
     may_have_stray: bool,
@@ -72,11 +73,17 @@ impl Lines {
     /// Takes the connection back after `pre_commit`.
     pub(super) fn prepared(&mut self, line: Line, txn: &TxnContext) {
         self.last_staged = Some(txn.txn_id);
-        if self.settings.is_direct { self.marked = Some(line) } else { self.release(line) }
+        if self.settings.is_direct {
+            let watch = StallWatch::start(self.settings.clone(), line.session());
+            self.marked = Some((line, watch));
+        } else {
+            self.release(line);
+        }
     }
 
     pub(super) async fn decide(&mut self, txn: &TxnContext) -> Result<(), SinkError> {
-        let line = self.marked.take().ok_or_else(|| direct::not_marked(txn))?;
+        let (line, watch) = self.marked.take().ok_or_else(|| direct::not_marked(txn))?;
+        drop(watch);
         direct::decide(line.session(), &self.settings, txn).await?;
         if txn.record.is_some() {
             self.pruner.committed(line.session(), &self.settings, txn).await;

@@ -149,6 +149,8 @@ pub(super) fn id_of(row: &Row, doing: &str, table: &str) -> Result<TxnId, SinkEr
 #[derive(Debug, Default)]
 pub(super) struct Pruner {
     commits: u32,
+    /// The newest marker that it has removed. While a snapshot is held, the markers before it are dead rows.
+    removed: Option<(ClientName, Uuid)>,
 }
 
 impl Pruner {
@@ -158,7 +160,11 @@ impl Pruner {
         if !is_due {
             return;
         }
-        let markers = prune(session, settings, txn).await;
+        let is_in_order =
+            |(client, _): &(ClientName, Uuid)| *client == txn.client && txn.commit_order != CommitOrder::Concurrent;
+        let after = self.removed.take_if(|removed| is_in_order(removed)).map_or(Uuid::nil(), |(_, id)| id);
+        let markers = prune(session, settings, txn, after).await;
+        self.removed = markers.as_ref().ok().map(|newest| (txn.client.clone(), *newest));
         if let Err(error) = markers.and(identity::prune(session, settings, txn).await) {
             // A commit has succeeded, and a later one tries again.
             tracing::warn!(client = %txn.client, %error, "old markers could not be removed");
@@ -167,12 +173,19 @@ impl Pruner {
 }
 
 /// Removes markers that nobody can ask for any longer. One that is seen for the first time is stamped: when it was written
-/// says nothing about when it was committed. Records the newest one that it removes.
-async fn prune(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), Failure> {
+/// says nothing about when it was committed. Records and returns the newest one that it removes, or else `after`.
+async fn prune(session: &Session, settings: &Settings, txn: &TxnContext, after: Uuid) -> Result<Uuid, Failure> {
     let client = txn.client.as_str();
     let (table, doing, sink) = (settings.own("marker"), "remove old markers", settings.sink.as_str());
-    let stamp = format!("UPDATE {table} SET seen_at = now() WHERE sink = $1 AND client = $2 AND seen_at IS NULL");
-    session.execute(doing, &stamp, &[&sink, &client]).await?;
+    // A week of prompt commits would leave millions of markers, and a job repeats only its last commit.
+    let default_age = if txn.record.is_some() { Duration::ZERO } else { DEFAULT_KEEP_MARKERS_FOR };
+    let seconds = settings.keep_markers_for.unwrap_or(default_age).as_secs_f64();
+    let needs_stamps = seconds > 0.0 || txn.commit_order == CommitOrder::Concurrent;
+    if needs_stamps {
+        let stamp = format!("UPDATE {table} SET seen_at = now() WHERE sink = $1 AND client = $2 AND seen_at IS NULL");
+        session.execute(doing, &stamp, &[&sink, &client]).await?;
+    }
+    let is_old = if needs_stamps { "seen_at <= now() - $3 * interval '1 second'" } else { "$3 = 0" };
     // Concurrent commits land in any order of id, so a marker with an old id may be among the most recent.
     let (age, kept) = match txn.commit_order {
         CommitOrder::Concurrent => ("seen_at", settings.keep_markers.max(MIN_KEPT_CONCURRENT)),
@@ -181,17 +194,17 @@ async fn prune(session: &Session, settings: &Settings, txn: &TxnContext) -> Resu
     let (notes, note) = (settings.own("staged"), Kind::Pruned.of(settings, &txn.client));
     let remove = format!(
         "WITH removed AS (DELETE FROM {table} WHERE sink = $1 AND client = $2 AND txn_id IN (SELECT txn_id FROM {table} \
-         WHERE sink = $1 AND client = $2 AND seen_at <= now() - $3 * interval '1 second' \
+         WHERE sink = $1 AND client = $2 AND txn_id > $7 AND {is_old} \
          AND {age} < (SELECT {age} FROM {table} WHERE sink = $1 AND client = $2 \
                        ORDER BY {age} DESC OFFSET $4 LIMIT 1) ORDER BY txn_id LIMIT $5) RETURNING txn_id), \
          newest AS (SELECT txn_id FROM removed ORDER BY txn_id DESC LIMIT 1), \
-         outdated AS (DELETE FROM {notes} WHERE sink = $6 AND txn_id < (TABLE newest)) \
-         INSERT INTO {notes} (sink, client, txn_id, parts, id, staged_at) \
-         SELECT $6, '', txn_id, '', {NOT_STAGED} FROM newest ON CONFLICT DO NOTHING"
+         outdated AS (DELETE FROM {notes} WHERE sink = $6 AND txn_id < (TABLE newest)), \
+         noted AS (INSERT INTO {notes} (sink, client, txn_id, parts, id, staged_at) \
+                   SELECT $6, '', txn_id, '', {NOT_STAGED} FROM newest ON CONFLICT DO NOTHING) \
+         TABLE newest"
     );
-    // A week of prompt commits would leave millions of markers, and a job repeats only its last commit.
-    let default_age = if txn.record.is_some() { Duration::ZERO } else { DEFAULT_KEEP_MARKERS_FOR };
-    let seconds = settings.keep_markers_for.unwrap_or(default_age).as_secs_f64();
     let behind = i64::from(kept) - 1;
-    session.execute(doing, &remove, &[&sink, &client, &seconds, &behind, &MAX_REMOVED, &note]).await.map(drop)
+    let newest =
+        session.query_opt(doing, &remove, &[&sink, &client, &seconds, &behind, &MAX_REMOVED, &note, &after]).await?;
+    newest.map_or(Ok(after), |row| row.try_get(0).map_err(|error| Failure::new(doing, error)))
 }

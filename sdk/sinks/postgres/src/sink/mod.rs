@@ -32,6 +32,7 @@ mod record;
 mod row;
 mod seen;
 mod services;
+mod stall;
 mod state;
 mod table;
 mod targets;
@@ -82,6 +83,10 @@ const CHECKPOINT_ROWS: u64 = 200_000;
 /// If a host vanishes without closing its connections, its transaction stays open until the next owner starts. The server's
 /// `tcp_keepalives_idle` also ends it. A new owner raises the epoch in `ratified.owner`, and terminates the sessions of older
 /// owners.
+///
+/// A job stores its state before it begins a transaction, unless a backlog has already begun one. If a commit waits for its
+/// state, its dead letters or its coordinator while a second connection to the database is blocked, the sink rolls it back
+/// after about 5 s. A pooler's `PAUSE` and `VACUUM FULL` can then proceed, and the job repeats the checkpoint.
 ///
 /// If two writers wait for each other, PostgreSQL aborts one transaction after `deadlock_timeout`. That job reads its
 /// checkpoint again.

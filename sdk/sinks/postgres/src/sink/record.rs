@@ -11,7 +11,7 @@ use super::{
     identity::{self, Displaced},
     notes::{Kind, NOT_STAGED},
 };
-use crate::database::{Failure, Session, TypedValues};
+use crate::database::{Failure, Session, TypedValues, literal};
 
 const DOING: &str = "check the commit record";
 
@@ -99,15 +99,28 @@ pub(super) async fn check_tables(
 /// Applies the record's changes, if the transaction has one.
 pub(super) async fn replace(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), Failure> {
     let Some(changes) = txn.record.as_ref().map(|record| record.changes()) else { return Ok(()) };
-    let (keys, values): (Vec<String>, Vec<Option<Vec<u8>>>) = changes.into_iter().unzip();
+    let table = settings.own("staged");
+    let (mut keys, mut values, mut removals) = (Vec::new(), Vec::new(), Vec::new());
+    for (key, value) in changes {
+        match value {
+            Some(value) => {
+                keys.push(key);
+                values.push(value);
+            }
+            // Only an equality makes every plan skip the dead rows of earlier commits.
+            None => removals.push(format!(
+                "removed_{} AS (DELETE FROM {table} WHERE sink = $1 AND client = {}), ",
+                removals.len(),
+                literal(&key)
+            )),
+        }
+    }
     let sql = format!(
-        "WITH changes (key, value) AS (SELECT * FROM unnest($2, $3)), \
-         removed AS (DELETE FROM {table} WHERE sink = $1 \
-                     AND client = ANY (ARRAY(SELECT key FROM changes WHERE value IS NULL))) \
+        "WITH {}added (key, value) AS (SELECT * FROM unnest($2, $3)) \
          INSERT INTO {table} (sink, client, txn_id, parts, id, staged_at) \
-         SELECT $1, key, '{}', encode(value, 'escape'), {NOT_STAGED} FROM changes WHERE value IS NOT NULL",
-        uuid::Uuid::nil(),
-        table = settings.own("staged")
+         SELECT $1, key, '{}', encode(value, 'escape'), {NOT_STAGED} FROM added",
+        removals.concat(),
+        uuid::Uuid::nil()
     );
     let claims = Kind::Claims.of(settings, &txn.client);
     let values: TypedValues<'_> = &[(&claims, Type::TEXT), (&keys, Type::TEXT_ARRAY), (&values, Type::BYTEA_ARRAY)];

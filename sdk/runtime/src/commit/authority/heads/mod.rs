@@ -79,7 +79,8 @@ impl HeadRecords {
         let claim = session.required_claim()?;
         claim.ledger().continue_after(txn);
         let attempt = || async {
-            Chain::new(session, &claim, limit).check().await?;
+            let lists = Chain::new(session, &claim, limit).check().await?;
+            claim.ledger().checked = Some(lists);
             let commit = HeadCommit { txn: txn.txn_id, payload: payload.clone() };
             HeadLog::new(session, &claim).write_head(self.token, Some(commit)).await
         };

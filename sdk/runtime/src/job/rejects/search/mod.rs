@@ -467,7 +467,7 @@ impl<'a, 'd, C: Checkpoints> Search<'a, 'd, C> {
             }
             _ => Totals { records_in, rows_in, bytes_in, rejected: rejected + of_outputs, ..self.written },
         };
-        self.checkpoints.commit(Commit { position, description, totals, recent }).await?;
+        self.checkpoints.commit(Commit { position, description, totals, recent, saved: None }).await?;
         self.note_unreported(end);
         (self.committed_letters, self.open.rows_in) =
             (self.committed_letters + rejected, self.open.rows_in.saturating_sub(rows_in));

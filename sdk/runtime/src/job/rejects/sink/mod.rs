@@ -108,13 +108,13 @@ impl DynSink for JobSinks {
 
     async fn writer(&self) -> Result<Box<dyn DynWriter>, SinkError> {
         let letters = self.letter_writer().await?;
-        Ok(Writer::boxed(self.output.writer().await?, self.items, letters))
+        Ok(Writer::boxed(self.output.writer().await?, self.items, letters, false))
     }
 
     async fn direct_writer(&self) -> Result<Option<Decider<Box<dyn DynWriter>>>, SinkError> {
         let Some(output) = self.output.direct_writer().await? else { return Ok(None) };
         let letters = self.letter_writer().await?;
-        Ok(Some(output.map(|output| Writer::boxed(output, self.items, letters))))
+        Ok(Some(output.map(|output| Writer::boxed(output, self.items, letters, true))))
     }
 
     async fn committer(&self) -> Result<Arc<dyn DynCommitter>, SinkError> {

@@ -14,9 +14,12 @@ use crate::{
         erased::{Batch, DynWriter, Handle, Rejected},
         letter::DeadLetter,
     },
-    error::{ErrorScope, SinkError},
+    error::{Certainty, ErrorScope, SinkError},
     job::rejects::items::{ItemType, Parts},
 };
+
+/// A job commits once it holds this much of dead letters.
+const MAX_HELD_BYTES: usize = 16 << 20;
 
 /// Rejects an unreadable record in a job without a dead-letter sink.
 #[derive(Debug, Error)]
@@ -39,6 +42,15 @@ fn unreadable(letter: &DeadLetter) -> SinkError {
 /// A failure of the dead-letter sink must not be blamed on an input.
 fn of_letters(error: SinkError) -> SinkError {
     if error.scope() == ErrorScope::Capacity { error } else { error.with_scope(ErrorScope::Sink) }
+}
+
+/// The runtime would repeat `pre_commit` after a determinate error, but a failed write cannot be repeated. An index would
+/// be one among the letters.
+fn ends_transaction(error: SinkError) -> SinkError {
+    match error {
+        SinkError::Retry { after, cause, .. } => SinkError::Retry { after, certainty: Certainty::Indeterminate, cause },
+        permanent => permanent.without_record(),
+    }
 }
 
 /// The commit record is the output sink's.
@@ -75,8 +87,30 @@ pub(super) struct Writer {
     letters: Option<CompositeWriter<DeadLetter>>,
     items: ItemType,
     batch: Parts,
+    /// Beside a direct commit, letters wait here for `pre_commit`. Their sink may have to wait for a connection to the same
+    /// database, and only a flushed transaction gives way to that.
+    held: Option<Held>,
     has_letters: bool,
     is_output_flushed: bool,
+}
+
+#[derive(Default)]
+struct Held {
+    letters: Vec<DeadLetter>,
+    bytes: usize,
+}
+
+async fn write_letters(
+    writer: &mut CompositeWriter<DeadLetter>,
+    txn: &TxnContext,
+    handle: &mut JobHandle,
+    letters: &mut Vec<DeadLetter>,
+) -> Result<(), SinkError> {
+    let part = match &mut handle.letters {
+        Some(part) => part,
+        absent => absent.insert(writer.begin(txn).await.map_err(of_letters)?),
+    };
+    writer.write_borrowed(txn, part, letters).await.map_err(of_letters)
 }
 
 impl Writer {
@@ -84,8 +118,18 @@ impl Writer {
         output: Box<dyn DynWriter>,
         items: ItemType,
         letters: Option<CompositeWriter<DeadLetter>>,
+        is_direct: bool,
     ) -> Box<dyn DynWriter> {
-        Box::new(Self { output, letters, items, batch: Parts::default(), has_letters: false, is_output_flushed: false })
+        let held = is_direct.then(Held::default);
+        Box::new(Self {
+            output,
+            letters,
+            items,
+            batch: Parts::default(),
+            held,
+            has_letters: false,
+            is_output_flushed: false,
+        })
     }
 
     /// Leaves `items` as they were, or empty if the output sink consumed its records.
@@ -137,14 +181,15 @@ impl Writer {
         }
         let Some((writer, index)) = self.letters.as_mut().zip(first_letter) else { return Ok(Ok(())) };
         let txn = &for_letters(txn);
-        let part = match &mut handle.letters {
-            Some(part) => part,
-            absent => absent.insert(writer.begin(txn).await.map_err(of_letters)?),
-        };
         self.has_letters = true;
-        let mut stored = batch.letters.iter().map(|letter| fitted(writer, letter, txn)).collect();
-        let written = writer.write_borrowed(txn, part, &mut stored).await;
-        written.map(Ok).map_err(|error| of_letters(error).at_record(index))
+        let mut stored: Vec<_> = batch.letters.iter().map(|letter| fitted(writer, letter, txn)).collect();
+        if let Some(held) = &mut self.held {
+            let size = |letter: &DeadLetter| size_of::<DeadLetter>() + letter.content.len() + letter.reason.len();
+            held.bytes += stored.iter().map(size).sum::<usize>();
+            held.letters.append(&mut stored);
+            return Ok(Ok(()));
+        }
+        write_letters(writer, txn, handle, &mut stored).await.map(Ok).map_err(|error| error.at_record(index))
     }
 }
 
@@ -152,6 +197,7 @@ impl Writer {
 impl DynWriter for Writer {
     async fn begin(&mut self, txn: &TxnContext) -> Result<Handle, SinkError> {
         (self.has_letters, self.is_output_flushed) = (false, false);
+        self.held = self.held.as_ref().map(|_| Held::default());
         Ok(Handle::new(JobHandle { output: self.output.begin(txn).await?, letters: None }))
     }
 
@@ -179,6 +225,14 @@ impl DynWriter for Writer {
         }
     }
 
+    fn accepts_all(&mut self, records: &mut Batch) -> bool {
+        (self.items.split)(records, &mut self.batch);
+        let has_letter_sink = self.letters.is_some() || self.batch.letters.is_empty();
+        let accepts = has_letter_sink && self.output.accepts_all(&mut self.batch.outputs);
+        (self.items.join)(&mut self.batch, records);
+        accepts
+    }
+
     async fn try_write(
         &mut self,
         txn: &TxnContext,
@@ -203,7 +257,11 @@ impl DynWriter for Writer {
     }
 
     fn is_full(&self) -> bool {
-        self.output.is_full() || (self.has_letters && self.letters.as_ref().is_some_and(SinkWriter::is_full))
+        let has_many_letters = match &self.held {
+            Some(held) => held.bytes >= MAX_HELD_BYTES,
+            None => self.has_letters && self.letters.as_ref().is_some_and(SinkWriter::is_full),
+        };
+        self.output.is_full() || has_many_letters
     }
 
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut Handle) -> Result<(), SinkError> {
@@ -213,8 +271,12 @@ impl DynWriter for Writer {
             self.output.pre_commit(txn, &mut handle.output).await?;
             self.is_output_flushed = true;
         }
-        let Some((writer, part)) = self.letters.as_mut().zip(handle.letters.as_mut()) else { return Ok(()) };
-        writer.pre_commit(&for_letters(txn), part).await.map_err(of_letters)
+        let (Some(writer), txn) = (&mut self.letters, &for_letters(txn)) else { return Ok(()) };
+        if let Some(mut held) = self.held.as_mut().map(std::mem::take).filter(|held| !held.letters.is_empty()) {
+            write_letters(writer, txn, handle, &mut held.letters).await.map_err(ends_transaction)?;
+        }
+        let Some(part) = &mut handle.letters else { return Ok(()) };
+        writer.pre_commit(txn, part).await.map_err(of_letters)
     }
 
     async fn decide(&mut self, txn: &TxnContext, handle: &Handle) -> Result<(), SinkError> {

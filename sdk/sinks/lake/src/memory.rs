@@ -1,0 +1,167 @@
+//! What a sink remembers of each client, to save requests. Without it, every call reads the same from the store.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Arc, Mutex, PoisonError},
+    time::Instant,
+};
+
+use ratified_runtime::{Claims, ClientName, TxnId};
+
+use crate::{
+    settings::MAX_TABLE_AGE,
+    stored::{Note, Receipt},
+};
+
+/// Another process may commit what an engine has prepared here.
+const MAX_PREPARED: usize = 16;
+
+#[derive(Default)]
+pub(crate) struct Memories(Mutex<HashMap<ClientName, Memory>>);
+
+impl Memories {
+    pub(crate) fn with<T>(&self, client: &ClientName, call: impl FnOnce(&mut Memory) -> T) -> T {
+        call(self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(client.clone()).or_default())
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Memory {
+    /// The transactions that this process has staged, and not yet tried to append.
+    prepared: BTreeMap<TxnId, Prepared>,
+    /// The claim records as of the last listing and the writes since.
+    claims: Option<BTreeMap<String, Known>>,
+    /// Held while a call reads or changes the claim records, so that a slow listing cannot hide a later write.
+    pub(crate) turn: Arc<tokio::sync::Mutex<()>>,
+    /// A state that the receipts did not contradict.
+    intact: Option<(Instant, Receipt)>,
+}
+
+struct Prepared {
+    /// A head that the table had while it lacked the transaction.
+    head: Option<TxnId>,
+    note: Arc<Note>,
+}
+
+/// A claim record. The runtime never gives a key another value.
+#[derive(Clone, Default)]
+pub(crate) struct Known {
+    pub(crate) value: Option<Vec<u8>>,
+    /// This process has written it.
+    is_own: bool,
+}
+
+impl Memory {
+    pub(crate) fn prepared(&mut self, txn: TxnId, head: Option<TxnId>, note: Arc<Note>) {
+        self.prepared.insert(txn, Prepared { head, note });
+        if self.prepared.len() > MAX_PREPARED {
+            self.prepared.pop_first();
+        }
+    }
+
+    pub(crate) fn is_prepared(&self, txn: TxnId) -> bool {
+        self.prepared.contains_key(&txn)
+    }
+
+    /// The transaction's note, if this head proves that it was never appended. A head never returns.
+    pub(crate) fn take_unappended(&mut self, txn: TxnId, head: Option<TxnId>) -> Option<Arc<Note>> {
+        self.prepared.remove(&txn).filter(|prepared| prepared.head == head).map(|prepared| prepared.note)
+    }
+
+    /// Notes an append that has replaced the head `from`, so that no other lies between them.
+    pub(crate) fn appended(&mut self, from: Option<TxnId>, txn: TxnId) {
+        for prepared in self.prepared.values_mut().filter(|prepared| prepared.head == from) {
+            prepared.head = Some(txn);
+        }
+    }
+
+    pub(crate) fn listed(&mut self, keys: &[String]) {
+        let mut earlier = self.claims.take().unwrap_or_default();
+        self.claims = Some(keys.iter().map(|key| (key.clone(), earlier.remove(key).unwrap_or_default())).collect());
+    }
+
+    pub(crate) fn wrote(&mut self, key: &str, value: &[u8]) {
+        if let Some(claims) = &mut self.claims {
+            claims.insert(key.to_owned(), Known { value: Some(value.to_vec()), is_own: true });
+        }
+    }
+
+    pub(crate) fn read(&mut self, key: &str, value: &[u8]) {
+        if let Some(known) = self.claims.as_mut().and_then(|claims| claims.get_mut(key)) {
+            known.value = Some(value.to_vec());
+        }
+    }
+
+    pub(crate) fn deleted(&mut self, key: &str) {
+        self.claims.as_mut().map(|claims| claims.remove(key));
+    }
+
+    pub(crate) fn claims(&self) -> Option<&BTreeMap<String, Known>> {
+        self.claims.as_ref()
+    }
+
+    /// The newest decision that this process has written, with its value.
+    pub(crate) fn own_decision(&self) -> Option<(&str, &[u8])> {
+        self.own_records().filter(|(key, value)| Claims::is_decision(key) && !value.is_empty()).last()
+    }
+
+    fn own_records(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        let own = self.claims.iter().flatten().filter(|(_, known)| known.is_own);
+        own.filter_map(|(key, known)| Some((key.as_str(), known.value.as_deref()?)))
+    }
+
+    /// The records of this process that a cleaner has removed. Any other job or command that removes them also leaves a
+    /// decision of its own, and a restore brings back older ones.
+    pub(crate) fn cleaned_away(&self, keys: &[String]) -> Vec<(String, Vec<u8>)> {
+        let is_known = |key| self.claims.as_ref().is_some_and(|claims| claims.contains_key(key));
+        if !keys.iter().all(is_known) {
+            return Vec::new();
+        }
+        let missing = self.own_records().filter(|(key, _)| !keys.iter().any(|listed| listed == key));
+        missing.map(|(key, value)| (key.to_owned(), value.to_vec())).collect()
+    }
+
+    pub(crate) fn found_intact(&mut self, state: &Receipt) {
+        self.intact = Some((Instant::now(), state.clone()));
+    }
+
+    /// The state that was just compared with the receipts.
+    pub(crate) fn intact(&self) -> Option<Receipt> {
+        self.intact.clone().filter(|(at, _)| at.elapsed() < MAX_TABLE_AGE).map(|(_, state)| state)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ratified_runtime::author::Version;
+
+    use super::*;
+
+    #[test]
+    fn a_transaction_counts_as_unappended_only_while_every_later_head_is_known() {
+        let [first, second, third, other] = [1, 2, 3, 9].map(TxnId::last_of);
+        let mut memory = Memory::default();
+        for txn in [first, second, third] {
+            memory.prepared(txn, None, Arc::new(Note { version: Version, layout: ().into(), files: [].into() }));
+        }
+        assert!(memory.take_unappended(first, None).is_some());
+        assert!(memory.take_unappended(first, None).is_none(), "a second attempt reads the store");
+        memory.appended(None, first);
+        assert!(memory.take_unappended(second, Some(first)).is_some());
+        memory.appended(Some(other), second);
+        assert!(memory.take_unappended(third, Some(second)).is_none());
+    }
+
+    #[test]
+    fn own_records_count_as_cleaned_away_unless_another_process_has_written() {
+        let keys = |keys: &[&str]| keys.iter().map(|key| (*key).to_owned()).collect::<Vec<_>>();
+        let mut memory = Memory::default();
+        memory.listed(&keys(&["earlier"]));
+        memory.wrote("claim", b"1");
+        memory.wrote("head", b"2");
+        assert_eq!(memory.cleaned_away(&keys(&["head"])), [("claim".to_owned(), b"1".to_vec())]);
+        assert_eq!(memory.cleaned_away(&keys(&["head", "successor"])), []);
+        memory.deleted("claim");
+        assert_eq!(memory.cleaned_away(&keys(&["head"])), []);
+    }
+}

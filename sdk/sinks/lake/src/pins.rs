@@ -1,0 +1,172 @@
+//! Copies of a job's state that the table refers to, so that they survive the removal of orphan files.
+//!
+//! This concerns a job that keeps its state in the destination, if its staging directory is inside a table that offers
+//! [`Pins`]. The staging directory stays authoritative, and a copy is read only once its original is gone.
+//!
+//! * The newest decision is a record of the table. An append sets it. A decision without an append takes a commit of its own.
+//! * The objects of the state store are pinned before a decision that may refer to them.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use ratified_runtime::{ClientName, SinkError, TxnId, author::commit_of_decision};
+
+use crate::{
+    committer::{MAX_ROUNDS, back_off},
+    format::{Attempt, Pins, Table},
+    settings::{Settings, Target},
+    staging::{self, head_key},
+};
+
+/// What this process has done to the state store since it last pinned it.
+#[derive(Default)]
+pub(crate) struct Changes(Mutex<Unpinned>);
+
+#[derive(Default)]
+pub(crate) struct Unpinned {
+    /// Cleared by a new object. A removal can wait for the next one.
+    pub(crate) is_pinned: bool,
+    pub(crate) deleted: BTreeSet<String>,
+    /// The catalog has rejected a pin.
+    is_unsupported: bool,
+}
+
+impl Changes {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Unpinned> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// `None` if no cleaner of the table reaches the staging directory.
+pub(crate) fn of<'a>(table: &'a dyn Table, settings: &Settings) -> Option<&'a dyn Pins> {
+    table.pins().filter(|_| settings.staging_prefix.is_none() && settings.staging_location.is_none())
+}
+
+fn record_key(settings: &Settings, client: &ClientName) -> String {
+    // No client's name has a slash.
+    format!("{}/state", head_key(settings, client))
+}
+
+/// The table's record for a decision: its key, a space and its value.
+fn record(settings: &Settings, client: &ClientName, key: &str, value: &[u8]) -> (String, String) {
+    (record_key(settings, client), format!("{key} {}", String::from_utf8_lossy(value)))
+}
+
+/// The key and the value of the decision that the table has.
+pub(crate) fn decision<'a>(
+    table: &'a dyn Table,
+    settings: &Settings,
+    client: &ClientName,
+) -> Option<(&'a str, &'a [u8])> {
+    let (key, value) = of(table, settings)?.record(&record_key(settings, client))?.split_once(' ')?;
+    Some((key, value.as_bytes()))
+}
+
+/// The record that the append of this transaction sets.
+pub(crate) fn for_append(
+    target: &Target,
+    table: &dyn Table,
+    client: &ClientName,
+    txn: TxnId,
+) -> Option<(String, String)> {
+    of(table, &target.settings)?;
+    target.memories.with(client, |memory| {
+        let (key, value) = memory.own_decision().filter(|(_, value)| commit_of_decision(value) == Some(txn))?;
+        Some(record(&target.settings, client, key, value))
+    })
+}
+
+/// Pins the state store and this decision, unless an append is about to do the latter.
+pub(crate) async fn save(target: &Target, client: &ClientName, key: &str, value: &[u8]) -> Result<(), SinkError> {
+    if target.unpinned.lock().is_unsupported {
+        return Ok(());
+    }
+    match try_save(target, client, key, value).await {
+        Err(SinkError::Rejected(error)) if !error.is_lost() => {
+            target.unpinned.lock().is_unsupported = true;
+            tracing::warn!(
+                table = %target.format.place(), %error,
+                "the table cannot refer to the job's state, so the removal of orphan files would stop the job; exclude \
+                 _ratified from it"
+            );
+            Ok(())
+        }
+        saved => saved,
+    }
+}
+
+async fn try_save(target: &Target, client: &ClientName, key: &str, value: &[u8]) -> Result<(), SinkError> {
+    let settings = &target.settings;
+    let commit = commit_of_decision(value);
+    let is_appended = commit.is_some_and(|txn| target.memories.with(client, |memory| memory.is_prepared(txn)));
+    let mut table = target.recent().await?.ok_or_else(|| target.missing())?;
+    for round in 0..MAX_ROUNDS {
+        let Some(pins) = of(&*table, settings) else { return Ok(()) };
+        let attempt = match pin_objects(target, &*table, pins).await? {
+            Some(attempt) => attempt,
+            None => {
+                let stored = decision(&*table, settings, client);
+                // A replaced owner must not overwrite its successor's.
+                let is_outdated = stored.is_none_or(|(stored, _)| stored < key)
+                    && stored.and_then(|(_, value)| commit_of_decision(value)) != commit;
+                if is_appended || !is_outdated {
+                    return Ok(());
+                }
+                let (name, text) = record(settings, client, key, value);
+                if pins.set_record(&name, &text).await? == Attempt::Applied {
+                    return target.find().await.map(drop);
+                }
+                Attempt::Conflict
+            }
+        };
+        if attempt == Attempt::Conflict {
+            back_off(round).await;
+        }
+        table = target.load().await?;
+    }
+    Err(SinkError::indeterminate(format!(
+        "{} changed during each of {MAX_ROUNDS} attempts to record the job's state",
+        target.format.place()
+    )))
+}
+
+/// Returns `None` if the pinned objects are those of the state store.
+async fn pin_objects(target: &Target, table: &dyn Table, pins: &dyn Pins) -> Result<Option<Attempt>, SinkError> {
+    // The clients of a sink share its state store. None may decide while another is pinning its objects.
+    let _turn = target.commit_lock.lock().await;
+    if std::mem::replace(&mut target.unpinned.lock().is_pinned, true) {
+        return Ok(None);
+    }
+    let mut retry = Retry(Some(&target.unpinned));
+    let deleted = target.unpinned.lock().deleted.clone();
+    let group = &target.settings.name;
+    let (storage, directory) = staging::state_directory(table.storage(), &target.settings)?;
+    let pinned = pins.objects(group).await?;
+    let mut added = Vec::new();
+    for object in storage.list(&directory).await? {
+        let Some(name) = object.location.filename().filter(|name| !pinned.iter().any(|other| other == name)) else {
+            continue;
+        };
+        added.extend(storage.read(&object.location).await?.map(|bytes| (name.to_owned(), bytes)));
+    }
+    let removed: Vec<_> = pinned.into_iter().filter(|name| deleted.contains(name)).collect();
+    let attempt = if added.is_empty() { None } else { Some(pins.replace_objects(group, &removed, added).await?) };
+    if attempt == Some(Attempt::Applied) {
+        target.unpinned.lock().deleted.retain(|name| !deleted.contains(name));
+    }
+    retry.0.take_if(|_| attempt != Some(Attempt::Conflict));
+    Ok(attempt)
+}
+
+/// Makes the next decision pin the objects again, also if this attempt is cancelled.
+struct Retry<'a>(Option<&'a Changes>);
+
+impl Drop for Retry<'_> {
+    fn drop(&mut self) {
+        if let Some(changes) = self.0 {
+            changes.lock().is_pinned = false;
+        }
+    }
+}
