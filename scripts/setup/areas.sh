@@ -21,7 +21,7 @@ QUICK_TESTS="($CORE_TESTS) - package(ratified-postgres) - test(/postgres::|full_
 # Cargo's arguments for the two builds of CI. tests/features explains why there are two. Each has its own kill matrix.
 CORE=("${CORE_PACKAGES[@]/#/--package=}" --package=ratified-crash --package=ratified-features
   --features=ratified/topic --features=ratified-crash/postgres --locked)
-CONNECTOR_FEATURES=(ratified-features/connectors ratified-crash/connectors ingest/parquet outbox/nats relay/nats)
+CONNECTOR_FEATURES=(ratified-features/connectors ratified-crash/connectors ingest/parquet ingest/s3 outbox/nats relay/nats)
 WORKSPACE=(--workspace "${CONNECTOR_FEATURES[@]/#/--features=}" --locked)
 REST=("${WORKSPACE[@]}" "${CORE_PACKAGES[@]/#/--exclude=}")
 
@@ -48,7 +48,7 @@ select_area() {
     files)
       PACKAGES=(ratified-runtime ingest earthquakes)
       ONLY='not package(ratified-runtime) | test(/^files::/)'
-      KILLS='files|columnar' FEATURES=(ingest/parquet ratified-crash/parquet) NEEDS=(servers)
+      KILLS='files|columnar' FEATURES=(ingest/parquet ingest/s3 ratified-crash/parquet) NEEDS=(servers)
       ;;
     postgres)
       PACKAGES=(ratified-postgres ratified-postgres-connect csv-to-postgres)

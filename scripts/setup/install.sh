@@ -40,6 +40,7 @@ has_package() {
     etcd-client) command -v etcdctl ;;
     etcd-server) command -v etcd ;;
     fiu-utils) command -v fiu-run ;;
+    libcurl4-openssl-dev) pkg-config --exists libcurl ;;
     libssl-dev) pkg-config --exists openssl ;;
     maven) command -v mvn ;;
     pgbouncer) PATH="$PATH:/usr/sbin" command -v pgbouncer ;;
@@ -55,7 +56,7 @@ has_package() {
 need_core() { need_packages build-essential python3 postgresql pgbouncer openssl strace; }
 
 # To build librdkafka.
-need_native() { need_packages make pkg-config libssl-dev; }
+need_native() { need_packages make pkg-config libssl-dev libcurl4-openssl-dev; }
 
 need_etcd() { need_packages etcd-server etcd-client faketime; }
 

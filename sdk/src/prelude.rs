@@ -10,10 +10,10 @@ pub use crate::job::CsvSource;
 pub use crate::kafka::{Brokers, KafkaEvent, KafkaGroup, KafkaMessage, KafkaRecord, KafkaSink, KafkaSource, StartAt};
 #[cfg(feature = "avro")]
 pub use crate::kafka::{RegistrySchema, SchemaRegistry};
+#[cfg(feature = "object_store")]
+pub use crate::object_store::{InBucket, JsonLines, ObjectStoreSink};
 #[cfg(feature = "parquet")]
 pub use crate::object_store::{IntoBatches, Parquet, ParquetSource};
-#[cfg(feature = "object_store")]
-pub use crate::object_store::{JsonLines, ObjectStoreSink};
 #[cfg(feature = "postgres")]
 pub use crate::postgres::{Database, PostgresSink, PostgresSource};
 #[cfg(feature = "cdc")]

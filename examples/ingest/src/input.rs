@@ -1,23 +1,70 @@
 //! The input's options and format.
 
 use std::{
+    collections::BTreeSet,
     path::{Path, PathBuf},
     time::Duration,
 };
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Result, anyhow, bail};
 use ratified::{
-    job::{BatchFormat, FileSource, FileSourceError, JobError, OnRewrite, Read, Source, TextEncoding},
+    job::{BatchFormat, FilePosition, FileSource, FileSourceError, JobError, OnRewrite, Read, Source, TextEncoding},
     prelude::*,
+};
+
+use crate::{
+    kinds::{Kind, is_stray},
+    plan::is_url,
 };
 
 const MAX_RECORD_BYTES: usize = 8 * 1024 * 1024;
 
+/// How long a file that is named by itself must be unchanged before a last line without a line end is a record.
+const NAMED_SETTLE_TIME: Duration = Duration::from_secs(1);
+
+/// One run of one job.
+#[derive(Debug, Clone)]
+pub(crate) struct Load {
+    pub(crate) job: String,
+    pub(crate) path: PathBuf,
+    pub(crate) scope: Scope,
+    /// As the names declare it.
+    pub(crate) kind: Option<Kind>,
+    pub(crate) infers_quoting: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Scope {
+    File,
+    /// A directory or a glob. Unless it `is_exact`, stray files that arrive during the run are left out too.
+    Directory {
+        excluded: BTreeSet<String>,
+        is_exact: bool,
+    },
+    /// These files of a directory.
+    Named(BTreeSet<String>),
+}
+
+/// Applies the directory options to a `DirectorySource` or a `ParquetSource`.
+macro_rules! select {
+    ($source:expr, $input:expr, $load:expr) => {{
+        let source = $source.set_aside_bad_files($input.set_aside_bad_files).on_rewrite($input.on_rewrite.into());
+        let source = match $load.scope.clone() {
+            Scope::File => source,
+            Scope::Directory { excluded, is_exact } => {
+                source.filter(move |name| !excluded.contains(name) && (is_exact || !is_stray(name)))
+            }
+            Scope::Named(names) => source.only(names).settle_time(NAMED_SETTLE_TIME),
+        };
+        match $input.settle_time {
+            Some(seconds) => source.settle_time(Duration::from_secs(seconds.into())),
+            None => source,
+        }
+    }};
+}
+
 #[derive(clap::Args)]
 pub(crate) struct Input {
-    /// A file, a directory or a quoted glob. Files may be compressed with gzip
-    #[arg(value_name = "INPUT")]
-    pub(crate) path: PathBuf,
     /// The CSV delimiter, or `tab` [default: detected]
     #[arg(long, value_parser = delimiter)]
     delimiter: Option<u8>,
@@ -33,7 +80,7 @@ pub(crate) struct Input {
     /// Leave a CSV column out. May be repeated
     #[arg(long, value_name = "NAME")]
     ignore_column: Vec<String>,
-    /// Read quotes in CSV as ordinary characters
+    /// Read quotes in CSV as ordinary characters [default: in a TSV file that is valid only that way]
     #[arg(long)]
     no_quoting: bool,
     /// The number of lines above the CSV header [default: detected]
@@ -76,6 +123,25 @@ enum Rewrite {
     Resume,
 }
 
+impl From<Rewrite> for OnRewrite {
+    fn from(rule: Rewrite) -> Self {
+        match rule {
+            Rewrite::Detect => Self::Detect,
+            Rewrite::ReadAgain => Self::ReadAgain,
+            Rewrite::Resume => Self::Resume,
+        }
+    }
+}
+
+fn directory<T: Send + 'static>(files: impl Into<FileSource<T>>) -> DirectorySource<T> {
+    let files = files.into();
+    #[cfg(feature = "s3")]
+    if is_url(files.path()) {
+        return DirectorySource::new(files).s3();
+    }
+    DirectorySource::new(files)
+}
+
 fn delimiter(text: &str) -> Result<u8> {
     match text.as_bytes() {
         b"tab" | b"\\t" => Ok(b'\t'),
@@ -90,12 +156,24 @@ fn renaming(text: &str) -> Result<(String, String)> {
 }
 
 impl Input {
-    pub(crate) fn files<F: BatchFormat>(&self, is_json: bool, format: F) -> FileSource<F::Batch> {
-        if is_json { self.json().batches_of(format) } else { self.csv().batches_of(format) }
+    /// Files that are named one by one may differ in their formats.
+    pub(crate) fn files<F: BatchFormat>(
+        &self,
+        load: &Load,
+        is_json: bool,
+        format: impl Fn() -> F,
+    ) -> FileSource<F::Batch> {
+        let json = || self.json(&load.path).batches_of(format());
+        match load.scope {
+            Scope::Named(_) => self.csv(load).batches_of(format()).or_json(json()),
+            _ if is_json => json(),
+            _ => self.csv(load).batches_of(format()),
+        }
     }
 
-    fn csv<T>(&self) -> CsvSource<T> {
-        let mut csv = CsvSource::new(&self.path).infer_header(true).skip_blank_rows(true).quoting(!self.no_quoting);
+    fn csv<T>(&self, load: &Load) -> CsvSource<T> {
+        let mut csv = CsvSource::new(&load.path).infer_header(true).skip_blank_rows(true).quoting(!self.no_quoting);
+        csv = csv.infer_quoting(load.infers_quoting);
         csv = self.delimiter.into_iter().fold(csv, CsvSource::delimiter);
         csv = self.skip_lines.into_iter().fold(csv, CsvSource::skip_lines);
         csv = self.max_record_lines.into_iter().fold(csv, CsvSource::max_record_lines);
@@ -112,35 +190,50 @@ impl Input {
         csv.max_record_bytes(MAX_RECORD_BYTES).require_line_end(self.require_line_end)
     }
 
-    fn json<T>(&self) -> JsonLinesSource<T> {
-        let json = self.encoding.into_iter().fold(JsonLinesSource::new(&self.path), JsonLinesSource::encoding);
+    fn json<T>(&self, path: &Path) -> JsonLinesSource<T> {
+        let json = self.encoding.into_iter().fold(JsonLinesSource::new(path), JsonLinesSource::encoding);
         json.max_line_bytes(MAX_RECORD_BYTES).require_line_end(self.require_line_end)
     }
 
-    pub(crate) fn directory<T>(&self, files: FileSource<T>) -> DirectorySource<T> {
-        let source = DirectorySource::new(files).set_aside_bad_files(self.set_aside_bad_files).on_rewrite(
-            match self.on_rewrite {
-                Rewrite::Detect => OnRewrite::Detect,
-                Rewrite::ReadAgain => OnRewrite::ReadAgain,
-                Rewrite::Resume => OnRewrite::Resume,
-            },
-        );
-        self.settle_time
-            .into_iter()
-            .fold(source, |source, seconds| source.settle_time(Duration::from_secs(seconds.into())))
+    pub(crate) fn directory<T: Send + 'static>(&self, load: &Load, files: FileSource<T>) -> DirectorySource<T> {
+        select!(directory(files), self, load)
+    }
+
+    #[cfg(feature = "parquet")]
+    pub(crate) fn parquet(&self, load: &Load) -> ParquetSource {
+        select!(ParquetSource::new(&load.path), self, load)
+    }
+
+    fn lines(&self, path: &Path) -> LineSource {
+        LineSource::new(path).skip_blank_lines(true).encoding(self.encoding.unwrap_or(TextEncoding::UTF_8))
+    }
+
+    /// The files of a directory or a glob, each with its relative name.
+    pub(crate) fn list(&self, path: &Path) -> Result<Vec<(String, PathBuf)>> {
+        directory(self.lines(path)).lister()().map_err(|cause| anyhow!("{}", cause.as_error()))
+    }
+
+    /// Empty for a file that is not text.
+    pub(crate) async fn first_lines(&self, file: &Path) -> Vec<Vec<u8>> {
+        let mut lines = FileSource::from(self.lines(file).follow(true));
+        let read = async { lines.seek(None).await.and(lines.read(2).await) };
+        let Ok(Read::Records(records)) = read.await else { return Vec::new() };
+        records.iter().map(|record| record.content().to_vec()).collect()
+    }
+
+    /// Whether a file starts with the rows before a position.
+    pub(crate) async fn holds(&self, file: &Path, position: &FilePosition) -> bool {
+        FileSource::from(self.json::<serde_json::Map<_, _>>(file)).seek(Some(position)).await.is_ok()
     }
 
     /// Decides by the first line, and then by the extension. `None` if the input has no content.
-    pub(crate) async fn is_json(&self) -> Result<Option<bool>> {
-        let (path, is_plain) = (self.path.display(), self.path.is_file() || self.path.is_dir());
-        ensure!(
-            is_plain || !self.path.exists(),
-            "{path} cannot be read again after a restart; save it to a file first"
-        );
+    pub(crate) async fn is_json(&self, load: &Load) -> Result<Option<bool>> {
+        if matches!(load.scope, Scope::Named(_)) || (is_url(&load.path) && load.kind.is_some()) {
+            return Ok(Some(load.kind == Some(Kind::Json)));
+        }
         // The job reports a bad file or a wrong encoding when it gets there.
-        let lines =
-            LineSource::new(&self.path).skip_blank_lines(true).encoding(self.encoding.unwrap_or(TextEncoding::UTF_8));
-        let mut lines = DirectorySource::new(lines).settle_time(Duration::ZERO).set_aside_bad_files(true);
+        let lines = self.directory(load, self.lines(&load.path).into());
+        let mut lines = lines.settle_time(Duration::ZERO).set_aside_bad_files(true).on_rewrite(OnRewrite::Detect);
         let mut has_bad_file = false;
         lines.seek(None).await.map_err(|cause| anyhow!("{}", cause.as_error()))?;
         let first = loop {
@@ -153,35 +246,37 @@ impl Input {
                 Read::End => return Ok(has_bad_file.then_some(false)),
             }
         };
-        let name = first.path().to_string_lossy().to_lowercase();
-        let extension = name.trim_end_matches(".gz").trim_end_matches(".zst").rsplit('.').next().unwrap_or_default();
-        match (first.content().trim_ascii(), extension) {
-            (b"{" | b"[" | [b'[', b'{', ..], _) | ([b'[', ..], "json") => {
-                bail!(
-                    "{path} is a JSON document, not JSON Lines; convert it with `jq -c .`, or `jq -c '.[]'` for an array"
-                )
-            }
-            ([b'{', ..], _) | (_, "jsonl" | "ndjson" | "json") => Ok(Some(true)),
-            _ => Ok(Some(false)),
+        let is_named = Kind::of(&first.path().to_string_lossy()) == Some(Kind::Json);
+        match first.content().trim_ascii() {
+            b"{" => bail!(
+                "{} is one JSON object, not an array or JSON Lines; extract its records, as with `jq -c '.items[]'`",
+                first.path().display()
+            ),
+            [b'[', rest @ ..] => Ok(Some(is_named || matches!(rest.trim_ascii_start(), [] | [b'{' | b']', ..]))),
+            start => Ok(Some(is_named || start.starts_with(b"{"))),
         }
     }
+}
 
-    /// Whether files in this directory could match the input.
-    pub(crate) fn contains(&self, dir: &Path) -> bool {
-        let (Ok(path), Ok(dir)) = (std::path::absolute(&self.path), dir.canonicalize()) else { return false };
-        let Some(root) = path.ancestors().find(|root| root.exists()) else { return false };
-        let (Ok(glob), Ok(root)) = (path.strip_prefix(root), root.canonicalize()) else { return false };
-        let is_recursive = glob.as_os_str().is_empty() || glob.iter().any(|level| level == "**");
-        let is_reached = |below: &Path| is_recursive || below.iter().count() < glob.iter().count();
-        let is_other_type =
-            glob.extension().is_some_and(|found| ["csv", "tsv", "gz", "zst"].iter().any(|known| found == *known));
-        !is_other_type && dir.strip_prefix(root).is_ok_and(is_reached)
+/// Whether files in this directory could match an input.
+pub(crate) fn contains(input: &Path, dir: &Path) -> bool {
+    let is_other_type = |glob: &Path| {
+        glob.extension().is_some_and(|found| ["csv", "tsv", "gz", "zst"].iter().any(|known| found == *known))
+    };
+    if is_url(input) {
+        return !is_other_type(input) && dir.starts_with(crate::plan::key_of_root(input));
     }
+    let (Ok(path), Ok(dir)) = (std::path::absolute(input), dir.canonicalize()) else { return false };
+    let Some(root) = path.ancestors().find(|root| root.exists()) else { return false };
+    let (Ok(glob), Ok(root)) = (path.strip_prefix(root), root.canonicalize()) else { return false };
+    let is_recursive = glob.as_os_str().is_empty() || glob.iter().any(|level| level == "**");
+    let is_reached = |below: &Path| is_recursive || below.iter().count() < glob.iter().count();
+    !is_other_type(glob) && dir.strip_prefix(root).is_ok_and(is_reached)
 }
 
 /// Restates the library's remedies in terms of the command line.
 pub(crate) fn explain(error: &anyhow::Error) -> String {
-    const NEW_OUTPUT: &str = "use a new OUTPUT_DIR. To load several files into one, pass their directory as INPUT";
+    const NEW_OUTPUT: &str = "use a new OUTPUT_DIR";
     let cause = match error.downcast_ref().and_then(RunError::job_error) {
         Some(JobError::Position(_)) => {
             return format!(
@@ -199,7 +294,7 @@ pub(crate) fn explain(error: &anyhow::Error) -> String {
         _ => None,
     };
     let message = match cause {
-        Some(FileSourceError::Changed { .. }) => format!("{error:#}\nTo keep this input apart instead, {NEW_OUTPUT}"),
+        Some(FileSourceError::Changed { .. }) => format!("{error:#}\nTo load it as another file, give it a new name"),
         Some(FileSourceError::Grown { .. } | FileSourceError::StillWritten { .. }) => {
             format!("{error:#}\nflag: --require-line-end")
         }

@@ -4,12 +4,16 @@ use std::path::Path;
 
 use anyhow::Result;
 use ratified::{
-    RecordSize,
+    RecordSize, TwoPhaseSink,
     job::{BatchError, BatchFormat, CsvRows},
     sinks::file::{FileSink, MAX_RECORD_BYTES},
 };
 
-use crate::record::object;
+use crate::{
+    input::Load,
+    record::object,
+    run::{Outcome, Run},
+};
 
 const FILE_BYTES: u64 = 256 << 20;
 
@@ -18,6 +22,19 @@ const FILE_BYTES: u64 = 256 << 20;
 pub(crate) struct Lines {
     bytes: Vec<u8>,
     count: usize,
+}
+
+impl Lines {
+    #[cfg(feature = "parquet")]
+    pub(crate) fn of_batch(batch: &ratified::object_store::arrow::array::RecordBatch) -> Self {
+        let mut bytes = ratified::object_store::arrow::json_rows(batch).into_bytes();
+        bytes.extend((batch.num_rows() > 0).then_some(b'\n'));
+        Self { bytes, count: batch.num_rows() }
+    }
+
+    pub(crate) fn size(&self) -> RecordSize {
+        RecordSize::new(self.count as u64, self.bytes.len())
+    }
 }
 
 impl AsRef<[u8]> for Lines {
@@ -31,7 +48,16 @@ pub(crate) fn sink(dir: &Path) -> Result<FileSink<Lines>> {
         .extension("jsonl")
         .file_bytes(FILE_BYTES)
         .max_record_bytes(MAX_RECORD_BYTES);
-    Ok(sink.record_size(|lines: &Lines| RecordSize::new(lines.count as u64, lines.bytes.len())).build()?)
+    Ok(sink.record_size(Lines::size).build()?)
+}
+
+pub(crate) async fn load(run: Run<'_>, load: &Load, sink: impl TwoPhaseSink<Record = Lines>) -> Result<Outcome> {
+    #[cfg(feature = "parquet")]
+    if load.kind == Some(crate::kinds::Kind::Parquet) {
+        let batches = ratified::job::Job::named(&load.job).source(run.parquet_files(load));
+        return run.job(load, batches.map(|batch| Lines::of_batch(&batch)).sink(sink)).await;
+    }
+    run.text(load, run.args.input.files(load, run.is_json(load).await?, || ToJsonLines), sink).await
 }
 
 /// CSV cells become strings, so `007` stays `007`. JSON values are copied as written.

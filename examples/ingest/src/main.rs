@@ -1,29 +1,36 @@
-//! Loads CSV or JSON Lines into a directory exactly once: `cargo run -p ingest -- INPUT OUTPUT_DIR`.
+//! Loads CSV, JSON or Parquet files into a directory exactly once: `cargo run -p ingest -- INPUT... OUTPUT_DIR`.
 
+#[cfg(feature = "s3")]
+mod bucket;
+mod destination;
+mod earlier;
 mod input;
 mod json_lines;
+mod kinds;
+mod owners;
 #[cfg(feature = "parquet")]
 mod parquet;
+mod plan;
 mod record;
+mod run;
 
-use std::{
-    fmt, fs,
-    io::Write as _,
-    path::{Path, PathBuf},
-    process::ExitCode,
-    time::Duration,
-};
+use std::{fmt, io::Write as _, path::PathBuf, process::ExitCode};
 
-use anyhow::{Context, Result, ensure};
-use clap::Parser;
-use indicatif::{ProgressBar, ProgressStyle};
+use anyhow::{Context as _, Result, ensure};
+use clap::{CommandFactory as _, Parser, error::ErrorKind};
 use ratified::{
     TwoPhaseSink,
-    job::{FileSource, JobBuilder, JobCommand, JobError, JobSource},
+    job::{JobCommand, JobError},
     prelude::*,
 };
 
-use crate::{input::Input, json_lines::ToJsonLines};
+use crate::{
+    destination::Destination,
+    earlier::FirstJob,
+    input::{Input, Load},
+    plan::{Planner, is_url},
+    run::Run,
+};
 
 /// A run starts again at most this often for input that arrived after its survey.
 const MAX_RESTARTS: usize = 10;
@@ -48,10 +55,12 @@ fn is_outdated(error: &anyhow::Error) -> bool {
 
 #[derive(Parser)]
 struct Args {
+    /// One or more inputs, and then OUTPUT_DIR. An input is a file, a directory, a quoted glob or an s3:// URL, and files may
+    /// be compressed with gzip. OUTPUT_DIR receives the data, the unreadable records in _rejected, and the job's state
+    #[arg(value_name = "PATH", required = true)]
+    paths: Vec<PathBuf>,
     #[command(flatten)]
     input: Input,
-    /// Receives the data, the unreadable records in _rejected, and the job's state in _state
-    output_dir: PathBuf,
     /// Write Parquet instead of JSON Lines; needs `--features parquet`
     #[arg(long)]
     parquet: bool,
@@ -74,7 +83,9 @@ struct Args {
 
 #[derive(Parser)]
 #[command(
-    about = "Loads CSV or JSON Lines into a directory exactly once. Run the same command again to resume, or to add new rows"
+    about = "Loads CSV, JSON or Parquet into a directory exactly once. Run the same command again to resume, or to add new rows",
+    override_usage = "ingest [OPTIONS] <INPUT>... <OUTPUT_DIR> [COMMAND]",
+    subcommand_precedence_over_arg = true
 )]
 struct CommandLine {
     #[command(flatten)]
@@ -84,11 +95,13 @@ struct CommandLine {
 }
 
 fn parse_args() -> Args {
-    match CommandLine::try_parse() {
-        Ok(CommandLine { args, command }) => Args { command, ..args },
-        // INPUT or OUTPUT_DIR may have the name of a command.
-        Err(error) => Args::try_parse().unwrap_or_else(|_| error.exit()),
-    }
+    let error = match CommandLine::try_parse() {
+        Ok(CommandLine { args, command }) if args.paths.len() > 1 => return Args { command, ..args },
+        Ok(_) => CommandLine::command().error(ErrorKind::MissingRequiredArgument, "OUTPUT_DIR is missing"),
+        Err(error) => error,
+    };
+    // INPUT or OUTPUT_DIR may have the name of a command.
+    Args::try_parse().ok().filter(|args| args.paths.len() == 2).unwrap_or_else(|| error.exit())
 }
 
 #[tokio::main]
@@ -107,102 +120,70 @@ async fn main() -> ExitCode {
 }
 
 async fn ingest(args: &Args) -> Result<ExitCode> {
-    let (path, out) = (&args.input.path, &args.output_dir);
-    ensure!(ratified::author::check_local(out).is_ok(), "OUTPUT_DIR is a URL; choose a local directory");
-    // A log is empty just after its rotation, while the rotated file may have unread records.
-    let (found, marker) = (args.input.is_json().await?, out.join("_state/is-json"));
-    let is_json = found.unwrap_or_else(|| marker.exists());
-    // An inbox may be empty, but only a glob that has matched before is known to be right.
-    let (glob, last_glob) = (path.as_os_str().as_encoded_bytes(), out.join("_state/glob"));
-    let has_matched = fs::read(&last_glob).map_or_else(|_| out.join("_state").exists(), |last| last == glob);
+    let (out, inputs) = args.paths.split_last().context("OUTPUT_DIR is missing")?;
     ensure!(
-        found.is_some() || path.exists() || has_matched,
-        "no file with content matches {}; check the glob",
-        path.display()
+        cfg!(feature = "s3") || !args.paths.iter().any(|path| is_url(path)),
+        "a bucket needs a build with `--features s3`"
     );
-    fs::create_dir_all(out).with_context(|| format!("cannot create the directory {}", out.display()))?;
-    ensure!(!args.input.contains(out), "the output would be read as input; choose an OUTPUT_DIR outside INPUT");
-    let record = |file: &Path, content: &[u8]| {
-        fs::create_dir_all(out.join("_state"))
-            .and_then(|()| fs::write(file, content))
-            .context("cannot write to OUTPUT_DIR")
-    };
-    if is_json && !marker.exists() {
-        record(&marker, b"")?;
-    }
-    if found.is_some() && !path.exists() && !fs::read(&last_glob).is_ok_and(|last| last == glob) {
-        record(&last_glob, glob)?;
-    }
+    ensure!(cfg!(feature = "parquet") || !args.parquet, "--parquet needs a build with `--features parquet`");
+    ensure!(!out.is_file(), "the last path, {}, is a file; add an OUTPUT_DIR after the inputs", out.display());
+    let destination = Destination::open(out, args.state_in_destination).await?;
+    #[cfg(feature = "parquet")]
     if args.parquet {
-        #[cfg(feature = "parquet")]
-        {
-            let parquet::ParquetJob { files, sink, output } = parquet::prepare(args, is_json)?;
-            let (code, rows) = load(args, "ingest-parquet", files, sink).await?;
-            return if rows > 0 { output.finish().map(|()| code) } else { Ok(code) };
-        }
-        #[cfg(not(feature = "parquet"))]
-        anyhow::bail!("--parquet needs a build with `--features parquet`");
+        let sink = || parquet::sink(&destination, parquet::without_columns());
+        let loads = plan(args, inputs, FirstJob { name: "ingest-parquet", destination: &destination, sink }).await?;
+        return Run { args, destination: &destination }
+            .all(loads, async |run, load| parquet::load(run, load).await)
+            .await;
     }
-    Ok(load(args, "ingest", args.input.files(is_json, ToJsonLines), json_lines::sink(out)?).await?.0)
+    #[cfg(feature = "s3")]
+    if let Some(bucket) = &destination.bucket {
+        return to_json_lines(args, inputs, &destination, || bucket.lines()).await;
+    }
+    to_json_lines(args, inputs, &destination, || json_lines::sink(out)).await
+}
+
+async fn to_json_lines<S: TwoPhaseSink<Record = json_lines::Lines>>(
+    args: &Args,
+    inputs: &[PathBuf],
+    destination: &Destination,
+    sink: impl Fn() -> Result<S>,
+) -> Result<ExitCode> {
+    let loads = plan(args, inputs, FirstJob { name: "ingest", destination, sink: &sink }).await?;
+    Run { args, destination }.all(loads, async |run, load| json_lines::load(run, load, sink()?).await).await
+}
+
+/// Records the owners of new inputs before any job reads them.
+async fn plan<S: TwoPhaseSink>(
+    args: &Args,
+    inputs: &[PathBuf],
+    first: FirstJob<'_, impl Fn() -> Result<S>>,
+) -> Result<Vec<Load>> {
+    let (destination, note) = (first.destination, format!("_{}-inputs", first.name));
+    // A crash can leave a new note empty.
+    let stored = destination.read(&note).await?.filter(|json| !json.is_empty());
+    let mut owners = match &stored {
+        Some(json) => {
+            serde_json::from_slice(json).with_context(|| format!("cannot read {note} in OUTPUT_DIR; restore it"))?
+        }
+        None => first.owners(inputs).await?,
+    };
+    let mut loads = Planner::new(&args.input, &mut owners).plan(inputs, async || first.position().await).await?;
+    destination.create()?;
+    let is_inside = inputs.iter().any(|path| input::contains(path, &destination.path));
+    ensure!(!is_inside, "the output would be read as input; choose an OUTPUT_DIR outside INPUT");
+    if let Some(JobCommand::Redrive { .. }) = args.command {
+        loads.truncate(1);
+        loads.iter_mut().for_each(|load| load.job.clone_from(owners.redriving_job.get_or_insert(load.job.clone())));
+    }
+    let json = serde_json::to_vec_pretty(&owners)?;
+    if stored.as_ref() != Some(&json) && !matches!(args.command, Some(JobCommand::Status)) {
+        destination.write(&note, &json).await?;
+    }
+    Ok(loads)
 }
 
 /// The load goes on if nobody reads the report.
 fn report(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
-}
-
-/// Also returns the number of rows that a run has written.
-async fn load<T: Send + 'static>(
-    args: &Args,
-    name: &str,
-    files: FileSource<T>,
-    sink: impl TwoPhaseSink<Record = T>,
-) -> Result<(ExitCode, u64)> {
-    if args.input.path.is_file() {
-        return run(args, Job::named(name).source(files).sink(sink)).await;
-    }
-    let mut directory = args.input.directory(files);
-    // A job without a disk notes its commits in that directory, which a restore of the output must not take back too.
-    if !args.state_in_destination {
-        directory = directory.index_dir(args.output_dir.join("_state/files"));
-    }
-    run(args, Job::named(name).source(directory).sink(sink)).await
-}
-
-async fn run(args: &Args, job: JobBuilder<impl JobSource, impl TwoPhaseSink>) -> Result<(ExitCode, u64)> {
-    let bar =
-        ProgressBar::new(1000).with_style(ProgressStyle::with_template("{wide_bar} {percent}% {msg}, {eta} left")?);
-    let shown = bar.clone();
-    let mut next_line = 1;
-    let rejected = args.output_dir.join("_rejected");
-    let job = job
-        // Not .jsonl, so that a reader of OUTPUT_DIR/**/*.jsonl finds only data.
-        .dead_letters(FileSink::json(&rejected).extension("txt"))
-        .dead_letter_budget(if args.no_reject_limit {
-            DeadLetterBudget::unlimited()
-        } else {
-            DeadLetterBudget::default()
-        })
-        .state_dir(args.output_dir.join("_state"))
-        .checkpoint_interval(Duration::from_secs(if args.parquet { 10 } else { 1 }))
-        .on_progress(move |progress| {
-            shown.set_message(format!("{} records", progress.rows_in));
-            shown.set_position((progress.fraction().unwrap_or(0.0) * 1000.0) as u64);
-            if shown.is_hidden() && progress.elapsed.as_secs() >= next_line {
-                eprintln!("{}% {}", shown.position() / 10, shown.message());
-                next_line = progress.elapsed.as_secs() + 5;
-            }
-        });
-    let job = if args.state_in_destination { job.state_in_destination().durable_dir(&args.output_dir) } else { job };
-    if args.command.as_ref().is_some_and(|command| !matches!(command, JobCommand::Run)) {
-        return Ok((job.run_command(args.command.clone()).await, 0));
-    }
-    let summary = job.with_commands().run().await;
-    bar.finish_and_clear();
-    let summary = summary?;
-    report(&format!("{summary}\noutput: {}", args.output_dir.display()));
-    if summary.dead_letters > 0 {
-        report(&format!("unreadable records, with line numbers and reasons: {}", rejected.display()));
-    }
-    Ok((ExitCode::SUCCESS, summary.records_out))
 }

@@ -71,6 +71,8 @@ async fn cutover(sink: &MirrorSink) -> anyhow::Result<ExitCode> {
     }
     comment(&format!("sequences that continue after the source's: {}", done.sequences.len()));
     done.unpublished.iter().for_each(|table| comment(&format!("table {table} is not published, and was not mirrored")));
+    done.jobs.iter().for_each(|job| comment(&format!("job {job} can continue in the target")));
+    done.left_jobs.iter().for_each(|job| comment(&format!("the target has no state of job {job}")));
     for definition in done.outdated.iter().chain(&done.missing) {
         match &definition.statement {
             Some(statement) => println!("{statement};"),

@@ -4,22 +4,25 @@ use std::{
     collections::HashMap,
     fs::{self, File},
     io,
-    path::{Path, PathBuf},
+    panic::resume_unwind,
+    path::Path,
+    sync::LazyLock,
+    thread,
 };
 
-use anyhow::{Context as _, Result};
-use ratified::{
-    author::sync_dir,
-    object_store::arrow::{
-        parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder,
-        schema::{self as arrow, Field},
-    },
+use anyhow::{Context as _, Result, anyhow};
+use ratified::object_store::arrow::{
+    parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder,
+    schema::{self as arrow, Field},
 };
+
+use tokio::runtime::{Builder, Runtime};
 
 use super::{
     schema::{Column, Schema},
     types::ColumnType,
 };
+use crate::destination::Destination;
 
 const METADATA_KEY: &str = "ratified.ingest";
 
@@ -45,22 +48,54 @@ fn from_arrow(found: &arrow::Schema) -> Result<Schema> {
 }
 
 /// Outlasts files that a consumer removes.
-fn copy_path(output_dir: &Path) -> PathBuf {
-    output_dir.join("_state/schema.json")
+const COPY: &str = "_state/schema.json";
+
+/// Waits on another thread, because this one may belong to the job's runtime.
+fn block_on<T: Send>(work: impl Future<Output = Result<T>> + Send) -> Result<T> {
+    static RUNTIME: LazyLock<io::Result<Runtime>> =
+        LazyLock::new(|| Builder::new_multi_thread().worker_threads(1).enable_all().build());
+    let runtime = RUNTIME.as_ref().map_err(|error| anyhow!("cannot start a thread: {error}"))?;
+    thread::scope(|scope| scope.spawn(|| runtime.block_on(work)).join()).unwrap_or_else(|panic| resume_unwind(panic))
 }
 
 /// `None` before the first row. `is_first` means that the job has no position, so a copy is left from a failed run.
-pub(super) fn load(output_dir: &Path, is_first: bool) -> Result<Option<Schema>> {
-    let path = copy_path(output_dir);
-    let failed = || format!("cannot read {}; restore or remove it", path.display());
-    let copy: Option<Schema> = match fs::read(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        content => serde_json::from_slice(&content.with_context(failed)?).with_context(failed)?,
+pub(super) fn load(destination: &Destination, is_first: bool) -> Result<Option<Schema>> {
+    let failed = || format!("cannot read {}; restore or remove it", destination.path.join(COPY).display());
+    // A crash can leave a new copy empty.
+    let copy = block_on(destination.read(COPY)).with_context(failed)?.filter(|json| !json.is_empty());
+    let copy: Option<Schema> = copy.map(|json| serde_json::from_slice(&json)).transpose().with_context(failed)?;
+    let published = match destination {
+        #[cfg(feature = "s3")]
+        Destination { bucket: Some(bucket), .. } => block_on(of_newest_object(bucket))?,
+        Destination { path, .. } => of_newest_file(&path.join("parquet"))?,
     };
-    Ok(match of_newest_file(&output_dir.join("parquet"))? {
+    Ok(match published {
         Some(published) => Some(copy.filter(|copy| copy.extends(&published)).unwrap_or(published)),
         None => copy.filter(|_| !is_first),
     })
+}
+
+/// Reads only its footer.
+#[cfg(feature = "s3")]
+async fn of_newest_object(bucket: &crate::bucket::Bucket) -> Result<Option<Schema>> {
+    use ratified::object_store::{
+        arrow::parquet::{arrow::parquet_to_arrow_schema, file::metadata::ParquetMetaDataReader},
+        committed_objects,
+        store::ObjectStoreExt as _,
+    };
+
+    let objects = committed_objects(&bucket.store, &bucket.prefix, &"parquet".parse()?).await?;
+    let Some(newest) = objects.iter().max_by_key(|object| object.txn_id) else { return Ok(None) };
+    let read = async {
+        let end = newest.bytes.saturating_sub(8);
+        let length = bucket.store.get_range(&newest.location, end..end + 4).await?;
+        let length = u32::from_le_bytes(length.as_ref().try_into()?);
+        let footer = bucket.store.get_range(&newest.location, end.saturating_sub(length.into())..end).await?;
+        let metadata = ParquetMetaDataReader::decode_metadata(&footer)?;
+        let file = metadata.file_metadata();
+        from_arrow(&parquet_to_arrow_schema(file.schema_descr(), file.key_value_metadata())?)
+    };
+    read.await.map(Some).with_context(|| format!("cannot read the schema of {}; restore or remove it", newest.location))
 }
 
 /// A file's name has its slot, and then its transaction id, which grows with time.
@@ -86,17 +121,6 @@ fn of_newest_file(dir: &Path) -> Result<Option<Schema>> {
     Ok(None)
 }
 
-/// Replaces the copy atomically and durably.
-pub(super) fn save_copy(output_dir: &Path, schema: &Schema) -> Result<()> {
-    let path = copy_path(output_dir);
-    let save = || -> Result<()> {
-        let dir = path.parent().unwrap_or(&path);
-        fs::create_dir_all(dir)?;
-        let file = tempfile::NamedTempFile::new_in(dir)?;
-        serde_json::to_writer_pretty(&file, schema)?;
-        file.as_file().sync_all()?;
-        file.persist(&path)?;
-        Ok(sync_dir(dir)?)
-    };
-    save().with_context(|| format!("cannot write {}", path.display()))
+pub(super) fn save_copy(destination: &Destination, schema: &Schema) -> Result<()> {
+    block_on(destination.write(COPY, &serde_json::to_vec_pretty(schema)?))
 }

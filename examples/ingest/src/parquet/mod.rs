@@ -10,10 +10,9 @@ mod values;
 
 use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use ratified::{
     CheckpointHint, RecordSize,
-    job::FileSource,
     object_store::{
         Encoder, Format,
         arrow::{
@@ -30,23 +29,78 @@ use self::{
     schema::Flags,
     survey::ToFindings,
 };
-use crate::Args;
+use crate::{
+    destination::{Destination, plain},
+    input::{Load, Scope},
+    kinds::Kind,
+    plan::is_url,
+    run::{Outcome, Run},
+};
 
-pub(crate) struct ParquetJob {
-    pub(crate) files: FileSource<RecordBatch>,
-    pub(crate) sink: ObjectStoreSink<RecordBatch>,
-    pub(crate) output: Arc<Output>,
+pub(crate) fn without_columns() -> Parquet<RecordBatch> {
+    Parquet::batches(Arc::new(Schema::new(vec![Field::new("none", DataType::Utf8, false)])))
 }
 
-pub(crate) fn prepare(args: &Args, is_json: bool) -> Result<ParquetJob> {
-    let flags = Flags::parse(args.infer_types, &args.column_type)?;
-    let output = Arc::new(Output::new(args.output_dir.clone(), flags));
-    let surveyed = args.input.files(is_json, ToFindings(output.clone()));
-    let files = args.input.files(is_json, ToColumns(output.clone())).survey(surveyed, ColumnSurvey(output.clone()));
-    let undecided = Parquet::batches(Arc::new(Schema::new(vec![Field::new("none", DataType::Utf8, false)])));
-    let format = LateParquet { output: output.clone(), undecided };
-    let sink = ObjectStoreSink::local(&args.output_dir, "parquet".parse()?, format).build()?;
-    Ok(ParquetJob { files, sink, output })
+pub(crate) fn sink(
+    destination: &Destination,
+    format: impl Format<RecordBatch>,
+) -> Result<ObjectStoreSink<RecordBatch>> {
+    #[cfg(feature = "s3")]
+    if let Some(bucket) = &destination.bucket {
+        return bucket.sink("", "parquet", format);
+    }
+    Ok(ObjectStoreSink::local(&destination.path, "parquet".parse()?, format).build()?)
+}
+
+pub(crate) async fn load(run: Run<'_>, load: &Load) -> Result<Outcome> {
+    let Run { args, destination } = run;
+    if load.kind == Some(Kind::Parquet) {
+        ensure!(args.column_type.is_empty(), "Parquet input keeps its types; omit --column-type");
+        let format =
+            schema_of_input(run, load)?.map_or_else(without_columns, |schema| Parquet::batches(Arc::new(schema)));
+        return run
+            .job(load, Job::named(&load.job).source(run.parquet_files(load)).sink(sink(destination, format)?))
+            .await;
+    }
+    let is_json = run.is_json(load).await?;
+    let output = Arc::new(Output::new(destination.clone(), Flags::parse(args.infer_types, &args.column_type)?));
+    let surveyed = args.input.files(load, is_json, || ToFindings(output.clone()));
+    let files =
+        args.input.files(load, is_json, || ToColumns(output.clone())).survey(surveyed, ColumnSurvey(output.clone()));
+    let format = LateParquet { output: output.clone(), undecided: without_columns() };
+    let (code, rows) = run.text(load, files, sink(destination, format)?).await?;
+    if rows > 0 {
+        output.finish()?;
+    }
+    Ok((code, rows))
+}
+
+/// The columns of all local files, each with its first type. Of a bucket, only the first object is downloaded for this.
+fn schema_of_input(run: Run<'_>, load: &Load) -> Result<Option<Schema>> {
+    let names: Vec<_> = match &load.scope {
+        Scope::Directory { excluded, .. } => run
+            .args
+            .input
+            .list(&load.path)?
+            .into_iter()
+            .map(|(name, _)| name)
+            .filter(|name| !excluded.contains(name))
+            .collect(),
+        Scope::Named(names) => names.iter().cloned().collect(),
+        Scope::File => Vec::new(),
+    };
+    if names.is_empty() {
+        return Ok(None);
+    }
+    let mut fields = run.parquet_files(load).schema().map_err(plain)?.fields().to_vec();
+    // The job reports a damaged file when it gets there.
+    let local = names.into_iter().filter(|_| !is_url(&load.path));
+    for schema in local.filter_map(|name| ParquetSource::new(&load.path).only([name]).schema().ok()) {
+        let new: Vec<_> =
+            schema.fields().iter().filter(|new| fields.iter().all(|old| old.name() != new.name())).collect();
+        fields.extend(new.into_iter().cloned());
+    }
+    Ok(Some(Schema::new(fields.iter().map(|field| Field::clone(field).with_nullable(true)).collect::<Vec<_>>())))
 }
 
 /// Parquet files whose schema is decided after the sink has been built, and before it receives a row.

@@ -1,7 +1,6 @@
 //! The schema of one run: the committed one, extended for the unread input.
 
 use std::{
-    path::PathBuf,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -18,14 +17,14 @@ use super::{
     schema::{Flags, Schema},
     survey::{Findings, Known},
 };
-use crate::{Outdated, report};
+use crate::{Outdated, destination::Destination, report};
 
 const MAX_COLUMNS: usize = 10_000;
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Shared by the survey, the conversion and the sink.
 pub(crate) struct Output {
-    dir: PathBuf,
+    destination: Destination,
     flags: Flags,
     state: Mutex<State>,
     /// Input that arrived after the survey needs other columns.
@@ -47,8 +46,8 @@ fn cause(error: anyhow::Error) -> Cause {
 }
 
 impl Output {
-    pub(super) fn new(dir: PathBuf, flags: Flags) -> Self {
-        Self { dir, flags, state: Mutex::default(), is_outdated: AtomicBool::new(false) }
+    pub(super) fn new(destination: Destination, flags: Flags) -> Self {
+        Self { destination, flags, state: Mutex::default(), is_outdated: AtomicBool::new(false) }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -69,7 +68,7 @@ impl Output {
         if let Some(columns) = &state.columns {
             return Ok(columns.clone());
         }
-        let schema = self.flags.with_declared(self.flags.apply(committed::load(&self.dir, false)?.as_ref())?);
+        let schema = self.flags.with_declared(self.flags.apply(committed::load(&self.destination, false)?.as_ref())?);
         Ok(state.columns.insert(Arc::new(Columns::new(schema, false))).clone())
     }
 
@@ -80,7 +79,7 @@ impl Output {
     /// Called after a run that has committed rows.
     pub(crate) fn finish(&self) -> Result<()> {
         let typed = self.decided().filter(|columns| columns.schema.is_typed());
-        typed.map_or(Ok(()), |columns| committed::save_copy(&self.dir, &columns.schema))
+        typed.map_or(Ok(()), |columns| committed::save_copy(&self.destination, &columns.schema))
     }
 }
 
@@ -91,7 +90,7 @@ impl Survey for ColumnSurvey {
     type Batch = Findings;
 
     fn begin(&self, is_first: bool) -> Result<(), Cause> {
-        let committed = committed::load(&self.0.dir, is_first).map_err(cause)?;
+        let committed = committed::load(&self.0.destination, is_first).map_err(cause)?;
         let schema = self.0.flags.apply(committed.as_ref()).map_err(cause)?;
         let columns = schema.columns.into_iter().map(|column| (column.name.clone(), column)).collect();
         let known = Arc::new(Known { is_inferred: schema.is_inferred, columns });

@@ -5,8 +5,8 @@ use ratified_protocol::{ClientItem, ClientName, Epoch, LastCommitted, Payload, T
 use super::{
     authority::{HeadLog, Outcomes, client_item},
     claims::{
-        Chain, ClaimValue, CommitValue, Evidence, Foreign, Key, Ledger, Lineage, Liveness, Notes, Records, Write,
-        WriterClaim, rivals,
+        Chain, ClaimValue, CommitValue, Evidence, Foreign, Key, Ledger, Lineage, Liveness, Notes, RecordStore, Records,
+        Write, WriterClaim, rivals,
     },
     decide::Progress,
     error::RuntimeError,
@@ -124,6 +124,26 @@ impl Inspector {
         let claim = WriterClaim::reader(&self.session, client);
         let lists = self.session.retry_claims(self.limit(), || claim.records.list()).await?;
         Ok(!lists.is_empty() && lists.iter().all(|records| records.txns().next().is_none()))
+    }
+
+    /// A process that runs the client on this host, and whose claim was copied here from another destination.
+    pub(super) async fn owner_of_original(&self, client: &ClientName) -> Result<Option<String>, RuntimeError> {
+        let records = RecordStore::new(&self.session, client);
+        let attempt = || async {
+            for (place, list) in records.places.iter().zip(records.list().await?) {
+                for claim in list.claims().collect::<Vec<_>>() {
+                    let Some(value) = records.get::<ClaimValue>(Key::Claim(claim)).await? else { continue };
+                    let is_moved = !value.places.is_empty() && !value.places.contains(place);
+                    let is_same_system = value.system.is_some() && value.system == self.session.system;
+                    let is_running = value.process.is_some_and(|one| one.liveness(claim.token) == Liveness::Running);
+                    if is_moved && !is_same_system && is_running && claim.store == self.session.authority.store_id() {
+                        return Ok(Some(value.owner));
+                    }
+                }
+            }
+            Ok(None)
+        };
+        self.session.retry_claims(self.limit(), attempt).await
     }
 
     /// The job's own state, and whether a process may be running it. This does not compare it with the output.

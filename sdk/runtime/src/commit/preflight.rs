@@ -1,8 +1,12 @@
 //! The checks that keep a copy which cannot run from replacing one that does.
+//!
+//! Every API runs them before `open`: the destination's identity, and then the sink's permissions and tables. `Job::named`
+//! adds its source, its state and its record type.
 
-use ratified_protocol::ClientName;
+use ratified_protocol::{ClientName, Escaped};
 
 use super::{error::RuntimeError, inspect::Inspector, settings::DynSinkBuilder, sink_call::sink_call};
+use crate::error::Cause;
 
 impl DynSinkBuilder {
     /// Runs the sink's [start checks](crate::Capabilities::start_check).
@@ -23,6 +27,10 @@ impl DynSinkBuilder {
     /// Checks the sink if another copy may be running, and then returns an inspector for further checks. Otherwise
     /// `open` goes first: it finishes pending commits, and explains a missing table as lost output.
     pub(crate) async fn check_before_takeover(&self, client: &ClientName) -> Result<Option<Inspector>, RuntimeError> {
+        // The lock of a state directory excludes other copies.
+        if self.authority.is_exclusive() {
+            return Ok(None);
+        }
         match self.running_copy(client).await {
             Ok(Some(inspector)) => self.check_start(client).await.map(|()| Some(inspector)),
             // `open` explains a restored store, and needs no permission to list clients.
@@ -32,16 +40,34 @@ impl DynSinkBuilder {
     }
 
     async fn running_copy(&self, client: &ClientName) -> Result<Option<Inspector>, RuntimeError> {
+        let has_coordinator = self.authority.coordinator().is_some();
+        if has_coordinator
+            && self.settings.system.get().is_none()
+            && let Some(id) = self.destination_id().await?
+        {
+            self.settings.system.get_or_init(|| crc32fast::hash(id.as_bytes()));
+        }
         if !self.authority.may_have_owner(self, client).await? {
             return Ok(None);
         }
         let inspector = Inspector::new(self).await?;
         let found = inspector.glance(client).await?;
-        // A copy that is configured with the wrong database finds neither the running copy's claim nor its commits.
-        if found.lineage.previous.is_some()
+        // Without a coordinator, a copy with another destination shares nothing with the running one.
+        let may_be_clone = has_coordinator && found.holder.is_some();
+        if may_be_clone && let Some(owner) = inspector.owner_of_original(client).await? {
+            let destination = self.sink.capabilities().described().join(", ");
+            return Err(RuntimeError::Setup(Cause::new(format!(
+                "{client} is running as {}, and {} is a copy of its destination. Give this copy its own coordinator or \
+                 name. To move the job there, stop the running one first",
+                Escaped(&owner),
+                Escaped(&destination)
+            ))));
+        }
+        // A wrong database has neither the running copy's claim nor its commits, and a clone lacks the latest ones.
+        if found.has_output()
             && !self.settings.accepted_losses.covers_any()
-            && inspector.lacks_records(client).await?
-            && let Some(loss) = inspector.inspect(client).await?.problem.filter(RuntimeError::is_loss)
+            && (may_be_clone || inspector.lacks_records(client).await?)
+            && let Some(loss) = lasting_loss(&inspector, client).await?
         {
             return Err(loss);
         }
@@ -51,4 +77,14 @@ impl DynSinkBuilder {
         }
         Ok(found.holder.is_some().then_some(inspector))
     }
+}
+
+/// A running copy replaces its records between the reads of an inspection, so a loss counts only if nothing moves.
+async fn lasting_loss(inspector: &Inspector, client: &ClientName) -> Result<Option<RuntimeError>, RuntimeError> {
+    let first = inspector.inspect(client).await?;
+    if !first.problem.as_ref().is_some_and(RuntimeError::is_loss) {
+        return Ok(None);
+    }
+    let second = inspector.inspect(client).await?;
+    Ok(second.problem.filter(|problem| problem.is_loss() && second.newest_record == first.newest_record))
 }

@@ -37,6 +37,8 @@ pub(crate) struct Session {
     pub(crate) delays: RetryDelays,
     /// See [`Capabilities::targets`](crate::Capabilities::targets).
     pub(crate) targets: Vec<String>,
+    /// See [`Settings::system`](super::Settings::system).
+    pub(crate) system: Option<u32>,
     /// Set before the claim is written, so that a failed `open` removes it. At-least-once mode has none.
     claim: Mutex<Option<Arc<WriterClaim>>>,
 }
@@ -55,6 +57,7 @@ impl Session {
             accepted_losses: settings.accepted_losses.clone(),
             delays: settings.delays,
             targets: sink.capabilities().targets,
+            system: settings.system.get().copied(),
             claim: Mutex::default(),
         })
     }
@@ -70,6 +73,7 @@ impl Session {
             accepted_losses: self.accepted_losses.clone(),
             delays: self.delays,
             targets: self.targets.clone(),
+            system: self.system,
             claim: Mutex::default(),
         }
     }

@@ -1,7 +1,7 @@
 //! The configuration of a sink, without its types.
 
 use std::{
-    sync::{Arc, atomic::AtomicBool},
+    sync::{Arc, OnceLock, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -73,6 +73,10 @@ pub(crate) struct Settings {
     pub(crate) imported: Option<Imported>,
     /// Shared by all attempts and splits of a job.
     pub(crate) has_warned_of_claims: Arc<AtomicBool>,
+    /// The checksum of the destination's id, once a client of a shared coordinator has looked it up.
+    pub(crate) system: Arc<OnceLock<u32>>,
+    /// Without a position, the source starts at its end, so it cannot duplicate earlier output.
+    pub(crate) starts_at_end: bool,
 }
 
 impl Settings {
@@ -112,6 +116,8 @@ impl Default for Settings {
             earlier_authority: None,
             imported: None,
             has_warned_of_claims: Arc::default(),
+            system: Arc::default(),
+            starts_at_end: false,
             observer: Observer::default(),
         }
     }

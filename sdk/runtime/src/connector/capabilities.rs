@@ -105,6 +105,20 @@ impl Capabilities {
         self
     }
 
+    /// Adds a [start check](Self::start_check) of the record type. It gets a few records that the new copy has made from
+    /// committed input, and must fail only if no record of their type fits.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn record_check<R, F>(mut self, check: impl Fn(ClientName, Vec<R>) -> F + Send + Sync + 'static) -> Self
+    where
+        R: Send + 'static,
+        F: Future<Output = Result<(), SinkError>> + Send + 'static,
+    {
+        self.services.record_check =
+            Some(Arc::new(move |client, records| Some(Box::pin(check(client, records.downcast()?)))));
+        self
+    }
+
     /// Tells whether the target has records that a run from the start could duplicate. A job that
     /// [keeps its state there](crate::job::JobBuilder::state_in_destination) and finds no state then does not start. The
     /// remedy for lost output depends on it too.
@@ -296,6 +310,9 @@ pub struct SourceCapabilities {
     /// then makes one row a dead letter instead of its whole record, and the dead-letter budget counts rows. The source
     /// must also [rewind](Self::can_rewind) and report [record sizes](super::Source::record_size).
     pub splits_records: bool,
+    /// Whether a job without a position starts at the end of the input. Such a job cannot duplicate earlier output, so it
+    /// starts even if it has no state and its destination is not empty. This flag is read before the first `seek`.
+    pub starts_at_end: bool,
     /// Whether a process gets each record only once, and cannot copy it.
     pub(crate) is_read_once: bool,
     /// The time between a [`read`](super::Source::read) that finds nothing and the next. A stop interrupts that wait.
@@ -322,6 +339,13 @@ impl SourceCapabilities {
     #[must_use]
     pub const fn commits_start(mut self, commits_start: bool) -> Self {
         self.commits_start = commits_start;
+        self
+    }
+
+    /// Sets `starts_at_end`.
+    #[must_use]
+    pub const fn starts_at_end(mut self, starts_at_end: bool) -> Self {
+        self.starts_at_end = starts_at_end;
         self
     }
 

@@ -24,6 +24,8 @@ pub struct OwnFiles {
     /// The parts of file names that identify the job's clients.
     marks: Vec<String>,
     output: Vec<PathBuf>,
+    /// The URLs of tables in buckets, each with a final slash.
+    tables: Vec<String>,
     state: Vec<PathBuf>,
     sink: Services,
     /// Set for a job that keeps its state in the destination.
@@ -44,6 +46,10 @@ pub(crate) struct IndexStorage {
 /// Whether a directory lies in one that the program has declared durable.
 pub(crate) fn is_durable(dir: &Path, durable: &[PathBuf]) -> bool {
     resolved(dir).is_some_and(|dir| durable.iter().filter_map(|root| resolved(root)).any(|root| dir.starts_with(root)))
+}
+
+fn table_url(place: &str) -> Option<String> {
+    place.split(' ').find(|word| word.contains("://")).map(|url| format!("{}/", url.trim_end_matches('/')))
 }
 
 /// The canonical form of a path whose last parts may not exist yet.
@@ -70,6 +76,7 @@ impl OwnFiles {
             .flat_map(|dir| STATE_NAMES.map(|name| dir.join(name)).into_iter().chain([dir.to_owned()]));
         Self {
             marks: clients.iter().map(|client| format!("-{:08x}", client_checksum(client))).collect(),
+            tables: places.clone().filter_map(|place| table_url(&place)).collect(),
             output: places.filter_map(|place| place.strip_prefix("directory ").map(PathBuf::from)).collect(),
             state: state.collect(),
             sink: sink.services.clone(),
@@ -100,6 +107,7 @@ impl OwnFiles {
         };
         Self {
             marks: self.marks.clone(),
+            tables: Vec::new(),
             output: resolve(&self.output),
             state: resolve(&self.state),
             sink: self.sink.clone(),
@@ -112,14 +120,27 @@ impl OwnFiles {
     /// input, which the built-in sinks' file names tell apart.
     pub fn contains(&self, canonical: &Path) -> bool {
         let name = canonical.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        self.has_own_name(name)
+            || self.state.iter().any(|state| canonical.starts_with(state))
+            || (name.ends_with(".parquet") && self.is_in_output(canonical))
+    }
+
+    /// Whether the job has written the object with this name below the URL of a folder.
+    pub(crate) fn contains_object(&self, folder: &str, name: &str) -> bool {
+        let in_table = |table: &String| {
+            let below = table.strip_prefix(folder).and_then(|rest| rest.strip_prefix('/'));
+            below.is_some_and(|below| !below.is_empty() && name.starts_with(below))
+        };
+        self.tables.iter().any(in_table) || self.has_own_name(name.rsplit('/').next().unwrap_or(name))
+    }
+
+    fn has_own_name(&self, name: &str) -> bool {
         let follows_txn_id = |(at, _): (usize, &str)| {
             at.checked_sub(TXN_ID_CHARS)
                 .and_then(|start| name.get(start..at))
                 .is_some_and(|id| uuid::Uuid::try_parse(id).is_ok())
         };
         self.marks.iter().any(|mark| name.match_indices(mark.as_str()).any(follows_txn_id))
-            || self.state.iter().any(|state| canonical.starts_with(state))
-            || (name.ends_with(".parquet") && self.is_in_output(canonical))
     }
 
     /// Like [`is_in_output`](Self::is_in_output), for a path that may not exist yet.

@@ -11,13 +11,15 @@ use std::{
 use futures_util::future::BoxFuture;
 use ratified_protocol::ClientName;
 
-use super::StateStore;
+use super::{StateStore, erased::Batch};
 use crate::error::SinkError;
 
 type ClientCall = Arc<dyn Fn(ClientName) -> BoxFuture<'static, Result<(), SinkError>> + Send + Sync>;
 type Probe = Arc<dyn Fn() -> BoxFuture<'static, Result<bool, SinkError>> + Send + Sync>;
 type Describe = Arc<dyn Fn(ClientName) -> BoxFuture<'static, Result<Vec<String>, SinkError>> + Send + Sync>;
 type SystemId = Arc<dyn Fn() -> BoxFuture<'static, Result<Option<String>, SinkError>> + Send + Sync>;
+/// Returns `None` for records of another type, which a wrapper has yet to convert.
+type RecordCheck = Arc<dyn Fn(ClientName, Batch) -> Option<BoxFuture<'static, Result<(), SinkError>>> + Send + Sync>;
 type Content = Arc<dyn Fn(&dyn Any) -> Option<Vec<u8>> + Send + Sync>;
 
 /// The rows in a destination.
@@ -37,6 +39,8 @@ pub(crate) struct Services {
     pub(crate) start_checks: Vec<ClientCall>,
     /// The start checks that apply unless the sink commits directly.
     pub(crate) staging_checks: Vec<ClientCall>,
+    /// `None` in a composite sink, whose members have their own record types.
+    pub(crate) record_check: Option<RecordCheck>,
     /// Reads that may outlast the deadline of `open`.
     pub(crate) catch_ups: Vec<ClientCall>,
     /// Called once a client has been reset and closed.
@@ -68,6 +72,7 @@ impl Services {
             state_store: self.state_store.or(other.state_store),
             start_checks: [self.start_checks, other.start_checks].concat(),
             staging_checks: [self.staging_checks, other.staging_checks].concat(),
+            record_check: None,
             catch_ups: [self.catch_ups, other.catch_ups].concat(),
             after_reset: [self.after_reset, other.after_reset].concat(),
             output_probes: [self.output_probes, other.output_probes].concat(),
@@ -108,6 +113,7 @@ impl Services {
         self.output_probes.clone_from(&output.output_probes);
         self.file_probes.clone_from(&output.file_probes);
         self.contents.clone_from(&output.contents);
+        self.record_check.clone_from(&output.record_check);
         self.lacks_output_probe = output.lacks_output_probe;
         self.keyed_probes.clone_from(&output.keyed_probes);
         self.overwrite_probes.clone_from(&output.overwrite_probes);

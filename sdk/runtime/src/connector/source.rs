@@ -195,6 +195,13 @@ pub trait Source: Send + 'static {
         if self.capabilities().can_rewind { self.seek(position).await } else { Ok(()) }
     }
 
+    /// Up to `max_records` records from before a committed position, for a check of the job's record type. It follows
+    /// `check_position`, and must change nothing. The default has none.
+    #[doc(hidden)]
+    async fn preview(&mut self, _committed: &Self::Position, _max_records: usize) -> Vec<Self::Record> {
+        Vec::new()
+    }
+
     /// Reads up to `max_records` records. Return [`Read::Idle`] instead of waiting long, so that the job can
     /// checkpoint. To be polled less often, declare a [`poll_interval`](SourceCapabilities::poll_interval). A job that is
     /// stopped cancels a call that has not returned after two seconds.

@@ -123,12 +123,9 @@ impl OwnLoop {
 
 async fn open_first(builder: DynSinkBuilder, client: ClientName, start: Start) -> Result<DynJobSink, RuntimeError> {
     let earlier = builder.before_switch(&client).await?;
-    let has_checks = !builder.sink.capabilities().services.start_checks.is_empty();
-    if has_checks && !builder.authority.is_exclusive() {
-        match earlier.as_ref().unwrap_or(&builder).check_before_takeover(&client).await {
-            Err(error) if error.is_loss() && start == Start::FromDestination => {}
-            checked => drop(checked?),
-        }
+    match earlier.as_ref().unwrap_or(&builder).check_before_takeover(&client).await {
+        Err(error) if error.is_loss() && start == Start::FromDestination => {}
+        checked => drop(checked?),
     }
     if let Some(earlier) = earlier
         && let Some(imported) = earlier.export(&client).await?

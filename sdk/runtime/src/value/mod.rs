@@ -6,6 +6,7 @@
 mod attempts;
 #[doc(hidden)]
 pub mod document;
+mod fixed;
 mod json;
 mod number;
 mod plain;
@@ -19,6 +20,7 @@ mod tests;
 pub(crate) use self::number::{Digits, is_float};
 pub use self::{
     attempts::{LongNumbers, with_long_numbers},
+    fixed::has_fixed_fields,
     json::{Json, from_json},
     number::{is_decimal, is_rounded_float, parse_float, visit_text},
     plain::{PlainDecimal, PlainTime},

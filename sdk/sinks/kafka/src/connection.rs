@@ -130,6 +130,11 @@ impl Brokers {
         if let Some((_, why)) = OWNED.iter().find(|(owned, _)| *owned == property) {
             return Err(KafkaError::Owned { property, why });
         }
+        let is_oidc = property == "sasl.oauthbearer.method" && value.eq_ignore_ascii_case("oidc");
+        if is_oidc && ClientConfig::new().set("builtin.features", "oidc").create_native_config().is_err() {
+            let why = "OIDC needs the oidc feature of ratified-kafka (kafka-oidc in ratified)";
+            return Err(KafkaError::Property { property, why });
+        }
         let mut alone = ClientConfig::new();
         alone.set(&property, value);
         match alone.create_native_config() {
@@ -138,7 +143,7 @@ impl Brokers {
                 return Err(KafkaError::Property { property, why: "there is no such property" });
             }
             Err(_) => {
-                let why = "the value is wrong, or needs a feature of ratified-kafka (tls, gssapi)";
+                let why = "the value is wrong, or needs a feature of ratified-kafka (tls, gssapi, oidc)";
                 return Err(KafkaError::Property { property, why });
             }
         }

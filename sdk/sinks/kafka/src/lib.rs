@@ -39,6 +39,7 @@
 //! | `tls` | TLS, SCRAM and [OAUTHBEARER](Brokers::oauth), with the system's OpenSSL |
 //! | `tls-vendored` | The same, with OpenSSL built from source |
 //! | `gssapi` | Kerberos |
+//! | `oidc` | `sasl.oauthbearer.method=oidc`, with the system's libcurl |
 //!
 //! `docs/connectors/kafka.md` covers topic settings and ACLs.
 

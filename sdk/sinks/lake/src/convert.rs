@@ -5,7 +5,10 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use arrow_schema::{Schema, SchemaRef};
 use ratified_object_store::arrow::{cast_batch, to_table_batch};
-use ratified_runtime::{SinkError, value::Shape};
+use ratified_runtime::{
+    ErrorScope, SinkError, UnknownFields,
+    value::{Shape, has_fixed_fields},
+};
 use serde::Serialize;
 
 use crate::{settings::Settings, unknown::Unknown};
@@ -18,6 +21,7 @@ pub(crate) struct Converter<R> {
     note_unknown: fn(&R, &Schema, &mut Unknown),
     /// Shows a record in a dead letter.
     pub(crate) content: fn(&R) -> Option<Vec<u8>>,
+    has_fixed_fields: fn(&R) -> bool,
     /// Whether each record becomes one batch instead of one row.
     pub(crate) is_batch: bool,
 }
@@ -44,6 +48,7 @@ impl<R: Serialize> Converter<R> {
             },
             note_unknown: |record, table, unknown| unknown.add_record(Shape::of(record), table.fields()),
             content: ratified_runtime::author::json_content,
+            has_fixed_fields: |record| has_fixed_fields(record),
             is_batch: false,
         }
     }
@@ -61,12 +66,24 @@ impl Converter<RecordBatch> {
             },
             note_unknown: |batch, table, unknown| unknown.add_batch(batch.schema_ref().fields(), table.fields()),
             content: |_| None,
+            has_fixed_fields: |_| false,
             is_batch: true,
         }
     }
 }
 
 impl<R> Converter<R> {
+    /// Fails if these records show that their type does not fit the table.
+    pub(crate) fn check_type(self, table: &SchemaRef, settings: &Settings, sample: &[R]) -> Result<(), SinkError> {
+        if settings.unknown_fields == UnknownFields::Add || !sample.iter().all(self.has_fixed_fields) {
+            return Ok(());
+        }
+        match (self.to_batches)(table, settings, sample) {
+            Err(error) if error.scope() == ErrorScope::Sink => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     pub(crate) fn unknown(self, table: &Schema, records: &[R]) -> Unknown {
         let mut unknown = Unknown::default();
         records.iter().for_each(|record| (self.note_unknown)(record, table, &mut unknown));

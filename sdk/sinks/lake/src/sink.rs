@@ -280,7 +280,16 @@ impl<F: TableFormat, R: Send + 'static> TwoPhaseSink for LakeSink<F, R> {
             let target = checked.clone();
             async move { Claims::new(target.place(), LakeClaims::new(target, client)).probe().await }
         };
+        let (typed, convert) = (self.target.clone(), self.convert);
+        let check_type = move |_, sample: Vec<R>| {
+            let target = typed.clone();
+            async move {
+                let Some(table) = target.find().await?.filter(|_| !sample.is_empty()) else { return Ok(()) };
+                convert.check_type(&table.layout()?.schema(), &target.settings, &sample)
+            }
+        };
         let capabilities = Capabilities::default()
+            .record_check(check_type)
             .place(self.target.place())
             .destination(table)
             .checkpoint_hint(hint)

@@ -3,7 +3,7 @@
 use std::{error::Error, io, iter};
 
 use object_store::Error as StoreError;
-use ratified_runtime::{ErrorScope, SinkError};
+use ratified_runtime::{Cause, ErrorScope, SinkError};
 
 const PERMISSIONS: &str =
     "check the credentials, and grant read, write, list, delete and abort permissions on the prefix";
@@ -93,6 +93,20 @@ pub fn failed(action: &'static str, path: &impl ToString) -> impl FnOnce(StoreEr
             error.with_scope(ErrorScope::Sink)
         }
         None => SinkError::indeterminate(Failed { context: format!("cannot {action} {path}"), source }),
+    }
+}
+
+/// The error of a source, which needs fewer permissions than a sink.
+pub(super) fn read_error(action: &'static str) -> impl FnOnce(StoreError) -> Cause {
+    move |error| match remedy(&error) {
+        Some(PERMISSIONS) => Cause::new(format!(
+            "cannot {action}; check the credentials, and grant s3:ListBucket and s3:GetObject: {error}"
+        )),
+        Some(remedy) => Cause::new(format!("cannot {action}; {remedy}: {error}")),
+        None if error.to_string().contains("status code: 404") => {
+            Cause::new(format!("cannot {action}; check the bucket's name: {error}"))
+        }
+        None => Cause::temporary(format!("cannot {action}: {error}")),
     }
 }
 

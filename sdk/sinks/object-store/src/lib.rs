@@ -8,6 +8,8 @@
 //! <prefix>/_ratified/.state/<name>                                   large state of a job without a disk
 //! ```
 //!
+//! [`InBucket`] lets the file sources read a bucket.
+//!
 //! Sorting a target's keys gives its output in order. Files are rolled by [size](ObjectStoreSinkBuilder::file_bytes) and
 //! [age](ObjectStoreSinkBuilder::file_age).
 //!
@@ -37,6 +39,7 @@
 #[cfg(feature = "parquet")]
 pub mod arrow;
 mod backend;
+mod bucket;
 mod claims;
 #[cfg(feature = "parquet")]
 mod columns;
@@ -81,6 +84,7 @@ pub use self::errors::failed as store_error;
 #[cfg(feature = "parquet")]
 pub use self::source::{ArrowFormat, IntoBatches, ParquetPosition, ParquetRecord, ParquetSource};
 pub use self::{
+    bucket::{InBucket, s3_from_env},
     committer::ObjectCommitter,
     config::{
         DEFAULT_FILE_AGE, DEFAULT_FILE_BYTES, DEFAULT_MAX_BUFFER_BYTES, DEFAULT_MAX_FILES, DEFAULT_MAX_TARGETS,

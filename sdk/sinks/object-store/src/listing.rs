@@ -43,6 +43,48 @@ pub(super) async fn visit_folder(store: &impl ObjectStore, folder: &Path, visit:
     }
 }
 
+pub(super) enum Key {
+    Object(ObjectMeta),
+    Unparsable(String),
+}
+
+/// Visits every key below a folder once, until `visit` returns `false`.
+pub(super) async fn visit_all(
+    store: &dyn ObjectStore,
+    s3: Option<&AmazonS3>,
+    folder: &Path,
+    visit: &mut (dyn FnMut(Key) -> bool + Send),
+) -> Result<(), Error> {
+    let Some(s3) = s3.filter(|s3| !s3.to_string().contains("--x-s3")) else {
+        let mut listed = store.list(Some(folder));
+        while listed.try_next().await?.is_some_and(|object| visit(Key::Object(object))) {}
+        return Ok(());
+    };
+    let prefix = if folder.as_ref().is_empty() { String::new() } else { format!("{folder}/") };
+    let mut options = PaginatedListOptions::default();
+    loop {
+        let size = options.max_keys.unwrap_or(PAGE_KEYS);
+        match s3.list_paginated(Some(&prefix), options.clone()).await {
+            Ok(page) => {
+                let is_wanted = page.result.objects.into_iter().all(|object| visit(Key::Object(object)));
+                if !is_wanted || page.page_token.is_none() {
+                    return Ok(());
+                }
+                let max_keys = Some(size * 8).filter(|size| *size < PAGE_KEYS);
+                options = PaginatedListOptions { page_token: page.page_token, max_keys, ..Default::default() };
+            }
+            Err(Error::InvalidPath { .. }) if size > 1 => options.max_keys = Some(size.div_ceil(8)),
+            Err(Error::InvalidPath {
+                source: PathError::EmptySegment { path } | PathError::BadSegment { path, .. },
+            }) if options.offset.as_ref() != Some(&path) => {
+                options = PaginatedListOptions { offset: Some(path.clone()), ..Default::default() };
+                visit(Key::Unparsable(path));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
 fn count_key(count: &mut usize, folder: &Path) {
     *count += 1;
     if count.is_multiple_of(MAX_LISTED_OBJECTS) {

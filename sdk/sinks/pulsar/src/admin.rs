@@ -56,6 +56,8 @@ pub(crate) struct Ledgers {
     pub(crate) version: u64,
     #[serde(default)]
     ledgers: Vec<Ledger>,
+    #[serde(default)]
+    cursors: Value,
 }
 
 #[derive(Debug, Deserialize)]
@@ -67,6 +69,12 @@ struct Ledger {
 }
 
 impl Ledgers {
+    /// A subscription's position as of the last time that a broker unloaded the partition.
+    pub(crate) fn stored_position(&self, subscription: &str) -> Option<EntryId> {
+        let position = self.cursors.get(subscription)?.get("markDelete")?;
+        Some(EntryId(position.get("ledgerId")?.as_i64()?, position.get("entryId")?.as_i64()?))
+    }
+
     /// The version, unless a closed ledger has entries after this one, as an open transaction may.
     pub(crate) fn version_after(&self, entry: EntryId) -> Option<u64> {
         let is_later = |ledger: &Ledger| {

@@ -139,6 +139,8 @@ impl WriterClaim {
             owner: session.owner.to_string(),
             process: Process::this(),
             is_command: self.is_command,
+            places: self.records.places.clone(),
+            system: session.system,
         };
         self.is_held.store(false, Ordering::SeqCst);
         self.ledger().late.clear();

@@ -18,6 +18,12 @@ pub(crate) struct ClaimValue {
     pub(crate) process: Option<Process>,
     /// A command does not make the job count as running.
     pub(crate) is_command: bool,
+    /// The checksums of the places that it was written to. In any other place, it is part of a copy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) places: Vec<u32>,
+    /// The checksum of the destination's id, which is the same under all its addresses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) system: Option<u32>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

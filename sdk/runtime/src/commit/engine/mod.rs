@@ -45,6 +45,12 @@ pub struct EngineDriven {
     pub(crate) run: Option<ShortText>,
 }
 
+impl EngineDriven {
+    fn may_accept_loss(&self) -> bool {
+        self.mode == Mode::AtLeastOnce || self.accept_rewind || self.accepted_rewind.is_some() || !self.lost.is_empty()
+    }
+}
+
 impl Default for EngineDriven {
     fn default() -> Self {
         Self {
@@ -90,6 +96,11 @@ impl DynEngineSink {
             }
             // The coordinator does not know the output of this mode.
             builder.settings.accept_unknown_data |= driver.mode == Mode::AtLeastOnce;
+            let client = name.client(driver.worker.slot())?;
+            match boxed(builder.check_before_takeover(&client)).await {
+                Err(error) if error.is_loss() && driver.may_accept_loss() => {}
+                checked => drop(checked?),
+            }
             let attempt = |builder| {
                 let (driver, name, named) = (driver.clone(), name.clone(), named.clone());
                 boxed(async move {
@@ -103,7 +114,6 @@ impl DynEngineSink {
                 Err(error) if named.is_empty() => error,
                 opened => return opened,
             };
-            let client = name.client(driver.worker.slot())?;
             let Some(found) = boxed(builder.only_traces(&client, &error)).await? else { return Err(error) };
             builder.settings.accepted_through = builder.settings.accepted_through.max(newest_trace(&found));
             attempt(builder).await

@@ -121,8 +121,8 @@ impl<S: DirectSink> Direct<S> {
     pub(super) fn spool(&self) -> Result<&WriteAhead<S::Record>, SinkError> {
         self.write_ahead.as_ref().ok_or_else(|| {
             SinkError::unusable(format!(
-                "cannot stage records for {} without a spool; add .write_ahead(Spool::directory(path)) to the sink. \
-                 Only a job's first sink commits directly, and Job::new needs direct_commit(true) for that",
+                "cannot stage records for {} without a spool; add .write_ahead(Spool::directory(path)) to the sink, or \
+                 Spool::store(store) if the job has no disk. Only a job's first sink commits directly, and Job::new needs direct_commit(true) for that",
                 self.sink().destination()
             ))
         })

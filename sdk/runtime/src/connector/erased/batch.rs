@@ -123,6 +123,12 @@ impl Batch {
         mem::take(self.as_vec())
     }
 
+    /// `None` if the records have another type.
+    pub(crate) fn downcast<R: Send + 'static>(self) -> Option<Vec<R>> {
+        let records: Box<dyn Any> = self.0?;
+        records.downcast().ok().map(|records| *records)
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |records| records.len())
     }

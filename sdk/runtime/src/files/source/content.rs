@@ -11,6 +11,7 @@ use super::{
     decoded::{Codec, DecodedFile, START_BYTES},
     encoding::{self, Census, TextEncoding},
     input::Tail,
+    json_array::{Arrays, is_array},
     row_index::RowIndex,
     watched::{CHUNK_BYTES, WatchedFile},
 };
@@ -24,16 +25,23 @@ pub(super) enum Content {
 
 impl Content {
     pub(super) fn open(path: &Path, tail: Tail) -> io::Result<Self> {
-        let Tail { encoding: declared, follow, .. } = tail;
+        let Tail { encoding: declared, follow, arrays, .. } = tail;
         if let Some(layout) = tail.rows {
             return RowIndex::open(path, layout, follow).map(Self::Rows);
         }
         let mut start = Vec::new();
         File::open(path)?.take(START_BYTES).read_to_end(&mut start)?;
         match (Codec::detect(path, &start), encoding::to_convert(&start, declared)) {
-            (None, None) => WatchedFile::open(path).map(Self::Plain),
-            (codec, _) => Ok(Self::Decoded(Box::new(DecodedFile::open(path, codec, declared, follow)?))),
+            (None, None) if arrays == Arrays::Lines || !is_array(File::open(path)?)? => {
+                WatchedFile::open(path).map(Self::Plain)
+            }
+            (codec, _) => Ok(Self::Decoded(Box::new(DecodedFile::open(path, codec, tail)?))),
         }
+    }
+
+    /// Whether the text is the elements of a JSON array.
+    pub(super) fn is_array(&self) -> bool {
+        matches!(self, Self::Decoded(file) if file.is_array)
     }
 
     /// Counts the lines of the whole file that are UTF-8 or not, before any conversion. `None` if that is pointless,

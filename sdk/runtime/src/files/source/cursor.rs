@@ -147,8 +147,8 @@ macro_rules! cursor_methods {
         }
 
         fn lag_probe(&self) -> Option<std::sync::Arc<dyn $crate::job::LagProbe<FilePosition>>> {
-            let (path, encoding) = (self.cursor.path.clone(), self.cursor.tail.encoding);
-            Some(std::sync::Arc::new($crate::files::source::relocate::FileLag(path, encoding)))
+            let probe = $crate::files::source::relocate::FileLag(self.cursor.path.clone(), self.cursor.tail);
+            Some(std::sync::Arc::new(probe))
         }
 
         fn describe(&self, position: &FilePosition) -> String {

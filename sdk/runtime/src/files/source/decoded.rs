@@ -1,4 +1,4 @@
-//! Compressed files and files in other encodings, read at offsets of their UTF-8 text.
+//! Compressed files, files in other encodings and JSON arrays, read at offsets of their UTF-8 text.
 //!
 //! The checksums of gzip and zstd come last, so a file is decoded once to verify it before any record is read.
 
@@ -15,6 +15,8 @@ use encoding_rs::Encoding;
 
 use super::{
     encoding::{self, Census, Converter, TextEncoding},
+    json_array::{Arrays, Elements, is_array},
+    tail::Tail,
     watched::{CHUNK_BYTES, PAUSE_FACTOR, PROGRESS_BYTES, Prefix, Stamp},
 };
 
@@ -67,6 +69,8 @@ pub(super) struct DecodedFile {
     declared: Option<TextEncoding>,
     /// The encoding that is converted.
     pub(super) encoding: Option<&'static Encoding>,
+    /// The text has one line for each element of a JSON array.
+    pub(super) is_array: bool,
     /// Of the text at the last check.
     pub(super) census: Census,
     opened: Stamp,
@@ -89,18 +93,15 @@ impl fmt::Debug for DecodedFile {
 }
 
 impl DecodedFile {
-    pub(super) fn open(
-        path: &Path,
-        codec: Option<Codec>,
-        declared: Option<TextEncoding>,
-        follow: bool,
-    ) -> io::Result<Self> {
+    pub(super) fn open(path: &Path, codec: Option<Codec>, tail: Tail) -> io::Result<Self> {
+        let Tail { encoding: declared, follow, arrays, .. } = tail;
         let stamp = Stamp::of(&fs::metadata(path)?);
         let mut file = Self {
             path: path.to_owned(),
             codec,
             declared,
             encoding: None,
+            is_array: false,
             census: Census::default(),
             opened: stamp,
             follow,
@@ -112,6 +113,8 @@ impl DecodedFile {
             decoded: 0,
             spool: None,
         };
+        // `verify` reports damage.
+        file.is_array = arrays != Arrays::Lines && is_array(file.new_decoder()?).unwrap_or(false);
         file.verify()?;
         Ok(file)
     }
@@ -134,9 +137,11 @@ impl DecodedFile {
         let why = match error.kind() {
             _ if error.raw_os_error().is_some() => return error,
             io::ErrorKind::UnexpectedEof => "is truncated; run again when the file is complete".to_owned(),
+            io::ErrorKind::InvalidData if self.is_array => format!("is invalid ({error}); correct the file"),
             _ => format!("cannot be decompressed ({error}); restore the file"),
         };
-        let name = self.codec.map(|codec| codec.name).or(self.encoding.map(Encoding::name)).unwrap_or("text");
+        let name = self.codec.map(|codec| codec.name).or(self.is_array.then_some("JSON"));
+        let name = name.or(self.encoding.map(Encoding::name)).unwrap_or("text");
         io::Error::new(error.kind(), format!("the {name} data {why}"))
     }
 
@@ -203,10 +208,11 @@ impl DecodedFile {
         }
         self.encoding = encoding::to_convert(&start, self.declared);
         let bytes = io::Cursor::new(start).chain(bytes);
-        Ok(match self.encoding {
+        let text: Decoder = match self.encoding {
             Some(encoding) => Box::new(Converter::new(bytes, encoding)),
             None => Box::new(bytes),
-        })
+        };
+        Ok(if self.is_array { Box::new(Elements::new(text)) } else { text })
     }
 
     fn restart(&mut self) -> io::Result<()> {

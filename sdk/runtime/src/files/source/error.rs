@@ -154,6 +154,17 @@ pub enum FileSourceError {
         /// The cause and the remedy.
         why: String,
     },
+    /// A request to a bucket has failed.
+    #[error("{}: {why}", path.display())]
+    #[non_exhaustive]
+    Bucket {
+        /// The URL of the input, or of one object.
+        path: PathBuf,
+        /// The cause and the remedy.
+        why: String,
+        /// Whether this is an outage or throttling, which a job retries.
+        is_temporary: bool,
+    },
     /// `read` was called before `seek`, or after a call that failed or was cancelled.
     #[error("{}: the source is not open, or an earlier read failed or was cancelled; call seek first", path.display())]
     Interrupted {
@@ -187,17 +198,18 @@ impl FileSourceError {
                 source.raw_os_error().is_none() || source.kind() == io::ErrorKind::PermissionDenied
             }
             Self::Changed { .. } | Self::Removed { .. } | Self::Index { .. } | Self::Interrupted { .. } => false,
+            Self::Bucket { .. } => false,
             _ => true,
         }
     }
 
-    /// Whether this is an outage of a network file system.
+    /// Whether this is an outage of a network file system or a bucket.
     pub(super) fn is_temporary(&self) -> bool {
         use io::ErrorKind::{
             HostUnreachable, NetworkDown, NetworkUnreachable, NotConnected, StaleNetworkFileHandle, TimedOut,
         };
 
-        let Self::Io { source, .. } = self else { return false };
+        let Self::Io { source, .. } = self else { return matches!(self, Self::Bucket { is_temporary: true, .. }) };
         matches!(
             source.kind(),
             HostUnreachable | NetworkDown | NetworkUnreachable | NotConnected | StaleNetworkFileHandle | TimedOut
@@ -207,4 +219,12 @@ impl FileSourceError {
 
 pub(super) fn failed(path: &Path) -> impl Fn(io::Error) -> FileSourceError + '_ {
     |source| FileSourceError::Io { path: path.to_owned(), source: Arc::new(source) }
+}
+
+pub(super) fn check_not_url(path: &Path) -> Result<(), FileSourceError> {
+    if path.to_string_lossy().contains("://") && !path.exists() {
+        let why = "this is a URL. To read a bucket, enable the feature object_store, and use DirectorySource::new(source).s3()";
+        return Err(FileSourceError::Bucket { path: path.to_owned(), why: why.to_owned(), is_temporary: false });
+    }
+    Ok(())
 }

@@ -26,6 +26,9 @@ pub(super) struct CsvHeader {
     pub(super) delimiter: u8,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) trim: bool,
+    /// Quotes were found to be ordinary characters.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) plain_quotes: bool,
 }
 
 /// The `format` in a letter's details.

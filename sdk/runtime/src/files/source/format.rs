@@ -19,7 +19,7 @@ const FORMATS: [(&[u8], &str, &str); 11] = [
     (b"\xfd7zXZ\0", "xz", UNPACK),
     (b"PK\x03\x04", "a zip archive or an .xlsx spreadsheet", "unpack it, or save the spreadsheet as CSV, first"),
     (b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", "an old spreadsheet (.xls)", "save it as CSV first"),
-    (b"PAR1\x15", "Parquet", "export it as CSV or JSON lines first"),
+    (b"PAR1\x15", "Parquet", "read it with ParquetSource, from the feature `parquet`"),
     (b"SQLite format 3\0", "an SQLite database", "export it as CSV or JSON lines first"),
 ];
 /// So many characters tell UTF-16 without a byte order mark.

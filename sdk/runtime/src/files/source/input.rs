@@ -13,10 +13,12 @@ pub(super) use super::tail::Tail;
 use super::{
     FilePosition, FileSourceError,
     content::Content,
-    error::failed,
+    error::{check_not_url, failed},
     facts::{FileFacts, FileStart},
     format,
+    json_array::Arrays,
     run::{Accepted, Run},
+    scratch::Scratch,
     watched::{CHUNK_BYTES, PROGRESS_BYTES, Prefix, Stamp},
 };
 use crate::connector::RecordSize;
@@ -52,6 +54,8 @@ pub(super) struct Taken {
 #[derive(Debug)]
 pub(super) struct Input {
     facts: Arc<FileFacts>,
+    /// Has the content, if the path is the URL of an object.
+    download: Option<Arc<Scratch>>,
     file_start: FileStart,
     file: Content,
     /// The offset at which the file is taken to end, in order to repeat an earlier read.
@@ -74,15 +78,27 @@ pub(super) struct Input {
 
 impl Input {
     pub(super) fn open(path: &Path, tail: Tail) -> Result<Self, FileSourceError> {
+        check_not_url(path)?;
+        Self::open_from(path, None, tail)
+    }
+
+    /// Opens the same content again, at its start.
+    pub(super) fn reopen(&self, tail: Tail) -> Result<Self, FileSourceError> {
+        Self::open_from(self.path(), self.download.clone(), tail)
+    }
+
+    pub(super) fn open_from(path: &Path, download: Option<Arc<Scratch>>, tail: Tail) -> Result<Self, FileSourceError> {
+        let local = download.as_ref().map_or(path, |download| download.path());
         // Opening a pipe without a writer would block.
-        if !fs::metadata(path).map_err(failed(path))?.is_file() {
+        if !fs::metadata(local).map_err(failed(path))?.is_file() {
             return Err(FileSourceError::NotAFile { path: path.to_owned() });
         }
         let mut input = Self {
             facts: Arc::new(FileFacts::new(path)),
             file_start: FileStart::default(),
             limit: None,
-            file: Content::open(path, tail).map_err(failed(path))?,
+            file: Content::open(local, tail).map_err(failed(path))?,
+            download,
             tail,
             buffer: Vec::new(),
             start: 0,
@@ -97,10 +113,20 @@ impl Input {
         Ok(input)
     }
 
-    /// Moves to a position and verifies its checksum, in time proportional to the distance.
-    ///
-    /// Lines are counted again, because release 8c024a7 stored positions between `\r` and `\n` with one line fewer.
+    /// Moves to a position and verifies its checksum, in time proportional to the distance. A job that has begun to read an
+    /// array as lines continues that way.
     pub(super) fn seek(&mut self, to: &FilePosition) -> Result<(), FileSourceError> {
+        match self.seek_in_text(to) {
+            Err(changed @ FileSourceError::Changed { .. }) if self.file.is_array() => {
+                let mut lines = self.reopen(Tail { arrays: Arrays::Lines, ..self.tail })?;
+                lines.seek_in_text(to).map(|()| *self = lines).map_err(|_| changed)
+            }
+            sought => sought,
+        }
+    }
+
+    /// Lines are counted again, because release 8c024a7 stored positions between `\r` and `\n` with one line fewer.
+    fn seek_in_text(&mut self, to: &FilePosition) -> Result<(), FileSourceError> {
         self.poll();
         let target = Prefix { length: to.offset, crc32: to.crc32 };
         if to.offset < self.taken.length {
@@ -182,6 +208,14 @@ impl Input {
         }
     }
 
+    /// Whether a file that has just been opened looks like JSON. The dead letter of a CSV row opens with its header.
+    pub(super) fn is_json(&self) -> bool {
+        let name = self.path().file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+        let is_named = name.split('.').skip(1).any(|part| ["json", "jsonl", "ndjson"].contains(&part));
+        let start = self.ahead().trim_ascii_start().first();
+        self.facts.header.is_none() && (is_named || self.file.is_array() || start.is_none_or(|byte| *byte == b'{'))
+    }
+
     pub(super) fn is_compressed(&self) -> bool {
         matches!(&self.file, Content::Decoded(file) if file.codec.is_some())
     }
@@ -201,7 +235,8 @@ impl Input {
         let census = if is_marked {
             None
         } else {
-            self.file.census(&self.facts.path, self.tail.encoding).map_err(failed(&self.facts.path))?
+            let local = self.download.as_ref().map_or(self.path(), |download| download.path());
+            self.file.census(local, self.tail.encoding).map_err(failed(&self.facts.path))?
         };
         let why = match (census, self.tail.encoding) {
             (Some(census), None) if census.is_legacy() => {
@@ -383,7 +418,13 @@ impl Input {
     /// Skips the byte order mark or a line end that arrived late, and returns the first byte of the next line.
     pub(super) fn start_line(&mut self) -> Result<Option<u8>, FileSourceError> {
         if self.taken.length == 0 {
+            let known_length = self.length();
             while self.ahead().len() < CHUNK_BYTES && self.more()? {}
+            // The file was still empty when it was opened.
+            if self.tail.arrays != Arrays::Lines && known_length < 2 && self.length() >= 2 {
+                *self = self.reopen(self.tail)?;
+                return self.peek();
+            }
             format::check(self.path(), self.ahead())?;
             if self.ahead().starts_with(BYTE_ORDER_MARK) {
                 self.take(BYTE_ORDER_MARK.len());

@@ -6,7 +6,8 @@ use async_trait::async_trait;
 use serde::de::DeserializeOwned;
 
 use super::{
-    BatchFormat, FileSource, LineSource, TextEncoding, json_batches::JsonBatches, record::file_record_methods,
+    BatchFormat, FileSource, LineSource, TextEncoding, json_array::Arrays, json_batches::JsonBatches,
+    record::file_record_methods,
 };
 use crate::{
     beginning::beginning,
@@ -19,6 +20,16 @@ const MAX_REASON_BYTES: usize = 1000;
 
 /// Reads a file with one JSON value per line, each as a `T`. Blank lines are skipped, and any other line that is not a `T`
 /// is an unreadable record. For `Job::new`, convert it to a [`FileSource`].
+///
+/// # Arrays
+/// If a file is one JSON array of objects, its elements are the records, and each counts as a line. The array is checked to its
+/// end before its first record, in constant memory. It may be replaced by a longer one with the same start.
+///
+/// A file is read as lines instead in these cases:
+///
+/// * Its first line is a whole array, and more lines follow.
+/// * `T` is a sequence, such as a `Vec` or a tuple.
+/// * `T` takes any JSON, as `serde_json::Value` does, and the source is one file with `follow` or `require_line_end`.
 #[derive(Debug)]
 pub struct JsonLinesSource<T> {
     lines: LineSource,
@@ -61,7 +72,8 @@ impl<T> JsonLinesSource<T> {
         T: Clone + 'static,
     {
         let format = Arc::new(format);
-        self.lines.decoded(move |lines| Box::new(JsonBatches { lines, format: format.clone() })).of_batches()
+        let lines = self.lines.with_arrays(Arrays::Elements);
+        lines.decoded(move |lines| Box::new(JsonBatches { lines, format: format.clone() })).of_batches()
     }
 }
 
@@ -88,7 +100,7 @@ fn at_path(path: &serde_path_to_error::Path, error: &serde_json::Error) -> Strin
 
 impl<T: DeserializeOwned + 'static> From<JsonLinesSource<T>> for FileSource<T> {
     fn from(source: JsonLinesSource<T>) -> Self {
-        source.lines.parsed(parse_json_line)
+        source.lines.with_arrays(Arrays::of::<T>()).parsed(parse_json_line)
     }
 }
 

@@ -14,6 +14,7 @@ use super::{
     blocks::{Block, Blocks, Converted},
     cursor::{Cursor, Reader, cursor_methods},
     input::Input,
+    json_array::Arrays,
     record::file_record_methods,
     typed::{Decode, Decoder, Demand},
 };
@@ -118,6 +119,11 @@ impl LineSource {
     /// The file's path.
     pub fn path(&self) -> &Path {
         &self.cursor.path
+    }
+
+    pub(super) fn with_arrays(mut self, arrays: Arrays) -> Self {
+        self.cursor.tail.arrays = arrays;
+        self
     }
 
     pub(super) fn parsed<T: 'static>(self, parse: fn(&str) -> Result<T, String>) -> FileSource<T> {

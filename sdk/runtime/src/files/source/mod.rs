@@ -1,4 +1,4 @@
-//! File sources: lines, JSON Lines and CSV, from one file or a directory.
+//! File sources: lines, JSON Lines and CSV, from one file, a directory or a bucket.
 //!
 //! The input is a regular text file that changes only by appends and rotation. A position carries the checksum of all bytes before it,
 //! so a resumed job rereads them and stops if they differ. Records never depend on where reading began.
@@ -18,6 +18,7 @@ mod format;
 mod generations;
 mod input;
 mod json;
+mod json_array;
 mod json_batches;
 mod letter;
 mod line_source;
@@ -31,6 +32,7 @@ mod rotated;
 mod row_index;
 mod rows;
 mod run;
+mod scratch;
 mod survey;
 mod tail;
 #[cfg(test)]
@@ -41,7 +43,7 @@ mod watched;
 
 pub use self::{
     batches::{BatchError, BatchFormat},
-    directory::{DirectoryPosition, DirectorySource, OnRewrite},
+    directory::{Bucket, BucketObject, DirectoryPosition, DirectorySource, MAX_BUCKET_OBJECTS, OnRewrite},
     encoding::{TextEncoding, UnknownEncoding},
     error::FileSourceError,
     json::{JsonLinesSource, parse_json_line},

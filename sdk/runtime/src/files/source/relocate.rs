@@ -9,10 +9,11 @@ use std::{
 use async_trait::async_trait;
 
 use super::{
-    FilePosition, FileSourceError, TextEncoding,
+    FilePosition, FileSourceError,
     cursor::fill,
     encoding::to_convert,
     input::{Input, Tail},
+    json_array::{Arrays, is_array},
     log::{FirstFile, Log},
     replaced::{Comparison, UNREAD_LINES, compare, sample_file},
     typed::{Demand, Format},
@@ -249,27 +250,28 @@ impl<T: Send + 'static> Located<T> {
     }
 }
 
-pub(super) struct FileLag(pub(super) PathBuf, pub(super) Option<TextEncoding>);
+pub(super) struct FileLag(pub(super) PathBuf, pub(super) Tail);
 
 #[async_trait]
 impl LagProbe<FilePosition> for FileLag {
     async fn lag(&self, committed: Option<&FilePosition>) -> Result<SourceProgress, Cause> {
         let (path, offset) = (self.0.clone(), committed.map_or(0, |committed| committed.offset));
-        let encoding = self.1;
-        let lag =
-            tokio::task::spawn_blocking(move || unread_bytes(&path, offset, encoding)).await.map_err(Cause::new)?;
+        let tail = self.1;
+        let lag = tokio::task::spawn_blocking(move || unread_bytes(&path, offset, tail)).await.map_err(Cause::new)?;
         Ok(SourceProgress::default().lag_bytes(lag.map_err(|error| Cause::new(super::error::failed(&self.0)(error)))?))
     }
 }
 
 /// `None` for a compressed or converted file. Blank lines at the end are no lag, since a position ends with the last record.
-fn unread_bytes(path: &Path, offset: u64, encoding: Option<TextEncoding>) -> io::Result<Option<u64>> {
+fn unread_bytes(path: &Path, offset: u64, tail: Tail) -> io::Result<Option<u64>> {
     let (metadata, mut start, mut rest) = (fs::metadata(path)?, [0; 2], Vec::new());
     if !metadata.is_file() {
         return Ok(None);
     }
     let mut file = File::open(path)?;
-    if file.read(&mut start)? == start.len() && (COMPRESSED.contains(&start) || to_convert(&start, encoding).is_some())
+    let is_converted = |start: &[u8; 2]| COMPRESSED.contains(start) || to_convert(start, tail.encoding).is_some();
+    if (file.read(&mut start)? == start.len() && is_converted(&start))
+        || (tail.arrays != Arrays::Lines && is_array(File::open(path)?)?)
     {
         return Ok(None);
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, path::Path, time::Duration};
 
-use super::{TextEncoding, input::Input, rotated, rows::RowLayout};
+use super::{TextEncoding, input::Input, json_array::Arrays, rotated, rows::RowLayout};
 use crate::connector::LineSample;
 
 /// Only this much of a line is compared.
@@ -19,6 +19,7 @@ pub(super) struct Tail {
     /// The file is opened again if it has grown, so an incomplete line is not an error.
     pub(super) is_revisited: bool,
     pub(super) encoding: Option<TextEncoding>,
+    pub(super) arrays: Arrays,
     /// This line is a bad row by itself, even if it opens a quote.
     pub(super) passed_line: Option<u64>,
     /// Set for a binary file.

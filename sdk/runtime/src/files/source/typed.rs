@@ -14,6 +14,7 @@ use super::{
     batches::{Batching, batching_methods},
     cursor::{Cursor, Reader, fill},
     input::{Input, Tail},
+    json_array::Arrays,
     letter,
     log::{FirstFile, Log},
     record::{describe, file_record_methods},
@@ -113,6 +114,19 @@ pub(super) trait Decode<T>: Reader {
     }
 }
 
+/// The first records of a file that has just been opened, if it holds this position and they precede it.
+pub(super) fn first_records<T: Send + 'static>(
+    mut decoder: Decoder<T>,
+    end: &FilePosition,
+    max_records: usize,
+) -> Result<Vec<FileRecord<T>>, FileSourceError> {
+    let start = decoder.input().position();
+    decoder.input().seek(end)?;
+    decoder.input().seek(&start)?;
+    decoder.input().end_at(Some(end.offset));
+    Ok(Demand::rows(max_records).fill(&mut decoder, start)?.0)
+}
+
 pub(super) type Decoder<T> = Box<dyn Decode<T>>;
 pub(super) type Format<T> = Arc<dyn Fn(Input) -> Result<Decoder<T>, FileSourceError> + Send + Sync>;
 
@@ -164,6 +178,8 @@ pub struct FileSource<T> {
     pub(super) format: Format<T>,
     pub(super) batching: Batching<T>,
     pub(super) survey: PendingSurvey,
+    /// As the format has set it. One growing file may turn out to have more lines than its first.
+    pub(super) arrays: Arrays,
     first_file: FirstFile,
     sample: LineSample,
 }
@@ -171,8 +187,10 @@ pub struct FileSource<T> {
 impl<T: 'static> FileSource<T> {
     pub(super) fn new(path: PathBuf, tail: Tail, format: Format<T>) -> Self {
         let mut cursor = Cursor::new(path);
-        cursor.tail = Tail { settle: SETTLE_TIME, ..tail };
+        let arrays = if tail.follow || tail.require_line_end { tail.arrays.if_certain() } else { tail.arrays };
+        cursor.tail = Tail { settle: SETTLE_TIME, arrays, ..tail };
         Self {
+            arrays: tail.arrays,
             cursor,
             format,
             batching: Batching::NONE,
@@ -188,6 +206,16 @@ impl<T: 'static> FileSource<T> {
         T: Clone,
     {
         Self { batching: Batching { clone: Some(T::clone), is_split: false }, ..self }
+    }
+
+    /// For a directory with both CSV and JSON files. This source reads the CSV files. `json` reads the files that start
+    /// with `{`, are JSON arrays, or have a name with `.json` or `.ndjson`.
+    #[must_use]
+    pub fn or_json(mut self, json: Self) -> Self {
+        let (csv, arrays) = (self.format, json.arrays);
+        self.format = Arc::new(move |input: Input| if input.is_json() { (json.format)(input) } else { csv(input) });
+        (self.arrays, self.cursor.tail.arrays) = (arrays, arrays);
+        self
     }
 
     /// The file's path.
@@ -283,6 +311,12 @@ impl<T: Send + 'static> Source for FileSource<T> {
             self.sample.truncate(at.lines);
         }
         Ok(())
+    }
+
+    async fn preview(&mut self, committed: &FilePosition, max_records: usize) -> Vec<FileRecord<T>> {
+        let (Located { path, tail, format, .. }, end) = (self.located(), *committed);
+        let read = move || first_records(format(Input::open(&path, tail)?)?, &end, max_records);
+        FileThread::default().run(read).await.unwrap_or_default()
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {

@@ -8,14 +8,19 @@ use tokio::time::sleep;
 use super::splits::Splits;
 use crate::{
     boxed::boxed,
-    commit::{DynSinkBuilder, Inspection},
-    connector::{erased::DynSource, position::Checkpoint},
-    job::{JobError, StateStore, state::CommittedState},
+    commit::{DynSinkBuilder, Inspection, RuntimeError},
+    connector::{
+        erased::{DynSink as _, DynSource, Position},
+        position::Checkpoint,
+    },
+    error::SinkError,
+    job::{JobError, StateStore, state::CommittedState, step::NoRefetch},
 };
 
 /// The running copy can delete the snapshot or the input of a commit that was just read.
 const MAX_READINGS: usize = 5;
 const PAUSE: Duration = Duration::from_millis(200);
+const SAMPLE_RECORDS: usize = 64;
 
 impl Splits {
     /// Everything that precedes a client's first `open`. A partition is assigned by its source, which checks for itself.
@@ -26,7 +31,6 @@ impl Splits {
         builder: DynSinkBuilder,
     ) -> Result<(), JobError> {
         let earlier = boxed(builder.before_switch(client)).await?;
-        // The lock of a state directory excludes other copies.
         if *client == self.name && !builder.authority.is_exclusive() {
             let store =
                 if earlier.is_some() { self.store_before_switch() } else { self.settings.config.state_store.clone() };
@@ -56,7 +60,11 @@ impl Splits {
         let mut found = inspector.glance(&self.name).await?;
         let mut readings = 0;
         loop {
-            let Err(error) = self.check_resume(source, &found, store.clone()).await else { return Ok(()) };
+            let error = match self.check_resume(source, &found, store.clone()).await {
+                Ok(Some(position)) => return boxed(self.check_record_type(source, &position)).await,
+                Ok(None) => return Ok(()),
+                Err(error) => error,
+            };
             readings += 1;
             sleep(PAUSE).await;
             let now = inspector.inspect(&self.name).await?;
@@ -73,18 +81,38 @@ impl Splits {
         }
     }
 
+    /// Returns the position.
     async fn check_resume(
         &self,
         source: &mut dyn DynSource,
         found: &Inspection,
         store: Option<Arc<dyn StateStore>>,
-    ) -> Result<(), JobError> {
+    ) -> Result<Option<Position>, JobError> {
         let stored = Checkpoint::of_commit(found.position.as_deref())?;
         let position = stored.as_ref().map(|stored| source.position_decoder()(stored.position)).transpose()?;
         let state = CommittedState::load(self.name.to_string(), store, stored.map(|stored| stored.state));
         let mut state = state.await.map_err(JobError::State)?;
         state.restore(self.transformation().step.states()).await.map_err(JobError::State)?;
         source.restore_sample(found.lineage.notes.sample.as_ref());
-        source.check_position(position.as_ref()).await.map_err(JobError::Source)
+        source.check_position(position.as_ref()).await.map_err(JobError::Source)?;
+        Ok(position)
+    }
+
+    /// Only a value shows the fields of its type, so this transforms some committed input again and discards the output.
+    async fn check_record_type(&self, source: &mut dyn DynSource, committed: &Position) -> Result<(), JobError> {
+        let mut step = self.transformation().step;
+        let check = self.sinks.capabilities().services.record_check;
+        let Some(check) = check.filter(|_| step.properties.is_repeatable) else { return Ok(()) };
+        let inputs = source.preview(committed, SAMPLE_RECORDS).await;
+        if inputs.is_empty() {
+            return Ok(());
+        }
+        let Ok(emitted) = step.apply(inputs, &mut NoRefetch).await else { return Ok(()) };
+        let Some(checking) = check(self.name.clone(), self.sinks.items.outputs(emitted.records)) else { return Ok(()) };
+        match checking.await {
+            Err(error @ SinkError::Rejected(_)) => Err(RuntimeError::Sink { call: "sink.start_check", error }.into()),
+            // `open` waits for an outage to end.
+            _ => Ok(()),
+        }
     }
 }

@@ -260,7 +260,8 @@ impl Splits {
     }
 
     fn supervisor(&self, source: Box<dyn DynSource>, split: Option<Split>) -> Supervisor {
-        let sink = self.sink_builder(split.as_ref());
+        let mut sink = self.sink_builder(split.as_ref());
+        sink.settings.starts_at_end = source.capabilities().starts_at_end;
         let is_whole_job = split.is_none();
         let split = split.unwrap_or_else(|| Split::new(self.name.clone(), self.context.stop.clone()));
         let mut reporter = Reporter::default();

@@ -49,6 +49,13 @@ impl ItemType {
             join: join::<V>,
         }
     }
+
+    /// Drops the dead letters.
+    pub(in crate::job) fn outputs(self, mut items: Batch) -> Batch {
+        let mut parts = Parts::default();
+        (self.split)(&mut items, &mut parts);
+        parts.outputs
+    }
 }
 
 fn find_letters<V: 'static>(items: &Batch) -> Vec<(usize, &DeadLetter)> {

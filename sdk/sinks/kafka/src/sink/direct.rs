@@ -122,12 +122,15 @@ impl DirectWriter {
         Ok(handle)
     }
 
-    async fn route(&mut self, handle: &mut KafkaHandle, records: &[KafkaRecord]) -> Result<Vec<Route>, SinkError> {
+    async fn route(&mut self, handle: &mut KafkaHandle, records: &mut [KafkaRecord]) -> Result<Vec<Route>, SinkError> {
         let KafkaCommitter { settings, layout, plain, .. } = &self.committer;
         let (mut router, mut routes) =
             (Router::new(layout, plain, &settings.brokers), Vec::with_capacity(records.len()));
-        for (number, record) in records.iter().enumerate() {
-            let (target, _, partitions) = router.route(record, number).await.map_err(of_the_sink)?;
+        for (number, record) in records.iter_mut().enumerate() {
+            let (target, topic, partitions) = router.route(record, number).await.map_err(of_the_sink)?;
+            if let Some(keyed) = topic.keyed(record) {
+                *record = keyed;
+            }
             let copies = partitions.len() as u64;
             let bytes = record.row_bytes() as u64 * copies;
             handle.rows += copies;

@@ -12,11 +12,20 @@ use ratified_runtime::{
 use serde::Serialize;
 
 use super::{KafkaCommitter, KafkaHandle, KafkaRecord, KafkaSink, KafkaSinkBuilder, KafkaWriter};
-use crate::connection::{Brokers, KafkaError};
+use crate::{
+    KafkaEvent,
+    connection::{Brokers, KafkaError},
+};
 
 type Key<T> = Arc<dyn Fn(&T) -> Result<Option<Bytes>, SinkError> + Send + Sync>;
 /// Appends a value. Returns `false` if the record is a tombstone instead.
 type Encode<T> = Arc<dyn Fn(&T, &mut Vec<u8>) -> Result<bool, SinkError> + Send + Sync>;
+
+/// Adds the headers and the timestamp of a value to its record.
+type Metadata<T> = fn(&T, &mut KafkaRecord);
+
+/// These name the schemas of the original key and value, which the sink has encoded again.
+const SCHEMA_HEADERS: [&str; 2] = ["__key_schema_id", "__value_schema_id"];
 
 /// A key, and where its value is in the batch's buffer.
 type Encoded = (Option<Bytes>, Option<Range<usize>>);
@@ -41,6 +50,7 @@ pub(crate) struct Format<T> {
     pub(crate) key: Option<Key<T>>,
     /// `None` for plain JSON.
     pub(crate) value: Option<Encode<T>>,
+    metadata: Option<Metadata<T>>,
     /// The schemas that `key` and `value` need.
     #[cfg(feature = "avro")]
     pub(crate) framings: Vec<Arc<crate::registry::Framing>>,
@@ -53,7 +63,8 @@ impl<T> Format<T> {
         for framing in &self.framings {
             framing.open().await?;
         }
-        Ok(Self { key: self.key.clone(), value: self.value.clone(), ..Self::new(self.topic.clone()) })
+        let Self { topic, key, value, metadata, .. } = self;
+        Ok(Self { key: key.clone(), value: value.clone(), metadata: *metadata, ..Self::new(topic.clone()) })
     }
 
     fn new(topic: Arc<str>) -> Self {
@@ -61,6 +72,7 @@ impl<T> Format<T> {
             topic,
             key: None,
             value: None,
+            metadata: None,
             #[cfg(feature = "avro")]
             framings: Vec::new(),
         }
@@ -121,6 +133,20 @@ impl<T> KafkaJsonSink<T, KafkaSinkBuilder> {
     }
 }
 
+impl<V, K> KafkaJsonSink<KafkaEvent<V, K>, KafkaSinkBuilder> {
+    /// Writes each event with its headers and its timestamp, so that trace context passes a relay. By default a record has
+    /// no headers, and the time of its publication.
+    #[must_use]
+    pub fn keep_metadata(mut self) -> Self {
+        self.format.metadata = Some(|event, record| {
+            let headers = event.headers.iter().filter(|(name, _)| !SCHEMA_HEADERS.contains(&name.as_str()));
+            record.headers = headers.cloned().collect();
+            record.timestamp_ms = event.timestamp_ms.filter(|time| *time > 0);
+        });
+        self
+    }
+}
+
 impl<T: Serialize + Send + 'static> IntoSink for KafkaJsonSink<T, KafkaSinkBuilder> {
     type Sink = KafkaJsonSink<T>;
 
@@ -178,10 +204,13 @@ impl<T: Serialize> KafkaJsonWriter<T> {
             parts.push(self.encode_one(value, &mut bytes).map_err(|error| error.at_record(index))?);
         }
         let bytes = Bytes::from(bytes);
-        let record = |(key, range): Encoded| {
-            KafkaRecord::of(self.format.topic.clone(), key, range.map(|range| bytes.slice(range)), Vec::new(), None)
+        let record = |((key, range), value): (Encoded, &T)| {
+            let content = range.map(|range| bytes.slice(range));
+            let mut record = KafkaRecord::of(self.format.topic.clone(), key, content, Vec::new(), None);
+            self.format.metadata.iter().for_each(|add| add(value, &mut record));
+            record
         };
-        Ok(parts.into_iter().map(record).collect())
+        Ok(parts.into_iter().zip(values).map(record).collect())
     }
 
     fn encode_one(&self, value: &T, out: &mut Vec<u8>) -> Result<Encoded, SinkError> {

@@ -90,7 +90,8 @@ impl KafkaRecord {
         self
     }
 
-    /// Writes a copy to every partition, for a record that each partition's consumer needs, such as a truncation.
+    /// Writes a copy to every partition, for a record that each partition's consumer needs, such as a truncation. In a
+    /// compacted topic, such a record gets the key `{}` if it has none.
     #[must_use]
     pub fn all_partitions(mut self) -> Self {
         self.partition = None;

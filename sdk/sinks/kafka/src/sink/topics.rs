@@ -195,7 +195,7 @@ impl Target {
                 "the record needs up to {bytes} bytes, but {MAX_MESSAGE_BYTES} is {max}; shorten it or raise the limit"
             ));
         }
-        if self.needs_keys && record.key.is_none() {
+        if self.needs_keys && record.key.is_none() && !record.is_broadcast {
             return Err("the record has no key, which a compacted topic requires".to_owned());
         }
         if record.headers.len() > MAX_HEADERS {
@@ -213,6 +213,11 @@ impl Target {
         Err(format!(
             "the record's timestamp {at} is outside message.timestamp.{side}.max.ms={limit}; correct it or raise the limit"
         ))
+    }
+
+    /// The record with a key, if it has passed `check` without one that the topic needs.
+    pub(super) fn keyed(&self, record: &KafkaRecord) -> Option<KafkaRecord> {
+        (self.needs_keys && record.key.is_none()).then(|| record.clone().key("{}"))
     }
 
     /// The partition of a record; `turn` chooses for those without a key.

@@ -218,6 +218,8 @@ impl KafkaWriter {
         let mut router = Router::new(&self.layout, &self.plain, &self.settings.brokers);
         for (number, record) in records.iter().enumerate() {
             let (index, target, partitions) = router.route(record, number).await?;
+            let keyed = target.keyed(record);
+            let record = keyed.as_ref().unwrap_or(record);
             let staged: Result<usize, _> =
                 partitions.map(|partition| open.push((index, target), record, partition)).sum();
             let staged = staged.map_err(|error| error.at_record(number))? as u64;

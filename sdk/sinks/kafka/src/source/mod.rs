@@ -80,6 +80,8 @@ const MAX_SOURCE_TOPICS: usize = 64;
 /// While a backlog remains, a read waits for the next fetch in these steps. A job's idle pause is much longer.
 const FETCH_STEP: Duration = Duration::from_millis(1);
 const FETCH_STEPS: u32 = 50;
+/// A takeover does not wait longer for a sample of records.
+const PREVIEW_TIME: Duration = Duration::from_secs(2);
 /// Read-ahead for each consumer of a job that has several.
 const SMALL_BUFFERS: [(&str, &str); 3] =
     [("queued.min.messages", "5000"), ("queued.max.messages.kbytes", "1024"), ("fetch.wait.max.ms", "500")];
@@ -449,6 +451,26 @@ impl Source for KafkaSource {
         trial.seek(position).await
     }
 
+    /// Reads the oldest records with another source.
+    async fn preview(&mut self, committed: &KafkaPosition, max_records: usize) -> Vec<KafkaMessage> {
+        let mut trial =
+            Self::with_settings(Settings { start: Start::Earliest, is_bounded: true, ..self.settings.clone() });
+        let read = async {
+            trial.seek(None).await.ok()?;
+            loop {
+                match trial.read(max_records).await.ok()? {
+                    Read::Records(records) => return Some(records),
+                    Read::Idle => tokio::time::sleep(FETCH_STEP).await,
+                    Read::End => return None,
+                }
+            }
+        };
+        let mut records = tokio::time::timeout(PREVIEW_TIME, read).await.ok().flatten().unwrap_or_default();
+        let next = |record: &KafkaMessage| committed.topic(&record.topic)?.offset(record.partition);
+        records.retain(|record| Some(record.offset) < next(record));
+        records
+    }
+
     async fn read(&mut self, max_records: usize) -> Result<Read<KafkaMessage>, Cause> {
         let mut steps = if mem::replace(&mut self.was_idle, true) { 0 } else { FETCH_STEPS };
         loop {
@@ -478,6 +500,7 @@ impl Source for KafkaSource {
 
     fn capabilities(&self) -> SourceCapabilities {
         let capabilities = SourceCapabilities::default().bounded(self.settings.is_bounded).can_rewind(true);
+        let capabilities = capabilities.starts_at_end(self.settings.start == Start::Latest);
         capabilities.commits_start(self.readers.iter().any(|reader| reader.commits_start))
     }
 

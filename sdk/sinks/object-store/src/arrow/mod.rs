@@ -45,6 +45,7 @@ pub use self::{
 pub use self::{
     cast::conform,
     derive::{schema_of, schema_with},
+    row::json_rows,
 };
 use crate::format::{invalid_record, misconfigured};
 

@@ -225,7 +225,7 @@ impl Serialize for ArrowValue<'_> {
 }
 
 /// The rows as JSON objects, one per line. A value that JSON cannot express becomes Arrow's text for it.
-pub(crate) fn json_rows(batch: &RecordBatch) -> String {
+pub fn json_rows(batch: &RecordBatch) -> String {
     let member = |(field, array): (&arrow_schema::FieldRef, &arrow_array::ArrayRef), index| {
         let value =
             ArrowValue { array: array.as_ref(), index, has_uuids: true, is_letter: true, are_floats_whole: false }

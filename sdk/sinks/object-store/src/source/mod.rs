@@ -6,8 +6,10 @@
 mod csv;
 mod parquet;
 
-use arrow_array::RecordBatch;
-use arrow_schema::SchemaRef;
+use std::sync::Arc;
+
+use arrow_array::{RecordBatch, RecordBatchOptions};
+use arrow_schema::{DataType, Field, FieldRef, Schema, SchemaRef, TimeUnit};
 use ratified_runtime::{
     Cause, ErrorScope, SinkError, UnknownFields,
     job::{BatchError, BatchFormat, CsvRows, CsvSource, FileSource, JsonLinesSource, parse_json_line},
@@ -16,7 +18,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 pub use self::parquet::{ParquetPosition, ParquetRecord, ParquetSource};
-use crate::arrow::to_table_batch;
+use crate::arrow::{UNDECLARED_UNIT, to_table_batch};
 
 /// Reads a [`CsvSource`] or a [`JsonLinesSource`] as Arrow batches.
 ///
@@ -109,7 +111,10 @@ impl BatchFormat for ArrowFormat {
         if let Some(index) = values.iter().position(|value| !value.is_object()) {
             return Err(BatchError::Row { index, reason: "expected a JSON object".to_owned() });
         }
-        convert_records(&self.schema, &values, self.unknown_fields)
+        let batch = convert_records(&guard_units(&self.schema), &values, self.unknown_fields)?;
+        let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
+        RecordBatch::try_new_with_options(self.schema.clone(), batch.columns().to_vec(), &options)
+            .map_err(|error| BatchError::Unusable(error.to_string()))
     }
 
     fn memory_bytes(&self, batch: &RecordBatch) -> usize {
@@ -119,6 +124,20 @@ impl BatchFormat for ArrowFormat {
 
 /// The allocations of an array that Arrow does not count.
 const ARRAY_OVERHEAD_BYTES: usize = 192;
+
+/// Microseconds are the default unit, so they say nothing about the numbers in a file.
+fn guard_units(schema: &SchemaRef) -> SchemaRef {
+    const REMEDY: &str = "as microseconds, it would be a time near 1970; write the time as text, or give the column a type \
+                          with the number's unit";
+    let guard = |field: &FieldRef| {
+        let mut field = Field::clone(field);
+        if matches!(field.data_type(), DataType::Timestamp(TimeUnit::Microsecond, _)) {
+            field.metadata_mut().insert(UNDECLARED_UNIT.to_owned(), REMEDY.to_owned());
+        }
+        field
+    };
+    Arc::new(Schema::new(schema.fields().iter().map(guard).collect::<Vec<_>>()))
+}
 
 /// Converts by the rules of the sinks, and finds the first record that breaks them.
 fn convert_records<T: Serialize>(

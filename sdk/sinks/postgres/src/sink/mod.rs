@@ -169,6 +169,14 @@ impl<R: Send + 'static> PostgresSink<R> {
         Self { settings, mapping: self.mapping.clone() }
     }
 
+    async fn check_type(self, sample: Vec<R>) -> Result<(), SinkError> {
+        let writer = match PostgresWriter::direct(&self.settings, self.mapping.clone()).await? {
+            Some(writer) => writer,
+            None => self.writer().await?,
+        };
+        writer.check_type(sample).await
+    }
+
     async fn check_staging(self) -> Result<(), SinkError> {
         self.writer().await.map(drop)
     }
@@ -185,11 +193,13 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
         let is_direct = !self.settings.has_chosen_staging;
         let (sink, staging, settings) = (self.clone(), self.clone(), self.settings.clone());
         let keyed = self.settings.clone();
+        let typed = self.clone();
         let described = self.settings.clone();
         let overwrites = self.settings.tables.iter().any(Table::changes_rows);
         let mut capabilities = Capabilities::default()
             .start_check(move |client| sink.for_check(client).check_start())
             .staging_check(move |client| staging.for_check(client).check_staging())
+            .record_check(move |client, sample| typed.for_check(client).check_type(sample))
             .recorded_choices(move |client| keyed::remembering::describe(described.clone(), client))
             .has_output(move || services::has_rows(settings.clone(), false))
             .has_keyed_output(move || services::has_rows(keyed.clone(), true))

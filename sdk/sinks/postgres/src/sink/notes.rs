@@ -24,15 +24,22 @@ pub(super) enum Kind {
 }
 
 impl Kind {
+    #[cfg(feature = "cdc")]
+    pub(super) const ALL: [Self; 4] = [Self::Claims, Self::Tables, Self::Pruned, Self::Deletes];
+
     /// The value of `sink` in these records.
     pub(super) fn of(self, settings: &Settings, client: &ClientName) -> String {
+        self.named(settings.sink.as_str(), client.as_str())
+    }
+
+    pub(super) fn named(self, sink: &str, client: &str) -> String {
         let kind = match self {
             Self::Claims => "claims",
             Self::Tables => "tables",
             Self::Pruned => "pruned",
             Self::Deletes => "deletes",
         };
-        format!("{kind}:{}:{client}", settings.sink.as_str())
+        format!("{kind}:{sink}:{client}")
     }
 }
 

@@ -13,7 +13,7 @@ use super::{
     blame::Fault,
     catalog::Fingerprint,
     config::{PostgresStep, Settings},
-    connect::{Connected, WRITER},
+    connect::{Connected, WRITER, connect},
     control,
     copy::Line,
     direct,
@@ -252,6 +252,15 @@ impl<R: Send + 'static> PostgresWriter<R> {
             deadline: None,
             encoder,
         })
+    }
+
+    /// Checks the columns that a sample of records fills, and writes nothing.
+    pub(super) async fn check_type(mut self, sample: Vec<R>) -> Result<(), SinkError> {
+        if !self.encoder.check_type(&sample)? {
+            return Ok(());
+        }
+        let connected = connect(&self.settings, WRITER).await?;
+        Targets::find(&connected.session, &self.settings, &self.encoder.tables).await.map(drop)
     }
 
     /// Plans the targets again, now that the client shows whether it remembers deletes.

@@ -13,7 +13,8 @@ use ratified_runtime::{
 };
 
 use super::{
-    PulsarPosition, PulsarRecord, PulsarSource, lag::Lag, moves, position, reading::Reading, record::Received,
+    PulsarPosition, PulsarRecord, PulsarSource, PulsarStart, lag::Lag, moves, position, reading::Reading,
+    record::Received,
 };
 use crate::message::EntryId;
 
@@ -76,7 +77,8 @@ impl<T: Send + 'static> Source for PulsarSource<T> {
     }
 
     fn capabilities(&self) -> SourceCapabilities {
-        SourceCapabilities::default().bounded(self.is_bounded).commits_start(self.has_moved)
+        let capabilities = SourceCapabilities::default().bounded(self.is_bounded).commits_start(self.has_moved);
+        capabilities.starts_at_end(self.start == PulsarStart::Latest)
     }
 
     ratified_runtime::deprecated_flags!(source);

@@ -113,7 +113,8 @@ async fn past_loss(
             Err(Error::Lost(_)) => {
                 lost.push(index);
                 // Another cluster may have lower ids.
-                let is_other = PulsarStart::Latest.after(place).await? < cursor.entry;
+                let is_other = PulsarStart::Latest.after(place).await? < cursor.entry
+                    || place.is_rebuilt(cursor.retained()).await?;
                 match place.acknowledged().await?.filter(|_| cursor.compacted_to.is_some()) {
                     _ if is_other => Cursor::new(EntryId::EARLIEST),
                     Some(end) => Cursor { compacted_to: Some(end), ..*cursor },

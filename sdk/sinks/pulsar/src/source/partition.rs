@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use super::{
     chunks::Chunks,
-    place::{EXPIRED, Place, SEAL, UNCLAIMED},
+    place::{EXPIRED, PLAIN, Place, SEAL, UNCLAIMED},
     position::{Cursor, State},
 };
 use crate::{
@@ -30,6 +30,8 @@ pub(super) struct Partition {
     /// The number of queued entries that arrived before the subscription was last found in place.
     proved: usize,
     has_transactions: bool,
+    /// See [`PLAIN`].
+    is_plain: bool,
     /// The value of the property [`EXPIRED`].
     expired: u64,
 }
@@ -70,6 +72,7 @@ impl Place {
         consumer.after = cursor.retained().read_through();
         let mut partition = Partition {
             expired: self.expired().await?,
+            is_plain: self.is_plain().await?,
             place: self,
             consumer,
             chunks: Chunks::default(),
@@ -117,6 +120,7 @@ impl Partition {
         let mut properties = vec![(SEAL, 1)];
         properties.extend(self.place.is_first_start.then_some((UNCLAIMED, 1)));
         properties.extend((self.expired > 0).then_some((EXPIRED, self.expired)));
+        properties.extend(self.is_plain.then_some((PLAIN, 1)));
         self.consumer.acknowledge(through, &properties);
     }
 
@@ -157,6 +161,7 @@ impl Partition {
     /// transactions.
     pub(super) async fn has_skipped(&mut self, cursor: Cursor, received: &Entry) -> Result<bool> {
         self.has_transactions |= received.metadata.txnid_least_bits.is_some();
+        self.is_plain = !self.has_transactions;
         let is_proved = self.proved > 0;
         self.proved = self.proved.saturating_sub(1);
         let cleared_to = self.cleared_to.max(cursor.read_through());
@@ -207,7 +212,7 @@ impl Partition {
             *cursor = Cursor { entry: acknowledged, state: State::Held, ..*cursor };
         }
         if notes_time {
-            cursor.time = now;
+            cursor.time = cursor.time.max(now);
             self.note_revision(cursor).await?;
         }
         // Clearing an empty backlog has lost nothing.

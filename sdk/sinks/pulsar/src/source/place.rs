@@ -15,7 +15,10 @@
 //! Expiry keeps the property, and its counters end when the topic is unloaded. A position that is younger than the TTL has
 //! lost nothing. For an older one, the source needs the version of the ledger list (`internal-info`), which it stores while
 //! a partition with a TTL is idle. Deleting a newer message takes two versions: one that starts a new ledger and one that
-//! removes the old. A difference of one, which a restart causes, therefore proves that nothing is gone.
+//! removes the old. A difference of one, which a restart causes, therefore proves that nothing is gone. That list also has the
+//! subscription's position at the last unload, which shows an expiry until the next.
+//!
+//! A rebuilt cluster hands out the same ids again. Its subscription lacks the property, and its messages are too new.
 
 use std::{
     sync::Arc,
@@ -42,6 +45,8 @@ pub(super) const SEAL: &str = "ratified";
 pub(super) const UNCLAIMED: &str = "ratified-unclaimed";
 /// The broker's count of expired messages at a time when none of them was unread.
 pub(super) const EXPIRED: &str = "ratified-expired";
+/// Set while the job has met no transaction, whose markers the broker would pass by itself.
+pub(super) const PLAIN: &str = "ratified-plain";
 /// A consumer that was just closed leaves its subscription within this time.
 const EVICTION_DELAY: Duration = Duration::from_secs(1);
 
@@ -99,6 +104,21 @@ impl Place {
         Ok(self.property_in(&internal, SEAL).is_some() && self.property_in(&internal, UNCLAIMED).is_none())
     }
 
+    /// Whether the subscription has the property [`PLAIN`].
+    pub(super) async fn is_plain(&self) -> Result<bool> {
+        Ok(self.internal().await?.is_some_and(|internal| self.property_in(&internal, PLAIN).is_some()))
+    }
+
+    /// Whether a message up to the cursor was published after the cursor had passed it.
+    pub(super) async fn is_rebuilt(&self, cursor: Cursor) -> Result<bool> {
+        if cursor.time == 0 || cursor.state == State::Inside(0) {
+            return Ok(false);
+        }
+        let after = if cursor.is_anchored() { cursor.entry.previous() } else { EntryId::EARLIEST };
+        let first = self.reader(after).await?.next_after(after).await?;
+        Ok(first.is_some_and(|first| first.id <= cursor.entry && first.metadata.publish_time > cursor.time))
+    }
+
     /// The subscription's messages that have expired since the broker loaded the partition.
     pub(super) async fn expired(&self) -> Result<u64> {
         let stats = self.client.admin.statistics(&self.topic, "stats").await?.unwrap_or_default();
@@ -125,6 +145,15 @@ impl Place {
         }
         let acknowledged = known.or_else(|| self.acknowledged_in(internal.as_ref()?));
         let mut standing = Standing { acknowledged, next: None };
+        let lost =
+            |why| Error::Lost(format!("unread messages of {} after {} may be gone: {why}", self.topic, cursor.entry));
+        let may_be_new = match &internal {
+            Some(internal) => !internal.is_null() && self.property_in(internal, SEAL).is_none(),
+            None => known.is_some_and(|at| at < cursor.read_through()),
+        };
+        if may_be_new && self.is_rebuilt(cursor).await? {
+            return Err(lost("the cluster was rebuilt, and has given the same ids to other messages"));
+        }
         // A subscription before a message that was read may belong to a restored topic.
         let is_in_place = |at| at == cursor.read_through() || (at < cursor.entry && !cursor.is_anchored());
         if acknowledged.map_or(internal.is_none(), is_in_place) {
@@ -145,8 +174,7 @@ impl Place {
             return Ok(standing);
         }
         let evidence = self.evidence(standing, internal.as_ref()).await?;
-        let lost = |why| format!("unread messages of {} after {} may be gone: {why}", self.topic, cursor.entry);
-        cursor.loss(&evidence).map_or(Ok(standing), |why| Err(Error::Lost(lost(why))))
+        cursor.loss(&evidence).map_or(Ok(standing), |why| Err(lost(why)))
     }
 
     /// Whether the cursor's ledger still exists, and the first unread message. A reader that is asked for a deleted entry
@@ -164,7 +192,9 @@ impl Place {
 
     async fn evidence(&self, standing: Standing, internal: Option<&Value>) -> Result<Evidence> {
         let (expired, ledgers) = tokio::try_join!(self.expired(), self.client.admin.ledgers(&self.topic))?;
+        let is_plain = internal.is_some_and(|internal| self.property_in(internal, PLAIN).is_some());
         Ok(Evidence {
+            unloaded_at: ledgers.as_ref().filter(|_| is_plain).and_then(|all| all.stored_position(&self.subscription)),
             acknowledged: standing.acknowledged,
             next: standing.next,
             is_sealed: internal.is_none_or(|internal| self.property_in(internal, SEAL).is_some()),

@@ -67,6 +67,8 @@ pub(super) struct Evidence {
     pub(super) is_sealed: bool,
     /// Whether the broker has counted expired messages since then. It forgets them when it unloads the partition.
     pub(super) has_expired: bool,
+    /// The subscription's position when the partition was last unloaded, unless transaction markers may have moved it.
+    pub(super) unloaded_at: Option<EntryId>,
     pub(super) lifetime_seconds: Option<u64>,
     /// The revision of the ledger list. `None` without the permission to read it.
     pub(super) revision: Option<u64>,
@@ -112,7 +114,8 @@ impl Cursor {
             return Some("the topic was recreated or restored, or the job's subscription was deleted");
         };
         let has_skipped = matches!(self.state, State::Inside(_)) || found.next.is_some_and(|next| next <= acknowledged);
-        if has_skipped || found.has_expired || !found.is_sealed {
+        let has_passed = found.unloaded_at.is_some_and(|at| at.is_entry() && at > self.read_through());
+        if has_skipped || has_passed || found.has_expired || !found.is_sealed {
             return Some("messages have expired, were evicted or were skipped");
         }
         let age = found.now.saturating_sub(self.time);
@@ -160,6 +163,7 @@ mod tests {
             next: Some(EntryId(9, 1)),
             is_sealed: true,
             has_expired: false,
+            unloaded_at: None,
             lifetime_seconds: None,
             revision: None,
             now: 61_000,
@@ -172,6 +176,9 @@ mod tests {
             (Evidence { next: Some(EntryId(9, 0)), ..idle }, true),
             (Evidence { is_sealed: false, ..idle }, true),
             (Evidence { has_expired: true, ..idle }, true),
+            (Evidence { unloaded_at: Some(EntryId(5, 4)), ..idle }, true),
+            (Evidence { unloaded_at: Some(EntryId(5, 3)), ..idle }, false),
+            (Evidence { unloaded_at: Some(EntryId(8, -1)), ..idle }, false),
             (Evidence { lifetime_seconds: Some(61), ..idle }, false),
             (expirable, true),
             (Evidence { revision: Some(8), ..expirable }, false),

@@ -6,7 +6,8 @@ use super::{
     Settings,
     columns::{self, Column, Expected, Mismatch},
     infer,
-    record::Records,
+    quotes::QuoteEvidence,
+    record::{Limits, Records},
     shape::Shape,
 };
 use crate::files::source::{FilePosition, FileSourceError, facts::CsvHeader, input::Input};
@@ -333,13 +334,33 @@ impl Search<'_> {
             && rest.iter().all(|cell| cell.starts_with(' ') && !self.expected.contains(cell))
     }
 
+    fn has_plain_quotes(&self, header: &Candidate) -> Result<bool, FileSourceError> {
+        // This pass waits for nothing, and takes a last line as it is.
+        let mut input = self.input.reopen(self.input.tail)?;
+        input.end_at(Some(input.length()));
+        let mut evidence = QuoteEvidence::new(header.cells.len());
+        while let Some(line) = input.take_line(self.settings.limits.bytes)? {
+            match input.position() {
+                at if at.offset > header.end.offset => evidence.add(&line.text),
+                at if at.lines == header.line && line.text.starts_with(b"\"") => return Ok(false),
+                _ => {}
+            }
+        }
+        Ok(evidence.is_plain())
+    }
+
     fn accept(&mut self, row: &Candidate, delimiter: u8, trim: bool) -> Result<Option<Header>, FileSourceError> {
         let columns = self.expected.bind(&row.cells);
         let columns = columns.map_err(|found| mismatch(self.input.path(), row.line, row.cells.iter(), found))?;
         self.input.seek(&row.end)?;
         let trim = self.settings.trim.unwrap_or(trim);
-        self.input.set_header(CsvHeader { columns: row.cells.clone(), delimiter, trim });
-        let mut records = Records::new(delimiter, trim, self.settings.limits);
+        let plain_quotes = match &self.input.facts().header {
+            Some(stored) => stored.plain_quotes,
+            None => self.settings.infer_quoting && delimiter == b'\t' && self.has_plain_quotes(row)?,
+        };
+        self.input.set_header(CsvHeader { columns: row.cells.clone(), delimiter, trim, plain_quotes });
+        let limits = Limits { quoting: self.settings.limits.quoting && !plain_quotes, ..self.settings.limits };
+        let mut records = Records::new(delimiter, trim, limits);
         records.width = Some(columns.len());
         Ok(Some(Header { line: row.line, end: row.end, columns, records }))
     }

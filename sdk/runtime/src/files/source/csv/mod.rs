@@ -4,6 +4,7 @@ mod batches;
 mod columns;
 mod header;
 mod infer;
+mod quotes;
 mod reader;
 mod record;
 mod shape;
@@ -138,6 +139,7 @@ struct Settings {
     trim: Option<bool>,
     decimal_comma: bool,
     infer_header: bool,
+    infer_quoting: bool,
     skip_blank_rows: bool,
     limits: Limits,
     required: Vec<String>,
@@ -217,6 +219,14 @@ impl<T> CsvSource<T> {
     #[must_use]
     pub fn quoting(mut self, quoting: bool) -> Self {
         self.settings.limits.quoting = quoting;
+        self
+    }
+
+    /// Reads a tab-separated file without quoting if it has fields such as `"Go" and more`, and its lines are whole rows. A
+    /// file whose header is quoted keeps its quoting. This takes one more pass over each such file.
+    #[must_use]
+    pub fn infer_quoting(mut self, infer: bool) -> Self {
+        self.settings.infer_quoting = infer;
         self
     }
 

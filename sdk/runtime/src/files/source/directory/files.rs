@@ -1,25 +1,33 @@
 //! Lists, opens and compares the files of a directory. Blocks.
 
-use std::{collections::HashSet, fs, io, path::PathBuf, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    fs, io,
+    path::PathBuf,
+    time::Duration,
+};
 
 use super::{
     Settings,
+    bucket::Objects,
     finished::{Finished, Found, incomplete, tag},
     listing::Selection,
-    position::{Entry, State, hash},
+    position::{DirectoryPosition, Entry, State, hash},
 };
 use crate::files::source::{
-    FilePosition, FileSourceError,
+    FilePosition, FileRecord, FileSourceError,
     error::failed,
     input::{Input, Tail},
     rotated,
-    typed::{Decoder, Format},
+    typed::{Decoder, Format, first_records},
 };
 
 pub(super) struct Files<T> {
     pub(super) settings: Settings,
     pub(super) selection: Selection,
     format: Format<T>,
+    /// Set if the files are objects in a bucket.
+    pub(super) objects: Option<Objects>,
 }
 
 /// The differences between a listing and the files that were read.
@@ -36,15 +44,19 @@ pub(super) struct Survey {
 
 impl<T: Send + 'static> Files<T> {
     pub(super) fn new(settings: Settings, format: Format<T>) -> Result<Self, FileSourceError> {
-        Ok(Self { selection: Selection::of(&settings)?, settings, format })
+        let objects = settings.bucket.clone().map(|client| Objects::open(client, &settings)).transpose()?;
+        Ok(Self { selection: Selection::of(&settings)?, settings, format, objects })
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
-        self.selection.root.join(name)
+        self.objects.as_ref().map_or(&self.selection.root, |objects| &objects.root).join(name)
     }
 
     /// Lists the selected files and those that were read. With `is_wide`, also their neighbours.
     pub(super) fn survey(&self, finished: &Finished, is_wide: bool) -> Result<Survey, FileSourceError> {
+        if let Some(objects) = &self.objects {
+            return Ok(objects.survey(&self.settings, finished)?.0);
+        }
         let (mut survey, mut seen) = (Survey::default(), HashSet::new());
         let is_wanted = |name: &str| is_wide || finished.get(name).is_some();
         self.selection.list(&self.settings.own, is_wanted, |name, metadata, is_selected, relative| {
@@ -59,13 +71,18 @@ impl<T: Send + 'static> Files<T> {
                 None => survey.changed.push(found),
             }
         })?;
-        survey.absent = finished.absent(&seen);
+        if self.settings.only.is_none() {
+            survey.absent = finished.absent(&seen);
+        }
         survey.absent.sort_unstable_by_key(|entry| (entry.traits.modified, entry.name));
         Ok(survey)
     }
 
     /// `None` if there is no such file.
     pub(super) fn stat(&self, name: &str) -> Result<Option<Found>, FileSourceError> {
+        if let Some(objects) = &self.objects {
+            return objects.stat(name);
+        }
         let (path, is_selected) = (self.path(name), self.selection.selects(name, false));
         match fs::metadata(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -80,7 +97,10 @@ impl<T: Send + 'static> Files<T> {
         let is_due = || self.settings.tail.rows.is_some() && !self.settings.tail.follow && self.settings.path.is_file();
         let is_fresh = is_fresh && !is_due();
         let tail = Tail { follow: is_fresh, settle: Duration::ZERO, is_revisited: true, ..self.settings.tail };
-        let mut input = Input::open(&self.path(name), tail)?;
+        let mut input = match &self.objects {
+            Some(objects) => objects.input(name, tail)?,
+            None => Input::open(&self.path(name), tail)?,
+        };
         // Compression marks the end of the data.
         input.tail.follow &= !input.is_compressed() || input.is_truncated();
         Ok(input)
@@ -93,6 +113,27 @@ impl<T: Send + 'static> Files<T> {
             input.check_encoding()?;
         }
         (self.format)(input)
+    }
+
+    /// The first records of some file that was read before this position.
+    pub(super) fn preview(
+        &self,
+        position: &DirectoryPosition,
+        max: usize,
+    ) -> Result<Vec<FileRecord<T>>, FileSourceError> {
+        const MAX_FILES: usize = 8;
+        let ends: HashMap<_, _> = position.finished.files.iter().map(|entry| (entry.name, entry.end)).collect();
+        let listed = self.survey(&Finished::new(HashMap::new()), false)?.changed;
+        let finished = listed.iter().filter_map(|file| Some((&file.name, *ends.get(&hash(&file.name))?)));
+        let current = position.current.iter().map(|current| (&current.name, current.at));
+        let read =
+            |(name, end): (&String, FilePosition)| first_records(self.open(name, true, false).ok()?, &end, max).ok();
+        Ok(current
+            .chain(finished)
+            .take(MAX_FILES)
+            .filter_map(read)
+            .find(|records| !records.is_empty())
+            .unwrap_or_default())
     }
 
     /// Whether a file starts with the bytes before a position.

@@ -3,10 +3,12 @@
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
     fs::Metadata,
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use super::{
+    BucketObject,
     listing::Relative,
     position::{Entry, State, Traits, hash},
 };
@@ -39,6 +41,15 @@ impl Finished {
 
     pub(super) fn last(&self, name: &str) -> Option<Entry> {
         self.by_name.get(&hash(name)).copied()
+    }
+
+    /// The files that have left their names, by their modification times.
+    pub(super) fn gone(&self) -> HashMap<u64, Vec<Entry>> {
+        let mut gone = HashMap::<_, Vec<_>>::new();
+        for entry in self.by_name.values().filter(|entry| entry.state == State::Gone) {
+            gone.entry(entry.traits.modified).or_default().push(*entry);
+        }
+        gone
     }
 
     /// The files that should exist but are not among these names.
@@ -83,6 +94,8 @@ pub(super) struct Found {
     /// Other files are read only if they are rotated parts of selected ones.
     pub(super) is_selected: bool,
     pub(super) relative: Relative,
+    /// Of an object in a bucket.
+    pub(super) etag: Option<Arc<str>>,
 }
 
 impl Found {
@@ -91,7 +104,35 @@ impl Found {
         let traits =
             Traits { inode: tag(stamp.inode().to_le_bytes()), modified: nanos(metadata.modified().ok()), first: 0 };
         let (size, created, is_fresh) = (metadata.len(), metadata.created().ok(), stamp.age() < settle_time);
-        Self { name, size, stamp: self::stamp(metadata), traits, created, is_fresh, is_selected, relative: None }
+        Self {
+            name,
+            size,
+            stamp: self::stamp(metadata),
+            traits,
+            created,
+            is_fresh,
+            is_selected,
+            relative: None,
+            etag: None,
+        }
+    }
+
+    pub(super) fn of_object(name: String, object: &BucketObject) -> Self {
+        let (size, modified) = (object.size, nanos(Some(object.modified)));
+        // A listing and a download may differ in the quotes of an ETag, and in the precision of a time.
+        let version = object.etag.as_ref().map(|etag| etag.trim_matches('"').to_owned());
+        let version = version.unwrap_or_else(|| (modified / 1_000_000_000).to_string());
+        Self {
+            name,
+            size,
+            stamp: hash(format!("{size} {version}")) as u64,
+            traits: Traits { modified, ..Traits::default() },
+            created: None,
+            is_fresh: false,
+            is_selected: true,
+            relative: None,
+            etag: object.etag.as_deref().map(Arc::from),
+        }
     }
 
     /// The logs of which this may be an older generation.
@@ -124,6 +165,11 @@ impl Found {
         let (stamp, traits) = (removed(identity(self.stamp)), Traits { first, ..self.traits });
         Entry { name: hash(&self.name), stamp, end, traits, state: State::Read }
     }
+}
+
+/// The name under which an entry is kept once another file has taken its own.
+pub(super) fn former_name(name: u128, stamp: u64) -> u128 {
+    hash([name, stamp.into()].map(u128::to_le_bytes).concat())
 }
 
 /// A short hash that is never 0, which stands for unknown.

@@ -15,11 +15,7 @@ use crate::{
 };
 
 /// The selected files in the order of their names, each with its name relative to the root.
-pub(super) fn list<T: Send + 'static>(
-    settings: Settings,
-    format: Format<T>,
-) -> Result<Vec<(String, PathBuf)>, FileSourceError> {
-    let files = Files::new(settings, format)?;
+pub(super) fn names<T: Send + 'static>(files: &Files<T>) -> Result<Vec<(String, PathBuf)>, FileSourceError> {
     let found = files.survey(&Finished::new(Default::default()), false)?.changed;
     let mut listed: Vec<_> = found.into_iter().map(|file| (file.name.clone(), files.path(&file.name))).collect();
     listed.sort_unstable();

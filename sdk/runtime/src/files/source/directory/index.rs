@@ -2,9 +2,12 @@
 //!
 //! Pages are immutable and named by their hash. Only those that a committed position leads to count, so neither an
 //! aborted checkpoint nor a fenced instance can affect them.
+//!
+//! Small pages are merged into larger ones, so that a start reads few. The small ones stay, because a restored destination
+//! may return to them.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     fs,
     io::{self, Write as _},
     path::{Path, PathBuf},
@@ -13,11 +16,11 @@ use std::{
 
 use super::{
     pages::StoredPages,
-    position::{Entry, Page, hash},
+    position::{Entry, Page, StoredPage, hash},
 };
 use crate::{
     connector::{
-        IndexStorage,
+        OwnFiles,
         author::{VersionUpTo, check_local, sync_dir},
         is_durable,
     },
@@ -26,6 +29,9 @@ use crate::{
 
 /// Keeps a position below 8 KiB.
 const PAGE_FILES: usize = 96;
+/// The largest page has about 700 kB.
+const MERGED_FILES: [usize; 2] = [8 * PAGE_FILES, MAX_PAGE_FILES];
+const MAX_PAGE_FILES: usize = 64 * PAGE_FILES;
 
 #[derive(Debug)]
 pub(super) struct Index {
@@ -51,9 +57,18 @@ impl Index {
     }
 
     /// Fails if a job without a state directory would lose the index with its host.
-    pub(super) fn check_durable(&self, storage: Option<&IndexStorage>) -> Result<(), FileSourceError> {
-        if self.stored.is_some() || storage.is_none_or(|storage| is_durable(&self.dir, &storage.durable_dirs)) {
+    pub(super) fn check_durable(&self, settings: &super::Settings) -> Result<(), FileSourceError> {
+        let OwnFiles { index, earlier_index, .. } = &settings.own;
+        let lacks_dir = settings.bucket.is_some() && settings.index_dir.is_none();
+        let storage = index.as_ref().or(earlier_index.as_ref().filter(|_| lacks_dir));
+        if self.stored.is_some()
+            || storage.is_none_or(|storage| !lacks_dir && is_durable(&self.dir, &storage.durable_dirs))
+        {
             return Ok(());
+        }
+        if lacks_dir {
+            let why = "this destination cannot keep it; set .state_store, .state_dir or the source's index_dir";
+            return Err(FileSourceError::Index { path: settings.path.clone(), why: why.to_owned() });
         }
         let why = "this destination cannot keep it. Set .state_store to a bucket or a PostgreSQL database. If every host \
                    that runs the job can write to this directory, declare it with .durable_dir";
@@ -62,24 +77,57 @@ impl Index {
 
     /// The latest entry of every file, by the hash of its name.
     pub(super) fn load(&self, latest: &Page) -> Result<HashMap<u128, Entry>, FileSourceError> {
-        let (mut files, mut page) = (HashMap::new(), latest.clone());
+        let mut files = HashMap::new();
+        let mut page =
+            StoredPage { version: latest.version, previous: latest.previous, files: latest.files.clone().into() };
         loop {
-            for entry in page.files.iter() {
+            for entry in page.files {
                 files.entry(entry.name).or_insert(entry);
             }
             let Some(previous) = page.previous else { return Ok(files) };
-            page = self.read(previous).map_err(|error| FileSourceError::Index {
-                path: self.path(previous),
-                why: match &self.stored {
-                    Some(stored) => format!(
-                        "{error}, and the state store lacks {}; restore it, or configure the state_store, state_dir or \
-                         index_dir that earlier runs used",
-                        stored.name(previous)
-                    ),
-                    None => format!("{error}; restore it, or set index_dir to the directory that earlier runs used"),
-                },
-            })?;
+            page = self.page(previous)?;
         }
+    }
+
+    fn page(&self, id: u128) -> Result<StoredPage, FileSourceError> {
+        self.read(id).map_err(|error| FileSourceError::Index {
+            path: self.path(id),
+            why: match &self.stored {
+                Some(stored) => format!(
+                    "{error}, and the state store lacks {}; restore it, or configure the state_store, state_dir or \
+                     index_dir that earlier runs used",
+                    stored.name(id)
+                ),
+                None => format!("{error}; restore it, or set index_dir to the directory that earlier runs used"),
+            },
+        })
+    }
+
+    /// Writes a full page, together with the smaller pages before it once they fill a larger one. Returns the new head.
+    fn flush(&self, full: &Page) -> Result<Page, FileSourceError> {
+        let (mut files, mut previous) = (Vec::from(full.files.clone()), full.previous);
+        for size in MERGED_FILES {
+            let (mut older, mut next) = (Vec::new(), previous);
+            while let Some(page) = next.map(|id| self.page(id)).transpose()?.filter(|page| page.files.len() < size) {
+                older.extend(page.files);
+                next = page.previous;
+            }
+            if files.len() + older.len() < size {
+                break;
+            }
+            files.append(&mut older);
+            previous = next;
+        }
+        let mut names = HashSet::new();
+        files.retain(|entry| names.insert(entry.name));
+        for files in files.rchunks(MAX_PAGE_FILES) {
+            let page = StoredPage { version: VersionUpTo::LATEST, previous, files: files.to_vec() };
+            previous = Some(self.write(&page).map_err(|error| FileSourceError::Index {
+                path: self.dir.clone(),
+                why: format!("{error}; set index_dir to a writable, persistent directory"),
+            })?);
+        }
+        Ok(Page { previous, ..Page::default() })
     }
 
     /// Adds an entry. A full page is made durable first, because the next commit may refer to it.
@@ -88,10 +136,7 @@ impl Index {
             page.files = page.files.iter().filter(|known| known.name != entry.name).collect::<Vec<_>>().into();
         }
         if page.files.iter().count() >= PAGE_FILES {
-            *page = Page::after(self.write(page).map_err(|error| FileSourceError::Index {
-                path: self.dir.clone(),
-                why: format!("{error}; set index_dir to a writable, persistent directory"),
-            })?);
+            *page = self.flush(page)?;
         }
         (page.version, page.files) = (VersionUpTo::LATEST, page.files.clone().with(entry));
         Ok(())
@@ -102,7 +147,7 @@ impl Index {
         self.dir.join(format!(".{id:032x}"))
     }
 
-    fn read(&self, id: u128) -> io::Result<Page> {
+    fn read(&self, id: u128) -> io::Result<StoredPage> {
         if let Some(content) = self.stored.as_ref().and_then(|stored| stored.get(id)) {
             return Ok(serde_json::from_slice(&content)?);
         }
@@ -119,7 +164,7 @@ impl Index {
         Ok(serde_json::from_slice(&content)?)
     }
 
-    fn write(&self, page: &Page) -> io::Result<u128> {
+    fn write(&self, page: &StoredPage) -> io::Result<u128> {
         let content = serde_json::to_vec(page)?;
         let id = hash(&content);
         match &self.stored {

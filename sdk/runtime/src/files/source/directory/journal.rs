@@ -1,7 +1,7 @@
 //! The steps since the last acknowledged position. After a seek they are repeated exactly, whichever files have arrived,
 //! grown or moved since.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::Arc};
 
 use super::position::{Current, Entry};
 use crate::files::source::{FilePosition, FileSourceError};
@@ -13,6 +13,8 @@ pub(super) struct Visit {
     /// The end of the records returned so far.
     pub(super) reached: FilePosition,
     pub(super) stamp: u64,
+    /// Of an object in a bucket.
+    pub(super) etag: Option<Arc<str>>,
     /// The size on disk.
     pub(super) size: u64,
     /// The file was modified recently, so its end may be incomplete.
@@ -55,6 +57,10 @@ impl Journal {
 
     pub(super) fn visit(&self, number: u64) -> Option<&Visit> {
         if let Some(Step::Visit(visit)) = self.get(number) { Some(visit) } else { None }
+    }
+
+    pub(super) fn visits_from(&self, number: u64) -> impl Iterator<Item = &Visit> {
+        (number..self.first + self.steps.len() as u64).filter_map(|number| self.visit(number))
     }
 
     pub(super) fn visit_mut(&mut self, number: u64) -> Option<&mut Visit> {

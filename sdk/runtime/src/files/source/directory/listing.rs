@@ -1,16 +1,24 @@
 //! Finds the files of a directory or glob.
 
 use std::{
+    collections::BTreeSet,
+    fmt,
     fs::{self, Metadata},
     io,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use glob::{MatchOptions, Pattern};
 
 use crate::{
     connector::OwnFiles,
-    files::source::{FileSourceError, error::failed, generations, rotated::Kinship},
+    files::source::{
+        FileSourceError,
+        error::{check_not_url, failed},
+        generations,
+        rotated::Kinship,
+    },
 };
 
 /// Writers rename such files when they are complete, and they would then be read twice.
@@ -27,6 +35,18 @@ pub(super) struct Selection {
     levels: Vec<Pattern>,
     /// Every name that starts with `_` is ignored, as in the tools that write Parquet files.
     hides_underscores: bool,
+    filter: Option<Filter>,
+    only: Option<Arc<BTreeSet<String>>>,
+}
+
+/// See [`DirectorySource::filter`](super::DirectorySource::filter).
+#[derive(Clone)]
+pub(super) struct Filter(pub(super) Arc<dyn Fn(&str) -> bool + Send + Sync>);
+
+impl fmt::Debug for Filter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Filter")
+    }
 }
 
 /// The log of which a file in another directory may be a generation.
@@ -39,6 +59,8 @@ impl Selection {
         let is_literal =
             |dir: &&Path| dir.is_dir() || !(dir.exists() || dir.to_string_lossy().contains(['*', '?', '[']));
         let root = path.ancestors().find(is_literal).unwrap_or(path);
+        let root =
+            if settings.bucket.is_some() { bucket_root(path, root)? } else { check_not_url(path).map(|()| root)? };
         let levels: Vec<_> =
             path.strip_prefix(root).unwrap_or(path).iter().map(|level| level.to_string_lossy()).collect();
         let text = match levels.join("/") {
@@ -49,7 +71,8 @@ impl Selection {
         let parse = |text| Pattern::new(text).map_err(|error| invalid(path, format!("{error}; correct the glob")));
         let (pattern, levels) = (parse(&text)?, text.split('/').map(parse).collect::<Result<_, _>>()?);
         let root = if root.as_os_str().is_empty() { ".".into() } else { root.to_owned() };
-        Ok(Self { root, pattern, levels, hides_underscores: settings.tail.rows.is_some() })
+        let (filter, only) = (settings.filter.clone(), settings.only.clone());
+        Ok(Self { root, pattern, levels, hides_underscores: settings.tail.rows.is_some(), filter, only })
     }
 
     /// Visits each file with its path relative to the root and whether it is selected, in no particular order. Of the
@@ -60,6 +83,16 @@ impl Selection {
         is_wanted: impl Fn(&str) -> bool,
         mut visit: impl FnMut(String, &Metadata, bool, Relative),
     ) -> Result<(), FileSourceError> {
+        if let Some(only) = &self.only {
+            for name in only.iter() {
+                let path = self.root.join(name);
+                match fs::metadata(&path) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    metadata => visit(name.clone(), &metadata.map_err(failed(&path))?, true, None),
+                }
+            }
+            return Ok(());
+        }
         let root = self.root.canonicalize().map_err(failed(&self.root))?;
         let (own, mut dirs) = (own.around(&root), vec![(String::new(), root.clone())]);
         let mut logs = Vec::new();
@@ -130,6 +163,9 @@ impl Selection {
     }
 
     pub(super) fn selects(&self, name: &str, is_dir: bool) -> bool {
+        if let Some(only) = &self.only {
+            return only.contains(name);
+        }
         let depth = name.split('/').count();
         if Path::new(name).is_absolute()
             || (1..).zip(name.split('/')).any(|(at, level)| self.is_ignored(level, is_dir || at < depth))
@@ -137,7 +173,8 @@ impl Selection {
             return false;
         }
         if !is_dir {
-            return self.pattern.matches_with(name, OPTIONS);
+            return self.pattern.matches_with(name, OPTIONS)
+                && self.filter.as_ref().is_none_or(|filter| filter.0(name));
         }
         let fixed = || self.levels.iter().take_while(|level| level.as_str() != "**");
         (depth < self.levels.len() || fixed().count() < self.levels.len())
@@ -160,6 +197,16 @@ impl Selection {
         let (Ok(target), Ok(root)) = (link.canonicalize(), self.root.canonicalize()) else { return false };
         target.strip_prefix(root).is_ok_and(|name| self.selects(&name.to_string_lossy(), is_dir))
     }
+}
+
+/// The URL of the folder to list, without a final slash.
+fn bucket_root<'a>(url: &Path, literal: &'a Path) -> Result<&'a Path, FileSourceError> {
+    let root = literal.to_str().unwrap_or_default().trim_end_matches('/');
+    if root.split_once("://").is_none_or(|(_, bucket)| bucket.is_empty()) {
+        let why = "this is not the URL of a bucket; write it as s3://bucket/prefix/*.csv".to_owned();
+        return Err(FileSourceError::Bucket { path: url.to_owned(), why, is_temporary: false });
+    }
+    Ok(Path::new(root))
 }
 
 fn invalid(path: &Path, why: String) -> FileSourceError {

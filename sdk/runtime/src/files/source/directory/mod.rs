@@ -1,5 +1,6 @@
-//! A directory or glob as the source of a job.
+//! A directory, a glob or a bucket as the source of a job.
 
+mod bucket;
 mod files;
 mod finished;
 mod import;
@@ -17,7 +18,9 @@ mod rewrite;
 mod successors;
 
 use std::{
+    collections::BTreeSet,
     fmt,
+    fs::File,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -25,8 +28,12 @@ use std::{
 
 use async_trait::async_trait;
 
-use self::{pages::StoredPages, reader::DirectoryReader};
-pub use self::{position::DirectoryPosition, rewrite::OnRewrite};
+use self::{bucket::Client, files::Files, listing::Filter, pages::StoredPages, reader::DirectoryReader};
+pub use self::{
+    bucket::{Bucket, BucketObject, MAX_BUCKET_OBJECTS},
+    position::DirectoryPosition,
+    rewrite::OnRewrite,
+};
 use super::{
     FileRecord, FileSource, FileSourceError,
     batches::{Batching, batching_methods},
@@ -77,6 +84,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 ///
 /// Reading continues in a file that is compressed or unpacked in place, as from `a.csv` to `a.csv.gz`. It also continues in a
 /// rotated log, even if the glob matches only the current name, as `*.log` does.
+///
+/// A file that reappears with the name, the modification time and the bytes of one that was read is not read again.
+///
+/// # Buckets
+/// With the feature `object_store`, the methods `s3` and `store` make the source read a URL such as `s3://bucket/in/*.csv`.
 pub struct DirectorySource<T> {
     settings: Settings,
     format: Format<T>,
@@ -98,7 +110,11 @@ pub(super) struct Settings {
     settle_time: Option<Duration>,
     on_rewrite: OnRewrite,
     sets_aside: bool,
-    poll_interval: Duration,
+    poll_interval: Option<Duration>,
+    /// Set if the path is the URL of a bucket.
+    bucket: Option<Arc<Client>>,
+    filter: Option<Filter>,
+    only: Option<Arc<BTreeSet<String>>>,
     index_dir: Option<PathBuf>,
     pages: Option<Arc<StoredPages>>,
     /// The pages of runs that kept their state in the destination, if this one does not.
@@ -112,13 +128,17 @@ impl Settings {
         self.settle_time.unwrap_or(SETTLE_TIME)
     }
 
+    fn poll_interval(&self) -> Duration {
+        self.poll_interval.unwrap_or(POLL_INTERVAL)
+    }
+
     async fn fetch_pages(&self, position: &DirectoryPosition) -> Result<(), Cause> {
+        let Some(newest) = position.finished.previous else { return Ok(()) };
         match (&self.pages, &self.earlier_pages) {
-            _ if position.finished.previous.is_none() => Ok(()),
-            (Some(pages), _) => pages.fetch().await,
+            (Some(pages), _) => pages.fetch(newest).await,
             (None, Some(earlier)) if !self.has_index(position).await => {
                 // The missing page is the more useful error.
-                earlier.fetch().await.or_else(|error| if error.is_temporary() { Err(error) } else { Ok(()) })
+                earlier.fetch(newest).await.or_else(|error| if error.is_temporary() { Err(error) } else { Ok(()) })
             }
             _ => Ok(()),
         }
@@ -130,9 +150,10 @@ impl Settings {
         FileThread::default().run(load).await.is_ok()
     }
 
-    async fn save_pages(&self) -> Result<(), Cause> {
+    /// `reader` is the position of the open reader. Its next seek fetches any other pages again.
+    async fn save_pages(&self, reader: Option<&DirectoryPosition>) -> Result<(), Cause> {
         let Some(pages) = &self.pages else { return Ok(()) };
-        pages.save().await
+        pages.save(reader.and_then(|position| position.finished.previous)).await
     }
 }
 
@@ -140,14 +161,17 @@ impl<T> DirectorySource<T> {
     /// Takes a file source whose path is a directory or a glob, and applies its options to each file. With
     /// `follow(true)`, the job waits for more files.
     pub fn new(files: impl Into<FileSource<T>>) -> Self {
-        let FileSource { cursor, format, batching, survey, .. } = files.into();
+        let FileSource { cursor, format, batching, survey, arrays, .. } = files.into();
         let settings = Settings {
             path: cursor.path,
-            tail: cursor.tail,
+            tail: Tail { arrays, ..cursor.tail },
             settle_time: None,
             on_rewrite: OnRewrite::default(),
             sets_aside: false,
-            poll_interval: POLL_INTERVAL,
+            poll_interval: None,
+            bucket: None,
+            filter: None,
+            only: None,
             index_dir: None,
             pages: None,
             earlier_pages: None,
@@ -200,10 +224,26 @@ impl<T> DirectorySource<T> {
         self
     }
 
-    /// Sets the pause between listings, at most a day. Default: 500 ms.
+    /// Sets the pause between listings, at most a day. Default: 500 ms for a directory. For a bucket, it is 10 s, or ten
+    /// times the duration of a listing if that is longer.
     #[must_use]
     pub fn poll_interval(mut self, interval: Duration) -> Self {
-        self.settings.poll_interval = interval.min(Duration::from_secs(24 * 60 * 60));
+        self.settings.poll_interval = Some(interval.min(Duration::from_secs(24 * 60 * 60)));
+        self
+    }
+
+    /// Reads only the files that the glob and this function both select. It gets paths relative to the directory.
+    #[must_use]
+    pub fn filter(mut self, selects: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+        self.settings.filter = Some(Filter(Arc::new(selects)));
+        self
+    }
+
+    /// Reads exactly these files, given relative to the directory. The job keeps what it knows about all others, so each run
+    /// may name different ones. Rotation is not followed.
+    #[must_use]
+    pub fn only(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.settings.only = Some(Arc::new(names.into_iter().map(Into::into).collect()));
         self
     }
 
@@ -214,7 +254,7 @@ impl<T> DirectorySource<T> {
     /// The position itself lists up to 96 finished files, in about 7 KiB. Earlier files are in immutable pages, which the
     /// position refers to by hash. A missing page stops the job, so the directory must be reachable wherever the job restarts.
     ///
-    /// The index never forgets a name. Each file takes about 150 bytes on disk and 250 in memory.
+    /// The index never forgets a name. Each file takes about 350 bytes on disk and 250 in memory.
     #[must_use]
     pub fn index_dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.settings.index_dir = Some(dir.into());
@@ -238,11 +278,35 @@ impl<T: Send + 'static> DirectorySource<T> {
         self
     }
 
+    pub fn path(&self) -> &Path {
+        &self.settings.path
+    }
+
+    pub fn bucket(mut self, bucket: impl Bucket) -> Self {
+        self.settings.bucket = Some(Arc::new(Client::new(Arc::new(bucket))));
+        self
+    }
+
+    /// Passes each selected binary file to a function, in the order of names, until that returns `false`. It blocks.
+    pub fn visit_row_files(&self, mut visit: impl FnMut(&Path, Result<&File, Cause>) -> bool) -> Result<(), Cause> {
+        let files = Files::new(self.settings.clone(), self.format.clone()).map_err(FileSourceError::into_cause)?;
+        for (name, path) in import::names(&files).map_err(FileSourceError::into_cause)? {
+            let input = files.input(&name, false).map_err(FileSourceError::into_cause);
+            let file = input.as_ref().map(|input| input.complete_row_file()).map_err(Cause::clone).transpose();
+            if file.is_some_and(|file| !visit(&path, file)) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// The selected files with their relative names. The function blocks.
     pub fn lister(&self) -> impl FnOnce() -> Result<Vec<(String, PathBuf)>, Cause> + Send + use<T> {
         let settings = self.settings.clone();
         let format = self.format.clone();
-        move || import::list(settings, format).map_err(FileSourceError::into_cause)
+        move || {
+            Files::new(settings, format).and_then(|files| import::names(&files)).map_err(FileSourceError::into_cause)
+        }
     }
 
     /// The position after these binary files, of which the last was read up to a row.
@@ -250,7 +314,7 @@ impl<T: Send + 'static> DirectorySource<T> {
         let settings = self.settings.clone();
         let format = self.format.clone();
         let position = self.thread.run(move || import::position_after(settings, format, &names, last_rows)).await?;
-        self.settings.save_pages().await?;
+        self.settings.save_pages(None).await?;
         Ok(position)
     }
 
@@ -258,7 +322,8 @@ impl<T: Send + 'static> DirectorySource<T> {
     pub fn for_job<Src: Source>(mut self, job: &Runner<Src>) -> Self {
         // A path that is invalid is reported by the first seek.
         if let Ok(selection) = listing::Selection::of(&self.settings) {
-            job.note_commits_in(self.settings.index_dir.clone().into_iter().chain([index::Index::beside(&selection)]));
+            let beside = self.settings.bucket.is_none().then(|| index::Index::beside(&selection));
+            job.note_commits_in(self.settings.index_dir.clone().into_iter().chain(beside));
         }
         self.settings.index_dir = self.settings.index_dir.or_else(|| Some(job.state_dir()?.join("files")));
         self
@@ -307,7 +372,7 @@ impl<T: Send + 'static> DirectorySource<T> {
         self.survey.check()?;
         let (read, mut reader) = read.map_err(with_skip)?;
         reader.block_format = None;
-        self.settings.save_pages().await?;
+        self.settings.save_pages(Some(&reader.position)).await?;
         self.position = self.reader.insert(reader).position.clone();
         Ok(read)
     }
@@ -335,7 +400,7 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
             None => DirectoryReader::open(settings, format, to).map(Box::new),
         };
         let reader = self.thread.run(open).await?;
-        self.settings.save_pages().await?;
+        self.settings.save_pages(None).await?;
         self.reader = Some(reader);
         Ok(())
     }
@@ -345,6 +410,11 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
         // A reader repeats its own visits, and the running copy makes others.
         self.reader = None;
         sought
+    }
+
+    async fn preview(&mut self, committed: &DirectoryPosition, max_records: usize) -> Vec<FileRecord<T>> {
+        let (settings, format, position) = (self.settings.clone(), self.format.clone(), committed.clone());
+        self.thread.run(move || Files::new(settings, format)?.preview(&position, max_records)).await.unwrap_or_default()
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {
@@ -385,12 +455,15 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
 
     fn exclude(&mut self, own: &OwnFiles) {
         self.settings.own = own.clone();
-        self.settings.pages = own.index.as_ref().and_then(|storage| {
-            let has_own_dir =
-                self.settings.index_dir.as_ref().is_some_and(|dir| is_durable(dir, &storage.durable_dirs));
-            let store = storage.store.clone().filter(|_| !has_own_dir || self.has_default_index)?;
-            Some(Arc::new(StoredPages::new(store, storage.prefix.clone())))
-        });
+        // A bucket has no directory for the index beside it.
+        let lacks_dir = self.settings.bucket.is_some() && self.settings.index_dir.is_none();
+        self.settings.pages =
+            own.index.as_ref().or(own.earlier_index.as_ref().filter(|_| lacks_dir)).and_then(|storage| {
+                let has_own_dir =
+                    self.settings.index_dir.as_ref().is_some_and(|dir| is_durable(dir, &storage.durable_dirs));
+                let store = storage.store.clone().filter(|_| !has_own_dir || self.has_default_index)?;
+                Some(Arc::new(StoredPages::new(store, storage.prefix.clone())))
+            });
         let earlier = own.earlier_index.as_ref();
         self.settings.earlier_pages = earlier
             .and_then(|storage| Some(Arc::new(StoredPages::new(storage.store.clone()?, storage.prefix.clone()))));
@@ -416,13 +489,14 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
             self.settings.fetch_pages(&committed.clone().unwrap_or_default()).await?;
         }
         let relocation = self.thread.run(move || relocate::relocate(&settings, &format, &request, committed)).await?;
-        self.settings.save_pages().await?;
+        self.settings.save_pages(None).await?;
         Ok(relocation)
     }
 
     async fn can_replay(&mut self, from: Option<&DirectoryPosition>, to: &DirectoryPosition) -> Result<Replay, Cause> {
         let from = from.cloned().unwrap_or_default();
         let to = to.clone();
+        self.settings.fetch_pages(&from).await?;
         self.settings.fetch_pages(&to).await?;
         let settings = self.settings.clone();
         let format = self.format.clone();

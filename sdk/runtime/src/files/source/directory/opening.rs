@@ -15,11 +15,12 @@ use crate::files::source::{
 };
 
 /// A visit that has not read anything yet.
-fn visit_of(file: &Found, start: Current) -> Visit {
+pub(super) fn visit_of(file: &Found, start: Current) -> Visit {
     Visit {
         reached: start.at,
         start,
         stamp: file.stamp,
+        etag: file.etag.clone(),
         size: file.size,
         is_fresh: file.is_fresh,
         outcome: None,
@@ -40,6 +41,9 @@ impl<T: Send + 'static> Files<T> {
         listed: &Found,
         finished: &Finished,
     ) -> Result<Option<(Visit, Decoder<T>)>, FileSourceError> {
+        if let Some(objects) = &self.objects {
+            return objects.begin(self, listed, finished);
+        }
         let now = || {
             Ok::<_, FileSourceError>(
                 self.stat(&listed.name)?.filter(|file| file.is(identity(listed.stamp), listed.traits)),
@@ -66,7 +70,7 @@ impl<T: Send + 'static> Files<T> {
         if finished.get(&file.name).is_some_and(|entry| file.is_unread_log(&entry) && !is_as_noted(entry.traits)) {
             return Ok(None);
         }
-        if start.length < start.at.offset {
+        if start.length < start.at.offset && !self.holds(&file, &start.at)? {
             return Err(FileSourceError::Changed { path: self.path(&file.name), at: start.at });
         }
         if start.at.offset > 0 {
@@ -90,6 +94,9 @@ impl<T: Send + 'static> Files<T> {
 
     /// Opens a partly read file at `current`, under whichever name it has now. `None` if its content is gone.
     pub(super) fn find(&self, current: &Current, visit: &mut Visit) -> Result<Option<Decoder<T>>, FileSourceError> {
+        if let Some(objects) = &self.objects {
+            return objects.find(self, current, visit);
+        }
         let known = current.identity.unwrap_or(0);
         let (holder, is_same) = (self.stat(&current.name)?, |file: &Found| file.is(known, current.traits));
         let holder = holder.filter(|file| {
@@ -121,7 +128,7 @@ impl<T: Send + 'static> Files<T> {
         others.iter().find_map(|file| self.reopen(file, current, visit).transpose()).transpose()
     }
 
-    fn reopen(
+    pub(super) fn reopen(
         &self,
         file: &Found,
         current: &Current,
@@ -142,7 +149,7 @@ impl<T: Send + 'static> Files<T> {
         };
         decoder.input().end_at(visit.outcome.map(|outcome| outcome.end.offset));
         if is_first {
-            (visit.size, visit.is_fresh) = (file.size, file.is_fresh);
+            (visit.size, visit.is_fresh, visit.etag) = (file.size, file.is_fresh, file.etag.clone());
         }
         if file.name != current.name {
             // The next listing then passes the position on to the new name.

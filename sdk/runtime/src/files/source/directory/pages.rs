@@ -8,11 +8,13 @@ use std::{
 };
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use serde::Deserialize;
 
 use super::position::hash;
 use crate::{error::Cause, job::StateStore};
 
 const PARALLEL_REQUESTS: usize = 16;
+const PROGRESS_PAGES: usize = 200;
 
 pub(super) struct StoredPages {
     store: Arc<dyn StateStore>,
@@ -22,8 +24,24 @@ pub(super) struct StoredPages {
 
 #[derive(Default)]
 struct Memory {
-    pages: HashMap<u128, Arc<[u8]>>,
+    pages: HashMap<u128, Cached>,
     unsaved: BTreeSet<u128>,
+}
+
+struct Cached {
+    content: Arc<[u8]>,
+    previous: Option<u128>,
+}
+
+impl Cached {
+    fn new(content: &[u8]) -> Self {
+        #[derive(Deserialize)]
+        struct Link {
+            previous: Option<u128>,
+        }
+        let previous = serde_json::from_slice(content).ok().and_then(|link: Link| link.previous);
+        Self { content: content.into(), previous }
+    }
 }
 
 impl StoredPages {
@@ -39,45 +57,53 @@ impl StoredPages {
         format!("{}.{id:032x}.files", self.prefix)
     }
 
-    fn id(&self, name: &str) -> Option<u128> {
-        let id = u128::from_str_radix(name.strip_suffix(".files")?.rsplit('.').next()?, 16).ok()?;
-        (self.name(id) == name).then_some(id)
-    }
-
     pub(super) fn get(&self, id: u128) -> Option<Arc<[u8]>> {
-        self.memory().pages.get(&id).cloned()
+        self.memory().pages.get(&id).map(|page| page.content.clone())
     }
 
     /// No position that refers to the page may be committed before [`save`](Self::save).
     pub(super) fn add(&self, id: u128, content: &[u8]) {
         let mut memory = self.memory();
-        if memory.pages.insert(id, content.into()).is_none() {
+        if memory.pages.insert(id, Cached::new(content)).is_none() {
             memory.unsaved.insert(id);
         }
     }
 
-    /// Reads all stored pages that are not in memory. Following a position's chain would take a round trip per page.
-    pub(super) async fn fetch(&self) -> Result<(), Cause> {
-        let names = self.store.list().await?;
-        let missing: Vec<_> =
-            names.iter().filter_map(|name| self.id(name)).filter(|id| self.get(*id).is_none()).collect();
-        let read =
-            |id| async move { Ok::<_, Cause>(self.store.get(&self.name(id)).await?.map(|content| (id, content))) };
-        let found: Vec<_> = stream::iter(missing).map(read).buffer_unordered(PARALLEL_REQUESTS).try_collect().await?;
-        // A crash can leave a page incomplete. No position refers to it until it is written again.
-        let whole = found.into_iter().flatten().filter(|(id, content)| hash(content) == *id);
-        self.memory().pages.extend(whole.map(|(id, content)| (id, content.into())));
+    /// Reads the pages from this one back to the first. The index reports one that is missing.
+    pub(super) async fn fetch(&self, newest: u128) -> Result<(), Cause> {
+        let (mut next, mut fetched) = (Some(newest), 0_usize);
+        while let Some(id) = next {
+            if self.get(id).is_none() {
+                let Some(content) = self.store.get(&self.name(id)).await?.filter(|content| hash(content) == id) else {
+                    break;
+                };
+                self.memory().pages.insert(id, Cached::new(&content));
+                fetched += 1;
+                if fetched.is_multiple_of(PROGRESS_PAGES) {
+                    tracing::info!(pages = fetched, "still reading the index of finished files");
+                }
+            }
+            next = self.memory().pages.get(&id).and_then(|page| page.previous);
+        }
         Ok(())
     }
 
-    pub(super) async fn save(&self) -> Result<(), Cause> {
+    /// Stores the new pages. If there are any, only those that `newest` leads to stay in memory.
+    pub(super) async fn save(&self, newest: Option<u128>) -> Result<(), Cause> {
         let unsaved: Vec<_> = self.memory().unsaved.iter().copied().collect();
+        if unsaved.is_empty() {
+            return Ok(());
+        }
         let write = |id| async move {
             self.store.put(&self.name(id), self.get(id).unwrap_or_default().to_vec()).await?;
             self.memory().unsaved.remove(&id);
-            Ok(())
+            Ok::<_, Cause>(())
         };
-        stream::iter(unsaved).map(write).buffer_unordered(PARALLEL_REQUESTS).try_collect().await
+        stream::iter(unsaved).map(write).buffer_unordered(PARALLEL_REQUESTS).try_collect::<()>().await?;
+        let Memory { pages, unsaved } = &mut *self.memory();
+        let chain: BTreeSet<_> = std::iter::successors(newest, |id| pages.get(id)?.previous).collect();
+        pages.retain(|id, _| newest.is_none() || chain.contains(id) || unsaved.contains(id));
+        Ok(())
     }
 }
 

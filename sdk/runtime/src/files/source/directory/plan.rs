@@ -1,13 +1,15 @@
 //! Turns a listing into the work that it implies: files to visit, and changes to the list of finished files. Blocks.
 
 use std::{
+    cell::LazyCell,
     cmp::Reverse,
     collections::{BTreeSet, HashMap, HashSet},
+    time::Instant,
 };
 
 use super::{
     files::{Files, Survey},
-    finished::{Finished, Found, identity},
+    finished::{Finished, Found, former_name, identity},
     position::{Entry, State, hash},
     rewrite::{Content, OnRewrite, Verdict},
     successors::{Arrivals, Departed, is_compressed},
@@ -32,6 +34,8 @@ pub(super) struct Plan {
     /// Files moved during the listing, so another must follow at once.
     pub(super) is_stale: bool,
     pub(super) total_bytes: u64,
+    /// A bucket decides when it is listed again.
+    pub(super) next_listing: Option<Instant>,
 }
 
 /// What one listing passes on to the next.
@@ -63,6 +67,18 @@ impl Planner {
         files: &Files<T>,
         finished: &Finished,
     ) -> Result<Plan, FileSourceError> {
+        if let Some(objects) = &files.objects {
+            let (Survey { mut changed, incomplete, total_bytes, .. }, next) =
+                objects.survey(&files.settings, finished)?;
+            changed.sort_unstable_by(|one, other| other.name.cmp(&one.name));
+            return Ok(Plan {
+                queue: changed,
+                waiting: incomplete,
+                total_bytes,
+                next_listing: Some(next),
+                ..Plan::default()
+            });
+        }
         for name in std::mem::take(&mut self.overwritten) {
             if let Some((file, entry)) = files.stat(&name)?.zip(finished.get(&name))
                 && file.stamp != entry.stamp
@@ -102,6 +118,7 @@ impl Planner {
             }
         }
         self.incomplete = survey.incomplete.iter().map(|name| (hash(name), name.clone())).collect();
+        draft.recognize_returns(&survey)?;
         let (plan, is_visited) = draft.finish(&survey);
         // A listing can be large, so it becomes the queue in place.
         let (mut queue, mut is_visited) = (survey.changed, is_visited.into_iter());
@@ -278,6 +295,30 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
         Ok(false)
     }
 
+    /// Continues the files that have come back with the name, the modification time and the bytes of one that was read.
+    fn recognize_returns(&mut self, survey: &Survey) -> Result<(), FileSourceError> {
+        let retired: HashSet<_> = self.plan.entries.iter().map(|entry| entry.name).collect();
+        let gone = LazyCell::new(|| self.finished.gone());
+        for file in survey.changed.iter().filter(|file| file.is_selected && file.traits.modified != 0) {
+            let is_free = |last: &Entry| last.state == State::Gone || retired.contains(&last.name);
+            let Some(last) = self.finished.last(&file.name).filter(is_free) else { continue };
+            if self.held.contains(&*file.name) || self.arrivals.taken.contains(&*file.name) {
+                continue;
+            }
+            let former = || {
+                let same_time = gone.get(&file.traits.modified).into_iter().flatten();
+                same_time.filter(|old| old.name == former_name(last.name, old.stamp)).copied().collect::<Vec<_>>()
+            };
+            for old in if last.traits.modified == file.traits.modified { vec![last] } else { former() } {
+                if old.end.offset > 0 && self.files.holds(file, &old.end)? {
+                    self.successors.push(file.entry(old.end, old.traits.first));
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Also returns, for each changed file, whether to visit it.
     fn finish(self, survey: &Survey) -> (Plan, Vec<bool>) {
         let Self { files, finished, arrivals, mut plan, successors, held } = self;
@@ -299,8 +340,7 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
             // The earlier file may turn up under another name.
             if let Some(gone) = gone.filter(|gone| gone.end.offset > 0 && identity(gone.stamp) != identity(file.stamp))
             {
-                let name = hash([gone.name, gone.stamp.into()].map(u128::to_le_bytes).concat());
-                plan.entries.push(Entry { name, state: State::Gone, ..gone });
+                plan.entries.push(Entry { name: former_name(gone.name, gone.stamp), state: State::Gone, ..gone });
             }
             // A new log and its new generations must be known even if they are rotated or compressed before their visit.
             let is_generation =

@@ -16,6 +16,9 @@ pub struct DirectoryPosition {
     pub(super) visits: u64,
     pub(super) finished: Page,
     pub(super) current: Option<Current>,
+    /// A JSON array is a list of records, even if the record type could hold all of it. Jobs from 0.4.0 lack this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) splits_arrays: bool,
 }
 
 impl DirectoryPosition {
@@ -45,6 +48,14 @@ pub(super) struct Current {
     pub(super) identity: Option<u32>,
     #[serde(default)]
     pub(super) traits: Traits,
+}
+
+impl Current {
+    /// The part of the file's size that is unread. The size may be that of compressed text.
+    pub(super) fn unread_share(&self, size: u64) -> u64 {
+        (u128::from(size) * u128::from(self.length.saturating_sub(self.at.offset)) / u128::from(self.length).max(1))
+            as u64
+    }
 }
 
 /// What distinguishes a file from the next one under its name. Each is 0 if unknown, as in version 1.
@@ -87,10 +98,12 @@ pub(super) struct Page {
     pub(super) files: Entries,
 }
 
-impl Page {
-    pub(super) fn after(previous: u128) -> Self {
-        Self { version: VersionUpTo::LATEST, previous: Some(previous), files: Entries::default() }
-    }
+/// A [`Page`] as the index has it. A merged one has thousands of files, the newest first.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct StoredPage {
+    pub(super) version: VersionUpTo<2>,
+    pub(super) previous: Option<u128>,
+    pub(super) files: Vec<Entry>,
 }
 
 /// A list that shares its older entries with its clones, because a job keeps a position for every batch of a checkpoint.

@@ -7,6 +7,7 @@ use std::{
 
 use super::{
     Settings,
+    bucket::Objects,
     files::Files,
     finished::{Finished, Found, incomplete, removed},
     index::Index,
@@ -20,6 +21,7 @@ use crate::{
     connector::{BlockFormat, Read, SourceProgress},
     files::source::{
         FileRecord, FileSourceError,
+        json_array::Arrays,
         typed::{Decoder, Demand, Format},
     },
 };
@@ -55,16 +57,21 @@ pub(super) struct DirectoryReader<T> {
 
 impl<T: Send + 'static> DirectoryReader<T> {
     pub(super) fn open(
-        settings: Settings,
+        mut settings: Settings,
         format: Format<T>,
-        position: DirectoryPosition,
+        mut position: DirectoryPosition,
     ) -> Result<Self, FileSourceError> {
+        let is_first = position == DirectoryPosition::default();
+        position.splits_arrays |= is_first && settings.tail.arrays == Arrays::Preferred;
+        if !position.splits_arrays {
+            settings.tail.arrays = settings.tail.arrays.if_certain();
+        }
         let files = Files::new(settings, format)?;
         let index = Index::of(&files.settings, &files.selection);
-        index.check_durable(files.settings.own.index.as_ref())?;
+        index.check_durable(&files.settings)?;
         let finished = Finished::new(index.load(&position.finished)?);
         let (survey, mut journal) = (files.survey(&finished, false)?, Journal::starting_at(position.visits));
-        if survey.changed.is_empty() && position == DirectoryPosition::default() {
+        if survey.changed.is_empty() && is_first {
             tracing::warn!(path = %files.settings.path.display(), "no files match");
         }
         let others =
@@ -76,6 +83,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
                 start,
                 reached,
                 stamp,
+                etag: None,
                 size: 0,
                 is_fresh: false,
                 outcome: None,
@@ -112,7 +120,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
         let at = to.current.as_ref().filter(|_| is_same_file).map(|current| current.at);
         // If this fails, the next read opens the file again and reports why.
         self.decoder.take_if(|decoder| at.is_none_or(|at| decoder.resume(&at).is_err()));
-        self.position = to.clone();
+        self.position = DirectoryPosition { splits_arrays: self.position.splits_arrays, ..to.clone() };
         self.journal.covers(to.visits) && (to.current.is_none() || self.visit().is_some())
     }
 
@@ -121,11 +129,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
     }
 
     pub(super) fn progress(&self) -> SourceProgress {
-        let unread =
-            self.position.current.as_ref().zip(self.visit()).map_or(0, |(Current { at, length, .. }, visit)| {
-                (u128::from(visit.size) * u128::from(length.saturating_sub(at.offset)) / u128::from(*length).max(1))
-                    as u64
-            });
+        let current = self.position.current.as_ref().zip(self.visit());
+        let unread = current.map_or(0, |(current, visit)| current.unread_share(visit.size));
         SourceProgress::default()
             .bytes_read(self.bytes_read)
             .total_bytes(self.total_bytes)
@@ -140,6 +145,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
                 if !self.queue.is_empty() {
                     continue;
                 }
+                self.files.objects.iter().for_each(Objects::rest);
                 if Instant::now() < self.next_listing {
                     break;
                 }
@@ -164,6 +170,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
         if self.is_patient() {
             return Read::Idle;
         }
+        self.files.settings.bucket.iter().for_each(|client| client.forget_listing());
         for file in self.waiting.iter().take(MAX_NAMED_FILES) {
             tracing::warn!(
                 file,
@@ -199,8 +206,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
         (self.waiting, self.is_settling) = (plan.waiting, plan.is_settling);
         if !plan.is_stale {
             self.total_bytes = plan.total_bytes;
-            self.next_listing =
-                Instant::now() + if self.is_patient() { self.files.settings.poll_interval } else { Duration::ZERO };
+            let next = plan.next_listing.unwrap_or_else(|| Instant::now() + self.files.settings.poll_interval());
+            self.next_listing = if self.is_patient() { next } else { Instant::now() };
         }
         Ok(has_work)
     }
@@ -271,6 +278,9 @@ impl<T: Send + 'static> DirectoryReader<T> {
     /// Continues or repeats a visit, or starts the next. `None` also if the next file has moved since it was listed.
     fn next_file(&mut self) -> Result<Option<Current>, FileSourceError> {
         self.apply_entries()?;
+        if let Some(objects) = self.files.objects.as_ref().filter(|_| self.decoder.is_none()) {
+            objects.prefetch(self.journal.visits_from(self.position.visits), &self.queue);
+        }
         if let Some(current) = self.position.current.clone().or_else(|| Some(self.visit()?.start.clone())) {
             return Ok(Some(current));
         }
@@ -288,7 +298,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
             moved => {
                 if matches!(moved, Err(FileSourceError::Changed { .. })) {
                     self.planner.overwritten.insert(file.name);
-                } else if self.finished.last(&file.name).is_none() && !self.files.path(&file.name).exists() {
+                } else if self.finished.last(&file.name).is_none() && self.files.stat(&file.name)?.is_none() {
                     tracing::warn!(file = file.name, "a file was removed or renamed before it was read");
                 }
                 // The rest of the listing may be out of order now.
@@ -352,8 +362,8 @@ impl<T: Send + 'static> DirectoryReader<T> {
     /// Fails if records were lost with the content of the current file.
     fn check_gone(&self, current: &Current, has_returned_more: bool) -> Result<(), FileSourceError> {
         let (path, lines, settings) = (self.files.path(&current.name), current.at.lines, &self.files.settings);
-        let is_same =
-            self.files.stat(&current.name)?.is_some_and(|file| file.is(current.identity.unwrap_or(0), current.traits));
+        let is_same = |file: Found| file.is(current.identity.unwrap_or(0), current.traits);
+        let is_same = self.files.objects.is_none() && self.files.stat(&current.name)?.is_some_and(is_same);
         if is_same && settings.on_rewrite != OnRewrite::ReadAgain {
             // The next listing waits for an upload that has started again, or reports the change.
             return if has_returned_more { Err(FileSourceError::Replaced { path, lines }) } else { Ok(()) };

@@ -1,11 +1,12 @@
 //! Moves a directory's position for an operator, and measures its lag. Blocks.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 
 use super::{
-    DirectoryPosition, Settings, finished,
+    DirectoryPosition, Settings,
+    finished::{self, Found},
     index::Index,
     listing::Selection,
     position::{Current, State, hash},
@@ -16,6 +17,9 @@ use crate::{
     files::source::{FileSourceError, thread::FileThread, typed::Format},
     job::{LagProbe, Relocate, Relocation, SourceProgress},
 };
+
+/// The lag of a bucket comes from the reader's listing, unless the reader is this late with the next.
+const LISTING_GRACE: Duration = Duration::from_secs(60);
 
 /// Whether a read failed because of one file's content or permissions.
 pub(super) fn is_bad_file(error: &Cause) -> bool {
@@ -112,7 +116,7 @@ pub(super) struct DirectoryLag(pub(super) Settings);
 impl LagProbe<DirectoryPosition> for DirectoryLag {
     async fn lag(&self, committed: Option<&DirectoryPosition>) -> Result<SourceProgress, Cause> {
         let (settings, position) = (self.0.clone(), committed.cloned().unwrap_or_default());
-        if settings.pages.as_ref().zip(position.finished.previous).is_some_and(|(pages, id)| pages.get(id).is_none()) {
+        if settings.pages.is_some() {
             settings.fetch_pages(&position).await?;
         }
         let bytes = FileThread::default().run(move || unread_bytes(&settings, &position)).await?;
@@ -123,6 +127,14 @@ impl LagProbe<DirectoryPosition> for DirectoryLag {
 fn unread_bytes(settings: &Settings, position: &DirectoryPosition) -> Result<u64, FileSourceError> {
     let selection = Selection::of(settings)?;
     let (entries, mut bytes) = (Index::of(settings, &selection).load(&position.finished)?, 0);
+    if let Some(client) = &settings.bucket {
+        let unread = |object: &Found| match position.current.as_ref().filter(|current| current.name == object.name) {
+            Some(current) => current.unread_share(object.size),
+            None if entries.get(&hash(&object.name)).is_some_and(|entry| entry.stamp == object.stamp) => 0,
+            None => object.size,
+        };
+        return Ok(client.listing(settings, LISTING_GRACE)?.objects.iter().map(unread).sum());
+    }
     selection.list(
         &settings.own,
         |_| false,

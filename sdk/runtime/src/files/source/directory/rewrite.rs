@@ -17,6 +17,9 @@ use super::{
 /// | A longer file with the same start | Continued. Stops if it has the old file's inode number | Read in full | Continued |
 /// | A new file with the same first record, but other changes | Stops, since it may be an edit | Read in full | Stops |
 /// | The same file, overwritten with other records | Stops | Read in full | Stops |
+///
+/// In a bucket, every upload is a new file, and a key stays known after its object is removed. The same content adds nothing
+/// with any setting.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OnRewrite {
@@ -50,6 +53,18 @@ pub(super) enum Verdict {
 }
 
 impl OnRewrite {
+    /// An upload replaces an object as a whole, and a repeated one is no new delivery.
+    pub(super) fn judge_object(self, old: &Entry, content: Content) -> Verdict {
+        match self {
+            _ if old.end.offset == 0 => Verdict::New,
+            Self::ReadAgain if content.length > old.end.offset => Verdict::New,
+            _ if content.starts_as_read => Verdict::Continue,
+            Self::Resume => Verdict::Overwritten,
+            Self::Detect if content.first != 0 && content.first == old.traits.first => Verdict::Ambiguous,
+            _ => Verdict::New,
+        }
+    }
+
     pub(super) fn judge(self, old: &Entry, file: &Found, content: Content) -> Verdict {
         let (is_in_place, has_inode) =
             (file.is(identity(old.stamp), old.traits), file.traits.inode == old.traits.inode);
@@ -108,6 +123,7 @@ mod tests {
                 is_fresh: true,
                 is_selected: true,
                 relative: None,
+                etag: None,
             };
             let content = Content { starts_as_read, length, first };
             assert_eq!([Detect, ReadAgain, Resume].map(|rule| rule.judge(&old, &file, content)), expected, "{what}");

@@ -17,7 +17,7 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use arrow_schema::{Schema, SchemaRef};
+use arrow_schema::{FieldRef, Schema, SchemaRef};
 use async_trait::async_trait;
 use ratified_runtime::{
     Cause, RecordSize,
@@ -29,9 +29,9 @@ use ratified_runtime::{
 
 use self::file::ParquetFile;
 pub use self::position::ParquetPosition;
-use crate::arrow::row::json_rows;
+use crate::{InBucket, arrow::row::json_rows};
 
-/// Reads a Parquet file, a directory or a glob as Arrow batches.
+/// Reads a Parquet file, a directory, a glob or an [`s3://` URL](InBucket) as Arrow batches.
 ///
 /// It treats files as a [`DirectorySource`] does: each is read once, whatever its name, and may be removed once it is
 /// loaded. Hive partitions in the paths become text columns, which a sink converts to the types of its own.
@@ -117,6 +117,7 @@ impl ParquetSource {
         let given = path.clone();
         let open = move |path: &Path, file| ParquetFile::open(path, file, &given);
         let files = DirectorySource::of_rows(path.clone(), &footer::LAYOUT, open);
+        let files = if path.to_string_lossy().contains("://") && !path.exists() { files.s3() } else { files };
         Self { path, files, follows: false, migrated: None, is_unmigrated: false }
     }
 
@@ -150,6 +151,18 @@ impl ParquetSource {
         Self { files: self.files.poll_interval(interval), ..self }
     }
 
+    /// Selects among the files of the glob. See [`DirectorySource::filter`].
+    #[must_use]
+    pub fn filter(self, selects: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+        Self { files: self.files.filter(selects), ..self }
+    }
+
+    /// Reads exactly these files of the directory. See [`DirectorySource::only`].
+    #[must_use]
+    pub fn only(self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self { files: self.files.only(names), ..self }
+    }
+
     /// Sets the directory that lists the finished files. See [`DirectorySource::index_dir`].
     #[must_use]
     pub fn index_dir(self, dir: impl Into<PathBuf>) -> Self {
@@ -168,26 +181,25 @@ impl ParquetSource {
     /// # Errors
     /// There is no readable file.
     pub fn schema(&self) -> Result<SchemaRef, Cause> {
-        let mut first_error = None;
-        let files = self.files.lister()()?;
-        let mut schemas = files.iter().filter_map(|(_, path)| {
-            schema_of(path, &self.path).map_err(|error| first_error = first_error.take().or(Some(error))).ok()
-        });
-        let Some(first) = schemas.next() else {
-            return Err(
-                first_error.unwrap_or_else(|| Cause::new(format!("{} has no Parquet file", self.path.display())))
-            );
-        };
-        let mut fields = first.fields().to_vec();
-        while fields.iter().any(|field| field.data_type().is_null())
-            && let Some(later) = schemas.next()
-        {
+        let (mut first_error, mut found) = (None, None::<Vec<FieldRef>>);
+        self.files.visit_row_files(|path, file| {
+            let open = |file: &File| file.try_clone().and_then(|file| ParquetFile::open(path, file, &self.path));
+            let opened =
+                file.and_then(|file| open(file).map_err(|error| Cause::new(format!("{}: {error}", path.display()))));
+            let later = match opened {
+                Ok(file) => file.schema,
+                Err(error) => return !first_error.get_or_insert(error).is_temporary(),
+            };
+            let fields = found.get_or_insert_with(|| later.fields().to_vec());
             for field in fields.iter_mut().filter(|field| field.data_type().is_null()) {
                 let typed =
                     later.field_with_name(field.name()).map(|typed| Arc::new(typed.clone().with_nullable(true)));
                 *field = typed.unwrap_or_else(|_| field.clone());
             }
-        }
+            fields.iter().any(|field| field.data_type().is_null())
+        })?;
+        let none = || Cause::new(format!("{} has no Parquet file", self.path.display()));
+        let fields = found.ok_or_else(|| first_error.unwrap_or_else(none))?;
         Ok(Arc::new(Schema::new(fields)))
     }
 
@@ -211,12 +223,22 @@ impl ParquetSource {
     fn glob_check(&self) -> impl FnOnce() -> Result<(), Cause> + use<> {
         let list = self.files.lister();
         let path = self.path.clone();
-        move || match path.exists() || !list()?.is_empty() {
+        move || match path.exists() || path.to_string_lossy().contains("://") || !list()?.is_empty() {
             true => Ok(()),
             false => {
                 Err(Cause::new(format!("cannot read {}: no file matches; check the path or the glob", path.display())))
             }
         }
+    }
+}
+
+impl InBucket for ParquetSource {
+    fn s3(self) -> Self {
+        Self { files: self.files.s3(), ..self }
+    }
+
+    fn store(self, store: impl object_store::ObjectStore) -> Self {
+        Self { files: self.files.store(store), ..self }
     }
 }
 

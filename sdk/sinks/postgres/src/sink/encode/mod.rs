@@ -144,6 +144,21 @@ impl<R: 'static> Encoder<R> {
         Ok((encoder, Arc::new(targets)))
     }
 
+    /// Fails if these records show that their type does not fit its table. Returns whether their fields are fixed.
+    pub(super) fn check_type(&mut self, sample: &[R]) -> Result<bool, SinkError> {
+        if !self.mapping.is_by_name() || self.mapping.batches.is_some() {
+            return Ok(false);
+        }
+        for record in sample {
+            match self.encode(record, 0) {
+                _ if self.current.fields.may_vary => return Ok(false),
+                Err(fault) if fault.error.scope() == ErrorScope::Sink => return Err(fault.error),
+                _ => {}
+            }
+        }
+        Ok(true)
+    }
+
     /// The fields without a column that records have had since the last call, by the index of their table.
     pub(super) fn take_new_fields(&mut self) -> Option<Vec<(usize, NewFields)>> {
         let states = self.parked.iter_mut().chain([&mut self.current]);

@@ -146,6 +146,14 @@ impl<'a> Cell<'a> {
                 let time: Duration = parse(&json, found)?;
                 self.text(clock(time.as_secs(), time.subsec_nanos()).as_bytes())
             }
+            // The signed durations of `chrono` and `time`.
+            Kind::Interval if json.starts_with(b"[") => {
+                let (seconds, nanos): (i64, i32) = parse(&json, found)?;
+                let total = i128::from(seconds) * 1_000_000_000 + i128::from(nanos);
+                let (sign, length) = (if total < 0 { "-" } else { "" }, total.unsigned_abs());
+                let time = clock((length / 1_000_000_000) as u64, (length % 1_000_000_000) as u32);
+                self.text(format!("{sign}{time}").as_bytes())
+            }
             Kind::Timestamp if json.starts_with(b"{") => {
                 let time = parse::<SystemTime>(&json, found)?.duration_since(SystemTime::UNIX_EPOCH);
                 let time = time.map_err(Problem::custom)?;
@@ -221,6 +229,18 @@ fn clock(seconds: u64, nanos: u32) -> String {
     format!("{:02}:{:02}:{:02}.{nanos:09}", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }
 
+/// Arrow and `jiff` write a negative duration as `-P1DT2S`. The server reads only `P-1DT-2S`.
+fn with_negative_parts(duration: &str) -> String {
+    let mut text = String::new();
+    for next in duration.chars().skip(1) {
+        if next.is_ascii_digit() && text.ends_with(|last: char| last.is_ascii_alphabetic()) {
+            text.push('-');
+        }
+        text.push(next);
+    }
+    text
+}
+
 macro_rules! numbers {
     ($write:ident: $($method:ident($number:ty)),*) => {
         $(#[inline] fn $method(self, value: $number) -> Result<(), Problem> { self.$write(value) })*
@@ -265,6 +285,7 @@ impl<'a> Serializer for &'a mut Cell<'_> {
         match self.kind() {
             Kind::Json => Err(Problem::Unexpected("a string")),
             Kind::Bytes => self.serialize_bytes(value.as_bytes()),
+            Kind::Interval if value.starts_with("-P") => self.text(with_negative_parts(value).as_bytes()),
             _ => self.check(value).and_then(|()| self.text(value.as_bytes())),
         }
     }

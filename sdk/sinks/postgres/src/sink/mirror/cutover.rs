@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use ratified_runtime::Cause;
 use tokio_postgres::{Row, error::SqlState, types::FromSqlOwned};
 
-use super::{Comparison, MirrorSink, Verification, connect_aside, target_error};
+use super::{Comparison, MirrorSink, Verification, carry::carry_jobs, connect_aside, target_error};
 use crate::{
     cdc::{Inspection, Published, catalog::Catalog},
     database::{Failure, Session, literal},
@@ -47,6 +47,10 @@ pub struct Cutover {
     pub missing: Vec<Definition>,
     /// The source's tables outside the publication, whose rows the target does not have.
     pub unpublished: Vec<String>,
+    /// The jobs that wrote to the source, and whose positions and state the target now has.
+    pub jobs: Vec<String>,
+    /// The jobs that cannot continue in the target, each with the reason.
+    pub left_jobs: Vec<String>,
 }
 
 /// A default, constraint, index or other object.
@@ -71,6 +75,9 @@ impl MirrorSink {
     /// up, [verifies](Self::verify), advances the target's sequences to the source's, and compares the definitions. It can be
     /// repeated.
     ///
+    /// It also copies the [control tables](crate::control_tables) of the jobs that write to the source. Stop those jobs first.
+    /// They then continue exactly with the target's URL.
+    ///
     /// A sequence is never moved back.
     ///
     /// The result has the statements for the extensions, sequences, defaults, identity columns, constraints, indexes and
@@ -83,8 +90,8 @@ impl MirrorSink {
         let source = Inspection::open(&self.mirrored.publication, &self.mirrored.slot).await?;
         let is_newer = source.written_later().await?;
         let verification = Box::pin(self.verify(progress)).await?;
-        let (sequences, outdated, missing, unpublished) = Default::default();
-        let mut cutover = Cutover { verification, sequences, outdated, missing, unpublished };
+        let (sequences, outdated, missing, unpublished, jobs, left_jobs) = Default::default();
+        let mut cutover = Cutover { verification, sequences, outdated, missing, unpublished, jobs, left_jobs };
         if !cutover.is_ready() {
             return Ok(cutover);
         }
@@ -106,6 +113,7 @@ impl MirrorSink {
             let extra = &self.mirrored.policy.extra_columns;
             (cutover.outdated, cutover.missing) = differences(session, &target, catalog, extra).await?;
             cutover.unpublished = texts(&session.query("list the source's tables", OTHER_TABLES, &[&known]).await?)?;
+            carry_jobs(session, &target, catalog, &mut cutover).await?;
             session.run("end the source's snapshot", "COMMIT").await
         };
         Box::pin(completed).await.map_err(Failure::into_cause)?;
@@ -113,7 +121,7 @@ impl MirrorSink {
     }
 }
 
-fn get<T: FromSqlOwned>(row: &Row, index: usize) -> Result<T, Failure> {
+pub(super) fn get<T: FromSqlOwned>(row: &Row, index: usize) -> Result<T, Failure> {
     row.try_get(index).map_err(|error| Failure::new("prepare the cutover", error))
 }
 
@@ -172,7 +180,12 @@ async fn advance_sequences(source: &Session, target: &Session, tables: &[u32]) -
 }
 
 /// Runs a query, and names the privilege that it needs if it is denied.
-async fn with_grant(session: &Session, sql: &str, doing: &str, privilege: &str) -> Result<Vec<Row>, Failure> {
+pub(super) async fn with_grant(
+    session: &Session,
+    sql: &str,
+    doing: &str,
+    privilege: &str,
+) -> Result<Vec<Row>, Failure> {
     let role: String = get(&session.query_one(doing, "SELECT quote_ident(current_user)", &[]).await?, 0)?;
     session.query(doing, sql, &[]).await.map_err(|failure| match failure.is(&SqlState::INSUFFICIENT_PRIVILEGE) {
         true => Failure::permanent(doing, format!("permission denied; run GRANT {privilege} TO {role}")),

@@ -1,5 +1,6 @@
 //! Applies captured changes to the tables of the same names in another database.
 
+mod carry;
 mod cutover;
 mod migrate;
 mod model;

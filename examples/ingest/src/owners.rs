@@ -1,0 +1,102 @@
+//! Records which job loads which input, so that each file is loaded once, however it is named later. No I/O.
+//!
+//! The first file or directory of an output gets the first job. Any other file belongs to a job of its directory.
+
+use std::path::{Path, PathBuf};
+
+use ratified::author::Version;
+use serde::{Deserialize, Serialize};
+
+use crate::kinds::Kind;
+
+/// All paths are absolute, or URLs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Owners {
+    version: Version<1>,
+    pub(crate) first_job: String,
+    /// The first job is from a release that read the quotes of every TSV file.
+    pub(crate) keeps_quoting: bool,
+    /// The names that the file of the first job has had.
+    pub(crate) first_file: Vec<PathBuf>,
+    pub(crate) folders: Vec<Folder>,
+    /// One job sends all dead letters, because it alone remembers them.
+    pub(crate) redriving_job: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Folder {
+    pub(crate) root: PathBuf,
+    pub(crate) job: String,
+    /// Such a job has another type of position.
+    pub(crate) is_parquet: bool,
+    /// The folder was an input itself, so its job also has the files in its subdirectories.
+    pub(crate) is_tree: bool,
+    pub(crate) kind: Option<Kind>,
+}
+
+impl Owners {
+    pub(crate) fn new(first_job: &str) -> Self {
+        let (keeps_quoting, first_file, folders, redriving_job) = Default::default();
+        Self { version: Version, first_job: first_job.to_owned(), keeps_quoting, first_file, folders, redriving_job }
+    }
+
+    pub(crate) fn is_first_job_free(&self) -> bool {
+        self.first_file.is_empty() && self.folders.iter().all(|folder| folder.job != self.first_job)
+    }
+
+    /// The deepest folder that has this file.
+    pub(crate) fn folder_of(&self, file: &Path, is_parquet: bool) -> Option<&Folder> {
+        let has_file = |folder: &&Folder| {
+            folder.is_parquet == is_parquet
+                && (file.parent() == Some(&folder.root) || (folder.is_tree && file.starts_with(&folder.root)))
+        };
+        self.folders.iter().filter(has_file).max_by_key(|folder| folder.root.as_os_str().len())
+    }
+
+    /// The folder of a file, which is added if there is none.
+    pub(crate) fn add_file(&mut self, file: &Path, is_parquet: bool) -> Folder {
+        let known = self.folder_of(file, is_parquet).cloned();
+        known.unwrap_or_else(|| self.add(file.parent().unwrap_or(file), is_parquet, None))
+    }
+
+    /// The folder of a directory: its own, or one above it. A directory that is the only input continues the first job, so
+    /// that an inbox may move.
+    pub(crate) fn add_directory(&mut self, root: &Path, kind: Option<Kind>, is_only_input: bool) -> Folder {
+        let is_parquet = kind == Some(Kind::Parquet);
+        let known = self.folder_of(&root.join("file"), is_parquet).cloned();
+        let first_job =
+            Some(self.first_job.clone()).filter(|_| is_only_input && !is_parquet && self.first_file.is_empty());
+        let found = known.unwrap_or_else(|| self.add(root, is_parquet, first_job));
+        let Some(folder) = self.folders.iter_mut().find(|folder| **folder == found && folder.root == root) else {
+            return found;
+        };
+        (folder.is_tree, folder.kind) = (true, kind.or(folder.kind));
+        folder.clone()
+    }
+
+    fn add(&mut self, root: &Path, is_parquet: bool, job: Option<String>) -> Folder {
+        let mut name = crc32fast::Hasher::new_with_initial(is_parquet.into());
+        name.update(root.as_os_str().as_encoded_bytes());
+        let job = job.unwrap_or_else(|| format!("{}-{:08x}", self.first_job, name.finalize()));
+        let folder = Folder { root: root.to_owned(), job, is_parquet, is_tree: false, kind: None };
+        self.folders.push(folder.clone());
+        folder
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_keeps_its_job_when_directories_above_it_are_added() {
+        let mut owners = Owners::new("ingest");
+        let file = Path::new("/in/a/1.csv");
+        let own = owners.add_file(file, false);
+        let tree = owners.add_directory(Path::new("/in"), Some(Kind::Csv), true);
+        assert_eq!((tree.job.as_str(), owners.add_file(file, false)), ("ingest", own.clone()));
+        assert_eq!(owners.add_file(Path::new("/in/a/b/1.csv"), false), tree);
+        assert_eq!(owners.add_directory(Path::new("/in/b"), None, true), tree);
+        assert_ne!(owners.add_file(file, true).job, own.job);
+    }
+}

@@ -1,0 +1,215 @@
+//! Turns the paths of a command line into the jobs that load them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::File,
+    io::Read as _,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use ratified::job::FilePosition;
+
+use crate::{
+    input::{Input, Load, Scope},
+    kinds::{Kind, is_stray},
+    owners::{Folder, Owners},
+    report,
+};
+
+const MAX_LISTED: usize = 20;
+
+pub(crate) fn is_url(path: &Path) -> bool {
+    path.to_string_lossy().contains("://")
+}
+
+fn is_glob(path: &Path) -> bool {
+    !path.exists() && path.to_string_lossy().contains(['*', '?', '['])
+}
+
+/// The directory of a glob, as the directory source finds it.
+fn root_of(path: &Path) -> &Path {
+    path.ancestors().find(|dir| !is_glob(dir)).unwrap_or(path)
+}
+
+/// The same for every spelling of a directory.
+pub(crate) fn key_of_root(path: &Path) -> PathBuf {
+    let root = root_of(path);
+    Path::new(".").join(root).canonicalize().unwrap_or_else(|_| root.to_string_lossy().trim_end_matches('/').into())
+}
+
+/// A link counts under its own name.
+pub(crate) fn key_of_file(path: &Path) -> PathBuf {
+    let parent = path.parent().unwrap_or(path);
+    let parent = Path::new(".").join(parent).canonicalize().unwrap_or_else(|_| parent.to_owned());
+    parent.join(path.file_name().unwrap_or_default())
+}
+
+fn is_parquet(file: &Path) -> bool {
+    let mut start = [0; 4];
+    match File::open(file).and_then(|mut file| file.read_exact(&mut start)) {
+        Ok(()) if &start == b"PAR1" => true,
+        _ => Kind::of(&file.to_string_lossy()) == Some(Kind::Parquet),
+    }
+}
+
+pub(crate) struct Planner<'a> {
+    input: &'a Input,
+    owners: &'a mut Owners,
+    loads: Vec<Load>,
+    /// The files that are named one by one, by their folder's root and job.
+    named: BTreeMap<(PathBuf, String), Named>,
+    skipped: Vec<PathBuf>,
+}
+
+struct Named {
+    /// The root as the command line has it.
+    path: PathBuf,
+    is_parquet: bool,
+    names: BTreeSet<String>,
+}
+
+impl<'a> Planner<'a> {
+    pub(crate) const fn new(input: &'a Input, owners: &'a mut Owners) -> Self {
+        Self { input, owners, loads: Vec::new(), named: BTreeMap::new(), skipped: Vec::new() }
+    }
+
+    /// `position` looks up that of the first job.
+    pub(crate) async fn plan(
+        mut self,
+        paths: &[PathBuf],
+        position: impl AsyncFnOnce() -> Result<Option<FilePosition>>,
+    ) -> Result<Vec<Load>> {
+        if let [file] = paths
+            && file.is_file()
+            && !is_parquet(file)
+        {
+            self.claim_first_job(file, position).await?;
+        }
+        for path in paths {
+            let is_plain = path.is_file() || path.is_dir() || !(path.exists() || path == Path::new("-"));
+            ensure!(is_plain, "{} cannot be read again after a restart; save it to a file first", path.display());
+            let is_first_file = self.owners.first_file.contains(&key_of_file(path));
+            if paths.len() > 1 && path.is_file() && !is_first_file && is_stray(&path.to_string_lossy()) {
+                self.skipped.push(path.clone());
+            } else if path.is_dir() || is_glob(path) || is_url(path) {
+                let is_output = paths.len() > 1 && path.join("_state").exists();
+                ensure!(!is_output, "{} is an OUTPUT_DIR; check the spelling of the command after it", path.display());
+                self.add_directory(path, paths.len() == 1).await?;
+            } else {
+                path.metadata().with_context(|| path.display().to_string())?;
+                self.add_file(path)?;
+            }
+        }
+        Ok(self.finish())
+    }
+
+    /// The first job takes a file that is the only input, if it has none yet, or if this is its file under another name.
+    async fn claim_first_job(
+        &mut self,
+        file: &Path,
+        position: impl AsyncFnOnce() -> Result<Option<FilePosition>>,
+    ) -> Result<()> {
+        let key = key_of_file(file);
+        if self.owners.first_file.contains(&key)
+            || self.owners.folder_of(&key, false).is_some_and(|folder| folder.is_tree)
+        {
+            return Ok(());
+        }
+        let is_unowned = self.owners.folder_of(&key, false).is_none();
+        if self.owners.is_first_job_free() && is_unowned {
+            self.owners.first_file.push(key);
+        } else if !self.owners.first_file.is_empty() {
+            match position().await? {
+                None if is_unowned => self.owners.first_file = vec![key],
+                Some(at) if self.input.holds(file, &at).await => self.owners.first_file.push(key),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn add_file(&mut self, path: &Path) -> Result<()> {
+        let key = key_of_file(path);
+        if self.owners.first_file.contains(&key) {
+            // Of two names of that file, the later one is the longer.
+            self.loads.retain(|load| load.scope != Scope::File);
+            self.loads.push(self.load(&self.owners.first_job, path, Scope::File, None));
+            return Ok(());
+        }
+        let Folder { root, job, is_parquet, .. } = self.owners.add_file(&key, is_parquet(path));
+        let name = key.strip_prefix(&root)?;
+        let shown = path.ancestors().nth(name.iter().count()).filter(|dir| key_of_root(dir) == root);
+        let shown = shown.map_or(root.as_path(), |dir| if dir.as_os_str().is_empty() { Path::new(".") } else { dir });
+        let new = Named { path: shown.to_owned(), is_parquet, names: BTreeSet::new() };
+        let name = name.to_str().with_context(|| format!("the name of {} is not UTF-8; rename it", path.display()))?;
+        self.named.entry((root, job)).or_insert(new).names.insert(name.to_owned());
+        Ok(())
+    }
+
+    async fn add_directory(&mut self, path: &Path, is_only_input: bool) -> Result<()> {
+        let (root, glob) = (key_of_root(path), path.to_string_lossy());
+        // A glob with an extension says which files are data.
+        let is_exact = is_glob(path) && path.extension().is_some_and(|extension| extension != "*");
+        let is_shared =
+            !self.owners.first_file.is_empty() || self.owners.folders.iter().any(|other| other.root != root);
+        let is_listed = !is_exact || is_shared || !is_url(path) || Kind::of(&glob).is_none();
+        let listed = if is_listed { self.input.list(path)? } else { Vec::new() };
+        if listed.iter().any(|(_, file)| file == path) {
+            return self.add_file(path);
+        }
+        let earlier =
+            self.owners.folders.iter().rev().find(|folder| folder.root == root).and_then(|folder| folder.kind);
+        let declared = Kind::of(&glob).filter(|_| is_exact);
+        let kind = declared.or_else(|| Kind::of_folder(listed.iter().map(|(name, _)| name.as_str()), earlier));
+        let folder = self.owners.add_directory(&root, kind, is_only_input);
+        let mut excluded = BTreeSet::new();
+        for (name, file) in listed {
+            let key = root.join(&name);
+            let is_first_file = self.owners.first_file.contains(&key);
+            let is_foreign = folder.root != root || self.owners.folder_of(&key, folder.is_parquet) != Some(&folder);
+            if !is_exact && !is_first_file && !self.is_data(&name, &file, kind).await {
+                self.skipped.push(file);
+            } else if is_first_file || is_foreign {
+                self.add_file(&file)?;
+            } else {
+                continue;
+            }
+            excluded.insert(name);
+        }
+        if folder.root == root {
+            self.loads.push(self.load(&folder.job, path, Scope::Directory { excluded, is_exact }, kind));
+        }
+        Ok(())
+    }
+
+    async fn is_data(&self, name: &str, file: &Path, kind: Option<Kind>) -> bool {
+        match (kind, Kind::of(name)) {
+            _ if is_stray(name) => false,
+            (None, _) => true,
+            (wanted, Some(found)) => wanted == Some(found),
+            (Some(Kind::Parquet), None) => is_parquet(file),
+            (Some(wanted), None) => !is_url(file) && wanted.fits(&self.input.first_lines(file).await),
+        }
+    }
+
+    fn load(&self, job: &str, path: &Path, scope: Scope, kind: Option<Kind>) -> Load {
+        let infers_quoting = !(self.owners.keeps_quoting && job == self.owners.first_job);
+        Load { job: job.to_owned(), path: path.to_owned(), scope, kind, infers_quoting }
+    }
+
+    fn finish(mut self) -> Vec<Load> {
+        for file in self.skipped.iter().take(MAX_LISTED) {
+            report(&format!(
+                "skipped {file:?}, which does not look like the data; to load it, pass it as the only INPUT"
+            ));
+        }
+        if self.skipped.len() > MAX_LISTED {
+            report(&format!("skipped {} more files", self.skipped.len() - MAX_LISTED));
+        }
+        for ((_, job), Named { path, is_parquet, names }) in std::mem::take(&mut self.named) {
+            self.loads.push(self.load(&job, &path, Scope::Named(names), is_parquet.then_some(Kind::Parquet)));
+        }
+        self.loads
+    }
+}

@@ -1,0 +1,146 @@
+//! Runs the jobs of a command line, one after the other.
+
+use std::{path::PathBuf, process::ExitCode, time::Duration};
+
+use anyhow::{Result, ensure};
+use indicatif::{ProgressBar, ProgressStyle};
+use ratified::{
+    TwoPhaseSink,
+    job::{FileSource, JobBuilder, JobCommand, JobSource},
+    prelude::*,
+};
+
+use crate::{
+    Args,
+    destination::Destination,
+    input::{Load, Scope},
+    kinds::Kind,
+    plan::is_url,
+    report,
+};
+
+const IS_JSON: &str = "_state/is-json";
+const LAST_GLOB: &str = "_state/glob";
+
+#[derive(Clone, Copy)]
+pub(crate) struct Run<'a> {
+    pub(crate) args: &'a Args,
+    pub(crate) destination: &'a Destination,
+}
+
+/// An exit code, and the number of rows that were written.
+pub(crate) type Outcome = (ExitCode, u64);
+
+impl Run<'_> {
+    /// Stops at the first that fails.
+    pub(crate) async fn all(
+        self,
+        loads: Vec<Load>,
+        run: impl AsyncFn(Self, &Load) -> Result<Outcome>,
+    ) -> Result<ExitCode> {
+        for load in &loads {
+            let is_readable = cfg!(feature = "parquet") || load.kind != Some(Kind::Parquet);
+            ensure!(is_readable, "Parquet input needs a build with `--features parquet`");
+        }
+        for load in &loads {
+            let (code, _) = run(self, load).await?;
+            if code != ExitCode::SUCCESS {
+                return Ok(code);
+            }
+        }
+        if self.is_load() {
+            report(&format!("output: {}", self.destination.path.display()));
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    fn is_load(self) -> bool {
+        self.args.command.as_ref().is_none_or(|command| matches!(command, JobCommand::Run))
+    }
+
+    /// Whether text input is JSON. A log is empty just after its rotation, while the rotated file may have unread records.
+    pub(crate) async fn is_json(self, load: &Load) -> Result<bool> {
+        let (Load { path, .. }, out) = (load, self.destination);
+        let (found, was_json) = (self.args.input.is_json(load).await?, out.read(IS_JSON).await?.is_some());
+        // An inbox may be empty, but only a glob that has matched before is known to be right.
+        let (glob, last_glob) = (path.as_os_str().as_encoded_bytes(), out.read(LAST_GLOB).await?);
+        let has_matched = last_glob.as_ref().map_or_else(|| out.path.join("_state").exists(), |last| last == glob);
+        let has_other_files = matches!(&load.scope, Scope::Directory { excluded, .. } if !excluded.is_empty());
+        ensure!(
+            found.is_some() || path.exists() || has_matched || has_other_files,
+            "no file with content matches {}; check the glob",
+            path.display()
+        );
+        if found == Some(true) && !was_json {
+            out.write(IS_JSON, b"").await?;
+        }
+        if found.is_some() && !path.exists() && last_glob.is_none_or(|last| last != glob) {
+            out.write(LAST_GLOB, glob).await?;
+        }
+        Ok(found.unwrap_or(was_json))
+    }
+
+    /// A job without a disk notes its commits in that directory, which a restore of the output must not take back too.
+    fn index_dir(self) -> Option<PathBuf> {
+        self.destination.has_state_dir.then(|| self.destination.path.join("_state/files"))
+    }
+
+    pub(crate) async fn text<T: Send + 'static>(
+        self,
+        load: &Load,
+        files: FileSource<T>,
+        sink: impl TwoPhaseSink<Record = T>,
+    ) -> Result<Outcome> {
+        if load.scope == Scope::File {
+            return self.job(load, Job::named(&load.job).source(files).sink(sink)).await;
+        }
+        let directory =
+            self.index_dir().into_iter().fold(self.args.input.directory(load, files), DirectorySource::index_dir);
+        self.job(load, Job::named(&load.job).source(directory).sink(sink)).await
+    }
+
+    #[cfg(feature = "parquet")]
+    pub(crate) fn parquet_files(self, load: &Load) -> ParquetSource {
+        self.index_dir().into_iter().fold(self.args.input.parquet(load), ParquetSource::index_dir)
+    }
+
+    pub(crate) async fn job(self, load: &Load, job: JobBuilder<impl JobSource, impl TwoPhaseSink>) -> Result<Outcome> {
+        let args = self.args;
+        let bar =
+            ProgressBar::new(1000).with_style(ProgressStyle::with_template("{wide_bar} {percent}% {msg}, {eta} left")?);
+        let shown = bar.clone();
+        let mut next_line = 1;
+        let is_slow = args.parquet || is_url(&self.destination.path);
+        let job = self
+            .destination
+            .complete(job)?
+            .dead_letter_budget(if args.no_reject_limit {
+                DeadLetterBudget::unlimited()
+            } else {
+                DeadLetterBudget::default()
+            })
+            // The owners say which job has an input, so one job is never a new name of another.
+            .first_start(!["ingest", "ingest-parquet"].contains(&load.job.as_str()))
+            .checkpoint_interval(Duration::from_secs(if is_slow { 10 } else { 1 }))
+            .on_progress(move |progress| {
+                shown.set_message(format!("{} records", progress.rows_in));
+                shown.set_position((progress.fraction().unwrap_or(0.0) * 1000.0) as u64);
+                if shown.is_hidden() && progress.elapsed.as_secs() >= next_line {
+                    eprintln!("{}% {}", shown.position() / 10, shown.message());
+                    next_line = progress.elapsed.as_secs() + 5;
+                }
+            });
+        if !self.is_load() {
+            return Ok((job.run_command(args.command.clone()).await, 0));
+        }
+        let summary = job.with_commands().run().await;
+        bar.finish_and_clear();
+        let summary = summary?;
+        report(&summary.to_string());
+        if summary.dead_letters > 0 {
+            let rejected = self.destination.path.join("_rejected");
+            report(&format!("unreadable records, with line numbers and reasons: {}", rejected.display()));
+        }
+        Ok((ExitCode::SUCCESS, summary.records_out))
+    }
+}

@@ -1,0 +1,170 @@
+//! Lists a bucket, and shares each listing between the readers of one source, because listings cost money. Blocks.
+
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, OnceLock, PoisonError, mpsc},
+    thread,
+    time::{Duration, Instant},
+};
+
+use tokio::{runtime, task::AbortHandle};
+
+use super::{Bucket, BucketObject, MAX_BUCKET_OBJECTS};
+use crate::{
+    error::Cause,
+    files::source::{
+        FileSourceError,
+        directory::{Settings, finished::Found, listing::Selection},
+    },
+};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause after a slow listing, as a multiple of its duration.
+const PAUSE_FACTOR: u32 = 10;
+const PROGRESS_KEYS: usize = 100_000;
+
+pub(in super::super) struct Client {
+    pub(super) bucket: Arc<dyn Bucket>,
+    listing: Mutex<Option<Arc<Listing>>>,
+}
+
+pub(in super::super) struct Listing {
+    /// The start of all keys: empty, or up to a slash.
+    pub(super) prefix: String,
+    /// The URL to which names are relative.
+    pub(in super::super) root: PathBuf,
+    /// The selected objects.
+    pub(in super::super) objects: Vec<Found>,
+    pub(in super::super) expires: Instant,
+}
+
+/// A request that ends when it is dropped.
+pub(super) struct Request<T> {
+    result: mpsc::Receiver<Result<T, Cause>>,
+    task: AbortHandle,
+}
+
+impl<T: Send + 'static> Request<T> {
+    /// Requests have a thread of their own, so that writing a download does not stall the job, and any thread can wait.
+    pub(super) fn send(request: impl Future<Output = Result<T, Cause>> + Send + 'static) -> Result<Self, Cause> {
+        static RUNTIME: OnceLock<Result<runtime::Handle, String>> = OnceLock::new();
+        let start = || {
+            let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+            let handle = runtime.handle().clone();
+            let run = move || runtime.block_on(std::future::pending::<()>());
+            thread::Builder::new().name("ratified-bucket".to_owned()).spawn(run).map(|_| handle)
+        };
+        let started = RUNTIME.get_or_init(|| start().map_err(|error| error.to_string())).as_ref();
+        let runtime =
+            started.map_err(|error| Cause::new(format!("cannot start a thread: {error}; raise the thread limit")))?;
+        let (reply, result) = mpsc::channel();
+        let request = tracing::instrument::WithSubscriber::with_current_subscriber(request);
+        Ok(Self { result, task: runtime.spawn(async move { drop(reply.send(request.await)) }).abort_handle() })
+    }
+
+    pub(super) fn wait(self) -> Result<T, Cause> {
+        self.result.recv().unwrap_or_else(|_| Err(Cause::new("the store's client has panicked")))
+    }
+}
+
+impl<T> Drop for Request<T> {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+pub(super) fn failed(path: &Path) -> impl Fn(Cause) -> FileSourceError + '_ {
+    |cause| FileSourceError::Bucket {
+        path: path.to_owned(),
+        why: cause.to_string(),
+        is_temporary: cause.is_temporary(),
+    }
+}
+
+impl Client {
+    pub(in super::super) fn new(bucket: Arc<dyn Bucket>) -> Self {
+        Self { bucket, listing: Mutex::default() }
+    }
+
+    /// The last listing, unless it has expired more than `grace` ago.
+    pub(in super::super) fn listing(
+        &self,
+        settings: &Settings,
+        grace: Duration,
+    ) -> Result<Arc<Listing>, FileSourceError> {
+        let mut last = self.listing.lock().unwrap_or_else(PoisonError::into_inner);
+        last.take_if(|last| last.expires + grace <= Instant::now());
+        if let Some(listing) = &*last {
+            return Ok(listing.clone());
+        }
+        let request = list(self.bucket.clone(), settings.clone(), Selection::of(settings)?);
+        let listing = Request::send(request).and_then(Request::wait).map_err(failed(&settings.path))?;
+        Ok(last.insert(Arc::new(listing)).clone())
+    }
+
+    pub(in super::super) fn forget_listing(&self) {
+        *self.listing.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").finish_non_exhaustive()
+    }
+}
+
+async fn list(bucket: Arc<dyn Bucket>, settings: Settings, selection: Selection) -> Result<Listing, Cause> {
+    let (started, url) = (Instant::now(), selection.root.to_string_lossy());
+    let folder = url.splitn(4, '/').nth(3).unwrap_or_default();
+    let mut prefix = if folder.is_empty() { String::new() } else { format!("{folder}/") };
+    let (mut objects, mut keys, mut table) = (Vec::new(), 0_usize, None);
+    let mut visit = |object: BucketObject| {
+        keys += 1;
+        if keys.is_multiple_of(PROGRESS_KEYS) {
+            tracing::info!(%url, keys, "still listing the bucket");
+        }
+        // The marker of a folder is empty.
+        let Some(name) = object.key.strip_prefix(&prefix).filter(|_| object.size > 0) else { return true };
+        if settings.own.contains_object(&url, name) {
+            return true;
+        }
+        if settings.tail.rows.is_some() && table.is_none() {
+            table = table_of(&object.key).map(str::to_owned);
+        }
+        if selection.selects(name, false) {
+            objects.push(Found::of_object(name.to_owned(), &object));
+        }
+        objects.len() <= MAX_BUCKET_OBJECTS
+    };
+    bucket.list(folder, &mut visit).await?;
+    if objects.len() > MAX_BUCKET_OBJECTS {
+        return Err(Cause::new(format!(
+            "more than {MAX_BUCKET_OBJECTS} objects match; remove the finished ones, or give each job a narrower prefix"
+        )));
+    }
+    if let Some(table) =
+        table.filter(|table| objects.iter().any(|one| format!("{prefix}{}", one.name).starts_with(table)))
+    {
+        return Err(Cause::new(format!(
+            "{table:?} is a Delta Lake or Iceberg table, whose files include deleted rows; export the table first"
+        )));
+    }
+    let mut root = selection.root.clone();
+    let may_be_object = keys == 0 && !folder.is_empty() && settings.path.as_os_str() == root.as_os_str();
+    if may_be_object && let Some(object) = bucket.find(folder).await? {
+        let name = folder.rsplit('/').next().unwrap_or(folder);
+        folder.strip_suffix(name).unwrap_or_default().clone_into(&mut prefix);
+        root.pop();
+        objects.push(Found::of_object(name.to_owned(), &object));
+    }
+    let pause = settings.poll_interval.unwrap_or(POLL_INTERVAL.max(started.elapsed() * PAUSE_FACTOR));
+    objects.shrink_to_fit();
+    Ok(Listing { prefix, root, objects, expires: Instant::now() + pause })
+}
+
+/// The folder of the table whose metadata has this key.
+fn table_of(key: &str) -> Option<&str> {
+    let iceberg = || key.rsplit_once("metadata/").filter(|_| key.ends_with(".metadata.json"));
+    key.split_once("_delta_log/").or_else(iceberg).map(|(table, _)| table)
+}

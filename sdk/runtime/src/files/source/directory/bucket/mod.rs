@@ -1,0 +1,46 @@
+//! A bucket as the backend of a directory source.
+//!
+//! An object is complete when it is listed, and is never renamed or appended to. So its key identifies it, and its ETag shows a
+//! change. Each is downloaded to a temporary file, which the decoders read like any other.
+
+mod client;
+mod downloads;
+mod visits;
+
+use std::{fs::File, time::SystemTime};
+
+use async_trait::async_trait;
+
+pub(super) use self::{client::Client, visits::Objects};
+use crate::error::Cause;
+
+/// The most objects that the glob of a [`DirectorySource`](super::DirectorySource) may match in a bucket at one time.
+pub const MAX_BUCKET_OBJECTS: usize = 1_000_000;
+
+/// The requests of a directory source to a bucket. Mark an outage or throttling with [`Cause::temporary`].
+#[doc(hidden)]
+#[async_trait]
+pub trait Bucket: Send + Sync + 'static {
+    /// Visits the objects at any depth below a folder, until `visit` returns `false`.
+    async fn list(&self, folder: &str, visit: &mut (dyn FnMut(BucketObject) -> bool + Send)) -> Result<(), Cause>;
+
+    /// The object with this key.
+    async fn find(&self, key: &str) -> Result<Option<BucketObject>, Cause>;
+
+    /// Writes an object to an empty file. `None` if it is gone, or has another ETag.
+    async fn download(&self, key: &str, etag: Option<&str>, file: &File) -> Result<Option<BucketObject>, Cause>;
+}
+
+/// An object as a listing shows it.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct BucketObject {
+    /// The whole key.
+    pub key: String,
+    /// In bytes.
+    pub size: u64,
+    /// The time of the upload.
+    pub modified: SystemTime,
+    /// With or without quotes.
+    pub etag: Option<String>,
+}

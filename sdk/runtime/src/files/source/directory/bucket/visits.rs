@@ -1,0 +1,164 @@
+//! Finds the objects to read, and opens them. Blocks.
+
+use std::{
+    io,
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use super::{
+    Client,
+    client::failed,
+    downloads::{Download, Downloads, Wanted},
+};
+use crate::files::source::{
+    FilePosition, FileSourceError,
+    directory::{
+        Settings,
+        files::{Files, Survey, first_record},
+        finished::{Finished, Found},
+        journal::Visit,
+        opening::visit_of,
+        position::{Current, State, Traits},
+        rewrite::{Content, Verdict},
+    },
+    error,
+    input::{Input, Tail},
+    typed::Decoder,
+};
+
+/// One reader's view of a bucket.
+pub(in super::super) struct Objects {
+    client: Arc<Client>,
+    pub(in super::super) root: PathBuf,
+    downloads: Mutex<Downloads>,
+}
+
+impl Objects {
+    /// Only a listing shows whether the URL names a folder or one object.
+    pub(in super::super) fn open(client: Arc<Client>, settings: &Settings) -> Result<Self, FileSourceError> {
+        let listing = client.listing(settings, Duration::ZERO)?;
+        let downloads = Mutex::new(Downloads::new(client.bucket.clone(), listing.prefix.clone()));
+        Ok(Self { client, root: listing.root.clone(), downloads })
+    }
+
+    fn downloads(&self) -> MutexGuard<'_, Downloads> {
+        self.downloads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn download(&self, name: &str, etag: Option<&str>) -> Result<Option<Download>, FileSourceError> {
+        self.downloads().get(name, etag).map_err(failed(&self.root.join(name)))
+    }
+
+    fn download_or_later(&self, name: &str, etag: Option<&str>) -> Result<Option<Download>, FileSourceError> {
+        match self.download(name, etag)? {
+            None if etag.is_some() => self.download(name, None),
+            download => Ok(download),
+        }
+    }
+
+    /// A removed object needs no entry, because its key stays known. Also returns when to list again.
+    pub(in super::super) fn survey(
+        &self,
+        settings: &Settings,
+        finished: &Finished,
+    ) -> Result<(Survey, Instant), FileSourceError> {
+        let (listing, mut survey) = (self.client.listing(settings, Duration::ZERO)?, Survey::default());
+        if listing.root != self.root {
+            let why = "it now names an object instead of a folder, or the reverse; reopening it".to_owned();
+            return Err(FileSourceError::Bucket { path: settings.path.clone(), why, is_temporary: true });
+        }
+        for object in &listing.objects {
+            survey.total_bytes += object.size;
+            match finished.last(&object.name).filter(|known| known.stamp == object.stamp) {
+                Some(known) => {
+                    survey.incomplete.extend((known.state == State::Incomplete).then(|| object.name.clone()))
+                }
+                None => survey.changed.push(object.clone()),
+            }
+        }
+        Ok((survey, listing.expires))
+    }
+
+    pub(in super::super) fn stat(&self, name: &str) -> Result<Option<Found>, FileSourceError> {
+        Ok(self.download(name, None)?.map(|download| download.found))
+    }
+
+    pub(in super::super) fn input(&self, name: &str, tail: Tail) -> Result<Input, FileSourceError> {
+        let url = self.root.join(name);
+        let download = self.download(name, None)?.ok_or_else(|| error::failed(&url)(io::ErrorKind::NotFound.into()))?;
+        Input::open_from(&url, Some(download.file), tail)
+    }
+
+    /// Downloads ahead for the visits that are to be repeated, and then for the queue, whose first object is last.
+    pub(in super::super) fn prefetch<'a>(&self, visits: impl Iterator<Item = &'a Visit>, queue: &'a [Found]) {
+        let visits =
+            visits.map(|visit| Wanted { name: &visit.start.name, etag: visit.etag.as_deref(), size: visit.size });
+        let queue =
+            queue.iter().rev().map(|file| Wanted { name: &file.name, etag: file.etag.as_deref(), size: file.size });
+        self.downloads().prefetch(visits.chain(queue));
+    }
+
+    /// Frees the temporary files while there is nothing to read.
+    pub(in super::super) fn rest(&self) {
+        self.downloads().clear();
+    }
+
+    /// Starts to read a listed object. `None` if it was removed since. If it was replaced, the next listing shows a change,
+    /// which the checksums then explain.
+    pub(in super::super) fn begin<T: Send + 'static>(
+        &self,
+        files: &Files<T>,
+        listed: &Found,
+        finished: &Finished,
+    ) -> Result<Option<(Visit, Decoder<T>)>, FileSourceError> {
+        let Some(Download { found, .. }) = self.download_or_later(&listed.name, listed.etag.as_deref())? else {
+            self.client.forget_listing();
+            return Ok(None);
+        };
+        let mut at = FilePosition::default();
+        if let Some(old) = finished.last(&listed.name) {
+            let (length, first) = files.outline(listed, &listed.name)?;
+            let first = if first != old.traits.first && files.widens(listed, old.traits.first) {
+                old.traits.first
+            } else {
+                first
+            };
+            let starts_as_read = files.holds(listed, &old.end)?;
+            // Blank lines may follow the last record.
+            let length = if starts_as_read { text_length(files, listed, &old.end).unwrap_or(length) } else { length };
+            let content = Content { starts_as_read, length, first };
+            let (path, lines) = (files.path(&listed.name), old.end.lines);
+            match files.settings.on_rewrite.judge_object(&old, content) {
+                Verdict::Continue => at = old.end,
+                Verdict::Ambiguous => return Err(FileSourceError::Redelivered { path, lines }),
+                Verdict::Overwritten => return Err(FileSourceError::Replaced { path, lines }),
+                Verdict::New | Verdict::Wait => {}
+            }
+        }
+        let mut decoder = files.open(&listed.name, false, at.offset == 0)?;
+        let traits = Traits { first: first_record(&listed.name, decoder.input()), ..listed.traits };
+        if at.offset > 0 {
+            decoder.resume(&at)?;
+        }
+        let start = Current { name: listed.name.clone(), at, length: decoder.input().length(), identity: None, traits };
+        Ok(Some((Visit { stamp: listed.stamp, ..visit_of(&found, start) }, decoder)))
+    }
+
+    /// Opens a partly read object at `current`. `None` if its content is gone.
+    pub(in super::super) fn find<T: Send + 'static>(
+        &self,
+        files: &Files<T>,
+        current: &Current,
+        visit: &mut Visit,
+    ) -> Result<Option<Decoder<T>>, FileSourceError> {
+        let download = self.download_or_later(&current.name, visit.etag.as_deref())?;
+        download.map_or(Ok(None), |download| files.reopen(&download.found, current, visit))
+    }
+}
+
+fn text_length<T: Send + 'static>(files: &Files<T>, object: &Found, last_record: &FilePosition) -> Option<u64> {
+    let mut input = files.input(&object.name, false).ok()?;
+    input.seek(last_record).ok().map(|()| input.text_length(last_record))
+}

@@ -1,0 +1,214 @@
+//! An object store as the backend of the directory source.
+
+use std::{
+    any::Any,
+    collections::HashSet,
+    env,
+    fs::File,
+    io::Write as _,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use async_trait::async_trait;
+use futures_util::TryStreamExt as _;
+use object_store::{
+    Error, GetOptions, GetRange, ObjectMeta, ObjectStore, ObjectStoreExt as _, RetryConfig,
+    aws::{AmazonS3, AmazonS3Builder},
+    path::Path,
+};
+use ratified_runtime::{
+    Cause,
+    job::{Bucket, BucketObject, DirectorySource},
+};
+use tokio::sync::OnceCell;
+
+use super::{
+    errors::read_error,
+    listing::{Key, visit_all},
+};
+
+const PROGRESS_BYTES: u64 = 1 << 30;
+
+/// Makes a source of files read a bucket. Its path is then a URL such as `s3://bucket/prefix/*.csv`.
+///
+/// ```no_run
+/// # use ratified::job::{CsvSource, DirectorySource};
+/// # use ratified_object_store::InBucket;
+/// # #[derive(serde::Deserialize)] struct Order { id: u64 }
+/// let source = DirectorySource::new(CsvSource::<Order>::new("s3://shop/orders/*.csv").follow(true)).s3();
+/// ```
+///
+/// The URL names a glob, a folder or one object. Keys are literal, without percent-encoding. Every key below the folder that
+/// precedes the first wildcard is listed, and up to [`MAX_BUCKET_OBJECTS`](ratified_runtime::job::MAX_BUCKET_OBJECTS) may
+/// match.
+///
+/// Each object is downloaded to the temporary directory, which needs room for the largest one and 64 MiB more. A key with an
+/// empty segment, such as `a//b`, cannot be downloaded. It is skipped with a warning on S3, and is an error in other stores.
+pub trait InBucket: Sized {
+    /// Reads from S3, with the credentials, region and endpoint of the `AWS_*` environment variables.
+    #[must_use]
+    fn s3(self) -> Self;
+
+    /// Reads from this store, which must be rooted at the URL's bucket. Any scheme will do, such as `gs://` or `az://`.
+    #[must_use]
+    fn store(self, store: impl ObjectStore) -> Self;
+}
+
+impl<T: Send + 'static> InBucket for DirectorySource<T> {
+    fn s3(self) -> Self {
+        let url = self.path().to_string_lossy().into_owned();
+        self.bucket(Store { url, store: OnceCell::new(), skipped: Mutex::default() })
+    }
+
+    fn store(self, store: impl ObjectStore) -> Self {
+        let s3 = (&store as &dyn Any).downcast_ref::<AmazonS3>().cloned();
+        let store = OnceCell::from(Connected { store: Arc::new(store), s3 });
+        self.bucket(Store { url: String::new(), store, skipped: Mutex::default() })
+    }
+}
+
+/// A client for the bucket of an `s3://` URL, as the `AWS_*` environment variables configure it.
+///
+/// # Errors
+/// The URL or a variable is invalid, or there are no credentials.
+pub async fn s3_from_env(url: &str) -> Result<AmazonS3, Cause> {
+    let bucket = url.strip_prefix("s3://").or(url.strip_prefix("s3a://")).and_then(|rest| rest.split('/').next());
+    let bucket =
+        bucket.ok_or_else(|| Cause::new("this is not an s3:// URL; for another store, pass its client to .store"))?;
+    let is_http = |name| env::var(name).is_ok_and(|endpoint| endpoint.starts_with("http://"));
+    let mut builder = AmazonS3Builder::from_env().with_retry(RetryConfig { max_retries: 5, ..RetryConfig::default() });
+    if ["AWS_ENDPOINT", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"].into_iter().any(is_http) {
+        builder = builder.with_allow_http(true);
+    }
+    let invalid = |error| Cause::new(format!("cannot configure S3; correct the AWS_* environment variables: {error}"));
+    let store = builder.with_bucket_name(bucket).build().map_err(invalid)?;
+    if env::var("AWS_SKIP_SIGNATURE").is_err()
+        && let Err(error) = store.credentials().get_credential().await
+    {
+        // A configured provider may be down. Without one, only an EC2 instance would have answered.
+        let is_provider =
+            |name: &str| name.starts_with("AWS_CONTAINER_CREDENTIALS") || name == "AWS_WEB_IDENTITY_TOKEN_FILE";
+        let why = format!(
+            "no AWS credentials were found; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the host a role: {error}"
+        );
+        let has_provider = env::vars_os().any(|(name, _)| is_provider(&name.to_string_lossy()));
+        return Err(if has_provider { Cause::temporary(why) } else { Cause::new(why) });
+    }
+    Ok(store)
+}
+
+struct Connected {
+    store: Arc<dyn ObjectStore>,
+    /// The same store, if its listing can step over keys.
+    s3: Option<AmazonS3>,
+}
+
+struct Store {
+    url: String,
+    store: OnceCell<Connected>,
+    /// The keys that a warning has named.
+    skipped: Mutex<HashSet<String>>,
+}
+
+impl Store {
+    async fn connected(&self) -> Result<&Connected, Cause> {
+        let connect =
+            async || s3_from_env(&self.url).await.map(|s3| Connected { store: Arc::new(s3.clone()), s3: Some(s3) });
+        self.store.get_or_try_init(connect).await
+    }
+
+    fn skip(&self, key: String) {
+        if !key.ends_with('/') && self.skipped.lock().unwrap_or_else(PoisonError::into_inner).insert(key.clone()) {
+            tracing::warn!(
+                key,
+                "skipping a key that the client cannot request; copy the object to a plain key to read it"
+            );
+        }
+    }
+}
+
+fn path_of(key: &str) -> Result<Path, Cause> {
+    Path::parse(key).map_err(|error| Cause::new(format!("{error}; correct the URL")))
+}
+
+fn object_of(meta: ObjectMeta) -> BucketObject {
+    BucketObject { key: meta.location.into(), size: meta.size, modified: meta.last_modified.into(), etag: meta.e_tag }
+}
+
+#[async_trait]
+impl Bucket for Store {
+    async fn list(&self, folder: &str, visit: &mut (dyn FnMut(BucketObject) -> bool + Send)) -> Result<(), Cause> {
+        let (Connected { store, s3 }, folder) = (self.connected().await?, path_of(folder)?);
+        let mut visit = |key| match key {
+            Key::Object(meta) => visit(object_of(meta)),
+            Key::Unparsable(key) => {
+                self.skip(key);
+                true
+            }
+        };
+        visit_all(&**store, s3.as_ref(), &folder, &mut visit).await.map_err(read_error("list the objects"))
+    }
+
+    async fn find(&self, key: &str) -> Result<Option<BucketObject>, Cause> {
+        match self.connected().await?.store.head(&path_of(key)?).await {
+            Err(Error::NotFound { .. }) => Ok(None),
+            found => found.map(|meta| Some(object_of(meta))).map_err(read_error("read the object")),
+        }
+    }
+
+    async fn download(&self, key: &str, etag: Option<&str>, file: &File) -> Result<Option<BucketObject>, Cause> {
+        let (store, path) = (&*self.connected().await?.store, path_of(key)?);
+        let mut transfer = Transfer { etag: etag.map(str::to_owned), written: 0, file };
+        loop {
+            let before = transfer.written;
+            return match transfer.proceed(store, &path).await? {
+                Ok(meta) => Ok(Some(object_of(meta))),
+                Err(Error::NotFound { source, .. }) if !source.to_string().contains("NoSuchBucket") => Ok(None),
+                Err(Error::Precondition { .. }) => Ok(None),
+                // A client's timeout covers the whole body, which a large object can outlast.
+                Err(_) if transfer.written > before && transfer.etag.is_some() => continue,
+                Err(error) => Err(read_error("read the object")(error)),
+            };
+        }
+    }
+}
+
+struct Transfer<'a> {
+    etag: Option<String>,
+    written: u64,
+    file: &'a File,
+}
+
+impl Transfer<'_> {
+    /// Requests the rest of the object. The outer error is that of the file.
+    async fn proceed(&mut self, store: &dyn ObjectStore, path: &Path) -> Result<Result<ObjectMeta, Error>, Cause> {
+        let range = (self.written > 0).then_some(GetRange::Offset(self.written));
+        let response = match store
+            .get_opts(path, GetOptions { if_match: self.etag.clone(), range, ..GetOptions::default() })
+            .await
+        {
+            Ok(response) => response,
+            Err(error) => return Ok(Err(error)),
+        };
+        let (meta, mut body) = (response.meta.clone(), response.into_stream());
+        self.etag = self.etag.take().or(meta.e_tag.clone());
+        loop {
+            let chunk = match body.try_next().await {
+                Ok(Some(chunk)) => chunk,
+                Ok(None) if self.written == meta.size => return Ok(Ok(meta)),
+                Ok(None) => {
+                    return Err(Cause::temporary(format!("the store sent {} of {} bytes", self.written, meta.size)));
+                }
+                Err(error) => return Ok(Err(error)),
+            };
+            let full = |error| {
+                Cause::new(format!("cannot write a temporary file: {error}; set TMPDIR to a directory with room"))
+            };
+            self.file.write_all(&chunk).map_err(full)?;
+            self.written += chunk.len() as u64;
+            if self.written % PROGRESS_BYTES < chunk.len() as u64 {
+                tracing::info!(key = %path, done = self.written, total = meta.size, "downloading an object");
+            }
+        }
+    }
+}
