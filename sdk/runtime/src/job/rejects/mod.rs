@@ -135,10 +135,12 @@ impl<'d> Rejects<'d> {
         inputs: Inputs,
         source: SourceCapabilities,
         transformation: Shared<Transformation>,
-        traits: Traits,
+        mut traits: Traits,
         recent: RecentRejections,
         is_first_load: bool,
     ) -> Self {
+        // The job itself cannot divert the record that this rehearsal looks for, so the search must stop at it.
+        traits.has_handler &= !config.allowance.as_ref().is_some_and(|allowance| allowance.ignores_boundaries());
         let splitting = match source.splits_records && source.can_rewind && !source.has_boundaries {
             false => Splitting::Unsupported,
             true if config.allowance.is_some() => Splitting::Rows,

@@ -64,13 +64,12 @@ impl Operator {
             Err(why) if has_later_output => return Err(self.cannot_return(part, &unknown_end(part, &why)).await),
             _ => return Ok(None),
         };
-        let is_partial = last.is_visible && !last.is_done;
+        let is_partial = is_partial(&last);
         let loss = loss_of(&last);
         let mut planned = self.return_source(part, last, "accept").await?;
         planned.effect += &loss;
         if is_partial {
-            planned.effect += ", without any of that commit's dead letters or other output that is lost";
-            planned.repair.iter_mut().for_each(|repair| repair.accepts_loss = true);
+            accept_partial(&mut planned);
         }
         Ok(Some(planned))
     }
@@ -152,4 +151,15 @@ pub(super) fn loss_of(commit: &Published) -> String {
 
 pub(super) fn unknown_end(part: &Part, why: &str) -> String {
     format!("cannot tell how far the destination of {} has come: {why}", part.client)
+}
+
+/// Whether only some outputs of this commit have reached their destinations.
+pub(super) fn is_partial(commit: &Published) -> bool {
+    commit.is_visible && !commit.is_done
+}
+
+/// Lets a move continue after a partial commit.
+pub(super) fn accept_partial(planned: &mut Move) {
+    planned.effect += ", without any of that commit's dead letters or other output that is lost";
+    planned.repair.iter_mut().for_each(|repair| repair.accepts_loss = true);
 }

@@ -7,7 +7,7 @@ use ratified_protocol::{ClientName, Told, TxnState};
 use super::{
     moves::{Move, gone_before, refused, repair, resolving},
     operator::{Operator, Part, changed},
-    returns::{loss_of, unknown_end},
+    returns::{accept_partial, is_partial, loss_of, unknown_end},
 };
 use crate::{
     commit::{Inspector, Published, Unchanged},
@@ -204,7 +204,7 @@ impl Operator {
             let gone = if is_backward { gone_before(part, position.as_ref()).await } else { String::new() };
             let planned = match published {
                 _ if gaps.keeps(part) => Ok(self.keep_gap(part, position)?),
-                Ok(published) => self.return_to(part, published, position)?,
+                Ok(published) => self.return_to(part, published, position, gaps)?,
                 Err(why) => Err(why),
             };
             match planned {
@@ -230,6 +230,7 @@ impl Operator {
         part: &Part,
         published: Option<Published>,
         position: Option<Position>,
+        gaps: Gaps,
     ) -> Result<Result<Option<Move>, String>, JobError> {
         let is_unchanged = !has_diverged(part) && position == part.position()?;
         let Some(source) = part.source.as_ref().filter(|_| !is_unchanged) else {
@@ -247,11 +248,16 @@ impl Operator {
         }
         let checkpoint = encoded(&**source, position.as_ref(), state)?;
         let loss = published.as_ref().map(loss_of).unwrap_or_default();
-        let effect = format!("seek: continues after {description}, where the destination's output ends{loss}");
+        let is_partial = gaps == Gaps::Kept && published.as_ref().is_some_and(is_partial);
+        let command = if gaps == Gaps::Kept { "accept" } else { "seek" };
+        let effect = format!("{command}: continues after {description}, where the destination's output ends{loss}");
         let replays_after = has_diverged(part).then(|| published.as_ref().map(|commit| commit.write.txn));
         let repair = repair(part, true, published).filter(|_| has_diverged(part) || part.found.has_other_store);
         let mut planned = Move::new(checkpoint, effect, repair);
         planned.replays_after = replays_after;
+        if is_partial {
+            accept_partial(&mut planned);
+        }
         Ok(Ok(Some(planned)))
     }
 }
