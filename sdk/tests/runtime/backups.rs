@@ -20,6 +20,9 @@ use crate::support::{
     sink::TestSink,
 };
 
+/// The superseded snapshots that a job keeps.
+const SPARES: usize = 32;
+
 const ENDLESS: u64 = u64::MAX;
 
 /// Emits each multiple of `every` with the sum of the numbers up to it.
@@ -108,7 +111,7 @@ async fn a_backup_restores_the_state_long_after_the_job_has_deleted_it() {
     stop.stop();
     running.await.unwrap().unwrap();
     let saved = world.dir.path().join("backup.rbk.state/state");
-    assert_eq!((files(&live).len(), files(&saved).len()), (1, 1), "old snapshots and holds are removed");
+    assert_eq!((files(&live).len(), files(&saved).len()), (1 + SPARES, 1), "old snapshots and holds are removed");
 
     let written = world.sink.visible().len();
     restore_coordinator(&mut world, &file).await;
@@ -133,35 +136,35 @@ async fn a_restored_job_adopts_the_state_of_its_destination_or_names_the_alterna
         let mut world = World::start().await;
         let [file, store, out] = ["backup.rbk", "snapshots", "out"].map(|name| world.dir.path().join(name));
         let job = |world: &World, end| {
-            let job = running_sums(end, 5).sink(FileSink::json(&out)).checkpoint_records(1).stop_on_signals(false);
+            let job = running_sums(end, 50).sink(FileSink::json(&out)).checkpoint_records(1).stop_on_signals(false);
             job.coordinator_api(world.api()).state_store(StateDirectory::new(&store))
         };
         job(&world, 3).run().await.unwrap();
         JobBackup::default().state_store(StateDirectory::new(&store)).write(&world.api(), &file).await.unwrap();
-        // The last output is that of 5. Commits without output and a restart follow it.
-        for end in [8, 10] {
+        // The last output is that of 50. Commits without output and a restart follow it.
+        for end in [58, 100] {
             job(&world, end).run().await.unwrap();
         }
-        assert_eq!(files(&store).len(), 2);
+        assert_eq!(files(&store).len(), 2 + SPARES);
         restore_coordinator(&mut world, &file).await;
         if has_lost_store {
             fs::remove_dir_all(&store).unwrap();
             fs::rename(world.dir.path().join("backup.rbk.state/state"), &store).unwrap();
         }
-        let error = job(&world, 11).with_commands().run().await.unwrap_err();
+        let error = job(&world, 101).with_commands().run().await.unwrap_err();
         assert_eq!(error.to_string().contains("`seek --to destination`"), !has_lost_store, "{error}");
         for command in [Command::Seek(SeekTarget::Destination), Command::Accept] {
-            let result = job(&world, 11).execute(command, CommandOptions::default()).await;
+            let result = job(&world, 101).execute(command, CommandOptions::default()).await;
             assert_eq!(result.is_err(), has_lost_store, "{result:?}");
         }
         if has_lost_store {
             assert!(error.to_string().contains("empty the destination and use `seek --to start`"), "{error}");
             fs::remove_dir_all(&out).unwrap();
-            job(&world, 11).execute(Command::Seek(SeekTarget::Start), CommandOptions::default()).await.unwrap();
+            job(&world, 101).execute(Command::Seek(SeekTarget::Start), CommandOptions::default()).await.unwrap();
         }
-        job(&world, 11).run().await.unwrap();
-        let expected = ["0:0", "5:15", "10:55"];
-        assert_eq!((rows(&out), files(&store).len()), (expected.iter().map(ToString::to_string).collect(), 1));
+        job(&world, 101).run().await.unwrap();
+        let expected = ["0:0", "50:1275", "100:5050"];
+        assert_eq!((rows(&out), files(&store).len()), (expected.iter().map(ToString::to_string).collect(), 1 + SPARES));
     }
 }
 
@@ -174,9 +177,9 @@ async fn a_hold_keeps_snapshots_only_until_it_expires() {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
     let hold = store.join(format!("{}.hold", now + 3600));
     fs::write(&hold, "").unwrap();
-    run(4).await.unwrap();
-    assert_eq!(files(&store).len(), 5);
+    run(40).await.unwrap();
+    assert_eq!(files(&store).len(), 41);
     fs::rename(hold, store.join(format!("{}.hold", now - 1))).unwrap();
-    run(5).await.unwrap();
-    assert_eq!((files(&store).len(), world.sink.visible()), (1, expected(5)));
+    run(41).await.unwrap();
+    assert_eq!((files(&store).len(), world.sink.visible()), (1 + SPARES, expected(41)));
 }

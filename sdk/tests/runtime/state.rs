@@ -382,3 +382,22 @@ async fn a_checkpoint_larger_than_the_buffer_is_committed_in_parts_up_to_a_rejec
     assert_eq!(world.sink.visible(), expected(50));
     assert!(world.sink.calls().iter().filter(|call| call.starts_with("commit")).count() > 2);
 }
+
+#[cfg(feature = "embedded")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_state_directory_stays_small_after_many_commits_of_a_small_state() {
+    use ratified::prelude::*;
+
+    let dir = tempfile::tempdir().unwrap();
+    let remember = |last: &mut String, n: u64, emit: &mut Vec<u64>| {
+        *last = format!("{n:15000}");
+        emit.push(n);
+        Ok(())
+    };
+    let job = Job::named("slow").source(MemorySource::new(0..1200)).stateful(State::version(1), remember);
+    let job = job.sink(FileSink::json(dir.path().join("out"))).checkpoint_records(1);
+    assert_eq!(job.state_dir(dir.path().join("state")).run().await.unwrap().commits, 1200);
+    let usage = std::process::Command::new("du").arg("-sbm").arg(dir.path().join("state")).output().unwrap().stdout;
+    let mib: u64 = String::from_utf8(usage).unwrap().split('\t').next().unwrap().parse().unwrap();
+    assert!(mib < 16, "{mib} MiB");
+}

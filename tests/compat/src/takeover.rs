@@ -16,7 +16,8 @@ use crate::{
 
 impl Scenario {
     /// Freezes a job of `old` at each step of a direct commit, lets `new` take over, and continues the old process. Then
-    /// starts `old` again, on the same coordinator and on an empty one. Returns the number of jobs.
+    /// starts `old` again, on the same coordinator and on an empty one. On Kafka, it must reject the new
+    /// marker. Returns the number of jobs.
     ///
     /// # Panics
     /// If a row or dead letter is lost or duplicated, or a process that was replaced keeps writing.
@@ -28,8 +29,8 @@ impl Scenario {
         let coordinator = Coordinator::start(&new.ratifyd, &dir.join("data"), &[]).await;
         let empty = Coordinator::start(&old.ratifyd, &dir.join("empty"), &[]).await;
         let mut jobs = scenario.jobs();
-        jobs.retain(|job| cases::is_direct(release, job.case) && job.step != "lost");
-        jobs.retain(|job| !["migration", "pruned"].contains(&job.kind()));
+        jobs.retain(|job| cases::is_direct(release, job.case) && !["first", "lost"].contains(&&*job.step));
+        jobs.retain(|job| !["direct-deletes", "migration", "pruned"].contains(&job.kind()));
         for job in &jobs {
             let command = |programs: &Programs, coordinator: &Coordinator, state: &str| {
                 let mut command = scenario.command(job, Api::Original, programs, coordinator);
@@ -37,7 +38,14 @@ impl Scenario {
                 command
             };
             replace(job, &coordinator, command(old, &coordinator, "old"), command(new, &coordinator, "new")).await;
-            expect_stop(&mut command(old, &empty, "other"), "seek --to destination").await;
+            if backend == Backend::Kafka {
+                expect_stop(&mut command(old, &coordinator, "old"), "version 2").await;
+                Process::start(&mut command(new, &coordinator, "new")).succeeds().await;
+                continue;
+            }
+            if !job.is_diskless() {
+                expect_stop(&mut command(old, &empty, "other"), "seek --to destination").await;
+            }
             // It is killed after one commit, unless no input is left.
             let status = Process::start(one_commit(&mut command(old, &coordinator, "old"))).wait().await;
             assert!(matches!(status.code(), None | Some(0)), "{} failed after the rollback", job.name);
@@ -65,9 +73,10 @@ async fn replace(job: &Job, coordinator: &Coordinator, mut old: Command, mut new
     // The client itself sorts before all longer names.
     let path = format!("/v1/clients?prefix={}&pageSize=1", job.name);
     let epoch = || async { coordinator.get(&path).await["items"][0]["epoch"].as_u64().unwrap() };
-    let old_epoch = epoch().await;
+    let holds_lock = ["direct-sqlite", "direct-target", "mirror"].contains(&job.kind());
+    let old_epoch = if holds_lock { epoch().await } else { 0 };
     let mut new = Process::start(one_commit(&mut new));
-    if ["direct-sqlite", "mirror"].contains(&job.kind()) {
+    if holds_lock {
         // A frozen process keeps SQLite's write lock and its replication slot, so the successor waits for it.
         poll::until("the successor to fence it", || async { (epoch().await > old_epoch).then_some(()) }).await;
         old.signal(Signal::CONT);

@@ -7,7 +7,7 @@ use ratified::prelude::*;
 
 use super::*;
 
-fn ids(dir: &TempDir) -> Vec<u64> {
+pub(crate) fn ids(dir: &TempDir) -> Vec<u64> {
     let id = |line| serde_json::from_str::<Value>(line).unwrap()["id"].as_str().unwrap().parse().unwrap();
     let mut ids: Vec<_> = output(dir).lines().map(id).collect();
     ids.sort_unstable();
@@ -123,7 +123,7 @@ impl Producer {
     }
 }
 
-fn seeds(default: u64) -> std::ops::Range<u64> {
+pub(crate) fn seeds(default: u64) -> std::ops::Range<u64> {
     0..std::env::var("PRODUCER_SEEDS").map_or(default, |seeds| seeds.parse().unwrap())
 }
 

@@ -2,8 +2,11 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a failure here is a failed test")]
 
 mod batches;
+#[cfg(feature = "s3")]
+mod buckets;
 mod columnar;
 mod deliveries;
+mod inputs;
 mod parquet_input;
 mod partitions;
 #[cfg(feature = "parquet")]
@@ -73,14 +76,11 @@ fn input(name: &str, content: impl AsRef<[u8]>) -> TempDir {
 }
 
 #[test]
-fn the_earthquakes_load_once_and_another_input_is_rejected() {
+fn the_earthquakes_load_once() {
     let dir = input("in.csv", include_bytes!("../../../data/earthquakes.csv"));
     ingest(&dir, "in.csv out").unwrap();
     assert!(ingest(&dir, "./in.csv out").unwrap().contains(": 0 records read"));
-    fs::write(dir.path().join("other.csv"), "a,b\n1,2\n").unwrap();
-    for args in ["other.csv out", "*.csv out"] {
-        assert!(ingest(&dir, args).unwrap_err().contains("use a new OUTPUT_DIR"), "{args}");
-    }
+    ingest(&dir, "*.csv out").unwrap();
     let rows: Value = output(&dir).lines().map(|line| serde_json::from_str::<Value>(line).unwrap()).collect();
     assert_eq!(rows, python(&dir, "import csv\nresult = list(csv.DictReader(open('in.csv', encoding='utf-8')))"));
 }
@@ -164,7 +164,9 @@ fn late_files_and_completed_lines_are_added() {
 #[test]
 fn unusable_input_names_its_remedy() {
     for (text, args, remedy) in [
-        ("[\n{\"a\": 1}\n]\n", "in out", "jq -c"),
+        ("{\n\"items\": [{\"a\": 1}]\n}\n", "in out", "jq -c"),
+        ("[\n{\"a\": 1},\n{", "in out", "truncated"),
+        ("", "- out", "save it to a file first"),
         ("a,b\n\"1,2\n3,4\n", "in out", "--max-record-lines 1"),
         ("a,b\n1\n", "in out", "no record was readable"),
         (

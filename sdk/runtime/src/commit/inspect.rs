@@ -363,13 +363,25 @@ impl Inspection {
 
     /// The part that the coordinator knows.
     pub(crate) async fn of(coordinator: &CoordinatorApi, client: &ClientName) -> Result<Self, RuntimeError> {
-        let item = client_item(coordinator, client).await?.filter(|item| !item.forgotten);
-        let last = if item.is_some() { coordinator.preserver(client).await?.last_committed } else { None };
-        Self::with(item, last)
+        Self::read(coordinator, client, false).await
     }
 
-    pub(super) fn with(item: Option<ClientItem>, last: Option<LastCommitted>) -> Result<Self, RuntimeError> {
-        let position = Progress::resumed(last.as_ref())?.position().map(<[u8]>::to_vec);
+    pub(super) async fn read(
+        coordinator: &CoordinatorApi,
+        client: &ClientName,
+        is_engine: bool,
+    ) -> Result<Self, RuntimeError> {
+        let item = client_item(coordinator, client).await?.filter(|item| !item.forgotten);
+        let last = if item.is_some() { coordinator.preserver(client).await?.last_committed } else { None };
+        Self::with(item, last, is_engine)
+    }
+
+    pub(super) fn with(
+        item: Option<ClientItem>,
+        last: Option<LastCommitted>,
+        is_engine: bool,
+    ) -> Result<Self, RuntimeError> {
+        let position = Progress::resumed(last.as_ref().filter(|_| !is_engine))?.position().map(<[u8]>::to_vec);
         let pending = item.as_ref().map_or(0, |item| item.count(TxnState::Committing) as usize);
         let has_other_store = item.as_ref().is_some_and(|item| item.unaccepted);
         Ok(Self {

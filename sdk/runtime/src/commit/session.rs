@@ -39,6 +39,7 @@ pub(crate) struct Session {
     pub(crate) targets: Vec<String>,
     /// See [`Settings::system`](super::Settings::system).
     pub(crate) system: Option<u32>,
+    pub(crate) inspects_engine: bool,
     /// Set before the claim is written, so that a failed `open` removes it. At-least-once mode has none.
     claim: Mutex<Option<Arc<WriterClaim>>>,
 }
@@ -58,6 +59,7 @@ impl Session {
             delays: settings.delays,
             targets: sink.capabilities().targets,
             system: settings.system.get().copied(),
+            inspects_engine: settings.inspects_engine,
             claim: Mutex::default(),
         })
     }
@@ -74,6 +76,7 @@ impl Session {
             delays: self.delays,
             targets: self.targets.clone(),
             system: self.system,
+            inspects_engine: self.inspects_engine,
             claim: Mutex::default(),
         }
     }

@@ -77,6 +77,8 @@ pub(crate) struct Settings {
     pub(crate) system: Arc<OnceLock<u32>>,
     /// Without a position, the source starts at its end, so it cannot duplicate earlier output.
     pub(crate) starts_at_end: bool,
+    /// An inspection expects the commits of an engine, which have no position.
+    pub(crate) inspects_engine: bool,
 }
 
 impl Settings {
@@ -118,6 +120,7 @@ impl Default for Settings {
             has_warned_of_claims: Arc::default(),
             system: Arc::default(),
             starts_at_end: false,
+            inspects_engine: false,
             observer: Observer::default(),
         }
     }

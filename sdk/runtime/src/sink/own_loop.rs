@@ -125,6 +125,8 @@ async fn open_first(builder: DynSinkBuilder, client: ClientName, start: Start) -
     let earlier = builder.before_switch(&client).await?;
     match earlier.as_ref().unwrap_or(&builder).check_before_takeover(&client).await {
         Err(error) if error.is_loss() && start == Start::FromDestination => {}
+        // `open` first finishes the commits of the engine that has used this client.
+        Err(RuntimeError::Undecodable { .. }) if builder.sink.capabilities().services.start_checks.is_empty() => {}
         checked => drop(checked?),
     }
     if let Some(earlier) = earlier

@@ -176,7 +176,7 @@ mod tests {
         let methods: Vec<_> = methods.map(|signature| signature.split('(').next().unwrap()).collect();
         assert!(methods.contains(&"settle"));
         // `capabilities` is checked by field. The others are shortcuts past the records, which a wrapper must not forward.
-        let exempt = ["capabilities", "block_format", "write_blocks", "try_write_except"];
+        let exempt = ["capabilities", "accepts_all", "block_format", "write_blocks", "try_write_except"];
         for method in methods.into_iter().filter(|method| !exempt.contains(method)) {
             assert!(findings.contains(&(method, true)), "{method} is not checked");
         }

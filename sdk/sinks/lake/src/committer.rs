@@ -283,6 +283,10 @@ impl SinkCommitter for LakeCommitter {
     }
 
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
+        let Some(table) = self.target.recent().await? else { return Ok(Vec::new()) };
+        if Staging::new(table.storage(), &self.target.settings, client)?.staged().await?.is_empty() {
+            return Ok(Vec::new());
+        }
         let Some(View { staging, state, .. }) = View::find(&self.target, client).await? else { return Ok(Vec::new()) };
         let mut unpublished = Vec::new();
         for txn in staging.staged().await? {

@@ -23,6 +23,11 @@ impl Options {
         Self::from_arg_matches(&command.get_matches()).unwrap_or_else(|error| error.exit())
     }
 
+    /// Whether no other part is selected.
+    pub fn runs_only(&self, part: &str) -> bool {
+        self.only == [part]
+    }
+
     /// Whether this part is selected.
     pub fn runs(&self, part: &str) -> bool {
         self.only.is_empty() || self.only.iter().any(|only| only == part)

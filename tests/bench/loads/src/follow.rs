@@ -1,10 +1,12 @@
-//! The programs that `compare-latency` measures: `follow job|loop FILE DATABASE_URL [INTERVAL_MS]`. Both copy a growing
-//! JSON Lines file to the table `events`.
+//! The programs that `compare-latency` measures: `follow MODE FILE ADDRESS [INTERVAL_MS]`. Each copies a growing JSON Lines
+//! file to the table or the topic `events`.
 
-use std::{fs::File, io::Read as _, thread, time::Duration};
+use std::{collections::HashMap, fs::File, io::Read as _, thread, time::Duration};
 
 use anyhow::{Result, bail};
 use ratified::{
+    TwoPhaseSink,
+    job::{JobBuilder, JobSource},
     postgres::tokio_postgres::{self, NoTls},
     prelude::*,
 };
@@ -12,6 +14,8 @@ use serde::{Deserialize, Serialize};
 
 const INSERT: &str = "WITH moved AS (UPDATE offsets SET position = $1) \
      INSERT INTO events SELECT * FROM unnest($2::int8[], $3::int8[], $4::text[])";
+
+const TOTALS: i64 = 20_000;
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Event {
@@ -24,24 +28,37 @@ struct Event {
 async fn main() -> Result<()> {
     let args: Vec<_> = std::env::args().skip(1).collect();
     let args: Vec<_> = args.iter().map(String::as_str).collect();
-    match args[..] {
-        ["job", file, url] => job(file, url, None).await,
-        ["job", file, url, interval] => job(file, url, Some(Duration::from_millis(interval.parse()?))).await,
-        ["loop", file, url] => by_hand(file, url).await,
+    let [mode, file, address, interval @ ..] = &args[..] else { bail!("run this through compare-latency") };
+    let interval = interval.first().map(|ms| ms.parse().map(Duration::from_millis)).transpose()?;
+    let events = Job::named("follow").source(JsonLinesSource::<Event>::new(file).follow(true));
+    let table = || anyhow::Ok(PostgresSink::table(&Database::new(address)?, "events"));
+    match *mode {
+        "job" => run(events.sink(table()?).dead_letters(FileSink::json("rejects")).state_dir("state"), interval).await,
+        "totals" => {
+            run(events.stateful(State::version(1), add_to_total).sink(table()?).state_in_destination(), interval).await
+        }
+        #[cfg(feature = "kafka")]
+        "kafka" => {
+            run(events.sink(KafkaSink::json(Brokers::new(*address)?, "events")).state_in_destination(), interval).await
+        }
+        "loop" => by_hand(file, address).await,
         _ => bail!("run this through compare-latency"),
     }
 }
 
-async fn job(file: &str, url: &str, interval: Option<Duration>) -> Result<()> {
-    let mut job = Job::named("follow")
-        .source(JsonLinesSource::<Event>::new(file).follow(true))
-        .sink(PostgresSink::table(&Database::new(url)?, "events"))
-        .dead_letters(FileSink::json("rejects"))
-        .state_dir("state");
-    if let Some(interval) = interval {
-        job = job.checkpoint_interval(interval);
+async fn run(job: JobBuilder<impl JobSource, impl TwoPhaseSink>, interval: Option<Duration>) -> Result<()> {
+    println!("{}", interval.into_iter().fold(job, JobBuilder::checkpoint_interval).run().await?);
+    Ok(())
+}
+
+/// The state has its full size from the first event on.
+fn add_to_total(totals: &mut HashMap<String, u64>, event: Event, emit: &mut Vec<Event>) -> Result<(), BoxError> {
+    let customer = |id: i64| format!("customer-{}", id % TOTALS);
+    if totals.is_empty() {
+        totals.extend((0..TOTALS).map(|id| (customer(id), 0)));
     }
-    println!("{}", job.run().await?);
+    *totals.entry(customer(event.id)).or_default() += event.note.len() as u64;
+    emit.push(event);
     Ok(())
 }
 

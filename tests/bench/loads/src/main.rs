@@ -1,6 +1,7 @@
 //! The jobs that `compare-loads` measures: `load RECORDS SHAPE FILE [append|upsert DATABASE_URL]`.
 //!
-//! RECORDS is `strings`, `shared`, `batches` or `distinct`. Without a database, Parquet files go to `out` in the working directory.
+//! RECORDS is `strings`, `shared`, `batches`, `distinct`, or for many files `directory` or `bucket`.
+//! `diskless` and `follow` take a second bucket for the output and the state. Without a database, Parquet files go to `out` in the working directory.
 
 mod shapes;
 
@@ -9,8 +10,11 @@ use std::collections::HashSet;
 use anyhow::{Result, bail};
 use ratified::{
     TwoPhaseSink,
-    job::{FileSource, IntoSink},
-    object_store::arrow::{schema::SchemaRef, schema_with},
+    job::{FileSource, IntoSink, JobSource},
+    object_store::{
+        arrow::{array::RecordBatch, schema::SchemaRef, schema_with},
+        s3_from_env,
+    },
     postgres::PostgresSinkBuilder,
     prelude::*,
 };
@@ -24,7 +28,7 @@ async fn main() -> Result<()> {
     match args[..] {
         ["strings", "payments", file] => structs::<Payment<String>>(file).await,
         ["strings", "events", file] => {
-            to_parquet(JsonLinesSource::<Event>::new(file).into(), Parquet::from_type()?).await
+            to_parquet(FileSource::from(JsonLinesSource::<Event>::new(file)), Parquet::from_type()?).await
         }
         ["distinct", "events", file] => distinct(file).await,
         ["shared", "payments", file] => structs::<Payment<SharedText>>(file).await,
@@ -33,9 +37,22 @@ async fn main() -> Result<()> {
         ["batches", shape, file] => {
             to_parquet(CsvSource::new(file).batches(schema(shape)?), Parquet::batches(schema(shape)?)).await
         }
+        ["directory", shape, glob] => {
+            to_parquet(directory(shape, glob, false)?, Parquet::batches(schema(shape)?)).await
+        }
+        ["bucket", shape, url] => {
+            to_parquet(directory(shape, url, false)?.s3(), Parquet::batches(schema(shape)?)).await
+        }
+        [mode @ ("diskless" | "follow"), shape, url, out] => {
+            let sink =
+                ObjectStoreSink::multipart(s3_from_env(out).await?, "out".parse()?, Parquet::batches(schema(shape)?));
+            let job = Job::named("load").source(directory(shape, url, mode == "follow")?.s3()).sink(sink);
+            println!("{}", job.state_in_destination().run().await?);
+            Ok(())
+        }
         ["shared", "payments", file, mode, url] => {
             let sink = PostgresSink::<Payment<SharedText>>::table(&Database::new(url)?, "loaded");
-            run(CsvSource::new(file).into(), keyed(sink, mode)).await
+            run(FileSource::from(CsvSource::new(file)), keyed(sink, mode)).await
         }
         ["batches", shape, file, mode, url] => {
             let sink = PostgresSink::batches(&Database::new(url)?, "loaded");
@@ -56,12 +73,16 @@ fn schema(shape: &str) -> Result<SchemaRef> {
     }
 }
 
+fn directory(shape: &str, glob: &str, follows: bool) -> Result<DirectorySource<RecordBatch>> {
+    Ok(DirectorySource::new(CsvSource::new(glob).follow(follows).batches(schema(shape)?)))
+}
+
 fn keyed<R>(sink: PostgresSinkBuilder<R>, mode: &str) -> PostgresSinkBuilder<R> {
     if mode == "upsert" { sink.upsert(["id"]) } else { sink }
 }
 
 async fn structs<T: Shape>(file: &str) -> Result<()> {
-    to_parquet(CsvSource::<T>::new(file).into(), Parquet::from_type_with(&T::declared())?).await
+    to_parquet(FileSource::from(CsvSource::<T>::new(file)), Parquet::from_type_with(&T::declared())?).await
 }
 
 /// Keeps the first event of each UUID.
@@ -78,12 +99,12 @@ async fn distinct(file: &str) -> Result<()> {
     Ok(())
 }
 
-async fn to_parquet<R: Send + 'static>(source: FileSource<R>, format: Parquet<R>) -> Result<()> {
+async fn to_parquet<R: Send + 'static>(source: impl JobSource<Value = R>, format: Parquet<R>) -> Result<()> {
     run(source, ObjectStoreSink::local(".", "out".parse()?, format)).await
 }
 
 async fn run<R: Send + 'static>(
-    source: FileSource<R>,
+    source: impl JobSource<Value = R>,
     sink: impl IntoSink<Sink: TwoPhaseSink<Record = R>>,
 ) -> Result<()> {
     let job = Job::named("load").source(source).sink(sink).dead_letters(FileSink::json("rejects"));

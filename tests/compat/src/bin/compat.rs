@@ -2,7 +2,7 @@
 //!
 //! * `compat generate DIR [NAME...]` writes the fixtures that do not exist yet, or only those of them that are named.
 //! * `compat campaign DIR` upgrades interrupted jobs and a live cluster, using the whole earthquake data.
-//! * `compat takeover DIR` replaces running jobs of 0.3.0 that commit directly, and starts the old program again.
+//! * `compat takeover DIR [RELEASE...]` replaces running jobs of 0.3.0 and 0.4.0 that commit directly, and starts the old program again.
 
 use std::{env, error::Error, io, path::Path};
 
@@ -15,7 +15,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     match env::args().collect::<Vec<_>>().as_slice() {
         [_, command, dir, names @ ..] if command == "generate" => generate(Path::new(dir), names).await,
         [_, command, dir] if command == "campaign" => campaign(Path::new(dir), &current()?).await,
-        [_, command, dir] if command == "takeover" => take_over(Path::new(dir), &current()?).await,
+        [_, command, dir, commits @ ..] if command == "takeover" => {
+            take_over(Path::new(dir), commits, &current()?).await
+        }
         _ => return Err("usage: compat generate DIR [NAME...], or compat campaign|takeover DIR".into()),
     }
     Ok(())
@@ -25,12 +27,17 @@ fn current() -> io::Result<Programs> {
     Ok(Programs::in_dir(&env::current_exe()?.with_file_name("")))
 }
 
-async fn take_over(dir: &Path, new: &Programs) {
-    let (release, commit) = (Release::Fourth, Release::Fourth.commit());
-    let old = Programs::in_dir(&dir.join(commit));
-    for backend in [Backend::Sqlite, Backend::Cdc, Backend::Kafka, Backend::Pulsar] {
-        let jobs = Scenario::take_over(release, backend, &old, new).await;
-        println!("{commit}, {backend:?}: {jobs} running jobs were replaced, and finished exactly once");
+async fn take_over(dir: &Path, commits: &[String], new: &Programs) {
+    for release in [Release::Fourth, Release::Fifth] {
+        let commit = release.commit();
+        if !commits.is_empty() && !commits.iter().any(|named| named == commit) {
+            continue;
+        }
+        let old = Programs::in_dir(&dir.join(commit));
+        for backend in [Backend::Kafka, Backend::Cdc, Backend::Sqlite, Backend::Pulsar] {
+            let jobs = Scenario::take_over(release, backend, &old, new).await;
+            println!("{commit}, {backend:?}: {jobs} running jobs were replaced, and finished exactly once");
+        }
     }
 }
 

@@ -88,6 +88,8 @@ pub enum Connector {
     },
     /// Parquet in a local directory, fed by Arrow batches of `in.csv`. Its dead letters go to files.
     Batches,
+    /// Files, fed by the objects below `lake/NAME/in` at an S3 endpoint.
+    FromBucket(String),
     /// A topic in a local log.
     LocalTopic,
     /// A topic in NATS at a URL.
@@ -161,6 +163,8 @@ pub struct JobSpec {
     pub url: String,
     /// The job's name.
     pub name: String,
+    /// Replaces the name in the locations of the output.
+    pub alias: Option<String>,
     /// The directory of the job's state, log and local output.
     pub dir: PathBuf,
     /// The pending store. A successor on another host has its own.
@@ -213,6 +217,7 @@ impl JobSpec {
             variant: None,
             url,
             name: name.to_owned(),
+            alias: None,
             pending: dir.join("pending"),
             dir,
             records: 60,
@@ -275,7 +280,7 @@ impl JobSpec {
 
     /// The name of a part's topic, table or key prefix.
     pub fn location(&self, part: &str) -> String {
-        format!("{}-{part}", self.name)
+        format!("{}-{part}", self.alias.as_ref().unwrap_or(&self.name))
     }
 
     /// The coordinator's name for a job or an engine's worker.

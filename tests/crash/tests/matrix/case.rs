@@ -25,6 +25,7 @@ use tempfile::TempDir;
 use crate::{
     changes::{Steps, copy_dir, remove_dir},
     schedules::passes,
+    wrong_copies::{WrongCopy, blocked, cloned},
 };
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_crash-job");
@@ -96,6 +97,11 @@ pub(crate) trait Destination {
     /// Replaces the output and the dead letters with empty ones.
     fn recreate(&mut self, job: &JobSpec) {
         [OUT, LETTERS].iter().for_each(|part| remove_dir(&job.dir.join(part)));
+    }
+
+    /// Copies of a running job that cannot replace it, each with its mistake.
+    fn wrong_copies(&mut self, job: &JobSpec) -> Vec<WrongCopy> {
+        vec![cloned(job), blocked(job)]
     }
 
     /// Kills the server, calls `meanwhile`, and restarts the server.

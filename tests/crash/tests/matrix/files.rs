@@ -73,7 +73,7 @@ fn state_that_outgrows_the_commit_survives_random_kills() -> Checked {
     let mut case = harness.case(Api::Stateful);
     case.job.per_txn = 50;
     case.strike_at_random(&[Fault::KillJob], 50, 300)?.verify()?;
-    assert_eq!(files_below(&case.job.dir.join("state")).len(), 1, "one snapshot is kept");
+    assert_eq!(files_below(&case.job.dir.join("state")).len(), 33, "the last snapshot and 32 spares are kept");
     Ok(())
 }
 

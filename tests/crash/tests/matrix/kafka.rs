@@ -21,6 +21,7 @@ use rdkafka::{
 use crate::{
     case::{Checked, Destination, Harness, backup, block_on},
     changes::{copy_dir, is_campaign},
+    wrong_copies::{WrongCopy, aliased},
 };
 
 pub(crate) struct Topics {
@@ -81,6 +82,10 @@ impl Destination for Topics {
 
     fn create(&self, job: &JobSpec) {
         [OUT, LETTERS].iter().for_each(|part| self.server.create_topic(&job.location(part), 1, &[]));
+    }
+
+    fn wrong_copies(&mut self, job: &JobSpec) -> Vec<WrongCopy> {
+        vec![("a missing topic", aliased(job, "missing"))]
     }
 
     fn hides_staging(&self) -> bool {

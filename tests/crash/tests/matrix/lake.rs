@@ -1,13 +1,18 @@
 //! The Delta Lake and Iceberg sinks, read with Python's `deltalake` and PyIceberg.
 
 use ratified_crash::job::{Api, Connector, JobSpec, LETTERS, OUT, Row};
-use ratified_servers::{IcebergCatalog, table_tool::TableTool};
+use ratified_servers::{
+    IcebergCatalog,
+    proxy::{HttpProxy, Response},
+    table_tool::TableTool,
+};
 use reqwest::{Method, RequestBuilder, StatusCode};
 use serde_json::{Value, json};
 
 use crate::{
     case::{Checked, Destination, Harness, backup, block_on},
     changes::{copy_dir, remove_dir},
+    wrong_copies::{WrongCopy, blocked, cloned, connected},
 };
 
 const DELTA_LOG: &str = "_delta_log";
@@ -19,12 +24,18 @@ pub(crate) struct Lake {
     tool: TableTool,
     /// The name and the metadata file of each Iceberg table at the last backup.
     saved: Vec<(String, Value)>,
+    denying: Option<HttpProxy>,
 }
 
 impl Lake {
     pub(crate) fn start(catalog: Option<IcebergCatalog>) -> Self {
         let (format, uri) = catalog.as_ref().map_or(("delta", String::new()), |catalog| ("iceberg", catalog.url()));
-        Self { tool: TableTool::start(format, json!({"uri": uri, "table": ""})), catalog, saved: Vec::new() }
+        Self {
+            tool: TableTool::start(format, json!({"uri": uri, "table": ""})),
+            catalog,
+            saved: Vec::new(),
+            denying: None,
+        }
     }
 
     /// Sends a request about the namespace of the Iceberg tables. A missing table gives null.
@@ -65,6 +76,20 @@ impl Destination for Lake {
         let uri = self.catalog.as_ref().map_or(job.dir.join(part).display().to_string(), IcebergCatalog::url);
         self.tool.call("open", json!([{"uri": uri, "table": format!("crash.{}", job.location(part))}]));
         parse_lines(&self.tool.lines())
+    }
+
+    fn wrong_copies(&mut self, job: &JobSpec) -> Vec<WrongCopy> {
+        let Some(catalog) = &self.catalog else { return vec![cloned(job), blocked(job)] };
+        let server = catalog.address();
+        let denying = self.denying.insert(HttpProxy::start(move |request| match &*request.method {
+            "GET" if request.path.contains("/config") => request.send(server),
+            _ => Ok(Response::new(
+                403,
+                "application/json",
+                r#"{"error": {"message": "denied", "type": "ForbiddenException", "code": 403}}"#,
+            )),
+        }));
+        vec![("a denied login", connected(job, "denied", Connector::Iceberg(denying.url()))), blocked(job)]
     }
 
     /// The files are newer than the backup.

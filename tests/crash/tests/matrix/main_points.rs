@@ -42,6 +42,7 @@ main_points! {
     objects {
         local if "object-store": Connector::LocalObjects => Harness::new(crate::objects::Directory),
         s3 if "object-store": Connector::S3(_) => crate::objects::s3::Bucket::start(),
+        from_bucket if "object-store": Connector::FromBucket(_) => Harness::new(crate::objects::s3::Inbox::start()),
         batches if "parquet": Connector::Batches => Harness::new(crate::columnar::Batches),
     }
     postgres {

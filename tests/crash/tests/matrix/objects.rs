@@ -51,17 +51,32 @@ fn a_local_directory_survives_changes() -> Checked {
 }
 
 pub(crate) mod s3 {
-    use ratified_servers::{SeaweedFs, process::wait_for, tally};
+    use ratified_servers::{
+        SeaweedFs,
+        process::wait_for,
+        proxy::{HttpProxy, Request, Response},
+        tally,
+    };
 
     use super::*;
+    use crate::wrong_copies::{WrongCopy, aliased, connected};
 
-    pub(crate) struct Bucket(SeaweedFs);
+    /// The proxy denies all writes.
+    pub(crate) struct Bucket(SeaweedFs, HttpProxy);
 
     impl Bucket {
         pub(crate) fn start() -> Harness<Self> {
             let server = SeaweedFs::start();
             server.make_bucket("lake");
-            Harness::new(Self(server))
+            let address = server.address();
+            let read_only = HttpProxy::start(move |mut request| {
+                request.headers.remove("authorization");
+                match &*request.method {
+                    "GET" | "HEAD" => request.send(address),
+                    _ => Ok(Response::new(403, "application/xml", "<Error><Code>AccessDenied</Code></Error>")),
+                }
+            });
+            Harness::new(Self(server, read_only))
         }
 
         fn get(&self, path: &str) -> String {
@@ -128,6 +143,12 @@ pub(crate) mod s3 {
             left
         }
 
+        fn wrong_copies(&mut self, job: &JobSpec) -> Vec<WrongCopy> {
+            let clone = aliased(job, "clone");
+            self.copy(&job.location(""), &clone.location(""));
+            vec![("a clone", clone), ("a read-only login", connected(job, "reader", Connector::S3(self.1.url())))]
+        }
+
         /// Uploads cannot be copied.
         fn backs_up_staged_data(&self) -> bool {
             false
@@ -151,6 +172,61 @@ pub(crate) mod s3 {
             meanwhile();
             self.0.start_again();
         }
+    }
+
+    /// A bucket as the source. Later objects have earlier keys.
+    pub(crate) struct Inbox(SeaweedFs);
+
+    const INPUTS_PER_OBJECT: u64 = 15;
+
+    impl Inbox {
+        pub(crate) fn start() -> Self {
+            let server = SeaweedFs::start();
+            server.make_bucket("lake");
+            Self(server)
+        }
+
+        fn send(&self, method: &str, job: &JobSpec, inputs: &std::ops::Range<u64>) {
+            let path = format!("/lake/{}/in/{}%20a%2Bb%25%C3%A9.jsonl", job.name, 999_999 - inputs.start);
+            let lines: String = inputs.clone().filter(|_| method == "PUT").map(|n| format!("{n}\n")).collect();
+            let response = Request::new(method, &path, lines).send(self.0.address()).unwrap();
+            assert!(response.status < 300, "{}", response.text());
+        }
+    }
+
+    impl Destination for Inbox {
+        fn connector(&self) -> Connector {
+            Connector::FromBucket(format!("http://{}", self.0.address()))
+        }
+
+        fn steps(&self) -> &[&str] {
+            &["out.Write", "out.Rename.1"]
+        }
+
+        /// Also removes the job's first object, and uploads its second one again.
+        fn supply(&self, job: &JobSpec, first: u64) {
+            let from = |start: u64| start..job.records.min(start + INPUTS_PER_OBJECT);
+            if first > 0 {
+                self.send("DELETE", job, &from(0));
+                self.send("PUT", job, &from(INPUTS_PER_OBJECT));
+            }
+            (first..job.records)
+                .step_by(INPUTS_PER_OBJECT as usize)
+                .for_each(|start| self.send("PUT", job, &from(start)));
+        }
+
+        fn read(&self, job: &JobSpec, part: &str) -> Vec<Row> {
+            let mut rows = read_files(&job.dir.join(part));
+            rows.sort_by_key(|row| row.n);
+            rows
+        }
+    }
+
+    #[test]
+    fn a_job_without_a_disk_that_reads_a_bucket_survives_kills_everywhere() -> Checked {
+        let mut harness = Harness::new(Inbox::start());
+        harness.has_no_disk = true;
+        harness.kill_everywhere(Api::Named)
     }
 
     #[test]

@@ -5,11 +5,12 @@ use ratified_crash::{
     job::{Api, Connector, JobSpec, LETTERS, OUT, PostgresMode, Row},
     plan::Fault,
 };
-use ratified_servers::{Postgres, tally};
+use ratified_servers::{Postgres, postgres::SUPERUSER, tally};
 
 use crate::{
     case::{Checked, Destination, Harness, backup},
     changes::{Steps, copy_dir, is_campaign},
+    wrong_copies::{WrongCopy, aliased, connected},
 };
 
 /// SIGKILL loses nothing that the kernel has, so syncing would only cost time.
@@ -28,12 +29,17 @@ const KEYED: &str = "
 pub(crate) struct Tables {
     pub(crate) server: Postgres,
     mode: PostgresMode,
+    clone: Option<Postgres>,
 }
 
 impl Tables {
     pub(crate) fn start(mode: PostgresMode) -> Self {
         let can_prepare = if is_direct(mode) { "0" } else { "100" };
-        Self { server: Postgres::start_with(&[NO_FSYNC, ("max_prepared_transactions", can_prepare)]), mode }
+        Self {
+            server: Postgres::start_with(&[NO_FSYNC, ("max_prepared_transactions", can_prepare)]),
+            mode,
+            clone: None,
+        }
     }
 
     fn is_keyed(&self) -> bool {
@@ -105,6 +111,20 @@ impl Destination for Tables {
             self.server.sql(&format!("ROLLBACK PREPARED '{gid}'"));
         }
         self.server.sql(&format!("DELETE FROM ratified.staged WHERE id > 0 AND client LIKE '{}%'", job.name));
+    }
+
+    fn wrong_copies(&mut self, job: &JobSpec) -> Vec<WrongCopy> {
+        let clone = self.clone.insert(self.server.standby());
+        clone.fall_behind(&self.server);
+        clone.sql("SELECT pg_promote()");
+        let role = format!("{}_reader", job.name);
+        self.server.sql(&format!("CREATE ROLE {role} LOGIN IN ROLE pg_read_all_data"));
+        let reader = self.server.url().replacen(SUPERUSER, &role, 1);
+        vec![
+            ("a clone", connected(job, "clone", Connector::Postgres(clone.url(), self.mode))),
+            ("missing tables", aliased(job, "missing")),
+            ("a read-only login", connected(job, "reader", Connector::Postgres(reader, self.mode))),
+        ]
     }
 
     fn fences_writers(&self) -> bool {

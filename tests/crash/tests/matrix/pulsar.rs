@@ -10,6 +10,7 @@ use ratified_servers::Pulsar;
 use crate::{
     case::{Checked, Destination, Harness},
     changes::Steps,
+    wrong_copies::{WrongCopy, connected},
 };
 
 pub(crate) struct Topics {
@@ -62,6 +63,11 @@ impl Destination for Topics {
 
     fn read(&self, job: &JobSpec, part: &str) -> Vec<Row> {
         self.server.values(&self.topic(job, part)).iter().flat_map(|value| parse_rows(value.as_bytes())).collect()
+    }
+
+    fn wrong_copies(&mut self, job: &JobSpec) -> Vec<WrongCopy> {
+        let (url, admin_url, namespace) = (self.server.url(), self.server.admin_url(), "public/missing".to_owned());
+        vec![("a missing namespace", connected(job, "missing", Connector::Pulsar { url, admin_url, namespace }))]
     }
 
     fn recreate(&mut self, job: &JobSpec) {

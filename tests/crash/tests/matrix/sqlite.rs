@@ -7,7 +7,10 @@ use ratified_crash::{
     plan::Fault,
 };
 
-use crate::case::{Checked, Destination, Harness};
+use crate::{
+    case::{Checked, Destination, Harness},
+    wrong_copies::{WrongCopy, cloned, elsewhere},
+};
 
 const RUN: &str = "
 import sqlite3, sys
@@ -40,6 +43,12 @@ impl Destination for Sqlite {
     fn create(&self, job: &JobSpec) {
         fs::create_dir_all(&job.dir).unwrap();
         sql(job, &["CREATE TABLE out (n, value NOT NULL)", "CREATE TABLE letters (n, value NOT NULL)"]);
+    }
+
+    fn wrong_copies(&mut self, job: &JobSpec) -> Vec<WrongCopy> {
+        let empty = elsewhere(job, "empty");
+        fs::remove_file(empty.dir.join("output.db")).unwrap();
+        vec![cloned(job), ("missing tables", empty)]
     }
 
     fn read(&self, job: &JobSpec, part: &str) -> Vec<Row> {

@@ -97,7 +97,9 @@ impl DynEngineSink {
             // The coordinator does not know the output of this mode.
             builder.settings.accept_unknown_data |= driver.mode == Mode::AtLeastOnce;
             let client = name.client(driver.worker.slot())?;
-            match boxed(builder.check_before_takeover(&client)).await {
+            let mut checker = builder.clone();
+            checker.settings.inspects_engine = true;
+            match boxed(checker.check_before_takeover(&client)).await {
                 Err(error) if error.is_loss() && driver.may_accept_loss() => {}
                 checked => drop(checked?),
             }

@@ -11,7 +11,6 @@ use super::{
     decoded::{Codec, DecodedFile, START_BYTES},
     encoding::{self, Census, TextEncoding},
     input::Tail,
-    json_array::{Arrays, is_array},
     row_index::RowIndex,
     watched::{CHUNK_BYTES, WatchedFile},
 };
@@ -32,9 +31,7 @@ impl Content {
         let mut start = Vec::new();
         File::open(path)?.take(START_BYTES).read_to_end(&mut start)?;
         match (Codec::detect(path, &start), encoding::to_convert(&start, declared)) {
-            (None, None) if arrays == Arrays::Lines || !is_array(File::open(path)?)? => {
-                WatchedFile::open(path).map(Self::Plain)
-            }
+            (None, None) if !arrays.splits(|| File::open(path))? => WatchedFile::open(path).map(Self::Plain),
             (codec, _) => Ok(Self::Decoded(Box::new(DecodedFile::open(path, codec, tail)?))),
         }
     }

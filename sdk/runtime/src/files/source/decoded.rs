@@ -15,7 +15,7 @@ use encoding_rs::Encoding;
 
 use super::{
     encoding::{self, Census, Converter, TextEncoding},
-    json_array::{Arrays, Elements, is_array},
+    json_array::Elements,
     tail::Tail,
     watched::{CHUNK_BYTES, PAUSE_FACTOR, PROGRESS_BYTES, Prefix, Stamp},
 };
@@ -114,7 +114,7 @@ impl DecodedFile {
             spool: None,
         };
         // `verify` reports damage.
-        file.is_array = arrays != Arrays::Lines && is_array(file.new_decoder()?).unwrap_or(false);
+        file.is_array = arrays.splits(|| file.new_decoder()).unwrap_or(false);
         file.verify()?;
         Ok(file)
     }

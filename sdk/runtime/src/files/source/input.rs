@@ -118,7 +118,7 @@ impl Input {
     pub(super) fn seek(&mut self, to: &FilePosition) -> Result<(), FileSourceError> {
         match self.seek_in_text(to) {
             Err(changed @ FileSourceError::Changed { .. }) if self.file.is_array() => {
-                let mut lines = self.reopen(Tail { arrays: Arrays::Lines, ..self.tail })?;
+                let mut lines = self.reopen(Tail { arrays: Arrays::Never, ..self.tail })?;
                 lines.seek_in_text(to).map(|()| *self = lines).map_err(|_| changed)
             }
             sought => sought,
@@ -421,7 +421,7 @@ impl Input {
             let known_length = self.length();
             while self.ahead().len() < CHUNK_BYTES && self.more()? {}
             // The file was still empty when it was opened.
-            if self.tail.arrays != Arrays::Lines && known_length < 2 && self.length() >= 2 {
+            if self.tail.arrays.may_split() && known_length < 2 && self.length() >= 2 {
                 *self = self.reopen(self.tail)?;
                 return self.peek();
             }

@@ -72,7 +72,7 @@ impl<T> JsonLinesSource<T> {
         T: Clone + 'static,
     {
         let format = Arc::new(format);
-        let lines = self.lines.with_arrays(Arrays::Elements);
+        let lines = self.lines.with_arrays(Arrays::Always);
         lines.decoded(move |lines| Box::new(JsonBatches { lines, format: format.clone() })).of_batches()
     }
 }

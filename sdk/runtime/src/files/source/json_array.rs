@@ -15,38 +15,73 @@ use super::watched::CHUNK_BYTES;
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// What a file that holds one array means for a record type.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+/// Whether a source takes the elements of an array for its records.
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) enum Arrays {
-    /// The source reads lines, and each may be an array.
+    /// It reads lines, and each may be an array.
     #[default]
-    Lines,
-    /// The elements are the records, but the type could also hold the whole array, as it did up to release 0.4.0.
-    Preferred,
-    /// The type cannot hold an array.
-    Elements,
+    Never,
+    Always,
+    /// It depends on the record type, whose code runs only once a file has turned out to be an array.
+    ByType {
+        fit: fn() -> Fit,
+        /// Also if the type could hold the whole array, as it did up to release 0.4.0.
+        is_preferred: bool,
+    },
+}
+
+/// What a record type can hold.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fit {
+    Sequence,
+    Element,
+    Either,
+}
+
+impl Fit {
+    fn of<T: DeserializeOwned>() -> Self {
+        let found = Cell::new(Self::Either);
+        let _ = T::deserialize(Probe(&found));
+        found.get()
+    }
 }
 
 impl Arrays {
     pub(super) fn of<T: DeserializeOwned>() -> Self {
-        let found = Cell::new(Self::Preferred);
-        let _ = T::deserialize(Probe(&found));
-        found.get()
+        Self::ByType { fit: Fit::of::<T>, is_preferred: true }
     }
 
     /// For a job or a file that may have lines which are arrays.
     pub(super) fn if_certain(self) -> Self {
-        if self == Self::Preferred { Self::Lines } else { self }
+        match self {
+            Self::ByType { fit, .. } => Self::ByType { fit, is_preferred: false },
+            other => other,
+        }
+    }
+
+    pub(super) fn may_split(self) -> bool {
+        !matches!(self, Self::Never)
+    }
+
+    /// Whether this text is an array whose elements are the records.
+    pub(super) fn splits<R: Read>(self, open: impl FnOnce() -> io::Result<R>) -> io::Result<bool> {
+        Ok(match self {
+            Self::Never => false,
+            Self::Always => is_array(open()?)?,
+            Self::ByType { fit, is_preferred } => {
+                is_array(open()?)? && (fit() == Fit::Element || (is_preferred && fit() == Fit::Either))
+            }
+        })
     }
 }
 
 /// Notes what a type asks for.
-struct Probe<'a>(&'a Cell<Arrays>);
+struct Probe<'a>(&'a Cell<Fit>);
 
 macro_rules! expects {
-    ($arrays:ident: $($method:ident($($argument:ty),*)),*) => {
+    ($fit:ident: $($method:ident($($argument:ty),*)),*) => {
         $(fn $method<V: Visitor<'de>>(self, $(_: $argument,)* visitor: V) -> Result<V::Value, Error> {
-            self.0.set(Arrays::$arrays);
+            self.0.set(Fit::$fit);
             self.deserialize_any(visitor)
         })*
     };
@@ -67,15 +102,15 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         visitor.visit_newtype_struct(self)
     }
 
-    expects!(Elements: deserialize_map(), deserialize_struct(&'static str, &'static [&'static str]),
+    expects!(Element: deserialize_map(), deserialize_struct(&'static str, &'static [&'static str]),
         deserialize_enum(&'static str, &'static [&'static str]));
-    expects!(Lines: deserialize_seq(), deserialize_tuple(usize), deserialize_tuple_struct(&'static str, usize));
+    expects!(Sequence: deserialize_seq(), deserialize_tuple(usize), deserialize_tuple_struct(&'static str, usize));
     forward_to_deserialize_any!(bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf unit unit_struct
         identifier ignored_any);
 }
 
 /// Whether a text is an array of objects. It is not if its first line is a whole array, and more follows.
-pub(super) fn is_array(text: impl Read) -> io::Result<bool> {
+fn is_array(text: impl Read) -> io::Result<bool> {
     let mut text = BufReader::new(text);
     let start = text.fill_buf()?;
     let Some(rest) = start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(start).trim_ascii_start().strip_prefix(b"[") else {
@@ -242,7 +277,7 @@ mod tests {
 
     #[test]
     fn a_sequence_type_reads_lines() {
-        let found = [Arrays::of::<HashMap<String, u8>>(), Arrays::of::<serde_json::Value>(), Arrays::of::<Vec<u8>>()];
-        assert_eq!(found, [Arrays::Elements, Arrays::Preferred, Arrays::Lines]);
+        let found = [Fit::of::<HashMap<String, u8>>(), Fit::of::<serde_json::Value>(), Fit::of::<Vec<u8>>()];
+        assert_eq!(found, [Fit::Element, Fit::Either, Fit::Sequence]);
     }
 }

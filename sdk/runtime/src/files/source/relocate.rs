@@ -13,7 +13,6 @@ use super::{
     cursor::fill,
     encoding::to_convert,
     input::{Input, Tail},
-    json_array::{Arrays, is_array},
     log::{FirstFile, Log},
     replaced::{Comparison, UNREAD_LINES, compare, sample_file},
     typed::{Demand, Format},
@@ -270,9 +269,7 @@ fn unread_bytes(path: &Path, offset: u64, tail: Tail) -> io::Result<Option<u64>>
     }
     let mut file = File::open(path)?;
     let is_converted = |start: &[u8; 2]| COMPRESSED.contains(start) || to_convert(start, tail.encoding).is_some();
-    if (file.read(&mut start)? == start.len() && is_converted(&start))
-        || (tail.arrays != Arrays::Lines && is_array(File::open(path)?)?)
-    {
+    if (file.read(&mut start)? == start.len() && is_converted(&start)) || tail.arrays.splits(|| File::open(path))? {
         return Ok(None);
     }
     file.seek(SeekFrom::Start(offset))?;

@@ -98,11 +98,12 @@ impl Splits {
         Ok(position)
     }
 
-    /// Only a value shows the fields of its type, so this transforms some committed input again and discards the output.
+    /// Only a value shows the fields of its type, so this transforms some committed input again and discards the output. An
+    /// asynchronous step may call another system, so it is never run.
     async fn check_record_type(&self, source: &mut dyn DynSource, committed: &Position) -> Result<(), JobError> {
         let mut step = self.transformation().step;
         let check = self.sinks.capabilities().services.record_check;
-        let Some(check) = check.filter(|_| step.properties.is_repeatable) else { return Ok(()) };
+        let Some(check) = check.filter(|_| step.properties.concurrency.is_none()) else { return Ok(()) };
         let inputs = source.preview(committed, SAMPLE_RECORDS).await;
         if inputs.is_empty() {
             return Ok(());

@@ -140,7 +140,7 @@ impl Cadence {
         let when_caught_up = match open {
             Open { holds_transaction: true, .. } => self.started_at,
             Open { may_be_prompt: true, has_letters, .. } if self.is_prompt => self.prompt_at(has_letters),
-            _ => self.started_at + self.interval,
+            _ => self.started_at + self.interval.max(self.state_gap.unwrap_or_default()),
         };
         when_caught_up.max(self.caught_up_at()).min(self.latest())
     }

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 
 mod catalogs;
+mod cleaners;
 mod client;
 mod properties;
 #[path = "../../../lake/tests/suite/mod.rs"]

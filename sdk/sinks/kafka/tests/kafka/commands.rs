@@ -97,6 +97,11 @@ impl Running {
         eventually(what, async || self.task.is_finished() || is_done()).await;
     }
 
+    pub(crate) async fn kill(self) {
+        self.task.abort();
+        drop(self.task.await);
+    }
+
     pub(crate) async fn stop(self) -> String {
         self.stop.stop();
         self.end().await

@@ -11,6 +11,7 @@ use ratified_kafka::{Brokers, KafkaRecord, KafkaSink, KafkaSource, OAuthToken};
 use ratified_servers::{
     kafka::{Operation::*, Resource},
     process::wait_for,
+    proxy::{HttpProxy, Response},
 };
 
 use crate::{
@@ -20,10 +21,14 @@ use crate::{
 
 fn token(subject: &str, lifetime: Duration) -> OAuthToken {
     let expires_at = SystemTime::now() + lifetime;
+    OAuthToken::new(unsigned_jwt(subject, expires_at), expires_at).extension("logicalCluster", "one")
+}
+
+fn unsigned_jwt(subject: &str, expires_at: SystemTime) -> String {
     let claims =
         serde_json::json!({ "sub": subject, "exp": expires_at.duration_since(UNIX_EPOCH).unwrap().as_secs_f64() });
     let [header, claims] = [r#"{"alg":"none"}"#, &claims.to_string()].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part));
-    OAuthToken::new(format!("{header}.{claims}."), expires_at).extension("logicalCluster", "one")
+    format!("{header}.{claims}.")
 }
 
 fn login(cluster: &Cluster) -> Brokers {
@@ -55,6 +60,34 @@ async fn sink_and_source_outlive_their_oauth_token() {
     let handle = stage(&sink, &txn(1), &topic, &["1"]).await;
     assert_eq!(committer.commit(&txn(1), &handle).await.unwrap(), Committed::Now);
     assert_eq!(next(&mut reader, 1).await, ["1"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sink_and_source_log_in_through_an_oidc_provider() {
+    let cluster = Cluster::shared();
+    let topic = cluster.topic("oidc", 1, &[]);
+    let provider = HttpProxy::start(|request| {
+        // The client's id and secret, in Base64.
+        if request.headers["authorization"] != "Basic c2hvcDpzZWNyZXQ=" {
+            return Ok(Response::new(401, "application/json", "{}"));
+        }
+        let jwt =
+            unsigned_jwt("shop", UNIX_EPOCH + Duration::from_secs(UNIX_EPOCH.elapsed().unwrap().as_secs() + 3600));
+        Ok(Response::new(200, "application/json", serde_json::json!({ "access_token": jwt }).to_string()))
+    });
+    let properties = [
+        ("sasl.mechanism", "OAUTHBEARER"),
+        ("sasl.oauthbearer.method", "oidc"),
+        ("sasl.oauthbearer.client.id", "shop"),
+        ("sasl.oauthbearer.client.secret", "secret"),
+        ("sasl.oauthbearer.token.endpoint.url", &provider.url()),
+    ];
+    let brokers =
+        properties.into_iter().fold(login(&cluster), |brokers, (key, value)| brokers.set(key, value).unwrap());
+    let sink = KafkaSink::builder(brokers.clone(), [&topic]).name(&topic).build().unwrap();
+    let handle = stage(&sink, &txn(1), &topic, &["1"]).await;
+    assert_eq!(commit_until_told(&sink, &txn(1), &handle).await, Committed::Now);
+    assert_eq!(next(&mut opened(KafkaSource::new(brokers, &topic, "oidc").unwrap(), None).await, 1).await, ["1"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,9 +1,12 @@
 //! The sink in a job, in a `Composite`, and under an engine that rescales.
 
+use std::io::Write as _;
+
 use ratified_coordinator::{Config, Coordinator};
+use ratified_lake::LakeSink;
 use ratified_runtime::{
     Barrier, Cause, CheckpointId, CoordinatorApi, EngineSinkBuilder, JobSinkBuilder, Snapshot, SnapshotElement, Worker,
-    job::{Job, MemorySource},
+    job::{Job, JsonLinesSource, MemorySource},
     pending::FileStore,
     sinks::composite::Composite,
 };
@@ -81,4 +84,36 @@ pub(crate) async fn rescaled_engine(lake: &Lake<impl Fixture>) {
     }
     assert_eq!(lake.ids(), (0..8).collect::<Vec<_>>());
     coordinator.shutdown().await.unwrap();
+}
+
+/// The new copy must fail before it takes over.
+pub(crate) async fn copy_with_another_record_type<X: Fixture>(lake: &Lake<X>) {
+    #[derive(serde::Serialize)]
+    struct Wider {
+        id: u64,
+        region: &'static str,
+    }
+    let mut input = tempfile::NamedTempFile::new().unwrap();
+    let (path, directory) = (input.path().to_owned(), std::env::temp_dir());
+    let ids = |follows| Job::named("job").source(JsonLinesSource::<u64>::new(&path).follow(follows));
+    let (sender, mut commits) = tokio::sync::watch::channel(0);
+    let healthy =
+        ids(true).map(row).sink(lake.sink()).checkpoint_records(1).state_in_destination().durable_dir(&directory);
+    let healthy = healthy.on_progress(move |progress| drop(sender.send_replace(progress.commits)));
+    let deploy = async {
+        input.write_all(b"1\n").unwrap();
+        commits.wait_for(|count| *count == 1).await.unwrap();
+        let wider =
+            ids(false).map(|id| Wider { id, region: "north" }).sink(LakeSink::<X::Format, _>::records(lake.table()));
+        let error = Box::pin(wider.state_in_destination().durable_dir(&directory).run()).await.unwrap_err().to_string();
+        assert!(error.contains("region"), "{error}");
+        input.write_all(b"2\n").unwrap();
+        commits.wait_for(|count| *count == 2).await.unwrap();
+    };
+    let stop = healthy.stop_handle();
+    let (ended, ()) = tokio::join!(Box::pin(healthy.run()), async {
+        deploy.await;
+        stop.stop();
+    });
+    assert_eq!((ended.unwrap().records_out, lake.ids()), (2, vec![1, 2]));
 }

@@ -53,7 +53,7 @@ macro_rules! tests {
             unknown_fields::an_open_transaction_follows_an_added_column);
         $crate::suite::tests!($fixture, false, memory_is_bounded: data::large_partitions, data::many_partitions);
         $crate::suite::tests!($fixture, false, works_under_every_driver:
-            drivers::composite_job_with_dead_letters, drivers::rescaled_engine);
+            drivers::composite_job_with_dead_letters, drivers::rescaled_engine, drivers::copy_with_another_record_type);
         mod s3_suite {
             use super::*;
             $crate::suite::tests!($fixture, true, s3_commits_apply_once:

@@ -3,6 +3,7 @@
 //! Tests whose names start with `slow_` have brokers of their own, and run in the campaign.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
+mod costs;
 mod documents;
 mod failures;
 mod operations;

@@ -2,7 +2,7 @@
 
 use std::{
     io::{self, Read as _, Write as _},
-    net::TcpStream,
+    net::{SocketAddr, TcpStream},
 };
 
 use magnetar_proto::pb::BaseCommand;
@@ -14,9 +14,13 @@ use crate::Broker;
 
 /// `rule` sees each command in both directions, and may block. `false` drops the command and closes the connection.
 pub(crate) fn proxied(broker: &Broker, rule: impl Fn(&mut BaseCommand) -> bool + Send + Sync + 'static) -> Pulsar {
+    Pulsar::new(&format!("pulsar://{}", relay(broker, rule)), &broker.admin_url()).unwrap()
+}
+
+/// The address of such a proxy.
+pub(crate) fn relay(broker: &Broker, rule: impl Fn(&mut BaseCommand) -> bool + Send + Sync + 'static) -> SocketAddr {
     let server = broker.url().replace("pulsar://", "").parse().unwrap();
-    let relay = Relay::start(server, move |from, to| drop(forward(from, to, &rule)));
-    Pulsar::new(&format!("pulsar://{}", relay.address()), &broker.admin_url()).unwrap()
+    Relay::start(server, move |from, to| drop(forward(from, to, &rule))).address()
 }
 
 fn forward(mut from: &TcpStream, mut to: &TcpStream, rule: &impl Fn(&mut BaseCommand) -> bool) -> io::Result<()> {

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use ratified::{
     job::{Command, CommandOptions, JobBuilder, Read, SeekTarget, Source},
+    object_store::{ObjectStateStore, store::memory::InMemory},
     prelude::*,
     pulsar::PulsarPosition,
 };
@@ -437,4 +438,56 @@ async fn a_deployment_of_the_same_name_leaves_the_subscription_alone() {
     job(&trial).execute(Command::Accept, CommandOptions::default()).await.unwrap();
     job(&trial).run().await.unwrap();
     assert!(copied(&trial).ends_with(&Vec::from_iter(50..60)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expiry_by_hand_stops_the_job_after_one_move_of_the_topic() {
+    let (broker, dir) = (Broker::shared(), tempdir().unwrap());
+    let topic = bare_topic(&broker, 0);
+    let job = || copy(&broker, &topic, &dir, PulsarStart::Earliest);
+    job().run().await.unwrap();
+    broker.produce(&topic, 1, 0..2);
+    job().run().await.unwrap();
+    broker.produce(&topic, 1, 50..53);
+    expire(&broker, &topic);
+    trim(&broker, &topic);
+    broker.produce(&topic, 1, 2..4);
+    match job().run().await {
+        Err(error) => assert!(error.to_string().contains("may be gone"), "{error}"),
+        // The broker has not deleted them yet.
+        Ok(_) => assert_eq!(copied(&dir), [0, 1, 2, 3, 50, 51, 52]),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_a_rebuilt_cluster_that_reuses_message_ids_stops_the_job() {
+    let (dir, topic) = (tempdir().unwrap(), "public/default/orders");
+    let run = async |numbers: std::ops::Range<u64>| {
+        let broker = Broker::start(&[]);
+        broker.create_named_topic(topic, 0);
+        broker.produce(topic, 1, numbers);
+        copy(&broker, topic, &dir, PulsarStart::Earliest).run().await
+    };
+    run(0..100).await.unwrap();
+    let error = run(100..250).await.unwrap_err().to_string();
+    assert!(error.contains("may be gone"), "{error}");
+    assert_eq!(copied(&dir), Vec::from_iter(0..100));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_without_a_disk_keeps_its_dead_letters_in_a_topic_if_a_store_has_their_spool() {
+    let (broker, bucket) = (Broker::shared(), InMemory::new());
+    let [input, output, dead] = [0; 3].map(|partitions| broker.create_topic(partitions));
+    broker.produce(&input, 1, ["1", "bad", "2"]);
+    let pulsar = connect(&broker);
+    let spool = ratified::direct::Spool::store(ObjectStateStore::new(bucket, "spool"));
+    let job = Job::named("relay").source(PulsarSource::<u64>::json(&pulsar, &input).unwrap().until_end());
+    let letters = PulsarSink::<DeadLetter>::json(&pulsar, &dead).unwrap().write_ahead(spool);
+    job.sink(PulsarSink::json(&pulsar, &output).unwrap())
+        .dead_letters(letters)
+        .state_in_destination()
+        .run()
+        .await
+        .unwrap();
+    assert_eq!((crate::numbers(&broker, &output), broker.values(&dead).len()), (vec![1, 2], 1));
 }

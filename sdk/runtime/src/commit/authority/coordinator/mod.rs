@@ -211,12 +211,12 @@ impl Authority for Coordinator {
 
     async fn read(
         &self,
-        _: &Session,
+        session: &Session,
         limit: Limit,
         client: &ClientName,
     ) -> Result<(Inspection, Vec<Txn>), RuntimeError> {
         let api = self.api.within(limit);
-        let found = Inspection::of(&api, client).await?;
+        let found = Inspection::read(&api, client, session.inspects_engine).await?;
         let query = TxnQuery { client: Some(client.clone()), ..TxnQuery::default() };
         let unfinished = if found.item.is_some() { list_transactions(&api, query).await? } else { Vec::new() };
         Ok((found, unfinished))

@@ -184,7 +184,7 @@ impl Authority for HeadRecords {
             item.owner.clone_from(&recorded.owner);
             item
         });
-        let mut found = Inspection::with(item, recorded.last.clone())?;
+        let mut found = Inspection::with(item, recorded.last.clone(), false)?;
         found.other_job = other_job(&recorded, &session.targets);
         Ok((found, recorded.unfinished(client)?))
     }

@@ -62,7 +62,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
         mut position: DirectoryPosition,
     ) -> Result<Self, FileSourceError> {
         let is_first = position == DirectoryPosition::default();
-        position.splits_arrays |= is_first && settings.tail.arrays == Arrays::Preferred;
+        position.splits_arrays |= is_first && matches!(settings.tail.arrays, Arrays::ByType { .. });
         if !position.splits_arrays {
             settings.tail.arrays = settings.tail.arrays.if_certain();
         }

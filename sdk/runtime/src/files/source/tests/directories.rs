@@ -198,3 +198,48 @@ async fn version_2_resumes() {
     // The earlier file named `a` is gone.
     assert_eq!(run(source(dir.path()), &mut encode_position(&position).ok()).await.unwrap(), "312");
 }
+
+#[tokio::test]
+async fn a_finished_file_that_reappears_with_its_time_and_bytes_is_not_read_again() {
+    let (dir, mut stored) = (TempDir::new().unwrap(), None);
+    let deliver = |content, seconds| {
+        put(&dir, "a", content);
+        let file = fs::File::options().append(true).open(dir.path().join("a")).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH + Duration::from_secs(seconds)).unwrap();
+    };
+    for (content, seconds, expected) in
+        [("1\n", 1000, "1"), ("1\n", 1000, ""), ("2\n", 1000, "2"), ("2\n", 2000, "2"), ("1\n", 1000, "")]
+    {
+        deliver(content, seconds);
+        assert_eq!(run(source(dir.path()), &mut stored).await.unwrap(), expected, "{content:?} of {seconds}");
+        fs::remove_file(dir.path().join("a")).unwrap();
+        assert_eq!(run(source(dir.path()), &mut stored).await.unwrap(), "");
+    }
+}
+
+#[tokio::test]
+async fn a_start_needs_only_the_merged_page_of_the_index() {
+    let (dir, index, mut stored) = (TempDir::new().unwrap(), TempDir::new().unwrap(), None);
+    (0..800).for_each(|number| put(&dir, &number.to_string(), &format!("{number}\n")));
+    let source = || source(dir.path()).index_dir(index.path());
+    run(source(), &mut stored).await.unwrap();
+    let mut pages: Vec<_> = fs::read_dir(index.path()).unwrap().map(|page| page.unwrap().path()).collect();
+    pages.sort_by_key(|page| fs::metadata(page).unwrap().len());
+    assert_eq!(pages.len(), 8);
+    pages[..7].iter().for_each(|page| fs::remove_file(page).unwrap());
+    put(&dir, "new", "new\n");
+    assert_eq!(run(source(), &mut stored).await.unwrap(), "new");
+}
+
+#[tokio::test]
+async fn a_json_array_resumes_after_every_element() {
+    let (_dir, path) = file("[\n  {\"a\": 1},\n  {\"a\":\n 2}, {\"a\": 3}\n]");
+    let source = || FileSource::from(JsonLinesSource::<serde_json::Value>::new(&path));
+    let (records, positions) = read_all(&mut source(), None, 1).await.unwrap();
+    assert_eq!(records.len(), 3);
+    for (done, position) in (1..).zip(&positions) {
+        let (rest, _) = read_all(&mut source(), Some(position), 9).await.unwrap();
+        let values = rest.into_iter().map(|record| record.into_value().unwrap()["a"].as_u64().unwrap());
+        assert!(values.eq(done + 1..=3), "after {done}");
+    }
+}

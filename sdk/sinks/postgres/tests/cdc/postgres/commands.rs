@@ -136,3 +136,27 @@ async fn skip_passes_the_failing_changes_of_one_transaction_or_of_the_snapshot()
     job().run().await.unwrap();
     assert_eq!(lines(&dir.path().join("out")).join(" "), "r1 r2 c3 c4 c5");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn skip_finds_a_change_that_the_sink_rejects_and_makes_it_a_dead_letter() {
+    let (server, dir) = (server(TABLE), tempfile::tempdir().unwrap());
+    let job = || {
+        let value = |change: Change| serde_json::to_value(&change).unwrap()["after"]["id"].as_i64().unwrap();
+        // JSON has no NaN.
+        let roots = Job::named("roots")
+            .source(source(&server).until_caught_up(true))
+            .map(move |change| (value(change) as f64).sqrt());
+        let job =
+            roots.sink(FileSink::json(dir.path().join("out"))).dead_letters(FileSink::json(dir.path().join("rejects")));
+        job.state_dir(dir.path().join("state")).stop_on_signals(false)
+    };
+    job().run().await.unwrap();
+    server.sql("INSERT INTO t VALUES (4), (-1), (9)");
+    job().run().await.unwrap_err();
+    job().execute(Command::Skip, CommandOptions::default()).await.unwrap();
+    job().run().await.unwrap();
+    assert_eq!(
+        (lines(&dir.path().join("out")).join(" "), lines(&dir.path().join("rejects")).len()),
+        ("2.0 3.0".into(), 1)
+    );
+}

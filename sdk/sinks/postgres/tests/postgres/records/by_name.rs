@@ -45,6 +45,8 @@ everything! {
     system: SystemTime = SystemTime::UNIX_EPOCH + Duration::from_millis(1_700_000_000_250) => "timestamptz", "to_timestamp(1700000000.25)";
     born: NaiveDate = "2024-02-29".parse().unwrap() => "date", "'2024-02-29'";
     span: Duration = Duration::from_millis(360_061_500) => "interval", "'100:01:01.5'";
+    early: &'static str = "-P1DT2.5S" => "interval", "'-1 day -2.5 s'";
+    delta: (i64, i32) = (-2, 500_000_000) => "interval", "'-1.5 s'";
     address: IpAddr = [10, 0, 0, 1].into() => "inet", "'10.0.0.1'";
     mood: Mood = Mood::Happy => "mood", "'happy'";
     moods: Vec<Mood> = vec![Mood::Happy] => "moods", "'{happy}'";

@@ -2,6 +2,7 @@
 //! `docs/images/latency.svg`.
 
 mod chart;
+mod soak;
 mod stream;
 
 use std::{fs, path::Path, time::Duration};
@@ -18,12 +19,9 @@ const CONTENDERS: [(&str, &str, Option<&str>); 3] = [
     ("Ratified, checkpoint_interval of 1 ms", "job", Some("1")),
     ("Ratified, default settings", "job", None),
 ];
-const SOAK_COMMITS: u64 = 50_000;
-const CONTROL_TABLES: &str = "SELECT (SELECT count(*) FROM ratified.marker), (SELECT count(*) FROM ratified.staged), \
-     sum(pg_total_relation_size(oid)) / 1024 FROM pg_class WHERE relnamespace = 'ratified'::regnamespace AND relkind = 'r'";
 
 fn main() -> Result<()> {
-    let options = Options::with_parts(&["latency", "soak"]);
+    let options = Options::with_parts(&["latency", "state", "soak"]);
     let program = release_bin("ratified-loads", "follow", &[])?;
     let server = Postgres::start_with(&[("max_prepared_transactions", "0"), ("track_commit_timestamp", "on")]);
     let mut report = Report::default();
@@ -35,8 +33,19 @@ fn main() -> Result<()> {
         }
         fs::write(workspace().join("docs/images/latency.svg"), chart::draw(&groups)?)?;
     }
+    if options.runs("state") {
+        let meter = Meter::start(server.address(), Duration::from_millis(2));
+        let round = |_| {
+            let latency =
+                Stream::start(&server, &program, "totals", &[&server.url_at(meter.address())])?.measure(10_000)?;
+            eprintln!("20,000 totals: {latency:.1?}");
+            Ok(latency.p99)
+        };
+        let rounds = (0..options.rounds).map(round).collect::<Result<Vec<_>>>()?;
+        report.at_most("2 ms, 20,000 totals, p99 in ms", median(rounds), 2000.0);
+    }
     if options.runs("soak") {
-        soak(&server, &program, &mut report)?;
+        soak::run(&server, options.rows.unwrap_or(soak::LINES), &mut report)?;
     }
     report.finish()
 }
@@ -69,22 +78,4 @@ fn compare(
     };
     report.at_most(&format!("{delay_ms} ms, default settings, p99 in ms"), medians(default).p99, 250.0);
     Ok(CONTENDERS.iter().map(|(label, ..)| *label).zip(rounds.iter().map(medians)).collect())
-}
-
-/// Compares the end of a long run with its first half minute.
-fn soak(server: &Postgres, program: &Path, report: &mut Report) -> Result<()> {
-    let mut stream = Stream::start(server, program, "job", &[&server.url(), "1"])?;
-    let mut first = None;
-    loop {
-        let latency = stream.measure(30_000)?;
-        let commits = stream.commits()?;
-        let tables = server.sql(CONTROL_TABLES);
-        println!("{commits} commits: {latency:.1?}, {:.0} MiB; markers|records|KiB: {tables}", stream.peak_mib()?);
-        let first: Latency = *first.get_or_insert(latency);
-        if commits >= SOAK_COMMITS {
-            report.at_most("p50 at the end, relative to the start", latency.p50 / first.p50, 1.5);
-            report.at_most("peak MiB", stream.peak_mib()?, 64.0);
-            return Ok(());
-        }
-    }
 }

@@ -3,7 +3,7 @@
 use std::{
     fs::File,
     io::Write as _,
-    path::Path,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
     thread,
     time::{Duration, Instant, UNIX_EPOCH},
@@ -26,44 +26,78 @@ pub(crate) struct Latency {
     pub(crate) p99: f64,
 }
 
-pub(crate) struct Stream<'a> {
-    server: &'a Postgres,
-    process: Background,
+/// A running program and its input.
+pub(crate) struct Follower {
+    command: Command,
+    process: Option<Background>,
     file: File,
-    written: u64,
-    _dir: TempDir,
+    pub(crate) written: u64,
+    dir: TempDir,
 }
 
-impl<'a> Stream<'a> {
-    /// Returns when the program has committed a first row. `args` follow the file's name.
-    pub(crate) fn start(server: &'a Postgres, program: &Path, mode: &str, args: &[&str]) -> Result<Self> {
-        server.sql(TABLES);
+impl Follower {
+    /// `args` follow the file's name.
+    pub(crate) fn start(program: &Path, mode: &str, args: &[&str]) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let file = File::create(dir.path().join("events.jsonl"))?;
         let mut command = Command::new(program);
         command.args([mode, "events.jsonl"]).args(args).current_dir(&dir).stdout(Stdio::null());
-        let mut stream = Self { server, process: Background(command.spawn()?), file, written: 0, _dir: dir };
+        Ok(Self { process: Some(Background(command.spawn()?)), command, file, written: 0, dir })
+    }
+
+    pub(crate) fn write(&mut self, lines: u64) -> Result<()> {
+        let start = Instant::now();
+        for number in 0..lines {
+            thread::sleep((start + Duration::from_millis(number)).saturating_duration_since(Instant::now()));
+            let now = UNIX_EPOCH.elapsed()?.as_micros();
+            let line = format!("{{\"id\":{},\"written_us\":{now},\"note\":\"{NOTE}\"}}\n", self.written + number);
+            self.file.write_all(line.as_bytes())?;
+        }
+        self.written += lines;
+        Ok(())
+    }
+
+    /// Kills the program, writes one line, and starts it again.
+    pub(crate) fn restart(&mut self) -> Result<()> {
+        self.process = None;
+        self.write(1)?;
+        self.process = Some(Background(self.command.spawn()?));
+        Ok(())
+    }
+
+    pub(crate) fn state_dir(&self) -> PathBuf {
+        self.dir.path().join("state")
+    }
+
+    pub(crate) fn peak_mib(&self) -> Result<f64> {
+        peak_mib(self.process.as_ref().context("the program is not running")?.0.id())
+    }
+}
+
+/// A program that writes to PostgreSQL.
+pub(crate) struct Stream<'a> {
+    server: &'a Postgres,
+    pub(crate) follower: Follower,
+}
+
+impl<'a> Stream<'a> {
+    /// Returns when the program has committed a first row.
+    pub(crate) fn start(server: &'a Postgres, program: &Path, mode: &str, args: &[&str]) -> Result<Self> {
+        server.sql(TABLES);
+        let mut stream = Self { server, follower: Follower::start(program, mode, args)? };
         stream.measure(1)?;
         Ok(stream)
     }
 
     /// Writes this many lines, and checks that the table has each line once.
     pub(crate) fn measure(&mut self, lines: u64) -> Result<Latency> {
-        let first = self.written;
-        let start = Instant::now();
-        for number in 0..lines {
-            thread::sleep((start + Duration::from_millis(number)).saturating_duration_since(Instant::now()));
-            let now = UNIX_EPOCH.elapsed()?.as_micros();
-            let line = format!("{{\"id\":{},\"written_us\":{now},\"note\":\"{NOTE}\"}}\n", first + number);
-            self.file.write_all(line.as_bytes())?;
-        }
-        self.written += lines;
+        let first = self.follower.written;
+        self.follower.write(lines)?;
         // A query would compete with the last commits.
         thread::sleep(Duration::from_millis(300));
-        let count = || self.server.sql("SELECT count(*) FROM events");
-        wait_for("the last row", || (count() == self.written.to_string()).then_some(()));
-        let last = self.server.sql("SELECT max(id) FROM events");
-        ensure!(last == (self.written - 1).to_string(), "the last id is {last} after {} lines", self.written);
+        self.await_last_row();
+        let (count, written) = (self.server.sql("SELECT count(*) FROM events"), self.follower.written);
+        ensure!(count == written.to_string(), "the table has {count} rows after {written} lines");
         let percentiles = self.server.sql(&format!(
             "SELECT unnest(percentile_cont(ARRAY[0.5, 0.99]) WITHIN GROUP (ORDER BY \
              extract(epoch FROM pg_xact_commit_timestamp(xmin)) * 1000 - written_us / 1000.0)) FROM events WHERE id >= {first}"
@@ -72,11 +106,12 @@ impl<'a> Stream<'a> {
         Ok(Latency { p50: p50.parse()?, p99: p99.parse()? })
     }
 
-    pub(crate) fn commits(&self) -> Result<u64> {
-        Ok(self.server.sql("SELECT count(DISTINCT xmin::text) FROM events").parse()?)
+    pub(crate) fn await_last_row(&self) {
+        let last = (self.follower.written - 1).to_string();
+        wait_for("the last row", || (self.server.sql("SELECT max(id) FROM events") == last).then_some(()));
     }
 
-    pub(crate) fn peak_mib(&self) -> Result<f64> {
-        peak_mib(self.process.0.id())
+    pub(crate) fn commits(&self) -> Result<u64> {
+        Ok(self.server.sql("SELECT count(DISTINCT xmin::text) FROM events").parse()?)
     }
 }

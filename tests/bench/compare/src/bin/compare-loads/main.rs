@@ -2,6 +2,7 @@
 //!
 //! Speeds are recorded in `docs/images/loads.json` and drawn in `loads.svg` beside it.
 
+mod bucket;
 mod chart;
 mod files;
 mod inputs;
@@ -31,15 +32,18 @@ struct Bench {
 }
 
 fn main() -> Result<()> {
-    let options =
-        Options::with_parts(&["ingest", "parquet", "events", "state", "append", "upsert", "rejects", "memory"]);
+    let options = Options::with_parts(&[
+        "ingest", "parquet", "events", "state", "append", "upsert", "rejects", "memory", "bucket",
+    ]);
     let (job, rows) = (release_bin("ratified-loads", "load", &[])?, options.rows.unwrap_or(3_000_000).max(1000));
-    let mut bench = Bench {
-        files: Files::new(&job)?,
-        tables: Tables::new(&job),
-        rounds: options.rounds,
-        report: Report::default(),
-    };
+    let mut report = Report::default();
+    if options.runs("bucket") {
+        bucket::compare(&job, options.rounds, &mut report)?;
+        if options.runs_only("bucket") {
+            return report.finish();
+        }
+    }
+    let mut bench = Bench { files: Files::new(&job)?, tables: Tables::new(&job), rounds: options.rounds, report };
     for shape in
         Shape::CSV.into_iter().filter(|_| ["ingest", "parquet", "append"].iter().any(|part| options.runs(part)))
     {

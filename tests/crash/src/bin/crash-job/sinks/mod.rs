@@ -34,6 +34,8 @@ pub(crate) async fn run(job: Workload) -> Result<(), BoxError> {
         Connector::LocalObjects => job.run(async |job, part| objects::sink(job, part, None)).await,
         #[cfg(feature = "object-store")]
         Connector::S3(endpoint) => job.run(async |job, part| objects::sink(job, part, Some(endpoint))).await,
+        #[cfg(feature = "object-store")]
+        Connector::FromBucket(endpoint) => objects::from_bucket(&job, endpoint).await,
         #[cfg(feature = "parquet")]
         Connector::Batches => columnar::run(&job).await,
         #[cfg(feature = "postgres")]

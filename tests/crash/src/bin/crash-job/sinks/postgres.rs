@@ -37,7 +37,8 @@ pub(super) fn sink(
     url: &str,
     mode: PostgresMode,
 ) -> Result<PostgresSink<TableRow>, BoxError> {
-    let table = |name| Table::new(format!("{part}_{name}"), ["key", "n", "value"])?.in_schema(&job.spec.name);
+    let schema = job.spec.alias.as_ref().unwrap_or(&job.spec.name);
+    let table = |name| Table::new(format!("{part}_{name}"), ["key", "n", "value"])?.in_schema(schema);
     let (database, pass) = (Database::new(url)?.timeout(Duration::from_secs(20))?, job.steps(part));
     let sink = PostgresSink::builder(database, [table("even")?, table("odd")?]).name(part).buffer_bytes(16);
     let sink = match mode {

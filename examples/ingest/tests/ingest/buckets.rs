@@ -1,0 +1,218 @@
+//! Buckets as input and output, on SeaweedFS.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use ratified::{object_store::store::aws::AmazonS3Builder, prelude::*};
+use ratified_servers::{
+    SeaweedFs,
+    proxy::{HttpProxy, Request, Response},
+};
+
+use super::*;
+use crate::deliveries::{ids, seeds};
+
+struct Site {
+    server: SeaweedFs,
+    dir: TempDir,
+}
+
+impl Site {
+    fn new() -> Self {
+        let server = SeaweedFs::with_identities(
+            r#"{"identities": [
+                {"name": "anonymous", "actions": ["Admin"]},
+                {"name": "job", "credentials": [{"accessKey": "job", "secretKey": "secret"}], "actions": ["Read", "List", "Write"]},
+                {"name": "blind", "credentials": [{"accessKey": "blind", "secretKey": "secret"}], "actions": ["Read"]}
+            ]}"#,
+        );
+        server.make_bucket("data");
+        Self { server, dir: tempdir().unwrap() }
+    }
+
+    fn send(&self, method: &str, key: &str, body: impl Into<Vec<u8>>) -> String {
+        let escape = |byte: u8| if byte == b'/' { "/".to_owned() } else { format!("%{byte:02X}") };
+        let path: String = key.bytes().map(escape).collect();
+        let response = Request::new(method, &format!("/data/{path}"), body).send(self.server.address()).unwrap();
+        assert!(response.status < 300, "{method} {key}: {}", response.text());
+        response.text()
+    }
+
+    fn command_at(&self, address: SocketAddr, args: &str) -> Command {
+        let (mut command, endpoint) = (command(&self.dir, args), format!("http://{address}"));
+        command.env_clear().envs([("AWS_ENDPOINT", &endpoint), ("AWS_METADATA_ENDPOINT", &endpoint)]);
+        command.envs([("AWS_ACCESS_KEY_ID", "job"), ("AWS_SECRET_ACCESS_KEY", "secret")]);
+        command
+    }
+
+    fn command(&self, args: &str) -> Command {
+        self.command_at(self.server.address(), args)
+    }
+
+    fn ingest(&self, args: &str) -> Result<String, String> {
+        run(&mut self.command(args))
+    }
+
+    /// A proxy that answers some requests itself.
+    fn proxy(&self, answer: impl Fn(&Request) -> Option<io::Result<Response>> + Send + Sync + 'static) -> HttpProxy {
+        let server = self.server.address();
+        HttpProxy::start(move |mut request| {
+            request.headers.remove("authorization");
+            answer(&request).unwrap_or_else(|| request.send(server))
+        })
+    }
+}
+
+fn rows(ids: std::ops::Range<u64>) -> String {
+    format!("note,id\n{}", ids.map(|id| format!("x,{id}\n")).collect::<String>())
+}
+
+#[test]
+fn a_killed_job_loads_what_a_busy_producer_has_uploaded() {
+    const NAMES: [&str; 6] = ["plain", "a b", "a+b", "100%", "a%20b", "żółć/日本"];
+    let mut site = Site::new();
+    for seed in seeds(1) {
+        site.dir = tempdir().unwrap();
+        let (mut random, mut objects) = (StdRng::seed_from_u64(seed), BTreeMap::<String, std::ops::Range<u64>>::new());
+        let (args, mut written, mut loaded) = (format!("s3://data/{seed}/**/*.csv out"), 1, 0);
+        site.send("PUT", &format!("{seed}/first.csv"), rows(0..1));
+        for round in 0..9 {
+            let mut job = site.command(&args).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+            for _ in 0..random.random_range(1..12) {
+                let earlier = objects
+                    .iter()
+                    .nth(random.random_range(0..=objects.len()))
+                    .map(|(key, ids)| (key.clone(), ids.clone()));
+                match (random.random_range(0..4), earlier) {
+                    (0, Some((key, ids))) => drop(site.send("PUT", &key, rows(ids))),
+                    (1, Some((key, ids))) if ids.end <= loaded => drop(site.send("DELETE", &key, "")),
+                    // A random start makes most keys late.
+                    _ => {
+                        let name = NAMES[random.random_range(0..NAMES.len())];
+                        let key = format!("{seed}/{}{name}-{written}.csv", random.random_range(0..100));
+                        let ids = written..written + random.random_range(1..300);
+                        site.send("PUT", &key, rows(ids.clone()));
+                        written = ids.end;
+                        objects.insert(key, ids);
+                    }
+                }
+                thread::sleep(Duration::from_millis(random.random_range(5..25)));
+            }
+            job.kill().unwrap();
+            let ended = job.wait_with_output().unwrap();
+            let is_killed = ended.status.signal() == Some(SIGKILL);
+            assert!(is_killed || ended.status.success(), "seed {seed}: {}", String::from_utf8_lossy(&ended.stderr));
+            if round % 3 == 2 {
+                site.ingest(&args).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+                loaded = written;
+                assert!(ids(&site.dir) == Vec::from_iter(0..loaded), "seed {seed}, round {round}");
+            }
+        }
+    }
+}
+
+#[test]
+fn compressed_objects_dead_letters_commands_and_replaced_objects() {
+    let site = Site::new();
+    python(&site.dir, "import gzip\nopen('a.gz', 'wb').write(gzip.compress(b'note,id\\nx,1\\nbad\\n'))");
+    site.send("PUT", "in/a.csv.gz", fs::read(site.dir.path().join("a.gz")).unwrap());
+    site.send("PUT", "in/b.csv", "note,id\nx,2");
+    let ingest = |command: &str| site.ingest(format!("s3://data/in out {command}").trim_end());
+    assert!(ingest("").unwrap().contains("2 written, 1 dead letter"));
+    assert!(ingest("status").unwrap().contains("s3://data/in"));
+    let letters = content(&site.dir.path().join("out/_rejected"), "txt");
+    assert!(letters.contains("s3://data/in/a.csv.gz line 3"), "{letters}");
+    fs::write(site.dir.path().join("fixed"), letters.replace(r#""content":"bad""#, r#""content":"x,3""#)).unwrap();
+    ingest("redrive fixed --yes").unwrap();
+
+    site.send("PUT", "in/b.csv", "note,id\nx,2\nx,4\n");
+    ingest("").unwrap();
+    site.send("PUT", "in/b.csv", "note,id\nx,2\nx,9\n");
+    assert!(ingest("").unwrap_err().contains("--on-rewrite"));
+    site.send("DELETE", "in/b.csv", "");
+    site.send("PUT", "in/c.csv", rows(50..60));
+    ingest("seek --to end --yes").unwrap();
+    site.send("PUT", "in/0.csv", rows(5..6));
+    ingest("").unwrap();
+    assert_eq!(ids(&site.dir), [1, 2, 3, 4, 5]);
+
+    site.send("PUT", "json/a.json", "[{\"id\": 1},\n{\"id\": 2}]");
+    site.send("PUT", "parquet/a.parquet", crate::parquet_input::encode(1..3));
+    for input in ["json/a.json"].into_iter().chain(cfg!(feature = "parquet").then_some("parquet/*.parquet")) {
+        let (args, prefix) = (format!("s3://data/{input} s3://data/out/{}", &input[..4]), &input[..4]);
+        assert!(
+            site.ingest(&args).unwrap().contains("2 written")
+                && site.ingest(&args).unwrap().contains(": 0 records read")
+        );
+        let listing = Request::new("GET", &format!("/data?list-type=2&prefix=out/{prefix}/jsonl/"), "");
+        let listing = listing.send(site.server.address()).unwrap().text();
+        let keys = listing.split("<Key>").skip(1).map(|rest| rest.split_once('<').unwrap().0);
+        assert_eq!(keys.map(|key| site.send("GET", key, "")).collect::<String>(), "{\"id\":1}\n{\"id\":2}\n");
+    }
+}
+
+#[test]
+fn setup_errors_name_their_remedy_and_throttling_and_outages_lose_nothing() {
+    let site = Site::new();
+    (0..20).for_each(|id| drop(site.send("PUT", &format!("in/{id}.csv"), rows(id..id + 1))));
+    let args = "s3://data/in/*.csv out";
+    for (error, remedy) in [
+        (
+            run(site.command(args).env_remove("AWS_ACCESS_KEY_ID").env_remove("AWS_SECRET_ACCESS_KEY")),
+            "set AWS_ACCESS_KEY_ID",
+        ),
+        (run(site.command(args).env("AWS_ACCESS_KEY_ID", "blind")), "s3:ListBucket"),
+        (site.ingest("s3://missing/in/*.csv other"), "bucket"),
+    ] {
+        assert!(error.as_ref().is_err_and(|error| error.contains(remedy)), "{remedy}: {error:?}");
+    }
+    // The outage outlasts the client's own retries.
+    let (requests, failures) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let unreliable = site.proxy(move |request| {
+        let is_down = request.path.ends_with("/7.csv") && failures.fetch_add(1, Ordering::SeqCst) < 7;
+        match requests.fetch_add(1, Ordering::SeqCst) % 5 {
+            _ if is_down => Some(Err(io::ErrorKind::ConnectionReset.into())),
+            0 => Some(Ok(Response::new(503, "application/xml", "<Error><Code>SlowDown</Code></Error>"))),
+            _ => None,
+        }
+    });
+    run(&mut site.command_at(unreliable.address(), args)).unwrap();
+    assert_eq!(ids(&site.dir), Vec::from_iter(0..20));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_following_job_downloads_each_object_once_and_a_restart_downloads_none() {
+    let (site, downloads) = (Site::new(), Arc::new(AtomicUsize::new(0)));
+    let counted = downloads.clone();
+    let proxy = site.proxy(move |request| {
+        counted.fetch_add(usize::from(request.path.starts_with("/data/logs/")), Ordering::SeqCst);
+        None
+    });
+    let store = AmazonS3Builder::new().with_endpoint(proxy.url()).with_allow_http(true).with_bucket_name("data");
+    let store = store.with_access_key_id("job").with_secret_access_key("secret").build().unwrap();
+    let job = |follows| {
+        let lines = DirectorySource::new(LineSource::new("other://data/logs").follow(follows)).store(store.clone());
+        let job = Job::named("logs").source(lines.poll_interval(Duration::from_millis(20)));
+        job.sink(FileSink::json(site.dir.path().join("out"))).state_dir(site.dir.path().join("state"))
+    };
+    let running = job(true).stop_on_signals(false).checkpoint_interval(Duration::from_millis(20));
+    let (stop, running) = (running.stop_handle(), tokio::spawn(running.run()));
+    for (count, name) in (1..).zip(["c", "b", "a"]) {
+        site.send("PUT", &format!("logs/{name}"), name);
+        while output(&site.dir).lines().count() < count && !running.is_finished() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+    stop.stop();
+    running.await.unwrap().unwrap();
+    assert_eq!(job(false).run().await.unwrap().records_in, 0);
+    assert_eq!((output(&site.dir).replace(['"', '\n'], ""), downloads.load(Ordering::SeqCst)), ("cba".to_owned(), 3));
+}

@@ -1,0 +1,98 @@
+//! The kinds of input that people have, and several inputs for one output.
+
+use super::*;
+use crate::deliveries::ids;
+
+fn put(dir: &TempDir, name: &str, content: &str) {
+    let path = dir.path().join(name);
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, content).unwrap();
+}
+
+#[test]
+fn a_json_array_is_loaded_by_element_and_a_longer_one_continues() {
+    let dir = input("a.json", "[\n {\"id\": \"1\", \"n\": 1.50},\n 7,\n {\"id\": \"2\"}\n]\n");
+    assert!(ingest(&dir, "a.json out").unwrap().contains("2 written, 1 dead letter"));
+    put(&dir, "a.json", "[{\"id\":\"1\",\"n\":1.50}, 7, {\"id\":\"2\"}, {\"id\":\"3\"}]");
+    ingest(&dir, "a.json out").unwrap();
+    assert_eq!(output(&dir), "{\"id\":\"1\",\"n\":1.50}\n{\"id\":\"2\"}\n{\"id\":\"3\"}\n");
+}
+
+#[test]
+fn parquet_is_read_or_names_its_feature() {
+    let dir = input("a.parquet", crate::parquet_input::encode(1..3));
+    let loaded = ingest(&dir, "a.parquet out");
+    if cfg!(feature = "parquet") {
+        loaded.unwrap();
+        ingest(&dir, "a.parquet out").unwrap();
+        assert_eq!(output(&dir), "{\"id\":1}\n{\"id\":2}\n");
+    } else {
+        assert!(loaded.unwrap_err().contains("--features parquet"));
+    }
+}
+
+#[test]
+fn each_file_is_loaded_once_however_the_runs_name_it() {
+    let orders = [
+        &["in/1.csv", "in/2.csv", "in/1.csv in/2.csv in/sub/3.csv", "in"][..],
+        &["in/1.csv in/2.csv", "in/*.csv", "in/sub", "./in/2.csv", "in"],
+        &["in/sub/3.csv", "in", "in/1.csv", "in/sub in/2.csv"],
+    ];
+    for runs in orders {
+        let dir = tempdir().unwrap();
+        [("1", 1), ("2", 2), ("sub/3", 3)]
+            .iter()
+            .for_each(|(name, id)| put(&dir, &format!("in/{name}.csv"), &format!("id\n{id}\n")));
+        for inputs in runs {
+            ingest(&dir, &format!("{inputs} out")).unwrap_or_else(|error| panic!("{inputs} in {runs:?}: {error}"));
+        }
+        assert_eq!(ids(&dir), [1, 2, 3], "{runs:?}");
+    }
+}
+
+#[test]
+fn an_output_without_a_list_of_its_inputs_continues_and_takes_another_file() {
+    let dir = input("a.csv", "id\n1\n");
+    ingest(&dir, "a.csv out").unwrap();
+    fs::remove_file(dir.path().join("out/_ingest-inputs")).unwrap();
+    put(&dir, "a.csv", "id\n1\n2\n");
+    put(&dir, "b.csv", "id\n3\n");
+    ingest(&dir, "b.csv a.csv out").unwrap();
+    assert_eq!(ids(&dir), [1, 2, 3]);
+}
+
+#[test]
+fn stray_files_are_listed_and_do_not_become_rows() {
+    let dir = tempdir().unwrap();
+    put(&dir, "in/1.csv", "id,title\n1,a\n");
+    put(&dir, "in/README.md", "# Films\n\nA list, of films\n");
+    put(&dir, "in/notes.txt", "Updated weekly\nAsk the office\n");
+    put(&dir, "in/datapackage.json", "{\"name\": \"films\"}\n");
+    let report = ingest(&dir, "in out").unwrap();
+    assert!(["README.md", "notes.txt", "datapackage.json"].iter().all(|name| report.contains(name)), "{report}");
+    assert_eq!(output(&dir), "{\"id\":\"1\",\"title\":\"a\"}\n");
+}
+
+#[test]
+fn quotes_in_a_tsv_are_read_as_duckdb_reads_them() {
+    for text in
+        ["id\ttitle\n1\t\"Go\" and more\n2\t\"Whole\"\n3\t5\" disk\n", "id\ttitle\n1\t\"a\tb\"\n2\t\"two\nlines\"\n"]
+    {
+        let dir = input("a.tsv", text);
+        ingest(&dir, "a.tsv out").unwrap();
+        let rows: Value = output(&dir).lines().map(|line| serde_json::from_str::<Value>(line).unwrap()).collect();
+        let read = "import duckdb\nresult = duckdb.read_csv('a.tsv', all_varchar=True).to_arrow_table().to_pylist()";
+        assert_eq!(rows, python(&dir, read), "{text}");
+    }
+}
+
+#[cfg(feature = "parquet")]
+#[test]
+fn a_number_in_a_timestamp_column_does_not_become_1970() {
+    let dir = input("a.jsonl", "{\"at\": \"2024-03-04T05:06:07\"}\n{\"at\": 1709528767}\n");
+    assert!(
+        ingest(&dir, "a.jsonl out --parquet --column-type at=timestamp").unwrap().contains("1 written, 1 dead letter")
+    );
+    let years = "import pyarrow.parquet as pq\nresult = [at.year for at in pq.read_table('out')['at'].to_pylist()]";
+    assert_eq!(python(&dir, years), json!([2024]));
+}

@@ -1,0 +1,65 @@
+//! The size of the marker topic, and starts that read a long one.
+
+use std::collections::BTreeSet;
+
+use ratified::job::{Command, CommandOptions, Job, MemorySource};
+use ratified_kafka::KafkaSink;
+use rdkafka::{
+    ClientConfig, Message as _,
+    producer::{BaseProducer, BaseRecord, Producer as _},
+};
+
+use crate::{
+    group::Fixture,
+    site::{Judge, PATIENCE},
+};
+
+impl Fixture {
+    /// A sink with a marker topic of its own, which has only the settings that every hosted broker allows.
+    fn with_own_markers(&self) -> (KafkaSink, String) {
+        let markers = format!("{}.markers", self.output);
+        self.cluster.server().create_topic(&markers, 16, &[("cleanup.policy", "compact")]);
+        (KafkaSink::builder(self.cluster.reached(), [&self.output]).prefix(&self.output).build().unwrap(), markers)
+    }
+
+    fn count_to(&self, end: u64) -> crate::commands::Numbers<impl ratified::job::JobSource + use<>> {
+        let sink =
+            KafkaSink::json(self.cluster.reached(), &self.output).options(|options| options.prefix(&self.output));
+        let job = Job::named(&self.job).source(MemorySource::new(0..end)).sink(sink);
+        job.checkpoint_records(1).state_in_destination().stop_on_signals(false)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_adds_under_1500_bytes_and_no_key() {
+    let site = Fixture::new(1).await;
+    let (sink, markers) = site.with_own_markers();
+    let (judge, partition) = (Judge::new(&site.cluster.brokers), sink.partition_of(&site.job.parse().unwrap()));
+    site.count_to(100).run().await.unwrap();
+    let records = judge.records(&markers, partition);
+    let bytes: usize =
+        records.iter().map(|record| record.key().unwrap().len() + record.payload().map_or(0, <[u8]>::len)).sum();
+    let keys: BTreeSet<_> = records.iter().map(|record| record.key()).collect();
+    assert!(bytes / 100 < 1500 && keys.len() < 15, "{} bytes per commit, and {} keys", bytes / 100, keys.len());
+    site.count_to(102).run().await.unwrap();
+    site.expect_output(102);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_and_status_read_past_many_records_of_other_jobs() {
+    let site = Fixture::new(1).await;
+    let (sink, markers) = site.with_own_markers();
+    site.count_to(2).run().await.unwrap();
+    let producer: BaseProducer = ClientConfig::new().set("bootstrap.servers", &site.cluster.brokers).create().unwrap();
+    let partition = sink.partition_of(&site.job.parse().unwrap());
+    for number in 0..30_000 {
+        producer
+            .send(BaseRecord::to(&markers).partition(partition).key(&format!("other#{number}")).payload("\u{1}"))
+            .unwrap();
+    }
+    producer.flush(PATIENCE).unwrap();
+    let status = site.count_to(4).execute(Command::Status, CommandOptions::default()).await.unwrap();
+    assert!(status.clients[0].position.is_some() && status.clients[0].problem.is_none(), "{status:?}");
+    assert_eq!(site.count_to(4).run().await.unwrap().records_out, 2);
+    site.expect_output(4);
+}
