@@ -249,7 +249,7 @@ impl Input {
         let is_named = Kind::of(&first.path().to_string_lossy()) == Some(Kind::Json);
         match first.content().trim_ascii() {
             b"{" => bail!(
-                "{} is one JSON object, not an array or JSON Lines; extract its records, as with `jq -c '.items[]'`",
+                "{} has JSON objects that span lines; convert them with `jq -c .`, or extract records, as with `jq -c '.items[]'`",
                 first.path().display()
             ),
             [b'[', rest @ ..] => Ok(Some(is_named || matches!(rest.trim_ascii_start(), [] | [b'{' | b']', ..]))),

@@ -2,9 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-const NOT_DATA: [&str; 30] = [
+const NOT_DATA: [&str; 37] = [
     "md", "markdown", "rst", "pdf", "htm", "html", "doc", "docx", "png", "jpg", "jpeg", "gif", "svg", "xml", "yaml",
-    "yml", "toml", "ini", "sh", "py", "r", "sql", "ipynb", "crc", "md5", "sha1", "sha256", "sig", "asc", "done",
+    "yml", "toml", "ini", "sh", "py", "r", "sql", "ipynb", "crc", "md5", "sha1", "sha256", "sig", "asc", "done", "xls",
+    "xlsx", "ods", "bak", "orig", "old", "swp",
 ];
 const DOCUMENTS: [&str; 7] = ["readme", "license", "licence", "notice", "changelog", "copying", "manifest"];
 
@@ -57,11 +58,13 @@ impl Kind {
     }
 }
 
-/// Whether a name is that of a document, a script or a checksum.
+/// Whether a name is that of a document, a script, a checksum or a backup.
 pub(crate) fn is_stray(name: &str) -> bool {
     let parts = parts(name);
     let is_document = parts.first().is_some_and(|stem| DOCUMENTS.contains(&stem.as_str())) && Kind::of(name).is_none();
-    is_document || parts.iter().skip(1).last().is_some_and(|extension| NOT_DATA.contains(&extension.as_str()))
+    is_document
+        || name.ends_with('~')
+        || parts.iter().skip(1).last().is_some_and(|extension| NOT_DATA.contains(&extension.as_str()))
 }
 
 #[cfg(test)]
@@ -70,7 +73,7 @@ mod tests {
 
     #[test]
     fn documents_and_checksums_are_stray_and_logs_are_not() {
-        for name in ["README", "a/Readme.txt", "notes.md", "orders.csv.sha256"] {
+        for name in ["README", "a/Readme.txt", "notes.md", "orders.csv.sha256", "a.csv.bak", "a.csv~", "a.xlsx"] {
             assert!(is_stray(name), "{name}");
         }
         for name in ["readme.csv", "orders.txt", "app.log.1", "md", "a.md/part-0"] {

@@ -126,6 +126,7 @@ async fn ingest(args: &Args) -> Result<ExitCode> {
         "a bucket needs a build with `--features s3`"
     );
     ensure!(cfg!(feature = "parquet") || !args.parquet, "--parquet needs a build with `--features parquet`");
+    ensure!(out.as_os_str() != "-", "standard output cannot be written exactly once; name an OUTPUT_DIR");
     ensure!(!out.is_file(), "the last path, {}, is a file; add an OUTPUT_DIR after the inputs", out.display());
     let destination = Destination::open(out, args.state_in_destination).await?;
     #[cfg(feature = "parquet")]

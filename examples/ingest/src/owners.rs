@@ -18,6 +18,9 @@ pub(crate) struct Owners {
     pub(crate) keeps_quoting: bool,
     /// The names that the file of the first job has had.
     pub(crate) first_file: Vec<PathBuf>,
+    /// That file is gone, and no file beside it has its content.
+    #[serde(default)]
+    pub(crate) has_lost_first_file: bool,
     pub(crate) folders: Vec<Folder>,
     /// One job sends all dead letters, because it alone remembers them.
     pub(crate) redriving_job: Option<String>,
@@ -36,8 +39,16 @@ pub(crate) struct Folder {
 
 impl Owners {
     pub(crate) fn new(first_job: &str) -> Self {
-        let (keeps_quoting, first_file, folders, redriving_job) = Default::default();
-        Self { version: Version, first_job: first_job.to_owned(), keeps_quoting, first_file, folders, redriving_job }
+        let (keeps_quoting, first_file, has_lost_first_file, folders, redriving_job) = Default::default();
+        Self {
+            version: Version,
+            first_job: first_job.to_owned(),
+            keeps_quoting,
+            first_file,
+            has_lost_first_file,
+            folders,
+            redriving_job,
+        }
     }
 
     pub(crate) fn is_first_job_free(&self) -> bool {

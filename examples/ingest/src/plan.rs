@@ -85,6 +85,8 @@ impl<'a> Planner<'a> {
             && !is_parquet(file)
         {
             self.claim_first_job(file, position).await?;
+        } else {
+            self.follow_first_file(position).await?;
         }
         for path in paths {
             let is_plain = path.is_file() || path.is_dir() || !(path.exists() || path == Path::new("-"));
@@ -124,6 +126,25 @@ impl<'a> Planner<'a> {
                 None if is_unowned => self.owners.first_file = vec![key],
                 Some(at) if self.input.holds(file, &at).await => self.owners.first_file.push(key),
                 _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Looks once for the first job's file under another name, as after it was renamed or compressed.
+    async fn follow_first_file(&mut self, position: impl AsyncFnOnce() -> Result<Option<FilePosition>>) -> Result<()> {
+        let Some(last) = self.owners.first_file.last().cloned() else { return Ok(()) };
+        let is_gone = self.owners.first_file.iter().all(|name| !name.exists());
+        let was_gone = std::mem::replace(&mut self.owners.has_lost_first_file, is_gone);
+        if !is_gone || was_gone {
+            return Ok(());
+        }
+        let Some(at) = position().await?.filter(|at| at.offset > 0) else { return Ok(()) };
+        for file in last.parent().and_then(|dir| dir.read_dir().ok()).into_iter().flatten().flatten() {
+            if file.path().is_file() && self.input.holds(&file.path(), &at).await {
+                self.owners.first_file.push(file.path());
+                self.owners.has_lost_first_file = false;
+                break;
             }
         }
         Ok(())
@@ -201,7 +222,7 @@ impl<'a> Planner<'a> {
     fn finish(mut self) -> Vec<Load> {
         for file in self.skipped.iter().take(MAX_LISTED) {
             report(&format!(
-                "skipped {file:?}, which does not look like the data; to load it, pass it as the only INPUT"
+                "skipped {file:?}, which is no data, or has another format than the rest; to load it, pass it as the only INPUT"
             ));
         }
         if self.skipped.len() > MAX_LISTED {

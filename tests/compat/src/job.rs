@@ -126,7 +126,8 @@ impl Job {
     pub(crate) fn published_text(&self, dir: &str) -> String {
         let is_record = |path: &Path| path.iter().any(|part| part == ".claims" || part == ".state");
         let files = self.files(dir).into_iter().filter(|path| !is_staged(path) && !is_record(path));
-        files.map(|path| fs::read_to_string(path).unwrap()).collect()
+        // A running job's probe of the directory may vanish after the listing.
+        files.filter_map(|path| fs::read_to_string(path).ok()).collect()
     }
 
     /// The files, markers and transactions that the job's sink still has staged.

@@ -144,9 +144,9 @@ fn compressed_objects_dead_letters_commands_and_replaced_objects() {
     ingest("").unwrap();
     assert_eq!(ids(&site.dir), [1, 2, 3, 4, 5]);
 
-    site.send("PUT", "json/a.json", "[{\"id\": 1},\n{\"id\": 2}]");
+    site.send("PUT", "json/a[1].json", "[{\"id\": 1},\n{\"id\": 2}]");
     site.send("PUT", "parquet/a.parquet", crate::parquet_input::encode(1..3));
-    for input in ["json/a.json"].into_iter().chain(cfg!(feature = "parquet").then_some("parquet/*.parquet")) {
+    for input in ["json/a[1].json"].into_iter().chain(cfg!(feature = "parquet").then_some("parquet/*.parquet")) {
         let (args, prefix) = (format!("s3://data/{input} s3://data/out/{}", &input[..4]), &input[..4]);
         assert!(
             site.ingest(&args).unwrap().contains("2 written")

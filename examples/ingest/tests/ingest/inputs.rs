@@ -96,3 +96,21 @@ fn a_number_in_a_timestamp_column_does_not_become_1970() {
     let years = "import pyarrow.parquet as pq\nresult = [at.year for at in pq.read_table('out')['at'].to_pylist()]";
     assert_eq!(python(&dir, years), json!([2024]));
 }
+
+#[test]
+fn a_loaded_file_that_is_renamed_or_compressed_is_not_loaded_again() {
+    for (first, change, second) in [
+        ("in/a.csv", "mv in/a.csv in/c.csv", "in/b.csv in/c.csv"),
+        ("in/a.csv", "gzip in/a.csv", "in"),
+        ("in/a.csv in/b.csv", "gzip in/a.csv", "in/a.csv.gz in/b.csv"),
+        ("in/a.csv in/b.csv", "cp in/a.csv in/a.csv.bak", "in"),
+    ] {
+        let dir = tempdir().unwrap();
+        put(&dir, "in/a.csv", "note,id\nx,1\n");
+        put(&dir, "in/b.csv", "note,id\nx,2\n");
+        ingest(&dir, &format!("{first} out")).unwrap();
+        run(Command::new("sh").args(["-c", change]).current_dir(&dir)).unwrap();
+        ingest(&dir, &format!("{second} out")).unwrap();
+        assert_eq!(ids(&dir), [1, 2], "{first}, {change}");
+    }
+}

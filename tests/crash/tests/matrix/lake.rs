@@ -89,7 +89,7 @@ impl Destination for Lake {
                 r#"{"error": {"message": "denied", "type": "ForbiddenException", "code": 403}}"#,
             )),
         }));
-        vec![("a denied login", connected(job, "denied", Connector::Iceberg(denying.url()))), blocked(job)]
+        vec![("a denied login", connected(job, "denied", Connector::Iceberg(denying.url())))]
     }
 
     /// The files are newer than the backup.

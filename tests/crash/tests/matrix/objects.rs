@@ -203,10 +203,10 @@ pub(crate) mod s3 {
             &["out.Write", "out.Rename.1"]
         }
 
-        /// Also removes the job's first object, and uploads its second one again.
+        /// Once the job's first object is loaded, this also removes it, and uploads the second one again.
         fn supply(&self, job: &JobSpec, first: u64) {
             let from = |start: u64| start..job.records.min(start + INPUTS_PER_OBJECT);
-            if first > 0 {
+            if self.read(job, OUT).iter().any(|row| row.n + 1 == INPUTS_PER_OBJECT) {
                 self.send("DELETE", job, &from(0));
                 self.send("PUT", job, &from(INPUTS_PER_OBJECT));
             }

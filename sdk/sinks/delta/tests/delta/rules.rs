@@ -102,7 +102,7 @@ async fn a_commit_that_an_earlier_release_staged_keeps_its_path() {
     let lake = Lake::<Delta>::start(false);
     let sink = lake.sink().partition_by(["label"]);
     let city = |id| vec![Row { id, label: Some("New York".to_owned()) }];
-    let (txn, handle) = stage(&sink, city(1)).await.unwrap();
+    let (txn, handle) = stage(&lake.sink().partition_by(["label"]), city(1)).await.unwrap();
     let path = lake.files("note.json").await.remove(0);
     let note = fs::read_to_string(&path)
         .unwrap()

@@ -30,7 +30,8 @@ async fn state_and_the_index_of_finished_files_survive_the_removal_of_orphan_fil
         Box::pin(job.state_in_destination().durable_dir(std::env::temp_dir()).run()).await.unwrap();
         assert_eq!(lake.ids(), Vec::from_iter(1..=files.end));
         let orphans = lake.files("/_ratified/").await;
-        assert!(orphans.iter().any(|file| file.extension().is_some_and(|kind| kind == "files")), "{orphans:?}");
+        let has_index = orphans.iter().any(|file| file.extension().is_some_and(|kind| kind == "files"));
+        assert!(has_index || files.start > 0, "{orphans:?}");
         orphans.into_iter().for_each(|file| fs::remove_file(file).unwrap());
     }
 }

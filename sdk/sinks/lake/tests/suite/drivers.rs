@@ -99,7 +99,7 @@ pub(crate) async fn copy_with_another_record_type<X: Fixture>(lake: &Lake<X>) {
     let (sender, mut commits) = tokio::sync::watch::channel(0);
     let healthy =
         ids(true).map(row).sink(lake.sink()).checkpoint_records(1).state_in_destination().durable_dir(&directory);
-    let healthy = healthy.on_progress(move |progress| drop(sender.send_replace(progress.commits)));
+    let healthy = healthy.on_progress(move |progress| sender.send_modify(|commits| *commits = progress.commits));
     let deploy = async {
         input.write_all(b"1\n").unwrap();
         commits.wait_for(|count| *count == 1).await.unwrap();

@@ -17,7 +17,7 @@ async fn measure(idles: bool) {
     let pulsar = Pulsar::new(&format!("pulsar://{}", meters[0].address()), &format!("http://{}", meters[1].address()));
     let pulsar = pulsar.unwrap();
     let costs = method::measure("Pulsar", &meters, idles, || PulsarSink::json(&pulsar, &topic).unwrap()).await;
-    assert!(costs.commit.requests <= 30 && costs.commit.bytes <= 10_000, "{costs:?}");
+    assert!(costs.commit.requests <= 20 && costs.commit.bytes <= 10_000, "{costs:?}");
     assert!(costs.start.requests <= 200, "{costs:?}");
 }
 

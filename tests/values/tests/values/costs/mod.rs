@@ -47,7 +47,7 @@ async fn postgres(idles: bool) {
     let meters = meter(server.address());
     let database = Database::new(&server.url_at(meters[0].address())).unwrap();
     let costs = measure("PostgreSQL", &meters, idles, || PostgresSink::table(&database, "events")).await;
-    assert_within(&costs, [8, 10_000, 200]);
+    assert_within(&costs, [5, 7000, 120]);
 }
 
 async fn kafka(idles: bool) {
@@ -56,7 +56,7 @@ async fn kafka(idles: bool) {
     let meters = [server.meter(0)];
     let brokers = Brokers::new(&meters[0].address().to_string()).unwrap();
     let costs = measure("Kafka", &meters, idles, || KafkaSink::json(brokers.clone(), "events")).await;
-    assert_within(&costs, [30, 10_000, 1000]);
+    assert_within(&costs, [20, 4000, 300]);
 }
 
 async fn s3(idles: bool) {
@@ -76,7 +76,7 @@ async fn s3(idles: bool) {
     };
     let (objects, delta) =
         tokio::join!(measure("S3 files", &objects, idles, files), measure("Delta Lake", &delta, idles, table));
-    assert_within(&objects, [30, 30_000, 100]);
+    assert_within(&objects, [20, 20_000, 40]);
     assert_within(&delta, [26, 30_000, 48]);
 }
 

@@ -1,7 +1,7 @@
 //! Lists, opens and compares the files of a directory. Blocks.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     fs, io,
     path::PathBuf,
     time::Duration,
@@ -71,11 +71,22 @@ impl<T: Send + 'static> Files<T> {
                 None => survey.changed.push(found),
             }
         })?;
-        if self.settings.only.is_none() {
-            survey.absent = finished.absent(&seen);
-        }
+        survey.absent = match self.settings.only {
+            None => finished.absent(&seen),
+            Some(_) => self.former_forms(&survey.changed, finished),
+        };
         survey.absent.sort_unstable_by_key(|entry| (entry.traits.modified, entry.name));
         Ok(survey)
+    }
+
+    /// The finished files that are gone, and that these may be the compressed, unpacked or rotated forms of.
+    fn former_forms(&self, files: &[Found], finished: &Finished) -> Vec<Entry> {
+        let mut names = BTreeSet::new();
+        for Found { name, .. } in files {
+            names.extend(rotated::origins(name).map(str::to_owned).chain(rotated::archives(name)));
+            names.extend(rotated::infixed_logs(name).into_iter().map(|(log, _)| log));
+        }
+        names.iter().filter_map(|name| finished.get(name).filter(|_| !self.path(name).exists())).collect()
     }
 
     /// `None` if there is no such file.

@@ -173,7 +173,8 @@ impl Selection {
             return false;
         }
         if !is_dir {
-            return self.pattern.matches_with(name, OPTIONS)
+            // A key may have brackets, and only a listing shows that.
+            return (self.pattern.matches_with(name, OPTIONS) || self.pattern.as_str() == name)
                 && self.filter.as_ref().is_none_or(|filter| filter.0(name));
         }
         let fixed = || self.levels.iter().take_while(|level| level.as_str() != "**");
