@@ -24,8 +24,8 @@ impl Options {
     }
 
     /// Whether no other part is selected.
-    pub fn runs_only(&self, part: &str) -> bool {
-        self.only == [part]
+    pub fn runs_only(&self, parts: &[&str]) -> bool {
+        !self.only.is_empty() && self.only.iter().all(|only| parts.contains(&only.as_str()))
     }
 
     /// Whether this part is selected.

@@ -1,6 +1,6 @@
 //! Counts what a job without a disk sends to its destination. Each commit has one small row.
 
-use std::{fs, io::Write as _, time::Duration};
+use std::{collections::HashMap, fs, io::Write as _, time::Duration};
 
 use ratified::{TwoPhaseSink, job::IntoSink, prelude::*};
 use ratified_servers::proxy::{Meter, Side};
@@ -10,7 +10,7 @@ const COMMITS: usize = 20;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Cost {
-    /// In a protocol other than HTTP, requests that are sent together count as one.
+    /// In a protocol other than HTTP, these are round trips.
     pub(crate) requests: usize,
     pub(crate) bytes: usize,
 }
@@ -25,9 +25,12 @@ pub(crate) struct Costs {
 fn take(meters: &[Meter]) -> Cost {
     let mut cost = Cost { requests: 0, bytes: 0 };
     for mut pieces in meters.iter().map(Meter::take) {
+        let mut last = HashMap::new();
+        let turns = pieces.iter().filter(|piece| last.insert(piece.connection, piece.side) != Some(piece.side));
+        let round_trips = turns.filter(|piece| piece.side == Side::Caller).count();
         pieces.retain(|piece| piece.side == Side::Caller);
         let http: usize = pieces.iter().map(|piece| piece.count(" HTTP/1.1\r\n")).sum();
-        cost.requests += if http > 0 { http } else { pieces.len() };
+        cost.requests += if http > 0 { http } else { round_trips };
         cost.bytes += pieces.iter().map(|piece| piece.bytes.len()).sum::<usize>();
     }
     cost

@@ -44,7 +44,8 @@ fn s3_options(meter: &Meter) -> [(&'static str, String); 5] {
 async fn postgres(idles: bool) {
     let server = Postgres::start_with(&[("fsync", "off")]);
     server.sql("CREATE TABLE events (id bigint)");
-    let meters = meter(server.address());
+    // Without latency, a response can arrive between two messages that are sent together.
+    let meters = [Meter::start(server.address(), Duration::from_millis(10))];
     let database = Database::new(&server.url_at(meters[0].address())).unwrap();
     let costs = measure("PostgreSQL", &meters, idles, || PostgresSink::table(&database, "events")).await;
     assert_within(&costs, [5, 7000, 120]);

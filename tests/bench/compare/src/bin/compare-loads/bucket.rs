@@ -6,12 +6,13 @@ use std::{
     net::{SocketAddr, TcpStream},
     path::Path,
     process::{Command, Stdio},
+    sync::Mutex,
     thread,
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, ensure};
-use ratified_compare::{Background, Ratio, Report, Sample, interleave, measure, output};
+use anyhow::{Context as _, Result, anyhow, ensure};
+use ratified_compare::{Background, Options, Ratio, Report, Sample, interleave, measure, output};
 use ratified_servers::{
     SeaweedFs,
     proxy::{Meter, Request},
@@ -22,6 +23,7 @@ use crate::inputs::{Input, Shape};
 /// Rows of payments in 5 MB, and in 2 kB.
 const LARGE: usize = 37_000;
 const SMALL: usize = 15;
+const UPLOADS: usize = 16;
 const TOTALS: &str = "import glob, pyarrow.compute as pc, pyarrow.parquet as pq
 ids = pq.read_table(glob.glob('out/*.parquet'), columns=['id'])['id']
 print(len(ids), pc.sum(ids).as_py(), sep='|')";
@@ -31,13 +33,18 @@ struct Site<'a> {
     server: SeaweedFs,
 }
 
-pub(crate) fn compare(job: &Path, rounds: u32, report: &mut Report) -> Result<()> {
+pub(crate) fn compare(job: &Path, options: &Options, report: &mut Report) -> Result<()> {
     let site = Site { job, server: SeaweedFs::start() };
     ["large", "small", "many", "out", "idle", "idle-out"].iter().for_each(|bucket| site.server.make_bucket(bucket));
-    site.large_objects(rounds, report)?;
-    site.small_objects(rounds, report)?;
-    site.start_after_many(report)?;
-    site.idle_minute(report)
+    if options.runs("bucket") {
+        site.large_objects(options.rounds, report)?;
+        site.small_objects(options.rounds, report)?;
+    }
+    if options.runs("bucket-requests") {
+        site.idle_minute(report)?;
+        site.start_after_many(report)?;
+    }
+    Ok(())
 }
 
 /// The requests since the last call whose first line starts like this.
@@ -50,16 +57,28 @@ impl Site<'_> {
     fn upload(&self, bucket: &str, objects: usize, rows: usize, dir: Option<&Path>) -> Result<Input> {
         let input = Input::write(Shape::Payments, (objects * rows) as u64, None)?;
         let mut lines = BufReader::new(File::open(&input.path)?).lines();
-        let (header, server) = (lines.next().context("no header")??, TcpStream::connect(self.server.address())?);
-        server.set_nodelay(true)?;
-        eprintln!("uploading {objects} objects");
-        for number in 0..objects {
-            let part = lines.by_ref().take(rows).collect::<Result<Vec<_>, _>>()?;
-            let (name, text) = (format!("{number:06}.csv"), format!("{header}\n{}\n", part.join("\n")));
-            dir.iter().try_for_each(|dir| fs::write(dir.join(&name), &text))?;
-            let response = Request::new("PUT", &format!("/{bucket}/{name}"), text).send_on(&server)?;
-            ensure!(response.status == 200, "cannot upload {name}: {}", response.text());
-        }
+        let header = lines.next().context("no header")??;
+        let unsent = Mutex::new((0..objects, lines));
+        let send = || {
+            let server = TcpStream::connect(self.server.address())?;
+            loop {
+                let mut unsent = unsent.lock().map_err(|_| anyhow!("an upload has panicked"))?;
+                let Some(number) = unsent.0.next() else { return Ok(()) };
+                let part = unsent.1.by_ref().take(rows).collect::<Result<Vec<_>, _>>()?;
+                drop(unsent);
+                let (name, text) = (format!("{number:06}.csv"), format!("{header}\n{}\n", part.join("\n")));
+                dir.iter().try_for_each(|dir| fs::write(dir.join(&name), &text))?;
+                let response = Request::new("PUT", &format!("/{bucket}/{name}"), text).send_on(&server)?;
+                ensure!(response.status == 200, "cannot upload {name}: {}", response.text());
+                if number % 10_000 == 0 {
+                    eprintln!("uploading object {number} of {objects}");
+                }
+            }
+        };
+        thread::scope(|scope| {
+            let senders: Vec<_> = (0..UPLOADS).map(|_| scope.spawn(send)).collect();
+            senders.into_iter().try_for_each(|sender| sender.join().map_err(|_| anyhow!("an upload has panicked"))?)
+        })?;
         Ok(input)
     }
 

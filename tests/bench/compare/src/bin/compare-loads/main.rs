@@ -23,6 +23,8 @@ const EVENTS: &str = "Nested JSON to Parquet, against the faster of DuckDB and P
 const APPEND: &str = r"CSV to PostgreSQL, append, against psql's \copy";
 const DIRTY: &str = r"CSV to PostgreSQL, rejected rows, against \copy of the clean file";
 const UPSERT: &str = r"CSV to PostgreSQL, upsert, against \copy and INSERT ... ON CONFLICT";
+/// These need neither DuckDB nor PostgreSQL.
+const BUCKET_PARTS: [&str; 2] = ["bucket", "bucket-requests"];
 
 struct Bench {
     files: Files,
@@ -33,13 +35,22 @@ struct Bench {
 
 fn main() -> Result<()> {
     let options = Options::with_parts(&[
-        "ingest", "parquet", "events", "state", "append", "upsert", "rejects", "memory", "bucket",
+        "ingest",
+        "parquet",
+        "events",
+        "state",
+        "append",
+        "upsert",
+        "rejects",
+        "memory",
+        "bucket",
+        "bucket-requests",
     ]);
     let (job, rows) = (release_bin("ratified-loads", "load", &[])?, options.rows.unwrap_or(3_000_000).max(1000));
     let mut report = Report::default();
-    if options.runs("bucket") {
-        bucket::compare(&job, options.rounds, &mut report)?;
-        if options.runs_only("bucket") {
+    if BUCKET_PARTS.iter().any(|part| options.runs(part)) {
+        bucket::compare(&job, &options, &mut report)?;
+        if options.runs_only(&BUCKET_PARTS) {
             return report.finish();
         }
     }
