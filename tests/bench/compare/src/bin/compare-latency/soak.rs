@@ -18,6 +18,8 @@ pub(crate) const LINES: u64 = 100_000;
 const PERIODS: usize = 6;
 /// Growth in proportion to the commits would be threefold.
 const MAX_GROWTH: f64 = 1.5;
+/// The sink keeps 10,000 commit markers, and removes older ones every 256 commits.
+const KEPT_MARKERS: f64 = 10_500.0;
 const CONTROL_ROWS: &str = "SELECT (SELECT count(*) FROM ratified.marker) + (SELECT count(*) FROM ratified.staged)";
 const SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT pg_sleep(1e6)";
 const MARKER_KEYS: &str = "import sys, confluent_kafka as kafka
@@ -73,7 +75,7 @@ fn to_postgres(server: &Postgres, stream: &mut Stream<'_>, lines: u64) -> Result
     Ok(vec![
         ("p50 in ms", 0.0, latency.p50),
         ("peak MiB", 64.0, peak_mib),
-        ("rows in control tables", 500.0, rows),
+        ("rows in control tables", KEPT_MARKERS, rows),
         ("seconds to start", 2.0, start.elapsed().as_secs_f64()),
     ])
 }
