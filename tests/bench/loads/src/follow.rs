@@ -39,7 +39,7 @@ async fn main() -> Result<()> {
         }
         #[cfg(feature = "kafka")]
         "kafka" => {
-            run(events.sink(KafkaSink::json(Brokers::new(*address)?, "events")).state_in_destination(), interval).await
+            run(events.sink(KafkaSink::json(Brokers::new(address)?, "events")).state_in_destination(), interval).await
         }
         "loop" => by_hand(file, address).await,
         _ => bail!("run this through compare-latency"),

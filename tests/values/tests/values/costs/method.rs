@@ -54,8 +54,10 @@ where
     };
     run(1).await;
     let (start, one, more) = (run(0).await, run(1).await, run(1 + COMMITS).await);
-    let commit =
-        Cost { requests: (more.requests - one.requests + COMMITS / 2) / COMMITS, bytes: (more.bytes - one.bytes) / COMMITS };
+    let commit = Cost {
+        requests: (more.requests - one.requests + COMMITS / 2) / COMMITS,
+        bytes: (more.bytes - one.bytes) / COMMITS,
+    };
     println!("{name}: a commit has {commit:?}, and an empty run {start:?}");
     if idles {
         let minute = async {
