@@ -8,6 +8,8 @@ const NOT_DATA: [&str; 37] = [
     "xlsx", "ods", "bak", "orig", "old", "swp",
 ];
 const DOCUMENTS: [&str; 7] = ["readme", "license", "licence", "notice", "changelog", "copying", "manifest"];
+/// With the extension `.json`, these describe a data set.
+const DESCRIPTIONS: [&str; 6] = ["metadata", "dataset-metadata", "dataset_info", "datapackage", "schema", "manifest"];
 
 /// The format that a file's name declares. Of equally common ones, a folder takes the last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -58,11 +60,13 @@ impl Kind {
     }
 }
 
-/// Whether a name is that of a document, a script, a checksum or a backup.
+/// Whether a name is that of a document, a description, a script, a checksum or a backup.
 pub(crate) fn is_stray(name: &str) -> bool {
     let parts = parts(name);
     let is_document = parts.first().is_some_and(|stem| DOCUMENTS.contains(&stem.as_str())) && Kind::of(name).is_none();
+    let is_description = matches!(&parts[..], [stem, json] if json == "json" && DESCRIPTIONS.contains(&stem.as_str()));
     is_document
+        || is_description
         || name.ends_with('~')
         || parts.iter().skip(1).last().is_some_and(|extension| NOT_DATA.contains(&extension.as_str()))
 }
@@ -84,8 +88,8 @@ mod tests {
     #[test]
     fn a_folder_keeps_its_format_beside_a_description() {
         let of = |names: &[&'static str], earlier| Kind::of_folder(names.iter().copied(), earlier);
-        assert_eq!(of(&["datapackage.json", "orders.csv.gz"], None), Some(Kind::Csv));
-        assert_eq!(of(&["datapackage.json"], Some(Kind::Csv)), Some(Kind::Csv));
+        assert_eq!(of(&["about.json", "orders.csv.gz"], None), Some(Kind::Csv));
+        assert_eq!(of(&["about.json"], Some(Kind::Csv)), Some(Kind::Csv));
         assert_eq!(of(&["orders.jsonl"], Some(Kind::Csv)), Some(Kind::Json));
         assert_eq!(of(&["app.log", "a.csv.md5"], None), None);
     }

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "s3")]
 mod bucket;
+mod content;
 mod destination;
 mod earlier;
 mod input;

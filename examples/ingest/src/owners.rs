@@ -55,6 +55,11 @@ impl Owners {
         self.first_file.is_empty() && self.folders.iter().all(|folder| folder.job != self.first_job)
     }
 
+    /// The latest directory of the first job.
+    pub(crate) fn first_root(&self) -> Option<&Path> {
+        self.folders.iter().rev().find(|folder| folder.job == self.first_job).map(|folder| folder.root.as_path())
+    }
+
     /// The deepest folder that has this file.
     pub(crate) fn folder_of(&self, file: &Path, is_parquet: bool) -> Option<&Folder> {
         let has_file = |folder: &&Folder| {
@@ -70,13 +75,13 @@ impl Owners {
         known.unwrap_or_else(|| self.add(file.parent().unwrap_or(file), is_parquet, None))
     }
 
-    /// The folder of a directory: its own, or one above it. A directory that is the only input continues the first job, so
-    /// that an inbox may move.
-    pub(crate) fn add_directory(&mut self, root: &Path, kind: Option<Kind>, is_only_input: bool) -> Folder {
+    /// The folder of a directory: its own, or one above it. With `takes_first_job`, a new one starts or continues the
+    /// first job.
+    pub(crate) fn add_directory(&mut self, root: &Path, kind: Option<Kind>, takes_first_job: bool) -> Folder {
         let is_parquet = kind == Some(Kind::Parquet);
         let known = self.folder_of(&root.join("file"), is_parquet).cloned();
         let first_job =
-            Some(self.first_job.clone()).filter(|_| is_only_input && !is_parquet && self.first_file.is_empty());
+            Some(self.first_job.clone()).filter(|_| takes_first_job && !is_parquet && self.first_file.is_empty());
         let found = known.unwrap_or_else(|| self.add(root, is_parquet, first_job));
         let Some(folder) = self.folders.iter_mut().find(|folder| **folder == found && folder.root == root) else {
             return found;

@@ -2,8 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs::File,
-    io::Read as _,
     path::{Path, PathBuf},
 };
 
@@ -11,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use ratified::job::FilePosition;
 
 use crate::{
+    content::{is_json_document, is_parquet, starts_with},
     input::{Input, Load, Scope},
     kinds::{Kind, is_stray},
     owners::{Folder, Owners},
@@ -45,12 +44,13 @@ pub(crate) fn key_of_file(path: &Path) -> PathBuf {
     parent.join(path.file_name().unwrap_or_default())
 }
 
-fn is_parquet(file: &Path) -> bool {
-    let mut start = [0; 4];
-    match File::open(file).and_then(|mut file| file.read_exact(&mut start)) {
-        Ok(()) if &start == b"PAR1" => true,
-        _ => Kind::of(&file.to_string_lossy()) == Some(Kind::Parquet),
-    }
+/// The names of the files that may have records.
+fn data_names(listed: &[(String, PathBuf)]) -> BTreeSet<String> {
+    listed
+        .iter()
+        .filter(|(name, file)| !is_stray(name) && !is_json_document(file))
+        .map(|(name, _)| name.clone())
+        .collect()
 }
 
 pub(crate) struct Planner<'a> {
@@ -182,14 +182,19 @@ impl<'a> Planner<'a> {
         let earlier =
             self.owners.folders.iter().rev().find(|folder| folder.root == root).and_then(|folder| folder.kind);
         let declared = Kind::of(&glob).filter(|_| is_exact);
-        let kind = declared.or_else(|| Kind::of_folder(listed.iter().map(|(name, _)| name.as_str()), earlier));
-        let folder = self.owners.add_directory(&root, kind, is_only_input);
+        let data = data_names(&listed);
+        let kind = declared.or_else(|| Kind::of_folder(data.iter().map(String::as_str), earlier));
+        let takes_first_job = is_only_input && self.replaces_first_root(&root, &data)?;
+        let folder = self.owners.add_directory(&root, kind, takes_first_job);
+        // In a new folder that has nothing else, the job explains how to convert JSON documents.
+        let skips_documents = !data.is_empty() || earlier.is_some();
         let mut excluded = BTreeSet::new();
         for (name, file) in listed {
             let key = root.join(&name);
             let is_first_file = self.owners.first_file.contains(&key);
             let is_foreign = folder.root != root || self.owners.folder_of(&key, folder.is_parquet) != Some(&folder);
-            if !is_exact && !is_first_file && !self.is_data(&name, &file, kind).await {
+            let is_document = skips_documents && !data.contains(&name);
+            if !is_exact && !is_first_file && (is_document || !self.is_data(&name, &file, kind).await) {
                 self.skipped.push(file);
             } else if is_first_file || is_foreign {
                 self.add_file(&file)?;
@@ -202,6 +207,19 @@ impl<'a> Planner<'a> {
             self.loads.push(self.load(&folder.job, path, Scope::Directory { excluded, is_exact }, kind));
         }
         Ok(())
+    }
+
+    /// Whether a directory with these files is the first one of the output, or that one after a move or a copy. Any other
+    /// needs its own job, because a job knows files by their relative names.
+    fn replaces_first_root(&self, root: &Path, names: &BTreeSet<String>) -> Result<bool> {
+        let Some(first) = self.owners.first_root() else { return Ok(true) };
+        if is_url(first) || self.owners.folders.iter().any(|folder| folder.root == root) {
+            return Ok(false);
+        }
+        let left = if first.is_dir() { data_names(&self.input.list(first)?) } else { BTreeSet::new() };
+        // The job compares an object with the file that was synced from it.
+        let is_copy = |name: &String| is_url(root) || starts_with(&root.join(name), &first.join(name));
+        Ok(left.is_empty() || (!left.is_disjoint(names) && left.intersection(names).all(is_copy)))
     }
 
     async fn is_data(&self, name: &str, file: &Path, kind: Option<Kind>) -> bool {

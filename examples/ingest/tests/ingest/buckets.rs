@@ -216,3 +216,26 @@ async fn a_following_job_downloads_each_object_once_and_a_restart_downloads_none
     assert_eq!(job(false).run().await.unwrap().records_in, 0);
     assert_eq!((output(&site.dir).replace(['"', '\n'], ""), downloads.load(Ordering::SeqCst)), ("cba".to_owned(), 3));
 }
+
+#[test]
+fn prefixes_with_the_same_names_are_separate_inputs() {
+    let site = Site::new();
+    site.send("PUT", "north/part-0.csv", rows(0..1));
+    site.send("PUT", "south/part-0.csv", rows(1..2));
+    for prefix in ["north", "south", "north", "south"] {
+        site.ingest(&format!("s3://data/{prefix}/*.csv out")).unwrap();
+    }
+    assert_eq!(ids(&site.dir), [0, 1]);
+}
+
+#[test]
+fn a_bucket_continues_the_inbox_that_was_synced_from_it() {
+    let site = Site::new();
+    fs::create_dir(site.dir.path().join("inbox")).unwrap();
+    fs::write(site.dir.path().join("inbox/a.csv"), rows(0..1)).unwrap();
+    site.ingest("inbox out").unwrap();
+    site.send("PUT", "in/a.csv", rows(0..1));
+    site.send("PUT", "in/b.csv", rows(1..2));
+    site.ingest("s3://data/in out").unwrap();
+    assert_eq!(ids(&site.dir), [0, 1]);
+}

@@ -114,3 +114,45 @@ fn a_loaded_file_that_is_renamed_or_compressed_is_not_loaded_again() {
         assert_eq!(ids(&dir), [1, 2], "{first}, {change}");
     }
 }
+
+#[test]
+fn folders_with_the_same_file_names_are_separate_inputs() {
+    let dir = tempdir().unwrap();
+    put(&dir, "north/orders.csv", "note,id\nx,1\n");
+    put(&dir, "south/orders.csv", "note,id\nx,2\n");
+    ingest(&dir, "north out").unwrap();
+    ingest(&dir, "south out").unwrap();
+    put(&dir, "north/orders.csv", "note,id\nx,1\nx,3\n");
+    ingest(&dir, "north out").unwrap();
+    ingest(&dir, "south north out").unwrap();
+    assert_eq!(ids(&dir), [1, 2, 3]);
+}
+
+#[test]
+fn a_folder_that_is_moved_or_copied_continues() {
+    for change in ["mv in new", "mkdir new && mv in/a.csv new", "cp -r in new"] {
+        let dir = tempdir().unwrap();
+        put(&dir, "in/a.csv", "note,id\nx,1\n");
+        put(&dir, "in/README", "Orders\n");
+        ingest(&dir, "in out").unwrap();
+        run(Command::new("sh").args(["-c", change]).current_dir(&dir)).unwrap();
+        put(&dir, "new/b.csv", "note,id\nx,2\n");
+        ingest(&dir, "new out").unwrap();
+        assert_eq!(ids(&dir), [1, 2], "{change}");
+    }
+}
+
+#[test]
+fn json_descriptions_neither_outvote_the_data_nor_become_rows() {
+    let (csv, json) = ("note,id\nx,1\n", "{\"note\":\"x\",\"id\":\"1\"}\n");
+    for (name, data) in [("orders.csv", csv), ("orders.txt", csv), ("orders.jsonl", json), ("orders.json", json)] {
+        let dir = tempdir().unwrap();
+        put(&dir, &format!("in/{name}"), data);
+        let descriptions = ["dataset-metadata.json", "about.json", "columns.json"];
+        put(&dir, "in/dataset-metadata.json", "{\"title\": \"Orders\"}\n");
+        descriptions[1..].iter().for_each(|name| put(&dir, &format!("in/{name}"), "{\n  \"id\": \"text\"\n}\n"));
+        let report = ingest(&dir, "in out").unwrap_or_else(|error| panic!("{name}: {error}"));
+        assert!(descriptions.iter().all(|name| report.contains(name)), "{report}");
+        assert_eq!(output(&dir), json, "{name}");
+    }
+}
