@@ -29,7 +29,7 @@ for path in glob.glob(sys.argv[1] + '/*.parquet'):
 
 fn python(script: &str) -> Command {
     let mut command = Command::new(ratified_servers::python());
-    command.args(["-B", "-c", script]);
+    command.args(["-c", script]);
     command
 }
 

@@ -23,7 +23,7 @@ impl TableTool {
     /// If Python or a package is missing.
     pub fn start(format: &str, config: Value) -> Self {
         let mut command = Command::new(python());
-        command.arg("-B").arg(format!("{SCRIPTS}/tool.py")).arg(format).env("AWS_EC2_METADATA_DISABLED", "true");
+        command.arg(format!("{SCRIPTS}/tool.py")).arg(format).env("AWS_EC2_METADATA_DISABLED", "true");
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let output = BufReader::new(child.stdout.take().unwrap());
         let tool = Self(Mutex::new((child, output)));

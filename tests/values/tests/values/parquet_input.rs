@@ -24,7 +24,7 @@ struct Load {
 }
 
 fn script(dir: &TempDir, arguments: &[&str]) -> Vec<u8> {
-    let output = Command::new(python()).current_dir(dir).args(["-B", SCRIPT]).args(arguments).output().unwrap();
+    let output = Command::new(python()).current_dir(dir).arg(SCRIPT).args(arguments).output().unwrap();
     assert!(output.status.success(), "{arguments:?}: {}", text(&output));
     output.stdout
 }

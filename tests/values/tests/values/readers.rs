@@ -13,7 +13,7 @@ use ratified_servers::{IcebergCatalog, old_python, program::text, python};
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/values/readers.py");
 
 fn script(python: &Path, arguments: &[&str]) {
-    let output = Command::new(python).args(["-B", SCRIPT]).args(arguments).output().unwrap();
+    let output = Command::new(python).arg(SCRIPT).args(arguments).output().unwrap();
     assert!(output.status.success(), "{} {arguments:?}: {}", python.display(), text(&output));
 }
 
