@@ -239,3 +239,20 @@ fn a_bucket_continues_the_inbox_that_was_synced_from_it() {
     site.ingest("s3://data/in out").unwrap();
     assert_eq!(ids(&site.dir), [0, 1]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_glob_reads_each_key_once() {
+    let site = Site::new();
+    let store = AmazonS3Builder::new().with_endpoint(format!("http://{}", site.server.address())).with_allow_http(true);
+    let store =
+        store.with_bucket_name("data").with_access_key_id("job").with_secret_access_key("secret").build().unwrap();
+    for (key, lines) in [("in/north/a.log", "1\n"), ("in/south/a.log", "1\n2\n"), ("in/west/a.log", "3\n")] {
+        site.send("PUT", key, lines);
+    }
+    for glob in ["in/north/*.log", "in/south/a.log", "in/*/*.log", "in/west", "**/*.log"] {
+        let lines = DirectorySource::new(LineSource::new(format!("s3://data/{glob}"))).store(store.clone());
+        let job = Job::named("logs").source(lines).sink(FileSink::json(site.dir.path().join("out")));
+        job.state_dir(site.dir.path().join("state")).run().await.unwrap();
+    }
+    assert_eq!(output(&site.dir).replace(['"', '\n'], ""), "1123");
+}

@@ -11,6 +11,7 @@ mod parquet_input;
 mod partitions;
 #[cfg(feature = "parquet")]
 mod second_day;
+mod takeover;
 #[cfg(feature = "parquet")]
 mod types;
 

@@ -196,10 +196,10 @@ pub trait Source: Send + 'static {
     }
 
     /// Up to `max_records` records from before a committed position, for a check of the job's record type. It follows
-    /// `check_position`, and must change nothing. The default has none.
+    /// `check_position`, and must change nothing. It fails only if that type cannot read the input, also for 0 records.
     #[doc(hidden)]
-    async fn preview(&mut self, _committed: &Self::Position, _max_records: usize) -> Vec<Self::Record> {
-        Vec::new()
+    async fn preview(&mut self, _committed: &Self::Position, _max_records: usize) -> Result<Vec<Self::Record>, Cause> {
+        Ok(Vec::new())
     }
 
     /// Reads up to `max_records` records. Return [`Read::Idle`] instead of waiting long, so that the job can

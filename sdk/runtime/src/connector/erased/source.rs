@@ -37,7 +37,7 @@ pub(crate) trait DynSource: Send {
     fn position_decoder(&self) -> PositionDecoder;
     async fn seek(&mut self, position: Option<&Position>) -> Result<(), Cause>;
     async fn check_position(&mut self, position: Option<&Position>) -> Result<(), Cause>;
-    async fn preview(&mut self, committed: &Position, max_records: usize) -> Batch;
+    async fn preview(&mut self, committed: &Position, max_records: usize) -> Result<Batch, Cause>;
     async fn read(&mut self, max_records: usize) -> Result<DynRead, Cause>;
     /// If the records are encoded, also returns the number of inputs that they stand for.
     async fn read_blocks(
@@ -105,8 +105,8 @@ impl<Src: Source> DynSource for Erased<Src> {
         self.0.check_position(position.map(Position::typed)).await
     }
 
-    async fn preview(&mut self, committed: &Position, max_records: usize) -> Batch {
-        Batch::new(self.0.preview(committed.typed(), max_records).await)
+    async fn preview(&mut self, committed: &Position, max_records: usize) -> Result<Batch, Cause> {
+        self.0.preview(committed.typed(), max_records).await.map(Batch::new)
     }
 
     async fn read(&mut self, max_records: usize) -> Result<DynRead, Cause> {

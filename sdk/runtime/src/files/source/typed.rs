@@ -124,7 +124,15 @@ pub(super) fn first_records<T: Send + 'static>(
     decoder.input().seek(end)?;
     decoder.input().seek(&start)?;
     decoder.input().end_at(Some(end.offset));
-    Ok(Demand::rows(max_records).fill(&mut decoder, start)?.0)
+    // Only a record shows which columns its type requires.
+    let (mut records, _) = Demand::rows(max_records.max(1)).fill(&mut decoder, start)?;
+    records.truncate(max_records);
+    Ok(records)
+}
+
+/// A preview fails only for a column that the record type requires. The job meets any other error by itself, if it lasts.
+pub(super) fn unless_unfit<R>(preview: Result<Vec<R>, FileSourceError>) -> Result<Vec<R>, FileSourceError> {
+    preview.or_else(|error| if matches!(error, FileSourceError::Column { .. }) { Err(error) } else { Ok(Vec::new()) })
 }
 
 pub(super) type Decoder<T> = Box<dyn Decode<T>>;
@@ -313,10 +321,10 @@ impl<T: Send + 'static> Source for FileSource<T> {
         Ok(())
     }
 
-    async fn preview(&mut self, committed: &FilePosition, max_records: usize) -> Vec<FileRecord<T>> {
+    async fn preview(&mut self, committed: &FilePosition, max_records: usize) -> Result<Vec<FileRecord<T>>, Cause> {
         let (Located { path, tail, format, .. }, end) = (self.located(), *committed);
         let read = move || first_records(format(Input::open(&path, tail)?)?, &end, max_records);
-        FileThread::default().run(read).await.unwrap_or_default()
+        FileThread::default().run(move || unless_unfit(read())).await
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {

@@ -13,7 +13,7 @@ use crate::{
         erased::{DynSink as _, DynSource, Position},
         position::Checkpoint,
     },
-    error::SinkError,
+    error::{Cause, SinkError},
     job::{JobError, StateStore, state::CommittedState, step::NoRefetch},
 };
 
@@ -102,12 +102,16 @@ impl Splits {
     /// asynchronous step may call another system, so it is never run.
     async fn check_record_type(&self, source: &mut dyn DynSource, committed: &Position) -> Result<(), JobError> {
         let mut step = self.transformation().step;
-        let check = self.sinks.capabilities().services.record_check;
-        let Some(check) = check.filter(|_| step.properties.concurrency.is_none()) else { return Ok(()) };
-        let inputs = source.preview(committed, SAMPLE_RECORDS).await;
-        if inputs.is_empty() {
-            return Ok(());
-        }
+        let check = self.sinks.capabilities().services.record_check.filter(|_| step.properties.concurrency.is_none());
+        let unfit = |cause: Cause| {
+            let why = format!(
+                "{cause}. This copy has not taken over. If only later input will fit it, stop the running one first"
+            );
+            JobError::from(RuntimeError::Setup(Cause::new(why)))
+        };
+        let inputs =
+            source.preview(committed, if check.is_some() { SAMPLE_RECORDS } else { 0 }).await.map_err(unfit)?;
+        let Some(check) = check.filter(|_| !inputs.is_empty()) else { return Ok(()) };
         let Ok(emitted) = step.apply(inputs, &mut NoRefetch).await else { return Ok(()) };
         let Some(checking) = check(self.name.clone(), self.sinks.items.outputs(emitted.records)) else { return Ok(()) };
         match checking.await {

@@ -196,7 +196,8 @@ impl Target {
             ));
         }
         if self.needs_keys && record.key.is_none() && !record.is_broadcast {
-            return Err("the record has no key, which a compacted topic requires".to_owned());
+            let remedy = "give it one, or call all_partitions() if it is a truncation";
+            return Err(format!("the record has no key, which a compacted topic requires; {remedy}"));
         }
         if record.headers.len() > MAX_HEADERS {
             return Err(format!("the record has {} headers; the limit is {MAX_HEADERS}", record.headers.len()));
@@ -305,7 +306,7 @@ mod tests {
         let compacted = target(&[("cleanup.policy", "compact")]);
         assert_eq!(
             place(&compacted, &record()).unwrap_err(),
-            "the record has no key, which a compacted topic requires"
+            "the record has no key, which a compacted topic requires; give it one, or call all_partitions() if it is a truncation"
         );
         assert!(place(&compacted, &record().key("k")).is_ok());
 

@@ -94,8 +94,8 @@ impl<T: DeserializeOwned + Send + 'static> Source for KafkaJson<T> {
         self.source.check_position(position).await
     }
 
-    async fn preview(&mut self, committed: &KafkaPosition, max_records: usize) -> Vec<JsonMessage<T>> {
-        self.source.preview(committed, max_records).await.into_iter().map(JsonMessage::new).collect()
+    async fn preview(&mut self, committed: &KafkaPosition, max_records: usize) -> Result<Vec<JsonMessage<T>>, Cause> {
+        Ok(self.source.preview(committed, max_records).await?.into_iter().map(JsonMessage::new).collect())
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<JsonMessage<T>>, Cause> {

@@ -452,7 +452,10 @@ impl Source for KafkaSource {
     }
 
     /// Reads the oldest records with another source.
-    async fn preview(&mut self, committed: &KafkaPosition, max_records: usize) -> Vec<KafkaMessage> {
+    async fn preview(&mut self, committed: &KafkaPosition, max_records: usize) -> Result<Vec<KafkaMessage>, Cause> {
+        if max_records == 0 {
+            return Ok(Vec::new());
+        }
         let mut trial =
             Self::with_settings(Settings { start: Start::Earliest, is_bounded: true, ..self.settings.clone() });
         let read = async {
@@ -468,7 +471,7 @@ impl Source for KafkaSource {
         let mut records = tokio::time::timeout(PREVIEW_TIME, read).await.ok().flatten().unwrap_or_default();
         let next = |record: &KafkaMessage| committed.topic(&record.topic)?.offset(record.partition);
         records.retain(|record| Some(record.offset) < next(record));
-        records
+        Ok(records)
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<KafkaMessage>, Cause> {

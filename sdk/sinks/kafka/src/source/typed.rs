@@ -266,13 +266,13 @@ impl<T: Send + 'static> Source for KafkaTyped<T> {
         self.source.check_position(position).await
     }
 
-    async fn preview(&mut self, committed: &KafkaPosition, max_records: usize) -> Vec<TypedMessage<T>> {
+    async fn preview(&mut self, committed: &KafkaPosition, max_records: usize) -> Result<Vec<TypedMessage<T>>, Cause> {
         let mut records = Vec::new();
-        for message in self.source.preview(committed, max_records).await {
+        for message in self.source.preview(committed, max_records).await? {
             let Ok(value) = self.decode(&message).await else { break };
             records.push(self.record(message, value));
         }
-        records
+        Ok(records)
     }
 
     /// Returns the records before one that needs an unavailable or unsuitable schema. The next read then fails.

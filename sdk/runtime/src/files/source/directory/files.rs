@@ -19,7 +19,7 @@ use crate::files::source::{
     error::failed,
     input::{Input, Tail},
     rotated,
-    typed::{Decoder, Format, first_records},
+    typed::{Decoder, Demand, Format, first_records},
 };
 
 pub(super) struct Files<T> {
@@ -44,8 +44,9 @@ pub(super) struct Survey {
 
 impl<T: Send + 'static> Files<T> {
     pub(super) fn new(settings: Settings, format: Format<T>) -> Result<Self, FileSourceError> {
-        let objects = settings.bucket.clone().map(|client| Objects::open(client, &settings)).transpose()?;
-        Ok(Self { selection: Selection::of(&settings)?, settings, format, objects })
+        let selection = Selection::of(&settings)?;
+        let objects = settings.bucket.clone().map(|client| Objects::new(client, &selection.root));
+        Ok(Self { selection, settings, format, objects })
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
@@ -126,25 +127,25 @@ impl<T: Send + 'static> Files<T> {
         (self.format)(input)
     }
 
-    /// The first records of some file that was read before this position.
+    /// The first records of the newest file that was read before this position. If that lacks a column, a newer file may
+    /// show that the input has changed.
     pub(super) fn preview(
         &self,
         position: &DirectoryPosition,
         max: usize,
     ) -> Result<Vec<FileRecord<T>>, FileSourceError> {
-        const MAX_FILES: usize = 8;
-        let ends: HashMap<_, _> = position.finished.files.iter().map(|entry| (entry.name, entry.end)).collect();
-        let listed = self.survey(&Finished::new(HashMap::new()), false)?.changed;
-        let finished = listed.iter().filter_map(|file| Some((&file.name, *ends.get(&hash(&file.name))?)));
-        let current = position.current.iter().map(|current| (&current.name, current.at));
-        let read =
-            |(name, end): (&String, FilePosition)| first_records(self.open(name, true, false).ok()?, &end, max).ok();
-        Ok(current
-            .chain(finished)
-            .take(MAX_FILES)
-            .filter_map(read)
-            .find(|records| !records.is_empty())
-            .unwrap_or_default())
+        let finished = position.finished.files.iter().map(|entry| (entry.name, entry.end));
+        let current = position.current.iter().map(|current| (hash(&current.name), current.at));
+        let ends: HashMap<_, _> = finished.chain(current).filter(|(_, end)| end.offset > 0).collect();
+        let mut listed = self.survey(&Finished::new(HashMap::new()), false)?.changed;
+        listed.sort_unstable_by_key(|file| file.traits.modified);
+        let read = listed.iter().rev().find_map(|file| Some((file, ends.get(&hash(&file.name))?)));
+        let Some(((file, end), newest)) = read.zip(listed.last()) else { return Ok(Vec::new()) };
+        self.open(&file.name, true, false).and_then(|decoder| first_records(decoder, end, max)).or_else(|_| {
+            let mut decoder = self.open(&newest.name, true, false)?;
+            let start = decoder.input().position();
+            Demand::rows(1).fill(&mut decoder, start).map(|_| Vec::new())
+        })
     }
 
     /// Whether a file starts with the bytes before a position.

@@ -42,7 +42,7 @@ use super::{
     record::{describe, file_record_methods},
     survey::{PendingSurvey, Start},
     thread::FileThread,
-    typed::Format,
+    typed::{Format, unless_unfit},
 };
 use crate::{
     connector::{BlockFormat, BlockRead, is_durable},
@@ -305,7 +305,12 @@ impl<T: Send + 'static> DirectorySource<T> {
         let settings = self.settings.clone();
         let format = self.format.clone();
         move || {
-            Files::new(settings, format).and_then(|files| import::names(&files)).map_err(FileSourceError::into_cause)
+            let files = Files::new(settings, format).map_err(FileSourceError::into_cause)?;
+            let mut listed = import::names(&files).map_err(FileSourceError::into_cause)?;
+            if let Some(objects) = &files.objects {
+                listed.iter_mut().for_each(|(name, _)| *name = objects.relative(name).to_owned());
+            }
+            Ok(listed)
         }
     }
 
@@ -412,9 +417,17 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
         sought
     }
 
-    async fn preview(&mut self, committed: &DirectoryPosition, max_records: usize) -> Vec<FileRecord<T>> {
+    async fn preview(
+        &mut self,
+        committed: &DirectoryPosition,
+        max_records: usize,
+    ) -> Result<Vec<FileRecord<T>>, Cause> {
         let (settings, format, position) = (self.settings.clone(), self.format.clone(), committed.clone());
-        self.thread.run(move || Files::new(settings, format)?.preview(&position, max_records)).await.unwrap_or_default()
+        self.thread
+            .run(move || {
+                unless_unfit(Files::new(settings, format).and_then(|files| files.preview(&position, max_records)))
+            })
+            .await
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, Cause> {

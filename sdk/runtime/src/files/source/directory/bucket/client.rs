@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    path::{Path, PathBuf},
+    path::Path,
     sync::{Arc, Mutex, OnceLock, PoisonError, mpsc},
     thread,
     time::{Duration, Instant},
@@ -30,11 +30,7 @@ pub(in super::super) struct Client {
 }
 
 pub(in super::super) struct Listing {
-    /// The start of all keys: empty, or up to a slash.
-    pub(super) prefix: String,
-    /// The URL to which names are relative.
-    pub(in super::super) root: PathBuf,
-    /// The selected objects.
+    /// The selected objects, named by their whole keys.
     pub(in super::super) objects: Vec<Found>,
     pub(in super::super) expires: Instant,
 }
@@ -116,8 +112,8 @@ impl fmt::Debug for Client {
 
 async fn list(bucket: Arc<dyn Bucket>, settings: Settings, selection: Selection) -> Result<Listing, Cause> {
     let (started, url) = (Instant::now(), selection.root.to_string_lossy());
-    let folder = url.splitn(4, '/').nth(3).unwrap_or_default();
-    let mut prefix = if folder.is_empty() { String::new() } else { format!("{folder}/") };
+    let (_, folder) = split_url(&url);
+    let prefix = if folder.is_empty() { String::new() } else { format!("{folder}/") };
     let (mut objects, mut keys, mut table) = (Vec::new(), 0_usize, None);
     let mut visit = |object: BucketObject| {
         keys += 1;
@@ -133,7 +129,7 @@ async fn list(bucket: Arc<dyn Bucket>, settings: Settings, selection: Selection)
             table = table_of(&object.key).map(str::to_owned);
         }
         if selection.selects(name, false) {
-            objects.push(Found::of_object(name.to_owned(), &object));
+            objects.push(Found::of_object(object.key.clone(), &object));
         }
         objects.len() <= MAX_BUCKET_OBJECTS
     };
@@ -143,24 +139,24 @@ async fn list(bucket: Arc<dyn Bucket>, settings: Settings, selection: Selection)
             "more than {MAX_BUCKET_OBJECTS} objects match; remove the finished ones, or give each job a narrower prefix"
         )));
     }
-    if let Some(table) =
-        table.filter(|table| objects.iter().any(|one| format!("{prefix}{}", one.name).starts_with(table)))
-    {
+    if let Some(table) = table.filter(|table| objects.iter().any(|one| one.name.starts_with(table))) {
         return Err(Cause::new(format!(
             "{table:?} is a Delta Lake or Iceberg table, whose files include deleted rows; export the table first"
         )));
     }
-    let mut root = selection.root.clone();
-    let may_be_object = keys == 0 && !folder.is_empty() && settings.path.as_os_str() == root.as_os_str();
+    let may_be_object = keys == 0 && !folder.is_empty() && settings.path.as_os_str() == selection.root.as_os_str();
     if may_be_object && let Some(object) = bucket.find(folder).await? {
-        let name = folder.rsplit('/').next().unwrap_or(folder);
-        folder.strip_suffix(name).unwrap_or_default().clone_into(&mut prefix);
-        root.pop();
-        objects.push(Found::of_object(name.to_owned(), &object));
+        objects.push(Found::of_object(folder.to_owned(), &object));
     }
     let pause = settings.poll_interval.unwrap_or(POLL_INTERVAL.max(started.elapsed() * PAUSE_FACTOR));
     objects.shrink_to_fit();
-    Ok(Listing { prefix, root, objects, expires: Instant::now() + pause })
+    Ok(Listing { objects, expires: Instant::now() + pause })
+}
+
+/// The URL of the bucket, and the key or folder in it.
+pub(super) fn split_url(url: &str) -> (&str, &str) {
+    let key = url.splitn(4, '/').nth(3).unwrap_or_default();
+    (url.strip_suffix(key).unwrap_or(url), key)
 }
 
 /// The folder of the table whose metadata has this key.

@@ -41,14 +41,13 @@ impl Pending {
 
 pub(super) struct Downloads {
     bucket: Arc<dyn Bucket>,
-    prefix: String,
     ahead: Vec<Pending>,
     present: Option<Download>,
 }
 
 impl Downloads {
-    pub(super) const fn new(bucket: Arc<dyn Bucket>, prefix: String) -> Self {
-        Self { bucket, prefix, ahead: Vec::new(), present: None }
+    pub(super) const fn new(bucket: Arc<dyn Bucket>) -> Self {
+        Self { bucket, ahead: Vec::new(), present: None }
     }
 
     /// Without an ETag, any version will do. `None` if that object is gone.
@@ -92,10 +91,10 @@ impl Downloads {
         let unwritable =
             |error| Cause::new(format!("cannot create a temporary file: {error}; set TMPDIR to a writable directory"));
         let file = Scratch::new().map_err(unwritable)?;
-        let (bucket, key) = (self.bucket.clone(), format!("{}{name}", self.prefix));
+        let bucket = self.bucket.clone();
         let (own_name, own_etag) = (name.to_owned(), etag.map(str::to_owned));
         let request = Request::send(async move {
-            let Some(mut object) = bucket.download(&key, own_etag.as_deref(), &file.file).await? else {
+            let Some(mut object) = bucket.download(&own_name, own_etag.as_deref(), &file.file).await? else {
                 return Ok(None);
             };
             // Readers check a file again if it was written just now.

@@ -1,7 +1,7 @@
 //! A bucket as the backend of a directory source.
 //!
-//! An object is complete when it is listed, and is never renamed or appended to. So its key identifies it, and its ETag shows a
-//! change. Each is downloaded to a temporary file, which the decoders read like any other.
+//! An object is complete when it is listed, and is never renamed or appended to. So its whole key identifies it, under any
+//! glob, and its ETag shows a change. Each is downloaded to a temporary file, which the decoders read like any other.
 
 mod client;
 mod downloads;

@@ -2,14 +2,14 @@
 
 use std::{
     io,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use super::{
     Client,
-    client::failed,
+    client::{failed, split_url},
     downloads::{Download, Downloads, Wanted},
 };
 use crate::files::source::{
@@ -31,16 +31,24 @@ use crate::files::source::{
 /// One reader's view of a bucket.
 pub(in super::super) struct Objects {
     client: Arc<Client>,
+    /// The URL of the bucket.
     pub(in super::super) root: PathBuf,
+    /// The folder that precedes the first wildcard, with a final slash.
+    prefix: String,
     downloads: Mutex<Downloads>,
 }
 
 impl Objects {
-    /// Only a listing shows whether the URL names a folder or one object.
-    pub(in super::super) fn open(client: Arc<Client>, settings: &Settings) -> Result<Self, FileSourceError> {
-        let listing = client.listing(settings, Duration::ZERO)?;
-        let downloads = Mutex::new(Downloads::new(client.bucket.clone(), listing.prefix.clone()));
-        Ok(Self { client, root: listing.root.clone(), downloads })
+    pub(in super::super) fn new(client: Arc<Client>, folder_url: &Path) -> Self {
+        let url = folder_url.to_string_lossy();
+        let (root, folder) = split_url(&url);
+        let downloads = Mutex::new(Downloads::new(client.bucket.clone()));
+        Self { client, root: root.into(), prefix: format!("{folder}/"), downloads }
+    }
+
+    /// The name that the glob and a filter see.
+    pub(in super::super) fn relative<'a>(&self, key: &'a str) -> &'a str {
+        key.strip_prefix(&self.prefix).unwrap_or(key)
     }
 
     fn downloads(&self) -> MutexGuard<'_, Downloads> {
@@ -65,10 +73,6 @@ impl Objects {
         finished: &Finished,
     ) -> Result<(Survey, Instant), FileSourceError> {
         let (listing, mut survey) = (self.client.listing(settings, Duration::ZERO)?, Survey::default());
-        if listing.root != self.root {
-            let why = "it now names an object instead of a folder, or the reverse; reopening it".to_owned();
-            return Err(FileSourceError::Bucket { path: settings.path.clone(), why, is_temporary: true });
-        }
         for object in &listing.objects {
             survey.total_bytes += object.size;
             match finished.last(&object.name).filter(|known| known.stamp == object.stamp) {
@@ -118,8 +122,11 @@ impl Objects {
             return Ok(None);
         };
         let mut at = FilePosition::default();
-        if let Some(old) = finished.last(&listed.name) {
-            let (length, first) = files.outline(listed, &listed.name)?;
+        // The job may have read a directory that was synced from this folder. Only files have an inode.
+        let relative = self.relative(&listed.name);
+        let synced = || finished.last(relative).filter(|file| file.traits.inode != 0).map(|file| (relative, file));
+        if let Some((name, old)) = finished.last(&listed.name).map(|old| (listed.name.as_str(), old)).or_else(synced) {
+            let (length, first) = files.outline(listed, name)?;
             let first = if first != old.traits.first && files.widens(listed, old.traits.first) {
                 old.traits.first
             } else {
