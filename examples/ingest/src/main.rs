@@ -8,6 +8,7 @@ mod earlier;
 mod input;
 mod json_lines;
 mod kinds;
+mod moves;
 mod owners;
 #[cfg(feature = "parquet")]
 mod parquet;
@@ -170,6 +171,7 @@ async fn plan<S: TwoPhaseSink>(
         }
         None => first.owners(inputs).await?,
     };
+    moves::follow(&mut owners, &args.input, inputs, &destination.path);
     let mut loads = Planner::new(&args.input, &mut owners).plan(inputs, async || first.position().await).await?;
     destination.create()?;
     let is_inside = inputs.iter().any(|path| input::contains(path, &destination.path));
@@ -178,6 +180,7 @@ async fn plan<S: TwoPhaseSink>(
         loads.truncate(1);
         loads.iter_mut().for_each(|load| load.job.clone_from(owners.redriving_job.get_or_insert(load.job.clone())));
     }
+    moves::note_places(&mut owners, &destination.path);
     let json = serde_json::to_vec_pretty(&owners)?;
     if stored.as_ref() != Some(&json) && !matches!(args.command, Some(JobCommand::Status)) {
         destination.write(&note, &json).await?;

@@ -2,12 +2,18 @@
 //!
 //! The first file or directory of an output gets the first job. Any other file belongs to a job of its directory.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
 
 use ratified::author::Version;
 use serde::{Deserialize, Serialize};
 
 use crate::kinds::Kind;
+
+/// The inode number and the creation time of a directory, which a rename keeps.
+pub(crate) type DirectoryId = (u64, SystemTime);
 
 /// All paths are absolute, or URLs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,12 +24,15 @@ pub(crate) struct Owners {
     pub(crate) keeps_quoting: bool,
     /// The names that the file of the first job has had.
     pub(crate) first_file: Vec<PathBuf>,
-    /// That file is gone, and no file beside it has its content.
+    /// That file is gone, and no input or neighbour has its content.
     #[serde(default)]
     pub(crate) has_lost_first_file: bool,
     pub(crate) folders: Vec<Folder>,
     /// One job sends all dead letters, because it alone remembers them.
     pub(crate) redriving_job: Option<String>,
+    /// Where the last run had its output.
+    #[serde(default)]
+    pub(crate) anchor: PathBuf,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +44,8 @@ pub(crate) struct Folder {
     /// The folder was an input itself, so its job also has the files in its subdirectories.
     pub(crate) is_tree: bool,
     pub(crate) kind: Option<Kind>,
+    #[serde(default)]
+    pub(crate) id: Option<DirectoryId>,
 }
 
 impl Owners {
@@ -48,6 +59,7 @@ impl Owners {
             has_lost_first_file,
             folders,
             redriving_job,
+            anchor: PathBuf::new(),
         }
     }
 
@@ -58,6 +70,29 @@ impl Owners {
     /// The latest directory of the first job.
     pub(crate) fn first_root(&self) -> Option<&Path> {
         self.folders.iter().rev().find(|folder| folder.job == self.first_job).map(|folder| folder.root.as_path())
+    }
+
+    /// Notes that a directory has moved, with everything in it.
+    pub(crate) fn rename(&mut self, from: &Path, to: &Path) {
+        for path in self.first_file.iter_mut().chain(self.folders.iter_mut().map(|folder| &mut folder.root)) {
+            if let Ok(below) = path.strip_prefix(from) {
+                *path = to.iter().chain(below).collect();
+            }
+        }
+    }
+
+    /// Follows inputs that were moved or copied together with their output.
+    pub(crate) fn move_anchor(&mut self, anchor: &Path, inputs: &[PathBuf]) {
+        let mut from = std::mem::replace(&mut self.anchor, anchor.to_owned());
+        let mut to = anchor.to_owned();
+        while from.file_name().is_some() && from.file_name() == to.file_name() {
+            from.pop();
+            to.pop();
+        }
+        let depth = |input: &Path, base: &Path| input.starts_with(base).then(|| base.iter().count());
+        if from.is_absolute() && inputs.iter().any(|input| depth(input, &to) > depth(input, &from)) {
+            self.rename(&from, &to);
+        }
     }
 
     /// The deepest folder that has this file.
@@ -93,8 +128,12 @@ impl Owners {
     fn add(&mut self, root: &Path, is_parquet: bool, job: Option<String>) -> Folder {
         let mut name = crc32fast::Hasher::new_with_initial(is_parquet.into());
         name.update(root.as_os_str().as_encoded_bytes());
-        let job = job.unwrap_or_else(|| format!("{}-{:08x}", self.first_job, name.finalize()));
-        let folder = Folder { root: root.to_owned(), job, is_parquet, is_tree: false, kind: None };
+        // A folder that has moved away keeps the name that it got here.
+        let mut names = (u64::from(name.finalize())..).map(|number| format!("{}-{number:08x}", self.first_job));
+        let job = job
+            .or_else(|| names.find(|name| self.folders.iter().all(|folder| folder.job != *name)))
+            .unwrap_or_default();
+        let folder = Folder { root: root.to_owned(), job, is_parquet, is_tree: false, kind: None, id: None };
         self.folders.push(folder.clone());
         folder
     }

@@ -12,6 +12,7 @@ use crate::{
     content::{is_json_document, is_parquet, starts_with},
     input::{Input, Load, Scope},
     kinds::{Kind, is_stray},
+    moves::files_of,
     owners::{Folder, Owners},
     report,
 };
@@ -86,7 +87,7 @@ impl<'a> Planner<'a> {
         {
             self.claim_first_job(file, position).await?;
         } else {
-            self.follow_first_file(position).await?;
+            self.follow_first_file(paths, position).await?;
         }
         for path in paths {
             let is_plain = path.is_file() || path.is_dir() || !(path.exists() || path == Path::new("-"));
@@ -131,8 +132,12 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Looks once for the first job's file under another name, as after it was renamed or compressed.
-    async fn follow_first_file(&mut self, position: impl AsyncFnOnce() -> Result<Option<FilePosition>>) -> Result<()> {
+    /// Looks once for the first job's file under another name, as after it was moved or compressed.
+    async fn follow_first_file(
+        &mut self,
+        paths: &[PathBuf],
+        position: impl AsyncFnOnce() -> Result<Option<FilePosition>>,
+    ) -> Result<()> {
         let Some(last) = self.owners.first_file.last().cloned() else { return Ok(()) };
         let is_gone = self.owners.first_file.iter().all(|name| !name.exists());
         let was_gone = std::mem::replace(&mut self.owners.has_lost_first_file, is_gone);
@@ -140,9 +145,10 @@ impl<'a> Planner<'a> {
             return Ok(());
         }
         let Some(at) = position().await?.filter(|at| at.offset > 0) else { return Ok(()) };
-        for file in last.parent().and_then(|dir| dir.read_dir().ok()).into_iter().flatten().flatten() {
-            if file.path().is_file() && self.input.holds(&file.path(), &at).await {
-                self.owners.first_file.push(file.path());
+        let neighbours = last.parent().and_then(|dir| dir.read_dir().ok()).into_iter().flatten().flatten();
+        for file in files_of(self.input, paths).into_iter().chain(neighbours.map(|entry| entry.path())) {
+            if file.is_file() && self.input.holds(&file, &at).await {
+                self.owners.first_file.push(file);
                 self.owners.has_lost_first_file = false;
                 break;
             }
@@ -179,13 +185,17 @@ impl<'a> Planner<'a> {
         if listed.iter().any(|(_, file)| file == path) {
             return self.add_file(path);
         }
-        let earlier =
-            self.owners.folders.iter().rev().find(|folder| folder.root == root).and_then(|folder| folder.kind);
+        let earlier = self.owners.folders.iter().find(|folder| folder.root == root).and_then(|folder| folder.kind);
         let declared = Kind::of(&glob).filter(|_| is_exact);
         let data = data_names(&listed);
         let kind = declared.or_else(|| Kind::of_folder(data.iter().map(String::as_str), earlier));
         let takes_first_job = is_only_input && self.replaces_first_root(&root, &data)?;
-        let folder = self.owners.add_directory(&root, kind, takes_first_job);
+        // A glob of another format does not change that of its folder.
+        let own_kind = kind.filter(|kind| !is_exact || earlier.is_none() || *kind == Kind::Parquet);
+        let folder = self.owners.add_directory(&root, own_kind, takes_first_job);
+        if folder.root != root && listed.is_empty() {
+            report(&format!("no file matches {}", path.display()));
+        }
         // In a new folder that has nothing else, the job explains how to convert JSON documents.
         let skips_documents = !data.is_empty() || earlier.is_some();
         let mut excluded = BTreeSet::new();
@@ -240,7 +250,7 @@ impl<'a> Planner<'a> {
     fn finish(mut self) -> Vec<Load> {
         for file in self.skipped.iter().take(MAX_LISTED) {
             report(&format!(
-                "skipped {file:?}, which is no data, or has another format than the rest; to load it, pass it as the only INPUT"
+                "skipped {file:?}, which is not data, or differs in format from the other files; to load it, pass it as the only INPUT"
             ));
         }
         if self.skipped.len() > MAX_LISTED {

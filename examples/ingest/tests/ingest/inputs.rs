@@ -102,6 +102,8 @@ fn a_loaded_file_that_is_renamed_or_compressed_is_not_loaded_again() {
     for (first, change, second) in [
         ("in/a.csv", "mv in/a.csv in/c.csv", "in/b.csv in/c.csv"),
         ("in/a.csv", "gzip in/a.csv", "in"),
+        ("in/a.csv", "mkdir in/done && mv in/a.csv in/done", "in"),
+        ("in/a.csv in/b.csv", "mv in new", "new/a.csv new/b.csv"),
         ("in/a.csv in/b.csv", "gzip in/a.csv", "in/a.csv.gz in/b.csv"),
         ("in/a.csv in/b.csv", "cp in/a.csv in/a.csv.bak", "in"),
     ] {
@@ -155,4 +157,35 @@ fn json_descriptions_neither_outvote_the_data_nor_become_rows() {
         assert!(descriptions.iter().all(|name| report.contains(name)), "{report}");
         assert_eq!(output(&dir), json, "{name}");
     }
+}
+
+#[test]
+fn inputs_keep_their_jobs_if_they_move_with_the_output_or_it_moves_alone() {
+    for (change, second) in [
+        ("mv old new", "new/a.csv new/in new/out"),
+        ("cp -a old new", "new/a.csv new/in new/out"),
+        ("mv old/out out", "old/a.csv old/in out"),
+    ] {
+        let dir = tempdir().unwrap();
+        put(&dir, "old/a.csv", "note,id\nx,1\n");
+        put(&dir, "old/in/b.csv", "note,id\nx,2\n");
+        ingest(&dir, "old/a.csv old/in old/out").unwrap();
+        put(&dir, "old/in/c.csv", "note,id\nx,3\n");
+        run(Command::new("sh").args(["-c", change]).current_dir(&dir)).unwrap();
+        ingest(&dir, second).unwrap_or_else(|error| panic!("{change}: {error}"));
+        fs::rename(dir.path().join(second.rsplit(' ').next().unwrap()), dir.path().join("out")).unwrap();
+        assert_eq!(ids(&dir), [1, 2, 3], "{change}");
+    }
+}
+
+#[test]
+fn a_glob_of_another_format_leaves_that_of_its_folder() {
+    let dir = tempdir().unwrap();
+    put(&dir, "in/a.csv", "note,id\nx,1\n");
+    ingest(&dir, "in out").unwrap();
+    put(&dir, "in/x.json", "{\"id\":\"2\"}\n");
+    ingest(&dir, "in/*.json out").unwrap();
+    put(&dir, "in/b.csv", "note,id\nx,3\n");
+    ingest(&dir, "in out").unwrap();
+    assert_eq!(ids(&dir), [1, 2, 3]);
 }
