@@ -219,7 +219,7 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Whether a directory with these files is the first one of the output, or that one after a move or a copy. Any other
+    /// Whether a directory may continue the first job, as after a move or a copy. One with other files under the same names
     /// needs its own job, because a job knows files by their relative names.
     fn replaces_first_root(&self, root: &Path, names: &BTreeSet<String>) -> Result<bool> {
         let Some(first) = self.owners.first_root() else { return Ok(true) };
@@ -229,7 +229,7 @@ impl<'a> Planner<'a> {
         let left = if first.is_dir() { data_names(&self.input.list(first)?) } else { BTreeSet::new() };
         // The job compares an object with the file that was synced from it.
         let is_copy = |name: &String| is_url(root) || starts_with(&root.join(name), &first.join(name));
-        Ok(left.is_empty() || (!left.is_disjoint(names) && left.intersection(names).all(is_copy)))
+        Ok(left.intersection(names).all(is_copy))
     }
 
     async fn is_data(&self, name: &str, file: &Path, kind: Option<Kind>) -> bool {

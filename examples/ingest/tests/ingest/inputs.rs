@@ -132,7 +132,7 @@ fn folders_with_the_same_file_names_are_separate_inputs() {
 
 #[test]
 fn a_folder_that_is_moved_or_copied_continues() {
-    for change in ["mv in new", "mkdir new && mv in/a.csv new", "cp -r in new"] {
+    for change in ["mv in new", "mkdir new && mv in/a.csv new && echo moved > in/notes.txt", "cp -r in new"] {
         let dir = tempdir().unwrap();
         put(&dir, "in/a.csv", "note,id\nx,1\n");
         put(&dir, "in/README", "Orders\n");
