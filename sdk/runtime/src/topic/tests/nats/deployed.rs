@@ -23,10 +23,16 @@ fn account(members: usize, limits: &str) -> Nats {
     Nats::start_with(members, &settings)
 }
 
-/// A request from an ordinary NATS client.
+/// A request from an ordinary NATS client. A cluster may drop a request, so one that only reads is retried.
 async fn request(nats: &Nats, subject: &str, body: &Value) -> Value {
-    let client = async_nats::connect(nats.urls().split(',').collect::<Vec<_>>()).await.unwrap();
-    let response = client.request(subject.to_owned(), body.to_string().into()).await.unwrap();
+    let mut retries = if subject.contains(".INFO.") { 5 } else { 0 };
+    let response = loop {
+        let client = async_nats::connect(nats.urls().split(',').collect::<Vec<_>>()).await.unwrap();
+        match client.request(subject.to_owned(), body.to_string().into()).await {
+            Err(_) if retries > 0 => retries -= 1,
+            response => break response.unwrap(),
+        }
+    };
     let response: Value = serde_json::from_slice(&response.payload).unwrap();
     assert_eq!(response["error"], Value::Null, "{subject}");
     response
