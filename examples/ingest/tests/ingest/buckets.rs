@@ -1,4 +1,4 @@
-//! Buckets as input and output, on SeaweedFS.
+//! Buckets as input and output, on SeaweedFS. Keys that it would change are tested on moto.
 
 use std::{
     collections::BTreeMap,
@@ -13,7 +13,7 @@ use std::{
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use ratified::{object_store::store::aws::AmazonS3Builder, prelude::*};
 use ratified_servers::{
-    SeaweedFs,
+    Moto, SeaweedFs,
     proxy::{HttpProxy, Request, Response},
 };
 
@@ -39,22 +39,11 @@ impl Site {
     }
 
     fn send(&self, method: &str, key: &str, body: impl Into<Vec<u8>>) -> String {
-        let escape = |byte: u8| if byte == b'/' { "/".to_owned() } else { format!("%{byte:02X}") };
-        let path: String = key.bytes().map(escape).collect();
-        let response = Request::new(method, &format!("/data/{path}"), body).send(self.server.address()).unwrap();
-        assert!(response.status < 300, "{method} {key}: {}", response.text());
-        response.text()
-    }
-
-    fn command_at(&self, address: SocketAddr, args: &str) -> Command {
-        let (mut command, endpoint) = (command(&self.dir, args), format!("http://{address}"));
-        command.env_clear().envs([("AWS_ENDPOINT", &endpoint), ("AWS_METADATA_ENDPOINT", &endpoint)]);
-        command.envs([("AWS_ACCESS_KEY_ID", "job"), ("AWS_SECRET_ACCESS_KEY", "secret")]);
-        command
+        send(self.server.address(), method, key, body)
     }
 
     fn command(&self, args: &str) -> Command {
-        self.command_at(self.server.address(), args)
+        command_at(&self.dir, self.server.address(), args)
     }
 
     fn ingest(&self, args: &str) -> Result<String, String> {
@@ -69,6 +58,24 @@ impl Site {
             answer(&request).unwrap_or_else(|| request.send(server))
         })
     }
+}
+
+fn send(server: SocketAddr, method: &str, key: &str, body: impl Into<Vec<u8>>) -> String {
+    let escape = |byte: u8| if byte == b'/' { "/".to_owned() } else { format!("%{byte:02X}") };
+    let path: String = key.bytes().map(escape).collect();
+    let mut request = Request::new(method, &format!("/data/{path}"), body);
+    // These requests are anonymous, and moto would not let them delete a private object.
+    request.headers.insert("x-amz-acl".to_owned(), "public-read-write".to_owned());
+    let response = request.send(server).unwrap();
+    assert!(response.status < 300, "{method} {key}: {}", response.text());
+    response.text()
+}
+
+fn command_at(dir: &TempDir, server: SocketAddr, args: &str) -> Command {
+    let (mut command, endpoint) = (command(dir, args), format!("http://{server}"));
+    command.env_clear().envs([("AWS_ENDPOINT", &endpoint), ("AWS_METADATA_ENDPOINT", &endpoint)]);
+    command.envs([("AWS_ACCESS_KEY_ID", "job"), ("AWS_SECRET_ACCESS_KEY", "secret")]);
+    command
 }
 
 fn rows(ids: std::ops::Range<u64>) -> String {
@@ -184,7 +191,7 @@ fn setup_errors_name_their_remedy_and_throttling_and_outages_lose_nothing() {
             _ => None,
         }
     });
-    run(&mut site.command_at(unreliable.address(), args)).unwrap();
+    run(&mut command_at(&site.dir, unreliable.address(), args)).unwrap();
     assert_eq!(ids(&site.dir), Vec::from_iter(0..20));
 }
 
@@ -255,4 +262,63 @@ async fn a_changed_glob_reads_each_key_once() {
         job.state_dir(site.dir.path().join("state")).run().await.unwrap();
     }
     assert_eq!(output(&site.dir).replace(['"', '\n'], ""), "1123");
+}
+
+#[test]
+fn keys_with_repeated_slashes_are_read_once() {
+    let (server, dir) = (Moto::start(), tempdir().unwrap());
+    server.make_bucket("data");
+    for (id, key) in (0..).zip(["in//a.csv", "in//b.csv", "in/a.csv", "in//deep/c.csv", "in/deep//d.csv"]) {
+        send(server.address(), "PUT", key, rows(id..id + 1));
+    }
+    send(server.address(), "PUT", "in//", "");
+    send(server.address(), "PUT", "in/odd\tnote.md", "no input");
+    for (path, count) in [("in/*.csv", 3), ("in//deep/*.csv", 4), ("in/**/*.csv", 5), ("in", 5)] {
+        run(&mut command_at(&dir, server.address(), &format!("s3://data/{path} out"))).unwrap();
+        assert_eq!(ids(&dir), Vec::from_iter(0..count), "{path}");
+    }
+}
+
+#[test]
+fn a_matching_key_that_cannot_be_downloaded_is_a_bad_file() {
+    let server = Moto::start();
+    server.make_bucket("data");
+    send(server.address(), "PUT", "z.csv", rows(0..1));
+    for key in ["/a.csv", "a\tb.csv", "./a.csv"] {
+        send(server.address(), "PUT", key, rows(1..2));
+        for (way_out, expected) in [("skip --yes", &[0][..]), ("--set-aside-bad-files", &[0]), ("move", &[0, 1])] {
+            let dir = tempdir().unwrap();
+            let ingest = |more: &str| {
+                run(&mut command_at(&dir, server.address(), format!("s3://data/*.csv out {more}").trim_end()))
+            };
+            let error = ingest("").unwrap_err();
+            assert!(error.contains("move the object to a plain key"), "{key:?}: {error}");
+            if way_out == "move" {
+                send(server.address(), "DELETE", key, "");
+                send(server.address(), "PUT", "moved.csv", rows(1..2));
+            } else {
+                ingest(way_out).unwrap();
+            }
+            ingest("").unwrap_or_else(|error| panic!("{key:?}, {way_out}: {error}"));
+            assert_eq!(ids(&dir), expected, "{key:?}, {way_out}");
+        }
+        send(server.address(), "DELETE", "moved.csv", "");
+    }
+}
+
+#[test]
+fn a_key_with_a_leading_slash_is_not_taken_for_its_plain_twin() {
+    let (server, dir) = (Moto::start(), tempdir().unwrap());
+    server.make_bucket("data");
+    let ingest = |args: &str| run(&mut command_at(&dir, server.address(), args));
+    send(server.address(), "PUT", "/a.csv", rows(0..1));
+    send(server.address(), "PUT", "a.csv", rows(0..1));
+    ingest("s3://data/*.csv out").unwrap();
+    send(server.address(), "PUT", "/b.csv", rows(1..2));
+    send(server.address(), "PUT", "b.csv", rows(2..3));
+    let error = ingest("s3://data/*.csv out").unwrap_err();
+    assert!(error.contains(" /b.csv: ") && error.contains("move the object to a plain key"), "{error}");
+    ingest("s3://data/*.csv out skip --yes").unwrap();
+    ingest("s3://data/*.csv out").unwrap();
+    assert_eq!(ids(&dir), [0, 2]);
 }

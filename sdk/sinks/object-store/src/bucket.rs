@@ -1,20 +1,13 @@
 //! An object store as the backend of the directory source.
 
-use std::{
-    any::Any,
-    collections::HashSet,
-    env,
-    fs::File,
-    io::Write as _,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{any::Any, env, fs::File, io::Write as _, sync::Arc};
 
 use async_trait::async_trait;
 use futures_util::TryStreamExt as _;
 use object_store::{
     Error, GetOptions, GetRange, ObjectMeta, ObjectStore, ObjectStoreExt as _, RetryConfig,
     aws::{AmazonS3, AmazonS3Builder},
-    path::Path,
+    path::{Path, PathPart},
 };
 use ratified_runtime::{
     Cause,
@@ -42,8 +35,11 @@ const PROGRESS_BYTES: u64 = 1 << 30;
 /// precedes the first wildcard is listed, and up to [`MAX_BUCKET_OBJECTS`](ratified_runtime::job::MAX_BUCKET_OBJECTS) may
 /// match.
 ///
-/// Each object is downloaded to the temporary directory, which needs room for the largest one and 64 MiB more. A key with an
-/// empty segment, such as `a//b`, cannot be downloaded. It is skipped with a warning on S3, and is an error in other stores.
+/// Each object is downloaded to the temporary directory, which needs room for the largest one and 64 MiB more.
+///
+/// On S3, a key such as `a//b` is read, and a glob sees it as `a/b`. Each such key adds two requests to a listing. In other
+/// stores it fails the listing. A key cannot be downloaded if it starts with a slash, or has a control character or a `.`
+/// segment. If the glob matches such a key, the object is a bad file.
 pub trait InBucket: Sized {
     /// Reads from S3, with the credentials, region and endpoint of the `AWS_*` environment variables.
     #[must_use]
@@ -57,13 +53,13 @@ pub trait InBucket: Sized {
 impl<T: Send + 'static> InBucket for DirectorySource<T> {
     fn s3(self) -> Self {
         let url = self.path().to_string_lossy().into_owned();
-        self.bucket(Store { url, store: OnceCell::new(), skipped: Mutex::default() })
+        self.bucket(Store { url, store: OnceCell::new() })
     }
 
     fn store(self, store: impl ObjectStore) -> Self {
         let s3 = (&store as &dyn Any).downcast_ref::<AmazonS3>().cloned();
         let store = OnceCell::from(Connected { store: Arc::new(store), s3 });
-        self.bucket(Store { url: String::new(), store, skipped: Mutex::default() })
+        self.bucket(Store { url: String::new(), store })
     }
 }
 
@@ -106,8 +102,6 @@ struct Connected {
 struct Store {
     url: String,
     store: OnceCell<Connected>,
-    /// The keys that a warning has named.
-    skipped: Mutex<HashSet<String>>,
 }
 
 impl Store {
@@ -116,19 +110,12 @@ impl Store {
             async || s3_from_env(&self.url).await.map(|s3| Connected { store: Arc::new(s3.clone()), s3: Some(s3) });
         self.store.get_or_try_init(connect).await
     }
-
-    fn skip(&self, key: String) {
-        if !key.ends_with('/') && self.skipped.lock().unwrap_or_else(PoisonError::into_inner).insert(key.clone()) {
-            tracing::warn!(
-                key,
-                "skipping a key that the client cannot request; copy the object to a plain key to read it"
-            );
-        }
-    }
 }
 
-fn path_of(key: &str) -> Result<Path, Cause> {
-    Path::parse(key).map_err(|error| Cause::new(format!("{error}; correct the URL")))
+/// `None` if the client cannot request this key. `Path::parse` rejects an empty segment, which `join` keeps.
+fn path_of(key: &str) -> Option<Path> {
+    let path = key.split('/').try_fold(Path::ROOT, |path, segment| Some(path.join(PathPart::parse(segment).ok()?)))?;
+    (path.as_ref() == key).then_some(path)
 }
 
 fn object_of(meta: ObjectMeta) -> BucketObject {
@@ -137,27 +124,41 @@ fn object_of(meta: ObjectMeta) -> BucketObject {
 
 #[async_trait]
 impl Bucket for Store {
-    async fn list(&self, folder: &str, visit: &mut (dyn FnMut(BucketObject) -> bool + Send)) -> Result<(), Cause> {
-        let (Connected { store, s3 }, folder) = (self.connected().await?, path_of(folder)?);
+    async fn list(
+        &self,
+        folder: &str,
+        visit: &mut (dyn FnMut(BucketObject) -> bool + Send),
+    ) -> Result<Vec<String>, Cause> {
+        let Connected { store, s3 } = self.connected().await?;
+        let folder = path_of(folder).ok_or_else(|| {
+            Cause::new(
+                "the folder starts with a slash, or has a control character or a `.` or `..` segment; correct the URL",
+            )
+        })?;
+        let mut unparsable = Vec::new();
         let mut visit = |key| match key {
             Key::Object(meta) => visit(object_of(meta)),
+            Key::Unparsable(folder_marker) if folder_marker.ends_with('/') => true,
             Key::Unparsable(key) => {
-                self.skip(key);
+                unparsable.push(key);
                 true
             }
         };
-        visit_all(&**store, s3.as_ref(), &folder, &mut visit).await.map_err(read_error("list the objects"))
+        visit_all(&**store, s3.as_ref(), &folder, &mut visit).await.map_err(read_error("list the objects"))?;
+        Ok(unparsable)
     }
 
     async fn find(&self, key: &str) -> Result<Option<BucketObject>, Cause> {
-        match self.connected().await?.store.head(&path_of(key)?).await {
+        let Some(path) = path_of(key) else { return Ok(None) };
+        match self.connected().await?.store.head(&path).await {
             Err(Error::NotFound { .. }) => Ok(None),
             found => found.map(|meta| Some(object_of(meta))).map_err(read_error("read the object")),
         }
     }
 
     async fn download(&self, key: &str, etag: Option<&str>, file: &File) -> Result<Option<BucketObject>, Cause> {
-        let (store, path) = (&*self.connected().await?.store, path_of(key)?);
+        let Some(path) = path_of(key) else { return Ok(None) };
+        let store = &*self.connected().await?.store;
         let mut transfer = Transfer { etag: etag.map(str::to_owned), written: 0, file };
         loop {
             let before = transfer.written;

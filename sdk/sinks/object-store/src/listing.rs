@@ -77,7 +77,8 @@ pub(super) async fn visit_all(
             Err(Error::InvalidPath {
                 source: PathError::EmptySegment { path } | PathError::BadSegment { path, .. },
             }) if options.offset.as_ref() != Some(&path) => {
-                options = PaginatedListOptions { offset: Some(path.clone()), ..Default::default() };
+                // One producer's keys are adjacent, so the next is likely to be unparsable too.
+                options = PaginatedListOptions { offset: Some(path.clone()), max_keys: Some(1), ..Default::default() };
                 visit(Key::Unparsable(path));
             }
             Err(error) => return Err(error),

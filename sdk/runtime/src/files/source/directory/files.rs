@@ -93,7 +93,7 @@ impl<T: Send + 'static> Files<T> {
     /// `None` if there is no such file.
     pub(super) fn stat(&self, name: &str) -> Result<Option<Found>, FileSourceError> {
         if let Some(objects) = &self.objects {
-            return objects.stat(name);
+            return objects.stat(&self.settings, name);
         }
         let (path, is_selected) = (self.path(name), self.selection.selects(name, false));
         match fs::metadata(&path) {

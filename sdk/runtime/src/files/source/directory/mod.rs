@@ -308,7 +308,7 @@ impl<T: Send + 'static> DirectorySource<T> {
             let files = Files::new(settings, format).map_err(FileSourceError::into_cause)?;
             let mut listed = import::names(&files).map_err(FileSourceError::into_cause)?;
             if let Some(objects) = &files.objects {
-                listed.iter_mut().for_each(|(name, _)| *name = objects.relative(name).to_owned());
+                listed.iter_mut().for_each(|(name, _)| *name = objects.relative(name).into_owned());
             }
             Ok(listed)
         }

@@ -5,12 +5,15 @@ use std::{
     path::Path,
     sync::{Arc, Mutex, OnceLock, PoisonError, mpsc},
     thread,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use tokio::{runtime, task::AbortHandle};
 
-use super::{Bucket, BucketObject, MAX_BUCKET_OBJECTS};
+use super::{
+    Bucket, BucketObject, MAX_BUCKET_OBJECTS,
+    keys::{plain_name, split_url, table_of},
+};
 use crate::{
     error::Cause,
     files::source::{
@@ -128,12 +131,21 @@ async fn list(bucket: Arc<dyn Bucket>, settings: Settings, selection: Selection)
         if settings.tail.rows.is_some() && table.is_none() {
             table = table_of(&object.key).map(str::to_owned);
         }
-        if selection.selects(name, false) {
+        if selection.selects(&plain_name(name), false) {
             objects.push(Found::of_object(object.key.clone(), &object));
         }
         objects.len() <= MAX_BUCKET_OBJECTS
     };
-    bucket.list(folder, &mut visit).await?;
+    for key in bucket.list(folder, &mut visit).await? {
+        if !key.strip_prefix(&prefix).is_some_and(|name| selection.selects(&plain_name(name), false)) {
+            continue;
+        }
+        // An object that cannot be requested stays listed, so that the reader reports it as a bad file.
+        let found = bucket.find(&key).await?;
+        if !visit(found.unwrap_or(BucketObject { key, size: 1, modified: SystemTime::UNIX_EPOCH, etag: None })) {
+            break;
+        }
+    }
     if objects.len() > MAX_BUCKET_OBJECTS {
         return Err(Cause::new(format!(
             "more than {MAX_BUCKET_OBJECTS} objects match; remove the finished ones, or give each job a narrower prefix"
@@ -144,6 +156,9 @@ async fn list(bucket: Arc<dyn Bucket>, settings: Settings, selection: Selection)
             "{table:?} is a Delta Lake or Iceberg table, whose files include deleted rows; export the table first"
         )));
     }
+    if folder.is_empty() {
+        separate_twins(&mut objects);
+    }
     let may_be_object = keys == 0 && !folder.is_empty() && settings.path.as_os_str() == selection.root.as_os_str();
     if may_be_object && let Some(object) = bucket.find(folder).await? {
         objects.push(Found::of_object(folder.to_owned(), &object));
@@ -153,14 +168,14 @@ async fn list(bucket: Arc<dyn Bucket>, settings: Settings, selection: Selection)
     Ok(Listing { objects, expires: Instant::now() + pause })
 }
 
-/// The URL of the bucket, and the key or folder in it.
-pub(super) fn split_url(url: &str) -> (&str, &str) {
-    let key = url.splitn(4, '/').nth(3).unwrap_or_default();
-    (url.strip_suffix(key).unwrap_or(url), key)
-}
-
-/// The folder of the table whose metadata has this key.
-fn table_of(key: &str) -> Option<&str> {
-    let iceberg = || key.rsplit_once("metadata/").filter(|_| key.ends_with(".metadata.json"));
-    key.split_once("_delta_log/").or_else(iceberg).map(|(table, _)| table)
+/// The client lists the key `/a` as `a`, before the real `a`. A copy counts once. Otherwise the first gets its slash back,
+/// because one name with two versions would look changed in every listing.
+fn separate_twins(objects: &mut Vec<Found>) {
+    objects.sort_by(|one, other| one.name.cmp(&other.name));
+    objects.dedup_by(|one, other| one.name == other.name && one.stamp == other.stamp);
+    for twins in objects.chunk_by_mut(|one, other| one.name == other.name) {
+        if let [first, _, ..] = twins {
+            first.name.insert(0, '/');
+        }
+    }
 }

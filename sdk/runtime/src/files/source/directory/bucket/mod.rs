@@ -5,6 +5,7 @@
 
 mod client;
 mod downloads;
+mod keys;
 mod visits;
 
 use std::{fs::File, time::SystemTime};
@@ -21,13 +22,18 @@ pub const MAX_BUCKET_OBJECTS: usize = 1_000_000;
 #[doc(hidden)]
 #[async_trait]
 pub trait Bucket: Send + Sync + 'static {
-    /// Visits the objects at any depth below a folder, until `visit` returns `false`.
-    async fn list(&self, folder: &str, visit: &mut (dyn FnMut(BucketObject) -> bool + Send)) -> Result<(), Cause>;
+    /// Visits the objects at any depth below a folder, until `visit` returns `false`. Returns the keys that the client lists
+    /// without their metadata, such as `a//b`.
+    async fn list(
+        &self,
+        folder: &str,
+        visit: &mut (dyn FnMut(BucketObject) -> bool + Send),
+    ) -> Result<Vec<String>, Cause>;
 
-    /// The object with this key.
+    /// The object with this key. `None` also if the client cannot request the key.
     async fn find(&self, key: &str) -> Result<Option<BucketObject>, Cause>;
 
-    /// Writes an object to an empty file. `None` if it is gone, or has another ETag.
+    /// Writes an object to an empty file. `None` if it is gone, has another ETag, or cannot be requested.
     async fn download(&self, key: &str, etag: Option<&str>, file: &File) -> Result<Option<BucketObject>, Cause>;
 }
 

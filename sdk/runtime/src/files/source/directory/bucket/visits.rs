@@ -1,6 +1,7 @@
 //! Finds the objects to read, and opens them. Blocks.
 
 use std::{
+    borrow::Cow,
     io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -9,8 +10,9 @@ use std::{
 
 use super::{
     Client,
-    client::{failed, split_url},
+    client::failed,
     downloads::{Download, Downloads, Wanted},
+    keys::{plain_name, split_url},
 };
 use crate::files::source::{
     FilePosition, FileSourceError,
@@ -27,6 +29,9 @@ use crate::files::source::{
     input::{Input, Tail},
     typed::Decoder,
 };
+
+const UNAVAILABLE: &str = "the store lists this object, but it cannot be downloaded. Its key may start or end with a slash, or \
+    have a control character or a `.` segment; move the object to a plain key";
 
 /// One reader's view of a bucket.
 pub(in super::super) struct Objects {
@@ -47,8 +52,8 @@ impl Objects {
     }
 
     /// The name that the glob and a filter see.
-    pub(in super::super) fn relative<'a>(&self, key: &'a str) -> &'a str {
-        key.strip_prefix(&self.prefix).unwrap_or(key)
+    pub(in super::super) fn relative<'a>(&self, key: &'a str) -> Cow<'a, str> {
+        plain_name(key.strip_prefix(&self.prefix).unwrap_or(key))
     }
 
     fn downloads(&self) -> MutexGuard<'_, Downloads> {
@@ -85,8 +90,32 @@ impl Objects {
         Ok((survey, listing.expires))
     }
 
-    pub(in super::super) fn stat(&self, name: &str) -> Result<Option<Found>, FileSourceError> {
-        Ok(self.download(name, None)?.map(|download| download.found))
+    pub(in super::super) fn stat(&self, settings: &Settings, name: &str) -> Result<Option<Found>, FileSourceError> {
+        match self.download(name, None)? {
+            Some(download) => Ok(Some(download.found)),
+            None => self.listed(settings, name),
+        }
+    }
+
+    fn listed(&self, settings: &Settings, name: &str) -> Result<Option<Found>, FileSourceError> {
+        let listing = self.client.listing(settings, Duration::ZERO)?;
+        Ok(listing.objects.iter().find(|object| object.name == name).cloned())
+    }
+
+    /// `None` if the object was removed. One that stays listed although it cannot be downloaded is a bad file.
+    fn download_listed(&self, settings: &Settings, object: &Found) -> Result<Option<Download>, FileSourceError> {
+        if let Some(download) = self.download_or_later(&object.name, object.etag.as_deref())? {
+            return Ok(Some(download));
+        }
+        self.client.forget_listing();
+        if self.listed(settings, &object.name)?.is_none_or(|listed| listed.stamp != object.stamp) {
+            return Ok(None);
+        }
+        // It may have been uploaded again meanwhile.
+        match self.download(&object.name, None)? {
+            None => Err(error::failed(&self.root.join(&object.name))(io::Error::other(UNAVAILABLE))),
+            download => Ok(download),
+        }
     }
 
     pub(in super::super) fn input(&self, name: &str, tail: Tail) -> Result<Input, FileSourceError> {
@@ -117,14 +146,11 @@ impl Objects {
         listed: &Found,
         finished: &Finished,
     ) -> Result<Option<(Visit, Decoder<T>)>, FileSourceError> {
-        let Some(Download { found, .. }) = self.download_or_later(&listed.name, listed.etag.as_deref())? else {
-            self.client.forget_listing();
-            return Ok(None);
-        };
+        let Some(Download { found, .. }) = self.download_listed(&files.settings, listed)? else { return Ok(None) };
         let mut at = FilePosition::default();
         // The job may have read a directory that was synced from this folder. Only files have an inode.
         let relative = self.relative(&listed.name);
-        let synced = || finished.last(relative).filter(|file| file.traits.inode != 0).map(|file| (relative, file));
+        let synced = || finished.last(&relative).filter(|file| file.traits.inode != 0).map(|file| (&*relative, file));
         if let Some((name, old)) = finished.last(&listed.name).map(|old| (listed.name.as_str(), old)).or_else(synced) {
             let (length, first) = files.outline(listed, name)?;
             let first = if first != old.traits.first && files.widens(listed, old.traits.first) {
