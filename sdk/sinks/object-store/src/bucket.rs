@@ -39,7 +39,8 @@ const PROGRESS_BYTES: u64 = 1 << 30;
 ///
 /// On S3, a key such as `a//b` is read, and a glob sees it as `a/b`. Each such key adds two requests to a listing. In other
 /// stores it fails the listing. A key cannot be downloaded if it starts with a slash, or has a control character or a `.`
-/// segment. If the glob matches such a key, the object is a bad file.
+/// segment. If the glob matches such a key, the object is a bad file. The client lists `/a` as `a`, so once `/a` is set aside,
+/// the same bytes at `a` count as set aside too. Give the object another file name.
 pub trait InBucket: Sized {
     /// Reads from S3, with the credentials, region and endpoint of the `AWS_*` environment variables.
     #[must_use]

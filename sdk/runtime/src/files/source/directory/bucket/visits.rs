@@ -31,7 +31,7 @@ use crate::files::source::{
 };
 
 const UNAVAILABLE: &str = "the store lists this object, but it cannot be downloaded. Its key may start or end with a slash, or \
-    have a control character or a `.` segment; move the object to a plain key";
+    have a control character or a `.` segment; move the object to a plain key with another file name";
 
 /// One reader's view of a bucket.
 pub(in super::super) struct Objects {
