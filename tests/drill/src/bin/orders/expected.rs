@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn what_is_expected_of_the_extract_is_what_awk_says() {
-        let file = include_bytes!("../../../../data/transactions.csv");
+        let file = include_bytes!("../../../../../examples/data/transactions.csv");
         for seed in [1, 2] {
             let damaged = damage(file, seed);
             let expected = Expected::of(&damaged).unwrap();
