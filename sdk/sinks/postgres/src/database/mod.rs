@@ -19,6 +19,7 @@ use self::password::{Fetched, Origin, RotatingPassword};
 use crate::sink::SharedPool;
 use ratified_runtime::{Cause, Place};
 
+#[doc(no_inline)]
 pub use {rustls, tokio_postgres};
 
 pub(crate) use self::{
